@@ -17,6 +17,9 @@ pub enum StorageError {
     DiskFull { path: PathBuf },
     #[error("{0}")]
     Corrupt(Corruption),
+    /// Compaction cannot work on the log, though nothing in it is damaged.
+    #[error("{} cannot be compacted: {reason}", path.display())]
+    NotCompacted { path: PathBuf, reason: String },
     #[error("the log failed earlier and takes no more writes")]
     Failed,
     #[error("{0}")]

@@ -13,16 +13,20 @@
 //!   header  magic "SGRX" | version u32 | base offset i64 | first raft index u64 | log bytes u64 |
 //!           next offset i64 | max timestamp i64 | offset of max timestamp i64 |
 //!           crc32 of the .index file u32 | crc32 of the .timeindex file u32 |
-//!           epochs u32 | frames u32 | entries u32 | crc32 of the header before it and the epochs u32
+//!           epochs u32 | frames u32 | entries u32, only with gaps |
+//!           crc32 of the header before it and the epochs u32
 //!   epoch   term u64 | first raft index u64 | start offset i64    a term that wrote to the segment
 //!   block   crc32 of the places u32 | up to 256 places
 //!   place   position u32 | relative next offset u32 | crc32 of the frame's first 21 bytes u32 |
-//!           entries up to the frame's end u32
+//!           entries up to the frame's end u32, only with gaps
 //! ```
 //!
 //! All numbers are big-endian. Kafka's own checksum does not cover a frame's first 21 bytes
 //! (offset, length, epoch, that checksum), so a place has a checksum of these. The two together
-//! cover the whole batch. Files of version 2, from before there was compaction, are made again.
+//! cover the whole batch.
+//!
+//! Version 3 is for segments with gaps. Without them each frame is one entry, and the file has
+//! version 2, which releases from before there was compaction read and write, too.
 
 use std::io;
 
@@ -31,10 +35,11 @@ use crate::epochs::EpochEntry;
 use crate::ids::{RaftIndex, Term};
 
 const MAGIC: &[u8; 4] = b"SGRX";
-const VERSION: u32 = 3;
-const HEADER_BYTES: usize = 4 + 4 + 6 * 8 + 6 * 4;
+const VERSION: u32 = 2;
+const VERSION_WITH_GAPS: u32 = 3;
+/// The header of version 2; that of version 3 has one more number.
+const HEADER_BYTES: usize = 4 + 4 + 6 * 8 + 5 * 4;
 const EPOCH_BYTES: usize = 24;
-const PLACE_BYTES: usize = 16;
 const CRC_BYTES: usize = 4;
 
 /// Number of places in a block, which is read at once.
@@ -105,7 +110,11 @@ pub fn encode(
     let count = |len: usize| u32::try_from(len).unwrap_or(u32::MAX).to_be_bytes();
     let mut bytes = Vec::with_capacity(usize::try_from(files.file_bytes()).unwrap_or(0));
     bytes.extend_from_slice(MAGIC);
-    bytes.extend_from_slice(&VERSION.to_be_bytes());
+    let version = match files.has_gaps() {
+        true => VERSION_WITH_GAPS,
+        false => VERSION,
+    };
+    bytes.extend_from_slice(&version.to_be_bytes());
     bytes.extend_from_slice(&summary.base_offset.to_be_bytes());
     bytes.extend_from_slice(&summary.first_index.0.to_be_bytes());
     bytes.extend_from_slice(&summary.log_bytes.to_be_bytes());
@@ -116,15 +125,18 @@ pub fn encode(
     bytes.extend_from_slice(&files.time_index_crc.to_be_bytes());
     bytes.extend_from_slice(&count(epochs.len()));
     bytes.extend_from_slice(&count(files.frames));
-    bytes.extend_from_slice(&count(files.entries));
+    if files.has_gaps() {
+        bytes.extend_from_slice(&count(files.entries));
+    }
     bytes.extend_from_slice(&[0; CRC_BYTES]);
     for epoch in epochs {
         bytes.extend_from_slice(&epoch.term.0.to_be_bytes());
         bytes.extend_from_slice(&epoch.first_index.0.to_be_bytes());
         bytes.extend_from_slice(&epoch.start_offset.to_be_bytes());
     }
-    let crc = head_checksum(&bytes);
-    bytes[HEADER_BYTES - CRC_BYTES..HEADER_BYTES].copy_from_slice(&crc.to_be_bytes());
+    let header_bytes = files.header_bytes();
+    let crc = head_checksum(&bytes, header_bytes);
+    bytes[header_bytes - CRC_BYTES..header_bytes].copy_from_slice(&crc.to_be_bytes());
     for block in places.chunks(BLOCK_FRAMES) {
         let at = bytes.len();
         bytes.extend_from_slice(&[0; CRC_BYTES]);
@@ -132,7 +144,9 @@ pub fn encode(
             bytes.extend_from_slice(&place.position.to_be_bytes());
             bytes.extend_from_slice(&place.relative_next_offset.to_be_bytes());
             bytes.extend_from_slice(&place.prefix_crc.to_be_bytes());
-            bytes.extend_from_slice(&place.entries.to_be_bytes());
+            if files.has_gaps() {
+                bytes.extend_from_slice(&place.entries.to_be_bytes());
+            }
         }
         let crc = crc32fast::hash(&bytes[at + CRC_BYTES..]);
         bytes[at..at + CRC_BYTES].copy_from_slice(&crc.to_be_bytes());
@@ -148,6 +162,7 @@ pub fn read_head(file: &dyn DiskFile) -> io::Result<Option<Head>> {
         return Ok(None);
     }
     file.read_at(0, &mut bytes)?;
+    // All numbers of either version are in these bytes.
     let Some((_, files)) = decode_header(&bytes) else {
         return Ok(None);
     };
@@ -155,8 +170,8 @@ pub fn read_head(file: &dyn DiskFile) -> io::Result<Option<Head>> {
     if files.file_bytes() != len {
         return Ok(None);
     }
-    bytes.resize(HEADER_BYTES + files.epochs * EPOCH_BYTES, 0);
-    file.read_at(HEADER_BYTES as u64, &mut bytes[HEADER_BYTES..])?;
+    bytes.resize(files.header_bytes() + files.epochs * EPOCH_BYTES, 0);
+    file.read_at(0, &mut bytes)?;
     Ok(decode_head(&bytes))
 }
 
@@ -173,31 +188,46 @@ pub fn read_block(
         return Ok(Some(Vec::new()));
     }
     let position = files.places_position()
-        + (first / BLOCK_FRAMES) as u64 * (CRC_BYTES + BLOCK_FRAMES * PLACE_BYTES) as u64;
-    let mut bytes = vec![0; CRC_BYTES + frames * PLACE_BYTES];
+        + (first / BLOCK_FRAMES) as u64 * (CRC_BYTES + BLOCK_FRAMES * files.place_bytes()) as u64;
+    let mut bytes = vec![0; CRC_BYTES + frames * files.place_bytes()];
     match file.read_at(position, &mut bytes) {
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
         read => read?,
     }
-    Ok(decode_block(&bytes))
+    Ok(decode_block(&bytes, files, first))
 }
 
 impl IndexFiles {
+    /// Whether any frame stands for several entries.
+    fn has_gaps(&self) -> bool {
+        self.frames != self.entries
+    }
+
+    fn header_bytes(&self) -> usize {
+        HEADER_BYTES + if self.has_gaps() { 4 } else { 0 }
+    }
+
+    fn place_bytes(&self) -> usize {
+        if self.has_gaps() { 16 } else { 12 }
+    }
+
     fn places_position(&self) -> u64 {
-        HEADER_BYTES as u64 + self.epochs as u64 * EPOCH_BYTES as u64
+        self.header_bytes() as u64 + self.epochs as u64 * EPOCH_BYTES as u64
     }
 
     /// The length of the `.ridx` file.
     fn file_bytes(&self) -> u64 {
         let blocks = self.frames.div_ceil(BLOCK_FRAMES) as u64;
-        self.places_position() + blocks * CRC_BYTES as u64 + self.frames as u64 * PLACE_BYTES as u64
+        self.places_position()
+            + blocks * CRC_BYTES as u64
+            + self.frames as u64 * self.place_bytes() as u64
     }
 }
 
 fn decode_header(header: &[u8]) -> Option<(SegmentSummary, IndexFiles)> {
     let mut fields = Fields(header);
     let (magic, version) = (fields.take::<4>()?, u32::from_be_bytes(fields.take()?));
-    if &magic != MAGIC || version != VERSION {
+    if &magic != MAGIC || ![VERSION, VERSION_WITH_GAPS].contains(&version) {
         return None;
     }
     let summary = SegmentSummary {
@@ -208,21 +238,25 @@ fn decode_header(header: &[u8]) -> Option<(SegmentSummary, IndexFiles)> {
         max_timestamp: i64::from_be_bytes(fields.take()?),
         max_timestamp_offset: i64::from_be_bytes(fields.take()?),
     };
-    let files = IndexFiles {
+    let mut files = IndexFiles {
         offset_index_crc: u32::from_be_bytes(fields.take()?),
         time_index_crc: u32::from_be_bytes(fields.take()?),
         epochs: u32::from_be_bytes(fields.take()?) as usize,
         frames: u32::from_be_bytes(fields.take()?) as usize,
-        entries: u32::from_be_bytes(fields.take()?) as usize,
+        entries: 0,
     };
-    Some((summary, files))
+    files.entries = match version {
+        VERSION_WITH_GAPS => u32::from_be_bytes(fields.take()?) as usize,
+        _ => files.frames,
+    };
+    (files.has_gaps() == (version == VERSION_WITH_GAPS)).then_some((summary, files))
 }
 
 fn decode_head(bytes: &[u8]) -> Option<Head> {
-    let (header, epochs) = bytes.split_at_checked(HEADER_BYTES)?;
-    let (summary, files) = decode_header(header)?;
+    let (summary, files) = decode_header(bytes)?;
+    let (header, epochs) = bytes.split_at_checked(files.header_bytes())?;
     let crc = header.last_chunk::<CRC_BYTES>()?;
-    if u32::from_be_bytes(*crc) != head_checksum(bytes) {
+    if u32::from_be_bytes(*crc) != head_checksum(bytes, header.len()) {
         return None;
     }
     let epoch = |bytes| {
@@ -240,28 +274,33 @@ fn decode_head(bytes: &[u8]) -> Option<Head> {
     })
 }
 
-fn decode_block(bytes: &[u8]) -> Option<Vec<FramePlace>> {
+/// `first` is the number of the block's first frame.
+fn decode_block(bytes: &[u8], files: &IndexFiles, first: usize) -> Option<Vec<FramePlace>> {
     let (crc, places) = bytes.split_first_chunk::<CRC_BYTES>()?;
     if u32::from_be_bytes(*crc) != crc32fast::hash(places) {
         return None;
     }
-    let place = |bytes| {
+    let place = |(frame, bytes): (usize, &[u8])| {
         let mut fields = Fields(bytes);
         Some(FramePlace {
             position: u32::from_be_bytes(fields.take()?),
             relative_next_offset: u32::from_be_bytes(fields.take()?),
             prefix_crc: u32::from_be_bytes(fields.take()?),
-            entries: u32::from_be_bytes(fields.take()?),
+            entries: match files.has_gaps() {
+                true => u32::from_be_bytes(fields.take()?),
+                false => u32::try_from(frame).ok()?,
+            },
         })
     };
-    places.chunks_exact(PLACE_BYTES).map(place).collect()
+    let frames = places.chunks_exact(files.place_bytes());
+    (first + 1..).zip(frames).map(place).collect()
 }
 
 /// Checksum of the header (without its own checksum) and the epochs.
-fn head_checksum(bytes: &[u8]) -> u32 {
+fn head_checksum(bytes: &[u8], header_bytes: usize) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
-    hasher.update(&bytes[..HEADER_BYTES - CRC_BYTES]);
-    hasher.update(&bytes[HEADER_BYTES..]);
+    hasher.update(&bytes[..header_bytes - CRC_BYTES]);
+    hasher.update(&bytes[header_bytes..]);
     hasher.finalize()
 }
 
@@ -302,8 +341,33 @@ mod tests {
         Some((head, places))
     }
 
+    /// A file that the release before compaction has written, of two entries.
+    const OF_VERSION_2: &str = "\
+        534752580000000200000000000000640000000000000006000000000000012c0000000000000078\
+        0000000000000063000000000000006e9d8417151dd7ee8c0000000100000002ea13254300000000\
+        000000030000000000000002000000000000005a0828a23000000000000000050000000700000096\
+        0000001400000008";
+
+    #[test]
+    fn a_file_from_before_compaction_is_read_and_written_as_it_was() {
+        let bytes: Vec<u8> = (0..OF_VERSION_2.len() / 2)
+            .map(|at| u8::from_str_radix(&OF_VERSION_2[2 * at..2 * at + 2], 16).unwrap())
+            .collect();
+        let (head, places) = read(&bytes).unwrap();
+        let ends = places.iter().map(|place| (place.position, place.entries));
+        assert_eq!(ends.collect::<Vec<_>>(), [(0, 1), (150, 2)]);
+        let (written, _) = encode(&head.summary, &head.epochs, &places, b"offsets", b"times");
+        assert_eq!(written, bytes);
+    }
+
     #[test]
     fn a_file_reads_back_and_any_flipped_bit_is_seen() {
+        check_flipped_bits(1);
+        check_flipped_bits(3);
+    }
+
+    /// Each frame stands for so many entries.
+    fn check_flipped_bits(entries: u32) {
         let summary = SegmentSummary {
             base_offset: 100,
             first_index: RaftIndex(6),
@@ -317,7 +381,7 @@ mod tests {
                 position: step * 61,
                 relative_next_offset: step,
                 prefix_crc: step ^ 7,
-                entries: step * 3 + 1,
+                entries: (step + 1) * entries,
             })
             .collect();
         let epochs = vec![EpochEntry {

@@ -7,7 +7,7 @@
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use bytes::Bytes;
@@ -27,6 +27,10 @@ pub const NO_TIMESTAMP: i64 = -1;
 /// Index interval for indexes that are rebuilt from the log: Kafka's default, since the topic's own
 /// setting is not known here.
 const REBUILT_INDEX_INTERVAL_BYTES: usize = 4096;
+
+/// What the names of a segment's files end in, but for the producers' snapshot. The log is the last:
+/// opening finds the remaining files of a segment by its log.
+pub const SUFFIXES: [&str; 5] = ["index", "timeindex", "ridx", "txnindex", "log"];
 
 /// The name of a segment's file: its base offset in 20 digits, and a suffix.
 pub fn file_name(base_offset: i64, suffix: &str) -> String {
@@ -90,8 +94,12 @@ pub struct Segment {
     pinned: AtomicBool,
     /// Counts and checksums of the index files, if these exist and fit the segment.
     index_files: Mutex<Option<IndexFiles>>,
+    /// The `.ridx` file of a pinned segment.
+    places_file: Mutex<Option<Arc<dyn DiskFile>>>,
     /// The places of a sealed segment whose index files could not be written.
     resident_places: OnceLock<Vec<FramePlace>>,
+    /// The time of a sealed segment's first batch that has one, once somebody has asked for it.
+    first_time: OnceLock<Option<i64>>,
     /// The aborted transactions that end in this segment.
     aborted: ArcSwap<AbortedIndex>,
 }
@@ -144,7 +152,9 @@ impl Segment {
             sealed: AtomicBool::new(false),
             pinned: AtomicBool::new(false),
             index_files: Mutex::new(None),
+            places_file: Mutex::new(None),
             resident_places: OnceLock::new(),
+            first_time: OnceLock::new(),
             aborted: ArcSwap::from_pointee(AbortedIndex::empty()),
         }
     }
@@ -220,23 +230,40 @@ impl Segment {
     }
 
     /// Loads all that readers may still want of the segment, and keeps it, because the segment's
-    /// files are about to be replaced or removed.
-    pub fn pin(&self) -> io::Result<()> {
+    /// files are about to be renamed, replaced or removed. The names of the index files have
+    /// `ending` added.
+    pub fn pin(&self, ending: &str) -> io::Result<()> {
         self.pinned.store(true, Ordering::Release);
         self.file()?;
         self.with_index(|_| ());
         self.aborted_entries()?;
+        let places = match self.disk.open(&self.path(&format!("ridx{ending}"))) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            places => Some(places?),
+        };
+        *self.kept_places() = places;
         Ok(())
     }
 
-    /// Takes [`Self::pin`] back: the files stay after all.
+    /// Takes [`Self::pin`] back: the files have their names, and keep them.
     pub fn unpin(&self) {
         self.pinned.store(false, Ordering::Release);
+        *self.kept_places() = None;
         self.unload();
     }
 
+    pub fn is_pinned(&self) -> bool {
+        self.pinned.load(Ordering::Acquire)
+    }
+
+    fn kept_places(&self) -> MutexGuard<'_, Option<Arc<dyn DiskFile>>> {
+        self.places_file
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn release_file(&self) {
-        if self.pinned.load(Ordering::Acquire) {
+        if self.is_pinned() {
             return;
         }
         *self.file.lock().unwrap_or_else(PoisonError::into_inner) = None;
@@ -245,7 +272,7 @@ impl Segment {
     /// Frees what a sealed segment can load again when it is next read. Readers that hold its bytes
     /// keep them.
     pub fn unload(&self) {
-        if self.pinned.load(Ordering::Acquire) {
+        if self.is_pinned() {
             return;
         }
         self.mapping.store(None);
@@ -481,7 +508,8 @@ impl Segment {
         let Some(files) = self.index_files() else {
             return Ok(None);
         };
-        let file = match self.disk.open(&self.path("ridx")) {
+        let kept = self.kept_places().clone();
+        let file = match kept.map_or_else(|| self.disk.open(&self.path("ridx")), Ok) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             file => file?,
         };
@@ -491,6 +519,24 @@ impl Segment {
 
     pub fn set_resident_places(&self, places: Vec<FramePlace>) {
         drop(self.resident_places.set(places));
+    }
+
+    /// The time of a sealed segment's first batch that has one, if that is known without reading
+    /// the file.
+    pub fn known_first_time(&self) -> Option<Option<i64>> {
+        self.first_time.get().copied()
+    }
+
+    /// Finds the time of a sealed segment's first batch that has one.
+    pub fn find_first_time(&self) -> io::Result<Option<i64>> {
+        let mut frames = Frames::new(self, 0, BATCH_HEADER_BYTES);
+        while let Some(frame) = frames.next()? {
+            let time = frame.header.largest_timestamp();
+            if !frame.header.is_internal() && time != NO_TIMESTAMP {
+                return Ok(*self.first_time.get_or_init(|| Some(time)));
+            }
+        }
+        Ok(*self.first_time.get_or_init(|| None))
     }
 
     /// Runs `look` on the sparse index. If the index is not in memory, it is read from its files;
@@ -596,10 +642,7 @@ impl Segment {
     /// Like [`Self::remove_files`], for a segment whose offsets are in another one now. So the
     /// producers' snapshot of that name still counts.
     pub fn remove_replaced_files(&self) -> io::Result<()> {
-        // The log goes last: opening finds the remaining files of a segment by its log.
-        ["index", "timeindex", "ridx", "txnindex", "log"]
-            .iter()
-            .try_for_each(|suffix| self.remove(suffix))
+        SUFFIXES.iter().try_for_each(|suffix| self.remove(suffix))
     }
 
     fn remove(&self, suffix: &str) -> io::Result<()> {

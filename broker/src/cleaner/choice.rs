@@ -7,7 +7,7 @@ use streamgauge_storage::log::compaction::Dirt;
 
 use crate::config::TopicConfig;
 use crate::shard::handle::PartitionHandle;
-use crate::shard::view::PartitionKey;
+use crate::shard::view::{PartitionKey, PartitionView};
 use crate::topics::TopicRegistry;
 
 /// A log that should be compacted.
@@ -32,7 +32,7 @@ impl fmt::Display for Candidate {
 /// The dirtiest of the logs that should be compacted, and how dirty the dirtiest log is at all.
 pub fn dirtiest(
     topics: &TopicRegistry,
-    is_free: impl Fn(&PartitionKey) -> bool,
+    may_choose: impl Fn(&Arc<PartitionView>) -> bool,
     now_ms: i64,
 ) -> (Option<Candidate>, f64) {
     let mut chosen: Option<(f64, Candidate)> = None;
@@ -44,7 +44,7 @@ pub fn dirtiest(
         }
         for partition in topic.handles() {
             let view = partition.view();
-            if !is_free(&view.key()) || view.has_failed() {
+            if !may_choose(view) || view.has_failed() {
                 continue;
             }
             let limit = view.last_stable_offset();

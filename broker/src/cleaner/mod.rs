@@ -6,9 +6,12 @@
 
 mod choice;
 mod pace;
+#[cfg(test)]
+mod tests;
 
-use std::collections::HashSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::collections::{HashMap, HashSet};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -22,7 +25,7 @@ use crate::config::{BrokerConfig, TopicConfig};
 use crate::fatal::Failures;
 use crate::meters::{Counter, Gauge};
 use crate::replication::log_storage::fate_of_internal;
-use crate::shard::view::PartitionKey;
+use crate::shard::view::{PartitionKey, PartitionView};
 use crate::topics::TopicRegistry;
 
 use choice::Candidate;
@@ -34,11 +37,10 @@ pub struct Cleaner {
     config: Arc<BrokerConfig>,
     /// Whether all brokers of the cluster can read what compaction leaves.
     is_allowed: Box<dyn Fn() -> bool + Send + Sync>,
+    /// How often that was not so.
+    refusals: AtomicU64,
     pace: Pace,
-    /// Logs that a thread is compacting.
-    under_way: Mutex<HashSet<PartitionKey>>,
-    /// Logs that could not be compacted, and are not tried again until the broker starts anew.
-    given_up: Mutex<HashSet<PartitionKey>>,
+    logs: Mutex<Logs>,
     pub meters: CleanerMeters,
 }
 
@@ -60,6 +62,28 @@ pub struct CleanerMeters {
     pub given_up: Gauge,
 }
 
+/// The logs that no thread is to choose.
+#[derive(Default)]
+struct Logs {
+    /// A thread is compacting these.
+    under_way: HashSet<PartitionKey>,
+    /// These could not be compacted just now. They have their turn again after all others.
+    passed_over: HashSet<PartitionKey>,
+    /// These cannot be compacted. Each replica that is opened has a view of its own, so a replica
+    /// that takes the place of another one is tried again.
+    given_up: HashMap<PartitionKey, Weak<PartitionView>>,
+}
+
+impl Logs {
+    fn may_choose(&self, view: &Arc<PartitionView>) -> bool {
+        let key = view.key();
+        let given_up = self.given_up.get(&key);
+        !self.under_way.contains(&key)
+            && !self.passed_over.contains(&key)
+            && !given_up.is_some_and(|given_up| std::ptr::eq(given_up.as_ptr(), Arc::as_ptr(view)))
+    }
+}
+
 /// Keeps other threads from a log while this one compacts it.
 struct Claim<'a> {
     cleaner: &'a Cleaner,
@@ -68,7 +92,7 @@ struct Claim<'a> {
 
 impl Drop for Claim<'_> {
     fn drop(&mut self) {
-        lock(&self.cleaner.under_way).remove(&self.key);
+        self.cleaner.logs().under_way.remove(&self.key);
     }
 }
 
@@ -86,8 +110,8 @@ impl Cleaner {
             pace: Pace::new(config.log_cleaner_io_max_bytes_per_second),
             config,
             is_allowed: Box::new(is_allowed),
-            under_way: Mutex::default(),
-            given_up: Mutex::default(),
+            refusals: AtomicU64::new(0),
+            logs: Mutex::default(),
             meters,
         }
     }
@@ -138,23 +162,37 @@ impl Cleaner {
         }
     }
 
-    /// Returns whether there was a log to compact.
+    fn logs(&self) -> MutexGuard<'_, Logs> {
+        self.logs.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns whether there was a log to choose.
     async fn compact_dirtiest(&self) -> bool {
         let now_ms = clock::now_ms();
         self.meters.looked_at_ms.set(now_ms);
         if !(self.is_allowed)() {
+            // At first, this broker may not have heard of the cluster's level yet.
+            if self.refusals.fetch_add(1, Ordering::Relaxed) == 1 {
+                tracing::info!("no log is compacted until metadata.version is raised");
+            }
             return false;
         }
-        let (candidate, dirtiest) = {
+        let candidate = {
             // Held until the log is claimed, so that two threads do not choose the same one.
-            let mut under_way = lock(&self.under_way);
-            let given_up = lock(&self.given_up);
-            let is_free = |key: &PartitionKey| !under_way.contains(key) && !given_up.contains(key);
-            let (candidate, dirtiest) = choice::dirtiest(&self.topics, is_free, now_ms);
-            under_way.extend(candidate.iter().map(Candidate::key));
-            (candidate, dirtiest)
+            let mut logs = self.logs();
+            logs.given_up.retain(|_, view| view.strong_count() > 0);
+            self.meters.given_up.set(logs.given_up.len() as i64);
+            let (candidate, dirtiest) =
+                choice::dirtiest(&self.topics, |view| logs.may_choose(view), now_ms);
+            if logs.passed_over.is_empty() {
+                self.meters.dirty_percent_max.set((dirtiest * 100.0) as i64);
+            }
+            match &candidate {
+                Some(candidate) => drop(logs.under_way.insert(candidate.key())),
+                None => logs.passed_over.clear(),
+            }
+            candidate
         };
-        self.meters.dirty_percent_max.set((dirtiest * 100.0) as i64);
         let Some(candidate) = candidate else {
             return false;
         };
@@ -163,11 +201,13 @@ impl Cleaner {
         let begun = Instant::now();
         match self.compact(&candidate).await {
             Ok(Some(outcome)) => self.note(&candidate, &outcome, begun.elapsed()),
-            // The log has changed since it was chosen, for instance because it was deleted.
-            Ok(None) => return false,
+            // The log has changed since it was chosen, for instance because it was deleted, or it
+            // takes no writes now.
+            Ok(None) => drop(self.logs().passed_over.insert(key)),
             Err(error @ StorageError::DiskFull { .. }) => {
                 tracing::warn!(partition = %candidate, %error, "the log could not be compacted");
-                return false;
+                // Another log may need less room, and leave more of it.
+                self.logs().passed_over.insert(key);
             }
             Err(error) => {
                 tracing::error!(
@@ -175,9 +215,11 @@ impl Cleaner {
                     %error,
                     "the log cannot be compacted, and grows until the broker is started again"
                 );
-                let mut given_up = lock(&self.given_up);
-                given_up.insert(key);
-                self.meters.given_up.set(given_up.len() as i64);
+                let view = candidate.partition.view();
+                self.logs().given_up.insert(key, Arc::downgrade(view));
+                if matches!(error, StorageError::Corrupt(_)) {
+                    candidate.partition.damaged(error);
+                }
             }
         }
         true
@@ -243,8 +285,4 @@ impl Cleaner {
         meters.recopied_percent.set(percent(recopied));
         meters.key_memory_percent.set(percent(key_utilization));
     }
-}
-
-fn lock(keys: &Mutex<HashSet<PartitionKey>>) -> MutexGuard<'_, HashSet<PartitionKey>> {
-    keys.lock().unwrap_or_else(PoisonError::into_inner)
 }

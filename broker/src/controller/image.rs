@@ -310,10 +310,12 @@ impl Image {
             node_id: *id,
             directory_id: *directory,
         });
-        let configs = broker_configs.iter().map(|(broker, configs)| Piece::BrokerConfigs {
-            broker_id: *broker,
-            configs: configs.clone(),
-        });
+        let configs = broker_configs
+            .iter()
+            .map(|(broker, configs)| Piece::BrokerConfigs {
+                broker_id: *broker,
+                configs: configs.clone(),
+            });
         let topics = topics.values();
         let topics = topics.map(|topic| Piece::Topic(topic.as_ref().clone()));
         let subscriptions = client_metrics.iter();
@@ -321,10 +323,12 @@ impl Image {
             name: name.clone(),
             configs: configs.clone(),
         });
-        let dashboards = dashboards.iter().map(|(name, declaration)| Piece::Dashboard {
-            name: name.clone(),
-            declaration: declaration.to_string(),
-        });
+        let dashboards = dashboards
+            .iter()
+            .map(|(name, declaration)| Piece::Dashboard {
+                name: name.clone(),
+                declaration: declaration.to_string(),
+            });
         std::iter::once(cluster)
             .chain(brokers)
             .chain(former)

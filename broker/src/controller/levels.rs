@@ -236,10 +236,7 @@ mod tests {
             let refusal = change(&image, level, Direction::Down).unwrap_err();
             assert_eq!(refusal.code, ErrorCode::InvalidUpdateVersion, "{level}");
         }
-        assert_eq!(
-            change(&image, KNOWN.max, Direction::Down),
-            Ok(None)
-        );
+        assert_eq!(change(&image, KNOWN.max, Direction::Down), Ok(None));
         assert!(change(&image, FIRST, Direction::Up).is_err());
     }
 

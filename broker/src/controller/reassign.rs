@@ -140,7 +140,10 @@ pub fn lacking(topic: &Topic, factor: usize) -> impl Iterator<Item = (i32, &Vec<
         let has_grown = |moved: &Moved| {
             moved.reassignment.is_none()
                 && replicas.len() > moved.founders.len()
-                && moved.founders.iter().all(|founder| replicas.contains(founder))
+                && moved
+                    .founders
+                    .iter()
+                    .all(|founder| replicas.contains(founder))
         };
         replicas.len() < factor && topic.moved.get(index).is_none_or(has_grown)
     })
@@ -160,8 +163,9 @@ pub fn grow(
     let grown = lacking(topic, factor).filter_map(|(partition, replicas)| {
         let brokers = &placement.brokers;
         let turn = partition.unsigned_abs() as usize;
+        // All partitions with the same brokers lead from each of them before the next ones come.
         let others = (0..brokers.len())
-            .filter_map(|at| brokers.get((turn + at) % brokers.len()))
+            .filter_map(|at| brokers.get((turn / factor + at) % brokers.len()))
             .filter(|broker| !replicas.contains(broker));
         let mut target: Vec<i32> = replicas.iter().chain(others).copied().collect();
         target.truncate(factor);

@@ -3,6 +3,8 @@
 //! A follower joins the in-sync replicas once it holds everything that is committed, as in Kafka.
 //! It stays while the leader hears from it and it lags by no more than the allowed time. So a
 //! follower that is one batch behind under load does not drop out and come back all the time.
+//!
+//! The leader also notes how far each follower has compacted its log.
 
 /// A follower that has been silent for more ticks than this is out of sync.
 const SILENCE_TICKS_MAX: u64 = 20;
@@ -21,6 +23,8 @@ struct Follower {
     goal: u64,
     goal_at: u64,
     caught_up_at: u64,
+    /// The offset up to which the follower has compacted its log.
+    compacted_to: i64,
 }
 
 /// The positions that decide whether a follower is in sync.
@@ -56,8 +60,22 @@ impl Followers {
                 goal: u64::MAX,
                 goal_at: tick,
                 caught_up_at: 0,
+                compacted_to: 0,
             }),
         }
+    }
+
+    /// A follower that has been heard from says up to which offset it has compacted its log.
+    pub fn compacted(&mut self, raft_id: u64, up_to: i64) {
+        if let Some(follower) = self.find(raft_id) {
+            follower.compacted_to = up_to;
+        }
+    }
+
+    /// The offset up to which a follower has compacted its log; 0 if that is not known.
+    pub fn compacted_to(&self, raft_id: u64) -> i64 {
+        let follower = self.known.iter().find(|known| known.raft_id == raft_id);
+        follower.map_or(0, |follower| follower.compacted_to)
     }
 
     /// The connection to that follower is lost: it is out of sync until it is heard from again.

@@ -8,6 +8,10 @@
 //! For each entry that compaction has removed, a follower gets one that says up to which offset
 //! everything is gone. It writes neighbours of the same term as one gap, from its own next offset
 //! on. A follower that had some of the removed entries already thus ends at the same offset.
+//!
+//! A follower may also get only the first entries of a gap, and the rest of them from another
+//! leader, which has not compacted them. Their offsets are gone already, so they become gaps, too:
+//! whatever the first leader has removed, something later in the log replaces it.
 
 use std::cell::RefCell;
 
@@ -85,9 +89,9 @@ pub fn fate_of_internal(kind: u8, payload: &[u8]) -> InternalFate {
     }
 }
 
-/// A Raft entry that should hold a record batch does not.
+/// A Raft entry that should hold a record batch does not, or not one for its place in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("raft entry {0} does not hold a record batch")]
+#[error("raft entry {0} does not hold the batch that follows")]
 pub struct NotABatch(pub u64);
 
 /// Turns entries that Raft hands out for appending into frames of a log that ends at `next_offset`.
@@ -96,7 +100,7 @@ pub fn to_log_entries(entries: &[RaftEntry], next_offset: i64) -> Result<Vec<Ent
     let mut next_offset = next_offset;
     let mut gap: Option<Gap> = None;
     for entry in entries {
-        if let Some(removed_to) = removed_to(entry) {
+        if let Some(removed_to) = removed_to(entry, next_offset) {
             let to = removed_to.max(next_offset);
             match &mut gap {
                 Some(gap) if gap.takes(entry, to) => {
@@ -119,18 +123,36 @@ pub fn to_log_entries(entries: &[RaftEntry], next_offset: i64) -> Result<Vec<Ent
         }
         frames.extend(gap.take().map(Gap::into_entry).transpose()?);
         let frame = to_log_entry(entry, next_offset)?;
-        next_offset = frame.batch.header().next_offset();
+        let header = frame.batch.header();
+        if header.base_offset != next_offset {
+            return Err(NotABatch(entry.index));
+        }
+        next_offset = header.next_offset();
         frames.push(frame);
     }
     frames.extend(gap.take().map(Gap::into_entry).transpose()?);
     Ok(frames)
 }
 
-/// The offset below which everything is gone, if the entry says so.
-fn removed_to(entry: &RaftEntry) -> Option<i64> {
-    let is_removed = internal_kind(entry) == Some(InternalKind::Removed);
-    let offset = entry.data.first_chunk().filter(|_| is_removed)?;
-    Some(i64::from_be_bytes(*offset))
+/// The offset below which everything is gone, if the entry says so, or if it is a batch whose offsets
+/// are gone in a log that ends at `next_offset`.
+fn removed_to(entry: &RaftEntry, next_offset: i64) -> Option<i64> {
+    if internal_kind(entry) == Some(InternalKind::Removed) {
+        return entry.data.first_chunk().copied().map(i64::from_be_bytes);
+    }
+    if first_offset(entry)? >= next_offset {
+        return None;
+    }
+    let frame = to_log_entry(entry, next_offset).ok()?;
+    // A gap ends where an entry does.
+    let is_gone = frame.batch.header().next_offset() <= next_offset;
+    is_gone.then_some(next_offset)
+}
+
+/// The offset of the first record, if the entry is a batch.
+pub fn first_offset(entry: &RaftEntry) -> Option<i64> {
+    let prefix = entry.context.first_chunk::<BATCH_PREFIX_BYTES>()?;
+    prefix.first_chunk().copied().map(i64::from_be_bytes)
 }
 
 /// Removed entries that follow each other.
@@ -227,6 +249,28 @@ fn stub_to_raft(stub: EntryStub) -> RaftEntry {
     entry
 }
 
+/// Entries for a follower. The entries of one gap share their data.
+fn log_entries_to_raft(logged: Vec<Entry>) -> Vec<RaftEntry> {
+    let mut entries: Vec<RaftEntry> = Vec::with_capacity(logged.len());
+    let mut gap: Option<StampedBatch> = None;
+    for entry in logged {
+        let of_gap = gap.as_ref().filter(|gap| **gap == entry.batch);
+        if let Some(last) = entries.last()
+            && of_gap.is_some()
+        {
+            let next = RaftEntry {
+                index: entry.index.0,
+                ..last.clone()
+            };
+            entries.push(next);
+            continue;
+        }
+        gap = (entry.batch.header().entry_count() > 1).then(|| entry.batch.clone());
+        entries.push(log_entry_to_raft(entry));
+    }
+    entries
+}
+
 fn log_entry_to_raft(logged: Entry) -> RaftEntry {
     let mut entry = RaftEntry {
         index: logged.index.0,
@@ -305,7 +349,7 @@ impl Storage for LogStorage {
         }
         let bytes_max = max_size.into().unwrap_or(u64::MAX);
         match self.log.entries(low, high, bytes_max) {
-            Ok(entries) => Ok(entries.into_iter().map(log_entry_to_raft).collect()),
+            Ok(entries) => Ok(log_entries_to_raft(entries)),
             Err(error) => {
                 // On any other error Raft would have the follower begin anew, which does not mend
                 // this log.
@@ -366,6 +410,8 @@ fn storage_failure(error: streamgauge_storage::StorageError) -> raft::Error {
 
 #[cfg(test)]
 mod tests {
+    use streamgauge_protocol::batch::BatchBuilder;
+
     use super::*;
 
     fn removed(index: u64, term: u64, to: i64) -> RaftEntry {
@@ -413,5 +459,55 @@ mod tests {
         let frames = to_log_entries(&[removed(10, 1, 50)], 50).unwrap();
         assert_eq!(frames[0].batch.header().next_offset(), 50);
         assert!(to_log_entries(&[removed(10, 1, i64::MAX)], 50).is_err());
+    }
+
+    /// An entry with a batch of two records.
+    fn batch(index: u64, base_offset: i64) -> RaftEntry {
+        let builder = BatchBuilder::new().record(1, None, Some(b"1"));
+        let batch = builder.record(1, None, Some(b"2")).build().unwrap();
+        log_entry_to_raft(Entry {
+            index: RaftIndex(index),
+            term: Term(1),
+            batch: StampedBatch::stamp(batch, base_offset, 0).unwrap(),
+        })
+    }
+
+    #[test]
+    fn a_leader_that_has_not_compacted_goes_on_in_the_middle_of_a_gap() {
+        let entries = [
+            removed(10, 1, 50),
+            batch(11, 46),
+            batch(12, 48),
+            batch(13, 50),
+        ];
+        let ends = |frames: Vec<Entry>| {
+            let headers = frames.iter().map(|frame| frame.batch.header());
+            let ends = headers.map(|header| (header.entry_count(), header.next_offset()));
+            ends.collect::<Vec<_>>()
+        };
+        assert_eq!(
+            to_log_entries(&entries, 44).map(ends),
+            Ok(vec![(3, 50), (1, 52)])
+        );
+        // The gap has come with an earlier message.
+        assert_eq!(
+            to_log_entries(&entries[1..], 50).map(ends),
+            Ok(vec![(2, 50), (1, 52)])
+        );
+        assert_eq!(to_log_entries(&[batch(11, 49)], 50), Err(NotABatch(11)));
+        assert_eq!(to_log_entries(&[batch(11, 51)], 50), Err(NotABatch(11)));
+    }
+
+    #[test]
+    fn the_entries_of_a_gap_share_their_data() {
+        let gap = StampedBatch::gap(3, 44, 50, 0).unwrap();
+        let logged = |index| Entry {
+            index: RaftIndex(index),
+            term: Term(1),
+            batch: gap.clone(),
+        };
+        let entries = log_entries_to_raft(vec![logged(10), logged(11), logged(12)]);
+        assert_eq!(entries, [10, 11, 12].map(|index| removed(index, 1, 50)));
+        assert_eq!(entries[0].data.as_ptr(), entries[2].data.as_ptr());
     }
 }

@@ -286,7 +286,10 @@ pub async fn start(
             "the reporter of reassignments",
             cluster::reassignments::report(Arc::clone(&node)),
         ),
-        failures.spawn("the tidying of the data directory", Arc::clone(&node).remove_strays()),
+        failures.spawn(
+            "the tidying of the data directory",
+            Arc::clone(&node).remove_strays(),
+        ),
         failures.spawn("the keeper of the registration", node.stay_registered(info)),
         failures.spawn(
             "the keeper of internal topics",

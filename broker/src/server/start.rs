@@ -30,6 +30,7 @@ use crate::jobs::{self, BrokerCluster, JobsHandle};
 use crate::metrics::sampler;
 use crate::notifier::receivers::Receivers;
 use crate::peers::{Inbox, Limits, Peers, PeersConfig};
+use crate::replication::group::MESSAGE_BYTES_MAX;
 use crate::services::Broker;
 use crate::services::lag_history::LagHistory;
 use crate::shard::core::ShardSettings;
@@ -432,6 +433,7 @@ fn start_shards(
                 producer_expiration_check_interval_ms: config
                     .producer_id_expiration_check_interval_ms,
                 seed: Uuid::new_v4().as_u128() as u64,
+                message_bytes_max: MESSAGE_BYTES_MAX,
                 quotas: Arc::clone(&cluster.quotas),
                 changes: Arc::clone(&cluster.changes),
             };

@@ -10,7 +10,7 @@ use raft::eraftpb::Message;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_storage::StorageError;
 use streamgauge_storage::log::SyncTicket;
-use streamgauge_storage::log::compaction::{CleanedSegment, Compaction, CompactionSettings};
+use streamgauge_storage::log::compaction::{CleanedSegment, Compaction, CompactionSettings, Swap};
 use streamgauge_storage::producer_state::{
     AppendOrigin, ProducerBatch, ProducerEntry, Verification, VerificationGuard,
 };
@@ -222,16 +222,25 @@ pub enum Event {
         settings: CompactionSettings,
         reply: oneshot::Sender<Result<Option<Compaction>, StorageError>>,
     },
-    /// Puts a compacted segment in the place of the old ones. Answers `false` if these are gone.
+    /// Takes the next step to put a compacted segment in the place of the old ones; see
+    /// [`Log::swap_in`]. The segment comes back with the answer, so that the shard does not have to
+    /// close the last handles of large files.
+    ///
+    /// [`Log::swap_in`]: streamgauge_storage::log::Log::swap_in
     SwapIn {
         partition: PartitionId,
         cleaned: Box<CleanedSegment>,
-        reply: oneshot::Sender<Result<bool, StorageError>>,
+        reply: oneshot::Sender<(Box<CleanedSegment>, Result<Swap, StorageError>)>,
     },
     /// The replica's log is compacted up to this offset.
     Compacted {
         partition: PartitionId,
         up_to: i64,
+    },
+    /// Compaction has found damage in the replica's log.
+    Damaged {
+        partition: PartitionId,
+        damage: StorageError,
     },
     /// Moves the log start offset up (`DeleteRecords`); answers with the new one.
     DeleteRecords {

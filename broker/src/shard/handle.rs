@@ -15,7 +15,7 @@ use crate::config::TopicConfig;
 use crate::meters::ShardMeters;
 use crate::replication::membership::Target;
 use streamgauge_storage::StorageError;
-use streamgauge_storage::log::compaction::{CleanedSegment, Compaction, CompactionSettings};
+use streamgauge_storage::log::compaction::{CleanedSegment, Compaction, CompactionSettings, Swap};
 use streamgauge_storage::producer_state::{
     AppendOrigin, ProducerBatch, ProducerEntry, Verification, VerificationGuard,
 };
@@ -213,14 +213,27 @@ impl PartitionHandle {
     }
 
     /// See [`Event::SwapIn`].
-    pub async fn swap_in(&self, cleaned: Box<CleanedSegment>) -> Result<bool, StorageError> {
-        let (reply, answer) = oneshot::channel();
-        self.shard.send(Event::SwapIn {
-            partition: self.id,
-            cleaned,
-            reply,
-        });
-        answer.await.unwrap_or(Ok(false))
+    ///
+    /// Puts the segment in as a whole, and returns whether the old ones were still there. Waits for
+    /// the disk and blocks meanwhile.
+    pub async fn swap_in(&self, mut cleaned: Box<CleanedSegment>) -> Result<bool, StorageError> {
+        loop {
+            let (reply, answer) = oneshot::channel();
+            self.shard.send(Event::SwapIn {
+                partition: self.id,
+                cleaned,
+                reply,
+            });
+            let Ok((returned, swapped)) = answer.await else {
+                return Ok(false);
+            };
+            cleaned = returned;
+            match swapped? {
+                Swap::Sync => cleaned.sync(),
+                Swap::Done => return Ok(true),
+                Swap::Gone => return Ok(false),
+            }
+        }
     }
 
     /// See [`Event::Compacted`].
@@ -228,6 +241,14 @@ impl PartitionHandle {
         self.shard.send(Event::Compacted {
             partition: self.id,
             up_to,
+        });
+    }
+
+    /// See [`Event::Damaged`].
+    pub fn damaged(&self, damage: StorageError) {
+        self.shard.send(Event::Damaged {
+            partition: self.id,
+            damage,
         });
     }
 

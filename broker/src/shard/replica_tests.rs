@@ -33,6 +33,8 @@ pub(super) struct Node {
     pub(super) view: Arc<PartitionView>,
     /// No message comes from this node or reaches it.
     pub(super) is_cut_off: bool,
+    /// The node is cut off after this many more messages with entries.
+    pub(super) appends_left: usize,
 }
 
 pub(super) struct Trio {
@@ -123,6 +125,8 @@ impl Trio {
             for (to, message) in sent {
                 let node = &mut self.nodes[usize::try_from(to).unwrap()];
                 if !node.is_cut_off {
+                    node.appends_left -= usize::from(!message.message.entries.is_empty());
+                    node.is_cut_off = node.appends_left == 0;
                     let messages = vec![message];
                     node.shard.handle(Event::Raft { messages }, self.now_ms);
                     is_quiet = false;
@@ -244,6 +248,7 @@ fn start_node(
         id: opened.id,
         view: opened.view,
         is_cut_off: false,
+        appends_left: usize::MAX,
     }
 }
 
@@ -256,6 +261,7 @@ fn open_shard(disk: Arc<dyn Disk>, directory: &std::path::Path, node: i32) -> Sh
         producer_expiration_ms: 1_000_000,
         producer_expiration_check_interval_ms: 1_000_000,
         seed: 7 + u64::from(node.unsigned_abs()),
+        message_bytes_max: 2_000,
         quotas: Arc::default(),
         changes: Arc::default(),
     };

@@ -3,8 +3,11 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::builder::{assemble, nullable_bytes, put_nullable, put_varint, varint_bytes};
-use super::header::{ATTRIBUTE_DELETE_HORIZON, BatchHeader, NO_TIMESTAMP, TimestampType};
+use super::builder::{assemble, nullable_bytes, put_nullable, put_varint, varint_bytes, write_crc};
+use super::header::{
+    ATTRIBUTE_DELETE_HORIZON, ATTRIBUTE_TRANSACTIONAL, BATCH_HEADER_BYTES, BatchHeader,
+    NO_TIMESTAMP, TimestampType,
+};
 use super::{BatchError, BatchRecords, RecordRef};
 use crate::compression::Compression;
 
@@ -51,6 +54,17 @@ pub fn emptied(header: &BatchHeader) -> Result<Bytes, BatchError> {
         ..*header
     };
     assemble(header, Compression::None, None, &[])
+}
+
+/// The batch as if it had been written outside of a transaction. Once the transaction has ended,
+/// readers then need no marker for it.
+pub fn without_transaction(batch: &[u8]) -> Result<Bytes, BatchError> {
+    let mut header = BatchHeader::parse(batch)?;
+    header.attributes &= !ATTRIBUTE_TRANSACTIONAL;
+    let mut changed = BytesMut::from(batch);
+    changed[..BATCH_HEADER_BYTES].copy_from_slice(&header.to_bytes());
+    write_crc(&mut changed);
+    Ok(changed.freeze())
 }
 
 fn put_record(out: &mut BytesMut, header: &BatchHeader, record: &RecordRef<'_>) {
@@ -117,6 +131,23 @@ mod tests {
                 assert_eq!(header.compression(), Ok(codec));
             }
         }
+    }
+
+    #[test]
+    fn a_batch_without_its_transaction_is_otherwise_the_same() {
+        let builder = BatchBuilder::new().base_offset(100).producer(7, 1, 40);
+        let batch = builder.transactional().record(1_000, Some(b"a"), None);
+        let batch = batch.build().unwrap();
+        let plain = without_transaction(&batch).unwrap();
+        let (before, after) = (
+            BatchRecords::open(&batch, 1 << 20).unwrap(),
+            BatchRecords::open(&plain, 1 << 20).unwrap(),
+        );
+        assert!(before.header().is_transactional() && !after.header().is_transactional());
+        assert_eq!(after.header().verify_crc(&plain[21..]), Ok(()));
+        assert_eq!(after.header().last_sequence(), 40);
+        assert!(before.views().eq(after.views()));
+        assert!(without_transaction(&batch[..50]).is_err());
     }
 
     #[test]

@@ -98,6 +98,10 @@ impl LogReader {
                 break;
             }
         }
+        // While a compacted segment replaces others, and after a crash at that time, two segments
+        // may list the same transaction. Some clients would wait for a second marker.
+        found.sort_unstable_by_key(|aborted| aborted.last_offset);
+        found.dedup_by_key(|aborted| aborted.last_offset);
         Ok(found)
     }
 }

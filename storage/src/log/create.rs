@@ -13,7 +13,7 @@ use crate::epochs::EpochTable;
 use crate::error::StorageError;
 use crate::ids::{RaftIndex, Term};
 use crate::producer_state::ProducerState;
-use crate::segment::{Segment, base_offset_of, file_name, read_whole};
+use crate::segment::{SUFFIXES, Segment, base_offset_of, file_name, read_whole};
 
 /// Kafka's file with the format's version and the topic's id, a line each.
 pub(super) const METADATA_FILE: &str = "partition.metadata";
@@ -181,9 +181,11 @@ pub(super) fn remove_log(
         if name == kept {
             continue;
         }
-        let is_of_log = ["log", "index", "timeindex", "ridx", "snapshot", "txnindex"]
-            .iter()
-            .any(|suffix| base_offset_of(&name, suffix).is_some());
+        let is_of_log = name.ends_with(compaction::ENDING)
+            || SUFFIXES
+                .iter()
+                .chain(&["snapshot"])
+                .any(|suffix| base_offset_of(&name, suffix).is_some());
         let others = [
             super::checkpoints::RECOVERY_POINT_FILE,
             compaction::CHECKPOINT_FILE,

@@ -53,7 +53,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use streamgauge_protocol::batch::StampedBatch;
+use streamgauge_protocol::batch::{GAP_KIND, StampedBatch};
 
 use crate::disk::{Disk, DiskFile};
 use crate::epochs::EpochTable;
@@ -145,7 +145,7 @@ const LOADED_SEGMENTS_MAX: usize = 8;
 
 /// What an entry in a gap counts for where entries are limited by their bytes: about the memory that
 /// it takes on its way to a follower.
-const REMOVED_ENTRY_BYTES: u64 = 256;
+const REMOVED_ENTRY_BYTES: u64 = 128;
 
 /// State that readers and the owner share.
 struct Shared {
@@ -327,6 +327,24 @@ impl Log {
             }
             (segment, None) => segment.next_offset(),
         })
+    }
+
+    /// Whether the last offsets of the log are those of a gap that covers `offset`, too.
+    pub fn ends_in_gap_over(&self, offset: i64) -> Result<bool, StorageError> {
+        let mut places = Places::new(self);
+        let mut index = self.last_index();
+        while index > self.start.index {
+            let (segment, Some(found)) = self.frame_with(index, &mut places)? else {
+                break;
+            };
+            if found.offsets() > 0 {
+                let frame = self.read_frame(&segment, &found.place)?;
+                let is_gap = matches!(frame.internal_payload(), Some((GAP_KIND, _)));
+                return Ok(is_gap && frame.header().base_offset <= offset);
+            }
+            index = RaftIndex(segment.first_index().0 + u64::from(found.entries_before()) - 1);
+        }
+        Ok(false)
     }
 
     /// The frame that holds an entry, and its segment. If the log does not have that entry, the

@@ -39,6 +39,11 @@ impl Found {
         self.place.relative_next_offset.saturating_sub(before)
     }
 
+    /// How many entries the segment has before the frame.
+    pub fn entries_before(&self) -> u32 {
+        self.before.entries
+    }
+
     /// Whether the frame is an entry of its own that never had records.
     pub fn is_without_records(&self) -> bool {
         self.offsets() == 0 && self.place.entries - self.before.entries == 1
@@ -210,7 +215,8 @@ impl Log {
         let epochs = self.epochs.since(segment.first_index());
         // Load the sparse index while the checksums of its old files are known.
         segment.with_index(|_| ());
-        if segment.write_index_files(epochs, &places).is_err() {
+        // The names of a pinned segment's files are another segment's.
+        if segment.is_pinned() || segment.write_index_files(epochs, &places).is_err() {
             segment.set_resident_places(places.clone());
         }
         Ok(places)

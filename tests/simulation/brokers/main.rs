@@ -119,9 +119,11 @@ fn whatever_fails_promises_are_kept() {
             });
         }
     });
-    println!(
-        "{seeds} seeds: {:?}",
-        sum.into_inner().expect("no run has failed")
+    let sum = sum.into_inner().expect("no run has failed");
+    println!("{seeds} seeds: {sum:?}");
+    assert!(
+        seeds < 20 || sum.compactions > seeds,
+        "compaction hardly ran"
     );
 }
 

@@ -194,6 +194,8 @@ impl Node {
             producer_expiration_ms: config.producer_id_expiration_ms,
             producer_expiration_check_interval_ms: 5_000,
             seed,
+            // Gaps are larger, so that followers get them in parts.
+            message_bytes_max: 20_000,
             quotas: Arc::clone(&cluster.quotas),
             changes: Arc::clone(&cluster.changes),
         };

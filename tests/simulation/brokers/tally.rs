@@ -13,6 +13,8 @@ pub struct Tally {
     pub snapshots: u64,
     /// How often a running broker had missed metadata that the log no longer held.
     pub jumps: u64,
+    /// Compactions of logs since the brokers last started.
+    pub compactions: u64,
     pub topics: u64,
     pub generations: u64,
     pub commits: u64,
@@ -31,13 +33,14 @@ impl Tally {
         }
     }
 
-    fn counts(&mut self) -> [&mut u64; 13] {
+    fn counts(&mut self) -> [&mut u64; 14] {
         [
             &mut self.starts,
             &mut self.damaged,
             &mut self.controllers,
             &mut self.snapshots,
             &mut self.jumps,
+            &mut self.compactions,
             &mut self.topics,
             &mut self.generations,
             &mut self.commits,

@@ -79,8 +79,9 @@ dead_letter: {{ topic: orders-bad }}
     }
 
     /// The ends of the windows to which the orders of one key belong, each with its orders' sums.
-    /// The orders are in the order of their times.
-    fn windows(self, orders: &[&Order]) -> BTreeMap<i64, Sums> {
+    /// The orders are in the order of their times. `was_reported` tells of a session that ends then
+    /// whether it was reported before the next one began at the same time.
+    fn windows(self, orders: &[&Order], was_reported: impl Fn(i64) -> bool) -> BTreeMap<i64, Sums> {
         let mut windows: BTreeMap<i64, Sums> = BTreeMap::new();
         let mut add = |end_ms: i64, order: &Order| {
             let (count, sum) = windows.entry(end_ms).or_default();
@@ -91,7 +92,10 @@ dead_letter: {{ topic: orders-bad }}
             Kind::Tumbling => (SIZE_MS, SIZE_MS),
             Kind::Hopping => (SIZE_MS, EVERY_MS),
             Kind::Session => {
-                let close = |left: &&Order, right: &&Order| right.time_ms - left.time_ms <= GAP_MS;
+                let close = |left: &&Order, right: &&Order| {
+                    let end_ms = left.time_ms + GAP_MS;
+                    right.time_ms < end_ms || right.time_ms == end_ms && !was_reported(end_ms)
+                };
                 for session in orders.chunk_by(close) {
                     let end_ms = session.last().map_or(0, |last| last.time_ms) + GAP_MS;
                     session.iter().for_each(|order| add(end_ms, order));
@@ -176,21 +180,33 @@ pub fn result(json: &str, timestamp_ms: i64) -> Option<(Window, Sums)> {
 
 /// The expected results for these orders. Windows that nothing has closed are left out.
 pub fn expected(kind: Kind, orders: &[Order]) -> BTreeMap<Window, Sums> {
-    windows_of(kind, orders.iter().filter(|order| order.key != CLOSING))
+    let orders = orders.iter().filter(|order| order.key != CLOSING);
+    windows_of(kind, orders, |_, _| false)
 }
 
-/// The expected results for these orders by the times at which they were stored.
-pub fn expected_as_stored(kind: Kind, orders: &[(Order, i64)]) -> BTreeMap<Window, Sums> {
+/// The expected results for these orders by the times at which they were stored. `found` are the
+/// results that there are.
+///
+/// An order that is stored exactly when a session ends still belongs to that session, unless the
+/// session has been reported. Both are right, as in Flink, and `found` says which it was.
+pub fn expected_as_stored(
+    kind: Kind,
+    orders: &[(Order, i64)],
+    found: &BTreeMap<Window, Sums>,
+) -> BTreeMap<Window, Sums> {
     let as_stored = orders.iter().map(|(order, stored_ms)| Order {
         time_ms: *stored_ms,
         ..order.clone()
     });
-    windows_of(kind, &as_stored.collect::<Vec<_>>())
+    let as_stored: Vec<_> = as_stored.collect();
+    let was_reported = |key: &str, end_ms| found.contains_key(&(end_ms, key.to_owned()));
+    windows_of(kind, &as_stored, was_reported)
 }
 
 fn windows_of<'a>(
     kind: Kind,
     orders: impl IntoIterator<Item = &'a Order>,
+    was_reported: impl Fn(&str, i64) -> bool,
 ) -> BTreeMap<Window, Sums> {
     let mut keys: BTreeMap<&str, Vec<&Order>> = BTreeMap::new();
     for order in orders {
@@ -199,7 +215,7 @@ fn windows_of<'a>(
     let mut windows = BTreeMap::new();
     for (key, mut orders) in keys {
         orders.sort_by_key(|order| order.time_ms);
-        for (end_ms, sums) in kind.windows(&orders) {
+        for (end_ms, sums) in kind.windows(&orders, |end_ms| was_reported(key, end_ms)) {
             windows.insert((end_ms, key.to_owned()), sums);
         }
     }

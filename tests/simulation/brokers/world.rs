@@ -261,6 +261,10 @@ impl World {
             world.everybody.is_done()
         });
         self.check_end();
+        let compactions = self
+            .brokers()
+            .map(|broker| broker.cleaner.meters.runs.get());
+        self.tally.compactions = compactions.sum();
         // All promises must also survive a loss of power on all nodes.
         for node in 0..self.nodes.len() {
             self.restart(node, true);
@@ -332,10 +336,12 @@ impl World {
             panic!("{violation}");
         }
         let expected = windows::expected(self.windows, &orders);
-        let expected_as_stored = windows::expected_as_stored(self.windows, &stored);
         self.until("all windows have results", |world| {
+            let as_stored = world.results(windows::STORED).into_iter().collect();
+            let expected_as_stored =
+                windows::expected_as_stored(world.windows, &stored, &as_stored);
             world.results(windows::DERIVED).len() >= expected.len()
-                && world.results(windows::STORED).len() >= expected_as_stored.len()
+                && as_stored.len() >= expected_as_stored.len()
         });
         // Wait for results that should not come.
         for _ in 0..300 {
@@ -343,6 +349,8 @@ impl World {
         }
         // Leadership may be on its way to preferred leaders.
         self.until("all partitions are led", |world| world.unled().is_none());
+        let as_stored = self.results(windows::STORED).into_iter().collect();
+        let expected_as_stored = windows::expected_as_stored(self.windows, &stored, &as_stored);
         for (topic, expected) in [
             (windows::DERIVED, &expected),
             (windows::STORED, &expected_as_stored),

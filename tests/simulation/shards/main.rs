@@ -103,6 +103,7 @@ fn whatever_fails_promises_are_kept() {
         });
     }
     println!("{seeds} seeds: {sum:?}");
+    assert!(seeds < 50 || sum.compacted > seeds, "compaction hardly ran");
 }
 
 /// Repeats one short history, and cuts the power at each operation of the disk in turn.

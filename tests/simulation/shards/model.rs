@@ -11,7 +11,8 @@ use streamgauge::shard::event::{
 };
 use streamgauge::shard::view::{PartitionKey, PartitionView};
 use streamgauge_protocol::batch::{
-    BatchHeader, BatchIter, BatchRecords, TimestampType, TransactionMarker, TransactionResult,
+    BatchHeader, BatchIter, BatchRecords, RecordRef, TimestampType, TransactionMarker,
+    TransactionResult,
 };
 use streamgauge_storage::producer_state::Verification;
 use tokio::sync::oneshot;
@@ -84,6 +85,18 @@ impl Producer {
             "x".repeat(padding)
         )
     }
+
+    /// Like [`Self::next_value`], for a record that deletes a key.
+    pub fn next_deletion(&mut self) -> String {
+        self.next_value(0) + DELETION
+    }
+}
+
+/// What the values of records end in that delete a key.
+const DELETION: &str = "-";
+
+pub fn is_deletion(value: &str) -> bool {
+    value.ends_with(DELETION)
 }
 
 /// An append that waits for its answer.
@@ -127,6 +140,8 @@ pub struct Topic {
     pub deleted_before: i64,
     /// Values that were acknowledged or served: every reader must get the same ones.
     expected: BTreeMap<i64, String>,
+    /// By the offset of the marker: whether the transaction was committed.
+    ends: BTreeMap<i64, bool>,
     /// The highest positions that a leader of the highest epoch has shown. Later leaders must not
     /// fall behind them.
     high_watermark_min: i64,
@@ -159,6 +174,7 @@ impl Topic {
             bounds: Vec::new(),
             deleted_before: 0,
             expected: BTreeMap::new(),
+            ends: BTreeMap::new(),
             high_watermark_min: 0,
             log_start_min: 0,
             leader_epoch_max: -1,
@@ -445,9 +461,8 @@ impl Topic {
                 let records = BatchRecords::open(&batch, 1 << 20).expect("a batch that opens");
                 for record in records.iter() {
                     let record = record.expect("a record that reads");
-                    let value = String::from_utf8_lossy(record.value.unwrap_or_default());
                     if record.offset >= start {
-                        found.insert(record.offset, value.into_owned());
+                        found.insert(record.offset, text_of(&record));
                     }
                 }
             }
@@ -458,6 +473,7 @@ impl Topic {
             offset = read.next_offset;
         }
         transactions.check(topic, node, &view, start, stable);
+        self.ends.extend(transactions.ends);
         let is_compacted = self.config.cleanup_policy.compact;
         if let Some((last, _)) = found.last_key_value() {
             assert!(*last < end, "topic {topic}: {last} served above {end}");
@@ -487,17 +503,49 @@ impl Topic {
         let promised_end = if leads { self.promised_end } else { end };
         for (offset, value) in self.expected.range(start..promised_end.max(start)) {
             let there = found.get(offset);
-            // A follower may not have the newer record yet for which its leader has dropped others.
-            let may_be_gone = is_compacted
-                && there.is_none()
-                && (!leads || transactions.is_superseded(value, *offset, stable, &found));
+            let may_be_gone = || self.may_be_gone(*offset, value, &found);
             assert!(
-                there == Some(value) || may_be_gone,
+                there == Some(value) || is_compacted && there.is_none() && may_be_gone(),
                 "topic {topic}, node {node}: promised at {offset} and not there: {value}, {there:?}"
             );
         }
         self.expected.extend(found);
         self.expected = self.expected.split_off(&self.log_start_min);
+    }
+
+    /// Whether compaction may have removed a record. A follower may not have the newer record yet for
+    /// which its leader has dropped this one.
+    fn may_be_gone(&self, offset: i64, value: &str, found: &BTreeMap<i64, String>) -> bool {
+        let key = key_of(value);
+        let newer = self.expected.range(offset + 1..);
+        let mut newer = newer.chain(found.range(offset + 1..));
+        value.starts_with('m')
+            || is_deletion(value)
+            || self.is_committed(offset, value) == Some(false)
+            || newer.any(|(offset, other)| {
+                !other.starts_with('m')
+                    && key_of(other) == key
+                    && self.is_committed(*offset, other) == Some(true)
+            })
+    }
+
+    /// Whether a record counts; `None` while that is not decided.
+    fn is_committed(&self, offset: i64, value: &str) -> Option<bool> {
+        match is_transactional(value) {
+            true => self.ends.range(offset..).next().map(|(_, end)| *end),
+            false => Some(true),
+        }
+    }
+
+    /// The newest committed value of each key, from all records that there ever were.
+    fn expected_table(&self, start: i64, end: i64) -> BTreeMap<String, String> {
+        let mut table = BTreeMap::new();
+        for (offset, value) in self.expected.range(start..end) {
+            if !value.starts_with('m') && self.is_committed(*offset, value) == Some(true) {
+                put_into(&mut table, value);
+            }
+        }
+        table
     }
 
     /// Checks the state after all faults have ended: every request has an answer, and all replicas
@@ -530,7 +578,7 @@ impl Topic {
         }
         if self.config.cleanup_policy.compact {
             // Each replica compacts its own log, but all must come to the same table.
-            let expected = table(led);
+            let expected = self.expected_table(led.log_start_offset(), led.last_stable_offset());
             for (node, view) in &views {
                 let table = table(view);
                 assert_eq!(
@@ -579,7 +627,21 @@ fn is_transactional(value: &str) -> bool {
     value.starts_with("3/")
 }
 
-/// The newest committed value of each key.
+/// The text of a record. One that deletes a key has it in a header.
+fn text_of(record: &RecordRef<'_>) -> String {
+    let mut headers = record.headers;
+    let header = || headers.next()?.ok()?.value;
+    String::from_utf8_lossy(record.value.or_else(header).unwrap_or_default()).into_owned()
+}
+
+fn put_into(table: &mut BTreeMap<String, String>, value: &str) {
+    match is_deletion(value) {
+        true => table.remove(&key_of(value)),
+        false => table.insert(key_of(value), value.to_owned()),
+    };
+}
+
+/// The newest committed value of each key, as a reader from the start finds it.
 fn table(view: &PartitionView) -> BTreeMap<String, String> {
     let (mut table, mut offset) = (BTreeMap::new(), view.log_start_offset());
     let end = view.last_stable_offset();
@@ -601,9 +663,8 @@ fn table(view: &PartitionView) -> BTreeMap<String, String> {
             }
             let records = BatchRecords::open(&batch, 1 << 20).expect("a batch that opens");
             for record in records.iter().map_while(Result::ok) {
-                let value = String::from_utf8_lossy(record.value.unwrap_or_default());
                 if record.offset >= view.log_start_offset() {
-                    table.insert(key_of(&value), value.into_owned());
+                    put_into(&mut table, &text_of(&record));
                 }
             }
         }
@@ -619,6 +680,8 @@ struct Transactions {
     open: HashMap<i64, i64>,
     /// Producer, first offset, and offset of the marker.
     aborted: Vec<(i64, i64, i64)>,
+    /// Offsets of the markers, and whether they commit.
+    ends: Vec<(i64, bool)>,
 }
 
 impl Transactions {
@@ -632,37 +695,14 @@ impl Transactions {
             return;
         }
         let marker = TransactionMarker::of_batch(batch).expect("a marker");
+        let is_commit = marker.result == TransactionResult::Commit;
+        self.ends.push((header.base_offset, is_commit));
         if let Some(first) = self.open.remove(&header.producer_id)
-            && marker.result == TransactionResult::Abort
+            && !is_commit
         {
             let last = header.base_offset;
             self.aborted.push((header.producer_id, first, last));
         }
-    }
-
-    /// Whether compaction may have removed a record: there is a newer one of its key. The records of
-    /// aborted transactions may go, too, but it is not known any more which these were.
-    fn is_superseded(
-        &self,
-        value: &str,
-        offset: i64,
-        stable: i64,
-        found: &BTreeMap<i64, String>,
-    ) -> bool {
-        let key = key_of(value);
-        let is_aborted = |offset: &i64| {
-            let mut aborted = self.aborted.iter();
-            aborted.any(|(_, first, last)| (*first..=*last).contains(offset))
-        };
-        is_transactional(value)
-            || value.starts_with('m')
-            || found
-                .range(offset + 1..stable.max(offset + 1))
-                .any(|(newer, value)| {
-                    !value.starts_with('m')
-                        && key_of(value) == key
-                        && !(is_transactional(value) && is_aborted(newer))
-                })
     }
 
     /// Checks that no transaction below the last stable offset is open, and that readers are told

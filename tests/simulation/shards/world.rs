@@ -18,18 +18,21 @@ use streamgauge::shard::event::{
     Acks, Append, AppendError, Effect, Event, GroupMessage, OpenPartition, PartitionId,
 };
 use streamgauge::shard::view::PartitionKey;
-use streamgauge_protocol::batch::{BatchBuilder, TransactionMarker, TransactionResult};
+use streamgauge_protocol::batch::{BatchBuilder, Header, TransactionMarker, TransactionResult};
 use streamgauge_storage::StorageError;
 use streamgauge_storage::disk::Disk;
 use streamgauge_storage::disk::sim::{Faults, SimDisk};
-use streamgauge_storage::log::compaction::{Compaction, CompactionSettings, Step};
+use streamgauge_storage::log::compaction::{
+    CleanedSegment, Compaction, CompactionSettings, Step, Swap,
+};
 use streamgauge_storage::log::{Log, SyncTicket};
 use streamgauge_storage::producer_state::{AppendOrigin, Verification};
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
 use crate::model::{
-    Batch, BatchKind, Deletion, OpenTransaction, Producer, Promise, Topic, key_of, marker_value,
+    Batch, BatchKind, Deletion, OpenTransaction, Producer, Promise, Topic, is_deletion, key_of,
+    marker_value,
 };
 use crate::moves::some_nodes;
 use streamgauge_tests::random::Random;
@@ -39,6 +42,12 @@ const IN_FLIGHT_MAX: usize = 3;
 
 /// The number of the topic that is compacted.
 const COMPACTED: usize = 4;
+
+/// How long that topic keeps deletions.
+const DELETE_RETENTION_MS: i64 = 2_000;
+
+/// So few bytes that entries which follow each other mostly come in several messages.
+const MESSAGE_BYTES_MAX: u64 = 2_000;
 
 /// A fault of the disk that has not been repaired yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,6 +70,8 @@ pub struct Node {
     sync_failed: bool,
     /// The compaction of a topic's log that is under way.
     compacting: Option<(PartitionId, Compaction)>,
+    /// A new segment of it that is not quite in the log yet.
+    swapping: Option<Box<CleanedSegment>>,
     /// Number of ticks since the node was cut off from all others.
     cut_off_ticks: u64,
     /// The node needs a restart, because a new replica could not be opened, or because writes
@@ -128,6 +139,7 @@ impl World {
                 syncing: None,
                 sync_failed: false,
                 compacting: None,
+                swapping: None,
                 must_restart: false,
                 cut_off_ticks: 0,
             })
@@ -190,7 +202,10 @@ impl World {
                     ms: 700,
                 }
             }
-            COMPACTED => config.cleanup_policy.compact = true,
+            COMPACTED => {
+                config.cleanup_policy.compact = true;
+                config.segment_bytes /= 2;
+            }
             _ => {}
         }
         let key = PartitionKey {
@@ -237,6 +252,7 @@ impl World {
             producer_expiration_ms: i64::MAX / 4,
             producer_expiration_check_interval_ms: 500,
             seed: self.random.number(),
+            message_bytes_max: MESSAGE_BYTES_MAX,
             quotas: Arc::new(quotas),
             changes: Arc::default(),
         };
@@ -342,7 +358,7 @@ impl World {
         let state = &mut self.nodes[node];
         state.shard = None;
         // A process that is killed removes no files.
-        std::mem::forget(state.compacting.take());
+        std::mem::forget((state.compacting.take(), state.swapping.take()));
         state.syncing = None;
         self.collect();
         if power_failure {
@@ -553,7 +569,14 @@ impl World {
             self.bound_time(number);
         }
         if self.random.one_in(3) {
-            self.compact(node);
+            for _ in 0..self.random.below(8) {
+                self.compact(node);
+            }
+            // More records than in other topics, so that compaction has something to do.
+            match self.random.one_in(8) {
+                true => self.retry(COMPACTED),
+                false => self.produce(COMPACTED),
+            }
         }
         match self.random.below(100) {
             0..45 => self.produce(number),
@@ -776,7 +799,13 @@ impl World {
             (None, 1) => Acks::Leader,
             _ => Acks::All,
         };
-        let values: Vec<String> = (0..records).map(|_| producer.next_value(padding)).collect();
+        let is_table = number == COMPACTED;
+        let values: Vec<String> = (0..records)
+            .map(|_| match is_table && self.random.one_in(10) {
+                true => producer.next_deletion(),
+                false => producer.next_value(padding),
+            })
+            .collect();
         let mut builder = BatchBuilder::new();
         let mut kind = BatchKind::Plain;
         if let Some(id) = producer.id {
@@ -796,9 +825,17 @@ impl World {
         }
         let timestamp = self.now_ms;
         for value in &values {
-            let key = (number == COMPACTED).then(|| key_of(value));
+            let key = is_table.then(|| key_of(value));
             let key = key.as_ref().map(String::as_bytes);
-            builder = builder.record(timestamp, key, Some(value.as_bytes()));
+            let text = Some(value.as_bytes());
+            let header = Header {
+                key: "deletion",
+                value: text,
+            };
+            builder = match is_deletion(value) {
+                true => builder.record_with_headers(timestamp, key, None, &[header]),
+                false => builder.record(timestamp, key, text),
+            };
         }
         let bytes = builder.build().expect("a batch of valid records");
         let batch = Arc::new(Batch {
@@ -955,20 +992,19 @@ impl World {
     /// Goes on with the compaction of the node's replica, as a cleaner does, or begins one.
     pub fn compact(&mut self, node: usize) {
         if let Some((partition, mut compaction)) = self.nodes[node].compacting.take() {
+            if let Some(mut cleaned) = self.nodes[node].swapping.take() {
+                cleaned.sync();
+                if self.swap_in(node, partition, cleaned) {
+                    self.nodes[node].compacting = Some((partition, compaction));
+                }
+                return;
+            }
             match compaction.step() {
                 Ok(Step::Worked(_)) => {}
                 Ok(Step::Cleaned(cleaned)) => {
-                    let (reply, mut swapped) = oneshot::channel();
-                    let event = Event::SwapIn {
-                        partition,
-                        cleaned,
-                        reply,
-                    };
-                    self.handle(node, event);
-                    if !matches!(swapped.try_recv(), Ok(Ok(true))) {
+                    if !self.swap_in(node, partition, cleaned) {
                         return;
                     }
-                    self.compacted += 1;
                 }
                 Ok(Step::Done(outcome)) => {
                     let up_to = outcome.compacted_to;
@@ -988,10 +1024,11 @@ impl World {
         let Some(partition) = self.topics[COMPACTED].id(node) else {
             return;
         };
+        // The model has to know everything that there ever was.
+        self.topics[COMPACTED].check_reads();
         let (reply, mut begun) = oneshot::channel();
         let settings = CompactionSettings {
-            // Deletions are tested with the storage.
-            delete_retention_ms: i64::MAX / 4,
+            delete_retention_ms: DELETE_RETENTION_MS,
             lag_ms_min: 0,
             key_bytes_max: 1_000,
             load_factor: 0.9,
@@ -1006,6 +1043,28 @@ impl World {
         if let Ok(Ok(Some(compaction))) = begun.try_recv() {
             self.nodes[node].compacting = Some((partition, compaction));
         }
+    }
+
+    /// Returns whether the compaction goes on.
+    fn swap_in(
+        &mut self,
+        node: usize,
+        partition: PartitionId,
+        cleaned: Box<CleanedSegment>,
+    ) -> bool {
+        let (reply, mut swapped) = oneshot::channel();
+        let event = Event::SwapIn {
+            partition,
+            cleaned,
+            reply,
+        };
+        self.handle(node, event);
+        match swapped.try_recv() {
+            Ok((cleaned, Ok(Swap::Sync))) => self.nodes[node].swapping = Some(cleaned),
+            Ok((_, Ok(Swap::Done))) => self.compacted += 1,
+            Ok((_, Ok(Swap::Gone) | Err(_))) | Err(_) => return false,
+        }
+        true
     }
 
     /// Deletes the topic, and creates another one with the same name.

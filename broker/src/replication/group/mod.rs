@@ -25,6 +25,7 @@ use super::raft_logger;
 use super::start_here::{StartHere, StartHereError};
 
 mod assignment;
+mod compaction;
 mod election;
 mod members;
 mod pace;
@@ -45,6 +46,9 @@ const HEARTBEAT_TICKS: usize = 3;
 
 /// Messages with entries that may be in flight to one member.
 const INFLIGHT_MESSAGES_MAX: usize = 128;
+
+/// A message to a member has entries of at most this many bytes, or one entry.
+pub const MESSAGE_BYTES_MAX: u64 = 1024 * 1024;
 
 /// Recovery searches the log for membership changes in pieces of this many entries.
 const STUBS_AT_ONCE_MAX: u64 = 4096;
@@ -161,6 +165,8 @@ pub struct RaftGroup {
     /// The last assignment that this replica is known to survive; `None` if no assignment can
     /// remove it. See [`assignment`].
     lasts_through: Option<u64>,
+    /// See [`compaction`].
+    compacted_by_all: i64,
     rest: rest::Rest,
     pace: pace::Pace,
 }
@@ -241,7 +247,7 @@ impl RaftGroup {
             election_tick: ELECTION_TICKS,
             heartbeat_tick: HEARTBEAT_TICKS,
             applied: hard_state.commit,
-            max_size_per_msg: 1024 * 1024,
+            max_size_per_msg: MESSAGE_BYTES_MAX,
             max_inflight_msgs: INFLIGHT_MESSAGES_MAX,
             check_quorum: true,
             pre_vote: true,
@@ -279,11 +285,17 @@ impl RaftGroup {
             target: Target::default(),
             step_under_way: None,
             lasts_through: None,
+            compacted_by_all: 0,
             rest: rest::Rest::default(),
             pace: pace::Pace::default(),
         };
         group.draw_election_timeout();
         Ok(group)
+    }
+
+    /// Sets how many bytes of entries a message to a member may have.
+    pub fn limit_messages(&mut self, bytes_max: u64) {
+        self.raw.raft.max_msg_size = bytes_max;
     }
 
     /// Advances the group's clock by [`TICK_MS`].
@@ -328,6 +340,7 @@ impl RaftGroup {
         if self.is_of_another_replica(&mut message) {
             return Ok(());
         }
+        let compacted_to = self.take_compacted(&mut message);
         let last = self.raw.raft.raft_log.last_index();
         let (kind, from, term) = (message.get_msg_type(), message.from, message.term);
         let mark = self.take_mark(&mut message);
@@ -365,6 +378,9 @@ impl RaftGroup {
                 self.changed();
                 if self.is_leader() {
                     self.followers.heard(from, self.ticks);
+                    if let Some(offset) = compacted_to.filter(|_| term == self.raw.raft.term) {
+                        self.followers.compacted(from, offset);
+                    }
                 }
                 self.heard_of_rest(from, term, mark);
                 Ok(())

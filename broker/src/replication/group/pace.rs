@@ -8,6 +8,7 @@ use std::sync::Arc;
 use raft::eraftpb::{Message, MessageType};
 
 use super::super::broker_id;
+use super::super::log_storage::{InternalKind, internal_kind};
 use super::super::throttle::{ReplicationQuotas, Sides};
 use super::{INFLIGHT_MESSAGES_MAX, RaftGroup};
 use crate::config::ThrottledReplicas;
@@ -177,6 +178,10 @@ fn entry_bytes(message: &Message) -> u64 {
     message
         .entries
         .iter()
-        .map(|entry| (entry.data.len() + entry.context.len()) as u64)
+        .map(|entry| match internal_kind(entry) {
+            // These travel together in a few bytes. But a message must not count as empty.
+            Some(InternalKind::Removed) => 1,
+            _ => (entry.data.len() + entry.context.len()) as u64,
+        })
         .sum()
 }

@@ -4,7 +4,9 @@ use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeV2, Entry as RaftEntry, EntryType, Message, Snapshot};
 use streamgauge_storage::{RaftIndex, Term};
 
-use super::super::log_storage::{InternalKind, internal_kind, to_log_entries};
+use super::super::log_storage::{
+    InternalKind, NotABatch, first_offset, internal_kind, to_log_entries,
+};
 use super::super::membership::Membership;
 use super::super::start_here::StartHere;
 use super::{GroupError, Progress, RaftGroup, Replicated};
@@ -49,6 +51,8 @@ impl RaftGroup {
         self.mark_messages(&mut after_sync);
         self.stamp_messages(&mut progress.messages);
         self.stamp_messages(&mut after_sync);
+        self.tell_compacted(&mut progress.messages);
+        self.tell_compacted(&mut after_sync);
         if ready.snapshot().get_metadata().index > 0 {
             let start = self.start_anew(ready.snapshot(), now_ms)?;
             progress.membership_changed = true;
@@ -149,6 +153,12 @@ impl RaftGroup {
         let log = self.log_mut();
         if first <= log.last_index().0 {
             log.truncate_from(RaftIndex(first))?;
+        }
+        if let Some(offset) = entries.iter().find_map(first_offset)
+            && offset < log.next_offset()
+            && !log.ends_in_gap_over(offset)?
+        {
+            return Err(NotABatch(first).into());
         }
         let frames = to_log_entries(entries, log.next_offset())?;
         log.append(&frames, now_ms)?;

@@ -10,6 +10,8 @@
 //!           context │ entries: count, entry … │ snapshot, if flagged
 //! entry     kind u8 │ term u64 │ index u64 │ context length u32 │ data length u32 │ context │
 //!           data, unless it is record data
+//! gap       kind u8 = 0x40 │ term u64 │ first index u64 │ count u32 │ data, 8 bytes: stands for at
+//!           least two entries that compaction has removed, and that differ only in their index
 //! snapshot  flags u8 │ [index │ term, if it has metadata] │ [voters │ learners │ outgoing voters │
 //!           next learners, if it has a conf state: count, id …] │ data
 //! data      the record data of all entries, one after the other
@@ -34,7 +36,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use raft::eraftpb::{
     ConfState, Entry, EntryType, Message, MessageType, Snapshot, SnapshotMetadata,
 };
-use streamgauge_protocol::batch::BATCH_PREFIX_BYTES;
+use streamgauge_protocol::batch::{BATCH_PREFIX_BYTES, GAP_KIND};
 
 #[cfg(test)]
 mod tests;
@@ -50,6 +52,11 @@ const SNAPSHOT_AUTO_LEAVE: u8 = 4;
 
 const ENTRY_SYNC_LOG: u8 = 0x80;
 const ENTRY_FIXED_BYTES: usize = 1 + 8 + 8 + 4 + 4;
+
+const GAP: u8 = 0x40;
+const GAP_DATA_BYTES: usize = 8;
+/// A message has at most this many entries in gaps, since its reader makes memory for each of them.
+const GAP_ENTRIES_MAX: usize = 64 * 1024;
 
 /// Three fixed bytes and thirteen numbers of at least one byte: eleven fields, the context's length
 /// and the count of entries.
@@ -83,6 +90,10 @@ pub enum WireError {
     Local(MessageType),
     #[error("raft entry kind {0} is not known")]
     UnknownEntry(u8),
+    #[error("{0} entries are too many for the gaps of one message, or too few for one gap")]
+    Gap(usize),
+    #[error("a gap is in two parts")]
+    SplitGap,
     #[error("flags {0:#04x} are not known")]
     Flags(u8),
     #[error("{0} is not a number in its shortest form")]
@@ -104,7 +115,22 @@ pub fn check(message: &Message) -> Result<(), WireError> {
         length_u32("an entry's context", entry.context.len())?;
         length_u32("an entry's data", entry.data.len())?;
     }
-    Ok(())
+    let gaps = message.entries.chunk_by(is_same_gap).map(<[Entry]>::len);
+    match gaps.filter(|entries| *entries > 1).sum::<usize>() {
+        0..=GAP_ENTRIES_MAX => Ok(()),
+        entries => Err(WireError::Gap(entries)),
+    }
+}
+
+/// Whether two neighbours are removed entries that differ only in their index.
+fn is_same_gap(entry: &Entry, next: &Entry) -> bool {
+    entry.context[..] == [GAP_KIND]
+        && entry.data.len() == GAP_DATA_BYTES
+        && entry.entry_type == EntryType::EntryNormal
+        && !entry.sync_log
+        && entry.index.checked_add(1) == Some(next.index)
+        && (next.entry_type, next.term, next.sync_log) == (entry.entry_type, entry.term, false)
+        && (&next.context, &next.data) == (&entry.context, &entry.data)
 }
 
 fn check_travels(message_type: MessageType) -> Result<(), WireError> {
@@ -235,9 +261,13 @@ pub fn encode_parts(message: &Message, out: &mut Encoded) -> Result<(), WireErro
         put_varint(head, number);
     }
     put_sized(head, &message.context);
-    put_varint(head, message.entries.len() as u64);
-    for entry in message.entries.iter() {
-        put_entry(head, data, entry);
+    let items = || message.entries.chunk_by(is_same_gap);
+    put_varint(head, items().count() as u64);
+    for item in items() {
+        match item {
+            [entry] => put_entry(head, data, entry),
+            gap => put_gap(head, gap),
+        }
     }
     if let Some(snapshot) = message.snapshot.as_ref() {
         put_snapshot(head, snapshot);
@@ -262,6 +292,18 @@ fn put_entry(head: &mut BytesMut, data: &mut Vec<Bytes>, entry: &Entry) {
     } else {
         head.put_slice(&entry.data);
     }
+}
+
+fn put_gap(head: &mut BytesMut, entries: &[Entry]) {
+    let Some(first) = entries.first() else {
+        return;
+    };
+    head.put_u8(GAP);
+    head.put_u64(first.term);
+    head.put_u64(first.index);
+    // The count has been checked.
+    head.put_u32(entries.len() as u32);
+    head.put_slice(&first.data);
 }
 
 fn put_snapshot(head: &mut BytesMut, snapshot: &Snapshot) {
@@ -328,9 +370,19 @@ pub fn decode_parts(head: &mut Bytes, data: &mut Bytes) -> Result<Message, WireE
         ..Message::default()
     };
     let count = get_count(head, ENTRY_FIXED_BYTES, "entries")?;
-    let mut entries = Vec::with_capacity(count);
+    let mut entries: Vec<Entry> = Vec::with_capacity(count);
+    let mut in_gaps = 0;
     for _ in 0..count {
-        entries.push(get_entry(head, data)?);
+        let next = entries.len();
+        match head.first() {
+            Some(&GAP) => in_gaps += get_gap(head, &mut entries, GAP_ENTRIES_MAX - in_gaps)?,
+            _ => entries.push(get_entry(head, data)?),
+        }
+        if let Some([last, next]) = entries.get(next.saturating_sub(1)..=next)
+            && is_same_gap(last, next)
+        {
+            return Err(WireError::SplitGap);
+        }
     }
     message.entries = entries.into();
     if flags & FLAG_SNAPSHOT != 0 {
@@ -375,6 +427,38 @@ fn get_entry(head: &mut Bytes, data: &mut Bytes) -> Result<Entry, WireError> {
         sync_log: kind & ENTRY_SYNC_LOG != 0,
         ..Entry::default()
     })
+}
+
+/// Adds the entries of a gap, and returns how many these are.
+fn get_gap(
+    head: &mut Bytes,
+    entries: &mut Vec<Entry>,
+    entries_max: usize,
+) -> Result<usize, WireError> {
+    let short = |_| WireError::Short("gap");
+    get_u8(head, "gap")?;
+    let term = head.try_get_u64().map_err(short)?;
+    let first = head.try_get_u64().map_err(short)?;
+    let count = head.try_get_u32().map_err(short)?;
+    let data = take(head, GAP_DATA_BYTES as u64, "gap")?;
+    let entries_count = count as usize;
+    let end = first.checked_add(u64::from(count));
+    let end = end.ok_or(WireError::Number("a gap's index"))?;
+    if !(2..=entries_max).contains(&entries_count) {
+        return Err(WireError::Gap(entries_count));
+    }
+    let entry = Entry {
+        term,
+        context: Bytes::from_static(&[GAP_KIND]),
+        // A copy does not hold on to the whole message.
+        data: Bytes::copy_from_slice(&data),
+        ..Entry::default()
+    };
+    entries.extend((first..end).map(|index| Entry {
+        index,
+        ..entry.clone()
+    }));
+    Ok(entries_count)
 }
 
 fn get_snapshot(head: &mut Bytes) -> Result<Snapshot, WireError> {

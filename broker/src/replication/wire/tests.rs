@@ -62,6 +62,25 @@ fn entry() -> impl Strategy<Value = Entry> {
     )
 }
 
+/// Removed entries that follow each other, as compaction leaves them.
+fn gap() -> impl Strategy<Value = Vec<Entry>> {
+    let first = prop_oneof![1u64..4, any::<u64>()];
+    (first, 1..6u64, 1..3u64, 0..2u8).prop_map(|(first, count, term, data)| {
+        let indexes = first..first.saturating_add(count);
+        indexes.map(|index| removed(index, term, data)).collect()
+    })
+}
+
+fn removed(index: u64, term: u64, data: u8) -> Entry {
+    Entry {
+        index,
+        term,
+        context: Bytes::from_static(&[GAP_KIND]),
+        data: vec![data; GAP_DATA_BYTES].into(),
+        ..Entry::default()
+    }
+}
+
 fn conf_state() -> impl Strategy<Value = ConfState> {
     let ids = || prop::collection::vec(number(), 0..4);
     (ids(), ids(), ids(), ids(), any::<bool>()).prop_map(
@@ -98,7 +117,10 @@ fn message() -> impl Strategy<Value = Message> {
     let answers = (number(), any::<bool>(), number(), number(), any::<i64>());
     let parts = (
         some_bytes(),
-        prop::collection::vec(entry(), 0..5),
+        prop::collection::vec(
+            prop_oneof![entry().prop_map(|entry| vec![entry]), gap()],
+            0..5,
+        ),
         prop::option::of(snapshot()),
     );
     (ends, positions, answers, parts).prop_map(|(ends, positions, answers, parts)| Message {
@@ -116,7 +138,7 @@ fn message() -> impl Strategy<Value = Message> {
         deprecated_priority: answers.3,
         priority: answers.4,
         context: parts.0,
-        entries: parts.1.into(),
+        entries: parts.1.concat().into(),
         snapshot: parts.2.into(),
         ..Message::default()
     })
@@ -226,6 +248,28 @@ fn what_has_no_checksum_of_its_own_lies_in_the_head() {
         assert_eq!(pieces.len(), 1);
         assert_eq!(decode(joined(&pieces)), Ok(message));
     }
+}
+
+#[test]
+fn the_entries_of_a_gap_travel_as_one() {
+    let gap = |count: usize| {
+        (1..=count as u64)
+            .map(|index| removed(index, 1, 7))
+            .collect()
+    };
+    let message = append_of(gap(GAP_ENTRIES_MAX));
+    let bytes = encoded(&message);
+    assert_eq!(bytes.len(), 4 + HEAD_BYTES_MIN + 29);
+    assert_eq!(decode(bytes.clone()), Ok(message));
+
+    let too_many = append_of(gap(GAP_ENTRIES_MAX + 1));
+    let refused = WireError::Gap(GAP_ENTRIES_MAX + 1);
+    assert_eq!(encode(&too_many), Err(refused.clone()));
+    let mut bytes = bytes.to_vec();
+    let count_place = 4 + HEAD_BYTES_MIN + 1 + 8 + 8;
+    bytes[count_place..count_place + 4]
+        .copy_from_slice(&(GAP_ENTRIES_MAX as u32 + 1).to_be_bytes());
+    assert_eq!(decode(bytes.into()), Err(refused));
 }
 
 #[test]

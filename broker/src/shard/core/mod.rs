@@ -13,6 +13,7 @@ use raft::eraftpb::{ConfState, HardState, Message};
 use streamgauge_storage::StorageError;
 use streamgauge_storage::disk::Disk;
 use streamgauge_storage::hard_state::{GroupKey, HardStates, SavedState};
+use streamgauge_storage::log::compaction::Swap;
 use streamgauge_storage::log::{Log, LogStart, SyncCover, SyncTicket};
 
 mod clock;
@@ -50,6 +51,8 @@ pub struct ShardSettings {
     /// Determines the election timeouts of the shard's groups and the shard's first epoch. Must be
     /// a different one after each start.
     pub seed: u64,
+    /// How many bytes of entries a message to another replica may have.
+    pub message_bytes_max: u64,
     /// Shared by all shards of the broker.
     pub quotas: Arc<ReplicationQuotas>,
     /// One for all shards of the broker.
@@ -188,19 +191,26 @@ impl Shard {
             }
             Event::SwapIn {
                 partition,
-                cleaned,
+                mut cleaned,
                 reply,
             } => {
                 let swapped = match self.partition(partition) {
-                    Some(partition) => partition.swap_in(*cleaned),
-                    None => Ok(false),
+                    Some(partition) => partition.swap_in(&mut cleaned),
+                    None => Ok(Swap::Gone),
                 };
-                drop(reply.send(swapped));
+                drop(reply.send((cleaned, swapped)));
+                self.note_end(partition);
             }
             Event::Compacted { partition, up_to } => {
                 if let Some(partition) = self.partition(partition) {
                     partition.note_compaction(up_to);
                 }
+            }
+            Event::Damaged { partition, damage } => {
+                if let Some(partition) = self.partition(partition) {
+                    partition.take_damage(damage);
+                }
+                self.note_end(partition);
             }
             Event::DeleteRecords {
                 partition,
@@ -529,6 +539,7 @@ impl Shard {
             }
             partition.aim_at(target);
             partition.take_quotas(Arc::clone(&self.settings.quotas));
+            partition.limit_messages(self.settings.message_bytes_max);
             self.by_key.insert(key, id);
             let view = Arc::clone(&partition.view);
             let has_peers = partition.has_peers();

@@ -6,10 +6,11 @@ use std::sync::Arc;
 use streamgauge_storage::StorageError;
 use streamgauge_storage::log::Log;
 use streamgauge_storage::log::compaction::{
-    Bounds, CleanedSegment, Compaction, CompactionSettings,
+    Bounds, CleanedSegment, Compaction, CompactionSettings, Swap,
 };
 
 use super::{Life, Partition};
+use crate::replication::group::GroupError;
 
 impl Partition {
     pub fn begin_compaction(
@@ -24,14 +25,15 @@ impl Partition {
             offset_limit: self.view.last_stable_offset(),
             committed: group.committed(),
             producers: self.producers.last_batches(),
+            deletions_to: group.compacted_by_all(),
             now_ms,
         };
         group.log().begin_compaction(settings, bounds)
     }
 
-    pub fn swap_in(&mut self, cleaned: CleanedSegment) -> Result<bool, StorageError> {
+    pub fn swap_in(&mut self, cleaned: &mut CleanedSegment) -> Result<Swap, StorageError> {
         let Some(log) = self.log_mut() else {
-            return Ok(false);
+            return Ok(Swap::Gone);
         };
         let swapped = log.swap_in(cleaned);
         if let Err(error) = &swapped
@@ -42,12 +44,22 @@ impl Partition {
         swapped
     }
 
+    /// The replica must be replaced, unless it is the only one: it could come to lead, and pass the
+    /// damage on.
+    pub fn take_damage(&mut self, damage: StorageError) {
+        if let Life::Running(group) = &self.life
+            && !group.membership().is_sole_voter(self.raft_id)
+        {
+            self.fail_damaged(&GroupError::Unreadable(damage));
+        }
+    }
+
     pub fn note_compaction(&mut self, up_to: i64) {
         let topic = Arc::clone(&self.topic);
         if let Some(log) = self.log_mut()
             && let Err(error) = log.note_compaction(up_to)
         {
-            // The next compaction reads more than it need.
+            // The next compaction reads more than it needs.
             tracing::warn!(%topic, %error, "how far the log is compacted could not be noted");
         }
     }

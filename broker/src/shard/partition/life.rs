@@ -137,6 +137,7 @@ impl Partition {
                     group.may_be_removed();
                 }
                 group.aim_at(self.target.clone());
+                group.limit_messages(self.message_bytes_max);
                 // Whether the disk takes writes again shows when the term's first entry is written.
                 let committed = group.committed();
                 self.next_offset = group.log().next_offset();

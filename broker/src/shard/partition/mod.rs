@@ -25,7 +25,7 @@ use super::event::{AppendError, Appended, DeleteRecordsError, EpochEnd, Held, Re
 use super::view::PartitionView;
 use crate::config::{Flush, TopicConfig};
 use crate::replication::broker_id;
-use crate::replication::group::{GroupError, Parts, RaftGroup, Throttle};
+use crate::replication::group::{GroupError, MESSAGE_BYTES_MAX, Parts, RaftGroup, Throttle};
 use crate::replication::hibernation::{Mark, Reliance};
 use crate::replication::membership::Target;
 use crate::replication::throttle::ReplicationQuotas;
@@ -119,6 +119,7 @@ pub struct Partition {
     /// The replica has left its group without a word; see [`Self::take_ended`].
     has_ended: bool,
     quotas: Arc<ReplicationQuotas>,
+    message_bytes_max: u64,
 }
 
 impl Partition {
@@ -168,6 +169,7 @@ impl Partition {
             snapshot_offset,
             has_ended: false,
             quotas: Arc::default(),
+            message_bytes_max: MESSAGE_BYTES_MAX,
         };
         // Publish the committed records now: readers see them even if the disk is full and the
         // term's first entry cannot be written.
@@ -187,6 +189,14 @@ impl Partition {
     pub fn take_quotas(&mut self, quotas: Arc<ReplicationQuotas>) {
         self.quotas = quotas;
         self.throttle();
+    }
+
+    /// Sets how many bytes of entries a message to another replica may have.
+    pub fn limit_messages(&mut self, bytes_max: u64) {
+        self.message_bytes_max = bytes_max;
+        if let Life::Running(group) = &mut self.life {
+            group.limit_messages(bytes_max);
+        }
     }
 
     fn throttle(&mut self) {

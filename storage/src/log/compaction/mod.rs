@@ -4,7 +4,8 @@
 //! first notes the newest offset of each key in the part that has not been compacted yet. Then it
 //! writes the segments anew, from the log's first on, and merges small neighbours. The log's owner
 //! swaps each finished segment in ([`Log::swap_in`]), one after the other: a deletion must not go
-//! before the records that it deletes.
+//! before the records that it deletes. Whoever compacts does the syncs for that, so that the owner
+//! does not wait for the disk.
 //!
 //! Offsets and Raft indexes never change. A batch that loses some of its records still covers the
 //! same offsets. Where whole entries go, one frame stands for all neighbours of the same term, a gap
@@ -30,7 +31,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use streamgauge_protocol::batch::BatchError;
+use streamgauge_protocol::batch::{BATCH_PREFIX_BYTES, BatchError};
 
 use super::append::{ENTRIES_MAX, RELATIVE_OFFSET_MAX};
 use super::{Log, LogReader, Shared};
@@ -47,7 +48,7 @@ use rewrite::Rewrite;
 use rules::Rules;
 pub use rules::{InternalFate, InternalRule};
 pub(super) use swap::{CHECKPOINT_FILE, read_checkpoint};
-pub use swap::{CleanedSegment, Dirt};
+pub use swap::{CleanedSegment, Dirt, Swap};
 
 /// What the names of files end in that are not swapped in yet.
 pub(super) const ENDING: &str = ".cleaned";
@@ -76,6 +77,9 @@ pub struct Bounds {
     pub offset_limit: i64,
     pub committed: RaftIndex,
     pub producers: HashMap<i64, LastBatch>,
+    /// All replicas have compacted their logs up to here, this one included. Later deletions and
+    /// markers stay.
+    pub deletions_to: i64,
     pub now_ms: i64,
 }
 
@@ -83,7 +87,7 @@ pub struct Bounds {
 pub enum Step {
     /// This many bytes were read and written.
     Worked(usize),
-    /// Swap this segment in before the next step.
+    /// Swap this segment in before the next step; see [`Log::swap_in`].
     Cleaned(Box<CleanedSegment>),
     /// All is swapped in. Pass the offset to [`Log::note_compaction`].
     Done(Outcome),
@@ -112,6 +116,8 @@ pub struct Compaction {
     /// The segments to compact, from the log's first on. Those that have been written anew are taken
     /// out, so that their files can go.
     segments: Vec<Arc<Segment>>,
+    /// The base offset of the first segment.
+    start: i64,
     /// The offset up to which the log was compacted before.
     dirty_from: i64,
     rules: Rules,
@@ -214,19 +220,13 @@ impl Log {
             segment_bytes: self.config.segment_bytes,
             index_interval_bytes: self.config.index_interval_bytes,
             segments,
+            start,
             dirty_from,
-            rules: Rules::new(
-                keys,
-                dirty_from.max(start),
-                bounds.now_ms,
-                settings.delete_retention_ms,
-                settings.internal,
-                bounds.producers,
-            ),
             phase: Phase::Begun {
                 segment: first_dirty,
                 offset_limit: bounds.offset_limit,
             },
+            rules: Rules::new(keys, dirty_from.max(start), settings, bounds),
             outcome: Outcome::default(),
         }))
     }
@@ -239,6 +239,21 @@ impl Compaction {
         if !self.files.are_open() {
             return Ok(Step::Gone);
         }
+        match self.go_on() {
+            Err(_) if self.has_lost_files() => Ok(Step::Gone),
+            stepped => stepped,
+        }
+    }
+
+    /// Whether files went away that the compaction needs. Neither retention nor the removal of the
+    /// log waits for it.
+    fn has_lost_files(&self) -> bool {
+        let segments = self.shared.segments.load();
+        let first = segments.first().map(|first| first.base_offset());
+        !self.files.are_open() || first.is_none_or(|first| first > self.start)
+    }
+
+    fn go_on(&mut self) -> Result<Step, StorageError> {
         match &mut self.phase {
             Phase::Begun {
                 segment,
@@ -264,10 +279,9 @@ impl Compaction {
     }
 
     fn learn_of_aborted(&mut self, offset_limit: i64) -> Result<(), StorageError> {
-        let start = self.segments.first().map_or(0, |first| first.base_offset());
         let reader = LogReader::new(Arc::clone(&self.shared));
         let aborted = reader
-            .aborted_transactions(start, offset_limit)
+            .aborted_transactions(self.start, offset_limit)
             .map_err(|error| {
                 let directory = &self.files.directory;
                 StorageError::io(
@@ -286,7 +300,6 @@ impl Compaction {
             return Ok(Step::Worked(0));
         };
         self.shared.touch(&segment);
-        let failed = |error| StorageError::io("read", &segment.path("log"), error);
         let relative = u32::try_from(self.dirty_from - segment.base_offset()).unwrap_or(0);
         let from = match from {
             0 => u64::from(segment.with_index(|index| index.position_before(relative))),
@@ -295,7 +308,8 @@ impl Compaction {
         let mut frames = Frames::new(&segment, from, usize::MAX);
         let mut bytes = 0;
         while bytes < STEP_BYTES {
-            let Some(frame) = frames.next().map_err(failed)? else {
+            let next = frames.next().map_err(|error| unread(&segment, error))?;
+            let Some(frame) = next else {
                 self.phase = Phase::Noting {
                     segment: number + 1,
                     position: 0,
@@ -344,7 +358,7 @@ impl Compaction {
             self.phase = Phase::Rewriting { rewrite };
             return Ok(Step::Worked(0));
         };
-        let bytes = rewrite.go_on(&mut self.rules, &self.epochs, &self.shared)?;
+        let bytes = rewrite.go_on(&self.rules, &self.epochs, &self.shared)?;
         if bytes > 0 {
             let rewrite = Some(rewrite);
             self.phase = Phase::Rewriting { rewrite };
@@ -376,11 +390,35 @@ impl Compaction {
     }
 }
 
-/// The error for a frame whose records cannot be read or compressed.
+/// The error for a sealed segment whose next frame was not read.
+fn unread(segment: &Segment, error: io::Error) -> StorageError {
+    match error.kind() {
+        io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => {
+            StorageError::Corrupt(Corruption {
+                file: segment.path("log"),
+                position: 0,
+                reason: error.to_string(),
+            })
+        }
+        _ => StorageError::io("read", &segment.path("log"), error),
+    }
+}
+
+/// The error for a frame whose records cannot be read or compressed. If the frame is as it was
+/// written, all replicas have it like that, and it is no damage.
 fn unreadable(segment: &Segment, frame: &Frame, error: &BatchError) -> StorageError {
-    StorageError::Corrupt(Corruption {
-        file: segment.path("log"),
-        position: frame.position,
-        reason: error.to_string(),
-    })
+    let bytes = frame.bytes();
+    let body = bytes.get(BATCH_PREFIX_BYTES..).unwrap_or_default();
+    let (path, position) = (segment.path("log"), frame.position);
+    match frame.header.verify_crc(body) {
+        Ok(()) => StorageError::NotCompacted {
+            path,
+            reason: format!("the batch at position {position}: {error}"),
+        },
+        Err(damage) => StorageError::Corrupt(Corruption {
+            file: path,
+            position,
+            reason: damage.to_string(),
+        }),
+    }
 }

@@ -1,7 +1,7 @@
 //! Writes what is left of some neighbouring segments as one new segment.
 
-use std::io::IoSlice;
-use std::sync::Arc;
+use std::io::{self, IoSlice};
+use std::sync::{Arc, PoisonError};
 
 use streamgauge_protocol::batch::{
     BATCH_HEADER_BYTES, BATCH_PREFIX_BYTES, BatchHeader, GAP_KIND, StampedBatch,
@@ -10,16 +10,16 @@ use streamgauge_protocol::batch::{
 use super::super::Shared;
 use super::super::append::{frame_of, push_place};
 use super::rules::{Left, Rules};
-use super::swap::CleanedSegment;
-use super::{ENDING, Files, STEP_BYTES, unreadable};
+use super::swap::{CleanedSegment, Stage};
+use super::{ENDING, Files, STEP_BYTES, unread, unreadable};
 use crate::aborted::{AbortedIndex, AbortedTransaction};
 use crate::disk::DiskFile;
-use crate::epochs::EpochTable;
+use crate::epochs::{EpochEntry, EpochTable};
 use crate::error::{Corruption, StorageError};
 use crate::frames::{Frame, Frames};
 use crate::ids::{RaftIndex, Term};
 use crate::raft_index::{FramePlace, SegmentSummary};
-use crate::segment::{AppendedFrame, NO_TIMESTAMP, Segment, file_name};
+use crate::segment::{AppendedFrame, NO_TIMESTAMP, SUFFIXES, Segment, file_name};
 
 /// A new segment that is being written.
 pub(super) struct Rewrite {
@@ -54,13 +54,20 @@ struct Gap {
 
 /// Removes the new files, unless they have been swapped in.
 pub(super) struct Unfinished {
-    files: Files,
+    pub files: Files,
     base_offset: i64,
 }
 
 impl Drop for Unfinished {
     fn drop(&mut self) {
-        for suffix in ["log", "index", "timeindex", "ridx", "txnindex"] {
+        let is_open = &self.files.is_open;
+        let is_open = is_open.lock().unwrap_or_else(PoisonError::into_inner);
+        if !*is_open {
+            // The directory is gone, or another log is there now. That one has removed these files,
+            // and may have made others of the same name.
+            return;
+        }
+        for suffix in SUFFIXES {
             let name = file_name(self.base_offset, &format!("{suffix}{ENDING}"));
             // What remains after an error is removed when the log is opened.
             drop(
@@ -126,7 +133,7 @@ impl Rewrite {
     /// Reads on for a bounded time. Returns how many bytes were read and written: 0 at the end.
     pub fn go_on(
         &mut self,
-        rules: &mut Rules,
+        rules: &Rules,
         epochs: &EpochTable,
         shared: &Shared,
     ) -> Result<usize, StorageError> {
@@ -136,7 +143,7 @@ impl Rewrite {
             let failed = |error| StorageError::io("read", &segment.path("log"), error);
             let aborted = segment.aborted_entries().map_err(failed)?;
             let mut frames = Frames::new(&segment, self.position, usize::MAX);
-            while let Some(frame) = frames.next().map_err(failed)? {
+            while let Some(frame) = frames.next().map_err(|error| unread(&segment, error))? {
                 self.check(&segment, &frame, epochs)?;
                 self.take(&segment, &frame, rules, &aborted)?;
                 self.position = frame.position + frame.size() as u64;
@@ -182,7 +189,7 @@ impl Rewrite {
         &mut self,
         segment: &Segment,
         frame: &Frame,
-        rules: &mut Rules,
+        rules: &Rules,
         aborted: &[AbortedTransaction],
     ) -> Result<(), StorageError> {
         let (header, bytes) = (&frame.header, frame.bytes());
@@ -274,8 +281,10 @@ impl Rewrite {
     }
 
     fn failure(&self, reason: &str) -> StorageError {
-        let path = self.segment.path("log");
-        StorageError::Raft(format!("{} cannot be compacted: {reason}", path.display()))
+        StorageError::NotCompacted {
+            path: self.segment.path("log"),
+            reason: reason.to_owned(),
+        }
     }
 
     /// Writes what is gathered and returns how many bytes that were.
@@ -305,30 +314,52 @@ impl Rewrite {
         if !self.has_changed {
             return Ok(None);
         }
-        let path = |suffix: &str| self.segment.path(&format!("{suffix}{ENDING}"));
-        let failed = |error| StorageError::io("write", &path("log"), error);
+        let path = self.segment.path(&format!("log{ENDING}"));
+        let failed = |error| StorageError::io("write", &path, error);
         self.file.sync_data().map_err(failed)?;
         let mut wrote = epochs.since(self.segment.first_index()).to_vec();
         wrote.retain(|epoch| epoch.first_index < self.next_index);
-        self.segment
-            .write_index_files_as(ENDING, &wrote, &self.places)
-            .map_err(failed)?;
         let aborted = AbortedIndex::merged(std::mem::take(&mut self.aborted));
-        let has_aborted = aborted
-            .save(&*self.files.files.disk, &path("txnindex"))
-            .map_err(failed)?;
+        let has_aborted = self.write_small_files(&wrote, &aborted).map_err(failed)?;
         self.segment.share_aborted(Arc::new(aborted));
-        // Readers may hold the old segments for a while, and their files go.
-        for old in &self.source {
-            old.pin().map_err(failed)?;
-        }
+        self.pin().map_err(failed)?;
         self.segment.seal();
         Ok(Some(CleanedSegment {
             segment: Arc::new(self.segment),
             replaced: self.source,
             has_aborted,
-            _files: self.files,
+            stage: Stage::Written,
+            unsynced: None,
+            files: self.files,
         }))
+    }
+
+    /// Returns whether there are aborted transactions.
+    fn write_small_files(&self, epochs: &[EpochEntry], aborted: &AbortedIndex) -> io::Result<bool> {
+        let files = &self.files.files;
+        // Held, so that nobody removes the directory while files are made in it.
+        let is_open = files.is_open.lock().unwrap_or_else(PoisonError::into_inner);
+        if !*is_open {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        self.segment
+            .write_index_files_as(ENDING, epochs, &self.places)?;
+        let path = self.segment.path(&format!("txnindex{ENDING}"));
+        aborted.save(&*files.disk, &path)
+    }
+
+    /// Readers may hold the old segments for a while, and their files go. Those of the new one are
+    /// about to be renamed.
+    fn pin(&self) -> io::Result<()> {
+        let pinned = self
+            .source
+            .iter()
+            .try_for_each(|old| old.pin(""))
+            .and_then(|()| self.segment.pin(ENDING));
+        if pinned.is_err() {
+            self.source.iter().for_each(|old| old.unpin());
+        }
+        pinned
     }
 }
 

@@ -1,25 +1,33 @@
 //! What stays of each frame: the rules of Kafka's `Cleaner`.
 //!
 //! - A record stays if it is the newest of its key. Records without a key go.
-//! - A deletion (a record without a value) and the marker of a transaction that has no records left
-//!   stay for `delete.retention.ms` after they were first compacted. The batch's header says when
-//!   that time ends. So a reader that begins at the start hears of a deletion if it is not slower.
-//! - Records of aborted transactions go at once.
+//! - Records of aborted transactions go at once. A batch of a committed transaction becomes a batch
+//!   outside of transactions, so that nobody needs the marker to know its end.
+//! - Deletions (records without a value) and markers stay for `delete.retention.ms` after they were
+//!   first compacted. The batch's header says when that time ends. So a reader that begins at the
+//!   start hears of a deletion if it is not slower. They also stay until all replicas have compacted
+//!   their logs past them ([`Bounds::deletions_to`]): any other replica could still have what they
+//!   end, and keep it for ever.
 //! - The last batch of each known producer stays, maybe without records: whoever knows the producer
 //!   from the log alone still tells duplicates from new batches.
 //! - The last frame with a time stays, too, maybe without records. A new leader goes on from there
 //!   if the topic has append times.
+//! - The last batch stays, maybe without records, since clients read only up to the last batch that
+//!   they get.
+//!
+//! [`Bounds::deletions_to`]: super::Bounds::deletions_to
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 
 use bytes::Bytes;
-use streamgauge_protocol::batch::retain::{emptied, retain};
+use streamgauge_protocol::batch::retain::{emptied, retain, without_transaction};
 use streamgauge_protocol::batch::validate::UNPACK_BYTES_MAX;
 use streamgauge_protocol::batch::{
     BATCH_HEADER_BYTES, BatchError, BatchHeader, BatchRecords, GAP_KIND, RecordRef,
 };
 
 use super::keys::Keys;
+use super::{Bounds, CompactionSettings};
 use crate::aborted::AbortedTransaction;
 use crate::producer_state::LastBatch;
 
@@ -53,39 +61,38 @@ pub struct Rules {
     pub keys: Keys,
     /// The keys of all records below this offset are known. Later records stay.
     pub known_to: i64,
-    pub now_ms: i64,
-    pub delete_retention_ms: i64,
-    pub internal: InternalRule,
-    pub producers: HashMap<i64, LastBatch>,
+    now_ms: i64,
+    delete_retention_ms: i64,
+    internal: InternalRule,
+    producers: HashMap<i64, LastBatch>,
+    /// Deletions and markers from this offset on stay.
+    deletions_to: i64,
     /// First and last offset of each aborted transaction, by producer.
     aborted: HashMap<i64, Vec<(i64, i64)>>,
-    /// Producers of which a batch was seen since their last marker.
-    in_transaction: HashSet<i64>,
+    /// The offset of each producer's last marker in the part that was not compacted before.
+    ended: HashMap<i64, i64>,
     /// The last known frame with a time.
     last_time: Option<FrameId>,
+    /// The last known frame that takes offsets.
+    last_batch: Option<FrameId>,
     /// Whether a whole batch has been noted.
     has_keys: bool,
 }
 
 impl Rules {
-    pub fn new(
-        keys: Keys,
-        known_to: i64,
-        now_ms: i64,
-        delete_retention_ms: i64,
-        internal: InternalRule,
-        producers: HashMap<i64, LastBatch>,
-    ) -> Self {
+    pub fn new(keys: Keys, known_to: i64, settings: &CompactionSettings, bounds: Bounds) -> Self {
         Self {
             keys,
             known_to,
-            now_ms,
-            delete_retention_ms,
-            internal,
-            producers,
+            now_ms: bounds.now_ms,
+            delete_retention_ms: settings.delete_retention_ms,
+            internal: settings.internal,
+            producers: bounds.producers,
+            deletions_to: bounds.deletions_to,
             aborted: HashMap::new(),
-            in_transaction: HashSet::new(),
+            ended: HashMap::new(),
             last_time: None,
+            last_batch: None,
             has_keys: false,
         }
     }
@@ -124,23 +131,29 @@ impl Rules {
                 }
             }
             self.has_keys = true;
+        } else if header.is_control() {
+            self.ended.insert(header.producer_id, header.base_offset);
         }
         if !header.is_internal() {
             self.last_time = Some(id);
+            self.last_batch = Some(id);
         }
         self.known_to = self.known_to.max(header.next_offset());
         Ok(true)
     }
 
-    /// Decides on a frame. Frames come in the order of the log, from its first on.
+    /// Decides on a frame.
     pub fn judge(
-        &mut self,
+        &self,
         id: FrameId,
         header: &BatchHeader,
         batch: &Bytes,
     ) -> Result<Left, BatchError> {
-        let is_last_time =
-            self.last_time.is_none_or(|last| last == id) || header.base_offset >= self.known_to;
+        if header.base_offset >= self.known_to {
+            return Ok(Left::All);
+        }
+        let is_it = |last: Option<FrameId>| last.is_none_or(|last| last == id);
+        let is_last_time = is_it(self.last_time);
         if header.is_internal() {
             return Ok(match self.fate(batch) {
                 InternalFate::Stays => Left::All,
@@ -148,7 +161,7 @@ impl Rules {
                 InternalFate::SaysTime | InternalFate::Goes => Left::Nothing,
             });
         }
-        let must_stay = is_last_time || self.is_last_of_producer(header);
+        let must_stay = is_last_time || is_it(self.last_batch) || self.is_last_of_producer(header);
         match header.is_control() {
             true => self.judge_marker(header, batch, must_stay),
             false => self.judge_records(header, batch, must_stay),
@@ -167,35 +180,54 @@ impl Rules {
     }
 
     fn judge_marker(
-        &mut self,
+        &self,
         header: &BatchHeader,
         batch: &Bytes,
         must_stay: bool,
     ) -> Result<Left, BatchError> {
-        // A transaction without its marker would seem to be open.
-        if self.in_transaction.remove(&header.producer_id) {
-            return Ok(Left::All);
-        }
         if !header.has_delete_horizon() {
             let records = BatchRecords::open(batch, UNPACK_BYTES_MAX)?;
             let is_kept = vec![true; records.iter().count()];
             return retain(&records, Some(self.horizon_ms()), &is_kept).map(Left::Part);
         }
-        Ok(match must_stay || self.now_ms < header.base_timestamp {
+        Ok(match must_stay || !self.may_expire(header) {
             true => Left::All,
             false => Left::Nothing,
         })
     }
 
+    /// Whether the deletions or the marker in a batch may go.
+    fn may_expire(&self, header: &BatchHeader) -> bool {
+        header.has_delete_horizon()
+            && self.now_ms >= header.base_timestamp
+            && header.next_offset() <= self.deletions_to
+    }
+
     fn judge_records(
-        &mut self,
+        &self,
         header: &BatchHeader,
         batch: &Bytes,
         must_stay: bool,
     ) -> Result<Left, BatchError> {
-        if header.is_transactional() {
-            self.in_transaction.insert(header.producer_id);
+        let left = self.judge_keys(header, batch, must_stay)?;
+        let has_ended = |marker: &i64| *marker > header.base_offset;
+        if !header.is_transactional() || !self.ended.get(&header.producer_id).is_some_and(has_ended)
+        {
+            return Ok(left);
         }
+        Ok(match left {
+            Left::All => Left::Part(without_transaction(batch)?),
+            Left::Part(part) => Left::Part(without_transaction(&part)?),
+            Left::Nothing => Left::Nothing,
+        })
+    }
+
+    fn judge_keys(
+        &self,
+        header: &BatchHeader,
+        batch: &Bytes,
+        must_stay: bool,
+    ) -> Result<Left, BatchError> {
         if header.records_count == 0 {
             return Ok(match must_stay {
                 true => Left::All,
@@ -204,7 +236,7 @@ impl Rules {
         }
         let records = BatchRecords::open(batch, UNPACK_BYTES_MAX)?;
         let is_aborted = self.is_aborted(header);
-        let deletions_stay = !header.has_delete_horizon() || self.now_ms < header.base_timestamp;
+        let deletions_stay = !self.may_expire(header);
         let (mut is_kept, mut has_deletion) = (Vec::new(), false);
         for record in records.iter() {
             let record = record?;
@@ -227,9 +259,6 @@ impl Rules {
     }
 
     fn stays(&self, record: &RecordRef<'_>, deletions_stay: bool) -> bool {
-        if record.offset >= self.known_to {
-            return true;
-        }
         let Some(key) = record.key else {
             return false;
         };

@@ -1,27 +1,62 @@
 //! What the owner of a log does for its compaction, and how much there is to compact.
 
+use std::io;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::super::checkpoints::{checked, with_checksum};
-use super::super::recovery::first_timestamp;
 use super::super::{Log, LogReader};
 use super::ENDING;
 use super::rewrite::Unfinished;
 use crate::disk::Disk;
 use crate::error::StorageError;
-use crate::segment::{NO_TIMESTAMP, Segment, read_whole};
+use crate::segment::{Segment, read_whole};
 
 pub const CHECKPOINT_FILE: &str = "compaction-checkpoint";
 
-/// A new segment that is to take the place of old ones. Its files are removed if it is dropped.
+/// A new segment that is to take the place of old ones. Its files are removed if it is dropped
+/// before that.
 pub struct CleanedSegment {
     pub(super) segment: Arc<Segment>,
+    /// Once the new segment is in, these hold the last handles of files that are removed. To drop
+    /// them can take the disk a while.
     pub(super) replaced: Vec<Arc<Segment>>,
     pub(super) has_aborted: bool,
-    pub(super) _files: Unfinished,
+    pub(super) stage: Stage,
+    /// The failure of the last sync.
+    pub(super) unsynced: Option<io::Error>,
+    pub(super) files: Unfinished,
+}
+
+/// How far a new segment has come. Between two stages, the directory is synced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Stage {
+    /// All its files are written.
+    Written,
+    /// No file of the old segments can be taken for a part of the new one.
+    Prepared,
+    /// Readers get the new segment.
+    In,
+}
+
+/// What [`Log::swap_in`] has come to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Swap {
+    /// Call [`CleanedSegment::sync`], and then [`Log::swap_in`] once more.
+    Sync,
+    Done,
+    /// The old segments are not all there any more. The compaction has to begin anew.
+    Gone,
+}
+
+impl CleanedSegment {
+    /// Syncs the log's directory, on any thread.
+    pub fn sync(&mut self) {
+        let files = &self.files.files;
+        self.unsynced = files.disk.sync_dir(&files.directory).err();
+    }
 }
 
 /// How much of a log has not been compacted yet.
@@ -62,7 +97,8 @@ impl LogReader {
         dirt
     }
 
-    /// The time of the first batch that could be compacted and is not. Reads files.
+    /// The earliest time with which a segment begins that could be compacted and is not. Reads a
+    /// segment's file the first time that it is asked.
     pub fn dirty_since(&self, offset_limit: i64) -> Result<Option<i64>, StorageError> {
         let compacted_to = self.compacted_to();
         let mut earliest = None;
@@ -70,12 +106,16 @@ impl LogReader {
             if segment.next_offset() <= compacted_to {
                 continue;
             }
-            self.shared.touch(&segment);
-            let first = first_timestamp(&segment)
-                .map_err(|error| StorageError::io("read", &segment.path("log"), error))?;
-            if let Some(first) = first.filter(|first| *first != NO_TIMESTAMP) {
-                earliest = Some(earliest.map_or(first, |earliest: i64| earliest.min(first)));
-            }
+            let first = match segment.known_first_time() {
+                Some(known) => known,
+                None => {
+                    self.shared.touch(&segment);
+                    segment
+                        .find_first_time()
+                        .map_err(|error| StorageError::io("read", &segment.path("log"), error))?
+                }
+            };
+            earliest = earliest.into_iter().chain(first).min();
         }
         Ok(earliest)
     }
@@ -103,73 +143,98 @@ impl LogReader {
 }
 
 impl Log {
-    /// Puts a new segment in the place of the old ones. Returns `false` if these are not all there
-    /// any more; the compaction has to begin anew then.
-    ///
-    /// After a crash, the log has either the old segments or the new one.
-    pub fn swap_in(&mut self, cleaned: CleanedSegment) -> Result<bool, StorageError> {
-        let prepared = self.prepare_swap(&cleaned);
-        let Ok(Some(place)) = prepared else {
-            cleaned.replaced.iter().for_each(|old| old.unpin());
-            return prepared.map(|_| false);
-        };
-        self.finish_swap(&cleaned, place)?;
-        Ok(true)
+    /// The offset up to which the log has been compacted.
+    pub fn compacted_to(&self) -> i64 {
+        self.shared.compacted_to.load(Ordering::Acquire)
     }
 
-    /// Finds the old segments and makes sure that nothing of them will be taken for a part of the
-    /// new one.
-    fn prepare_swap(
-        &mut self,
-        cleaned: &CleanedSegment,
-    ) -> Result<Option<Range<usize>>, StorageError> {
+    /// Takes the next step to put a new segment in the place of the old ones. Nothing here waits for
+    /// the disk.
+    ///
+    /// After a crash, the log has either the old segments or the new one.
+    pub fn swap_in(&mut self, cleaned: &mut CleanedSegment) -> Result<Swap, StorageError> {
+        if !Arc::ptr_eq(&self.compactions.0, &cleaned.files.files.is_open) {
+            // The log has been replaced by an empty one since.
+            return Ok(Swap::Gone);
+        }
+        let swapped = match cleaned.stage {
+            Stage::Written => self.prepare_swap(cleaned),
+            Stage::Prepared => self.put_in(cleaned),
+            Stage::In => return self.finish_swap(cleaned),
+        };
+        if !matches!(swapped, Ok(Swap::Sync)) {
+            cleaned.replaced.iter().for_each(|old| old.unpin());
+        }
+        swapped
+    }
+
+    /// Makes sure that nothing of the old segments will be taken for a part of the new one.
+    fn prepare_swap(&self, cleaned: &mut CleanedSegment) -> Result<Swap, StorageError> {
         if self.failed {
             return Err(StorageError::Failed);
         }
-        let Some(place) = place_of(&cleaned.replaced, &self.shared.segments.load()) else {
-            return Ok(None);
+        let new = &cleaned.segment;
+        let Some(first) = cleaned.replaced.first() else {
+            return Ok(Swap::Gone);
+        };
+        if place_of(&cleaned.replaced, &self.shared.segments.load()).is_none() {
+            return Ok(Swap::Gone);
+        }
+        // The new list of aborted transactions fits the old log, too: what it lacks has neither
+        // records nor a marker any more. The old list does not fit the new log, since clients wait
+        // for the marker of each transaction in it.
+        match cleaned.has_aborted {
+            true => self.take_over(new, "txnindex")?,
+            false => self.remove_if_there(&new.path("txnindex"))?,
+        }
+        first.share_aborted(new.aborted());
+        // The old entry index could fit the new file by chance.
+        self.remove_if_there(&new.path("ridx"))?;
+        cleaned.stage = Stage::Prepared;
+        Ok(Swap::Sync)
+    }
+
+    fn put_in(&mut self, cleaned: &mut CleanedSegment) -> Result<Swap, StorageError> {
+        if let Some(error) = cleaned.unsynced.take() {
+            return Err(self.io_error("sync", error));
+        }
+        if self.failed {
+            return Err(StorageError::Failed);
+        }
+        let mut segments = self.shared.segments.load().as_ref().clone();
+        let Some(place) = place_of(&cleaned.replaced, &segments) else {
+            return Ok(Swap::Gone);
         };
         for old in &cleaned.replaced {
             // They may have been unloaded since, and their file is about to go.
             old.aborted_entries()
                 .map_err(|error| StorageError::io("read", &old.path("txnindex"), error))?;
         }
-        if cleaned.has_aborted {
-            // The old segments may list the same transactions, which does no harm.
-            self.take_over(&cleaned.segment, "txnindex")?;
-        }
-        // The old entry index could fit the new file by chance.
-        self.remove_if_there(&cleaned.segment.path("ridx"))?;
-        self.disk
-            .sync_dir(&self.directory)
-            .map_err(|error| self.io_error("sync", error))?;
-        Ok(Some(place))
+        self.take_over(&cleaned.segment, "log")?;
+        segments.splice(place, [Arc::clone(&cleaned.segment)]);
+        self.publish_segments(segments);
+        self.dirty_directories.push(self.directory.clone());
+        cleaned.stage = Stage::In;
+        Ok(Swap::Sync)
     }
 
-    fn finish_swap(
-        &mut self,
-        cleaned: &CleanedSegment,
-        place: Range<usize>,
-    ) -> Result<(), StorageError> {
-        let new = &cleaned.segment;
-        self.take_over(new, "log")?;
-        if let Err(error) = self.disk.sync_dir(&self.directory) {
+    /// The new segment counts. Opening the log makes lost indexes again, and removes old segments
+    /// that remain.
+    fn finish_swap(&mut self, cleaned: &mut CleanedSegment) -> Result<Swap, StorageError> {
+        if let Some(error) = cleaned.unsynced.take() {
             self.failed = true;
             return Err(self.io_error("sync", error));
         }
-        // From here on the new segment counts. Opening makes lost indexes again, and removes old
-        // segments that remain.
-        let mut segments = self.shared.segments.load().as_ref().clone();
-        segments.splice(place, [Arc::clone(new)]);
-        self.publish_segments(segments);
-        self.dirty_directories.push(self.directory.clone());
-        let tidied = ["index", "timeindex", "ridx"]
-            .iter()
-            .try_for_each(|suffix| self.take_over(new, suffix))
-            .and_then(|()| match cleaned.has_aborted {
-                true => Ok(()),
-                false => self.remove_if_there(&new.path("txnindex")),
-            });
+        let new = &cleaned.segment;
+        let segments = self.shared.segments.load();
+        let tidied = match segments.iter().any(|segment| Arc::ptr_eq(segment, new)) {
+            true => ["index", "timeindex", "ridx"]
+                .iter()
+                .try_for_each(|suffix| self.take_over(new, suffix)),
+            // Retention has removed the segment, or it takes appends again.
+            false => Ok(()),
+        };
+        new.unpin();
         let removed = cleaned
             .replaced
             .iter()
@@ -179,7 +244,7 @@ impl Log {
         if let Err(error) = tidied.and(removed) {
             tracing::warn!(%error, "files of compacted segments remain until the log is opened again");
         }
-        Ok(())
+        Ok(Swap::Done)
     }
 
     /// Gives a file of a new segment its name.
@@ -191,7 +256,7 @@ impl Log {
     }
 
     /// Notes that the log is compacted up to an offset. If that is lost, the next compaction reads
-    /// more than it need.
+    /// more than it needs.
     pub fn note_compaction(&mut self, compacted_to: i64) -> Result<(), StorageError> {
         self.note_compacted(compacted_to);
         let text = with_checksum(format!("0\n{compacted_to}\n"));

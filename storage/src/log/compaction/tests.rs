@@ -1,10 +1,11 @@
 //! Compaction of single logs, and of random histories with losses of power against a model.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 
 use bytes::Bytes;
 use proptest::prelude::*;
+use streamgauge_protocol::batch::retain::emptied;
 use streamgauge_protocol::batch::{
     BatchBuilder, BatchHeader, BatchIter, BatchRecords, StampedBatch, TransactionMarker,
     TransactionResult,
@@ -63,6 +64,8 @@ struct World {
     /// The term of each entry, from index 6 on, and the offset after it.
     entries: Vec<(Term, i64)>,
     under_way: Option<Compaction>,
+    /// A new segment that is not quite in the log yet.
+    swapping: Option<Box<CleanedSegment>>,
 }
 
 type Table = BTreeMap<String, String>;
@@ -83,6 +86,7 @@ impl World {
             aborted: Vec::new(),
             entries: Vec::new(),
             under_way: None,
+            swapping: None,
         };
         world.sync();
         world
@@ -165,18 +169,32 @@ impl World {
         self.producers.first_unstable_offset().unwrap_or(end)
     }
 
-    fn begin(&self, settings: &CompactionSettings) -> Option<Compaction> {
-        let bounds = Bounds {
+    fn bounds(&self) -> Bounds {
+        Bounds {
             offset_limit: self.stable_offset(),
             committed: self.log.last_index(),
             producers: self.producers.last_batches(),
+            deletions_to: self.log.reader().compacted_to(),
             now_ms: self.now_ms,
-        };
-        self.log.begin_compaction(settings, bounds).unwrap()
+        }
+    }
+
+    fn begin(&self, settings: &CompactionSettings) -> Option<Compaction> {
+        let begun = self.log.begin_compaction(settings, self.bounds());
+        begun.unwrap()
     }
 
     /// Takes one step of the compaction under way, or begins one. Returns whether it has ended.
     fn compact_some(&mut self, settings: &CompactionSettings) -> Result<bool, StorageError> {
+        if let Some(mut cleaned) = self.swapping.take() {
+            cleaned.sync();
+            match self.log.swap_in(&mut cleaned)? {
+                Swap::Sync => self.swapping = Some(cleaned),
+                Swap::Done => {}
+                Swap::Gone => panic!("the log is here"),
+            }
+            return Ok(false);
+        }
         if self.under_way.is_none() {
             self.under_way = self.begin(settings);
         }
@@ -185,8 +203,9 @@ impl World {
         };
         match compaction.step()? {
             Step::Worked(_) => return Ok(false),
-            Step::Cleaned(cleaned) => {
-                assert!(self.log.swap_in(*cleaned)?);
+            Step::Cleaned(mut cleaned) => {
+                assert_eq!(self.log.swap_in(&mut cleaned)?, Swap::Sync);
+                self.swapping = Some(cleaned);
                 return Ok(false);
             }
             Step::Done(outcome) => self.log.note_compaction(outcome.compacted_to)?,
@@ -200,8 +219,19 @@ impl World {
         while !self.compact_some(&settings()).unwrap() {}
     }
 
+    /// Compacts, while another replica has compacted its log only up to an offset.
+    fn compact_to(&mut self, deletions_to: i64) {
+        let bounds = Bounds {
+            deletions_to,
+            ..self.bounds()
+        };
+        self.under_way = self.log.begin_compaction(&settings(), bounds).unwrap();
+        self.compact();
+    }
+
     fn reopen(&mut self) {
         self.under_way = None;
+        self.swapping = None;
         let disk: Arc<dyn Disk> = Arc::new(self.sim.clone());
         let (log, report) = Log::open(disk, &directory(), config(), 0).unwrap();
         assert_eq!(report.corruption, None);
@@ -288,16 +318,34 @@ fn read_table(world: &World, reader: &LogReader, limit: i64) -> Table {
     while offset < limit {
         let read = reader.read(offset, 400, limit, true).unwrap();
         assert!(read.next_offset > offset, "the reader is stuck at {offset}");
-        let aborted = reader
+        // Clients skip the records of a producer from the first offset of an aborted transaction on,
+        // until they find an abort marker. librdkafka waits for one marker for each transaction.
+        let mut aborted: BTreeMap<i64, VecDeque<i64>> = BTreeMap::new();
+        for transaction in reader
             .aborted_transactions(offset, read.next_offset)
-            .unwrap();
+            .unwrap()
+        {
+            let of_producer = aborted.entry(transaction.producer_id).or_default();
+            of_producer.push_back(transaction.first_offset);
+        }
         for batch in read.slices.iter().cloned().flat_map(BatchIter::new) {
             let (header, batch) = batch.unwrap();
-            let is_aborted = aborted.iter().any(|aborted| {
-                aborted.producer_id == header.producer_id
-                    && (aborted.first_offset..=aborted.last_offset).contains(&header.base_offset)
+            let begun = aborted.get_mut(&header.producer_id);
+            let begun = begun.filter(|begun| {
+                begun
+                    .front()
+                    .is_some_and(|first| *first <= header.base_offset)
             });
-            if header.is_control() || is_aborted && header.is_transactional() {
+            if header.is_control() {
+                let marker = TransactionMarker::of_batch(&batch).unwrap();
+                if let Some(begun) = begun
+                    && marker.result == TransactionResult::Abort
+                {
+                    begun.pop_front();
+                }
+                continue;
+            }
+            if begun.is_some() && header.is_transactional() {
                 continue;
             }
             for record in BatchRecords::open(&batch, 1 << 20).unwrap().iter() {
@@ -416,27 +464,122 @@ fn records_of_aborted_transactions_go_first_and_their_markers_later() {
     world.put(Some(3), &[(4, true)], Compression::None);
     world.end(3, TransactionResult::Commit);
     let fill = |world: &mut World| (0..60).for_each(|_| world.put_one(9, true));
-    let first_offsets = |world: &World| {
-        let headers = world.headers();
-        let offsets = headers.iter().map(|header| header.base_offset);
-        offsets.take_while(|offset| *offset < 6).collect::<Vec<_>>()
+    let first_batches = |world: &World| {
+        let headers = world.headers().into_iter();
+        let batches = headers.map(|header| (header.base_offset, header.is_transactional()));
+        batches
+            .take_while(|(offset, _)| *offset < 6)
+            .collect::<Vec<_>>()
     };
     fill(&mut world);
     world.compact();
-    assert_eq!(first_offsets(&world), [2, 3, 4, 5]);
+    let without_aborted = [(2, true), (3, false), (4, true), (5, false)];
+    assert_eq!(first_batches(&world), without_aborted);
     world.check();
+    world.now_ms += RETENTION_MS - 1;
     fill(&mut world);
     world.compact();
-    assert_eq!(
-        first_offsets(&world),
-        [2, 3, 4, 5],
-        "the marker's time begins here"
-    );
-    world.now_ms += RETENTION_MS;
+    assert_eq!(first_batches(&world), without_aborted);
+    world.now_ms += 1;
     fill(&mut world);
     world.compact();
-    assert_eq!(first_offsets(&world), [3, 4, 5]);
+    assert_eq!(first_batches(&world), [(3, false), (5, false)]);
     world.check();
+}
+
+#[test]
+fn deletions_and_markers_stay_until_all_replicas_have_compacted_them() {
+    let mut world = World::new();
+    world.put_one(1, true);
+    world.put_one(1, false);
+    world.put(Some(1), &[(2, true)], Compression::None);
+    world.end(1, TransactionResult::Commit);
+    world.put(Some(1), &[(3, true)], Compression::None);
+    world.end(1, TransactionResult::Commit);
+    let first_offsets = |world: &World| {
+        let headers = world.headers().into_iter();
+        let offsets = headers.map(|header| header.base_offset);
+        offsets.take_while(|offset| *offset < 5).collect::<Vec<_>>()
+    };
+    for (deletions_to, left) in [(0, vec![1, 2, 3, 4]), (2, vec![2, 3, 4]), (4, vec![2, 4])] {
+        for _ in 0..2 {
+            world.now_ms += RETENTION_MS;
+            (0..60).for_each(|_| world.put_one(9, true));
+            world.compact_to(deletions_to);
+        }
+        assert_eq!(first_offsets(&world), left);
+        world.check();
+    }
+}
+
+#[test]
+fn the_last_batch_stays_so_that_readers_come_to_the_end() {
+    let mut world = World::new();
+    for _ in 0..3 {
+        // The topic has not always been compacted: its records have no keys.
+        let batch = BatchBuilder::new().record(world.now_ms, None, Some(b"value"));
+        let batch = world.stamp(batch.build().unwrap());
+        world.append(batch, None);
+    }
+    world.internal(TIME);
+    world.log.roll(world.now_ms).unwrap();
+    world.compact();
+    let headers = world.headers().into_iter();
+    let left = headers.map(|header| (header.base_offset, header.records_count));
+    assert_eq!(left.collect::<Vec<_>>(), [(2, 0)]);
+    world.check();
+}
+
+#[test]
+fn records_are_compacted_at_a_certain_age() {
+    let mut world = World::new();
+    let early_ms = world.now_ms;
+    let header = BatchBuilder::new().producer(2, 0, 0).record(1, None, None);
+    let header = BatchHeader::parse(&header.build().unwrap()).unwrap();
+    let without_records = world.stamp(emptied(&header).unwrap());
+    world.append(without_records, None);
+    (0..60).for_each(|_| world.put_one(1, true));
+    let late = world.log.next_offset();
+    world.now_ms += 500;
+    (0..60).for_each(|_| world.put_one(1, true));
+    let due_since = |world: &World| world.log.reader().dirty_since(i64::MAX).unwrap();
+    assert_eq!(due_since(&world), Some(early_ms));
+
+    let lagging = CompactionSettings {
+        lag_ms_min: 300,
+        ..settings()
+    };
+    while !world.compact_some(&lagging).unwrap() {}
+    let compacted_to = world.log.reader().compacted_to();
+    assert!((1..=late).contains(&compacted_to), "{compacted_to}");
+    let headers = world.headers().into_iter();
+    let kept = headers.filter(|header| header.base_offset >= late);
+    assert_eq!(kept.count(), 60);
+    world.check();
+    world.now_ms += 300;
+    while !world.compact_some(&lagging).unwrap() {}
+    assert_eq!(due_since(&world), None);
+    world.check();
+}
+
+#[test]
+fn retention_ends_a_compaction_whose_segments_it_removes() {
+    let mut world = World::new();
+    (0..200).for_each(|round| world.put_one(round % 3, true));
+    let mut compaction = world.begin(&settings()).unwrap();
+    compaction.step().unwrap();
+    let start = world.log.active_base_offset();
+    world.log.set_log_start_offset(start).unwrap();
+    let limit = world.log.next_offset();
+    let removed = world.log.expire(world.now_ms, limit).unwrap();
+    assert!(!removed.is_empty());
+    let ended = loop {
+        match compaction.step() {
+            Ok(Step::Worked(_)) => {}
+            ended => break ended,
+        }
+    };
+    assert!(matches!(ended, Ok(Step::Gone)));
 }
 
 #[test]
@@ -557,7 +700,7 @@ impl World {
                 });
                 while let Ok(false) = self.compact_some(&settings()) {}
                 // A process that dies removes no files.
-                std::mem::forget(self.under_way.take());
+                std::mem::forget((self.under_way.take(), self.swapping.take()));
                 self.sim.crash(&mut xorshift(*seed));
                 self.reopen();
             }
@@ -578,7 +721,6 @@ proptest! {
             world.apply(operation);
             world.check();
         }
-        world.under_way = None;
         world.compact();
         world.check();
     }
