@@ -1,6 +1,6 @@
-//! The broker that tells people dies, and another one goes on.
+//! The broker that judges rules dies, or the one that tells people, and another one goes on.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde_json::Value;
 use streamgauge_tests::broker::only_streamgauge;
@@ -14,6 +14,21 @@ use super::shop::{AT_ONCE, TOPIC, run_on, write_on, write_receivers};
 const STATE_TOPIC: &str = "__alert_state";
 
 const TIME_MAX: Duration = Duration::from_secs(60);
+
+const JUDGED: &str = "\
+topic: orders-per-second
+from: { topic: orders }
+time: { field: at, unit: ms, max_out_of_orderness: 200ms, idle_timeout: 1s }
+group_by: [shop]
+window: { tumbling: 1s }
+aggregate: { orders: count(*) }
+---
+topic: order-alerts
+from: { topic: orders-per-second }
+rules: [{ alert: OrdersStopped, expr: orders = 0, for: 8s }]
+";
+/// The leader of this topic's first partition judges the rules.
+const JUDGE_TOPIC: &str = "__aggregation-order-alerts";
 
 /// Waits until the replicated state says that people know of a shop's alert. A notifier that dies
 /// before may have its message repeated.
@@ -66,4 +81,52 @@ fn another_broker_tells_the_end_of_an_alert_and_does_not_repeat_what_was_told() 
     }
     write_on(&ready, "amber", "resolved", &["ops"]);
     assert_eq!(hook.next_in_short(), "resolved amber");
+}
+
+#[test]
+fn a_rule_that_was_pending_on_a_broker_that_died_fires_once_and_in_time() {
+    if only_streamgauge("alerts") {
+        return;
+    }
+    let mut cluster = Cluster::start("alerts-judge");
+    let bootstrap = cluster.bootstrap();
+    cluster.create_topic("orders", 1);
+    run_on(&bootstrap, &["apply", "-f", "-"], JUDGED).expect_success("apply");
+    let now = SystemTime::now().duration_since(UNIX_EPOCH);
+    let at = now.expect("a time after 1970").as_millis();
+    let order = format!("{{\"shop\":\"amber\",\"at\":{at}}}\n");
+    run_on(&bootstrap, &["produce", "orders"], &order).expect_success("produce");
+
+    let read = ["consume", "order-alerts", "--from-beginning"];
+    let read = [&read[..], &["--timeout", "300ms"]].concat();
+    let wait_for = |states: &[&str]| -> Vec<Value> {
+        let mut said = Vec::new();
+        let found = poll(TIME_MAX, || {
+            let lines = run_on(&bootstrap, &read, "").stdout;
+            let records = lines
+                .lines()
+                .filter_map(|line| serde_json::from_str(line).ok());
+            said = records.collect::<Vec<Value>>();
+            (said.len() >= states.len()).then_some(())
+        });
+        let all: Vec<&str> = said
+            .iter()
+            .filter_map(|one| one["state"].as_str())
+            .collect();
+        assert!(
+            found.is_some() && all == states,
+            "not {states:?}: {said:#?}"
+        );
+        said
+    };
+    wait_for(&["pending"]);
+    cluster.kill(cluster.leader(JUDGE_TOPIC, 0));
+    let said = wait_for(&["pending", "firing"]);
+    assert_eq!(said[0]["since"], said[1]["since"]);
+    let time = |name: &str| -> jiff::Timestamp {
+        let text = said[1][name].as_str().expect("a time");
+        text.parse().expect("a time")
+    };
+    let pending = time("fired_at").duration_since(time("since"));
+    assert_eq!(pending.as_secs(), 8, "{:#}", said[1]);
 }

@@ -56,7 +56,11 @@ fn an_upgrade_under_load_shows_clients_no_error() {
         restarted(&mut cluster, id);
     }
     let before = level(&cluster).expect("a level");
-    assert_eq!(compacted(&cluster), 0, "the old version could not read that");
+    assert_eq!(
+        compacted(&cluster),
+        0,
+        "the old version could not read that"
+    );
     let newest = poll(STEP_TIME_MAX, || raise(&cluster, before + 1));
     assert!(newest.is_some(), "the level stays at {before}");
     go_on(&mut case);

@@ -21,7 +21,7 @@ fn sums_over_the_brokers_are_right() {
         command
             .args(arguments.split(' '))
             .args(["--bootstrap-server", &cluster.bootstrap()]);
-        run_with_input(command, input.as_bytes(), TIME_MAX).expect_success(arguments);
+        run_with_input(command, input.as_bytes(), TIME_MAX).expect_success(arguments)
     };
     // With a key each, the records go to all partitions.
     let produce = |keys: Range<i32>| {
@@ -122,6 +122,9 @@ fn sums_over_the_brokers_are_right() {
         brokers.iter().all(|broker| broker["answers"] == true),
         "{brokers:?}"
     );
+    let listed = on("broker list", "");
+    assert_eq!(listed.lines().count(), 4, "{listed}");
+    assert_eq!(listed.matches("controller").count(), 1, "{listed}");
     let summary = poll(TIME_MAX, || {
         let summary = get_json(cluster.http_address(3), "/api/summary");
         let line = summary["records_line"].as_array()?.len();

@@ -53,6 +53,8 @@ fn comparable(mut answer: Value) -> Value {
             for entry in entries.iter_mut() {
                 *entry = comparable(entry.take());
             }
+            // Later versions of Prometheus leave out groups without rules, as we do.
+            entries.retain(|entry| entry["rules"] != json!([]));
             entries.sort_by_key(|entry| entry["labels"]["alertname"].to_string());
         }
         // 5 and 5.0 are the same in JSON.

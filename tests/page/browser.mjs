@@ -60,6 +60,9 @@ const chartsDrawn = (count) =>
   [...document.querySelectorAll('.panel')].filter((panel) => panel.querySelector('.u-over') && panel.querySelector('.legend li'))
     .length >= count;
 
+/** Whether the overview says that an alert fires which nobody has silenced. */
+const isFiring = (wanted) => document.querySelector('.alerts-now')?.dataset.firing === wanted;
+
 const checks = {
   async demo() {
     const laptop = await open([1440, 900]);
@@ -72,8 +75,17 @@ const checks = {
     await until(laptop, (before) => [...document.querySelectorAll('.panel .when')].some((when) => when.textContent !== before), before);
 
     await keyboard(laptop);
+    await lostConnection(laptop);
+    await learning(laptop);
+    await dashboards(laptop);
+    await laptop.goto(`${address}#/`);
+    await until(laptop, isFiring, 'true', 90_000);
+    await shoot(laptop, 'firing');
+    await silence(laptop);
+    // The alert needs a while to resolve.
     await sizes();
-    await alert(laptop);
+    await laptop.goto(`${address}#/`);
+    await until(laptop, isFiring, 'false', 120_000);
   },
 
   async many() {
@@ -150,12 +162,64 @@ async function sizes() {
   }
 }
 
-async function alert(page) {
+/** Without its stream, the page says so and tries again until the broker answers. */
+async function lostConnection(page) {
+  const isIn = (state) => document.querySelector('.live').dataset.state === state;
+  const stream = /\/api\/stream/;
+  await page.route(stream, (route) => route.abort());
+  await page.goto(`${address}#/jobs`);
+  await until(page, isIn, 'lost');
+  await until(page, () => document.querySelector('.notice').textContent.startsWith('No connection'));
+  await page.unroute(stream);
+  await until(page, isIn, 'live');
+  // The browser itself writes to the console when a request fails.
+  const others = complaints.filter((words) => !words.includes('net::ERR_FAILED'));
+  complaints.splice(0, complaints.length, ...others);
+}
+
+/** A rule about what is usual says for how long it still learns. The chart has the words in its picture. */
+async function learning(page) {
+  const isSaid = async () => {
+    const answer = await fetch('api/topics/orders-per-minute/chart?column=orders');
+    return (await answer.json()).learning?.alert === 'UnusualOrders';
+  };
+  await until(page, isSaid);
+}
+
+/** The dashboard of the examples, and one that is made of what is on screen. */
+async function dashboards(page) {
+  const isChosen = (title) => document.querySelector('.boards [aria-pressed=true]')?.textContent === title;
   await page.goto(`${address}#/`);
-  const isFiring = (wanted) => document.querySelector('.alerts-now')?.dataset.firing === wanted;
-  await until(page, isFiring, 'true', 90_000);
-  await shoot(page, 'firing');
-  await until(page, isFiring, 'false', 120_000);
+  await page.getByRole('button', { name: 'The shop', exact: true }).click();
+  await until(page, isChosen, 'The shop');
+  await until(page, chartsDrawn, 4);
+  await looksWell(page, 'the dashboard of the shop');
+  await shoot(page, 'dashboard');
+
+  await page.getByRole('button', { name: 'All topics' }).click();
+  await until(page, chartsDrawn, 1);
+  await page.getByRole('button', { name: 'Make a dashboard of these' }).click();
+  await page.getByRole('button', { name: 'Save' }).click();
+  await until(page, isChosen, 'My dashboard');
+  await until(page, chartsDrawn, 1);
+  await looksWell(page, 'a new dashboard');
+  await page.getByRole('button', { name: 'Change' }).click();
+  await page.getByRole('button', { name: 'Delete' }).click();
+  await until(page, isChosen, 'All topics');
+}
+
+/** Silences the alert that fires, and takes that back. */
+async function silence(page) {
+  await page.locator('.alerts-now .alert button').first().click();
+  await page.getByLabel('Comment').fill('Somebody looks into it');
+  await page.locator('dialog.silence .main').click();
+  await until(page, () => !document.querySelector('dialog.silence').open);
+  await page.goto(`${address}#/alerts`);
+  await until(page, () => document.querySelector('.alert[data-state=silenced]'));
+  await looksWell(page, 'a silenced alert');
+  await shoot(page, 'silenced');
+  await page.getByRole('button', { name: 'End now' }).click();
+  await until(page, () => !document.querySelector('.alert[data-state=silenced]'));
 }
 
 try {

@@ -88,6 +88,17 @@ fn each_example_gives_the_results_that_its_data_calls_for() {
         json!(["2026-01-01T12:03:00.000Z", "cedar", "SE", 1, 60.71]),
     ];
     assert_eq!(expect("orders-per-minute", &columns, &rows), 16);
+    let window = ["--start", "2026-01-01T12:00:00Z"];
+    let group = ["--group", "shop=amber", "--group", "country=NL"];
+    let mut behind = on_broker(&["topic", "window", "orders-per-minute"]);
+    behind.args(window).args(group);
+    let behind = run(behind, TIME_MAX);
+    let note = "3 records from 2026-01-01T12:00:00.000Z to 2026-01-01T12:01:00.000Z\n";
+    assert_eq!(behind.stderr, note);
+    for order in [1002, 1006, 1008] {
+        let order = format!("{{\"order_id\":{order},");
+        assert!(behind.stdout.contains(&order), "{}", behind.stdout);
+    }
 
     let columns = [
         "window_start",

@@ -36,9 +36,8 @@ pub fn distinct(mut resources: Vec<DescribeConfigsResource>) -> Vec<DescribeConf
     resources.retain(|resource| {
         let name = &resource.resource_name;
         let name = match resource.resource_type {
-            RESOURCE_TOPIC => name.clone(),
+            RESOURCE_TOPIC | RESOURCE_CLIENT_METRICS => name.clone(),
             // "1", "01" and "+1" are the same broker.
-            RESOURCE_CLIENT_METRICS => name.clone(),
             _ => name
                 .parse::<i32>()
                 .map_or_else(|_| name.clone(), |id| StrBytes::from_string(id.to_string())),

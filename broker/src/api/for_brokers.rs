@@ -35,9 +35,10 @@ pub async fn serve(broker: Arc<Broker>, from: i32, payload: Bytes) -> Bytes {
         Ok(ClusterRequest::Jobs(topic)) => overview::serve(node, &broker.jobs, &topic),
         Ok(ClusterRequest::Monitoring(question)) => monitoring::serve(&broker, &question).await,
         Ok(ClusterRequest::Lag(offsets)) => lag::serve(&broker, offsets).await,
-        Ok(ClusterRequest::Levels) => {
-            done(node, &serde_json::to_vec(&levels::KNOWN).unwrap_or_default())
-        }
+        Ok(ClusterRequest::Levels) => done(
+            node,
+            &serde_json::to_vec(&levels::KNOWN).unwrap_or_default(),
+        ),
         // All others are for the controller.
         _ if !node.controller.is_active() => ClusterAnswer::not_done(),
         Ok(ClusterRequest::CatchUp) => done(node, &[]),

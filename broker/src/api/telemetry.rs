@@ -9,6 +9,7 @@ use std::sync::Arc;
 use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::compression::{Compression, CompressionError, decompress};
 use streamgauge_protocol::error::ErrorCode;
+use tokio::sync::Semaphore;
 use uuid::Uuid;
 
 use super::Context;
@@ -27,6 +28,10 @@ const COMPRESSIONS: [Compression; 4] = [
     Compression::Gzip,
     Compression::Snappy,
 ];
+
+/// So many pushes are read at a time. In memory, a push can take fifty times the bytes that it may
+/// unpack to, and it may have come in a few hundred.
+static READING: Semaphore = Semaphore::const_new(2);
 
 pub async fn subscriptions(
     context: Context,
@@ -95,19 +100,23 @@ async fn take(context: &Context, request: PushTelemetryRequest) -> Result<(), Er
     if request.metrics.len() > bytes_max {
         return Err(ErrorCode::TelemetryTooLarge);
     }
-    if request.metrics.is_empty() {
+    if request.metrics.is_empty() || wanted.metrics.is_empty() {
         return Ok(());
     }
+    let place = READING.acquire().await;
     let broker = Arc::clone(&context.broker);
     // This takes a while if there are many metrics.
     let reading = tokio::task::spawn_blocking(move || {
+        // The client may go away while its push is read, so the place is held here.
+        let _place = place;
         let bytes =
             decompress(codec, &request.metrics, bytes_max).map_err(|error| match error {
                 CompressionError::TooLarge { .. } => ErrorCode::TelemetryTooLarge,
                 _ => ErrorCode::InvalidRecord,
             })?;
         let pushed = otlp::read(&bytes).map_err(|_| ErrorCode::InvalidRecord)?;
-        broker.telemetry.keep(instance_id, &wanted, pushed);
+        let telemetry = &broker.telemetry;
+        telemetry.keep(instance_id, &wanted, pushed, clock::now_ms());
         Ok(())
     });
     reading.await.unwrap_or(Err(ErrorCode::UnknownServerError))

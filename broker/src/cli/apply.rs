@@ -88,7 +88,7 @@ pub(super) async fn run(args: &ApplyArgs) -> Result<(), CommandError> {
         }
     }
     for dashboard in &dashboards {
-        match apply_dashboard(args, dashboard).await {
+        match apply_dashboard(&mut client, dashboard, args.dry_run).await {
             Ok(applied) => print(&format!("dashboard {}: {applied}\n", dashboard.name))?,
             Err(error) => {
                 eprintln!("dashboard {}: {error}", dashboard.name);
@@ -113,12 +113,16 @@ pub(super) async fn run(args: &ApplyArgs) -> Result<(), CommandError> {
 }
 
 /// Returns what became of the dashboard.
-async fn apply_dashboard(args: &ApplyArgs, dashboard: &Dashboard) -> Result<String, CommandError> {
-    let target = format!("/api/dashboards?dry_run={}", args.dry_run);
+pub(super) async fn apply_dashboard(
+    client: &mut Client,
+    dashboard: &Dashboard,
+    dry_run: bool,
+) -> Result<String, CommandError> {
+    let target = format!("/api/dashboards?dry_run={dry_run}");
     let body = json!({ "declaration": dashboard.text });
-    let answer = ask::call(&args.connect, "POST", &target, Some(&body)).await?;
+    let answer = ask::call_with(client, "POST", &target, Some(&body)).await?;
     let answer: Value = serde_json::from_slice(&answer).unwrap_or_default();
-    let dry = if args.dry_run { " (dry run)" } else { "" };
+    let dry = if dry_run { " (dry run)" } else { "" };
     let done = answer["done"].as_str().unwrap_or("applied");
     Ok(format!("{done}{dry}"))
 }

@@ -8,6 +8,7 @@ use serde_json::Value;
 use super::ConnectArgs;
 use super::error::CommandError;
 use super::terminal::print;
+use crate::client::Client;
 
 /// How to print.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -41,6 +42,16 @@ pub(super) async fn call(
     body: Option<&Value>,
 ) -> Result<Bytes, CommandError> {
     let mut client = connect.connect_briefly().await?;
+    call_with(&mut client, method, target, body).await
+}
+
+/// Does the same with a client that has connected already.
+pub(super) async fn call_with(
+    client: &mut Client,
+    method: &str,
+    target: &str,
+    body: Option<&Value>,
+) -> Result<Bytes, CommandError> {
     let body = body.map(|body| Bytes::from(body.to_string()));
     let answer = client.ask_monitoring(method, target, body).await?;
     if answer.is_ok() {

@@ -57,7 +57,7 @@ pub(super) struct TestArgs {
     answer: AnswerArgs,
 }
 
-fn timestamp(text: &str) -> Result<i64, String> {
+pub(super) fn timestamp(text: &str) -> Result<i64, String> {
     let wrong = || "must be a time such as 2026-01-31 or 2026-01-31T12:00:00Z".to_owned();
     read_timestamp(text).ok_or_else(wrong)
 }
@@ -326,12 +326,7 @@ fn sum_up(
     begun: Option<i64>,
 ) -> Vec<Tested> {
     episodes.retain(|episode| episode.is_within(from, to));
-    let mut tested: Vec<Tested> = Vec::new();
-    for rule in rules.iter() {
-        // Rules of the same name are summed up together.
-        if tested.iter().any(|tested| tested.alert == rule.alert) {
-            continue;
-        }
+    let tested = rules.iter().map(|rule| {
         let alerts = episodes
             .iter()
             .filter(|episode| episode.alert == rule.alert);
@@ -344,16 +339,16 @@ fn sum_up(
         let learning_until = learning_ms
             .zip(begun)
             .map(|(learning, begun)| begun + learning);
-        tested.push(Tested {
+        Tested {
             alert: rule.alert.clone(),
             fired,
             firing_ms: alerts.iter().map(|alert| alert.firing_ms(from, to)).sum(),
             pending_only: alerts.len() - fired,
             learning_until: learning_until.filter(|until| *until > from),
             alerts,
-        });
-    }
-    tested
+        }
+    });
+    tested.collect()
 }
 
 #[derive(Debug, Serialize)]

@@ -9,6 +9,7 @@ mod alert;
 mod apply;
 mod ask;
 mod backtest;
+mod broker;
 mod consume;
 mod dashboard;
 mod demo;
@@ -24,6 +25,7 @@ mod statement;
 mod terminal;
 mod topic;
 mod validate;
+mod window;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -61,6 +63,9 @@ enum Command {
     Produce(produce::ProduceArgs),
     /// Print a topic's records to stdout.
     Consume(consume::ConsumeArgs),
+    /// Compare the brokers of the cluster.
+    #[command(subcommand)]
+    Broker(broker::BrokerCommand),
     /// List and describe consumer groups.
     #[command(subcommand)]
     Group(group::GroupCommand),
@@ -145,6 +150,7 @@ fn run(command: Command) -> Result<(), CommandError> {
         Command::Topic(command) => on_threads(None, topic::run(command)),
         Command::Produce(args) => on_threads(None, produce::run(&args)),
         Command::Consume(args) => on_threads(None, consume::run(&args)),
+        Command::Broker(command) => on_threads(None, broker::run(command)),
         Command::Group(command) => on_threads(None, group::run(command)),
         Command::Job(command) => on_threads(None, job::run(command)),
         Command::Alert(command) => on_threads(None, alert::run(command)),

@@ -1,4 +1,4 @@
-//! `topic list|create|describe|alter|delete`.
+//! `topic list|create|describe|alter|delete`. `topic window` is in a file of its own.
 
 use std::fmt::Write;
 
@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 
 use super::error::CommandError;
 use super::terminal::{print, table};
-use super::{ConnectArgs, notes};
+use super::{ConnectArgs, notes, window};
 use crate::client::admin::NewTopic;
 
 #[derive(Debug, Subcommand)]
@@ -21,6 +21,8 @@ pub(super) enum TopicCommand {
     Alter(AlterArgs),
     /// Delete a topic and all its records.
     Delete(DeleteArgs),
+    /// Print the source records that a result was made of.
+    Window(window::WindowArgs),
 }
 
 #[derive(Debug, Args)]
@@ -93,6 +95,7 @@ pub(super) async fn run(command: TopicCommand) -> Result<(), CommandError> {
         TopicCommand::Describe(args) => describe(&args).await,
         TopicCommand::Alter(args) => alter(args).await,
         TopicCommand::Delete(args) => delete(&args).await,
+        TopicCommand::Window(args) => window::run(&args).await,
     }
 }
 

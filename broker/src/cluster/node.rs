@@ -315,7 +315,10 @@ impl Node {
     }
 
     /// Like [`Self::ask_controller`], but the image here may still lack the result.
-    async fn ask_controller_only(&self, request: &ClusterRequest) -> Result<ClusterAnswer, Refusal> {
+    async fn ask_controller_only(
+        &self,
+        request: &ClusterRequest,
+    ) -> Result<ClusterAnswer, Refusal> {
         let not_there = |message: String| Refusal::new(ErrorCode::NotController, message);
         let leader = self.controller.leader();
         if leader < 0 || leader == self.id() {

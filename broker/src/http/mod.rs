@@ -62,6 +62,7 @@ pub async fn listen(config: &BrokerConfig) -> Result<Vec<TcpListener>, (String, 
             && error.kind() == io::ErrorKind::AddrInUse
             && config.http_port_may_change
         {
+            tracing::warn!(%listener, "the port of the page is taken; another one is used");
             bound = TcpListener::bind((host, 0)).await;
         }
         listeners.push(bound.map_err(|error| (listener.to_string(), error))?);
@@ -247,4 +248,26 @@ fn respond_with(status: StatusCode, content_type: &'static str, body: Body) -> R
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
     response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::ConfigLoader;
+
+    #[tokio::test]
+    async fn another_port_is_used_only_if_nobody_has_chosen_the_one_that_is_taken() {
+        let other = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let taken = other.local_addr().unwrap();
+        let mut loader = ConfigLoader::new();
+        loader.flag("--set", "http.listeners", &taken.to_string());
+        let mut config = loader.finish("here").unwrap();
+        assert!(listen(&config).await.is_err());
+        // As if the port were that of the default.
+        config.http_port_may_change = true;
+        let listeners = listen(&config).await.unwrap();
+        let address = listeners[0].local_addr().unwrap();
+        assert_eq!(address.ip(), taken.ip());
+        assert_ne!(address.port(), taken.port());
+    }
 }

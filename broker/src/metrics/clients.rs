@@ -6,7 +6,7 @@ use super::families::{self as f, Kind};
 use super::text::Text;
 use crate::ids::to_base64;
 use crate::telemetry::Reporting;
-use crate::telemetry::report::{Labels, OWN_LABELS, Reported};
+use crate::telemetry::report::{Labels, OWN_LABELS, Reported, TOTAL};
 
 /// What clients say of themselves, in the order of the labels of `kafka_client_info`.
 const RESOURCE: [&str; 4] = [
@@ -60,9 +60,10 @@ pub fn write(text: &mut Text<'_>, clients: &[Reporting], left_out: u64) {
         let Some((_, first)) = reported.first() else {
             continue;
         };
-        let kind = match first.is_counter {
-            true => Kind::Counter,
-            false => Kind::Gauge,
+        let (name, kind) = match name.strip_suffix(TOTAL) {
+            // The text adds the suffix again.
+            Some(base) if first.is_counter => (base, Kind::Counter),
+            _ => (name, Kind::Gauge),
         };
         let help = format!("{}, as clients push it.", first.original);
         let values = reported.iter().flat_map(|(at, reported)| {
@@ -81,4 +82,15 @@ pub fn write(text: &mut Text<'_>, clients: &[Reporting], left_out: u64) {
 fn with<'l>(own: [&'l str; 2], labels: &'l Labels) -> Vec<(&'l str, &'l str)> {
     let labels = labels.iter().map(|(name, value)| (&**name, &**value));
     OWN_LABELS.into_iter().zip(own).chain(labels).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::telemetry::report::INFO;
+
+    #[test]
+    fn clients_cannot_write_into_the_metric_about_them() {
+        assert_eq!(f::CLIENT_INFO.name, INFO);
+    }
 }

@@ -34,26 +34,28 @@ struct Compiled {
     text: String,
     /// For alert rules: their source topic, as it was found.
     judged: Option<(String, SourceTopic)>,
+    known: Known,
+}
+
+#[derive(Debug, Clone)]
+struct Known {
+    /// `None` if it cannot be read.
+    declaration: Option<Arc<Declaration>>,
     /// `None` if the declaration has mistakes. Its job says which.
     derived: Option<Arc<Derived>>,
 }
 
 impl Plans {
-    fn get(
-        &self,
-        topic: &str,
-        text: &str,
-        find: impl Fn(&str) -> SourceTopic,
-    ) -> Option<Arc<Derived>> {
+    fn get(&self, topic: &str, text: &str, find: impl Fn(&str) -> SourceTopic) -> Known {
         let mut plans = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(known) = plans.get(topic)
-            && known.text == text
-            && known
+        if let Some(compiled) = plans.get(topic)
+            && compiled.text == text
+            && compiled
                 .judged
                 .as_ref()
                 .is_none_or(|(source, found)| find(source) == *found)
         {
-            return known.derived.clone();
+            return compiled.known.clone();
         }
         let judged = RefCell::new(None);
         let plan = compile_over(topic, text, |source| {
@@ -61,21 +63,26 @@ impl Plans {
             judged.replace(Some((source.to_owned(), found.clone())));
             found
         });
+        let declared = Declaration::parse_all(text, topic).unwrap_or_default();
+        let declaration = declared.into_iter().next();
         let derived = plan.ok().map(|plan| {
-            let declared = Declaration::parse_all(text, topic).unwrap_or_default();
-            let description = declared.into_iter().next();
+            let declaration = declaration.as_ref();
             Arc::new(Derived {
-                description: description.and_then(|declaration| declaration.description),
+                description: declaration.and_then(|declared| declared.description.clone()),
                 plan,
             })
         });
+        let known = Known {
+            declaration: declaration.map(Arc::new),
+            derived,
+        };
         let compiled = Compiled {
             text: text.to_owned(),
             judged: judged.into_inner(),
-            derived: derived.clone(),
+            known: known.clone(),
         };
         plans.insert(topic.to_owned(), compiled);
-        derived
+        known
     }
 
     /// Forgets topics that are gone.
@@ -89,13 +96,23 @@ impl Broker {
     /// The declaration of a derived topic; `None` if the topic is not one, or if its declaration
     /// has mistakes.
     pub fn derived(&self, topic: &str) -> Option<Arc<Derived>> {
+        self.known(topic)?.derived
+    }
+
+    /// The declaration of a derived topic as it was written, whether it can be compiled or not.
+    pub fn declaration(&self, topic: &str) -> Option<Arc<Declaration>> {
+        self.known(topic)?.declaration
+    }
+
+    fn known(&self, topic: &str) -> Option<Known> {
         let topics = &self.node.topics;
         let config = topics.by_name(topic)?.config();
         let find = |source: &str| match topics.by_name(source) {
             None => SourceTopic::Missing,
             Some(source) => SourceTopic::of(source.config().aggregation.as_deref()),
         };
-        self.plans.get(topic, config.aggregation.as_deref()?, find)
+        let text = config.aggregation.as_deref()?;
+        Some(self.plans.get(topic, text, find))
     }
 
     /// The names of all topics with results or alerts, each in order.

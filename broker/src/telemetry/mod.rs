@@ -24,7 +24,7 @@ use otlp::Pushed;
 use report::Report;
 
 /// As many clients as Kafka remembers. Beyond that, the one that was silent for longest is
-/// forgotten.
+/// forgotten, of those without metrics if there are any.
 const CLIENTS_MAX: usize = 16_384;
 /// Memory for the metrics of all clients.
 const REPORT_BYTES_MAX: usize = 64 << 20;
@@ -113,6 +113,16 @@ struct Instance {
     may_ask: bool,
     expires_at_ms: i64,
     report: Option<Arc<Report>>,
+    /// From then on, the report is too old to be shown.
+    report_until_ms: i64,
+}
+
+impl Instance {
+    /// A client that says nothing is gone after this time.
+    fn silence_ms(&self) -> i64 {
+        let silence_ms = i64::from(self.wanted.interval_ms) * 3;
+        silence_ms.max(SILENCE_MS_MIN)
+    }
 }
 
 #[derive(Debug, Default)]
@@ -199,25 +209,36 @@ impl Telemetry {
     }
 
     /// Keeps what a client has pushed, in place of what it had pushed before.
-    pub fn keep(&self, instance_id: Uuid, wanted: &Wanted, pushed: Pushed) {
-        let mut state = self.state();
-        let before = state.instances.get_mut(&instance_id);
-        let before = before.and_then(|instance| instance.report.take());
-        state.bytes -= before.map_or(0, |report| report.bytes);
-        let room = REPORT_BYTES_MAX.saturating_sub(state.bytes);
+    pub fn keep(&self, instance_id: Uuid, wanted: &Wanted, pushed: Pushed, now_ms: i64) {
+        let room = {
+            let state = self.state();
+            let before = state.instances.get(&instance_id);
+            let before = before.and_then(|instance| instance.report.as_ref());
+            let others = state.bytes - before.map_or(0, |report| report.bytes);
+            REPORT_BYTES_MAX.saturating_sub(others)
+        };
+        // This takes a while, and network threads wait for the lock. Two clients at a time may get
+        // the same room, which is not much: a push has a limit of its own.
         let report = Report::new(pushed, &wanted.metrics, room);
-        state.left_out += report.left_out;
         let bytes = report.bytes;
-        if let Some(instance) = state.instances.get_mut(&instance_id) {
-            instance.report = Some(Arc::new(report));
-            state.bytes += bytes;
-        }
+        let mut state = self.state();
+        state.left_out += report.left_out;
+        let Some(instance) = state.instances.get_mut(&instance_id) else {
+            return;
+        };
+        instance.report_until_ms = now_ms.saturating_add(instance.silence_ms());
+        let before = instance.report.replace(Arc::new(report));
+        state.bytes += bytes;
+        state.bytes -= before.as_ref().map_or(0, |report| report.bytes);
+        drop(state);
+        drop(before);
     }
 
     /// The clients that push their metrics, and how many values found no room so far.
     pub fn reporting(&self, now_ms: i64) -> (Vec<Reporting>, u64) {
         let mut state = self.state();
         state.forget(|instance| instance.expires_at_ms <= now_ms);
+        state.forget_old_reports(now_ms);
         let instances = state.instances.iter();
         let reporting = instances.filter_map(|(instance_id, instance)| {
             Some(Reporting {
@@ -255,6 +276,7 @@ impl State {
             let client = client.bounded();
             let wanted = wanted(&self.subscriptions, instance_id, &client);
             let report = known.and_then(|known| known.report.clone());
+            let report_until_ms = known.map_or(0, |known| known.report_until_ms);
             let instance = Instance {
                 client,
                 version: self.version,
@@ -265,6 +287,7 @@ impl State {
                 may_ask: false,
                 expires_at_ms: 0,
                 report,
+                report_until_ms,
             };
             if is_new && self.instances.len() >= CLIENTS_MAX {
                 self.make_room(now_ms);
@@ -274,19 +297,33 @@ impl State {
         let Some(instance) = self.instances.get_mut(&instance_id) else {
             unreachable!("the client was just there");
         };
-        let silence_ms = i64::from(instance.wanted.interval_ms) * 3;
-        instance.expires_at_ms = now_ms.saturating_add(silence_ms.max(SILENCE_MS_MIN));
+        instance.expires_at_ms = now_ms.saturating_add(instance.silence_ms());
         instance
     }
 
     fn make_room(&mut self, now_ms: i64) {
-        let first = self
-            .instances
-            .values()
-            .map(|instance| instance.expires_at_ms)
-            .min();
-        let until_ms = first.unwrap_or(now_ms).max(now_ms);
-        self.forget(|instance| instance.expires_at_ms <= until_ms);
+        self.forget(|instance| instance.expires_at_ms <= now_ms);
+        if self.instances.len() < CLIENTS_MAX {
+            return;
+        }
+        let heard_at_ms = |instance: &Instance| instance.asked_at_ms.max(instance.pushed_at_ms);
+        let instances = self.instances.iter();
+        let first = instances.min_by_key(|(_, known)| (known.report.is_some(), heard_at_ms(known)));
+        let first = first.map(|(id, _)| *id);
+        let gone = first.and_then(|id| self.instances.remove(&id));
+        let report = gone.and_then(|gone| gone.report);
+        self.bytes -= report.map_or(0, |report| report.bytes);
+    }
+
+    /// A client may go on asking what to push long after it has pushed something.
+    fn forget_old_reports(&mut self, now_ms: i64) {
+        for instance in self.instances.values_mut() {
+            if instance.report_until_ms <= now_ms
+                && let Some(old) = instance.report.take()
+            {
+                self.bytes -= old.bytes;
+            }
+        }
     }
 
     fn forget(&mut self, is_gone: impl Fn(&Instance) -> bool) {
@@ -435,7 +472,7 @@ mod tests {
         let wanted = telemetry.ask(ONE, client("c"), &all, START_MS).unwrap();
         let pushed = || otlp::read(&otlp::tests::pushed(&["a.rate", "b.rate"])).unwrap();
         for _ in 0..2 {
-            telemetry.keep(ONE, &wanted, pushed());
+            telemetry.keep(ONE, &wanted, pushed(), START_MS);
         }
         let (reporting, left_out) = telemetry.reporting(START_MS + 89_999);
         assert_eq!((reporting.len(), left_out), (1, 0));
@@ -445,21 +482,44 @@ mod tests {
         assert!(reporting.is_empty());
         assert_eq!(telemetry.state().bytes, 0);
         // Too late: the client is not known any more.
-        telemetry.keep(ONE, &wanted, pushed());
+        telemetry.keep(ONE, &wanted, pushed(), START_MS + 90_000);
         assert_eq!(telemetry.state().bytes, 0);
+    }
+
+    #[test]
+    fn a_client_that_has_nothing_to_push_any_more_loses_its_metrics() {
+        let telemetry = Telemetry::default();
+        let all = subscriptions(&[("a", "30000", "")]);
+        let wanted = telemetry.ask(ONE, client("c"), &all, START_MS).unwrap();
+        let pushed = otlp::read(&otlp::tests::pushed(&["a.rate"])).unwrap();
+        telemetry.keep(ONE, &wanted, pushed, START_MS);
+        let none = Subscriptions::default();
+        for (after_ms, reporting) in [(60_000, 1), (360_000, 0)] {
+            let now_ms = START_MS + after_ms;
+            let wanted = telemetry.ask(ONE, client("c"), &none, now_ms).unwrap();
+            assert!(wanted.metrics.is_empty());
+            assert_eq!(telemetry.reporting(now_ms).0.len(), reporting);
+        }
+        assert_eq!(telemetry.state().bytes, 0);
+        assert_eq!(telemetry.state().instances.len(), 1);
     }
 
     #[test]
     fn the_number_of_clients_is_bounded() {
         let telemetry = Telemetry::default();
-        let all = subscriptions(&[("a", "1000", "")]);
-        for number in 0..=CLIENTS_MAX as u128 {
+        let all = subscriptions(&[("a", "30000", "")]);
+        let id = |number: usize| Uuid::from_u128(number as u128 + 1);
+        for number in 0..=CLIENTS_MAX {
             let now_ms = START_MS + number as i64;
-            let id = Uuid::from_u128(number + 1);
-            telemetry.ask(id, client("c"), &all, now_ms).unwrap();
+            let wanted = telemetry.ask(id(number), client("c"), &all, now_ms);
+            if number == 0 {
+                let pushed = otlp::read(&otlp::tests::pushed(&["a.rate"])).unwrap();
+                telemetry.keep(ONE, &wanted.unwrap(), pushed, now_ms);
+            }
         }
         let state = telemetry.state();
         assert_eq!(state.instances.len(), CLIENTS_MAX);
-        assert!(!state.instances.contains_key(&ONE));
+        assert!(state.instances.contains_key(&ONE), "it has metrics");
+        assert!(!state.instances.contains_key(&id(1)));
     }
 }

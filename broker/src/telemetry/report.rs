@@ -1,7 +1,8 @@
 //! What a client has pushed, as Prometheus wants it.
 //!
 //! `org.apache.kafka.producer.record.send.total` becomes `kafka_client_producer_record_send_total`.
-//! All names begin with `kafka_client_`, so that no client can write into metrics of the broker.
+//! All names begin with `kafka_client_`, so that no client can write into metrics of the broker. One
+//! line that is wrong would cost all of them: Prometheus then takes nothing from this broker.
 
 use std::collections::BTreeMap;
 
@@ -12,6 +13,8 @@ const PREFIX: &str = "kafka_client_";
 const KAFKA: &str = "org.apache.kafka.";
 /// The suffix that Prometheus wants for counters.
 pub const TOTAL: &str = "_total";
+/// The broker's own metric about clients, whose name begins like theirs.
+pub const INFO: &str = "kafka_client_info";
 
 /// About the memory that a value takes besides its texts.
 const VALUE_BYTES: usize = 96;
@@ -23,7 +26,7 @@ pub type Labels = Vec<(String, String)>;
 pub struct Report {
     /// What the client says of itself, such as its consumer group.
     pub resource: BTreeMap<String, String>,
-    /// By name, without the suffix of counters.
+    /// By the names that their values have in `/metrics`.
     pub metrics: BTreeMap<String, Reported>,
     /// About the memory that all of this takes.
     pub bytes: usize,
@@ -56,12 +59,19 @@ impl Report {
                 continue;
             }
             let name = exposed(&metric.name, metric.is_counter);
+            if name.strip_suffix(TOTAL).unwrap_or(&name) == INFO {
+                continue;
+            }
             let mut bytes = report.bytes + name.len() + metric.name.len() + VALUE_BYTES;
             let reported = report.metrics.entry(name).or_insert_with(|| Reported {
-                original: metric.name,
+                original: metric.name.clone(),
                 is_counter: metric.is_counter,
                 values: BTreeMap::new(),
             });
+            // Another metric may have got the name already, such as `a-b` before `a.b`.
+            if reported.original != metric.name || reported.is_counter != metric.is_counter {
+                continue;
+            }
             for point in metric.points {
                 let texts = point.labels.iter();
                 let texts: usize = texts.map(|(name, value)| name.len() + value.len()).sum();
@@ -74,7 +84,7 @@ impl Report {
                 let labels = point.labels.into_iter();
                 let labels: BTreeMap<String, String> = labels
                     .map(|(name, value)| (plain(&name), value))
-                    .filter(|(name, _)| !OWN_LABELS.contains(&&**name))
+                    .filter(|(name, _)| is_label(name))
                     .collect();
                 let labels = labels.into_iter().collect();
                 reported.values.insert(labels, point.value);
@@ -90,16 +100,21 @@ impl Report {
 /// The labels that the broker gives to each value.
 pub const OWN_LABELS: [&str; 2] = ["client_instance_id", "client_id"];
 
-/// The name in `/metrics`, without the suffix of counters.
+/// Whether a client may use the label. Prometheus keeps names with two underscores for itself.
+fn is_label(name: &str) -> bool {
+    !name.is_empty() && !name.starts_with("__") && !OWN_LABELS.contains(&name)
+}
+
+/// The name that the values have in `/metrics`.
 fn exposed(name: &str, is_counter: bool) -> String {
-    let name = format!(
+    let mut name = format!(
         "{PREFIX}{}",
         plain(name.strip_prefix(KAFKA).unwrap_or(name))
     );
-    match name.strip_suffix(TOTAL) {
-        Some(base) if is_counter => base.to_owned(),
-        _ => name,
+    if is_counter && !name.ends_with(TOTAL) {
+        name.push_str(TOTAL);
     }
+    name
 }
 
 /// A name as Prometheus allows it.
@@ -114,7 +129,7 @@ fn plain(name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::otlp;
+    use super::super::otlp::{self, Metric, Point};
     use super::*;
 
     fn report(names: &[&str], wanted: &str, bytes_max: usize) -> Report {
@@ -135,11 +150,11 @@ mod tests {
             names,
             [
                 "kafka_client_process_open_fds",
-                "kafka_client_producer_record_send",
                 "kafka_client_producer_record_send_rate",
+                "kafka_client_producer_record_send_total",
             ]
         );
-        assert!(report.metrics["kafka_client_producer_record_send"].is_counter);
+        assert!(report.metrics["kafka_client_producer_record_send_total"].is_counter);
         assert_eq!(report.resource["group_id"], "billing");
     }
 
@@ -149,6 +164,61 @@ mod tests {
         assert_eq!(wanted.metrics.len(), 1);
         assert_eq!(wanted.metrics["kafka_client_a_b"].values.len(), 1);
         assert!(report(&["a"], "b", 10_000).metrics.is_empty());
+    }
+
+    fn metric(name: &str, is_counter: bool, labels: &[&str], value: f64) -> Metric {
+        let labels = labels.iter();
+        let labels = labels.map(|label| ((*label).to_owned(), "1".to_owned()));
+        Metric {
+            name: name.to_owned(),
+            is_counter,
+            points: vec![Point {
+                labels: labels.collect(),
+                value,
+            }],
+        }
+    }
+
+    #[test]
+    fn labels_that_would_spoil_the_text_are_left_out() {
+        let labels = ["", "__name__", "..le", "client.id", "node"];
+        let pushed = Pushed {
+            metrics: vec![metric("a", false, &labels, 7.0)],
+            ..Pushed::default()
+        };
+        let report = Report::new(pushed, &["*".to_owned()], 10_000);
+        let values: Vec<&Labels> = report.metrics["kafka_client_a"].values.keys().collect();
+        assert_eq!(values, [&[("node".to_owned(), "1".to_owned())]]);
+    }
+
+    #[test]
+    fn metrics_of_similar_names_stay_apart_and_none_is_the_brokers() {
+        let metrics = [
+            ("x", false),
+            ("x.total", true),
+            ("x.total", false),
+            ("info", false),
+            ("info.total", true),
+        ];
+        let metrics = (1..)
+            .zip(metrics)
+            .map(|(value, (name, is_counter))| metric(name, is_counter, &[], f64::from(value)));
+        let pushed = Pushed {
+            metrics: metrics.collect(),
+            ..Pushed::default()
+        };
+        let report = Report::new(pushed, &["*".to_owned()], 10_000);
+        let metrics = report.metrics.iter().map(|(name, reported)| {
+            let values: Vec<f64> = reported.values.values().copied().collect();
+            (name.as_str(), reported.is_counter, values)
+        });
+        assert_eq!(
+            metrics.collect::<Vec<_>>(),
+            [
+                ("kafka_client_x", false, vec![1.0]),
+                ("kafka_client_x_total", true, vec![2.0]),
+            ]
+        );
     }
 
     #[test]

@@ -15,12 +15,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
-use streamgauge_aggregator::declaration::Declaration;
+use streamgauge_aggregator::declaration::{Dashboard, Declaration, Documents};
 use streamgauge_protocol::error::ErrorCode;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tracing_subscriber::EnvFilter;
 
-use super::apply::{Applied, apply};
+use super::apply::{Applied, apply, apply_dashboard};
 use super::error::CommandError;
 use super::produce::now_ms;
 use super::serve::{environment, finish, listener};
@@ -72,6 +72,8 @@ const EXAMPLES: [(&str, &str); 8] = [
         include_str!("../../../../examples/system-alerts.yaml"),
     ),
 ];
+/// The example of a dashboard.
+const DASHBOARD: &str = include_str!("../../../../examples/dashboards/shop.yaml");
 /// The time between two batches of events.
 const TICK: Duration = Duration::from_millis(50);
 const POLL_WAIT_MAX: Duration = Duration::from_millis(200);
@@ -190,6 +192,12 @@ async fn show_all(args: &DemoArgs, address: &str, place: &str) -> Result<(), Com
             new += 1;
         }
         shown.push(declaration.topic.clone());
+    }
+    if new > 0 {
+        // Not later, because it may have been changed on the page.
+        for dashboard in &dashboards() {
+            apply_dashboard(&mut client, dashboard, false).await?;
+        }
     }
     shown.sort();
     shown.dedup();
@@ -349,6 +357,11 @@ fn declarations() -> Vec<Declaration> {
     parsed.flatten().collect()
 }
 
+fn dashboards() -> Vec<Dashboard> {
+    let parsed = Documents::parse(DASHBOARD, "shop.yaml");
+    parsed.map_or_else(|_| Vec::new(), |documents| documents.dashboards)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -373,6 +386,20 @@ mod tests {
         }
         assert_eq!(embedded, EXAMPLES.len());
         assert_eq!(declarations().len(), EXAMPLES.len());
+    }
+
+    #[test]
+    fn the_dashboard_shows_columns_of_the_examples() {
+        let declarations = declarations();
+        let dashboards = dashboards();
+        assert_eq!(dashboards.len(), 1);
+        for chart in &dashboards[0].charts {
+            let mut declared = declarations.iter();
+            let topic = declared.find(|declared| declared.topic == chart.topic);
+            let mut columns = topic.unwrap().aggregate.iter();
+            let column = columns.find(|column| Some(&column.name) == chart.column.as_ref());
+            assert!(column.is_some(), "{chart:?}");
+        }
     }
 
     #[test]

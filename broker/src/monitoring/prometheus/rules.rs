@@ -9,7 +9,7 @@ use std::sync::Arc;
 use indexmap::IndexMap;
 use serde::Serialize;
 use serde_json::json;
-use streamgauge_aggregator::declaration::{Declaration, Rule as DeclaredRule, Text};
+use streamgauge_aggregator::declaration::{Rule as DeclaredRule, Text};
 
 use super::{Answered, Failure, success};
 use crate::clock;
@@ -17,7 +17,7 @@ use crate::jobs::overview;
 use crate::jobs::status::{JobState, JobSummary};
 use crate::monitoring::alert_json::Condition;
 use crate::monitoring::{Question, alerts};
-use crate::notifier::alert::{Change, State, Time, digest};
+use crate::notifier::alert::{State, Time, digest};
 use crate::notifier::overview::Shown;
 use crate::notifier::topics::{AlertTopic, alert_topics};
 use crate::results::promql::Selector;
@@ -177,10 +177,6 @@ impl Known {
     fn group(&self, broker: &Broker, topic: &AlertTopic) -> Group {
         let name = &topic.name;
         let job = self.jobs.get(name);
-        let config = broker.node.topics.by_name(name).map(|topic| topic.config());
-        let text = config
-            .as_ref()
-            .and_then(|config| config.aggregation.as_deref());
         let derived = broker.derived(name);
         let step = derived.as_ref().and_then(|derived| {
             let pane = derived.plan.window.pane_at(self.now_ms)?;
@@ -195,9 +191,8 @@ impl Known {
         let last_evaluation = last_evaluation.map_or(NEVER.to_owned(), |delay_ms| {
             Time::new(self.now_ms.saturating_sub(delay_ms)).to_string()
         });
-        let declared = text.and_then(|text| Declaration::parse_all(text, name).ok());
-        let declared = declared.and_then(|found| found.into_iter().next());
-        let mut rules = match declared {
+        let declared = broker.declaration(name);
+        let mut rules = match &declared {
             Some(declaration) => {
                 let compiled = derived.as_ref().and_then(|found| found.plan.rules.as_ref());
                 let texts = compiled.into_iter().flat_map(|rules| rules.iter());
@@ -210,7 +205,7 @@ impl Known {
             }
             None => self.undeclared(name),
         };
-        let (health, last_error) = health(job, text.is_some());
+        let (health, last_error) = health(job, declared.is_some());
         for rule in &mut rules {
             rule.health = health;
             rule.last_error.clone_from(&last_error);
@@ -229,27 +224,17 @@ impl Known {
 
     /// `text` is the condition as its alerts have it; `None` if the rule cannot be judged.
     fn declared(&self, topic: &str, source: &str, rule: &DeclaredRule, text: Option<&str>) -> Rule {
-        let labels = texts(&rule.labels);
         let about = rule.anomaly.as_ref().map(|anomaly| &anomaly.of);
         let written = rule.expr.as_ref().or(about).map_or("", |text| &text.text);
         let key = (topic.to_owned(), rule.alert.text.clone());
-        // Rules of the same name differ in their labels.
-        let alerts = self.alerts.get(&key).into_iter().flatten().filter(|shown| {
-            let Change {
-                labels: all, group, ..
-            } = &*shown.change;
-            let own = all.iter().filter(|(name, _)| !group.contains_key(*name));
-            own.eq(&labels)
-        });
-        let with_alerts = Rule::with(alerts);
         Rule {
             name: rule.alert.text.clone(),
             query: self.promql(source, text.unwrap_or(written.trim())),
             duration: seconds(rule.for_ms),
             keep_firing_for: seconds(rule.keep_firing_for_ms),
             annotations: texts(&rule.annotations),
-            labels,
-            ..with_alerts
+            labels: texts(&rule.labels),
+            ..Rule::with(self.alerts.get(&key).into_iter().flatten())
         }
     }
 

@@ -199,7 +199,7 @@ function history(node) {
             'div',
             { class: 'lane' },
             h('span', {}, l.alert),
-            h('div', {}, l.learning && h('small', {}, `learns what is usual, ${duration(l.learning)} left`)),
+            h('div', {}),
           ),
           function (lane) {
             keyed(

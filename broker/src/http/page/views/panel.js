@@ -103,10 +103,11 @@ export function topicPanel(topic, { on, onLeave }, { isAlone = false } = {}) {
       const found = starts().indexOf(hovered);
       const at = found < 0 ? last.starts.length - 1 : found;
       const start = starts()[at];
-      const isOpen = at >= last.starts.length;
-      const [from, to] = bounds(start);
-      const words = isOpen ? `${second(from)}, so far` : `${second(from)} – ${second(to)}`;
-      text(when, start == null ? 'no result in this time' : words);
+      const words = () => {
+        const [from, to] = bounds(start);
+        return at >= last.starts.length ? `${second(from)}, so far` : `${second(from)} – ${second(to)}`;
+      };
+      text(when, start == null ? 'no result in this time' : words());
       keyed(
         list,
         last.groups.map((g, i) => ({ ...g, i, value: [...g.values, ...g.open][at] })),

@@ -3,7 +3,7 @@
 import { h } from '../dom.js';
 import { formatFor, plural, second } from '../format.js';
 import { api, get } from '../live.js';
-import { nothing } from '../part.js';
+import { command, nothing, quoted } from '../part.js';
 import { recordTable } from './records.js';
 
 const dialog = h('dialog', {
@@ -25,7 +25,7 @@ export function openWindow(topic, group, start, end) {
   const lead = h('p', { class: 'lead' }, h('b', {}, group.name || 'All records'), `, ${second(start)} to ${second(end)}`);
   const result = h('dl', { class: 'figures' });
   const made = h('div', { 'aria-busy': 'true' }, h('p', { class: 'quiet' }, 'Looking for the records…'));
-  dialog.replaceChildren(head, lead, result, made);
+  dialog.replaceChildren(head, lead, result, made, command(inTerminal(topic, group, start, end)));
   if (!dialog.open) dialog.showModal();
 
   // A column may be called like another parameter.
@@ -38,6 +38,12 @@ export function openWindow(topic, group, start, end) {
     .then((answer) => made.replaceChildren(...records(answer)))
     .catch((error) => made.replaceChildren(nothing(`The records are not available: ${error.message}.`)))
     .finally(() => made.removeAttribute('aria-busy'));
+}
+
+function inTerminal(topic, group, start, end) {
+  const times = `--start ${new Date(start).toISOString()} --end ${new Date(end).toISOString()}`;
+  const columns = Object.entries(group.labels ?? {}).map(([name, value]) => ` --group ${quoted(`${name}=${value}`)}`);
+  return `streamgauge topic window ${quoted(topic.topic)} ${times}${columns.join('')}`;
 }
 
 function figures(topic, answer) {

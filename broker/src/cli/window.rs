@@ -1,0 +1,143 @@
+//! `topic window`: the source records that a result was made of.
+
+use clap::Args;
+use serde::Deserialize;
+use serde_json::{Map, Value};
+
+use super::ask::{self, AnswerArgs, Format, parse, print_json};
+use super::backtest::timestamp;
+use super::error::CommandError;
+use super::terminal::{print, printable, table, time_text};
+use super::topic::{key_value, row};
+use crate::services::records::ShownRecord;
+
+#[derive(Debug, Args)]
+pub(super) struct WindowArgs {
+    /// The topic with the results.
+    topic: String,
+    /// The result's window_start.
+    #[arg(long, value_name = "TIMESTAMP", value_parser = timestamp)]
+    start: i64,
+    /// The result's window_end. Only sessions need it.
+    #[arg(long, value_name = "TIMESTAMP", value_parser = timestamp)]
+    end: Option<i64>,
+    /// A column of the result's group, such as shop=amber; once for each of them.
+    #[arg(short, long, value_name = "COLUMN=VALUE", value_parser = key_value)]
+    group: Vec<(String, String)>,
+    #[command(flatten)]
+    answer: AnswerArgs,
+}
+
+impl WindowArgs {
+    fn target(&self) -> String {
+        let columns = self.group.iter().cloned();
+        let group: Map<String, Value> = columns
+            .map(|(column, value)| (column, Value::from(value)))
+            .collect();
+        let end = self.end.map_or(String::new(), |end| format!("&end={end}"));
+        format!(
+            "/api/topics/{}/window?start={}{end}&group={}",
+            ask::encoded(&self.topic),
+            self.start,
+            ask::encoded(&Value::from(group).to_string())
+        )
+    }
+}
+
+/// The answer to `GET /api/topics/TOPIC/window`.
+#[derive(Debug, Deserialize)]
+struct Found {
+    start_ms: i64,
+    end_ms: i64,
+    count: usize,
+    is_complete: bool,
+    records: Vec<ShownRecord>,
+}
+
+pub(super) async fn run(args: &WindowArgs) -> Result<(), CommandError> {
+    let json = ask::get(&args.answer.connect, &args.target()).await?;
+    if args.answer.format == Format::Json {
+        return print_json(&json);
+    }
+    let found: Found = parse(&json)?;
+    print(&table(&rows(&found.records)))?;
+    eprintln!("{}", found.note());
+    Ok(())
+}
+
+fn rows(records: &[ShownRecord]) -> Vec<Vec<String>> {
+    let mut rows = vec![row(["TIME", "PARTITION", "OFFSET", "KEY", "VALUE"])];
+    let text = |text: &Option<String>| text.as_deref().map_or("-".to_owned(), printable);
+    rows.extend(records.iter().map(|record| {
+        vec![
+            time_text(record.time_ms),
+            record.partition.to_string(),
+            record.offset.to_string(),
+            text(&record.key),
+            text(&record.value),
+        ]
+    }));
+    rows
+}
+
+impl Found {
+    fn note(&self) -> String {
+        let records = if self.count == 1 { "record" } else { "records" };
+        let mut note = format!(
+            "{} {records} from {} to {}",
+            self.count,
+            time_text(self.start_ms),
+            time_text(self.end_ms)
+        );
+        if self.count > self.records.len() {
+            note.push_str(&format!("; the first {} are shown", self.records.len()));
+        }
+        if !self.is_complete {
+            note.push_str("; there may be more, since not all of the source was searched");
+        }
+        note
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Debug, Parser)]
+    struct Line {
+        #[command(flatten)]
+        args: WindowArgs,
+    }
+
+    #[test]
+    fn a_window_is_named_as_its_result_names_it() {
+        let line = "window sums --start 2025-11-22T10:00:00.000Z -g shop=a&b -g country=DE";
+        let Line { args } = Line::try_parse_from(line.split(' ')).unwrap();
+        let target = args.target();
+        let question = crate::monitoring::Question::new("GET", &target, Default::default());
+        let question = question.unwrap();
+        assert_eq!(question.path, ["api", "topics", "sums", "window"]);
+        assert_eq!(question.parameter("start"), Some("1763805600000"));
+        assert_eq!(question.parameter("end"), None);
+        let group: Value = serde_json::from_str(question.parameter("group").unwrap()).unwrap();
+        assert_eq!(group, serde_json::json!({ "shop": "a&b", "country": "DE" }));
+    }
+
+    #[test]
+    fn the_note_says_what_is_missing() {
+        let found = Found {
+            start_ms: 0,
+            end_ms: 60_000,
+            count: 3,
+            is_complete: false,
+            records: Vec::new(),
+        };
+        assert_eq!(
+            found.note(),
+            "3 records from 1970-01-01T00:00:00.000Z to 1970-01-01T00:01:00.000Z; the first 0 are \
+             shown; there may be more, since not all of the source was searched"
+        );
+    }
+}
