@@ -72,7 +72,7 @@ pub enum ProducerBatchKind {
 /// producer from the log alone would not know the producer's last sequence or epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LastBatch {
-    /// The batch with records that ends at this offset.
+    /// The last offset of the oldest batch that the producer may send again.
     Data(i64),
     /// The markers of this epoch; the producer has written nothing since.
     Marker(i16),
@@ -372,10 +372,10 @@ impl ProducerState {
         self.committed.values()
     }
 
-    /// For compaction: where each known producer's last batch lies.
+    /// For compaction: where each known producer's last batches lie.
     pub fn last_batches(&self) -> HashMap<i64, LastBatch> {
         let last = self.committed.values().map(|entry| {
-            let last = match entry.batches.back() {
+            let last = match entry.batches.front() {
                 Some(batch) => LastBatch::Data(batch.last_offset),
                 None => LastBatch::Marker(entry.producer_epoch),
             };

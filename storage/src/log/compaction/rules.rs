@@ -8,8 +8,9 @@
 //!   start hears of a deletion if it is not slower. They also stay until all replicas have compacted
 //!   their logs past them ([`Bounds::deletions_to`]): any other replica could still have what they
 //!   end, and keep it for ever.
-//! - The last batch of each known producer stays, maybe without records: whoever knows the producer
-//!   from the log alone still tells duplicates from new batches.
+//! - The last five batches of each known producer stay, maybe without records, since it may send
+//!   any of them again. Whoever knows the producer from the log alone then still tells duplicates
+//!   from new batches. Kafka keeps only the last one.
 //! - The last frame with a time stays, too, maybe without records. A new leader goes on from there
 //!   if the topic has append times.
 //! - The last batch stays, maybe without records, since clients read only up to the last batch that
@@ -287,7 +288,7 @@ impl Rules {
     fn is_last_of_producer(&self, header: &BatchHeader) -> bool {
         match self.producers.get(&header.producer_id) {
             Some(LastBatch::Data(last_offset)) => {
-                header.last_offset() == *last_offset && !header.is_control()
+                header.last_offset() >= *last_offset && !header.is_control()
             }
             Some(LastBatch::Marker(epoch)) => {
                 header.is_control() && header.producer_epoch == *epoch
