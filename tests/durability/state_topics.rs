@@ -22,9 +22,9 @@ use streamgauge_tests::wire::Wire;
 
 const TIME_MAX: Duration = Duration::from_secs(60);
 
-const SEGMENT_BYTES: u64 = 50_000;
+const SEGMENT_BYTES: u64 = 1 << 20;
 const CLIENTS: usize = 10;
-const COMMITS: i64 = 60;
+const COMMITS: i64 = 100;
 const PARTITIONS: i32 = 100;
 const TOPIC: &str = "read";
 
@@ -84,8 +84,10 @@ fn committed(wire: &mut Wire, client: usize) -> Option<Vec<i64>> {
 
 /// Begins anew with a transactional id. Each time, the producer's epoch rises.
 fn init_producer(wire: &mut Wire, client: usize) -> (i64, i16) {
+    // A long id fills segments soon.
+    let id = name(client).repeat(600);
     let request = InitProducerIdRequest::default()
-        .with_transactional_id(Some(TransactionalId(text(&name(client)))))
+        .with_transactional_id(Some(TransactionalId(text(&id))))
         .with_transaction_timeout_ms(60_000)
         .with_producer_id(ProducerId(-1))
         .with_producer_epoch(-1);
@@ -110,7 +112,7 @@ fn log_bytes(broker: &Broker, topic: &str) -> u64 {
 fn the_logs_of_coordinators_shrink_to_their_state_and_load_again() {
     let segment_bytes = [
         format!("offsets.topic.segment.bytes={SEGMENT_BYTES}"),
-        format!("transaction.state.log.segment.bytes={}", SEGMENT_BYTES / 10),
+        format!("transaction.state.log.segment.bytes={SEGMENT_BYTES}"),
     ];
     let mut settings = vec![
         "offsets.topic.num.partitions=1",
@@ -126,7 +128,8 @@ fn the_logs_of_coordinators_shrink_to_their_state_and_load_again() {
     let mut command = streamgauge();
     command.args(["topic", "create", TOPIC, "--partitions"]);
     command.args([&PARTITIONS.to_string(), "--bootstrap-server"]);
-    run(command.arg(broker.bootstrap()), TIME_MAX).expect_success("creating the topic");
+    command.arg(broker.bootstrap());
+    run(command, TIME_MAX).expect_success("creating the topic");
     wait_for_coordinators(&mut Wire::connect(broker.address()));
 
     let begun = Instant::now();
@@ -144,13 +147,9 @@ fn the_logs_of_coordinators_shrink_to_their_state_and_load_again() {
     });
     println!("wrote for {:?}", begun.elapsed());
 
-    // The state, twice at most, and the segment that is written to.
-    let offsets_bytes_max = 2 * 100 * CLIENTS as u64 * PARTITIONS as u64 + 2 * SEGMENT_BYTES;
-    let limits = [
-        ("__consumer_offsets", offsets_bytes_max),
-        ("__transaction_state", SEGMENT_BYTES / 2),
-    ];
-    for (topic, bytes_max) in limits {
+    // The segment that is written to, and the state of some 50 KB. Each log has got about 5 MB.
+    let bytes_max = SEGMENT_BYTES + 200_000;
+    for topic in ["__consumer_offsets", "__transaction_state"] {
         let shrunk = poll(TIME_MAX, || {
             (log_bytes(&broker, topic) < bytes_max).then_some(())
         });
@@ -184,7 +183,8 @@ fn declaration(topic: &str, key: &str) -> String {
 topic: {topic}
 partitions: 1
 from: {{ topic: orders }}
-time: {{ field: at, unit: ms, max_out_of_orderness: 1h, idle_timeout: 1h }}
+time: {{ field: at, unit: ms, idle_timeout: 1h }}
+allowed_lateness: 1h
 group_by: [shop]
 window: {{ tumbling: 1m }}
 aggregate: {{ orders: count(*) }}
@@ -238,7 +238,7 @@ fn a_compacted_derived_topic_is_a_table_of_the_latest_results() {
         on(&broker, &["apply", "-f", "-"], &declaration(topic, key));
     }
     // In each round, every shop has an order in the first minute, and one in a new minute.
-    let mut ends = BTreeMap::new();
+
     for round in 1..=ROUNDS as u64 {
         let mut orders = String::new();
         for (shop, minute) in (0..SHOPS).flat_map(|shop| [(shop, 0), (shop, round)]) {
@@ -247,12 +247,13 @@ fn a_compacted_derived_topic_is_a_table_of_the_latest_results() {
         }
         on(&broker, &["produce", "orders"], &orders);
         for topic in ["windows", "shops"] {
-            let before = ends.get(topic).copied().unwrap_or(-1);
-            let end = poll(TIME_MAX, || {
-                let (last, ..) = results(kcat, &broker, topic).pop()?;
-                (last > before).then_some(last)
+            let minute = format!("2025-11-22T10:{round:02}:00.000Z");
+            let counted = poll(TIME_MAX, || {
+                let mut found = results(kcat, &broker, topic);
+                found.retain(|(.., value)| value["window_start"] == minute);
+                (found.len() == SHOPS).then_some(())
             });
-            ends.insert(topic, end.expect("new results"));
+            assert!(counted.is_some(), "{topic} lacks results of {minute}");
         }
         if round == ROUNDS as u64 / 2 {
             broker.kill_and_restart();
