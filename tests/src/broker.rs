@@ -292,18 +292,14 @@ pub fn streamgauge() -> Command {
         let profile = profile_dir();
         let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
         cargo
-            .args([
-                "build",
-                "-q",
-                // The same features as those of `cargo test --workspace`, so that nothing is built
-                // twice.
-                "--workspace",
-                "--bins",
-                "--target-dir",
-            ])
+            .args(["build", "-q", "--workspace", "--bins", "--target-dir"])
             .arg(target_dir());
         if profile.ends_with("release") {
             cargo.arg("--release");
+        } else {
+            // With the examples, dependencies have the features that `cargo test --workspace` gives them,
+            // so nothing is built twice.
+            cargo.arg("--examples");
         }
         cargo.current_dir(env!("CARGO_MANIFEST_DIR"));
         run(cargo, BUILD_TIME_MAX).expect_success("building the broker");

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use streamgauge_protocol::batch::BatchBuilder;
 use streamgauge_protocol::error::ErrorCode;
-use tokio::sync::{Notify, mpsc, watch};
+use tokio::sync::{mpsc, watch};
 
 use super::applier::Applier;
 use super::decide::Refusal;
@@ -66,33 +66,32 @@ pub async fn open(
     let (version, changes) = watch::channel(0);
     let (applied_tx, applied) = watch::channel(0);
     let (contents_tx, contents) = watch::channel(Contents::default());
-    let tidying = Arc::new(Notify::new());
+    let config = Arc::clone(&placed.config);
+    let mut applier = Applier::new(
+        log.clone(),
+        image.clone(),
+        topics,
+        placed,
+        version,
+        applied_tx,
+        contents_tx,
+    );
     let controller = Controller {
         image: image.clone(),
         writes: write_tx,
         changes,
         log: log.clone(),
         applied: applied.clone(),
-        tidying: Arc::clone(&tidying),
+        tidying: Arc::clone(&applier.tidying),
     };
     let writer = Writer {
-        log: log.clone(),
-        image: image.clone(),
-        config: Arc::clone(&placed.config),
+        log,
+        image,
+        config,
         writes,
         applied,
         contents,
     };
-    let mut applier = Applier::new(
-        log,
-        image,
-        topics,
-        placed,
-        version,
-        applied_tx,
-        contents_tx,
-        tidying,
-    );
     let read_to = applier.read_image()?;
     Ok((controller, writer, applier, read_to))
 }

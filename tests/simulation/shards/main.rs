@@ -9,6 +9,8 @@ mod moves;
 mod world;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use world::World;
 
@@ -25,6 +27,27 @@ fn named(name: &str, run: impl FnOnce()) {
         eprintln!("the simulation failed: {name}");
         std::panic::resume_unwind(panic);
     }
+}
+
+/// Runs the seeds in order on several threads, and begins no more once one has failed.
+fn on_all_cores(seeds: std::ops::Range<u64>, run: impl Fn(u64) + Sync) {
+    let (next, has_failed) = (AtomicU64::new(seeds.start), AtomicBool::new(false));
+    let work = || loop {
+        let seed = next.fetch_add(1, Ordering::Relaxed);
+        if seed >= seeds.end || has_failed.load(Ordering::Relaxed) {
+            return;
+        }
+        has_failed.fetch_or(
+            catch_unwind(AssertUnwindSafe(|| run(seed))).is_err(),
+            Ordering::Relaxed,
+        );
+    };
+    std::thread::scope(|scope| {
+        for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
+            scope.spawn(work);
+        }
+    });
+    assert!(!has_failed.into_inner(), "a seed has failed");
 }
 
 /// Counts what happened in a run, to show that something did.
@@ -90,10 +113,11 @@ fn whatever_fails_promises_are_kept() {
     }
     let first = number_from_environment("SIMULATION_FIRST").unwrap_or(0);
     let seeds = number_from_environment("SIMULATION_SEEDS").unwrap_or(SEEDS);
-    let mut sum = Tally::default();
-    for seed in first..first + seeds {
+    let sum = Mutex::new(Tally::default());
+    on_all_cores(first..first + seeds, |seed| {
         named(&format!("SIMULATION_SEED={seed}"), || {
             let tally = run(seed);
+            let mut sum = sum.lock().expect("adding does not fail");
             sum.starts += tally.starts;
             sum.acknowledged += tally.acknowledged;
             sum.leader_epochs += tally.leader_epochs;
@@ -101,7 +125,8 @@ fn whatever_fails_promises_are_kept() {
             sum.rested += tally.rested;
             sum.compacted += tally.compacted;
         });
-    }
+    });
+    let sum = sum.into_inner().expect("adding does not fail");
     println!("{seeds} seeds: {sum:?}");
     assert!(seeds < 50 || sum.compacted > seeds, "compaction hardly ran");
 }

@@ -1024,8 +1024,7 @@ impl World {
         let Some(partition) = self.topics[COMPACTED].id(node) else {
             return;
         };
-        // The model has to know everything that there ever was.
-        self.topics[COMPACTED].check_reads();
+
         let (reply, mut begun) = oneshot::channel();
         let settings = CompactionSettings {
             delete_retention_ms: DELETE_RETENTION_MS,
@@ -1041,6 +1040,8 @@ impl World {
         };
         self.handle(node, event);
         if let Ok(Ok(Some(compaction))) = begun.try_recv() {
+            // The model has to know everything that there ever was.
+            self.topics[COMPACTED].check_reads();
             self.nodes[node].compacting = Some((partition, compaction));
         }
     }

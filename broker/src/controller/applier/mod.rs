@@ -62,7 +62,8 @@ pub struct Applier {
     version: watch::Sender<u64>,
     applied: watch::Sender<i64>,
     contents: watch::Sender<Contents>,
-    tidying: Arc<Notify>,
+    /// Asks for the files of deleted topics to be removed.
+    pub(super) tidying: Arc<Notify>,
 }
 
 impl Applier {
@@ -74,7 +75,6 @@ impl Applier {
         version: watch::Sender<u64>,
         applied: watch::Sender<i64>,
         contents: watch::Sender<Contents>,
-        tidying: Arc<Notify>,
     ) -> Self {
         Self {
             log: MetadataReader::new(log),
@@ -84,7 +84,7 @@ impl Applier {
             version,
             applied,
             contents,
-            tidying,
+            tidying: Arc::default(),
         }
     }
 

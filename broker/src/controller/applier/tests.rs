@@ -71,7 +71,6 @@ fn a_setting_of_another_version_does_not_take_the_others_away() {
         watch::Sender::new(0),
         watch::Sender::new(0),
         watch::Sender::default(),
-        Arc::default(),
     );
     let configs = [
         ("retention.ms", "-1"),
