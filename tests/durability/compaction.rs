@@ -32,7 +32,7 @@ fn a_reader_from_the_beginning_finds_the_same_table_as_in_kafka() {
     for peer in peers {
         let settings = ["log.cleaner.backoff.ms=100"];
         let mut broker = Broker::start_peer(peer, "compaction", &settings);
-        create_topic(&broker);
+        create_topic(&broker, &["cleanup.policy=compact"]);
         let (mut random, mut table) = (Random::new(7), Table::new());
         for round in 0..ROUNDS {
             write(kcat, &broker, &mut random, &mut table);
@@ -59,16 +59,40 @@ fn a_reader_from_the_beginning_finds_the_same_table_as_in_kafka() {
     }
 }
 
-fn create_topic(broker: &Broker) {
+#[test]
+fn with_both_policies_a_key_expires_while_others_are_compacted() {
+    let Some(kcat) = kcat() else { return };
+    let settings = [
+        "log.cleaner.backoff.ms=50",
+        "log.retention.check.interval.ms=100",
+    ];
+    let broker = Broker::start_peer(Peer::Streamgauge, "compact-delete", &settings);
+    create_topic(
+        &broker,
+        &[
+            "cleanup.policy=compact,delete",
+            "segment.ms=100",
+            "retention.ms=5000",
+        ],
+    );
+    produce(kcat, &broker, "once:1\n");
+    let expired = poll(TIME_MAX, || {
+        produce(kcat, &broker, &"often:2\n".repeat(10));
+        let (table, count) = read(kcat, &broker);
+        (table.keys().eq(["often"]) && count <= 21).then_some(())
+    });
+    assert!(expired.is_some(), "{:?}", read(kcat, &broker));
+}
+
+fn create_topic(broker: &Broker, configs: &[&str]) {
     let mut command = streamgauge();
     command.args(["topic", "create", TOPIC, "--partitions", "1"]);
     let segment_bytes = format!("segment.bytes={SEGMENT_BYTES}");
-    for config in [
-        "cleanup.policy=compact",
+    for config in configs.iter().chain(&[
         "min.cleanable.dirty.ratio=0.01",
         "delete.retention.ms=100",
         &segment_bytes,
-    ] {
+    ]) {
         command.args(["-c", config]);
     }
     command.args(["--bootstrap-server", &broker.bootstrap()]);
@@ -89,6 +113,10 @@ fn write(kcat: &str, broker: &Broker, random: &mut Random, table: &mut Table) {
             table.insert(key, value);
         }
     }
+    produce(kcat, broker, &lines);
+}
+
+fn produce(kcat: &str, broker: &Broker, lines: &str) {
     let mut command = Command::new(kcat);
     command.args(["-b", &broker.bootstrap(), "-P", "-t", TOPIC, "-p", "0"]);
     command.args(["-K", ":", "-Z", "-X", "enable.idempotence=true"]);

@@ -79,7 +79,9 @@ fn is_due(config: &TopicConfig, dirt: &Dirt, partition: &PartitionHandle, now_ms
     let view = partition.view();
     match view.reader().dirty_since(view.last_stable_offset()) {
         Ok(since) => {
-            since.is_some_and(|since| now_ms.saturating_sub(since) > config.max_compaction_lag_ms)
+            // Early results have the time of their window's end, which does not tell their age.
+            let recent = now_ms.saturating_sub(config.max_compaction_lag_ms)..=now_ms;
+            since.is_some_and(|since| !recent.contains(&since))
         }
         // The compaction finds out what is wrong.
         Err(_) => true,

@@ -136,6 +136,17 @@ impl Log {
             || entry_count(&self.places) as u64 + u64::from(header.entry_count()) > ENTRIES_MAX
     }
 
+    /// Seals the active segment if it has records and is older than `segment.ms` by the clock. Appends
+    /// go by the records' times, which stand still in a quiet log and in the results of a long window.
+    pub fn roll_if_old(&mut self, now_ms: i64) -> Result<(), StorageError> {
+        let is_old =
+            now_ms.saturating_sub(self.active_since_ms) > self.config.segment_ms - self.jitter_ms();
+        match is_old && !self.failed && self.next_offset() > self.active.base_offset() {
+            true => self.roll(now_ms),
+            false => Ok(()),
+        }
+    }
+
     /// By how much `segment.ms` is shorter for the active segment. A hash instead of a random
     /// number: partitions that were created together still roll apart, and a simulation can be
     /// repeated.

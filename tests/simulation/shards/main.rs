@@ -6,6 +6,7 @@
 
 mod model;
 mod moves;
+mod table;
 mod world;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -84,6 +85,9 @@ fn run(seed: u64) -> Tally {
         world.restart(node, true);
     }
     world.settle();
+    if seed % 8 == 1 {
+        world.compact_while_replicas_are_away();
+    }
     Tally {
         starts: world.restarts,
         rested: world.rested,

@@ -41,7 +41,7 @@ use streamgauge_tests::random::Random;
 const IN_FLIGHT_MAX: usize = 3;
 
 /// The number of the topic that is compacted.
-const COMPACTED: usize = 4;
+pub const COMPACTED: usize = 4;
 
 /// How long that topic keeps deletions.
 const DELETE_RETENTION_MS: i64 = 2_000;
@@ -107,13 +107,13 @@ pub struct World {
     pub restarts: u64,
     network: VecDeque<Letter>,
     /// Links that carry nothing, each in one direction.
-    cut: Vec<(usize, usize)>,
+    pub cut: Vec<(usize, usize)>,
     /// A node that is down for this many more steps, while the others go on.
     down: Option<(usize, u64)>,
     /// A node that handles events, but does not write for this many more steps.
     busy: Option<(usize, u64)>,
     /// Whether messages are also lost, doubled and reordered.
-    unreliable: bool,
+    pub unreliable: bool,
     /// Number of further steps in which clients ask for nothing, so that groups come to rest.
     quiet: u64,
     /// Number of resting replicas, summed over all ticks.
@@ -689,7 +689,7 @@ impl World {
     }
 
     /// Asks for a transfer of leadership.
-    fn transfer(&mut self, number: usize, to: usize) {
+    pub fn transfer(&mut self, number: usize, to: usize) {
         let to = (!self.random.one_in(4)).then(|| i32::try_from(to).expect("few nodes"));
         for node in 0..self.nodes.len() {
             if let Some(partition) = self.topics[number].id(node) {
@@ -1163,7 +1163,7 @@ impl World {
     }
 
     /// Runs until all work that has begun is done.
-    fn work_off(&mut self) {
+    pub fn work_off(&mut self) {
         for _ in 0..60 {
             for node in 0..self.nodes.len() {
                 self.flush(node);

@@ -66,7 +66,7 @@ impl Partition {
         self.verifications.expire(now_ms, expiration_ms);
     }
 
-    /// Removes segments that retention lets go.
+    /// Removes segments that retention lets go, and ends one that compaction waits for.
     pub fn maintain(&mut self, now_ms: i64) {
         let limit = self.view.high_watermark();
         let topic = Arc::clone(&self.topic);
@@ -74,6 +74,11 @@ impl Partition {
             Life::Running(group) => {
                 let committed = group.committed();
                 let log = group.log_mut();
+                if self.config.cleanup_policy.compact
+                    && let Err(error) = log.roll_if_old(now_ms)
+                {
+                    tracing::warn!(%topic, %error, "a segment could not be ended for compaction");
+                }
                 let expires = log.expired_count(now_ms, limit, committed) > 0;
                 // The producer state must outlast the batches that it comes from, and a restart
                 // should not read the whole log again. (Kafka writes a snapshot at every roll.)

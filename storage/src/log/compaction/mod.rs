@@ -112,6 +112,8 @@ pub struct Compaction {
     shared: Arc<Shared>,
     epochs: EpochTable,
     segment_bytes: u64,
+    /// Segments whose times lie further apart stay apart, since retention removes only whole ones.
+    span_ms_max: i64,
     index_interval_bytes: u32,
     /// The segments to compact, from the log's first on. Those that have been written anew are taken
     /// out, so that their files can go.
@@ -124,6 +126,9 @@ pub struct Compaction {
     phase: Phase,
     outcome: Outcome,
 }
+
+/// The files of all segments that become one are open together.
+const GROUP_SEGMENTS_MAX: usize = 128;
 
 enum Phase {
     /// Has to learn which transactions were aborted; `segment` is the first to note.
@@ -218,6 +223,11 @@ impl Log {
             shared: Arc::clone(&self.shared),
             epochs: self.epochs.clone(),
             segment_bytes: self.config.segment_bytes,
+            span_ms_max: if self.config.delete {
+                self.config.segment_ms
+            } else {
+                i64::MAX
+            },
             index_interval_bytes: self.config.index_interval_bytes,
             segments,
             start,
@@ -378,14 +388,23 @@ impl Compaction {
         let Some(first) = self.segments.first() else {
             return 0;
         };
-        let mut bytes = 0;
-        let fitting = self.segments.iter().take_while(|segment| {
-            bytes += segment.end();
-            let end = segment.first_index().0 + segment.entry_count() as u64;
-            bytes <= self.segment_bytes
-                && segment.next_offset() - first.base_offset() <= RELATIVE_OFFSET_MAX
-                && end - first.first_index().0 <= ENTRIES_MAX
-        });
+        let (mut bytes, mut oldest_ms) = (0, i64::MAX);
+        let fitting = self
+            .segments
+            .iter()
+            .take(GROUP_SEGMENTS_MAX)
+            .take_while(|segment| {
+                let (time_ms, _) = segment.max_timestamp();
+                if time_ms >= 0 {
+                    oldest_ms = oldest_ms.min(time_ms);
+                }
+                bytes += segment.end();
+                let end = segment.first_index().0 + segment.entry_count() as u64;
+                bytes <= self.segment_bytes
+                    && time_ms.saturating_sub(oldest_ms) <= self.span_ms_max
+                    && segment.next_offset() - first.base_offset() <= RELATIVE_OFFSET_MAX
+                    && end - first.first_index().0 <= ENTRIES_MAX
+            });
         fitting.count().max(1)
     }
 }

@@ -105,13 +105,13 @@ impl World {
         self.log.append(&[Entry { index, term, batch }], 0).unwrap();
         self.sync();
         self.entries.push((term, header.next_offset()));
-        if let Some(batch) = ProducerBatch::from_header(&header, marker) {
-            if let Some(completed) = self.producers.apply_committed(&batch, self.now_ms) {
-                self.log.note_completed(&completed).unwrap();
-                if completed.result == TransactionResult::Abort {
-                    let (first, last) = (completed.first_offset, completed.last_offset);
-                    self.aborted.push((completed.producer_id, first, last));
-                }
+        if let Some(batch) = ProducerBatch::from_header(&header, marker)
+            && let Some(completed) = self.producers.apply_committed(&batch, self.now_ms)
+        {
+            self.log.note_completed(&completed).unwrap();
+            if completed.result == TransactionResult::Abort {
+                let (first, last) = (completed.first_offset, completed.last_offset);
+                self.aborted.push((completed.producer_id, first, last));
             }
         }
     }
@@ -458,8 +458,11 @@ fn records_of_aborted_transactions_go_first_and_their_markers_later() {
     world.end(1, TransactionResult::Abort);
     world.put(Some(3), &[(1, true)], Compression::None);
     world.end(3, TransactionResult::Commit);
-    // These producers write something later, so that nothing here is their last.
+    // These producers write something later, so that nothing here is among their last five.
     world.put(Some(1), &[(3, true)], Compression::None);
+    for _ in 0..4 {
+        world.put(Some(1), &[(5, true)], Compression::None);
+    }
     world.end(1, TransactionResult::Commit);
     world.put(Some(3), &[(4, true)], Compression::None);
     world.end(3, TransactionResult::Commit);
