@@ -11,11 +11,13 @@
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use streamgauge_protocol::batch::BatchBuilder;
 use streamgauge_tests::wire::frame;
+use tokio_rustls::rustls::{ClientConfig, ClientConnection, StreamOwned};
 
 const PRODUCE: (i16, i16) = (0, 7);
 const FETCH: (i16, i16) = (1, 4);
@@ -52,9 +54,12 @@ fn put_partition(body: &mut Vec<u8>, topic: &str, partition: i32) {
     body.extend(partition.to_be_bytes());
 }
 
+trait Stream: Read + Write + Send {}
+impl<S: Read + Write + Send> Stream for S {}
+
 /// A connection. All answers are read into the same buffer.
 pub struct Connection {
-    stream: TcpStream,
+    stream: Box<dyn Stream>,
     answer: Vec<u8>,
 }
 
@@ -68,9 +73,29 @@ impl Connection {
             .set_read_timeout(Some(ANSWER_TIME_MAX))
             .expect("a socket option");
         Connection {
-            stream,
+            stream: Box::new(stream),
             answer: Vec::new(),
         }
+    }
+
+    /// Goes on with TLS.
+    pub fn secured(self, config: Arc<ClientConfig>) -> Connection {
+        let tls = ClientConnection::new(config, "localhost".try_into().expect("a name"));
+        Connection {
+            stream: Box::new(StreamOwned::new(tls.expect("TLS begins"), self.stream)),
+            answer: self.answer,
+        }
+    }
+
+    /// Logs in with PLAIN.
+    pub fn logged_in(mut self, user: &str, password: &str) -> Connection {
+        let message = format!("\0{user}\0{password}");
+        let message = [&(message.len() as u32).to_be_bytes(), message.as_bytes()].concat();
+        for request in [frame(17, 1, 0, b"\0\x05PLAIN"), frame(36, 0, 0, &message)] {
+            self.stream.write_all(&request).expect("a request is sent");
+            assert_eq!(self.read_answer()[4..6], [0, 0], "the login failed");
+        }
+        self
     }
 
     fn read_answer(&mut self) -> &[u8] {

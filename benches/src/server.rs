@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use streamgauge_tests::broker::{free_port, streamgauge};
+use streamgauge_tests::broker::{free_port, kafka_properties, streamgauge};
 use streamgauge_tests::fetch::{kafka_jars, target_dir};
 use streamgauge_tests::http;
 use streamgauge_tests::process::{poll, run, spawn};
@@ -119,6 +119,11 @@ impl Server {
     /// # Panics
     /// If the broker does not start.
     pub fn start(peer: Peer) -> Option<Server> {
+        Self::start_with(peer, &[])
+    }
+
+    /// The same with settings. `{port}` in `listeners` is the port of [`Server::address`].
+    pub fn start_with(peer: Peer, settings: &[String]) -> Option<Server> {
         let directory =
             target_dir()
                 .join("benches")
@@ -131,10 +136,17 @@ impl Server {
                 let mut command = streamgauge();
                 command.arg("serve").arg("--data-dir");
                 command.arg(directory.join("data"));
-                command.arg("--listen").arg(format!("127.0.0.1:{port}"));
+                command
+                    .arg("--set")
+                    .arg(format!("listeners=PLAINTEXT://127.0.0.1:{port}"));
+                for setting in settings {
+                    command
+                        .arg("--set")
+                        .arg(setting.replace("{port}", &port.to_string()));
+                }
                 command
             }
-            Peer::Kafka => kafka(&directory, port)?,
+            Peer::Kafka => kafka(&directory, port, settings)?,
         };
         let log = File::create(directory.join("broker.log")).expect("a log can be made");
         command
@@ -222,20 +234,12 @@ impl Drop for Server {
     }
 }
 
-/// A single Kafka node, broker and controller in one, with default settings and a formatted
-/// directory.
-fn kafka(directory: &Path, port: u16) -> Option<Command> {
+/// A single Kafka node, broker and controller in one, with a formatted directory.
+fn kafka(directory: &Path, port: u16, settings: &[String]) -> Option<Command> {
     let jars = kafka_jars()?.join("*");
-    let controller = free_port();
+
     let properties = directory.join("server.properties");
-    let text = format!(
-        "process.roles=broker,controller\nnode.id=1\ncontroller.quorum.voters=1@127.0.0.1:{controller}\n\
-         listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}\n\
-         advertised.listeners=PLAINTEXT://127.0.0.1:{port}\ncontroller.listener.names=CONTROLLER\n\
-         listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT\nlog.dirs={}\n\
-         offsets.topic.replication.factor=1\n",
-        directory.join("data").display(),
-    );
+    let text = kafka_properties(directory, port, settings);
     fs::write(&properties, text).expect("the properties can be written");
     let java = || {
         let mut command = Command::new("java");

@@ -10,6 +10,8 @@ pub mod server;
 
 pub mod http;
 
+pub mod login;
+
 pub mod api;
 
 pub mod monitoring;
@@ -44,6 +46,9 @@ pub mod replication;
 
 pub mod client;
 pub mod telemetry;
+
+pub mod admission;
+pub mod tls;
 
 pub mod config;
 

@@ -22,6 +22,9 @@ pub const TRANSACTION_STATE_TOPIC: &str = "__transaction_state";
 /// The topic of the notifier, which tells people of alerts.
 pub const ALERT_STATE_TOPIC: &str = "__alert_state";
 
+/// The topic of logins, refusals and changes.
+pub const AUDIT_TOPIC: &str = "__audit";
+
 /// Longest topic name that Kafka takes (`Topic.MAX_NAME_LENGTH`).
 pub const TOPIC_NAME_BYTES_MAX: usize = 249;
 
@@ -34,6 +37,7 @@ pub fn is_internal(topic: &str) -> bool {
     topic == GROUP_METADATA_TOPIC
         || topic == TRANSACTION_STATE_TOPIC
         || topic == ALERT_STATE_TOPIC
+        || topic == AUDIT_TOPIC
         || topic.starts_with(AGGREGATION_TOPIC_PREFIX)
 }
 

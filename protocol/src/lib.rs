@@ -12,6 +12,7 @@ pub mod frame;
 pub mod guard;
 pub mod monitoring;
 pub mod newer;
+pub mod throttled;
 pub mod versions;
 
 /// Kafka's messages and the traits that code them. Every other crate takes them from here, so that

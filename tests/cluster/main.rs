@@ -10,6 +10,7 @@ mod declarations;
 mod faults;
 mod full_disk;
 mod groups;
+mod growth;
 mod guide;
 mod jobs;
 mod links;

@@ -301,6 +301,13 @@ pub fn streamgauge() -> Command {
             // so nothing is built twice.
             cargo.arg("--examples");
         }
+        // Cargo sets these for the test. Build scripts that watch them would run again.
+        for (name, _) in std::env::vars_os() {
+            let text = name.to_string_lossy();
+            if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
+                cargo.env_remove(&name);
+            }
+        }
         cargo.current_dir(env!("CARGO_MANIFEST_DIR"));
         run(cargo, BUILD_TIME_MAX).expect_success("building the broker");
         profile.join("streamgauge")
@@ -365,19 +372,32 @@ pub(crate) fn sets_listeners(settings: &[String]) -> bool {
         .any(|setting| setting.starts_with("listeners="))
 }
 
-/// Writes Kafka's properties for one combined node and formats its directory.
-fn format_kafka(directory: &Path, port: u16, settings: &[String]) {
+/// The properties of one node of Kafka that is broker and controller.
+pub fn kafka_properties(directory: &Path, port: u16, settings: &[String]) -> String {
     let controller = free_port();
-    let properties = format!(
+    let listeners = settings
+        .iter()
+        .find_map(|setting| setting.strip_prefix("listeners="));
+    let listeners = listeners
+        .unwrap_or("PLAINTEXT://127.0.0.1:{port}")
+        .replace("{port}", &port.to_string());
+    // Of two lines with the same name, the later one counts.
+    format!(
         "process.roles=broker,controller\nnode.id=1\ncontroller.quorum.voters=1@127.0.0.1:{controller}\n\
-         listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}\n\
-         advertised.listeners=PLAINTEXT://127.0.0.1:{port}\ncontroller.listener.names=CONTROLLER\n\
-         listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT\nlog.dirs={}\n\
+         controller.listener.names=CONTROLLER\nlistener.security.protocol.map=PLAINTEXT:PLAINTEXT,\
+         CONTROLLER:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT\nlog.dirs={}\n\
          offsets.topic.replication.factor=1\noffsets.topic.num.partitions=4\n\
-         transaction.state.log.replication.factor=1\ntransaction.state.log.min.isr=1\n{}\n",
+         transaction.state.log.replication.factor=1\ntransaction.state.log.min.isr=1\n\
+         advertised.listeners={listeners}\n{}\n\
+         listeners={listeners},CONTROLLER://127.0.0.1:{controller}\n",
         directory.join("data").display(),
         settings.join("\n")
-    );
+    )
+}
+
+/// Writes Kafka's properties and formats its directory.
+fn format_kafka(directory: &Path, port: u16, settings: &[String]) {
+    let properties = kafka_properties(directory, port, settings);
     let path = directory.join("server.properties");
     fs::write(&path, properties).expect("the properties can be written");
     let mut format = java().expect("STREAMGAUGE_TEST_PEER=kafka needs Java");

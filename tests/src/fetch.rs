@@ -125,11 +125,16 @@ pub fn python_with(name: &str, requirements: &Path, needed_by: &str) -> Option<P
 
 /// The directory of the Node modules with which the tests drive a browser.
 pub fn node_modules() -> Option<PathBuf> {
+    node_packages("node", "page/package.json")
+}
+
+/// The directory of the Node modules that a package file below `tests/` names.
+pub fn node_packages(name: &str, package: &str) -> Option<PathBuf> {
     if !on_path("node") || !on_path("npm") {
-        return missing("Node 20 with npm", "the page");
+        return missing("Node 20 with npm", "the page and KafkaJS");
     }
-    let package = Path::new(env!("CARGO_MANIFEST_DIR")).join("page/package.json");
-    let directory = cached("node", &package, |into| {
+    let package = Path::new(env!("CARGO_MANIFEST_DIR")).join(package);
+    let directory = cached(name, &package, |into| {
         fs::create_dir_all(into).expect("the directory can be made");
         fs::copy(&package, into.join("package.json")).expect("the package file can be copied");
         let mut npm = Command::new("npm");
@@ -138,6 +143,23 @@ pub fn node_modules() -> Option<PathBuf> {
         run(npm, FETCH_TIME_MAX).expect_success("fetching Node modules");
     });
     Some(directory.join("node_modules"))
+}
+
+/// Builds the Go program in a directory.
+pub fn go_program(name: &str, source: &Path) -> Option<PathBuf> {
+    if !on_path("go") {
+        return missing("Go", "Go's clients");
+    }
+    let files = ["go.mod", "main.go"]
+        .map(|file| fs::read(source.join(file)).expect("the source can be read"));
+    let directory = cached_as(name, &files.concat(), |into| {
+        let mut go = Command::new("go");
+        go.args(["build", "-buildvcs=false", "-o"])
+            .arg(into.join(name))
+            .current_dir(source);
+        run(go, FETCH_TIME_MAX).expect_success("building a Go program");
+    });
+    Some(directory.join(name))
 }
 
 /// The Chromium browser, which must come from a system package.

@@ -23,6 +23,7 @@
 pub mod broker;
 pub mod cluster;
 pub mod fetch;
+pub mod guide;
 pub mod history;
 pub mod http;
 pub mod link;

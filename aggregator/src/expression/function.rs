@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use sha2::{Digest, Sha256};
+
 use super::{EvaluationError, StaticType};
 use crate::decimal::Decimal;
 use crate::value::Value;
@@ -12,6 +14,8 @@ pub(crate) enum Function {
     NullIf,
     Lower,
     Upper,
+    /// SHA-256 of the value as text, in hexadecimal digits.
+    Hash,
     Length,
     Substring,
     Trim,
@@ -32,6 +36,8 @@ const FUNCTIONS: &[(&str, Function, usize, usize)] = &[
     ("nullif", Function::NullIf, 2, 2),
     ("lower", Function::Lower, 1, 1),
     ("upper", Function::Upper, 1, 1),
+    ("hash", Function::Hash, 1, 1),
+    ("sha256", Function::Hash, 1, 1),
     ("length", Function::Length, 1, 1),
     ("char_length", Function::Length, 1, 1),
     ("character_length", Function::Length, 1, 1),
@@ -73,7 +79,7 @@ impl Function {
             Function::Lower | Function::Upper | Function::Trim | Function::Substring => {
                 (String, String)
             }
-            Function::Concat => (String, Unknown),
+            Function::Concat | Function::Hash => (String, Unknown),
             Function::Length => (Number, String),
             _ => (Number, Number),
         }
@@ -128,6 +134,15 @@ impl Function {
                 append_text(&first, &mut text);
                 arguments.for_each(|value| append_text(&value, &mut text));
                 Ok(Value::String(Cow::Owned(text)))
+            }
+            Function::Hash => {
+                let mut text = String::new();
+                append_text(&first, &mut text);
+                let halves = Sha256::digest(text)
+                    .into_iter()
+                    .flat_map(|byte| [byte >> 4, byte & 15]);
+                let digits = halves.filter_map(|half| char::from_digit(half.into(), 16));
+                Ok(Value::String(Cow::Owned(digits.collect())))
             }
             Function::Abs => self.numeric(first, Decimal::abs, f64::abs),
             Function::Floor => self.numeric(first, Decimal::floor, f64::floor),

@@ -6,6 +6,7 @@ use streamgauge_protocol::error::{ErrorCode, code_of};
 
 use super::Context;
 use super::kafka::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
+use crate::security::{Operation, Resource};
 use crate::topics::GROUP_METADATA_TOPIC;
 use crate::transaction::coordinator::Producer;
 
@@ -13,6 +14,16 @@ use crate::transaction::coordinator::Producer;
 const FENCED_VERSION: i16 = 2;
 
 pub async fn handle(context: Context, request: AddOffsetsToTxnRequest) -> AddOffsetsToTxnResponse {
+    let rights = &context.rights;
+    let allowed = rights
+        .check(
+            Operation::Write,
+            Resource::TransactionalId(&request.transactional_id),
+        )
+        .and_then(|()| rights.check(Operation::Read, Resource::Group(&request.group_id)));
+    if let Err(code) = allowed {
+        return AddOffsetsToTxnResponse::default().with_error_code(code.code());
+    }
     let broker = &context.broker;
     let partition = broker.groups.partition_for(&request.group_id);
     let producer = Producer {

@@ -17,6 +17,7 @@ use super::kafka::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
 };
 use super::kafka::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, TopicName};
+use crate::security::{Operation, Resource};
 use crate::transaction::coordinator::Producer;
 use crate::transaction::state::{EPOCH_BUMP_VERSION, TopicPartition};
 
@@ -32,6 +33,13 @@ pub async fn handle(
     context: Context,
     mut request: AddPartitionsToTxnRequest,
 ) -> AddPartitionsToTxnResponse {
+    if context.version >= BATCH_VERSION
+        && let Err(code) = context
+            .rights
+            .check(Operation::ClusterAction, Resource::Cluster)
+    {
+        return AddPartitionsToTxnResponse::default().with_error_code(code.code());
+    }
     if context.version < BATCH_VERSION {
         request.transactions = vec![
             AddPartitionsToTxnTransaction::default()
@@ -62,21 +70,32 @@ async fn one(
         topics,
         ..
     } = &transaction;
-    let unknown = |topic: &AddPartitionsToTxnTopic, index: i32| {
+    // Requests of later versions come from brokers, which have checked their clients.
+    let may_write = |resource: Resource<'_>| match context.version < BATCH_VERSION {
+        true => context.rights.check(Operation::Write, resource),
+        false => Ok(()),
+    };
+    let refusal = |topic: &AddPartitionsToTxnTopic, index: i32| {
         let exists = context.broker.node.controller.read(|image| {
             let index = usize::try_from(index).ok()?;
             image.topic(&topic.name)?.partitions.get(index).map(|_| ())
         });
-        exists.is_none()
+        may_write(Resource::Topic(&topic.name))
+            .and(exists.ok_or(ErrorCode::UnknownTopicOrPartition))
+            .err()
     };
-    let some_unknown = topics
-        .iter()
-        .any(|topic| topic.partitions.iter().any(|index| unknown(topic, *index)));
-    let results = if some_unknown {
-        results_of(topics, |topic, index| match unknown(topic, index) {
-            true => Some(ErrorCode::UnknownTopicOrPartition),
-            // The partitions of a transaction are added all together or not at all.
-            false => Some(ErrorCode::OperationNotAttempted),
+    let is_refused = |topic: &AddPartitionsToTxnTopic| {
+        topic
+            .partitions
+            .iter()
+            .any(|index| refusal(topic, *index).is_some())
+    };
+    let results = if let Err(code) = may_write(Resource::TransactionalId(transactional_id)) {
+        results_of(topics, |_, _| Some(code))
+    } else if topics.iter().any(is_refused) {
+        // The partitions of a transaction are added all together or not at all.
+        results_of(topics, |topic, index| {
+            refusal(topic, index).or(Some(ErrorCode::OperationNotAttempted))
         })
     } else {
         let errors = ask(context, &transaction).await;

@@ -19,7 +19,8 @@ use super::kafka::{AddRaftVoterResponse, RemoveRaftVoterRequest, RemoveRaftVoter
 use crate::controller::decide::Refusal;
 use crate::controller::image::Image;
 use crate::controller::record::MetadataRecord;
-use crate::services::Broker;
+use crate::security::{Operation, Resource};
+
 use crate::shard::event::ReplicaPosition;
 
 /// RemoveRaftVoter has no timeout of its own.
@@ -31,7 +32,7 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 const HEARD_MS_MAX: i64 = 60 * 60 * 1_000;
 
 pub async fn add(context: Context, addition: VoterAddition) -> Newer<AddRaftVoterResponse> {
-    Newer(match try_add(&context.broker, addition).await {
+    Newer(match try_add(&context, addition).await {
         Ok(()) => AddRaftVoterResponse::default(),
         Err(refusal) => AddRaftVoterResponse::default()
             .with_error_code(refusal.code.code())
@@ -39,7 +40,7 @@ pub async fn add(context: Context, addition: VoterAddition) -> Newer<AddRaftVote
     })
 }
 
-async fn try_add(broker: &Broker, addition: VoterAddition) -> Result<(), Refusal> {
+async fn try_add(context: &Context, addition: VoterAddition) -> Result<(), Refusal> {
     let VoterAddition {
         request,
         ack_when_committed,
@@ -52,11 +53,11 @@ async fn try_add(broker: &Broker, addition: VoterAddition) -> Result<(), Refusal
         add_voter(image, voters, id, directory_id)
     };
     if ack_when_committed {
-        return change(broker, decide, patience).await;
+        return change(context, decide, patience).await;
     }
     // Nobody waits for the change, so nobody would take it back if the new voter never caught up.
     // Only a broker that has caught up already is accepted.
-    let positions = broker.node.controller.log().replicas().await;
+    let positions = context.broker.node.controller.log().replicas().await;
     let is_there = has_caught_up(&positions.unwrap_or_default(), id);
     let decide_now = move |image: &Image, voters: &[i32]| {
         let voters = decide(image, voters)?;
@@ -68,7 +69,7 @@ async fn try_add(broker: &Broker, addition: VoterAddition) -> Result<(), Refusal
             )),
         }
     };
-    log_voters(broker, decide_now).await.map(|_| ())
+    log_voters(context, decide_now).await.map(|_| ())
 }
 
 /// Whether the broker has once held all of the log, and was heard of within [`HEARD_MS_MAX`].
@@ -87,7 +88,7 @@ pub async fn remove(context: Context, request: RemoveRaftVoterRequest) -> Remove
         check_cluster(image, cluster_id.as_deref())?;
         remove_voter(image, voters, id, directory_id)
     };
-    match change(&context.broker, decide, REMOVE_PATIENCE).await {
+    match change(&context, decide, REMOVE_PATIENCE).await {
         Ok(()) => RemoveRaftVoterResponse::default(),
         Err(refusal) => RemoveRaftVoterResponse::default()
             .with_error_code(refusal.code.code())
@@ -149,11 +150,12 @@ fn remove_voter(
 
 /// Logs the new voters. Returns the earlier ones.
 async fn log_voters(
-    broker: &Broker,
+    context: &Context,
     decide: impl FnOnce(&Image, &[i32]) -> Result<Vec<i32>, Refusal> + Send + 'static,
 ) -> Result<Vec<i32>, Refusal> {
-    let founders = broker.node.config.voters();
-    let decided = broker.node.controller.write(move |image| {
+    context.demand(Operation::Alter, Resource::Cluster)?;
+    let founders = context.broker.node.config.voters();
+    let decided = context.write(move |image| {
         let before = image.voters().cloned().unwrap_or(founders);
         match decide(image, &before) {
             Ok(voters) => (vec![MetadataRecord::Voters { voters }], Ok(before)),
@@ -165,19 +167,19 @@ async fn log_voters(
 
 /// Logs the new voters, and waits until the log's group has them.
 async fn change(
-    broker: &Broker,
+    context: &Context,
     decide: impl FnOnce(&Image, &[i32]) -> Result<Vec<i32>, Refusal> + Send + 'static,
     patience: Duration,
 ) -> Result<(), Refusal> {
     let deadline = Instant::now() + patience;
-    let before = log_voters(broker, decide).await?;
-    let epoch = broker.node.controller.read(Image::quorum_epoch);
-    let log = broker.node.controller.log();
+    let before = log_voters(context, decide).await?;
+    let epoch = context.broker.node.controller.read(Image::quorum_epoch);
+    let log = context.broker.node.controller.log();
     while log.view().settled() < epoch {
         if Instant::now() >= deadline {
             let back = move |_: &Image| (vec![MetadataRecord::Voters { voters: before }], ());
             // If this cannot be logged either, the next controller goes on with the change.
-            drop(broker.node.controller.write(back).await);
+            drop(context.write(back).await);
             return Err(Refusal::new(
                 ErrorCode::RequestTimedOut,
                 "the voters do not keep up with the metadata log; they stay as they were",

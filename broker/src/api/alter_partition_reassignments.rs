@@ -18,18 +18,21 @@ use crate::controller::decide::{Placement, Refusal};
 use crate::controller::image::Image;
 use crate::controller::reassign::{Wish, alter};
 use crate::controller::record::MetadataRecord;
+use crate::security::{Operation, Resource};
 use crate::topics::cut_name;
 
 pub async fn handle(
     context: Context,
     request: AlterPartitionReassignmentsRequest,
 ) -> AlterPartitionReassignmentsResponse {
+    if let Err(code) = context.rights.check(Operation::Alter, Resource::Cluster) {
+        return AlterPartitionReassignmentsResponse::default()
+            .with_error_code(code.code())
+            .with_error_message(None);
+    }
     let deciding = Arc::clone(&context.broker.node);
     let may_change_factor = context.version < 1 || request.allow_replication_factor_change;
     let decided = context
-        .broker
-        .node
-        .controller
         .write(move |image| {
             let placement = deciding.placement(image);
             decide(image, &placement, &request, may_change_factor)

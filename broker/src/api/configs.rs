@@ -2,6 +2,8 @@
 //! [`super::describe_configs`] and [`super::alter_configs`] on the metadata image.
 
 use super::alter_configs::{self, AlterDecision, ConfigChange, ConfigResource};
+use super::describe_configs::{RESOURCE_GROUP, RESOURCE_TOPIC};
+use super::kafka::describe_configs_response::DescribeConfigsResult;
 use super::kafka::{
     AlterConfigsRequest, AlterConfigsResponse, DescribeConfigsRequest, DescribeConfigsResponse,
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, alter_configs_response,
@@ -12,9 +14,22 @@ use crate::cluster::append_times::check_source_times;
 use crate::cluster::create_topics::declaration_of;
 use crate::cluster::node::Node;
 use crate::config::{AGGREGATION, BrokerConfig, ConfigMap, advice};
+use crate::controller::decide::Refusal;
 use crate::controller::image::Image;
 use crate::controller::record::MetadataRecord;
+use crate::security::{Operation, Resource};
 use streamgauge_protocol::codec::StrBytes;
+
+/// The answer for a resource that is refused. The three APIs have the same fields in different types.
+macro_rules! refused {
+    ($result:ty, $resource:expr, $refusal:expr) => {
+        <$result>::default()
+            .with_error_code($refusal.code.code())
+            .with_error_message(Some(StrBytes::from_string($refusal.message.clone())))
+            .with_resource_type($resource.resource_type)
+            .with_resource_name($resource.resource_name.clone())
+    };
+}
 
 /// Describes the resources one by one. Others may change the metadata in between, and other
 /// requests get their turn.
@@ -25,6 +40,11 @@ pub async fn describe(
     let node = &context.broker.node;
     let mut results = Vec::new();
     for resource in describe_configs::distinct(std::mem::take(&mut request.resources)) {
+        let named = resource_of(resource.resource_type, &resource.resource_name);
+        if let Err(refusal) = context.demand(Operation::DescribeConfigs, named) {
+            results.push(refused!(DescribeConfigsResult, resource, refusal));
+            continue;
+        }
         request.resources = vec![resource];
         let described = node
             .controller
@@ -37,71 +57,117 @@ pub async fn describe(
 
 pub async fn incremental_alter(
     context: Context,
-    request: IncrementalAlterConfigsRequest,
+    mut request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
-    let asked = request.clone();
-    let config = context.broker.node.config.clone();
-    let decided = context
-        .broker
-        .node
-        .controller
-        .write(move |image| {
-            let check_topic = |topic: &str, old: &ConfigMap, new: &ConfigMap| {
-                check(image, &config, topic, old, new)
-            };
-            let AlterDecision { response, changes } =
-                alter_configs::incremental_alter(&asked, image, &config, &check_topic);
-            (records(image, &changes), (response, changes))
-        })
-        .await;
-    let decided = decided.map(|(response, changes)| {
-        advise(&context.broker.node, &changes);
-        response
+    use incremental_alter_configs_response::AlterConfigsResourceResponse as Altered;
+    let mut responses = Vec::new();
+    request.resources.retain(|resource| {
+        let set = resource
+            .configs
+            .iter()
+            .map(|config| (&config.name, &config.value));
+        let checked = may_alter(
+            &context,
+            resource.resource_type,
+            &resource.resource_name,
+            set,
+        );
+        checked
+            .map_err(|refusal| responses.push(refused!(Altered, resource, refusal)))
+            .is_ok()
     });
-    decided.unwrap_or_else(|refusal| {
-        tracing::warn!(%refusal, "configs were not altered");
-        let responses = request.resources.into_iter().map(|resource| {
-            incremental_alter_configs_response::AlterConfigsResourceResponse::default()
-                .with_error_code(refusal.code.code())
-                .with_error_message(Some(StrBytes::from_string(refusal.message.clone())))
-                .with_resource_type(resource.resource_type)
-                .with_resource_name(resource.resource_name)
-        });
-        IncrementalAlterConfigsResponse::default().with_responses(responses.collect())
+    let asked = request.clone();
+    match write(&context, move |image, config, check| {
+        alter_configs::incremental_alter(&asked, image, config, check)
     })
+    .await
+    {
+        Ok(response) => responses.extend(response.responses),
+        Err(refusal) => responses.extend(
+            request
+                .resources
+                .iter()
+                .map(|resource| refused!(Altered, resource, refusal)),
+        ),
+    }
+    IncrementalAlterConfigsResponse::default().with_responses(responses)
 }
 
-pub async fn alter(context: Context, request: AlterConfigsRequest) -> AlterConfigsResponse {
-    let asked = request.clone();
-    let config = context.broker.node.config.clone();
-    let decided = context
-        .broker
-        .node
-        .controller
-        .write(move |image| {
-            let check_topic = |topic: &str, old: &ConfigMap, new: &ConfigMap| {
-                check(image, &config, topic, old, new)
-            };
-            let AlterDecision { response, changes } =
-                alter_configs::alter(&asked, image, &config, &check_topic);
-            (records(image, &changes), (response, changes))
-        })
-        .await;
-    let decided = decided.map(|(response, changes)| {
-        advise(&context.broker.node, &changes);
-        response
+pub async fn alter(context: Context, mut request: AlterConfigsRequest) -> AlterConfigsResponse {
+    use alter_configs_response::AlterConfigsResourceResponse as Altered;
+    let mut responses = Vec::new();
+    request.resources.retain(|resource| {
+        let set = resource
+            .configs
+            .iter()
+            .map(|config| (&config.name, &config.value));
+        let checked = may_alter(
+            &context,
+            resource.resource_type,
+            &resource.resource_name,
+            set,
+        );
+        checked
+            .map_err(|refusal| responses.push(refused!(Altered, resource, refusal)))
+            .is_ok()
     });
-    decided.unwrap_or_else(|refusal| {
-        tracing::warn!(%refusal, "configs were not altered");
-        let responses = request.resources.into_iter().map(|resource| {
-            alter_configs_response::AlterConfigsResourceResponse::default()
-                .with_error_code(refusal.code.code())
-                .with_error_message(Some(StrBytes::from_string(refusal.message.clone())))
-                .with_resource_type(resource.resource_type)
-                .with_resource_name(resource.resource_name)
-        });
-        AlterConfigsResponse::default().with_responses(responses.collect())
+    let asked = request.clone();
+    match write(&context, move |image, config, check| {
+        alter_configs::alter(&asked, image, config, check)
     })
+    .await
+    {
+        Ok(response) => responses.extend(response.responses),
+        Err(refusal) => responses.extend(
+            request
+                .resources
+                .iter()
+                .map(|resource| refused!(Altered, resource, refusal)),
+        ),
+    }
+    AlterConfigsResponse::default().with_responses(responses)
+}
+
+fn resource_of(resource_type: i8, name: &str) -> Resource<'_> {
+    match resource_type {
+        RESOURCE_TOPIC => Resource::Topic(name),
+        RESOURCE_GROUP => Resource::Group(name),
+        _ => Resource::Cluster,
+    }
+}
+
+fn may_alter<'a>(
+    context: &Context,
+    resource_type: i8,
+    resource: &str,
+    mut configs: impl Iterator<Item = (&'a StrBytes, &'a Option<StrBytes>)>,
+) -> Result<(), Refusal> {
+    context.demand(
+        Operation::AlterConfigs,
+        resource_of(resource_type, resource),
+    )?;
+    configs.try_for_each(|(name, value)| context.check_config(resource, name, value.as_deref()))
+}
+
+type CheckTopic<'a> = &'a dyn Fn(&str, &ConfigMap, &ConfigMap) -> Result<(), String>;
+
+/// Has the controller decide, and write the changes.
+async fn write<R: Send + 'static>(
+    context: &Context,
+    decide: impl FnOnce(&Image, &BrokerConfig, CheckTopic<'_>) -> AlterDecision<R> + Send + 'static,
+) -> Result<R, Refusal> {
+    let config = context.broker.node.config.clone();
+    let decided = context.write(move |image| {
+        let decided = decide(image, &config, &|topic, old, new| {
+            check(image, &config, topic, old, new)
+        });
+        (records(image, &decided.changes), decided)
+    });
+    let decided = decided
+        .await
+        .inspect_err(|refusal| tracing::warn!(%refusal, "configs were not altered"))?;
+    advise(&context.broker.node, &decided.changes);
+    Ok(decided.response)
 }
 
 /// Checks that a running aggregation accepts the change.

@@ -2,8 +2,6 @@
 //!
 //! A topic that the request names twice is refused, once, and stays as it is.
 
-use std::sync::Arc;
-
 use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::error::ErrorCode;
 
@@ -18,30 +16,31 @@ use crate::config::AGGREGATION;
 use crate::controller::decide::{Placement, Refusal, create_partitions};
 use crate::controller::image::Image;
 use crate::controller::record::MetadataRecord;
+use crate::security::{Operation, Resource};
 use crate::topics::is_internal;
 use streamgauge_aggregator::check::check_partition_growth;
+
+/// First version whose clients know THROTTLING_QUOTA_EXCEEDED.
+const QUOTA_VERSION: i16 = 3;
 
 pub async fn handle(
     context: Context,
     request: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {
-    let deciding = Arc::clone(&context.broker.node);
+    let deciding = context.clone();
     let validate_only = request.validate_only;
     let twice = named_twice(request.topics.iter().map(|topic| &topic.name));
     let mut wanted = request.topics;
     wanted.retain(|topic| !twice.contains(&topic.name));
     let asked = wanted.clone();
     let decided = context
-        .broker
-        .node
-        .controller
         .write(move |image| {
-            let placement = deciding.placement(image);
+            let placement = deciding.broker.node.placement(image);
             let mut records = Vec::new();
             let results = wanted
                 .iter()
                 .map(|topic| {
-                    let outcome = decide(image, &placement, topic);
+                    let outcome = decide(&deciding, image, &placement, topic);
                     let outcome = outcome.map(|record| records.push(record));
                     result(&topic.name, outcome)
                 })
@@ -66,10 +65,12 @@ pub async fn handle(
 }
 
 fn decide(
+    context: &Context,
     image: &Image,
     placement: &Placement,
     wanted: &CreatePartitionsTopic,
 ) -> Result<MetadataRecord, Refusal> {
+    context.demand(Operation::Alter, Resource::Topic(&wanted.name))?;
     let topic = image.topic(&wanted.name).ok_or_else(|| {
         Refusal::new(
             ErrorCode::UnknownTopicOrPartition,
@@ -91,7 +92,12 @@ fn decide(
             .map(|assignment| assignment.broker_ids.iter().map(|id| id.0).collect())
             .collect()
     });
-    create_partitions(topic, placement, wanted.count, assignments.as_deref())
+    let record = create_partitions(topic, placement, wanted.count, assignments.as_deref())?;
+    let added = (wanted.count.unsigned_abs() as usize).saturating_sub(topic.partitions.len());
+    context
+        .account
+        .mutate(added, context.version >= QUOTA_VERSION)?;
+    Ok(record)
 }
 
 fn result(name: &TopicName, outcome: Result<(), Refusal>) -> CreatePartitionsTopicResult {

@@ -21,6 +21,10 @@ use crate::cluster::create_topics::create_here;
 use crate::config::{BrokerConfig, ConfigImage, ConfigMap};
 use crate::controller::decide::{NewTopic, Refusal};
 use crate::controller::image::Topic;
+use crate::security::{Operation, Resource};
+
+/// First version whose clients know THROTTLING_QUOTA_EXCEEDED.
+const QUOTA_VERSION: i16 = 6;
 
 pub async fn handle(context: Context, request: CreateTopicsRequest) -> CreateTopicsResponse {
     let broker = &context.broker;
@@ -33,9 +37,19 @@ pub async fn handle(context: Context, request: CreateTopicsRequest) -> CreateTop
             answers.insert(topic.name.clone(), refused(topic.name, refusal));
             continue;
         }
-        wanted.push(new_topic(topic));
+        let (name, new) = (topic.name.clone(), new_topic(topic));
+        match admit(&context, &new, request.validate_only) {
+            Ok(()) => wanted.push(new),
+            Err(refusal) => drop(answers.insert(name.clone(), refused(name, refusal))),
+        }
     }
-    let decided = create_here(&broker.node, wanted, request.validate_only).await;
+    let decided = create_here(
+        &broker.node,
+        &context.peer.caller,
+        wanted,
+        request.validate_only,
+    )
+    .await;
     for (name, decided) in decided {
         let name = super::metadata::topic_name(&name);
         let answer = match decided {
@@ -45,6 +59,28 @@ pub async fn handle(context: Context, request: CreateTopicsRequest) -> CreateTop
         answers.insert(name, answer);
     }
     CreateTopicsResponse::default().with_topics(answers.into_values().collect())
+}
+
+/// Checks the client's rights and its quota.
+fn admit(context: &Context, new: &NewTopic, validate_only: bool) -> Result<(), Refusal> {
+    if !context.rights.allow(Operation::Create, Resource::Cluster) {
+        context.demand(Operation::Create, Resource::Topic(&new.name))?;
+    }
+    let node = &context.broker.node;
+    for (name, value) in &new.configs {
+        context.check_config(&new.name, name, Some(value))?;
+    }
+    if validate_only || node.topics.by_name(&new.name).is_some() {
+        return Ok(());
+    }
+    let asked = match new.partitions {
+        -1 if new.assignments.is_empty() => node.config.num_partitions,
+        asked => asked,
+    };
+    let partitions = usize::try_from(asked).unwrap_or(new.assignments.len());
+    context
+        .account
+        .mutate(partitions, context.version >= QUOTA_VERSION)
 }
 
 /// The topics that a request names more than once. None of their entries counts.
@@ -76,14 +112,21 @@ fn new_topic(topic: CreatableTopic) -> NewTopic {
 }
 
 fn created(context: &Context, topic: &Topic) -> CreatableTopicResult {
+    let result = CreatableTopicResult::default()
+        .with_name(super::metadata::topic_name(&topic.name))
+        .with_topic_id(topic.topic_id);
+    if !context
+        .rights
+        .allow(Operation::DescribeConfigs, Resource::Topic(&topic.name))
+    {
+        return result.with_topic_config_error_code(ErrorCode::TopicAuthorizationFailed.code());
+    }
     let node = &context.broker.node;
     let configs = node
         .controller
         .read(|image| configs(image, &node.config, topic));
     let replicas = topic.partitions.first().map_or(0, Vec::len);
-    CreatableTopicResult::default()
-        .with_name(super::metadata::topic_name(&topic.name))
-        .with_topic_id(topic.topic_id)
+    result
         .with_num_partitions(i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX))
         .with_replication_factor(i16::try_from(replicas).unwrap_or(i16::MAX))
         .with_configs(Some(configs))

@@ -1,6 +1,7 @@
 //! DeleteRecords, versions 0 to 2 (KIP-107): moves the log start offset up. Offset -1 means the
 //! high watermark.
 
+use serde_json::json;
 use streamgauge_protocol::error::ErrorCode;
 
 use super::Context;
@@ -9,6 +10,7 @@ use super::kafka::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsResponse, DeleteRecordsTopicResult,
 };
 use super::kafka::{DeleteRecordsRequest, TopicName};
+use crate::security::Operation;
 use crate::shard::event::DeleteRecordsError;
 
 pub async fn handle(context: Context, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
@@ -40,12 +42,7 @@ async fn delete(
     index: i32,
     offset: i64,
 ) -> Result<i64, ErrorCode> {
-    let topic = context
-        .broker
-        .node
-        .topics
-        .by_name(topic)
-        .ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let topic = context.topic(Operation::Delete, topic)?;
     if topic.is_internal() {
         return Err(ErrorCode::InvalidTopicException);
     }
@@ -55,6 +52,8 @@ async fn delete(
     }
     let partition = topic.open_partition(index)?;
     check_leader(partition.view(), -1)?;
+    let records = json!({ "topic": &*topic.name, "partition": index, "before": offset });
+    context.note_deletion("records", records);
     partition
         .delete_records(offset)
         .await

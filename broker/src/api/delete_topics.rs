@@ -12,10 +12,14 @@ use super::metadata::topic_name;
 use crate::controller::decide::Refusal;
 use crate::controller::image::Image;
 use crate::controller::record::MetadataRecord;
+use crate::security::{Operation, Resource};
 use crate::topics::is_internal;
 
 /// First version that may name topics by id, and has the list of states.
 const TOPIC_STATE_VERSION: i16 = 6;
+
+/// First version whose clients know THROTTLING_QUOTA_EXCEEDED.
+const QUOTA_VERSION: i16 = 5;
 
 pub async fn handle(context: Context, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
     let wanted: Vec<DeleteTopicState> = match context.version >= TOPIC_STATE_VERSION {
@@ -26,13 +30,10 @@ pub async fn handle(context: Context, request: DeleteTopicsRequest) -> DeleteTop
             .map(|name| DeleteTopicState::default().with_name(Some(name)))
             .collect(),
     };
-    let enabled = context.broker.node.config.delete_topic_enable;
+    let deciding = context.clone();
     let asked = wanted.clone();
     let decided = context
-        .broker
-        .node
-        .controller
-        .write(move |image| decide(image, &asked, enabled))
+        .write(move |image| decide(image, &asked, &deciding))
         .await;
     let responses = match decided {
         Ok(responses) => responses,
@@ -47,13 +48,13 @@ pub async fn handle(context: Context, request: DeleteTopicsRequest) -> DeleteTop
 fn decide(
     image: &Image,
     wanted: &[DeleteTopicState],
-    enabled: bool,
+    context: &Context,
 ) -> (Vec<MetadataRecord>, Vec<DeletableTopicResult>) {
     let mut records = Vec::new();
     let mut responses = Vec::with_capacity(wanted.len());
     let mut seen = std::collections::HashSet::new();
     for topic in wanted {
-        match find(image, topic, enabled) {
+        match find(image, topic, context) {
             Ok((name, topic_id)) => {
                 if seen.insert(topic_id) {
                     records.push(MetadataRecord::TopicRemoved { topic_id });
@@ -73,13 +74,24 @@ fn decide(
 fn find(
     image: &Image,
     topic: &DeleteTopicState,
-    enabled: bool,
+    context: &Context,
 ) -> Result<(TopicName, Uuid), Refusal> {
-    if !enabled {
+    if !context.broker.node.config.delete_topic_enable {
         return Err(Refusal::new(
             ErrorCode::TopicDeletionDisabled,
             "delete.topic.enable is false",
         ));
+    }
+    // The message does not name the topic, since the client may know only its id.
+    let check = |operation, name: &str| {
+        if context.rights.allow(Operation::Delete, Resource::Cluster) {
+            return Ok(());
+        }
+        let checked = context.rights.check(operation, Resource::Topic(name));
+        checked.map_err(|code| Refusal::new(code, "Topic authorization failed."))
+    };
+    if let Some(name) = &topic.name {
+        check(Operation::Describe, name)?;
     }
     let found = match &topic.name {
         Some(_) if !topic.topic_id.is_nil() => {
@@ -101,12 +113,17 @@ fn find(
             )
         })?,
     };
+    check(Operation::Describe, &found.name)?;
+    check(Operation::Delete, &found.name)?;
     if is_internal(&found.name) {
         return Err(Refusal::new(
             ErrorCode::InvalidRequest,
             format!("Topic '{}' is internal and cannot be deleted.", found.name),
         ));
     }
+    context
+        .account
+        .mutate(found.partitions.len(), context.version >= QUOTA_VERSION)?;
     Ok((topic_name(&found.name), found.topic_id))
 }
 

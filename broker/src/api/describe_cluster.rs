@@ -6,7 +6,7 @@ use streamgauge_protocol::error::ErrorCode;
 use super::Context;
 use super::kafka::describe_cluster_response::DescribeClusterBroker;
 use super::kafka::{BrokerId, DescribeClusterRequest, DescribeClusterResponse};
-use super::metadata::{CLUSTER_OPERATIONS, OPERATIONS_NOT_ASKED};
+use super::metadata::{OPERATIONS_NOT_ASKED, cluster_operations};
 use crate::controller::image::BrokerInfo;
 
 /// The client asks for brokers, not for controllers.
@@ -47,7 +47,7 @@ pub async fn handle(context: Context, request: DescribeClusterRequest) -> Descri
         (with_fenced || !is_fenced).then_some(answer)
     });
     let operations = match request.include_cluster_authorized_operations {
-        true => CLUSTER_OPERATIONS,
+        true => cluster_operations(&context),
         false => OPERATIONS_NOT_ASKED,
     };
     DescribeClusterResponse::default()

@@ -28,6 +28,8 @@ pub const RESOURCE_TOPIC: i8 = 2;
 pub const RESOURCE_BROKER: i8 = 4;
 pub const RESOURCE_BROKER_LOGGER: i8 = 8;
 pub const RESOURCE_CLIENT_METRICS: i8 = 16;
+/// Groups have no settings of their own yet.
+pub const RESOURCE_GROUP: i8 = 32;
 
 /// Leaves out resources that were named before with the same keys. A description takes thousands of
 /// times the bytes of a name, so it is not given for each repetition.

@@ -14,8 +14,15 @@ use super::kafka::describe_log_dirs_response::{
 };
 use super::kafka::{DescribeLogDirsRequest, TopicName};
 use super::metadata::topic_name;
+use crate::security::{Operation, Resource};
 
 pub async fn handle(context: Context, Newer(request): Newer<DescribeLogDirsRequest>) -> Cordonable {
+    if let Err(code) = context.rights.check(Operation::Describe, Resource::Cluster) {
+        return Cordonable {
+            response: DescribeLogDirsResponse::default().with_error_code(code.code()),
+            is_cordoned: false,
+        };
+    }
     let broker = &context.broker;
     let wanted = request.topics.map(|topics| {
         let mut wanted: BTreeMap<TopicName, BTreeSet<i32>> = BTreeMap::new();

@@ -8,6 +8,7 @@ use super::kafka::describe_producers_response::{
     DescribeProducersResponse, PartitionResponse, ProducerState, TopicResponse,
 };
 use super::kafka::{DescribeProducersRequest, ProducerId, TopicName};
+use crate::security::Operation;
 
 pub async fn handle(
     context: Context,
@@ -37,12 +38,7 @@ async fn producers(
     topic: &TopicName,
     index: i32,
 ) -> Result<Vec<ProducerState>, ErrorCode> {
-    let topic = context
-        .broker
-        .node
-        .topics
-        .by_name(topic)
-        .ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let topic = context.topic(Operation::Read, topic)?;
     let partition = topic.open_partition(index)?;
     check_leader(partition.view(), -1)?;
     let producers = partition

@@ -15,6 +15,7 @@ use super::kafka::describe_quorum_response::{
 use super::kafka::{BrokerId, DescribeQuorumRequest};
 use crate::clock;
 use crate::controller::METADATA_TOPIC;
+use crate::security::{Operation, Resource};
 use crate::services::Broker;
 use crate::shard::event::ReplicaPosition;
 
@@ -22,6 +23,11 @@ use crate::shard::event::ReplicaPosition;
 const LISTENER: &str = "CONTROLLER";
 
 pub async fn handle(context: Context, request: DescribeQuorumRequest) -> DescribeQuorumResponse {
+    if let Err(code) = context.rights.check(Operation::Describe, Resource::Cluster) {
+        return DescribeQuorumResponse::default()
+            .with_error_code(code.code())
+            .with_error_message(None);
+    }
     let broker = &context.broker;
     let is_valid = matches!(request.topics.as_slice(), [topic]
         if topic.topic_name.as_str() == METADATA_TOPIC
@@ -47,6 +53,10 @@ pub async fn handle(context: Context, request: DescribeQuorumRequest) -> Describ
         let states = positions.into_iter();
         states
             .map(|position| replica(broker, position, now_ms))
+            .map(|state| match context.version >= 2 {
+                true => state,
+                false => state.with_replica_directory_id(Uuid::nil()),
+            })
             .collect()
     };
     let partition = PartitionData::default()

@@ -10,7 +10,8 @@ use super::kafka::describe_topic_partitions_response::{
     DescribeTopicPartitionsResponseTopic,
 };
 use super::kafka::{BrokerId, DescribeTopicPartitionsRequest};
-use super::metadata::{TOPIC_OPERATIONS, describe, topic_name};
+use super::metadata::{OPERATIONS_NOT_ASKED, describe, topic_name};
+use crate::security::{Operation, Resource};
 
 /// Maximum number of partitions in one answer (`max.request.partition.size.limit`).
 const PARTITIONS_MAX: usize = 2000;
@@ -24,11 +25,19 @@ pub async fn handle(
         Some(cursor) => (cursor.topic_name.to_string(), cursor.partition_index.max(0)),
         None => (String::new(), 0),
     };
+    let may_see = |topic: &str| {
+        context
+            .rights
+            .allow(Operation::Describe, Resource::Topic(topic))
+    };
     let names: BTreeSet<String> = match request.topics.is_empty() {
-        true => broker
-            .node
-            .controller
-            .read(|image| image.topics().map(|topic| topic.name.clone()).collect()),
+        true => broker.node.controller.read(|image| {
+            image
+                .topics()
+                .filter(|topic| may_see(&topic.name))
+                .map(|topic| topic.name.clone())
+                .collect()
+        }),
         false => request
             .topics
             .iter()
@@ -44,14 +53,22 @@ pub async fn handle(
             true => usize::try_from(from_partition).unwrap_or(0),
             false => 0,
         };
+        let allowed = context
+            .rights
+            .check(Operation::Describe, Resource::Topic(name));
         let Some(topic) = broker
             .node
             .controller
             .read(|image| image.topic(name).cloned())
+            .filter(|_| allowed.is_ok())
         else {
+            let code = allowed.err().unwrap_or(ErrorCode::UnknownTopicOrPartition);
             topics.push(
                 DescribeTopicPartitionsResponseTopic::default()
-                    .with_error_code(ErrorCode::UnknownTopicOrPartition.code())
+                    .with_error_code(code.code())
+                    .with_topic_authorized_operations(allowed.map_or(OPERATIONS_NOT_ASKED, |()| {
+                        context.rights.operations(Resource::Topic(name))
+                    }))
                     .with_name(Some(topic_name(name))),
             );
             continue;
@@ -83,7 +100,7 @@ pub async fn handle(
                 .with_topic_id(described.topic_id)
                 .with_is_internal(described.is_internal)
                 .with_partitions(partitions)
-                .with_topic_authorized_operations(TOPIC_OPERATIONS),
+                .with_topic_authorized_operations(context.rights.operations(Resource::Topic(name))),
         );
         let cursor = match next {
             Some(index) => Some((name.clone(), index)),

@@ -12,6 +12,7 @@ use super::kafka::{
     TransactionalId,
 };
 use crate::group::coordinator::text;
+use crate::security::{Operation, Resource};
 
 pub async fn handle(
     context: Context,
@@ -29,7 +30,13 @@ pub async fn handle(
 }
 
 async fn describe(context: &Context, id: TransactionalId) -> TransactionState {
-    let found = context.broker.transactions.describe(&id).await;
+    let found = match context
+        .rights
+        .check(Operation::Describe, Resource::TransactionalId(&id))
+    {
+        Ok(()) => context.broker.transactions.describe(&id).await,
+        Err(code) => Err(code),
+    };
     let state = TransactionState::default().with_transactional_id(id);
     let transaction = match found {
         Ok(transaction) => transaction,
@@ -39,6 +46,11 @@ async fn describe(context: &Context, id: TransactionalId) -> TransactionState {
     for (topic, partition) in transaction.partitions {
         topics.entry(topic).or_default().push(partition);
     }
+    topics.retain(|topic, _| {
+        context
+            .rights
+            .allow(Operation::Describe, Resource::Topic(topic))
+    });
     let topics = topics.into_iter().map(|(topic, partitions)| {
         TopicData::default()
             .with_topic(TopicName(text(&topic)))

@@ -21,6 +21,7 @@ use super::kafka::{ElectLeadersRequest, ElectLeadersResponse};
 use super::metadata::topic_name;
 use crate::cluster::leaders::Leadership;
 use crate::controller::image::Topic;
+use crate::security::{Operation, Resource};
 use crate::services::Broker;
 use crate::shard::view::PartitionKey;
 
@@ -53,6 +54,9 @@ struct Election {
 }
 
 pub async fn handle(context: Context, request: ElectLeadersRequest) -> ElectLeadersResponse {
+    if let Err(code) = context.rights.check(Operation::Alter, Resource::Cluster) {
+        return denied(context.version, request, code);
+    }
     let broker = &context.broker;
     let election_type = match context.version {
         0 => PREFERRED,
@@ -218,6 +222,21 @@ async fn wait_for(
     }
     ended.extend(elections.into_iter().map(|election| (election, false)));
     ended
+}
+
+fn denied(version: i16, request: ElectLeadersRequest, code: ErrorCode) -> ElectLeadersResponse {
+    let topics = request.topic_partitions.into_iter().flatten().map(|topic| {
+        let partitions = topic
+            .partitions
+            .iter()
+            .map(|index| result(*index, code, "Cluster authorization failed."));
+        ReplicaElectionResult::default()
+            .with_topic(topic.topic)
+            .with_partition_result(partitions.collect())
+    });
+    ElectLeadersResponse::default()
+        .with_error_code(if version >= 1 { code.code() } else { 0 })
+        .with_replica_election_results(topics.collect())
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use streamgauge_protocol::error::ErrorCode;
 
 use super::Context;
 use super::kafka::{EndTxnRequest, EndTxnResponse, ProducerId};
+use crate::security::{Operation, Resource};
 use crate::transaction::coordinator::Producer;
 use crate::transaction::state::{EPOCH_BUMP_VERSION, NO_PRODUCER_EPOCH, NO_PRODUCER_ID};
 
@@ -15,6 +16,12 @@ const BUMP_VERSION: i16 = 5;
 const FENCED_VERSION: i16 = 2;
 
 pub async fn handle(context: Context, request: EndTxnRequest) -> EndTxnResponse {
+    if let Err(code) = context.rights.check(
+        Operation::Write,
+        Resource::TransactionalId(&request.transactional_id),
+    ) {
+        return EndTxnResponse::default().with_error_code(code.code());
+    }
     let producer = Producer {
         id: request.producer_id.0,
         epoch: request.producer_epoch,

@@ -8,6 +8,7 @@ use streamgauge_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoord
 
 use super::Context;
 use crate::controller::image::BrokerAddress;
+use crate::security::{Operation, Resource, Rights};
 use crate::topics::{GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC};
 
 const KEY_TYPE_GROUP: i8 = 0;
@@ -41,7 +42,7 @@ pub async fn handle(context: Context, request: FindCoordinatorRequest) -> FindCo
     if let Err(refusal) = coordinated {
         tracing::warn!(%refusal, "the topic of the coordinators could not be created");
     }
-    answer(context.version, &request, |kind, key| {
+    answer(&context, &request, |kind, key| {
         let (topic, partition) = match kind {
             Kind::Group => (GROUP_METADATA_TOPIC, broker.groups.partition_for(key)),
             Kind::Transaction => {
@@ -59,12 +60,12 @@ pub async fn handle(context: Context, request: FindCoordinatorRequest) -> FindCo
 /// Answers one request. `leader_of` returns the leader of the partition that a group or a
 /// transactional id belongs to, or `None` while there is no leader or no topic.
 fn answer(
-    version: i16,
+    context: &Context,
     request: &FindCoordinatorRequest,
     leader_of: impl Fn(Kind, &str) -> Option<BrokerAddress>,
 ) -> FindCoordinatorResponse {
-    let kind = Kind::of(request);
-    let find = |key: &StrBytes| find(key, kind, &leader_of);
+    let (kind, version) = (Kind::of(request), context.version);
+    let find = |key: &StrBytes| find(&context.rights, key, kind, &leader_of);
     let mut response = FindCoordinatorResponse::default();
     if version >= 4 {
         response.coordinators = request.coordinator_keys.iter().map(find).collect();
@@ -80,6 +81,7 @@ fn answer(
 }
 
 fn find(
+    rights: &Rights,
     key: &StrBytes,
     kind: Option<Kind>,
     leader_of: impl Fn(Kind, &str) -> Option<BrokerAddress>,
@@ -98,6 +100,13 @@ fn find(
             "this broker knows coordinators of groups and transactions only",
         );
     };
+    let resource = match kind {
+        Kind::Group => Resource::Group(key),
+        Kind::Transaction => Resource::TransactionalId(key),
+    };
+    if let Err(code) = rights.check(Operation::Describe, resource) {
+        return failed(code, "Authorization failed.");
+    }
     let Some(broker) = leader_of(kind, key) else {
         return failed(
             ErrorCode::CoordinatorNotAvailable,

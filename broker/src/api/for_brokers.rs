@@ -1,6 +1,5 @@
 //! Serves the requests of other brokers ([`ClusterRequest`]).
 
-use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -14,6 +13,7 @@ use crate::controller::decide::Refusal;
 use crate::controller::levels;
 use crate::jobs::{overview, partition_request};
 use crate::monitoring;
+use crate::security::Caller;
 use crate::services::{Broker, lag, markers, verify};
 
 /// Carries out what another broker asks.
@@ -46,7 +46,7 @@ pub async fn serve(broker: Arc<Broker>, from: i32, payload: Bytes) -> Bytes {
             let answer = node.run_command(command).await;
             done(node, &encode(&answer))
         }
-        Ok(ClusterRequest::Kafka(frame)) => match kafka(&broker, frame).await {
+        Ok(ClusterRequest::Kafka(caller, frame)) => match kafka(&broker, caller, frame).await {
             Some(response) => done(node, &response),
             None => ClusterAnswer::not_done(),
         },
@@ -68,9 +68,9 @@ fn encode(answer: &CommandAnswer) -> Vec<u8> {
 }
 
 /// Answers a client's request that another broker has handed on.
-async fn kafka(broker: &Arc<Broker>, frame: Bytes) -> Option<Vec<u8>> {
-    // Answers to forwarded requests hold no addresses for clients, so any listener will do.
-    let peer = Peer::new(SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)), Arc::from(""));
+async fn kafka(broker: &Arc<Broker>, caller: Option<Caller>, frame: Bytes) -> Option<Vec<u8>> {
+    let caller = caller.map_or_else(|| Caller::anonymous(Caller::NOWHERE), Arc::new);
+    let peer = Peer::without_connection(caller);
     let answer = handle_here(broker, &peer, frame).ok()?.answer.await;
     Some(answer.ok()?.pieces.concat())
 }

@@ -6,6 +6,7 @@ use streamgauge_protocol::error::ErrorCode;
 
 use super::Context;
 use super::kafka::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
+use crate::security::{Operation, Resource};
 use crate::transaction::coordinator::Producer;
 use crate::transaction::state::{NO_PRODUCER_EPOCH, NO_PRODUCER_ID};
 
@@ -37,6 +38,12 @@ async fn produce(
     context: &Context,
     request: &InitProducerIdRequest,
 ) -> Result<Producer, ErrorCode> {
+    let rights = &context.rights;
+    match &request.transactional_id {
+        Some(id) => rights.check(Operation::Write, Resource::TransactionalId(id))?,
+        None if rights.allow_some_write() => {}
+        None => rights.check(Operation::IdempotentWrite, Resource::Cluster)?,
+    }
     let broker = &context.broker;
     let known = match (request.producer_id.0, request.producer_epoch) {
         (NO_PRODUCER_ID, NO_PRODUCER_EPOCH) => None,

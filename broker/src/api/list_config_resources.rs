@@ -6,14 +6,13 @@ use streamgauge_protocol::error::ErrorCode;
 
 use super::Context;
 use super::describe_configs::{
-    RESOURCE_BROKER, RESOURCE_BROKER_LOGGER, RESOURCE_CLIENT_METRICS, RESOURCE_TOPIC,
+    RESOURCE_BROKER, RESOURCE_BROKER_LOGGER, RESOURCE_CLIENT_METRICS, RESOURCE_GROUP,
+    RESOURCE_TOPIC,
 };
 use super::kafka::list_config_resources_response::ConfigResource;
 use super::kafka::{ListConfigResourcesRequest, ListConfigResourcesResponse};
 use crate::controller::image::Image;
-
-/// Groups have no settings of their own yet.
-const RESOURCE_GROUP: i8 = 32;
+use crate::security::{Operation, Resource};
 
 const TYPES: [i8; 5] = [
     RESOURCE_TOPIC,
@@ -27,6 +26,12 @@ pub async fn handle(
     context: Context,
     request: ListConfigResourcesRequest,
 ) -> ListConfigResourcesResponse {
+    if let Err(code) = context
+        .rights
+        .check(Operation::DescribeConfigs, Resource::Cluster)
+    {
+        return ListConfigResourcesResponse::default().with_error_code(code.code());
+    }
     let types = match (context.version, request.resource_types.as_slice()) {
         (0, _) => &[RESOURCE_CLIENT_METRICS][..],
         (_, []) => &TYPES,

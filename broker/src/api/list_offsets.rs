@@ -16,6 +16,7 @@ use super::kafka::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsResponse, ListOffsetsTopicResponse,
 };
 use super::kafka::{ListOffsetsRequest, TopicName};
+use crate::security::Operation;
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
@@ -76,12 +77,7 @@ async fn list(
     wanted: &ListOffsetsPartition,
     read_committed: bool,
 ) -> Result<Option<TimestampOffset>, ErrorCode> {
-    let topic = context
-        .broker
-        .node
-        .topics
-        .by_name(topic)
-        .ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let topic = context.topic(Operation::Describe, topic)?;
     let partition = topic.open_partition(wanted.partition_index)?;
     let view = partition.view();
     check_leader(view, wanted.current_leader_epoch)?;

@@ -12,11 +12,17 @@ use super::kafka::{
 };
 use super::metadata::topic_name;
 use crate::controller::image::Topic;
+use crate::security::{Operation, Resource};
 
 pub async fn handle(
     context: Context,
     request: ListPartitionReassignmentsRequest,
 ) -> ListPartitionReassignmentsResponse {
+    if let Err(code) = context.rights.check(Operation::Describe, Resource::Cluster) {
+        return ListPartitionReassignmentsResponse::default()
+            .with_error_code(code.code())
+            .with_error_message(None);
+    }
     // Each topic once, however often the request names it.
     let wanted = request.topics.map(|topics| {
         let mut wanted: BTreeMap<TopicName, BTreeSet<i32>> = BTreeMap::new();

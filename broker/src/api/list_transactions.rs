@@ -11,6 +11,7 @@ use super::kafka::{
 };
 use crate::clock;
 use crate::group::coordinator::text;
+use crate::security::{Operation, Resource};
 use crate::transaction::coordinator::Listed;
 use crate::transaction::state::State;
 
@@ -44,6 +45,9 @@ pub async fn handle(
         .filter(|transaction| {
             let id = &transaction.transactional_id;
             is_wanted(transaction, &request, now_ms)
+                && context
+                    .rights
+                    .allow(Operation::Describe, Resource::TransactionalId(id))
                 && pattern.as_ref().is_none_or(|pattern| pattern.is_match(id))
         })
         .map(|transaction| {

@@ -18,6 +18,7 @@ use super::kafka::metadata_response::{
 use super::kafka::{BrokerId, MetadataRequest, TopicName};
 use crate::controller::decide::check_topic_name;
 use crate::controller::image::Topic;
+use crate::security::{Operation, Resource};
 use crate::services::Broker;
 use streamgauge_protocol::codec::StrBytes;
 
@@ -27,20 +28,12 @@ const LISTENER_NOT_FOUND_VERSION: i16 = 6;
 /// Value of the authorized-operations fields if the client did not ask for them (KIP-430).
 pub const OPERATIONS_NOT_ASKED: i32 = i32::MIN;
 
-/// All operations that exist for a cluster and for a topic. Without an authorizer, clients may do
-/// all of them.
-pub const CLUSTER_OPERATIONS: i32 = operations(&[5, 7, 8, 9, 10, 11, 12]);
-pub const TOPIC_OPERATIONS: i32 = operations(&[3, 4, 5, 6, 7, 8, 10, 11]);
-
-/// Codes of `AclOperation` as a bit field.
-const fn operations(codes: &[u8]) -> i32 {
-    let mut bits = 0;
-    let mut at = 0;
-    while at < codes.len() {
-        bits |= 1 << codes[at];
-        at += 1;
+/// The operations that the client may do on the cluster, if it may know them.
+pub fn cluster_operations(context: &Context) -> i32 {
+    match context.rights.allow(Operation::Describe, Resource::Cluster) {
+        true => context.rights.operations(Resource::Cluster),
+        false => 0,
     }
-    bits
 }
 
 pub async fn handle(context: Context, request: MetadataRequest) -> MetadataResponse {
@@ -57,6 +50,11 @@ pub async fn handle(context: Context, request: MetadataRequest) -> MetadataRespo
             .controller
             .read(|image| image.topics().cloned().collect::<Vec<_>>());
         all.iter()
+            .filter(|topic| {
+                context
+                    .rights
+                    .allow(Operation::Describe, Resource::Topic(&topic.name))
+            })
             .map(|topic| describe(broker, topic, &unreachable))
             .collect()
     } else {
@@ -71,8 +69,11 @@ pub async fn handle(context: Context, request: MetadataRequest) -> MetadataRespo
     }
     if request.include_topic_authorized_operations && version >= 8 {
         for topic in &mut topics {
-            if topic.error_code == 0 {
-                topic.topic_authorized_operations = TOPIC_OPERATIONS;
+            if let Some(name) = &topic.name
+                && topic.error_code != ErrorCode::TopicAuthorizationFailed.code()
+            {
+                topic.topic_authorized_operations =
+                    context.rights.operations(Resource::Topic(name));
             }
         }
     }
@@ -88,7 +89,7 @@ pub async fn handle(context: Context, request: MetadataRequest) -> MetadataRespo
         .with_controller_id(BrokerId(broker.node.controller.leader()))
         .with_topics(topics)
         .with_cluster_authorized_operations(if include_cluster {
-            CLUSTER_OPERATIONS
+            cluster_operations(&context)
         } else {
             OPERATIONS_NOT_ASKED
         })
@@ -114,6 +115,11 @@ fn named_topics(
 ) -> Vec<MetadataResponseTopic> {
     let broker = &context.broker;
     let asked = request.topics.as_deref().unwrap_or_default();
+    let may_see = |topic: &str| {
+        context
+            .rights
+            .check(Operation::Describe, Resource::Topic(topic))
+    };
     let mut seen = HashSet::new();
     let mut answers = Vec::with_capacity(asked.len());
     let mut missing = Vec::new();
@@ -126,7 +132,10 @@ fn named_topics(
                     .controller
                     .read(|image| image.topic_by_id(topic_id).cloned());
                 answers.push(match found {
-                    Some(found) => describe(broker, &found, unreachable),
+                    Some(found) => match may_see(&found.name) {
+                        Ok(()) => describe(broker, &found, unreachable),
+                        Err(code) => unknown_id(topic_id).with_error_code(code.code()),
+                    },
                     None => unknown_id(topic_id),
                 });
             }
@@ -137,6 +146,10 @@ fn named_topics(
             continue;
         };
         if !seen.insert((Some(name.clone()), Uuid::nil())) {
+            continue;
+        }
+        if let Err(code) = may_see(name) {
+            answers.push(failed(Some(name.clone()), code));
             continue;
         }
         match broker
@@ -152,9 +165,21 @@ fn named_topics(
     let may_create = (context.version < 4 || request.allow_auto_topic_creation)
         && broker.node.config.auto_create_topics_enable;
     answers.extend(missing.into_iter().map(|name| {
-        let code = match check_topic_name(&name) {
-            Err(refusal) => refusal.code,
-            Ok(()) if may_create => broker.auto_create(&name),
+        let allowed = match may_create {
+            true => context
+                .rights
+                .check_here_or_on_cluster(Operation::Create, &name),
+            false => Ok(()),
+        };
+        let code = match allowed.and(check_topic_name(&name).map_err(|refusal| refusal.code)) {
+            Err(code) => code,
+            Ok(()) if may_create => {
+                let partitions = broker.node.config.num_partitions.unsigned_abs() as usize;
+                match context.account.mutate(partitions, true) {
+                    Ok(()) => broker.auto_create(&name, &context.peer.caller),
+                    Err(_) => ErrorCode::UnknownTopicOrPartition,
+                }
+            }
             Ok(()) => ErrorCode::UnknownTopicOrPartition,
         };
         failed(Some(name), code)

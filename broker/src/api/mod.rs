@@ -1,7 +1,8 @@
 //! The Kafka APIs, one file for each: validate, act, answer. The table of versions is
-//! `streamgauge_protocol::versions`. The group coordinator answers the APIs of consumer groups
-//! itself, see [`crate::group::service`].
+//! `streamgauge_protocol::versions`. Each handler checks its client's rights, as listed in
+//! `docs/acls.md`.
 
+mod account;
 pub mod acls;
 pub mod add_offsets_to_txn;
 pub mod add_partitions_to_txn;
@@ -9,7 +10,9 @@ pub mod add_raft_voter;
 pub mod alter_configs;
 pub mod alter_partition_reassignments;
 pub mod api_versions;
+pub mod client_quotas;
 pub mod configs;
+mod context;
 pub mod create_partitions;
 pub mod create_topics;
 pub mod delete_records;
@@ -26,6 +29,7 @@ pub mod end_txn;
 pub mod fetch;
 pub mod find_coordinator;
 pub mod for_brokers;
+pub mod groups;
 pub mod init_producer_id;
 pub mod list_config_resources;
 pub mod list_offsets;
@@ -34,10 +38,12 @@ pub mod list_transactions;
 pub mod metadata;
 pub mod monitoring;
 pub mod offset_for_leader_epoch;
+pub mod offsets;
 mod peer;
 pub mod produce;
 pub mod sasl_authenticate;
 pub mod sasl_handshake;
+pub mod scram_credentials;
 pub mod telemetry;
 pub mod txn_offset_commit;
 pub mod unregister_broker;
@@ -52,17 +58,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use streamgauge_protocol::codec::{Decodable, Encodable, HeaderVersion};
-use streamgauge_protocol::frame::{self, FrameError, RequestHeader};
+use streamgauge_protocol::codec::{Decodable, Encodable, HeaderVersion, StrBytes};
+use streamgauge_protocol::frame::{self, FrameError};
 use streamgauge_protocol::messages as kafka;
 use streamgauge_protocol::messages::ApiKey;
-use streamgauge_protocol::newer::Newer;
+use streamgauge_protocol::throttled::Throttled;
 use streamgauge_protocol::versions::{Api, MONITORING};
 
 use crate::cluster::ClusterRequest;
-use crate::group::coordinator::RequestInfo;
+use crate::controller::decide::Refusal;
+use crate::controller::levels::Format;
+use crate::security::Caller;
 use crate::services::Broker;
 use crate::shard::event::Held;
+pub use context::Context;
 pub use peer::Peer;
 
 /// The reason why a request ends its connection. Kafka closes the connection, too: what the client
@@ -91,6 +100,8 @@ pub struct Answer {
     pub pieces: Vec<Bytes>,
     /// The part of the time in which the broker only waited for something to answer with.
     pub waited: Duration,
+    /// The client is over a quota, and is not heard for so long afterwards.
+    pub pause: Duration,
     /// Close the connection afterwards. This is how a client that wants no answer learns of an
     /// error.
     pub close_after: bool,
@@ -101,29 +112,6 @@ pub type RequestFuture = Pin<Box<dyn Future<Output = Result<Answer, RequestError
 /// A request that has been started.
 pub struct Handling {
     pub answer: RequestFuture,
-}
-
-/// A handler's context besides its request.
-#[derive(Clone)]
-pub struct Context {
-    pub broker: Arc<Broker>,
-    pub peer: Peer,
-    pub version: i16,
-    pub correlation_id: i32,
-    pub client_id: Option<String>,
-    /// The memory that the request takes. It is free when the last reference is dropped.
-    pub memory: Option<Held>,
-}
-
-impl Context {
-    /// The client as the group coordinator knows it.
-    fn info(&self) -> RequestInfo {
-        RequestInfo {
-            client_id: self.client_id.clone().unwrap_or_default(),
-            client_host: format!("/{}", self.peer.address.ip().to_canonical()),
-            api_version: self.version,
-        }
-    }
 }
 
 /// Whether a frame holds a produce request. These may follow each other without waiting for
@@ -197,6 +185,10 @@ fn is_controllers(key: ApiKey) -> bool {
             | ApiKey::ListPartitionReassignments
             | ApiKey::UnregisterBroker
             | ApiKey::UpdateFeatures
+            | ApiKey::CreateAcls
+            | ApiKey::DeleteAcls
+            | ApiKey::AlterClientQuotas
+            | ApiKey::AlterUserScramCredentials
     )
 }
 
@@ -209,7 +201,14 @@ fn hand_on(broker: &Arc<Broker>, peer: &Peer, frame: Bytes, memory: Held) -> Han
     let patience_ms = broker.node.config.request_timeout_ms.unsigned_abs() / 2;
     let patience = Duration::from_millis(patience_ms);
     let answer = async move {
-        let request = ClusterRequest::Kafka(frame.clone());
+        // A controller of an earlier version cannot read the caller, and must not decide if ACLs count.
+        let node = &broker.node;
+        let names_caller = node.config.security.authorizer.is_some()
+            || node
+                .controller
+                .read(|image| image.may_write(Format::Security));
+        let caller = names_caller.then(|| Caller::clone(&peer.caller));
+        let request = ClusterRequest::Kafka(caller, frame.clone());
         let asking = async {
             let bytes = match frame.len() {
                 ..=SMALL_FORWARDED_BYTES => 0,
@@ -280,25 +279,9 @@ fn handle_holding(
     let request = Request {
         api,
         body,
-        context: context(broker, peer, header, memory),
+        context: Context::new(broker, peer, api, header, memory),
     };
-    dispatch(request)
-}
-
-fn context(
-    broker: &Arc<Broker>,
-    peer: &Peer,
-    header: RequestHeader,
-    memory: Option<Held>,
-) -> Context {
-    Context {
-        broker: Arc::clone(broker),
-        peer: peer.clone(),
-        version: header.api_version,
-        correlation_id: header.correlation_id,
-        client_id: header.client_id.map(|id| id.to_string()),
-        memory,
-    }
+    request.context.account.clone().meter(|| dispatch(request))
 }
 
 /// A request whose body has not been decoded yet.
@@ -325,19 +308,33 @@ impl Request {
     fn answer<R, S, H, F>(self, handler: H) -> Result<Handling, RequestError>
     where
         R: Decodable,
-        S: Encodable + HeaderVersion,
+        S: Encodable + HeaderVersion + Throttled,
         H: FnOnce(Context, R) -> F,
         F: Future<Output = S> + Send + 'static,
     {
         let request = self.decode::<R>()?;
         let (name, correlation_id) = (self.api.name, self.context.correlation_id);
         let codec_version = self.api.codec_version(self.context.version);
+        let account = self.context.account.clone();
         let response = handler(self.context, request);
         Ok(Handling {
             answer: Box::pin(async move {
-                encode(name, correlation_id, codec_version, &response.await)
+                let mut response = response.await;
+                response.set_throttle_time_ms(account.throttle_time_ms());
+                encode(name, correlation_id, codec_version, &response)
             }),
         })
+    }
+}
+
+/// The error code and the message with which a client is told of an outcome.
+fn told<T>(outcome: &Result<T, Refusal>) -> (i16, Option<StrBytes>) {
+    match outcome {
+        Ok(_) => (0, None),
+        Err(refusal) => (
+            refusal.code.code(),
+            Some(StrBytes::from_string(refusal.message.clone())),
+        ),
     }
 }
 
@@ -398,51 +395,21 @@ fn dispatch(request: Request) -> Result<Handling, RequestError> {
         ApiKey::Fetch => fetch::handle(request),
         ApiKey::ListOffsets => request.answer(list_offsets::handle),
         ApiKey::Metadata => request.answer(metadata::handle),
-        ApiKey::OffsetCommit => request.answer(|context, Newer(commit)| async move {
-            let groups = &context.broker.groups;
-            groups.offset_commit(context.info(), commit).await
-        }),
-        ApiKey::OffsetFetch => request.answer(|context, Newer(fetch)| async move {
-            let groups = &context.broker.groups;
-            groups.offset_fetch(context.info(), fetch).await
-        }),
+        ApiKey::OffsetCommit => request.answer(offsets::commit),
+        ApiKey::OffsetFetch => request.answer(offsets::fetch),
         ApiKey::FindCoordinator => {
             let broker = Arc::clone(&request.context.broker);
             let handling = request.answer(find_coordinator::handle)?;
             Ok(handling.ending_connection_if(move || !broker.node.reaches_majority()))
         }
-        ApiKey::JoinGroup => request.answer(|context, body| async move {
-            let groups = &context.broker.groups;
-            groups.join_group(context.info(), body).await
-        }),
-        ApiKey::Heartbeat => request.answer(|context, body| async move {
-            let groups = &context.broker.groups;
-            groups.heartbeat(body).await
-        }),
-        ApiKey::LeaveGroup => request.answer(|context, body| async move {
-            let groups = &context.broker.groups;
-            groups.leave_group(context.info(), body).await
-        }),
-        ApiKey::SyncGroup => request.answer(|context, body| async move {
-            let groups = &context.broker.groups;
-            groups.sync_group(context.info(), body).await
-        }),
-        ApiKey::DescribeGroups => request.answer(|context, body| async move {
-            let groups = &context.broker.groups;
-            groups.describe_groups(context.info(), body).await
-        }),
-        ApiKey::ListGroups => request.answer(|context, body| async move {
-            let groups = &context.broker.groups;
-            groups.list_groups(context.info(), body).await
-        }),
-        ApiKey::DeleteGroups => request.answer(|context, body| async move {
-            let groups = &context.broker.groups;
-            groups.delete_groups(body).await
-        }),
-        ApiKey::OffsetDelete => request.answer(|context, body| async move {
-            let groups = &context.broker.groups;
-            groups.offset_delete(body).await
-        }),
+        ApiKey::JoinGroup => request.answer(groups::join),
+        ApiKey::Heartbeat => request.answer(groups::heartbeat),
+        ApiKey::LeaveGroup => request.answer(groups::leave),
+        ApiKey::SyncGroup => request.answer(groups::sync),
+        ApiKey::DescribeGroups => request.answer(groups::describe),
+        ApiKey::ListGroups => request.answer(groups::list),
+        ApiKey::DeleteGroups => request.answer(groups::delete),
+        ApiKey::OffsetDelete => request.answer(offsets::delete),
         ApiKey::SaslHandshake => request.answer(sasl_handshake::handle),
         ApiKey::SaslAuthenticate => request.answer(sasl_authenticate::handle),
         ApiKey::ApiVersions => request.answer(api_versions::handle),
@@ -462,6 +429,10 @@ fn dispatch(request: Request) -> Result<Handling, RequestError> {
         ApiKey::DescribeAcls => request.answer(acls::describe),
         ApiKey::CreateAcls => request.answer(acls::create),
         ApiKey::DeleteAcls => request.answer(acls::delete),
+        ApiKey::DescribeClientQuotas => request.answer(client_quotas::describe),
+        ApiKey::AlterClientQuotas => request.answer(client_quotas::alter),
+        ApiKey::DescribeUserScramCredentials => request.answer(scram_credentials::describe),
+        ApiKey::AlterUserScramCredentials => request.answer(scram_credentials::alter),
         ApiKey::DescribeConfigs => request.answer(configs::describe),
         ApiKey::AlterConfigs => request.answer(configs::alter),
         ApiKey::IncrementalAlterConfigs => request.answer(configs::incremental_alter),

@@ -9,7 +9,7 @@ use crate::monitoring::{self, Question};
 pub async fn handle(context: Context, request: MonitoringRequest) -> MonitoringResponse {
     let body = request.body.unwrap_or_default();
     let answer = match Question::new(&request.method, &request.target, body) {
-        Ok(question) => monitoring::answer(&context.broker, &question).await,
+        Ok(question) => monitoring::answer(&context.broker, &context.peer.caller, &question).await,
         Err(problem) => problem.into(),
     };
     MonitoringResponse {

@@ -8,6 +8,7 @@ use super::fetch::check_leader;
 use super::kafka::offset_for_leader_epoch_request::OffsetForLeaderPartition;
 use super::kafka::offset_for_leader_epoch_response::{EpochEndOffset, OffsetForLeaderTopicResult};
 use super::kafka::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, TopicName};
+use crate::security::{Operation, Resource};
 
 pub async fn handle(
     context: Context,
@@ -43,6 +44,14 @@ async fn end_offset(
     topic: &TopicName,
     wanted: &OffsetForLeaderPartition,
 ) -> Result<Option<crate::shard::event::EpochEnd>, ErrorCode> {
+    if !context
+        .rights
+        .allow(Operation::ClusterAction, Resource::Cluster)
+    {
+        context
+            .rights
+            .check(Operation::Describe, Resource::Topic(topic))?;
+    }
     let topic = context
         .broker
         .node

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use tokio::sync::Notify;
 
 use super::produce::transactional::Turns;
-use crate::security::Principal;
+use crate::security::Caller;
 
 /// A client's connection, as handlers and logs need it.
 #[derive(Clone)]
@@ -19,19 +19,29 @@ pub struct Peer {
     /// Keeps the connection's transactional produce requests in order.
     pub turns: Turns,
     /// The user that the client has proven to be.
-    pub principal: Arc<Principal>,
+    pub caller: Arc<Caller>,
     /// The client's name and version, once it has told them (KIP-511).
     pub software: Arc<OnceLock<(String, String)>>,
 }
 
 impl Peer {
+    /// A caller whose request another broker has forwarded, or the broker itself. Answers to such
+    /// requests hold no addresses for clients, so there is no listener.
+    pub fn without_connection(caller: Arc<Caller>) -> Self {
+        let address = SocketAddr::new(caller.host, 0);
+        Self {
+            caller,
+            ..Self::new(address, Arc::from(""))
+        }
+    }
+
     pub fn new(address: SocketAddr, listener: Arc<str>) -> Self {
         Self {
             address,
             listener,
             changed: Arc::new(Notify::new()),
             turns: Turns::default(),
-            principal: Arc::new(Principal::anonymous()),
+            caller: Caller::anonymous(address.ip()),
             software: Arc::default(),
         }
     }

@@ -13,6 +13,6 @@ pub async fn handle(
     SaslAuthenticateResponse::default()
         .with_error_code(ErrorCode::IllegalSaslState.code())
         .with_error_message(Some(StrBytes::from_static_str(
-            "this listener does not authenticate its clients",
+            "no login is under way on this connection",
         )))
 }

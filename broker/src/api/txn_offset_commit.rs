@@ -14,6 +14,7 @@ use super::kafka::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
 use super::kafka::{TopicName, TxnOffsetCommitRequest, TxnOffsetCommitResponse};
+use crate::security::{Operation, Resource};
 use crate::services::verify::{GuardSearch, Search, verify};
 use crate::topics::GROUP_METADATA_TOPIC;
 use crate::transaction::coordinator::Producer;
@@ -33,10 +34,26 @@ pub async fn handle(
     context: Context,
     mut request: TxnOffsetCommitRequest,
 ) -> TxnOffsetCommitResponse {
+    let rights = &context.rights;
+    let allowed = rights
+        .check(
+            Operation::Write,
+            Resource::TransactionalId(&request.transactional_id),
+        )
+        .and_then(|()| rights.check(Operation::Read, Resource::Group(&request.group_id)));
+    let mut denied = Vec::new();
+    request.topics.retain(|topic| {
+        let checked =
+            allowed.and_then(|()| rights.check(Operation::Read, Resource::Topic(&topic.name)));
+        checked
+            .map_err(|code| denied.push(failed(topic, code)))
+            .is_ok()
+    });
     let (known, unknown) = split(&context, std::mem::take(&mut request.topics));
     let mut answered: Vec<_> = unknown
         .iter()
         .map(|topic| failed(topic, ErrorCode::UnknownTopicOrPartition))
+        .chain(denied)
         .collect();
     if !known.is_empty() {
         request.topics = known;

@@ -10,17 +10,21 @@ use streamgauge_protocol::codec::StrBytes;
 use super::Context;
 use super::kafka::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 use crate::controller::decide::unregister_broker;
+use crate::security::{Operation, Resource};
 
 pub async fn handle(
     context: Context,
     request: UnregisterBrokerRequest,
 ) -> UnregisterBrokerResponse {
+    if let Err(code) = context.rights.check(Operation::Alter, Resource::Cluster) {
+        return UnregisterBrokerResponse::default()
+            .with_error_code(code.code())
+            .with_error_message(None);
+    }
     let broker = &context.broker;
     let node_id = request.broker_id.0;
     let is_alive = broker.node.cluster.is_alive(node_id);
-    let decided = broker
-        .node
-        .controller
+    let decided = context
         .write(
             move |image| match unregister_broker(image, node_id, is_alive) {
                 Ok(record) => (vec![record], Ok(())),

@@ -20,6 +20,7 @@ use crate::controller::decide::Refusal;
 use crate::controller::image::Image;
 use crate::controller::levels::{Direction, Levels, METADATA_VERSION, change_level, invalid};
 use crate::controller::record::MetadataRecord;
+use crate::security::{Operation, Resource};
 use crate::transaction::state::EPOCH_BUMP_VERSION;
 
 const UPGRADE: i8 = 1;
@@ -27,12 +28,16 @@ const SAFE_DOWNGRADE: i8 = 2;
 const UNSAFE_DOWNGRADE: i8 = 3;
 
 pub async fn handle(context: Context, request: UpdateFeaturesRequest) -> UpdateFeaturesResponse {
+    if let Err(code) = context.rights.check(Operation::Alter, Resource::Cluster) {
+        return UpdateFeaturesResponse::default()
+            .with_error_code(code.code())
+            .with_error_message(None);
+    }
     let node = &context.broker.node;
     let (version, own_id) = (context.version, node.id());
     let updates = request.feature_updates.clone();
     let running = levels_of_running(node).await;
-    let decided = node
-        .controller
+    let decided = context
         .write(move |image| {
             let records = updates
                 .iter()

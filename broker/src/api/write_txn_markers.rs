@@ -17,6 +17,7 @@ use super::kafka::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
 };
 use super::kafka::{ProducerId, TopicName, WriteTxnMarkersResponse};
+use crate::security::{Operation, Resource};
 use crate::services::markers;
 use crate::transaction::ending::Marker;
 
@@ -72,6 +73,12 @@ async fn write(
     index: i32,
     marker: Marker,
 ) -> Result<(), ErrorCode> {
+    if !context
+        .rights
+        .allow(Operation::ClusterAction, Resource::Cluster)
+    {
+        context.rights.check(Operation::Alter, Resource::Cluster)?;
+    }
     let topic = context
         .broker
         .node

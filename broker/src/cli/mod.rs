@@ -5,11 +5,13 @@
 //! broker that has lost a part of itself and must be restarted. It is no failure if the reader of
 //! our stdout closes it, as `head` does, or if Ctrl-C ends a command.
 
+mod acl;
 mod alert;
 mod apply;
 mod ask;
 mod backtest;
 mod broker;
+mod certs;
 mod consume;
 mod dashboard;
 mod demo;
@@ -24,16 +26,18 @@ mod serve;
 mod statement;
 mod terminal;
 mod topic;
+mod user;
 mod validate;
 mod window;
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
 use tracing_subscriber::EnvFilter;
 
-use crate::client::{Client, ClientError, ClientOptions};
+use crate::client::{Client, ClientError, ClientOptions, ClientSecurity};
 use error::CommandError;
 
 /// A Kafka-compatible broker with built-in windowed aggregation.
@@ -78,6 +82,21 @@ enum Command {
     /// List, show and delete the dashboards of the page.
     #[command(subcommand)]
     Dashboard(dashboard::DashboardCommand),
+    /// Print the answer of the HTTP API to a question, such as /api/summary or /api/groups.
+    Api {
+        #[arg(value_name = "PATH")]
+        target: String,
+        #[command(flatten)]
+        connect: ConnectArgs,
+    },
+    /// Issue certificates for brokers and clients, from a small authority of one's own.
+    Certs(certs::CertsArgs),
+    /// List, create and delete users that log in with a password.
+    #[command(subcommand)]
+    User(user::UserCommand),
+    /// List and change who may do what.
+    #[command(subcommand)]
+    Acl(acl::AclCommand),
 }
 
 /// The options for connecting to a cluster.
@@ -92,6 +111,9 @@ struct ConnectArgs {
         value_name = "HOST:PORT"
     )]
     bootstrap_server: String,
+    /// A properties file with the settings for TLS and SASL, as for Kafka's tools.
+    #[arg(long, env = "STREAMGAUGE_COMMAND_CONFIG", value_name = "FILE")]
+    command_config: Option<PathBuf>,
     /// Log to stderr what happens; give it twice for more detail.
     #[arg(short, long, action = clap::ArgAction::Count)]
     verbose: u8,
@@ -115,6 +137,14 @@ impl ConnectArgs {
         };
         terminal::log_to_stderr(EnvFilter::new(level));
         let mut options = ClientOptions::new(&self.bootstrap_server);
+        if let Some(path) = &self.command_config {
+            let text = std::fs::read_to_string(path).map_err(|error| error.to_string());
+            let security = text.and_then(|text| ClientSecurity::from_properties(&text));
+            options.security = security.map_err(|reason| ClientError::Invalid {
+                what: path.display().to_string(),
+                reason,
+            })?;
+        }
         set(&mut options);
         Client::connect(options).await
     }
@@ -155,6 +185,12 @@ fn run(command: Command) -> Result<(), CommandError> {
         Command::Job(command) => on_threads(None, job::run(command)),
         Command::Alert(command) => on_threads(None, alert::run(command)),
         Command::Dashboard(command) => on_threads(None, dashboard::run(command)),
+        Command::Api { target, connect } => on_threads(None, async {
+            ask::print_json(&ask::get(&connect, &target).await?)
+        }),
+        Command::Certs(args) => certs::run(&args),
+        Command::User(command) => on_threads(None, user::run(command)),
+        Command::Acl(command) => on_threads(None, acl::run(command)),
     }
 }
 

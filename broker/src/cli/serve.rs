@@ -7,6 +7,7 @@ use std::io;
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
+use rustix::fs::Mode;
 use tracing_subscriber::EnvFilter;
 
 use super::error::CommandError;
@@ -56,6 +57,8 @@ enum LogFormatArg {
 
 pub(super) async fn run(config: BrokerConfig) -> Result<(), CommandError> {
     log_as_configured(&config)?;
+    // Records and credentials are for the owner of the files alone.
+    rustix::process::umask(Mode::RWXG | Mode::RWXO);
     server::serve(config).await.map_err(|error| match error {
         ServeError::Failed(failure) => end(&failure),
         error => CommandError::Refused(error.to_string()),

@@ -14,6 +14,7 @@ use super::TopicPartition;
 use super::connection::Connection;
 use super::error::{ClientError, check};
 use super::retry::Retry;
+use super::security::ClientSecurity;
 
 /// Up to this version topics are asked for by name; later ones can also ask by id.
 const METADATA_VERSION_MAX: i16 = 12;
@@ -25,6 +26,7 @@ pub struct ClientOptions {
     /// The brokers to connect to first, as `host:port`, separated by commas.
     pub bootstrap_servers: String,
     pub client_id: String,
+    pub security: ClientSecurity,
     /// The time limit for one request; Kafka's `request.timeout.ms`.
     pub request_timeout: Duration,
     /// The time limit for an operation with all its retries; Kafka's `default.api.timeout.ms`.
@@ -42,6 +44,7 @@ impl ClientOptions {
             request_timeout: Duration::from_secs(30),
             operation_timeout: Duration::from_secs(60),
             allow_auto_create_topics: false,
+            security: ClientSecurity::default(),
         }
     }
 }
@@ -178,7 +181,7 @@ impl Client {
         version_max: i16,
     ) -> Result<R::Response, ClientError> {
         let time_max = self.options.request_timeout;
-        let mut connection = match self.bootstrap.take() {
+        let mut connection = match self.bootstrap.take().filter(Connection::is_in_session) {
             Some(connection) => connection,
             None => self.open_any().await?,
         };
@@ -257,7 +260,11 @@ impl Client {
     /// Takes a broker's connection out of the map, or opens one. So a call that fails or is dropped
     /// half-way leaves no broken connection behind.
     async fn take(&mut self, broker: i32) -> Result<Connection, ClientError> {
-        if let Some(connection) = self.connections.remove(&broker) {
+        if let Some(connection) = self
+            .connections
+            .remove(&broker)
+            .filter(Connection::is_in_session)
+        {
             return Ok(connection);
         }
         if !self.brokers.contains_key(&broker) {
@@ -270,12 +277,7 @@ impl Client {
                 message: None,
             });
         };
-        Connection::open(
-            address,
-            &self.options.client_id,
-            self.options.request_timeout,
-        )
-        .await
+        Connection::open(address, &self.options).await
     }
 
     async fn open_any(&self) -> Result<Connection, ClientError> {
@@ -283,14 +285,12 @@ impl Client {
         let bootstrap = self.options.bootstrap_servers.split(',').map(str::trim);
         let known = self.brokers.values().map(String::as_str);
         for address in bootstrap.filter(|address| !address.is_empty()).chain(known) {
-            match Connection::open(
-                address,
-                &self.options.client_id,
-                self.options.request_timeout,
-            )
-            .await
-            {
+            match Connection::open(address, &self.options).await {
                 Ok(connection) => return Ok(connection),
+                // Other brokers would refuse the login, too.
+                Err(error @ (ClientError::Refused { .. } | ClientError::Invalid { .. })) => {
+                    return Err(error);
+                }
                 Err(error) => reasons.push(error.to_string()),
             }
         }

@@ -11,12 +11,16 @@ use streamgauge_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use streamgauge_protocol::versions;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::time::{timeout, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
+use super::ClientOptions;
 use super::error::{ClientError, check};
+use crate::tls::Stream;
 
 /// Answers larger than this end the connection. Fetches ask for far less.
 const RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;
+const CLOSED: &str =
+    "the broker has closed the connection; if it needs TLS or a login, use --command-config";
 const READ_BYTES: usize = 64 * 1024;
 /// A version that every Kafka broker since 0.10 answers.
 const API_VERSIONS_VERSION: i16 = 0;
@@ -24,7 +28,9 @@ const API_VERSIONS_VERSION: i16 = 0;
 #[derive(Debug)]
 pub(crate) struct Connection {
     address: String,
-    stream: TcpStream,
+    stream: Stream,
+    /// Shortly before the broker ends the session.
+    usable_until: Option<Instant>,
     client_id: String,
     next_correlation_id: i32,
     /// Lowest and highest version of each API that the broker serves.
@@ -33,28 +39,34 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// Connects and learns which versions the broker serves, within `time_max`.
-    pub async fn open(
-        address: &str,
-        client_id: &str,
-        time_max: Duration,
-    ) -> Result<Connection, ClientError> {
+    /// Connects, learns which versions the broker serves, and logs in.
+    pub async fn open(address: &str, options: &ClientOptions) -> Result<Connection, ClientError> {
+        let time_max = options.request_timeout;
         let opening = async {
-            let failed = |source| ClientError::Io {
-                address: address.to_owned(),
-                source,
-            };
+            let failed = |source| failure(address, source);
             let stream = TcpStream::connect(address).await.map_err(failed)?;
             stream.set_nodelay(true).map_err(failed)?;
+            let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+            let stream = match &options.security.tls {
+                Some(trust) => trust.connect(host, stream).await.map_err(failed)?,
+                None => Stream::Plain(stream),
+            };
             let mut connection = Connection {
+                usable_until: None,
                 address: address.to_owned(),
                 stream,
-                client_id: client_id.to_owned(),
+                client_id: options.client_id.clone(),
                 next_correlation_id: 0,
                 served: HashMap::new(),
                 input: BytesMut::new(),
             };
             connection.negotiate(time_max).await?;
+            if let Some(login) = &options.security.login {
+                let begun = Instant::now();
+                let lifetime = login.on(&mut connection, time_max).await?;
+                connection.usable_until =
+                    lifetime.and_then(|lifetime| begun.checked_add(lifetime / 10 * 8));
+            }
             Ok(connection)
         };
         match timeout(time_max, opening).await {
@@ -65,6 +77,10 @@ impl Connection {
                 after: time_max,
             }),
         }
+    }
+
+    pub fn is_in_session(&self) -> bool {
+        self.usable_until.is_none_or(|end| Instant::now() < end)
     }
 
     async fn negotiate(&mut self, time_max: Duration) -> Result<(), ClientError> {
@@ -148,7 +164,7 @@ impl Connection {
         request: &R,
         time_max: Duration,
     ) -> Result<R::Response, ClientError> {
-        let deadline = tokio::time::Instant::now() + time_max;
+        let deadline = Instant::now() + time_max;
         let exchanging = async {
             let correlation_id = self.write(version, request).await?;
             let frame = self.read_frame().await?;
@@ -187,7 +203,9 @@ impl Connection {
             },
         )?;
         let written = self.stream.write_all(&frame).await;
-        written.map_err(|source| self.failed(source))?;
+        written
+            .and(self.stream.flush().await)
+            .map_err(|source| self.failed(source))?;
         Ok(correlation_id)
     }
 
@@ -210,7 +228,9 @@ impl Connection {
         while self.input.len() < bytes {
             self.input.reserve(READ_BYTES);
             match self.stream.read_buf(&mut self.input).await {
-                Ok(0) => return Err(self.failed(io::ErrorKind::UnexpectedEof.into())),
+                Ok(0) => {
+                    return Err(self.failed(io::Error::new(io::ErrorKind::UnexpectedEof, CLOSED)));
+                }
                 Ok(_) => {}
                 Err(source) => return Err(self.failed(source)),
             }
@@ -219,9 +239,20 @@ impl Connection {
     }
 
     fn failed(&self, source: io::Error) -> ClientError {
-        ClientError::Io {
-            address: self.address.clone(),
+        failure(&self.address, source)
+    }
+}
+
+fn failure(address: &str, source: io::Error) -> ClientError {
+    match source.kind() {
+        // One side has refused the other's certificate, and would do so again.
+        io::ErrorKind::InvalidData => ClientError::Invalid {
+            what: format!("TLS with {address}"),
+            reason: source.to_string(),
+        },
+        _ => ClientError::Io {
+            address: address.to_owned(),
             source,
-        }
+        },
     }
 }

@@ -5,6 +5,7 @@
 //! `consumer`, `group` and `admin` are the operations. Everything takes `&mut self`: to do two
 //! things at once, open two clients.
 
+mod access;
 pub mod admin;
 pub mod cluster;
 pub(crate) mod connection;
@@ -15,6 +16,7 @@ mod monitoring;
 pub mod producer;
 mod range_assignor;
 pub mod retry;
+mod security;
 
 #[cfg(test)]
 mod tests;
@@ -25,6 +27,7 @@ pub use error::ClientError;
 pub use group::{GroupConsumer, GroupOptions};
 pub use producer::{Acks, Producer, ProducerOptions, ProducerRecord};
 pub use range_assignor::decode_assignment;
+pub use security::ClientSecurity;
 
 /// A partition of a topic.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

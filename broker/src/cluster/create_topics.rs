@@ -14,6 +14,7 @@ use crate::config::{AGGREGATION, BrokerConfig, BrokerLayers, TopicConfig};
 use crate::controller::decide::{NewTopic, Placement, Refusal, create_topic};
 use crate::controller::image::{Image, Topic};
 use crate::controller::record::MetadataRecord;
+use crate::security::Caller;
 
 /// How long the creation of a topic waits until its partitions are led, and how often it looks.
 const LEADER_PATIENCE: Duration = Duration::from_secs(5);
@@ -26,14 +27,14 @@ pub type Decided = Result<Arc<Topic>, Refusal>;
 /// Returns when the partitions of the new topics have leaders.
 pub async fn create_here(
     node: &Arc<Node>,
+    caller: &Arc<Caller>,
     wanted: Vec<NewTopic>,
     validate_only: bool,
 ) -> Vec<(String, Decided)> {
     let names: Vec<String> = wanted.iter().map(|topic| topic.name.clone()).collect();
     let deciding = Arc::clone(node);
     let decided = node
-        .controller
-        .write(move |image| {
+        .write_for(caller, move |image| {
             let placement = deciding.placement(image);
             decide(image, &deciding.config, &placement, wanted, validate_only)
         })

@@ -4,6 +4,7 @@
 //! A broker alone is a cluster of one. It takes the same paths, but has no other broker to send to.
 
 pub mod append_times;
+mod callers;
 pub mod create_topics;
 pub mod damage;
 pub mod leaders;

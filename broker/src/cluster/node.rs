@@ -23,6 +23,8 @@ use crate::controller::command::{self, Command, CommandAnswer};
 use crate::controller::decide::{Placement, Refusal};
 use crate::controller::image::{BrokerAddress, BrokerInfo, Image, Topic};
 use crate::controller::levels::{Format, Levels};
+use crate::security::Caller;
+use crate::security::audit::Audit;
 use crate::shard::handle::PartitionHandle;
 use crate::shard::view::PartitionKey;
 use crate::topics::{TopicRegistry, is_internal};
@@ -49,6 +51,7 @@ pub struct Node {
     pub topics: Arc<TopicRegistry>,
     pub producer_ids: ProducerIds,
     pub cluster: Arc<Cluster>,
+    pub audit: Arc<Audit>,
     pub stopping: watch::Receiver<bool>,
 }
 
@@ -383,7 +386,7 @@ impl Node {
     /// Runs a command on this broker, which must be the controller.
     pub async fn run_command(self: &Arc<Self>, command: Command) -> CommandAnswer {
         if let Command::CreateTopic(new) = command {
-            return match create_topics::create_here(self, vec![new], false)
+            return match create_topics::create_here(self, &Caller::broker(), vec![new], false)
                 .await
                 .pop()
             {

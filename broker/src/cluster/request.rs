@@ -16,6 +16,7 @@
 //!          11 │ a question, JSON           to any broker, about itself: `monitoring`
 //!          12 │ committed offsets          to the partitions' leader: `services::lag`
 //!          13 │ nothing                    to any broker: which levels does it know?
+//!          14 │ a caller, JSON │ 0 │ as 2  to the controller
 //! answer    status u8 │ metadata offset i64 │ the command's answer, JSON, or the Kafka response
 //! ```
 //!
@@ -29,6 +30,7 @@ use uuid::Uuid;
 use super::relay::RELAY;
 use crate::controller::command::Command;
 use crate::ids::base64;
+use crate::security::Caller;
 use crate::shard::view::PartitionKey;
 
 const COMMAND: u8 = 1;
@@ -43,6 +45,7 @@ const JOBS: u8 = 10;
 const MONITORING: u8 = 11;
 const LAG: u8 = 12;
 const LEVELS: u8 = 13;
+const KAFKA_OF: u8 = 14;
 
 const DONE: u8 = 0;
 const NOT_DONE: u8 = 1;
@@ -85,8 +88,8 @@ impl HandOver {
 #[derive(Debug, Clone)]
 pub enum ClusterRequest {
     Command(Command),
-    /// Without its length prefix.
-    Kafka(Bytes),
+    /// A request without its length prefix. Earlier versions do not name the caller.
+    Kafka(Option<Caller>, Bytes),
     HandOver(HandOver),
     Partition(Bytes),
     Marker(Bytes),
@@ -112,6 +115,8 @@ pub enum UnreadableRequest {
     Command(serde_json::Error),
     #[error("the hand-over cannot be read: {0}")]
     HandOver(serde_json::Error),
+    #[error("the caller cannot be read: {0}")]
+    Caller(serde_json::Error),
 }
 
 impl ClusterRequest {
@@ -123,7 +128,13 @@ impl ClusterRequest {
                 // Strings and numbers cannot fail to serialise.
                 bytes.extend(serde_json::to_vec(command).unwrap_or_default());
             }
-            Self::Kafka(frame) => {
+            Self::Kafka(Some(caller), frame) => {
+                bytes.put_u8(KAFKA_OF);
+                bytes.extend(serde_json::to_vec(caller).unwrap_or_default());
+                bytes.put_u8(0);
+                bytes.extend_from_slice(frame);
+            }
+            Self::Kafka(None, frame) => {
                 bytes.put_u8(KAFKA);
                 bytes.extend_from_slice(frame);
             }
@@ -176,7 +187,13 @@ impl ClusterRequest {
                 let command = serde_json::from_slice(&bytes);
                 Self::Command(command.map_err(UnreadableRequest::Command)?)
             }
-            KAFKA => Self::Kafka(bytes),
+            KAFKA => Self::Kafka(None, bytes),
+            KAFKA_OF => {
+                let mut parts = bytes.splitn(2, |byte| *byte == 0);
+                let caller = serde_json::from_slice(parts.next().unwrap_or_default());
+                let frame = bytes.slice_ref(parts.next().unwrap_or_default());
+                Self::Kafka(Some(caller.map_err(UnreadableRequest::Caller)?), frame)
+            }
             HAND_OVER => {
                 let hand_over = serde_json::from_slice(&bytes);
                 Self::HandOver(hand_over.map_err(UnreadableRequest::HandOver)?)

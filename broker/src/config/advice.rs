@@ -4,8 +4,12 @@
 use super::broker::BrokerConfig;
 use super::broker_table::{broker_definition, has_effect};
 use super::definition::Definition;
+use super::security::{HTTPS, is_public};
+use crate::security::Principal;
+
 use super::settings::ConfigMap;
 use super::topic_table::topic_definition;
+use crate::security::sasl::Mechanism;
 
 const NO_CLEANER: &str = "log.cleaner.enable is false or log.cleaner.threads is 0, so this broker \
      compacts nothing: compacted topics, and the offsets of consumer groups, grow without bound here";
@@ -19,6 +23,7 @@ pub fn on_broker(config: &BrokerConfig) -> Vec<String> {
     let mut advice: Vec<String> = without_effect(said, broker_definition)
         .into_iter()
         .collect();
+    advice.extend(on_security(config));
     if !config.log_cleaner_enable || config.log_cleaner_threads == 0 {
         advice.push(NO_CLEANER.to_owned());
     }
@@ -39,6 +44,65 @@ pub fn on_broker(config: &BrokerConfig) -> Vec<String> {
         if replicas == 2 {
             advice.push(format!("{name} is 2, but {TWO_REPLICAS}; set 1 or 3"));
         }
+    }
+    advice
+}
+
+/// Warns of ports that other machines can reach and that are not protected.
+fn on_security(config: &BrokerConfig) -> Vec<String> {
+    let security = &config.security;
+    let is_open = security.authorizer.as_ref().is_none_or(|authorizer| {
+        authorizer.allows_without_acl || authorizer.super_users.contains(&Principal::anonymous())
+    });
+    let kafka = config
+        .listeners
+        .iter()
+        .zip(&security.listeners)
+        .map(|(listener, secured)| {
+            let sends_secrets = secured
+                .mechanisms
+                .keys()
+                .any(|one| !matches!(one, Mechanism::Scram(_)));
+            (
+                listener,
+                secured.admits_strangers(),
+                sends_secrets && secured.tls.is_none(),
+            )
+        });
+    let http = config.http_listeners.iter();
+    let http = http.map(|listener| {
+        (
+            listener,
+            !security.http_login_required,
+            listener.name != HTTPS,
+        )
+    });
+    let mut advice = Vec::new();
+    for (listener, admits_strangers, shows_secrets) in kafka.chain(http) {
+        let danger = match is_public(&listener.host) {
+            true if admits_strangers && is_open => {
+                "has no security: whoever reaches it may read and change data"
+            }
+            true if shows_secrets => "has no TLS: passwords and tokens can be read on their way",
+            _ => continue,
+        };
+        advice.push(format!("{listener} {danger}; see docs/security.md"));
+    }
+    if let Some(address) = &config.peer_address
+        && address
+            .rsplit_once(':')
+            .is_some_and(|(host, _)| is_public(host))
+        && security.peer_certs_dir.is_none()
+    {
+        advice.push(format!(
+            "whoever reaches {address} can pass for a broker; set streamgauge.peer.certs.dir"
+        ));
+    }
+    if security.authorizer.is_none() && config.settings.get("super.users").is_some() {
+        advice.push(
+            "super.users is set, but without authorizer.class.name all users may do everything"
+                .to_owned(),
+        );
     }
     advice
 }

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use super::definition::ConfigValue;
 use super::load::ConfigProblem;
+use super::security::SecurityConfig;
 use super::settings::{BrokerLayers, Origin, StaticSettings};
 use super::topic::TopicConfig;
 
@@ -34,6 +35,7 @@ pub struct BrokerConfig {
     pub controller_quorum_voters: BTreeMap<i32, String>,
     /// Address for other brokers; absent on a broker that is a cluster of its own.
     pub peer_address: Option<String>,
+    pub security: SecurityConfig,
 
     pub num_partitions: i32,
     pub default_replication_factor: i16,
@@ -162,13 +164,15 @@ impl BrokerConfig {
         let advertised_listeners = read.advertised(&listeners, &protocols, hostname);
         read.check_ports(&listeners);
         read.check_bounds();
+        let http_listeners = read.http_listeners();
         let config = Self {
+            security: read.security(&listeners, &protocols, &http_listeners),
             node_id: read.number("node.id"),
             cluster_id: read.text("cluster.id"),
             broker_rack: read.text("broker.rack"),
             listeners,
             advertised_listeners,
-            http_listeners: read.http_listeners(),
+            http_listeners,
             http_port_may_change: settings.get("http.listeners").is_none(),
             http_allowed_hosts: read.list("http.allowed.hosts"),
             metrics_partitions: read.bool("streamgauge.metrics.partitions"),
@@ -289,13 +293,13 @@ pub fn local_hostname() -> String {
         .unwrap_or_else(|| "localhost".to_owned())
 }
 
-struct Reader<'a> {
-    settings: &'a StaticSettings,
+pub(super) struct Reader<'a> {
+    pub(super) settings: &'a StaticSettings,
     problems: Vec<ConfigProblem>,
 }
 
 impl Reader<'_> {
-    fn integer(&self, name: &str) -> i64 {
+    pub(super) fn integer(&self, name: &str) -> i64 {
         self.settings
             .value(name)
             .and_then(|value| value.as_integer())
@@ -303,7 +307,7 @@ impl Reader<'_> {
     }
 
     /// A number whose definition bounds it to the range of `T`.
-    fn number<T: TryFrom<i64>>(&self, name: &str) -> T {
+    pub(super) fn number<T: TryFrom<i64>>(&self, name: &str) -> T {
         T::try_from(self.integer(name))
             .unwrap_or_else(|_| panic!("the definition of {name} does not bound it to its type"))
     }
@@ -326,14 +330,14 @@ impl Reader<'_> {
         }
     }
 
-    fn bool(&self, name: &str) -> bool {
+    pub(super) fn bool(&self, name: &str) -> bool {
         self.settings
             .value(name)
             .and_then(|value| value.as_bool())
             .unwrap_or_else(|| panic!("{name} is read as a truth value"))
     }
 
-    fn text(&self, name: &str) -> Option<String> {
+    pub(super) fn text(&self, name: &str) -> Option<String> {
         self.settings.value(name).map(|value| value.to_string())
     }
 
@@ -344,7 +348,7 @@ impl Reader<'_> {
         }
     }
 
-    fn conflict(&mut self, name: Option<&str>, reason: impl Into<String>) {
+    pub(super) fn conflict(&mut self, name: Option<&str>, reason: impl Into<String>) {
         let origin: Option<Origin> = name
             .and_then(|name| self.settings.get(name))
             .map(|value| value.origin.clone());
@@ -404,8 +408,7 @@ impl Reader<'_> {
         overrides
     }
 
-    /// The listeners that a setting names. Each has a name of its own and a security protocol that
-    /// this broker speaks.
+    /// The listeners that a setting names. Each has a name of its own and a security protocol.
     fn listeners(&mut self, name: &str, protocols: &BTreeMap<String, String>) -> Vec<Listener> {
         let mut listeners: Vec<Listener> = Vec::new();
         for element in self.list(name) {
@@ -426,13 +429,14 @@ impl Reader<'_> {
         listeners
     }
 
-    /// The addresses for HTTP, written as `host:port` or `http://host:port`.
+    /// The addresses for HTTP, written as `host:port`, `http://host:port` or `https://host:port`.
     fn http_listeners(&mut self) -> Vec<Listener> {
         let name = "http.listeners";
         let mut listeners = Vec::new();
         for element in self.list(name) {
-            let address = element.strip_prefix("http://").unwrap_or(&element);
-            match Listener::parse(&format!("http://{address}")) {
+            let has_scheme = element.starts_with("http://") || element.starts_with("https://");
+            let scheme = if has_scheme { "" } else { "http://" };
+            match Listener::parse(&format!("{scheme}{element}")) {
                 Ok(listener) => listeners.push(listener),
                 Err(_) => self.conflict(
                     Some(name),
@@ -655,9 +659,8 @@ impl Listener {
     }
 
     fn check_protocol(&self, protocols: &BTreeMap<String, String>) -> Result<(), String> {
-        match protocols.get(&self.name).map(String::as_str) {
-            Some(PLAINTEXT) => Ok(()),
-            Some(protocol) => Err(format!("{protocol} is not supported; {PLAINTEXT} is")),
+        match protocols.get(&self.name) {
+            Some(_) => Ok(()),
             None => Err(format!(
                 "listener.security.protocol.map does not name {}",
                 self.name

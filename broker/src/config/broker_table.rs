@@ -4,7 +4,7 @@
 
 use super::definition::{ConfigType, Definition, Validator};
 
-use ConfigType::{Boolean, Double, Int, List, Long, Short, String};
+use ConfigType::{Boolean, Double, Int, List, Long, Password, Short, String};
 use Validator::{Any, AtLeast, Between, BetweenOr, EachOneOf, NotEmpty, OneOf, Only};
 
 const fn setting(
@@ -29,6 +29,7 @@ const fn unset(
 const LONG_MAX: &str = "9223372036854775807";
 const DOUBLE_MAX: &str = "1.7976931348623157E308";
 const INT_MAX: &str = "2147483647";
+const STORE_TYPES: Validator = OneOf(&["PEM", "PKCS12", "JKS", "pkcs12", "jks"]);
 
 /// Bytes a second; see [`crate::replication::throttle`].
 pub const LEADER_THROTTLED_RATE: &str = "leader.replication.throttled.rate";
@@ -50,6 +51,10 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
          and by its host name if that is every interface."),
     unset("alert.receivers.file", String, NotEmpty,
         "A YAML file of those who are told of alerts, the same on each broker. It is read again when it changes."),
+    setting("allow.everyone.if.no.acl.found", Boolean, "false", Any,
+        "Whether everybody may use a resource that no ACL is about."),
+    setting("authorizer.class.name", String, "", OneOf(&["", "StandardAuthorizer", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"]),
+        "With StandardAuthorizer, ACLs are enforced. Set it on all brokers."),
     setting("auto.create.topics.enable", Boolean, "true", Any,
         "Whether a topic that a client asks for and that does not exist is created."),
     setting("auto.leader.rebalance.enable", Boolean, "true", Any,
@@ -61,10 +66,16 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
     setting("compression.type", String, "producer", OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]),
         "Default of the topic setting of this name."),
     setting("compression.zstd.level", Int, "3", Between(-131_072, 22), "Default of the topic setting of this name."),
+    setting("connection.failed.authentication.delay.ms", Int, "100", AtLeast(0), "How long the answer to a failed login takes."),
     setting("connections.max.idle.ms", Long, "600000", AtLeast(1), "A connection idle for so long is closed."),
+    setting("connections.max.reauth.ms", Long, "0", AtLeast(0),
+        "A client of SASL must log in again after so long; 0 is never. A session also ends with its token."),
     unset("controller.quorum.voters", List, NotEmpty,
         "The brokers that found the cluster and vote on its metadata, as id@host:port, the same on each. At that port brokers talk to \
          each other. Without it, a broker is a cluster of its own."),
+    setting("controller.quota.window.num", Int, "11", AtLeast(1), "Like quota.window.num, for controller_mutation_rate."),
+    setting("controller.quota.window.size.seconds", Int, "1", AtLeast(1),
+        "Like quota.window.size.seconds, for controller_mutation_rate."),
     setting("default.replication.factor", Int, "1", AtLeast(1), "Replicas of a topic that is created without saying how many."),
     setting("delete.topic.enable", Boolean, "true", Any, "Whether topics can be deleted."),
     setting("fetch.max.bytes", Int, "57671680", AtLeast(1_024), "The most that one fetch response holds, but for a first batch that is larger."),
@@ -79,8 +90,13 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
         "Names under which browsers may open the page, beside addresses, localhost and this machine's name. \
          Any other name is refused, so that no web page can reach the broker through its visitors."),
     setting("http.listeners", List, "127.0.0.1:9644", Any,
-        "Where the page, the HTTP API and /metrics are, as host:port; empty for nowhere. If the port of the default is taken, \
+        "Where the page, the HTTP API and /metrics are, as host:port or https://host:port; empty for nowhere. If the port of the default is taken, \
          the broker uses a free one."),
+    unset("http.login.required", Boolean, Any,
+        "Whether the HTTP port refuses those who do not log in. By default it does if all of listeners do, \
+         and beyond loopback if any of them does."),
+    unset("http.viewers", String, Any,
+        "Users who see everything on the page and in the HTTP API, and change nothing there, as User:NAME;User:NAME."),
     setting("leader.imbalance.check.interval.seconds", Long, "300", AtLeast(1),
         "How often it is looked for partitions that their preferred replica could lead and does not."),
     setting(LEADER_THROTTLED_RATE, Long, LONG_MAX, AtLeast(0),
@@ -88,7 +104,7 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
          Set at run time only."),
     setting("listener.security.protocol.map", List,
         "SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT", Any,
-        "The security protocol of each listener name, as NAME:PROTOCOL. Of the protocols only PLAINTEXT is there yet."),
+        "The security protocol of each listener name, as NAME:PROTOCOL."),
     setting("listeners", List, "PLAINTEXT://127.0.0.1:9092", NotEmpty,
         "Where the broker listens, as NAME://host:port; no host is every interface. Kafka listens on every interface by default."),
     setting("log.cleaner.backoff.ms", Long, "15000", AtLeast(0), "Pause between two looks for a log to compact."),
@@ -127,6 +143,8 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
     unset("log.roll.ms", Long, AtLeast(1), "Default of the topic setting segment.ms; goes before hours."),
     setting("log.segment.bytes", Int, "1073741824", AtLeast(1_048_576), "Default of the topic setting segment.bytes."),
     setting("log.segment.delete.delay.ms", Long, "60000", AtLeast(0), "Default of the topic setting file.delete.delay.ms."),
+    setting("max.connection.creation.rate", Int, INT_MAX, AtLeast(1),
+        "The most connections that the broker accepts each second; others wait."),
     setting("max.connections", Int, "10000", AtLeast(1), "The most connections at a time. Kafka sets no limit by default."),
     setting("max.connections.per.ip", Int, INT_MAX, AtLeast(0), "The most connections at a time from one address."),
     setting("max.connections.per.ip.overrides", List, "", Any, "Addresses with their own limit, as address:count."),
@@ -151,6 +169,9 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
     setting("queued.max.request.bytes", Long, "268435456", AtLeast(-1),
         "Memory for requests above 32 KiB that are being received or handled; one may go beyond it, and others wait while it is full. \
          0 and -1 are no limit; -1 is Kafka's default."),
+    setting("quota.window.num", Int, "11", AtLeast(1),
+        "Over how many samples quotas are averaged. A quiet client may use the quota of that time at once."),
+    setting("quota.window.size.seconds", Int, "1", AtLeast(1), "The length of one such sample."),
     unset("replica.selector.class", String, OneOf(&[
             "RackAwareReplicaSelector",
             "org.apache.kafka.common.replica.RackAwareReplicaSelector",
@@ -158,25 +179,69 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
         ]),
         "RackAwareReplicaSelector sends consumers that give a client.rack to a replica in it; by default they read from the leader."),
     setting("request.timeout.ms", Int, "30000", AtLeast(1), "How long brokers wait for one another's answers."),
+    setting("sasl.enabled.mechanisms", List, "SCRAM-SHA-256,SCRAM-SHA-512", EachOneOf(&["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"]),
+        "The mechanisms of listeners with SASL. Kafka's default is GSSAPI, which is not supported."),
+    unset("sasl.jaas.config", Password, Any,
+        "Users for PLAIN and SCRAM, as in: PlainLoginModule required user_alice='password';"),
+    setting("sasl.oauthbearer.clock.skew.seconds", Int, "30", AtLeast(0),
+        "By how much the clock of a token's issuer may differ."),
+    unset("sasl.oauthbearer.expected.audience", List, Any,
+        "A token must be for one of these. Without them, it must name no audience."),
+    unset("sasl.oauthbearer.expected.issuer", String, NotEmpty, "The issuer that a token must name."),
+    setting("sasl.oauthbearer.jwks.endpoint.refresh.ms", Long, "3600000", AtLeast(1),
+        "How often the keys for tokens are fetched. A token with an unknown key has them fetched, too."),
+    unset("sasl.oauthbearer.jwks.endpoint.url", String, NotEmpty,
+        "The public keys that tokens are signed with, as https://… or file:…."),
+    setting("sasl.oauthbearer.sub.claim.name", String, "sub", NotEmpty, "The claim of a token that names the user."),
+    unset("sasl.server.callback.handler.class", String, OneOf(&["org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler"]),
+        "Not needed: tokens are always checked as this class of Kafka does.").without_effect(),
+    setting("sasl.server.max.receive.size", Int, "524288", AtLeast(1),
+        "The largest request of a client that has not logged in."),
     setting("socket.listen.backlog.size", Int, "1024", AtLeast(1), "Connections that wait to be accepted. Kafka's default is 50."),
     setting("socket.receive.buffer.bytes", Int, "-1", AtLeast(-1),
         "SO_RCVBUF of a connection; -1 leaves it to the system, which fits it to the connection. Kafka's default is 102400."),
     setting("socket.request.max.bytes", Int, "104857600", AtLeast(1), "The largest request; a larger one closes its connection."),
     setting("socket.send.buffer.bytes", Int, "-1", AtLeast(-1),
         "SO_SNDBUF of a connection; -1 leaves it to the system, which fits it to the connection. Kafka's default is 102400."),
+    setting("ssl.cipher.suites", List, "", Any, "The cipher suites of TLS; by default all with ECDHE and AES-GCM or ChaCha20."),
+    setting("ssl.client.auth", String, "none", OneOf(&["required", "requested", "none"]),
+        "Whether clients show a certificate. For SASL_SSL and HTTP, set it behind listener.name.NAME."),
+    setting("ssl.enabled.protocols", List, "TLSv1.2,TLSv1.3", EachOneOf(&["TLSv1.2", "TLSv1.3", "TLSv1.1", "TLSv1"]),
+        "The versions of TLS. Those before 1.2 are never used, as in Java."),
+    setting("ssl.endpoint.identification.algorithm", String, "https", Any, "Brokers know each other by node ids, not by host names.").without_effect(),
+    unset("ssl.key.password", Password, Any, "The password of an encrypted key in PEM."),
+    unset("ssl.keystore.certificate.chain", Password, Any, "The certificates of ssl.keystore.key, in PEM."),
+    unset("ssl.keystore.key", Password, Any, "The broker's key in PEM, in place of ssl.keystore.location."),
+    unset("ssl.keystore.location", String, NotEmpty,
+        "A file with the broker's key and certificates, in PEM or PKCS12. It is read again when it changes."),
+    unset("ssl.keystore.password", Password, Any, "The password of a key store in PKCS12."),
+    unset("ssl.keystore.type", String, STORE_TYPES, "Not needed: the content of the file tells.").without_effect(),
+    setting("ssl.principal.mapping.rules", String, "DEFAULT", NotEmpty,
+        "Rules that make a user's name of a certificate's subject, as in RULE:^CN=([^,]*).*$/$1/L,DEFAULT."),
+    setting("ssl.protocol", String, "TLSv1.3", Any, "ssl.enabled.protocols chooses the versions.").without_effect(),
+    unset("ssl.truststore.certificates", Password, Any, "Authorities in PEM, in place of ssl.truststore.location."),
+    unset("ssl.truststore.location", String, NotEmpty,
+        "A file with the authorities of clients' certificates, in PEM or PKCS12. It is read again when it changes."),
+    unset("ssl.truststore.password", Password, Any, "The password of a trust store in PKCS12."),
+    unset("ssl.truststore.type", String, STORE_TYPES, "Not needed: the content of the file tells.").without_effect(),
     setting("streamgauge.aggregation.combine.interval.ms", Int, "1000", AtLeast(1),
         "For how long partial aggregates are held back at most. The end of a window passes them on at once."),
     setting(AGGREGATION_STATE_BYTES_MAX, Long, "1073741824", AtLeast(1),
         "Memory for the open windows of one partition of an aggregation. A job that needs more pauses until this is raised, which works at run time."),
+    setting("streamgauge.audit.enable", Boolean, "false", Any,
+        "Whether this broker writes logins, refusals and changes to the topic __audit."),
     unset("streamgauge.declarations.dir", String, NotEmpty, "A directory of declarations (*.yaml) that are applied at start."),
     setting("streamgauge.log.filter", String, "info", NotEmpty, "Which log lines are written: a level, or target=level pairs."),
     setting("streamgauge.log.format", String, "text", OneOf(&["text", "json"]), "How log lines are written."),
     setting("streamgauge.metrics.partitions", Boolean, "true", Any,
         "Whether /metrics has series for each partition. Without them, topics and consumer groups have only their sums."),
+    unset("streamgauge.peer.certs.dir", String, NotEmpty,
+        "A directory of `streamgauge certs`. With it, brokers use mutual TLS among themselves; set it on all."),
     unset("streamgauge.peer.listener", String, NotEmpty,
         "Where a broker that controller.quorum.voters does not name talks to the others, as host:port. With it the broker joins the cluster."),
     setting("streamgauge.shards", Int, "0", Between(0, 1_024), "Threads that own partitions; 0 is one for each core."),
     setting("streamgauge.shutdown.timeout.ms", Int, "30000", AtLeast(0), "How long a stop waits for requests in progress."),
+    unset("super.users", String, Any, "Users who may do everything, as User:NAME;User:NAME."),
     setting("telemetry.max.bytes", Int, "1048576", AtLeast(1), "The most metrics that a client may push at a time, compressed or not."),
     setting("transaction.abort.timed.out.transaction.cleanup.interval.ms", Int, "10000", AtLeast(1),
         "How often it is looked for transactions that have been open for longer than their timeout."),
@@ -208,6 +273,10 @@ const ADDRESSES_OF_BROKERS: &str =
 /// Settings of Kafka that would mean nothing here, and why.
 pub static WITHOUT_MEANING: &[(&str, &str)] = &[
     ("inter.broker.listener.name", ADDRESSES_OF_BROKERS),
+    (
+        "sasl.mechanism.inter.broker.protocol",
+        "brokers know each other by the certificates in streamgauge.peer.certs.dir",
+    ),
     ("security.inter.broker.protocol", ADDRESSES_OF_BROKERS),
 ];
 
@@ -254,4 +323,11 @@ fn is_topic_default(name: &str) -> bool {
         .any(|synonym| synonym.name == name && synonym.factor == 1)
         && name != "log.flush.scheduler.interval.ms"
         && name != "unclean.leader.election.enable"
+}
+
+/// Whether a listener may have a value of its own for the setting.
+pub fn is_of_listeners(name: &str) -> bool {
+    name.starts_with("ssl.")
+        || name.starts_with("sasl.") && name != "sasl.server.max.receive.size"
+        || name == "connections.max.reauth.ms"
 }

@@ -1,6 +1,6 @@
 //! Gathers the broker's settings from file, environment and flags, where later sources win over
-//! earlier ones. Reports everything that is wrong at once. This module reads no files: it is given
-//! text.
+//! earlier ones. Reports everything that is wrong at once. This module is given text, and reads
+//! only the files of secrets (`NAME_file`).
 
 use std::fmt;
 
@@ -9,9 +9,10 @@ use thiserror::Error;
 use super::broker::BrokerConfig;
 use super::broker_table::{
     ALIASES, BROKER_DEFINITIONS, WITHOUT_MEANING, broker_definition, is_dynamic_only,
+    is_of_listeners,
 };
 use super::definition::{Definition, InvalidValue};
-use super::settings::{Origin, StaticSettings};
+use super::settings::{Origin, StaticSettings, scope_of};
 use super::yaml::{self, YamlProblem};
 
 /// Environment variables with this prefix are settings: `STREAMGAUGE_LOG_DIRS` is `log.dirs`, and
@@ -19,8 +20,11 @@ use super::yaml::{self, YamlProblem};
 pub const ENVIRONMENT_PREFIX: &str = "STREAMGAUGE_";
 
 /// Variables with the prefix that belong to the command line and are not settings.
-const ENVIRONMENT_OF_COMMAND_LINE: &[&str] =
-    &["STREAMGAUGE_CONFIG", "STREAMGAUGE_BOOTSTRAP_SERVER"];
+const ENVIRONMENT_OF_COMMAND_LINE: &[&str] = &[
+    "STREAMGAUGE_CONFIG",
+    "STREAMGAUGE_BOOTSTRAP_SERVER",
+    "STREAMGAUGE_COMMAND_CONFIG",
+];
 
 /// Collects settings; later calls win over earlier ones.
 #[derive(Debug, Default)]
@@ -152,7 +156,16 @@ impl ConfigLoader {
             });
             return;
         }
-        let Some(definition) = find(key) else {
+        if let Some(secret) = secret_in_file(key) {
+            return match std::fs::read_to_string(value.trim()) {
+                Ok(text) => self.set(secret, &text, origin),
+                Err(error) => self.problems.push(ConfigProblem::Syntax {
+                    origin,
+                    reason: format!("{key}: {error}"),
+                }),
+            };
+        }
+        let Some((scope, definition)) = find_scoped(key) else {
             self.problems.push(ConfigProblem::Unknown {
                 suggestion: suggestion(key),
                 key: key.to_owned(),
@@ -170,7 +183,11 @@ impl ConfigLoader {
             });
             return;
         }
-        if let Err(error) = self.settings.set(definition, value, origin.clone()) {
+        let settings = match scope {
+            Some(scope) => self.settings.scope(scope),
+            None => &mut self.settings,
+        };
+        if let Err(error) = settings.set(definition, value, origin.clone()) {
             self.problems.push(ConfigProblem::Invalid { error, origin });
         }
     }
@@ -183,6 +200,26 @@ fn find(key: &str) -> Option<&'static Definition> {
         .find(|(alias, _)| *alias == key)
         .map_or(key, |(_, name)| name);
     broker_definition(name)
+}
+
+/// Also finds `listener.name.SCOPE.SETTING`, and returns the scope.
+fn find_scoped(key: &str) -> Option<(Option<String>, &'static Definition)> {
+    let Some(rest) = key.strip_prefix("listener.name.") else {
+        return Some((None, find(key)?));
+    };
+    let mut possible = BROKER_DEFINITIONS
+        .iter()
+        .filter(|known| is_of_listeners(known.name));
+    possible.find_map(|known| {
+        let scope = rest.strip_suffix(known.name)?.strip_suffix('.')?;
+        Some((Some(scope_of(scope)), known))
+    })
+}
+
+/// The secret setting whose file this key names. From the environment, `_file` comes as `.file`.
+fn secret_in_file(key: &str) -> Option<&str> {
+    let secret = key.strip_suffix("file")?.strip_suffix(['_', '.'])?;
+    find_scoped(secret)?.1.is_sensitive().then_some(secret)
 }
 
 /// The known name that is most similar to a wrong one, if it is similar enough.

@@ -25,9 +25,11 @@ pub enum ConfigSource {
 
 /// The settings that the broker was started with, each with its origin. Settings that were not
 /// given are absent. Values have been checked.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub struct StaticSettings {
     values: BTreeMap<&'static str, StaticValue>,
+    /// The settings of single listeners and mechanisms, by [`scope_of`] them.
+    scoped: BTreeMap<String, StaticSettings>,
 }
 
 #[derive(Clone, Debug)]
@@ -111,6 +113,24 @@ impl StaticSettings {
             },
         );
         Ok(())
+    }
+
+    /// The settings of one listener or mechanism.
+    pub fn scope(&mut self, scope: String) -> &mut StaticSettings {
+        self.scoped.entry(scope).or_default()
+    }
+
+    /// The value that was given for one listener or mechanism, if any.
+    pub fn scoped_value(&self, scope: &str, name: &str) -> Option<ConfigValue> {
+        let scoped = self.scoped.get(scope)?;
+        scoped.get(name).and_then(|_| scoped.value(name))
+    }
+
+    /// The scope and the name of each such value.
+    pub fn scoped_names(&self) -> impl Iterator<Item = (&String, &'static str)> {
+        self.scoped
+            .iter()
+            .flat_map(|(scope, of)| of.all().map(move |(name, _)| (scope, name)))
     }
 
     /// The value that was given at the start, if any.
@@ -197,4 +217,16 @@ impl fmt::Display for Origin {
             Self::Program => formatter.write_str("the program"),
         }
     }
+}
+
+/// Shows only names, since some values are secret.
+impl fmt::Debug for StaticSettings {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_list().entries(self.values.keys()).finish()
+    }
+}
+
+/// The name of a listener, perhaps with a mechanism, in a form that environment variables can have.
+pub fn scope_of(name: &str) -> String {
+    name.to_ascii_lowercase().replace(['_', '-'], ".")
 }

@@ -253,8 +253,8 @@ fn every_mistake_is_reported_at_once_with_its_place() {
             "s.yaml:4: log.dirs is set twice",
             "s.yaml:5: Invalid value x for configuration node.id: Not a number of type INT",
             "s.yaml:6: listeners holds \"foo\": expected NAME://host:port",
-            "s.yaml:6: listeners holds \"SSL://:1\": SSL is not supported; PLAINTEXT is",
             "s.yaml:7: group.min.session.timeout.ms (2000000) > group.max.session.timeout.ms (1800000)",
+            "s.yaml:6: listener SSL needs ssl.keystore.location",
         ]
     );
 }
@@ -332,7 +332,11 @@ fn listeners_that_could_not_work_are_refused_with_the_reason() {
         ("listeners: A://:1,a://:2", "listeners names A twice"),
         (
             "listeners: A://:1,C://:2",
-            "listeners holds \"C://:2\": SASL_SSL is not supported; PLAINTEXT is",
+            "listener C needs ssl.keystore.location",
+        ),
+        (
+            "listeners: A://:1\nlistener.name.x.ssl.client.auth: required",
+            "ssl.client.auth is set for the listener x, which is not in listeners",
         ),
         (
             "listeners: A://:1,D://:2",
@@ -396,7 +400,7 @@ fn has_word(code: &str, name: &str) -> bool {
 fn every_setting_is_read_or_marked_as_without_effect() {
     let source = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     let read = |file: &str| std::fs::read_to_string(source.join("config").join(file)).unwrap();
-    let (broker, topic) = (read("broker.rs"), read("topic.rs"));
+    let (broker, topic) = (read("broker.rs") + &read("security.rs"), read("topic.rs"));
     // A setting that takes one value only cannot be set to something else.
     let is_fixed = |definition: &Definition| matches!(definition.validator, Validator::Only(..));
     let is_read = |code: &str, name: &str| code.contains(&format!("\"{name}\""));
@@ -443,4 +447,15 @@ fn every_setting_is_read_or_marked_as_without_effect() {
             }
         }
     }
+}
+
+#[test]
+fn public_ports_are_secured_or_warned_of() {
+    let advice = |settings: &str| super::advice::on_broker(&load(settings).unwrap()).join("\n");
+    assert_eq!(advice("listeners: PLAINTEXT://localhost:1"), "");
+    assert!(advice("listeners: PLAINTEXT://:1").contains("PLAINTEXT://:1 has no security"));
+    assert!(advice("controller.quorum.voters: 1@a:1").contains("can pass for a broker"));
+    let mixed = "listeners: PLAINTEXT://localhost:1,SASL_PLAINTEXT://:2\nhttp.listeners: 0.0.0.0:3";
+    assert!(load(mixed).unwrap().security.http_login_required);
+    assert!(advice(mixed).starts_with("HTTP://0.0.0.0:3 has no TLS"));
 }

@@ -13,6 +13,8 @@ use super::levels::{self, Format, Levels};
 use super::record::MetadataRecord;
 use crate::config::{ConfigImage, ConfigMap};
 use crate::ids::base64;
+use crate::security::policy::Change;
+use crate::security::{Caller, Policy};
 
 /// A topic as the metadata log declares it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -113,6 +115,9 @@ pub struct Image {
     next_producer_id: i64,
     /// By name, in YAML.
     dashboards: BTreeMap<String, Arc<str>>,
+    policy: Arc<Policy>,
+    /// By derived topic.
+    owners: BTreeMap<Uuid, Arc<Caller>>,
 }
 
 /// A part of the image, as snapshots hold it; see [`super::snapshot`].
@@ -147,6 +152,12 @@ pub enum Piece {
         name: String,
         configs: ConfigMap,
     },
+    Owner {
+        #[serde(with = "base64")]
+        topic_id: Uuid,
+        owner: Caller,
+    },
+    Policy(Change),
     /// The last piece.
     End,
 }
@@ -243,7 +254,14 @@ impl Image {
                     topic.reassigned(partition, epoch);
                 }
             }
+            MetadataRecord::Owner { topic_id, owner } => self.add(Piece::Owner { topic_id, owner }),
+            MetadataRecord::Policy { changes } => {
+                for change in changes {
+                    self.add(Piece::Policy(change));
+                }
+            }
             MetadataRecord::TopicRemoved { topic_id } => {
+                self.owners.remove(&topic_id);
                 if let Some(name) = self.names.remove(&topic_id) {
                     self.topics.remove(&name);
                 }
@@ -297,7 +315,13 @@ impl Image {
             client_metrics,
             next_producer_id,
             dashboards,
+            policy,
+            owners,
         } = self;
+        let owners = owners.iter().map(|(topic_id, owner)| Piece::Owner {
+            topic_id: *topic_id,
+            owner: Caller::clone(owner),
+        });
         let cluster = Piece::Cluster {
             cluster_id: cluster_id.clone(),
             level: *level,
@@ -336,6 +360,8 @@ impl Image {
             .chain(topics)
             .chain(dashboards)
             .chain(subscriptions)
+            .chain(owners)
+            .chain(policy.changes().map(Piece::Policy))
             .chain(std::iter::once(Piece::End))
     }
 
@@ -373,6 +399,8 @@ impl Image {
             Piece::ClientMetrics { name, configs } => {
                 Arc::make_mut(&mut self.client_metrics).insert(name, configs);
             }
+            Piece::Owner { topic_id, owner } => drop(self.owners.insert(topic_id, Arc::new(owner))),
+            Piece::Policy(change) => Arc::make_mut(&mut self.policy).apply(change),
             Piece::End => {}
         }
     }
@@ -454,6 +482,18 @@ impl Image {
     /// The settings of all subscriptions to client metrics. A change makes it another map.
     pub fn client_metrics(&self) -> &Arc<BTreeMap<String, ConfigMap>> {
         &self.client_metrics
+    }
+
+    pub fn policy(&self) -> &Arc<Policy> {
+        &self.policy
+    }
+
+    /// The caller who last changed a topic's declaration; anonymous for those of earlier versions.
+    pub fn owner_of(&self, topic_id: Uuid) -> Arc<Caller> {
+        self.owners
+            .get(&topic_id)
+            .cloned()
+            .unwrap_or_else(|| Caller::anonymous(Caller::NOWHERE))
     }
 
     pub fn next_producer_id(&self) -> i64 {

@@ -10,7 +10,7 @@
 //! | level | Kafka's name | new in it |
 //! |---|---|---|
 //! | 29 | 4.2-IV1 | everything before there were levels |
-//! | 30 | 4.3-IV0 | snapshots of the metadata, compacted logs, subscriptions to client metrics |
+//! | 30 | 4.3-IV0 | snapshots of the metadata, compacted logs, client metrics, security |
 
 use std::collections::BTreeMap;
 
@@ -43,13 +43,16 @@ pub enum Format {
     Gap,
     /// The settings of a subscription to client metrics, in the metadata log.
     ClientMetrics,
+    /// ACLs, users, quotas and the owners of jobs in the metadata log; forwarded requests that name
+    /// their caller.
+    Security,
 }
 
 impl Format {
     /// The first level at which the format may be written.
     const fn level(self) -> i16 {
         match self {
-            Self::MetadataSnapshot | Self::Gap | Self::ClientMetrics => 30,
+            Self::MetadataSnapshot | Self::Gap | Self::ClientMetrics | Self::Security => 30,
         }
     }
 }

@@ -125,7 +125,7 @@ impl Controller {
     ///
     /// The answer that `decide` returns beside the records is returned here once the records are
     /// committed and applied, and the partitions that they name are open.
-    pub async fn write<T, F>(&self, decide: F) -> Result<T, Refusal>
+    pub fn write<T, F>(&self, decide: F) -> impl Future<Output = Result<T, Refusal>> + use<T, F>
     where
         T: Send + 'static,
         F: FnOnce(&Image) -> (Vec<MetadataRecord>, T) + Send + 'static,
@@ -143,14 +143,17 @@ impl Controller {
                 "the controller is stopping; ask again",
             )
         };
-        self.writes
-            .send(Write {
-                decide,
-                done: done_tx,
-            })
-            .await
-            .map_err(|_| stopping())?;
-        done_rx.await.map_err(|_| stopping())??;
-        answer_rx.await.map_err(|_| stopping())
+        let writes = self.writes.clone();
+        async move {
+            writes
+                .send(Write {
+                    decide,
+                    done: done_tx,
+                })
+                .await
+                .map_err(|_| stopping())?;
+            done_rx.await.map_err(|_| stopping())??;
+            answer_rx.await.map_err(|_| stopping())
+        }
     }
 }

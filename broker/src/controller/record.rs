@@ -12,6 +12,8 @@ use uuid::Uuid;
 
 use super::image::{BrokerInfo, Piece};
 use crate::ids::base64;
+use crate::security::Caller;
+use crate::security::policy::Change;
 
 /// One change of the cluster's metadata.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,6 +95,14 @@ pub enum MetadataRecord {
         topic_id: Uuid,
         producer_id: i64,
     },
+    /// The caller with whose rights the job of a derived topic runs.
+    Owner {
+        #[serde(with = "base64")]
+        topic_id: Uuid,
+        owner: Caller,
+    },
+    /// Changes of ACLs, users and quotas, which take effect together.
+    Policy { changes: Vec<Change> },
     /// A dashboard as it was written, in YAML; without a declaration it is gone.
     Dashboard {
         name: String,

@@ -7,6 +7,7 @@ use uuid::Uuid;
 use super::super::image::{BrokerInfo, Endpoint};
 use super::super::levels::{FIRST, KNOWN};
 use super::*;
+use crate::security::{self, Caller};
 
 /// The records of a snapshot as they are read from the log.
 fn records(image: &Image, begins_at: i64) -> Vec<(MetadataRecord, usize)> {
@@ -130,6 +131,11 @@ fn change() -> impl Strategy<Value = MetadataRecord> {
             }
         }),
         topic_id().prop_map(|topic_id| Record::TopicRemoved { topic_id }),
+        topic_id().prop_map(|topic_id| Record::Owner {
+            topic_id,
+            owner: Caller::clone(&Caller::broker()),
+        }),
+        vec(security::tests::change(), 1..9).prop_map(|changes| Record::Policy { changes }),
         (topic_id(), configs())
             .prop_map(|(topic_id, configs)| Record::TopicConfigs { topic_id, configs }),
         (proptest::option::of(1..3i32), configs())

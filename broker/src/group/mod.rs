@@ -15,7 +15,7 @@ mod pending;
 pub mod records;
 mod report;
 pub mod service;
-mod service_offsets;
+pub mod service_offsets;
 pub mod topics;
 
 pub use service::GroupCoordinator;

@@ -363,7 +363,7 @@ impl GroupCoordinator {
 }
 
 /// The operations that are allowed on a group, one bit for each (`AclOperation` codes;
-/// `AclEntry.supportedOperations`): all of them, as there is no authorizer.
+/// `AclEntry.supportedOperations`): all of them. The caller takes away what its client may not do.
 const GROUP_OPERATIONS: i32 = 1 << 3 // READ
     | 1 << 6 // DELETE
     | 1 << 8 // DESCRIBE

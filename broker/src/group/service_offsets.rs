@@ -102,54 +102,8 @@ impl GroupCoordinator {
         response
     }
 
-    /// OffsetFetch 1-10. From version 8 on, several groups can be fetched at once.
-    pub async fn offset_fetch(
-        &self,
-        info: RequestInfo,
-        request: OffsetFetchRequest,
-    ) -> OffsetFetchResponse {
-        let version = info.api_version;
-        let mut response = OffsetFetchResponse::default();
-        if version >= 8 {
-            // A group that is named twice is answered once, like its partitions.
-            let mut asked = HashSet::new();
-            let groups = request.groups.into_iter();
-            for group in groups.filter(|group| asked.insert(group.group_id.clone())) {
-                let fetched = self.fetch_group(group, version, request.require_stable);
-                response.groups.push(fetched.await);
-            }
-            return response;
-        }
-        let topics = request.topics.map(|topics| {
-            let topics = topics.into_iter();
-            let topics = topics.map(|topic| {
-                OffsetFetchRequestTopics::default()
-                    .with_name(topic.name)
-                    .with_partition_indexes(topic.partition_indexes)
-            });
-            topics.collect()
-        });
-        let group = OffsetFetchRequestGroup::default()
-            .with_group_id(request.group_id)
-            .with_topics(topics);
-        let asked = group.topics.clone().unwrap_or_default();
-        let require_stable = request.require_stable;
-        let mut fetched = self.fetch_group(group, version, require_stable).await;
-        // Version 1 has no error field for the group, so each partition carries the error.
-        if version >= 2 {
-            response.error_code = fetched.error_code;
-        } else if fetched.error_code != 0 {
-            fetched.topics = failed_fetch(asked, fetched.error_code);
-        }
-        response.topics = fetched
-            .topics
-            .into_iter()
-            .map(|topic| single_group_topic(topic, version))
-            .collect();
-        response
-    }
-
-    async fn fetch_group(
+    /// The offsets of one group, for [`fetch_each`].
+    pub async fn fetch_group(
         &self,
         mut group: OffsetFetchRequestGroup,
         version: i16,
@@ -274,7 +228,55 @@ impl GroupCoordinator {
     }
 }
 
-fn failed_commit(topic: &OffsetCommitRequestTopic, error: ErrorCode) -> OffsetCommitResponseTopic {
+/// OffsetFetch 1-10. From version 8 on, several groups can be fetched at once.
+pub async fn fetch_each<F: Future<Output = OffsetFetchResponseGroup>>(
+    version: i16,
+    request: OffsetFetchRequest,
+    fetch_group: impl Fn(OffsetFetchRequestGroup) -> F,
+) -> OffsetFetchResponse {
+    let mut response = OffsetFetchResponse::default();
+    if version >= 8 {
+        // A group that is named twice is answered once, like its partitions.
+        let mut asked = HashSet::new();
+        let groups = request.groups.into_iter();
+        for group in groups.filter(|group| asked.insert(group.group_id.clone())) {
+            let fetched = fetch_group(group);
+            response.groups.push(fetched.await);
+        }
+        return response;
+    }
+    let topics = request.topics.map(|topics| {
+        let topics = topics.into_iter();
+        let topics = topics.map(|topic| {
+            OffsetFetchRequestTopics::default()
+                .with_name(topic.name)
+                .with_partition_indexes(topic.partition_indexes)
+        });
+        topics.collect()
+    });
+    let group = OffsetFetchRequestGroup::default()
+        .with_group_id(request.group_id)
+        .with_topics(topics);
+    let asked = group.topics.clone().unwrap_or_default();
+    let mut fetched = fetch_group(group).await;
+    // Version 1 has no error field for the group, so each partition carries the error.
+    if version >= 2 {
+        response.error_code = fetched.error_code;
+    } else if fetched.error_code != 0 {
+        fetched.topics = failed_fetch(asked, fetched.error_code);
+    }
+    response.topics = fetched
+        .topics
+        .into_iter()
+        .map(|topic| single_group_topic(topic, version))
+        .collect();
+    response
+}
+
+pub fn failed_commit(
+    topic: &OffsetCommitRequestTopic,
+    error: ErrorCode,
+) -> OffsetCommitResponseTopic {
     let mut failed = OffsetCommitResponseTopic::default()
         .with_name(topic.name.clone())
         .with_topic_id(topic.topic_id);
@@ -316,7 +318,7 @@ fn name_partitions_once(topics: &mut [OffsetFetchRequestTopics]) {
     }
 }
 
-fn failed_fetch(
+pub fn failed_fetch(
     topics: Vec<OffsetFetchRequestTopics>,
     code: i16,
 ) -> Vec<OffsetFetchResponseTopics> {

@@ -1103,3 +1103,18 @@ async fn a_clock_that_is_set_evicts_no_member() {
         assert_eq!(gone.error_code, ErrorCode::UnknownMemberId.code());
     }
 }
+
+impl GroupCoordinator {
+    /// OffsetFetch for a client that may see everything.
+    async fn offset_fetch(
+        &self,
+        info: RequestInfo,
+        request: OffsetFetchRequest,
+    ) -> streamgauge_protocol::messages::OffsetFetchResponse {
+        let (version, stable) = (info.api_version, request.require_stable);
+        crate::group::service_offsets::fetch_each(version, request, |group| {
+            self.fetch_group(group, version, stable)
+        })
+        .await
+    }
+}

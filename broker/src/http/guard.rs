@@ -1,6 +1,6 @@
 //! Keeps other web pages away from the broker.
 //!
-//! The port has no login, and listens on localhost by default. But a browser on the same machine
+//! By default the port needs no login, and listens on localhost. But a browser on the same machine
 //! carries the requests of any page that it shows. Two rules stop them:
 //!
 //! - **Host.** A page can let its own name point to 127.0.0.1 and then read our answers as its own

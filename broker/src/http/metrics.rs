@@ -11,10 +11,21 @@ use hyper::{Response, StatusCode};
 
 use super::{Body, from_answer, respond_with};
 use crate::metrics::{self, Format};
-use crate::monitoring::Problem;
+use crate::monitoring::{self, Problem, Question};
+use crate::security::Caller;
 use crate::services::Broker;
 
-pub(super) async fn respond(broker: &Arc<Broker>, headers: &HeaderMap) -> Response<Body> {
+pub(super) async fn respond(
+    broker: &Arc<Broker>,
+    caller: &Arc<Caller>,
+    headers: &HeaderMap,
+) -> Response<Body> {
+    let question = Question::new("GET", "/metrics", Default::default());
+    if let Err(problem) =
+        question.and_then(|question| monitoring::authorize(broker, caller, &question))
+    {
+        return from_answer(problem.into());
+    }
     let accept = headers.get(header::ACCEPT);
     let accept = accept.and_then(|accept| accept.to_str().ok());
     let format = Format::accepted(accept.unwrap_or_default());

@@ -9,11 +9,12 @@ mod guard;
 mod metrics;
 mod results;
 mod stream;
+mod visitor;
 
 use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -26,13 +27,19 @@ use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use crate::admission::{Admission, Place};
 use crate::config::BrokerConfig;
+use crate::config::security::HTTPS;
+use crate::login::Gate;
 use crate::monitoring::{self, Answer, Problem, Question};
+use crate::security::{Caller, Principal};
 use crate::services::Broker;
+use crate::tls::Stream;
 use guard::Guard;
+use visitor::Visitor;
 
 /// The most connections at a time. Each tab of a browser takes one for its stream, and some for a
 /// moment.
@@ -73,6 +80,7 @@ pub async fn listen(config: &BrokerConfig) -> Result<Vec<TcpListener>, (String, 
 /// What all connections share.
 struct Shared {
     broker: Arc<Broker>,
+    gate: Gate,
     guard: Guard,
     stopping: watch::Receiver<bool>,
 }
@@ -80,22 +88,32 @@ struct Shared {
 /// Serves until told to stop.
 pub async fn run(
     broker: Arc<Broker>,
+    gate: Gate,
     listeners: Vec<TcpListener>,
     stopping: watch::Receiver<bool>,
 ) {
     let shared = Arc::new(Shared {
+        gate,
         guard: Guard::new(&broker.node.config.http_allowed_hosts),
         broker,
         stopping,
     });
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let places = Admission::with_places(CONNECTIONS_MAX);
     let accepting = listeners
         .into_iter()
-        .map(|listener| run_one(Arc::clone(&shared), listener, Arc::clone(&places)));
+        .zip(&shared.broker.node.config.http_listeners)
+        .map(|(socket, listener)| {
+            run_one(
+                Arc::clone(&shared),
+                socket,
+                listener.name == HTTPS,
+                places.clone(),
+            )
+        });
     join_all(accepting).await;
 }
 
-async fn run_one(shared: Arc<Shared>, listener: TcpListener, places: Arc<Semaphore>) {
+async fn run_one(shared: Arc<Shared>, listener: TcpListener, has_tls: bool, places: Admission) {
     let mut connections = JoinSet::new();
     let mut stopping = shared.stopping.clone();
     loop {
@@ -112,28 +130,74 @@ async fn run_one(shared: Arc<Shared>, listener: TcpListener, places: Arc<Semapho
                 continue;
             }
         };
-        let Ok(place) = Arc::clone(&places).try_acquire_owned() else {
+        let Some(place) = places.admit(address.ip()) else {
             tracing::warn!(%address, "HTTP connection refused: too many connections");
             continue;
         };
         let shared = Arc::clone(&shared);
         connections.spawn(async move {
-            serve(shared, stream, address).await;
-            drop(place);
+            let displaced = place.displaced();
+            let serving = async {
+                if let Some((stream, visitor)) = open(&shared, stream, address, has_tls).await {
+                    serve(shared, stream, visitor, place).await;
+                }
+            };
+            tokio::select! {
+                () = displaced => {}
+                () = serving => {}
+            }
         });
     }
     drop(listener);
     while connections.join_next().await.is_some() {}
 }
 
-async fn serve(shared: Arc<Shared>, stream: TcpStream, address: SocketAddr) {
-    let mut stopping = shared.stopping.clone();
-    let service = service_fn(|request| {
-        let shared = Arc::clone(&shared);
-        async move { Ok::<_, Infallible>(respond(&shared, request).await) }
-    });
+async fn open(
+    shared: &Shared,
+    stream: TcpStream,
+    address: SocketAddr,
+    has_tls: bool,
+) -> Option<(Stream, Visitor)> {
     // Small answers should leave at once.
     drop(stream.set_nodelay(true));
+    let (node, host) = (&shared.broker.node, address.ip());
+    let stream = match has_tls {
+        true => shared.gate.secure(node, stream, host).await?,
+        false => Stream::Plain(stream),
+    };
+    match shared.gate.certified(&stream) {
+        Ok(certified) => Some((
+            stream,
+            Visitor {
+                host,
+                certified,
+                authorization: None,
+            },
+        )),
+        Err(reason) => {
+            shared
+                .gate
+                .refuse(node, host, reason, tokio::time::Instant::now())
+                .await;
+            None
+        }
+    }
+}
+
+async fn serve(shared: Arc<Shared>, stream: Stream, visitor: Visitor, place: Place) {
+    let mut stopping = shared.stopping.clone();
+    let admitted = Mutex::new(Admitted {
+        place,
+        user: Principal::anonymous(),
+    });
+    let service = service_fn(|request: Request<Incoming>| {
+        let visitor = Visitor {
+            authorization: request.headers().get(header::AUTHORIZATION).cloned(),
+            ..visitor.clone()
+        };
+        let (shared, admitted) = (&shared, &admitted);
+        async move { Ok::<_, Infallible>(finished(respond(shared, visitor, admitted, request).await)) }
+    });
     let connection = hyper::server::conn::http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(REQUEST_TIME_MAX)
@@ -153,15 +217,55 @@ async fn serve(shared: Arc<Shared>, stream: TcpStream, address: SocketAddr) {
     };
     if let Err(error) = served {
         // Browsers come and go without goodbyes.
-        tracing::debug!(%address, %error, "HTTP connection lost");
+        tracing::debug!(host = %visitor.host, %error, "HTTP connection lost");
     }
 }
 
-async fn respond(shared: &Arc<Shared>, request: Request<Incoming>) -> Response<Body> {
-    let mut response = match shared.guard.check(&request) {
-        Ok(()) => route(shared, request).await,
-        Err(problem) => from_answer(problem.into()),
-    };
+/// The standing of a connection.
+struct Admitted {
+    place: Place,
+    /// The user of the last request. The audit hears only of a new one.
+    user: Principal,
+}
+
+async fn respond(
+    shared: &Arc<Shared>,
+    visitor: Visitor,
+    admitted: &Mutex<Admitted>,
+    request: Request<Incoming>,
+) -> Result<Response<Body>, Problem> {
+    shared.guard.check(&request)?;
+    match (request.method(), request.uri().path()) {
+        (&Method::GET | &Method::HEAD, "/healthz") => return Ok(text(StatusCode::OK, "ok\n")),
+        (&Method::GET | &Method::HEAD, "/readyz") => return Ok(ready(&shared.broker)),
+        _ => {}
+    }
+    let caller = visitor.identify(shared).await?;
+    let is_anonymous = caller.principal == Principal::anonymous();
+    {
+        let mut admitted = admitted.lock().unwrap_or_else(PoisonError::into_inner);
+        admitted.place.keep();
+        if !is_anonymous && admitted.user != caller.principal {
+            admitted.user = caller.principal.clone();
+            shared.gate.admit(&shared.broker.node, &caller, "HTTP");
+        }
+    }
+    let mut response = route(shared, visitor, caller, request).await;
+    if is_anonymous && response.status() == StatusCode::FORBIDDEN {
+        // Browsers then ask for a password.
+        *response.status_mut() = StatusCode::UNAUTHORIZED;
+    }
+    Ok(response)
+}
+
+fn finished(response: Result<Response<Body>, Problem>) -> Response<Body> {
+    let mut response = response.unwrap_or_else(|problem| from_answer(problem.into()));
+    if response.status() == StatusCode::UNAUTHORIZED {
+        let challenge = HeaderValue::from_static(r#"Basic realm="Streamgauge", charset="UTF-8""#);
+        response
+            .headers_mut()
+            .insert(header::WWW_AUTHENTICATE, challenge);
+    }
     for (name, value) in guard::HEADERS {
         response
             .headers_mut()
@@ -170,18 +274,21 @@ async fn respond(shared: &Arc<Shared>, request: Request<Incoming>) -> Response<B
     response
 }
 
-async fn route(shared: &Arc<Shared>, request: Request<Incoming>) -> Response<Body> {
+async fn route(
+    shared: &Arc<Shared>,
+    visitor: Visitor,
+    caller: Arc<Caller>,
+    request: Request<Incoming>,
+) -> Response<Body> {
     let path = request.uri().path();
     let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
     if is_read && let Some(wanted) = results::wanted(&request) {
-        return results::respond(shared, wanted).await;
+        return results::respond(shared, visitor, &caller, wanted).await;
     }
     match path {
-        "/healthz" if is_read => text(StatusCode::OK, "ok\n"),
-        "/readyz" if is_read => ready(&shared.broker),
-        "/metrics" if is_read => metrics::respond(&shared.broker, request.headers()).await,
-        "/api/stream" if is_read => stream::respond(shared, request.uri().query()),
-        _ if path.starts_with("/api/") => from_answer(ask(shared, request).await),
+        "/metrics" if is_read => metrics::respond(&shared.broker, &caller, request.headers()).await,
+        "/api/stream" if is_read => stream::respond(shared, visitor, caller, request.uri().query()),
+        _ if path.starts_with("/api/") => from_answer(ask(shared, &caller, request).await),
         _ if is_read => assets::respond(path, request.headers()),
         _ => from_answer(Problem::not_found(format!("there is no page {path}")).into()),
     }
@@ -199,7 +306,7 @@ fn ready(broker: &Broker) -> Response<Body> {
     }
 }
 
-async fn ask(shared: &Shared, request: Request<Incoming>) -> Answer {
+async fn ask(shared: &Shared, caller: &Arc<Caller>, request: Request<Incoming>) -> Answer {
     let (head, body) = request.into_parts();
     let reading = Limited::new(body, BODY_BYTES_MAX).collect();
     let body = match tokio::time::timeout(REQUEST_TIME_MAX, reading).await {
@@ -226,7 +333,7 @@ async fn ask(shared: &Shared, request: Request<Incoming>) -> Answer {
         target.push_str(&String::from_utf8_lossy(&body));
     }
     match Question::new(method.as_str(), &target, body) {
-        Ok(question) => monitoring::answer(&shared.broker, &question).await,
+        Ok(question) => monitoring::answer(&shared.broker, caller, &question).await,
         Err(problem) => problem.into(),
     }
 }

@@ -14,15 +14,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::stream;
+use futures_util::{StreamExt, stream};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use hyper::header::{ACCEPT, HeaderName};
 use hyper::{Method, Request, Response, StatusCode};
 
+use super::visitor::Visitor;
 use super::{Body, Shared, from_answer, respond_with};
 use crate::monitoring::{self, Question};
 use crate::results::follow::{FollowedResult, Follower};
+use crate::security::Caller;
 
 const EVENTS: &str = "text/event-stream";
 /// After so long without news, a comment shows the client that the broker is still there.
@@ -52,15 +54,23 @@ pub(super) fn wanted<B>(request: &Request<B>) -> Option<Wanted> {
     })
 }
 
-pub(super) async fn respond(shared: &Arc<Shared>, wanted: Wanted) -> Response<Body> {
+pub(super) async fn respond(
+    shared: &Arc<Shared>,
+    visitor: Visitor,
+    caller: &Arc<Caller>,
+    wanted: Wanted,
+) -> Response<Body> {
     let last_event = wanted.last_event.as_deref();
     let following = async {
         let question = Question::new(Method::GET.as_str(), &wanted.target, Bytes::new())?;
         let topic = question.path.get(2).cloned().unwrap_or_default();
-        monitoring::results::follow(&shared.broker, &topic, &question, last_event).await
+        monitoring::authorize(&shared.broker, caller, &question)?;
+        let follower =
+            monitoring::results::follow(&shared.broker, &topic, &question, last_event).await;
+        follower.map(|follower| (follower, question))
     };
-    let follower = match following.await {
-        Ok(follower) => follower,
+    let (follower, question) = match following.await {
+        Ok(following) => following,
         Err(problem) => return from_answer(problem.into()),
     };
     let state = Some((follower, shared.stopping.clone()));
@@ -78,6 +88,7 @@ pub(super) async fn respond(shared: &Arc<Shared>, wanted: Wanted) -> Response<Bo
         let state = goes_on.then_some((follower, stopping));
         Some((Ok::<_, Infallible>(Frame::data(event)), state))
     });
+    let events = events.take_until(visitor.revoked(Arc::clone(shared), Some(question)));
     respond_with(
         StatusCode::OK,
         EVENTS,

@@ -19,22 +19,29 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::stream;
+use futures_util::{StreamExt, stream};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use hyper::{Method, Response, StatusCode};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
 
+use super::visitor::Visitor;
 use super::{Body, Shared, from_answer, respond_with};
 use crate::clock;
 use crate::monitoring::{self, Answer, Problem, Question};
+use crate::security::Caller;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// After so long without news, the time alone shows the page that the broker is still there.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 const WATCHES_MAX: usize = 64;
 
-pub(super) fn respond(shared: &Arc<Shared>, query: Option<&str>) -> Response<Body> {
+pub(super) fn respond(
+    shared: &Arc<Shared>,
+    visitor: Visitor,
+    caller: Arc<Caller>,
+    query: Option<&str>,
+) -> Response<Body> {
     let watches = match watches(query.unwrap_or_default()) {
         Ok(watches) => watches,
         Err(problem) => return from_answer(problem.into()),
@@ -43,6 +50,7 @@ pub(super) fn respond(shared: &Arc<Shared>, query: Option<&str>) -> Response<Bod
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let streaming = Streaming {
         shared: Arc::clone(shared),
+        caller,
         next: watches.len(),
         watches,
         ticks,
@@ -52,6 +60,7 @@ pub(super) fn respond(shared: &Arc<Shared>, query: Option<&str>) -> Response<Bod
         let event = streaming.next_event().await?;
         Some((Ok::<_, Infallible>(Frame::data(event)), streaming))
     });
+    let events = events.take_until(visitor.revoked(Arc::clone(shared), None));
     let body = StreamBody::new(events).boxed_unsync();
     respond_with(StatusCode::OK, "text/event-stream", body)
 }
@@ -84,6 +93,7 @@ struct Watch {
 }
 
 struct Streaming {
+    caller: Arc<Caller>,
     shared: Arc<Shared>,
     watches: Vec<Watch>,
     /// The next watch to look at; after the last one, the stream rests.
@@ -113,7 +123,8 @@ impl Streaming {
             let Some(watch) = self.watches.get_mut(number) else {
                 continue;
             };
-            let answer = monitoring::answer(&self.shared.broker, &watch.question).await;
+            let answer =
+                monitoring::answer(&self.shared.broker, &self.caller, &watch.question).await;
             let hash = hash_of(&answer);
             if watch.sent.replace(hash) != Some(hash) {
                 self.sent_at = Instant::now();

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use streamgauge_aggregator::plan::Plan;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_storage::log::ReadError;
 use tokio::sync::{Notify, Semaphore, watch};
@@ -315,6 +316,22 @@ impl JobCluster for BrokerCluster {
             topic_id,
             index: partition,
         }))
+    }
+
+    fn check_owner(&self, topic_id: Uuid, plan: &Plan) -> Result<(), String> {
+        let node = &self.node;
+        let owner = node.controller.read(|image| image.owner_of(topic_id));
+        let written = [&plan.topic]
+            .into_iter()
+            .chain(&plan.late_topic)
+            .chain(&plan.dead_letter_topic);
+        let written: Vec<&str> = written.map(String::as_str).collect();
+        let checked = node.check_job(
+            &node.rights(&node.policy(), &owner, "job"),
+            &plan.source.topic,
+            &written,
+        );
+        checked.map_err(|lack| format!("its owner {lack}; grant that with streamgauge acl add, or let another user change the declaration"))
     }
 
     fn runs_here(&self, internal_topic: &str) -> bool {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use streamgauge_aggregator::merge::MergerConfig;
+use streamgauge_aggregator::plan::Plan;
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -47,6 +48,11 @@ pub trait JobCluster: Send + Sync + 'static {
     /// with the metadata.
     fn state_bytes_max(&self) -> usize {
         MergerConfig::default().state_bytes_max
+    }
+
+    /// Checks that the owner of a derived topic may read and write what its job does.
+    fn check_owner(&self, _topic_id: Uuid, _plan: &Plan) -> Result<(), String> {
+        Ok(())
     }
 
     /// Creates a topic. It is no error if the topic exists already.

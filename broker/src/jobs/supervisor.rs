@@ -497,6 +497,9 @@ async fn prepare(
     time: TimeSpec,
     source_declaration: Option<String>,
 ) -> Result<JobSpec, NotYet> {
+    cluster
+        .check_owner(topic.topic_id, plan)
+        .map_err(NotYet::Waiting)?;
     let source = cluster.topic(&plan.source.topic).ok_or_else(|| {
         let name = &plan.source.topic;
         NotYet::Waiting(format!(

@@ -8,6 +8,7 @@ use streamgauge_aggregator::plan::{Plan, ResultSource};
 
 use super::listing::{Listed, Wanted};
 use super::{Answer, Problem, Question, json};
+use crate::security::{Operation, Resource, Rights};
 use crate::services::Broker;
 use crate::services::plans::Derived;
 
@@ -24,9 +25,16 @@ pub(super) struct DerivedTopic<'a> {
 }
 
 /// `GET /api/derived?filter=&limit=`: the derived topics, in the order of their names.
-pub(super) fn list(broker: &Arc<Broker>, question: &Question) -> Result<Answer, Problem> {
+pub(super) fn list(
+    broker: &Arc<Broker>,
+    rights: &Rights,
+    question: &Question,
+) -> Result<Answer, Problem> {
     let wanted = Wanted::of(question)?;
-    let topics = broker.derived_topics();
+    let mut topics = broker.derived_topics();
+    topics
+        .results
+        .retain(|topic| rights.allow(Operation::Read, Resource::Topic(topic)));
     let of = |names: &[Arc<str>]| -> Vec<Arc<Derived>> {
         let derived = names.iter().filter_map(|name| broker.derived(name));
         derived.collect()

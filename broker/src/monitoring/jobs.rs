@@ -11,6 +11,7 @@ use super::listing::Wanted;
 use super::{Answer, Problem, Question, json};
 use crate::jobs::overview;
 use crate::jobs::status::{JobState, JobStatus, JobSummary};
+use crate::security::{Operation, Resource, Rights};
 use crate::services::Broker;
 use crate::services::records::{self, ShownRecord};
 
@@ -23,9 +24,14 @@ const NAMED_MS_MIN: i64 = 24_000;
 
 /// `GET /api/jobs?filter=&limit=`: a line about each job, in the order of their topics. With a
 /// limit, those come first that are in trouble.
-pub(super) async fn list(broker: &Arc<Broker>, question: &Question) -> Result<Answer, Problem> {
+pub(super) async fn list(
+    broker: &Arc<Broker>,
+    rights: &Rights,
+    question: &Question,
+) -> Result<Answer, Problem> {
     let wanted = Wanted::of(question)?;
     let mut jobs = overview::list(&broker.node, &broker.jobs).await;
+    jobs.retain(|job| rights.allow(Operation::Describe, Resource::Topic(&job.topic)));
     if wanted.is_limited() {
         jobs.sort_by_key(trouble);
     }
@@ -49,6 +55,8 @@ fn trouble(job: &JobSummary) -> u8 {
 struct DescribedJob {
     #[serde(flatten)]
     status: JobStatus,
+    /// The user with whose rights the job runs.
+    owner: Option<String>,
     description: Option<String>,
     /// What the job computes from each record, by the names that the reasons of unreadable records
     /// have for it.
@@ -84,7 +92,12 @@ pub(super) async fn describe(broker: &Arc<Broker>, topic: &str) -> Result<Answer
     let schedule = derived
         .as_ref()
         .map(|derived| schedule(&derived.plan, watermark_ms, status.reported_at_ms));
+    let owner = broker
+        .node
+        .controller
+        .read(|image| Some(image.owner_of(image.topic(topic)?.topic_id)));
     json(&DescribedJob {
+        owner: owner.map(|owner| owner.principal.to_string()),
         late_record: late_record(broker, &status).await,
         status,
         description: derived

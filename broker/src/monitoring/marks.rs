@@ -13,6 +13,7 @@ use super::{Question, alerts};
 use crate::results::chart::{Chart, ChartGroup, ChartQuestion};
 use crate::results::filter::GroupFilter;
 use crate::results::topic::{Merge, ResultTopic};
+use crate::security::{Operation, Resource, Rights};
 use crate::services::Broker;
 use crate::services::plans::Derived;
 
@@ -85,6 +86,7 @@ struct Span {
 /// chart goes without.
 pub(super) async fn of(
     broker: &Arc<Broker>,
+    rights: &Rights,
     topic: &ResultTopic,
     question: &ChartQuestion,
     chart: &Chart,
@@ -98,7 +100,7 @@ pub(super) async fn of(
             continue;
         };
         let rules = rules_about(&derived, topic.name(), &column.name);
-        if rules.is_empty() {
+        if rules.is_empty() || !rights.allow(Operation::Read, Resource::Topic(&name)) {
             continue;
         }
         // A sum over several windows is beyond what is usual for one.

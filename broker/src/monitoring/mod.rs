@@ -7,6 +7,7 @@
 //! A question whose answer is spread over the brokers is passed on to them with [`ask_others`]. Each
 //! then answers for itself alone ([`Scope::Broker`]).
 
+mod access;
 mod alert_json;
 mod alerts;
 mod brokers;
@@ -34,12 +35,18 @@ use hyper::StatusCode;
 use serde::Serialize;
 
 use crate::cluster::ClusterRequest;
+use crate::security::audit::Event;
+use crate::security::{Caller, Rights};
 use crate::services::Broker;
+pub use access::authorize;
 pub use listing::Listed;
 pub use question::{Question, Scope};
 
 /// How long another broker may take to answer.
 const PATIENCE: Duration = Duration::from_secs(2);
+
+/// So much of the body of a change goes to the audit.
+const AUDITED_BYTES_MAX: usize = 16 << 10;
 
 pub const JSON: &str = "application/json";
 
@@ -109,8 +116,30 @@ pub fn json(value: &impl Serialize) -> Result<Answer, Problem> {
     }
 }
 
-/// Answers any question. Each has one line here.
-pub async fn answer(broker: &Arc<Broker>, question: &Question) -> Answer {
+/// Answers any question that the caller may ask.
+pub async fn answer(broker: &Arc<Broker>, caller: &Arc<Caller>, question: &Question) -> Answer {
+    if let Err(problem) = authorize(broker, caller, question) {
+        return problem.into();
+    }
+    if access::is_change(question) && question.scope == Scope::Cluster {
+        // Noted beforehand, since a caller that leaves does not stop the change.
+        let body = question
+            .body
+            .get(..AUDITED_BYTES_MAX)
+            .unwrap_or(&question.body);
+        let change = serde_json::json!({
+            "type": "http-request",
+            "method": question.method.as_str(),
+            "path": question.path.join("/"),
+            "body": String::from_utf8_lossy(body),
+        });
+        broker.node.audit.note(caller, Event::Changed { change });
+    }
+    route(broker, &access::rights_to_see(broker, caller), question).await
+}
+
+/// Each question has one line here, and its rights in `access`.
+async fn route(broker: &Arc<Broker>, rights: &Rights, question: &Question) -> Answer {
     let path: Vec<&str> = question.path.iter().map(String::as_str).collect();
     let answered = match (question.method.as_str(), path.as_slice()) {
         ("GET", ["api", "alerts"]) => alerts::list(broker, question).await,
@@ -122,22 +151,24 @@ pub async fn answer(broker: &Arc<Broker>, question: &Question) -> Answer {
         ("POST", ["api", "dashboards"]) => dashboards::write(broker, question).await,
         ("GET", ["api", "dashboards", name]) => dashboards::describe(broker, name),
         ("DELETE", ["api", "dashboards", name]) => dashboards::delete(broker, name).await,
-        ("GET", ["api", "derived"]) => derived::list(broker, question),
+        ("GET", ["api", "derived"]) => derived::list(broker, rights, question),
         ("GET", ["api", "groups"]) => groups::list(broker, question).await,
         ("GET", ["api", "groups", name]) => groups::describe(broker, question, name).await,
-        ("GET", ["api", "jobs"]) => jobs::list(broker, question).await,
+        ("GET", ["api", "jobs"]) => jobs::list(broker, rights, question).await,
         ("GET", ["api", "summary"]) => summary::summary(broker, question).await,
         ("GET", ["api", "brokers"]) => brokers::brokers(broker, question).await,
         ("GET", ["api", "jobs", topic]) => jobs::describe(broker, topic).await,
         ("GET", ["api", "jobs", topic, "usual"]) => usual::find(broker, question, topic).await,
-        ("GET", ["api", "topics"]) => topics::list(broker, question).await,
+        ("GET", ["api", "topics"]) => topics::list(broker, rights, question).await,
         ("GET", ["api", "topics", topic]) => topics::describe(broker, question, topic).await,
         ("GET", ["api", "topics", topic, "tail"]) => tail::find(broker, question, topic).await,
         ("GET", ["api", "topics", topic, "window"]) => window::find(broker, question, topic).await,
         ("GET", ["api", "topics", topic, "results"]) => {
             results::list(broker, topic, question).await
         }
-        ("GET", ["api", "topics", topic, "chart"]) => results::chart(broker, topic, question).await,
+        ("GET", ["api", "topics", topic, "chart"]) => {
+            results::chart(broker, rights, topic, question).await
+        }
         ("GET" | "POST", ["api", "v1", rest @ ..]) => {
             return prometheus::answer(broker, rest, question).await;
         }
@@ -152,7 +183,8 @@ pub async fn answer(broker: &Arc<Broker>, question: &Question) -> Answer {
 /// Answers another broker for this broker alone.
 pub async fn serve(broker: &Arc<Broker>, question: &[u8]) -> Bytes {
     let answer = match Question::decode(question) {
-        Ok(question) => answer(broker, &question).await,
+        // The other broker has checked the rights of its caller.
+        Ok(question) => answer(broker, &Caller::broker(), &question).await,
         Err(problem) => problem.into(),
     };
     let status = answer.status.as_u16().to_be_bytes();

@@ -15,6 +15,7 @@ use crate::results::filter::GroupFilter;
 use crate::results::follow::{Begin, Follower, Position};
 use crate::results::list::{List, ListQuestion, Order, Place};
 use crate::results::topic::ResultTopic;
+use crate::security::Rights;
 use crate::services::Broker;
 
 const RESULTS_DEFAULT: i64 = 100;
@@ -155,6 +156,7 @@ struct Drawing {
 /// `GET /api/topics/TOPIC/chart`: a column for the largest groups, over time.
 pub(super) async fn chart(
     broker: &Arc<Broker>,
+    rights: &Rights,
     topic: &str,
     question: &Question,
 ) -> Result<Answer, Problem> {
@@ -186,7 +188,7 @@ pub(super) async fn chart(
             chart_of(&topic, contents, &wanted)
         });
     let chart = made.await?;
-    let marks = marks::of(broker, &topic, &wanted, &chart).await;
+    let marks = marks::of(broker, rights, &topic, &wanted, &chart).await;
     json(&Drawing { chart, marks })
 }
 

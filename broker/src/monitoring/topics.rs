@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::listing::Wanted;
 use super::question::Scope;
 use super::{Answer, Problem, Question, ask_others, json};
+use crate::security::{Operation, Resource, Rights};
 use crate::services::Broker;
 use crate::topics::{TopicHandle, is_internal};
 
@@ -47,7 +48,11 @@ struct TopicLine {
 
 /// `GET /api/topics?filter=&limit=`: the topics with the most records a second first. Internal
 /// topics are there if the filter begins like their names.
-pub(super) async fn list(broker: &Arc<Broker>, question: &Question) -> Result<Answer, Problem> {
+pub(super) async fn list(
+    broker: &Arc<Broker>,
+    rights: &Rights,
+    question: &Question,
+) -> Result<Answer, Problem> {
     let wanted = Wanted::of(question)?;
     let mut here = led_here(broker, |name| {
         wanted.matches(name) && (wanted.names_internal_topics() || !is_internal(name))
@@ -58,6 +63,7 @@ pub(super) async fn list(broker: &Arc<Broker>, question: &Question) -> Result<An
     add_others(broker, question, &mut here).await;
     let mut topics = broker.node.topics.all();
     topics.retain(|topic| wanted.names_internal_topics() || !topic.is_internal());
+    topics.retain(|topic| rights.allow(Operation::Describe, Resource::Topic(&topic.name)));
     let flow = |topic: &TopicHandle| {
         let led = here.get(&*topic.name);
         led.and_then(|led| led.per_second).unwrap_or_default()

@@ -30,7 +30,6 @@ pub mod records;
 mod send;
 pub mod silence;
 pub mod state;
-mod tls;
 pub mod topics;
 
 use std::collections::BTreeMap;

@@ -15,6 +15,8 @@ use super::connection::{ConnectionError, FrameReader, FrameWriter, halves};
 use super::frame::{Answer, Frame, OVERHEAD_BYTES_MAX};
 use super::handshake::{Hello, Received, Refusal, Verdict, judge};
 use super::{Shared, stopped};
+use crate::admission::{Admission, Place};
+use crate::tls::{PeerTls, Stream};
 
 /// How long to wait after the system refused to hand out a connection (no file descriptors).
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
@@ -26,7 +28,7 @@ pub(super) async fn run(
     mut stopping: watch::Receiver<bool>,
 ) {
     let registry = Arc::new(Registry::default());
-    let places = Arc::new(Semaphore::new(shared.limits.connections_max));
+    let places = Admission::with_places(shared.limits.connections_max);
     let mut connections = JoinSet::new();
     let stop = stopping.clone();
     loop {
@@ -43,7 +45,7 @@ pub(super) async fn run(
                 continue;
             }
         };
-        let Ok(place) = Arc::clone(&places).try_acquire_owned() else {
+        let Some(mut place) = places.admit(address.ip()) else {
             tracing::warn!(%address, "a broker's connection refused: too many");
             continue;
         };
@@ -54,7 +56,8 @@ pub(super) async fn run(
             let ended = tokio::select! {
                 biased;
                 () = stopped(stop) => ConnectionError::Stopped,
-                ended = serve(stream, address, &shared, &registry) => ended,
+                () = place.displaced() => ConnectionError::Displaced,
+                ended = serve(stream, address, &mut place, &shared, &registry) => ended,
             };
             // The broker that dialled logs the reason once. Here each attempt would be a line.
             tracing::debug!(%address, why = %ended, "a broker's connection ended");
@@ -68,6 +71,7 @@ pub(super) async fn run(
 async fn serve(
     stream: TcpStream,
     address: SocketAddr,
+    place: &mut Place,
     shared: &Arc<Shared>,
     registry: &Arc<Registry>,
 ) -> ConnectionError {
@@ -78,6 +82,9 @@ async fn serve(
         Ok(Err(error)) => return error,
         Err(_) => return ConnectionError::NotOpened(time_max),
     };
+    if !place.keep() {
+        return ConnectionError::Displaced;
+    }
     let Opened {
         peer,
         reader,
@@ -112,8 +119,24 @@ async fn open(
     shared: &Shared,
     registry: &Arc<Registry>,
 ) -> Result<Opened, ConnectionError> {
-    let (mut reader, mut writer) = halves(stream, &shared.limits)?;
+    stream.set_nodelay(true)?;
+    let stream = match &shared.tls {
+        Some(tls) => tls.acceptor.accept(stream).await?,
+        None => Stream::Plain(stream),
+    };
+    let certificate = stream.certificate().cloned();
+    let (mut reader, mut writer) = halves(stream, &shared.limits);
     let hello = Hello::decode(reader.next_handshake().await?)?;
+    if let Received::Known(Hello { sender, .. }) = &hello
+        && shared.tls.is_some()
+        && !certificate.is_some_and(|shown| PeerTls::is_of_broker(&shown, sender.node_id))
+    {
+        let reason = format!("the certificate is not that of broker {}", sender.node_id);
+        writer
+            .write_pieces([Verdict::Refused(reason.clone()).encode()].into())
+            .await?;
+        return Err(ConnectionError::Refused(reason));
+    }
     let judged = judge(&hello, &shared.identity(), |broker| {
         shared.inbox.directory_of(broker)
     });

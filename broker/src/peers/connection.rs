@@ -5,14 +5,13 @@ use std::io::{self, IoSlice};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::time::timeout;
 
 use super::Limits;
 use super::frame::{Frame, FrameError, LENGTH_BYTES, checked_length};
 use super::handshake::{HANDSHAKE_BYTES_MAX, HandshakeError};
+use crate::tls::Stream;
 
 /// Room kept for reading while no large frame is under way.
 const READ_BYTES: usize = 16 * 1024;
@@ -49,18 +48,15 @@ pub enum ConnectionError {
     TooManyRequests,
     #[error("a newer connection of the same broker replaced it")]
     Replaced,
+    #[error("all places were taken before the other side had said who it is")]
+    Displaced,
     #[error("this broker stops")]
     Stopped,
 }
 
 /// The two halves of a connection.
-pub(super) fn halves(
-    stream: TcpStream,
-    limits: &Limits,
-) -> Result<(FrameReader, FrameWriter), ConnectionError> {
-    // Frames are complete when they are written; waiting for more would only delay them.
-    stream.set_nodelay(true)?;
-    let (reading, writing) = stream.into_split();
+pub(super) fn halves(stream: Stream, limits: &Limits) -> (FrameReader, FrameWriter) {
+    let (reading, writing) = tokio::io::split(stream);
     let reader = FrameReader {
         stream: reading,
         received: BytesMut::new(),
@@ -71,11 +67,11 @@ pub(super) fn halves(
         stream: writing,
         silence_max: limits.silence_max,
     };
-    Ok((reader, writer))
+    (reader, writer)
 }
 
 pub(super) struct FrameReader {
-    stream: OwnedReadHalf,
+    stream: ReadHalf<Stream>,
     received: BytesMut,
     frame_bytes_max: usize,
     silence_max: Duration,
@@ -121,7 +117,7 @@ impl FrameReader {
 }
 
 pub(super) struct FrameWriter {
-    stream: OwnedWriteHalf,
+    stream: WriteHalf<Stream>,
     silence_max: Duration,
 }
 
@@ -161,6 +157,7 @@ impl FrameWriter {
                 pieces.pop_front();
             }
         }
-        Ok(())
+        let flushed = timeout(self.silence_max, self.stream.flush()).await;
+        Ok(flushed.map_err(|_| ConnectionError::Stuck(self.silence_max))??)
     }
 }

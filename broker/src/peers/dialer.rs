@@ -14,6 +14,7 @@ use super::frame::Frame;
 use super::handshake::{Hello, Verdict};
 use super::link::Link;
 use super::{Shared, stopped};
+use crate::tls::Stream;
 
 pub(super) struct Dialer {
     pub link: Arc<Link>,
@@ -139,7 +140,13 @@ async fn open(
     address: &str,
 ) -> Result<(FrameReader, FrameWriter), ConnectionError> {
     let stream = TcpStream::connect(address).await?;
-    let (mut reader, mut writer) = halves(stream, &shared.limits)?;
+    // Frames are complete when they are written; waiting for more would only delay them.
+    stream.set_nodelay(true)?;
+    let stream = match &shared.tls {
+        Some(tls) => tls.connect(peer, stream).await?,
+        None => Stream::Plain(stream),
+    };
+    let (mut reader, mut writer) = halves(stream, &shared.limits);
     let hello = Hello {
         sender: shared.identity(),
         target: peer,

@@ -34,6 +34,7 @@ use uuid::Uuid;
 use crate::fatal::Failures;
 use crate::replication::hibernation::Mark;
 use crate::shard::view::PartitionKey;
+use crate::tls::PeerTls;
 use handshake::Identity;
 use link::Link;
 
@@ -95,7 +96,6 @@ impl Default for Limits {
 }
 
 /// Everything that a broker needs to talk to the others.
-#[derive(Debug)]
 pub struct PeersConfig {
     pub node_id: i32,
     /// The id of this broker's log directory.
@@ -107,6 +107,8 @@ pub struct PeersConfig {
     /// Host and port of the others by id. An entry for this broker itself is ignored.
     pub peers: BTreeMap<i32, String>,
     pub limits: Limits,
+    /// `None` if brokers trust whoever reaches their port.
+    pub tls: Option<PeerTls>,
     /// Hears if the listener or a dialer fails.
     pub failures: Failures,
 }
@@ -202,6 +204,7 @@ struct Shared {
     node_id: i32,
     directory_id: Uuid,
     cluster_id: Mutex<Option<String>>,
+    tls: Option<PeerTls>,
     limits: Limits,
     inbox: Arc<dyn Inbox>,
     failures: Failures,
@@ -235,6 +238,7 @@ impl Peers {
             directory_id: config.directory_id,
             cluster_id: Mutex::new(config.cluster_id),
             limits: config.limits,
+            tls: config.tls,
             inbox,
             failures: config.failures,
         });

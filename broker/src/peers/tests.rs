@@ -139,6 +139,7 @@ impl Start {
         let listener = TcpListener::bind(&self.address).await.unwrap();
         let (sender, events) = mpsc::unbounded_channel();
         let config = PeersConfig {
+            tls: None,
             node_id,
             directory_id: Uuid::from_u128(1),
             cluster_id: self.cluster_id.map(str::to_owned),

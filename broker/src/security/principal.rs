@@ -1,10 +1,17 @@
 //! The user on whose behalf a client acts.
 
 use std::fmt::{self, Display, Formatter};
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
+/// The type of the principal with which brokers act for the operator. No client can have it.
+const BROKER: &str = "Broker";
+
 /// A principal, in Kafka's form `User:alice`.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
 pub struct Principal {
     pub kind: Arc<str>,
     pub name: Arc<str>,
@@ -26,6 +33,10 @@ impl Principal {
         Self::user("ANONYMOUS")
     }
 
+    pub fn is_broker(&self) -> bool {
+        &*self.kind == BROKER
+    }
+
     /// Reads `User:alice`. The name may have further colons.
     pub fn parse(text: &str) -> Option<Self> {
         let (kind, name) = text.split_once(':')?;
@@ -40,6 +51,53 @@ impl Principal {
 impl Display for Principal {
     fn fmt(&self, formatter: &mut Formatter<'_>) -> fmt::Result {
         write!(formatter, "{}:{}", self.kind, self.name)
+    }
+}
+
+impl From<Principal> for String {
+    fn from(principal: Principal) -> String {
+        principal.to_string()
+    }
+}
+
+impl TryFrom<String> for Principal {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        Self::parse(&text).ok_or_else(|| format!("{text:?} is not a principal, such as User:alice"))
+    }
+}
+
+/// A principal at an address, which is what ACLs judge.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Caller {
+    pub principal: Principal,
+    pub host: IpAddr,
+}
+
+impl Caller {
+    /// The address of a caller of which none is known.
+    pub const NOWHERE: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
+
+    pub fn new(principal: Principal, host: IpAddr) -> Arc<Self> {
+        // A socket for both families shows IPv4 addresses as ::ffff:a.b.c.d.
+        Arc::new(Self {
+            principal,
+            host: host.to_canonical(),
+        })
+    }
+
+    pub fn anonymous(host: IpAddr) -> Arc<Self> {
+        Self::new(Principal::anonymous(), host)
+    }
+
+    /// The broker itself, which may do everything.
+    pub fn broker() -> Arc<Self> {
+        let principal = Principal {
+            kind: Arc::from(BROKER),
+            name: Arc::from("streamgauge"),
+        };
+        Self::new(principal, Self::NOWHERE)
     }
 }
 

@@ -1,7 +1,7 @@
 //! The listening sockets: take connections in, within the limits.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,14 +11,23 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::admission::{Admission, Place};
-use super::connection;
+use super::connection::{self, Budgets};
 use super::memory::MemoryBudget;
+use crate::admission::{Admission, Place};
+use crate::clock;
 use crate::config::BrokerConfig;
+use crate::login::Gate;
+use crate::security::quota::{Quota, Rate};
 use crate::services::Broker;
 
 /// How long to wait after the system refused to hand out a connection (no file descriptors).
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
+
+/// A connection that would have to wait longer for its quota is closed, as in Kafka.
+const QUOTA_DELAY_MAX: Duration = Duration::from_secs(1);
+
+/// Memory for large requests of all clients that have not logged in.
+const STRANGERS_BYTES: usize = 16 << 20;
 
 /// Memory for requests in flight where the configuration sets no bound.
 const UNBOUNDED_REQUEST_BYTES: usize = usize::MAX >> 8;
@@ -48,8 +57,8 @@ pub fn listen(address: SocketAddr, config: &BrokerConfig) -> io::Result<TcpListe
     TcpListener::from_std(socket.into())
 }
 
-/// A listener's name and its socket.
-pub type Listening = (Arc<str>, TcpListener);
+/// A listener's gate and its socket.
+pub type Listening = (Arc<Gate>, TcpListener);
 
 /// Accepts and serves connections of all listeners until told to stop; then waits for those that
 /// are open. Limits and memory are common to all listeners.
@@ -63,6 +72,10 @@ pub async fn run(broker: Arc<Broker>, listeners: Vec<Listening>, stopping: watch
             .unwrap_or(UNBOUNDED_REQUEST_BYTES),
         Arc::clone(&broker.meters.request_bytes),
     );
+    let memory = Budgets {
+        clients: memory,
+        strangers: MemoryBudget::new(STRANGERS_BYTES, Arc::default()),
+    };
     let accepting = listeners.into_iter().map(|listening| {
         run_one(
             Arc::clone(&broker),
@@ -77,13 +90,15 @@ pub async fn run(broker: Arc<Broker>, listeners: Vec<Listening>, stopping: watch
 
 async fn run_one(
     broker: Arc<Broker>,
-    (name, listener): Listening,
-    memory: MemoryBudget,
+    (gate, listener): Listening,
+    memory: Budgets,
     admission: Admission,
     mut stopping: watch::Receiver<bool>,
 ) {
     let mut connections = JoinSet::new();
-    let open = broker.meters.connections_of(&name);
+    let open = broker
+        .meters
+        .connections_of(&Arc::from(gate.config.name.as_str()));
     let stop = stopping.clone();
     loop {
         let accepted = tokio::select! {
@@ -99,6 +114,10 @@ async fn run_one(
                 continue;
             }
         };
+        let Some(delay) = delay_of(&broker, address.ip()) else {
+            tracing::debug!(%address, "connection refused: over connection_creation_rate");
+            continue;
+        };
         let Some(place) = admission.admit(address.ip()) else {
             tracing::warn!(%address, "connection refused: too many connections");
             continue;
@@ -109,33 +128,65 @@ async fn run_one(
             stream,
             place,
             address,
-            Arc::clone(&name),
+            Arc::clone(&gate),
             stop.clone(),
         );
         let counted = open.count();
         connections.spawn(async move {
+            if !delay.is_zero() {
+                tokio::time::sleep(delay).await;
+            }
             serving.await;
             drop(counted);
         });
+        // Further connections wait in the backlog meanwhile (KIP-612).
+        if let Some(rate) = Rate::new(
+            broker
+                .node
+                .config
+                .security
+                .max_connection_creation_rate
+                .into(),
+        ) {
+            let limit = broker.throttles.limit(Quota::Connections, rate);
+            let pause = limit.pause(broker.throttles.charge(limit, 1.0, clock::steady_ms()));
+            if !pause.is_zero() {
+                tokio::time::sleep(pause).await;
+            }
+        }
     }
     drop(listener);
     while connections.join_next().await.is_some() {}
 }
 
+/// How long a new connection must wait because of its address's quota; `None` if that is too long.
+fn delay_of(broker: &Broker, ip: IpAddr) -> Option<Duration> {
+    let ip = ip.to_canonical();
+    let Some(rate) = broker.node.policy().quotas.of_address(ip) else {
+        return Some(Duration::ZERO);
+    };
+    let limit = broker.throttles.limit((Quota::Connections, ip), rate);
+    broker
+        .throttles
+        .admit(limit, QUOTA_DELAY_MAX, clock::steady_ms())
+}
+
 async fn serve(
     broker: Arc<Broker>,
-    memory: MemoryBudget,
+    memory: Budgets,
     stream: TcpStream,
     place: Place,
     address: SocketAddr,
-    listener: Arc<str>,
+    gate: Arc<Gate>,
     stopping: watch::Receiver<bool>,
 ) {
     use connection::ConnectionError;
-    match connection::serve(broker, memory, stream, place, address, listener, stopping).await {
+    match connection::serve(broker, memory, stream, place, address, gate, stopping).await {
         Ok(()) => {}
         // Clients come and go without goodbyes.
         Err(ConnectionError::Io(error)) => tracing::debug!(%address, %error, "connection lost"),
+        // The gate has logged the reason.
+        Err(ConnectionError::Refused) => {}
         Err(error) => tracing::warn!(%address, %error, "connection closed"),
     }
 }

@@ -8,6 +8,10 @@
 //! Each connection has memory of its own for one small request, so small requests get through
 //! whatever other clients do. Everything else takes a share of the broker's budget (`memory`). A
 //! request that must wait for those before it takes no share yet, and is not read any further.
+//!
+//! Until a client of SASL has logged in, its frames go to the [`Session`], and it gives way to new
+//! connections when the broker is full. A client over its quota gets its answer at once, with the
+//! time to pause, and is not heard for so long (KIP-219).
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -25,13 +29,16 @@ use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
-use super::admission::Place;
 use super::frames::{FrameBuffer, SMALL_FRAME_BYTES};
 use super::memory::{MemoryBudget, MemoryShare};
 use super::pace::{self, Fault, Memory, Pace};
+use crate::admission::Place;
 use crate::api::{self, Handling, Peer, RequestFuture};
+use crate::login::{Gate, LOGIN_TIME_MAX, Outcome, Session};
+use crate::security::Caller;
 use crate::services::Broker;
 use crate::shard::event::Held;
+use crate::tls::Stream;
 
 /// Requests of one connection that may be under way at once; a producer has five by default.
 const IN_FLIGHT_MAX: usize = 64;
@@ -50,6 +57,10 @@ pub enum ConnectionError {
     Request(#[from] api::RequestError),
     #[error("the client does not take its answers")]
     SlowReader,
+    #[error("the client has not proven who it is")]
+    Refused,
+    #[error("the client has not logged in within {LOGIN_TIME_MAX:?}")]
+    NoLogin,
     #[error("a limit was reached, and this connection had sent no request yet")]
     Displaced,
     #[error("{fault}; {bytes} of {frame_bytes} bytes of a request have come")]
@@ -60,23 +71,43 @@ pub enum ConnectionError {
     },
 }
 
+/// Memory for large requests. Strangers cannot take that of clients who have logged in.
+#[derive(Clone)]
+pub struct Budgets {
+    pub clients: MemoryBudget,
+    pub strangers: MemoryBudget,
+}
+
 /// Serves a client until it leaves, breaks the protocol, is idle for too long, or the broker stops.
 pub async fn serve(
     broker: Arc<Broker>,
-    memory: MemoryBudget,
+    budgets: Budgets,
     stream: TcpStream,
     place: Place,
     address: SocketAddr,
-    listener: Arc<str>,
-    stopping: watch::Receiver<bool>,
+    gate: Arc<Gate>,
+    mut stopping: watch::Receiver<bool>,
 ) -> Result<(), ConnectionError> {
     stream.set_nodelay(true)?;
+    let stream = tokio::select! {
+        biased;
+        stream = gate.secure(&broker.node, stream, address.ip()) => stream,
+        () = place.displaced() => return Err(ConnectionError::Displaced),
+        () = stopped(&mut stopping) => return Ok(()),
+    };
+    let stream = stream.ok_or(ConnectionError::Refused)?;
     let idle_max = Duration::from_millis(broker.node.config.connections_max_idle_ms.unsigned_abs());
-    let connection = Connection {
-        peer: Peer::new(address, listener),
+    let mut connection = Connection {
+        peer: Peer::new(address, Arc::from(gate.config.name.as_str())),
+        session: Session::new(&gate, address.ip()),
+        gate,
+        for_session: None,
+        login_by: None,
+        muted_until: None,
         frames: FrameBuffer::new(broker.node.config.socket_request_max_bytes),
         broker,
-        memory,
+        memory: budgets.clients.clone(),
+        budgets,
         stream,
         place,
         own_memory: Arc::new(Semaphore::new(SMALL_FRAME_BYTES)),
@@ -89,15 +120,27 @@ pub async fn serve(
         held: None,
         idle_max,
     };
+    connection.identify().await?;
     connection.run(stopping).await
 }
 
 struct Connection {
     broker: Arc<Broker>,
+    budgets: Budgets,
+    /// The one of the budgets that counts now.
     memory: MemoryBudget,
-    stream: TcpStream,
+    stream: Stream,
     place: Place,
     peer: Peer,
+    gate: Arc<Gate>,
+    /// `None` on a listener without SASL.
+    session: Option<Session>,
+    /// A frame that the session has claimed. It waits until all before it have been answered.
+    for_session: Option<(Bytes, Held)>,
+    /// The deadline for the first login, until that has happened.
+    login_by: Option<Instant>,
+    /// The end of the pause that a quota demands.
+    muted_until: Option<Instant>,
     frames: FrameBuffer,
     /// The connection's own memory, in bytes, for small requests that are being handled.
     own_memory: Arc<Semaphore>,
@@ -132,15 +175,27 @@ impl Connection {
         loop {
             self.release_held()?;
             let input = self.next_input()?;
+            if let Some((frame, _memory)) = self.for_session.take_if(|_| self.in_flight.is_empty())
+            {
+                self.log_in(frame).await?;
+                continue;
+            }
             let next_check = self.follow_pace(input);
             let idle = self.in_flight.is_empty();
             tokio::select! {
                 biased;
+                () = until(self.login_by), if self.login_by.is_some() => {
+                    return Err(ConnectionError::NoLogin);
+                }
                 Some(answer) = self.in_flight.next(), if !idle => {
                     let answer = answer?;
                     if let Some((api_key, begun)) = self.begun.pop_front() {
                         let requests = &self.broker.meters.requests;
                         requests.record(api_key, begun.elapsed(), answer.waited);
+                    }
+                    if !answer.pause.is_zero() {
+                        let end = Instant::now() + answer.pause.min(self.idle_max);
+                        self.muted_until = self.muted_until.max(Some(end));
                     }
                     let close = answer.close_after;
                     self.write(answer.pieces).await?;
@@ -162,6 +217,9 @@ impl Connection {
                         Received::Closed | Received::Idle => return Ok(()),
                     }
                 }
+                () = until(self.muted_until), if self.muted_until.is_some() => {
+                    self.muted_until = None;
+                }
                 () = granted(&mut self.share), if input == Input::Memory => {}
                 // This stands last, so that no client is judged while bytes of it can be read.
                 () = until(next_check), if next_check.is_some() => self.check_pace()?,
@@ -169,10 +227,71 @@ impl Connection {
         }
     }
 
+    /// Takes the client for the user of its certificate, or gets ready for its login.
+    async fn identify(&mut self) -> Result<(), ConnectionError> {
+        let (node, host) = (&self.broker.node, self.peer.address.ip());
+        if self.session.is_some() {
+            self.memory = self.budgets.strangers.clone();
+            self.login_by = Some(Instant::now() + LOGIN_TIME_MAX);
+            self.frames
+                .limit(node.config.security.sasl_server_max_receive_size);
+            return Ok(());
+        }
+        match self.gate.certified(&self.stream) {
+            Ok(None) => {}
+            Ok(Some(principal)) => {
+                self.peer.caller = Caller::new(principal, host);
+                self.gate.admit(node, &self.peer.caller, "certificate");
+            }
+            Err(reason) => {
+                self.gate.refuse(node, host, reason, Instant::now()).await;
+                return Err(ConnectionError::Refused);
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes one step of a login.
+    async fn log_in(&mut self, frame: Bytes) -> Result<(), ConnectionError> {
+        let session = self.session.as_mut().ok_or(ConnectionError::Refused)?;
+        let (node, host, begun) = (&self.broker.node, self.peer.address.ip(), Instant::now());
+        let policy = node.policy();
+        let (answer, outcome) = tokio::select! {
+            taken = session.take(&policy, frame) => taken?,
+            () = self.place.displaced() => return Err(ConnectionError::Displaced),
+        };
+        match outcome {
+            Outcome::GoesOn => {}
+            Outcome::Admitted(principal, mechanism) => {
+                if !self.place.keep() {
+                    return Err(ConnectionError::Displaced);
+                }
+                self.peer.caller = Caller::new(principal, host);
+                self.gate.admit(node, &self.peer.caller, mechanism.name());
+                self.frames.limit(node.config.socket_request_max_bytes);
+                self.login_by = None;
+                self.memory = self.budgets.clients.clone();
+            }
+            Outcome::Refused(reason) => {
+                self.gate.refuse(node, host, reason, begun).await;
+                self.write(vec![answer]).await?;
+                return Err(ConnectionError::Refused);
+            }
+        }
+        self.write(vec![answer]).await
+    }
+
     /// Starts as many requests as the received bytes hold, and says what is wanted next.
     fn next_input(&mut self) -> Result<Input, ConnectionError> {
         loop {
-            if self.held.is_some() || self.in_flight.len() >= IN_FLIGHT_MAX {
+            // A request that has memory already is finished first, so that no pause holds memory.
+            let is_muted = self.muted_until.is_some() && self.share.is_none();
+            if is_muted && self.frames.is_empty() {
+                // Reading shows whether the client has left.
+                return Ok(Input::Bytes);
+            }
+            let must_wait = self.held.is_some() || self.for_session.is_some() || is_muted;
+            if must_wait || self.in_flight.len() >= IN_FLIGHT_MAX {
                 return Ok(Input::Nothing);
             }
             let Some(next) = self.frames.next()? else {
@@ -226,7 +345,7 @@ impl Connection {
         memory: Held,
         may_start: bool,
     ) -> Result<(), ConnectionError> {
-        if !self.place.keep() {
+        if self.login_by.is_none() && !self.place.keep() {
             return Err(ConnectionError::Displaced);
         }
         self.pace = None;
@@ -241,6 +360,7 @@ impl Connection {
 
     fn release_held(&mut self) -> Result<(), ConnectionError> {
         if self.in_flight.is_empty()
+            && self.muted_until.is_none()
             && let Some((frame, memory)) = self.held.take()
         {
             return self.start(frame, memory);
@@ -250,6 +370,14 @@ impl Connection {
 
     /// Hands a request to its handler. A produce request reaches its partitions in this call.
     fn start(&mut self, frame: Bytes, memory: Held) -> Result<(), ConnectionError> {
+        if self
+            .session
+            .as_ref()
+            .is_some_and(|session| session.claims(&frame))
+        {
+            self.for_session = Some((frame, memory));
+            return Ok(());
+        }
         self.only_produce_in_flight = api::is_produce(&frame);
         let api_key = frame::peek_api(&frame).map_or(-1, |(api_key, _)| api_key);
         let begun = Instant::now();
@@ -307,7 +435,8 @@ impl Connection {
                 || share.is_some_and(MemoryShare::holds_memory);
             holds_memory && memory.is_short_for_others(share)
         };
-        write_in_time(&mut self.stream, pieces, self.idle_max, is_in_the_way).await
+        let time_max = self.login_by.map_or(self.idle_max, |_| pace::INTERVAL);
+        write_in_time(&mut self.stream, pieces, time_max, is_in_the_way).await
     }
 }
 
@@ -337,7 +466,7 @@ enum Received {
 
 /// Reads the bytes that are available. Safe to cancel.
 async fn read(
-    stream: &mut TcpStream,
+    stream: &mut Stream,
     frames: &mut FrameBuffer,
     idle_max: Duration,
     idle: bool,
@@ -406,7 +535,7 @@ async fn write_all(stream: &mut (impl AsyncWrite + Unpin), pieces: Vec<Bytes>) -
             pieces.pop_front();
         }
     }
-    Ok(())
+    stream.flush().await
 }
 
 #[cfg(test)]

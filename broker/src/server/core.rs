@@ -36,6 +36,8 @@ use crate::notifier::Notifier;
 use crate::notifier::receivers::Receivers;
 use crate::peers::Inbox;
 use crate::results::Results;
+use crate::security::audit::Audit;
+use crate::security::throttle::Throttles;
 use crate::services::Broker;
 use crate::services::coordinators::TransactionSurroundings;
 use crate::services::fetch_sessions::FetchSessions;
@@ -192,6 +194,8 @@ pub async fn start(
             joined = cluster::quorum::join(&cluster, &config, &info) => {
                 joined.map_err(ServeError::Refused)?;
             }
+            // A member that only lacked its metadata gets that, also if the founders are gone.
+            known = joined_cluster(&config, &controller, properties.as_ref()) => drop(known?),
             reason = cluster.disowned() => return Err(refused(reason)),
         }
     }
@@ -223,6 +227,7 @@ pub async fn start(
         controller,
         topics,
         producer_ids: Default::default(),
+        audit: Arc::new(Audit::new(config.node_id, config.security.audit_enable)),
         stopping,
         cluster,
         config: Arc::clone(&config),
@@ -245,6 +250,8 @@ pub async fn start(
         auto_creations: Default::default(),
         forwarding: Semaphore::new(FORWARDED_BYTES_MAX),
         coordinating: Default::default(),
+        throttles: Throttles::new(config.security.quota_window_seconds),
+        mutation_throttles: Throttles::new(config.security.controller_quota_window_seconds),
         flows: Default::default(),
         lag_history: Default::default(),
         plans: Default::default(),

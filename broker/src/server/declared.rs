@@ -25,6 +25,7 @@ use crate::cluster::node::Node;
 use crate::controller::command::Command;
 use crate::controller::decide::{NewTopic, Refusal};
 use crate::jobs::declared::{Declared, changes_to, configs_of};
+use crate::security::Caller;
 use crate::services::Broker;
 
 /// Between two tries of what the cluster could not do yet.
@@ -223,7 +224,7 @@ async fn alter(
     };
     let mut asked = frame::encode_request(0, "streamgauge", ALTER_VERSION, &request)
         .map_err(|error| failed(&error))?;
-    let peer = Peer::new(([0, 0, 0, 0], 0).into(), Arc::from(""));
+    let peer = Peer::without_connection(Caller::broker());
     // The request's memory is not a client's, so nothing is to be given back.
     let memory = Arc::new(());
     let handling = api::handle(broker, &peer, asked.split_off(FRAME_SIZE_BYTES), memory);

@@ -64,6 +64,11 @@ impl FrameBuffer {
         }
     }
 
+    /// Changes the limit, from the next frame on.
+    pub fn limit(&mut self, frame_bytes_max: usize) {
+        self.frame_bytes_max = frame_bytes_max;
+    }
+
     /// Bytes received since the connection began.
     pub fn bytes_total(&self) -> u64 {
         self.bytes_total

@@ -1,7 +1,7 @@
 //! The way in: sockets, connections, limits, shutdown.
 
 pub mod accept;
-mod admission;
+mod addresses;
 pub mod connection;
 pub mod core;
 mod declared;

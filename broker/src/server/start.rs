@@ -17,9 +17,10 @@ use uuid::Uuid;
 
 use super::accept::{self, Listening};
 use super::core::{self, Core, Ground, Identity, check_identity, jobs_config, shard_directory};
-use super::declared;
 use super::inbox::ShardOutbound;
+use super::{addresses, declared};
 use crate::cluster::{Cluster, Transport};
+use crate::config::security::ListenerSecurity;
 use crate::config::{BrokerConfig, Listener, advice, local_hostname};
 use crate::controller;
 use crate::controller::decide::Refusal;
@@ -27,6 +28,7 @@ use crate::controller::image::Endpoint;
 use crate::fatal::{Failure, Failures};
 use crate::http;
 use crate::jobs::{self, BrokerCluster, JobsHandle};
+use crate::login::Gate;
 use crate::metrics::sampler;
 use crate::notifier::receivers::Receivers;
 use crate::peers::{Inbox, Limits, Peers, PeersConfig};
@@ -37,6 +39,7 @@ use crate::shard::core::ShardSettings;
 use crate::shard::event::Event;
 use crate::shard::handle::ShardHandle;
 use crate::shard::runner::{self, Outbound, SyncPool};
+use crate::tls::PeerTls;
 
 /// Why a broker did not start.
 #[derive(Debug, thiserror::Error)]
@@ -60,6 +63,8 @@ pub enum ServeError {
     /// One line for each mistake.
     #[error("mistakes in alert.receivers.file:\n{0}")]
     Receivers(String),
+    #[error("{part}: {reason}")]
+    Security { part: String, reason: String },
     #[error("no listener is configured")]
     NoListener,
     #[error("the cluster refuses this broker: {0}")]
@@ -82,6 +87,7 @@ pub struct RunningBroker {
     pub failures: Failures,
     stop: watch::Sender<bool>,
     accepting: tokio::task::JoinHandle<()>,
+    auditing: tokio::task::JoinHandle<()>,
     tasks: Vec<tokio::task::JoinHandle<()>>,
     jobs: JobsHandle,
     cleaners: Vec<JoinHandle<()>>,
@@ -163,6 +169,16 @@ async fn start_guarded(
         .and_then(|(_, socket)| socket.local_addr().ok())
         .ok_or(ServeError::NoListener)?;
 
+    let peer_tls = config.security.peer_certs_dir.as_ref();
+    let peer_tls = peer_tls
+        .map(|directory| PeerTls::new(directory, config.node_id))
+        .transpose();
+    let peer_tls = peer_tls.map_err(|reason| ServeError::Security {
+        part: "streamgauge.peer.certs.dir".to_owned(),
+        reason,
+    })?;
+
+    let http_gate = gate(&config.security.http)?;
     let http_listeners = http::listen(&config).await;
     let http_listeners =
         http_listeners.map_err(|(listener, source)| ServeError::Listen { listener, source })?;
@@ -171,7 +187,13 @@ async fn start_guarded(
         .filter_map(|listener| listener.local_addr().ok())
         .collect();
 
-    let page_url = page_url(&http_addresses);
+    let schemes = || {
+        config
+            .http_listeners
+            .iter()
+            .map(|listener| listener.name.to_lowercase())
+    };
+    let page_url = page_url(&schemes().next().unwrap_or_default(), &http_addresses);
     let receivers = match &config.alert_receivers_file {
         Some(path) => Receivers::load(path, &page_url).map_err(ServeError::Receivers)?,
         None => Receivers::none(page_url.clone()),
@@ -205,6 +227,9 @@ async fn start_guarded(
         receivers,
         failures: failures.clone(),
     };
+    let saved_addresses = addresses::read(&directory);
+    let mut peer_addresses = saved_addresses.clone();
+    peer_addresses.extend(config.controller_quorum_voters.clone());
     let mut peers = None;
     let connect = |identity: &Identity, inbox: Arc<dyn Inbox>| {
         let Some(listener) = peer_socket else {
@@ -216,8 +241,9 @@ async fn start_guarded(
                 directory_id: identity.directory_id,
                 cluster_id: identity.cluster_id.clone(),
                 listener,
-                peers: config.controller_quorum_voters.clone(),
+                peers: peer_addresses,
                 limits: Limits::default(),
+                tls: peer_tls,
                 failures: failures.clone(),
             },
             inbox,
@@ -238,6 +264,10 @@ async fn start_guarded(
         .start(&stop.subscribe(), failures)
         .map_err(ServeError::Threads)?;
     tasks.push(tokio::spawn(declared::apply_directory(Arc::clone(&broker))));
+    tasks.push(tokio::spawn(addresses::follow(
+        Arc::clone(&broker.node),
+        saved_addresses,
+    )));
     tasks.push(tokio::spawn(sampler::run(Arc::clone(&broker))));
     if let Some(path) = config.alert_receivers_file.clone() {
         let broker = Arc::clone(&broker);
@@ -251,7 +281,12 @@ async fn start_guarded(
         "the watcher of consumer groups",
         LagHistory::follow(Arc::clone(&broker)),
     ));
-    let serving_http = http::run(Arc::clone(&broker), http_listeners, stop.subscribe());
+    let serving_http = http::run(
+        Arc::clone(&broker),
+        http_gate,
+        http_listeners,
+        stop.subscribe(),
+    );
     tasks.push(failures.spawn("the HTTP listeners", serving_http));
     let accepting = accept::run(Arc::clone(&broker), listeners, stop.subscribe());
     let accepting = failures.spawn("the listeners for clients", accepting);
@@ -264,10 +299,11 @@ async fn start_guarded(
         data_dir = %directory.display(),
         "listening"
     );
-    for address in &http_addresses {
-        tracing::info!("the page is at http://{address}");
+    for (scheme, address) in schemes().zip(&http_addresses) {
+        tracing::info!("the page is at {scheme}://{address}");
     }
     Ok(RunningBroker {
+        auditing: failures.spawn("the writer of the audit", Arc::clone(&broker).keep_audit()),
         broker,
         address,
         http_addresses,
@@ -323,11 +359,18 @@ impl RunningBroker {
 
     /// Stops: no more requests, then everything that was appended is synced and the logs are
     /// closed, so that the next start need not scan them.
-    pub async fn stop(self) {
+    pub async fn stop(mut self) {
         // Nobody left to tell is fine.
         let _ = self.stop.send(true);
         let patience =
             Duration::from_millis(self.broker.node.config.shutdown_timeout_ms.unsigned_abs());
+        if tokio::time::timeout(HAND_OVER_PATIENCE, &mut self.auditing)
+            .await
+            .is_err()
+        {
+            tracing::warn!("the last audit events could not be written");
+            self.auditing.abort();
+        }
         self.hand_over().await;
         // Nobody follows the leadership any more, and a member that waits for others would be
         // waited for.
@@ -390,12 +433,12 @@ fn data_directory(config: &BrokerConfig) -> Result<PathBuf, ServeError> {
 }
 
 /// Where people find the page, for links in messages. Empty if it is nowhere.
-fn page_url(addresses: &[SocketAddr]) -> String {
+fn page_url(scheme: &str, addresses: &[SocketAddr]) -> String {
     match addresses.first() {
         Some(address) if address.ip().is_unspecified() => {
-            format!("http://{}:{}", local_hostname(), address.port())
+            format!("{scheme}://{}:{}", local_hostname(), address.port())
         }
-        Some(address) => format!("http://{address}"),
+        Some(address) => format!("{scheme}://{address}"),
         None => String::new(),
     }
 }
@@ -472,7 +515,8 @@ fn shards_count(
 fn listen(config: &BrokerConfig) -> Result<(Vec<Listening>, Vec<Endpoint>), ServeError> {
     let mut listening = Vec::new();
     let mut endpoints = Vec::new();
-    for (listener, advertised) in config.listeners.iter().zip(&config.advertised_listeners) {
+    let listeners = config.listeners.iter().zip(&config.advertised_listeners);
+    for ((listener, advertised), security) in listeners.zip(&config.security.listeners) {
         let failed = |source| ServeError::Listen {
             listener: listener.to_string(),
             source,
@@ -487,9 +531,16 @@ fn listen(config: &BrokerConfig) -> Result<(Vec<Listening>, Vec<Endpoint>), Serv
             host: advertised.host.clone(),
             port,
         });
-        listening.push((Arc::from(listener.name.as_str()), socket));
+        listening.push((Arc::new(gate(security)?), socket));
     }
     Ok((listening, endpoints))
+}
+
+fn gate(security: &ListenerSecurity) -> Result<Gate, ServeError> {
+    Gate::new(security).map_err(|reason| ServeError::Security {
+        part: format!("listener {}", security.name),
+        reason,
+    })
 }
 
 fn names(listeners: &[Listener]) -> String {

@@ -15,6 +15,8 @@ use uuid::Uuid;
 use super::Broker;
 use crate::controller::command::Command;
 use crate::controller::decide::{NewTopic, Refusal, create_topic};
+use crate::security::Caller;
+use crate::security::audit::Event;
 use crate::topics::{GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC};
 
 /// Maximum number of topics that a broker creates at the same time in this way. Further ones are
@@ -61,12 +63,16 @@ impl Drop for Place {
 impl Broker {
     /// Starts to create a topic that does not exist. Returns the error code for the client that
     /// asked for it.
-    pub fn auto_create(self: &Arc<Self>, topic: &str) -> ErrorCode {
+    pub fn auto_create(self: &Arc<Self>, topic: &str, caller: &Arc<Caller>) -> ErrorCode {
         if let Err(refusal) = self.check_new(topic) {
             return refusal.code;
         }
         if let Some(place) = self.auto_creations.take(topic) {
-            drop(tokio::spawn(create(Arc::clone(self), place)));
+            drop(tokio::spawn(create(
+                Arc::clone(self),
+                place,
+                Arc::clone(caller),
+            )));
         }
         ErrorCode::UnknownTopicOrPartition
     }
@@ -106,7 +112,7 @@ impl Broker {
     }
 }
 
-async fn create(broker: Arc<Broker>, place: Place) {
+async fn create(broker: Arc<Broker>, place: Place, caller: Arc<Caller>) {
     let created = tokio::select! {
         biased;
         () = broker.node.stopping() => return,
@@ -114,7 +120,10 @@ async fn create(broker: Arc<Broker>, place: Place) {
     };
     if let Err(refusal) = created {
         tracing::warn!(topic = place.topic, %refusal, "a topic that a client asked for was not created");
+        return;
     }
+    let change = serde_json::json!({ "type": "topic-asked-for", "name": place.topic });
+    broker.node.audit.note(&caller, Event::Changed { change });
 }
 
 /// A topic with the defaults of the cluster.

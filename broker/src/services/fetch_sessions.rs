@@ -133,6 +133,11 @@ impl FetchSessions {
         }
     }
 
+    pub fn close(&self, session_id: i32) {
+        // The session is dropped without the lock.
+        let _closed = lock(&self.cache).sessions.remove(&session_id);
+    }
+
     /// Finds the partitions that a request asks for (`FetchManager.newContext`).
     pub fn plan(&self, request: SessionRequest, now_ms: i64) -> Result<Plan, ErrorCode> {
         match request.epoch {

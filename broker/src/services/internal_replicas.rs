@@ -12,8 +12,8 @@ use super::coordinators::replicas_at_most;
 use crate::controller::image::{Image, Topic};
 use crate::controller::reassign;
 use crate::topics::{
-    AGGREGATION_TOPIC_PREFIX, ALERT_STATE_TOPIC, GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC,
-    is_internal,
+    AGGREGATION_TOPIC_PREFIX, ALERT_STATE_TOPIC, AUDIT_TOPIC, GROUP_METADATA_TOPIC,
+    TRANSACTION_STATE_TOPIC, is_internal,
 };
 
 /// Brokers may come back without any change of the metadata, so the topics are looked at now and
@@ -81,7 +81,9 @@ impl Broker {
         image.topics().filter_map(move |topic| {
             let config = &self.node.config;
             let factor = match topic.name.as_str() {
-                GROUP_METADATA_TOPIC | ALERT_STATE_TOPIC => config.offsets_topic_replication_factor,
+                GROUP_METADATA_TOPIC | ALERT_STATE_TOPIC | AUDIT_TOPIC => {
+                    config.offsets_topic_replication_factor
+                }
                 TRANSACTION_STATE_TOPIC => config.transaction_state_log_replication_factor,
                 name => {
                     // Between its two stages, an aggregation keeps as much as of its results.

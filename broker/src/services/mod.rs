@@ -6,6 +6,7 @@
 //! broker leads, [`markers`] and [`verify`] to the leaders and coordinators on other brokers.
 
 pub mod alerts;
+mod audit;
 pub mod auto_creation;
 pub mod coordinators;
 pub mod fetch_sessions;
@@ -30,6 +31,7 @@ use crate::jobs::StatusRegistry;
 use crate::meters::Meters;
 use crate::notifier::Notifier;
 use crate::results::Results;
+use crate::security::throttle::Throttles;
 use crate::shard::handle::ShardHandle;
 use crate::telemetry::Telemetry;
 use crate::transaction::service::TransactionCoordinator;
@@ -59,6 +61,10 @@ pub struct Broker {
     pub forwarding: Semaphore,
     /// The coordinator partitions whose work this broker has taken up.
     pub coordinating: Coordinating,
+    /// Counts what clients use of their quotas.
+    pub throttles: Throttles,
+    /// The same for partitions that are created and deleted.
+    pub mutation_throttles: Throttles,
     pub flows: Flows,
     pub lag_history: LagHistory,
     pub plans: Plans,

@@ -76,7 +76,9 @@ impl Host {
         let config = loader.finish("localhost").unwrap();
         let broker = server::start(config).await.unwrap();
         let address = broker.address.to_string();
-        let connection = Connection::open(&address, "test", PATIENCE).await.unwrap();
+        let connection = Connection::open(&address, &ClientOptions::new(&address))
+            .await
+            .unwrap();
         Self { broker, connection }
     }
 

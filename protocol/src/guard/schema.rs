@@ -89,6 +89,10 @@ pub(super) fn fields(api_key: i16) -> Option<&'static [Field]> {
         45 => ALTER_PARTITION_REASSIGNMENTS,
         46 => LIST_PARTITION_REASSIGNMENTS,
         47 => OFFSET_DELETE,
+        48 => DESCRIBE_CLIENT_QUOTAS,
+        49 => ALTER_CLIENT_QUOTAS,
+        50 => DESCRIBE_USER_SCRAM_CREDENTIALS,
+        51 => ALTER_USER_SCRAM_CREDENTIALS,
         55 => DESCRIBE_QUORUM,
         57 => UPDATE_FEATURES,
         60 => DESCRIBE_CLUSTER,
@@ -557,6 +561,50 @@ const OFFSET_DELETE: &[Field] = &[
             fixed(4), // partition_index
         ]), // partitions
     ]), // topics
+];
+
+const DESCRIBE_CLIENT_QUOTAS: &[Field] = &[
+    array(&[
+        text(),   // entity_type
+        fixed(1), // match_type
+        text(),   // match
+    ]), // components
+    fixed(1), // strict
+];
+
+const ALTER_CLIENT_QUOTAS: &[Field] = &[
+    array(&[
+        array(&[
+            text(), // entity_type
+            text(), // entity_name
+        ]), // entity
+        array(&[
+            text(),   // key
+            fixed(8), // value
+            fixed(1), // remove
+        ]), // ops
+    ]), // entries
+    fixed(1), // validate_only
+];
+
+const DESCRIBE_USER_SCRAM_CREDENTIALS: &[Field] = &[
+    array(&[
+        text(), // name
+    ]), // users
+];
+
+const ALTER_USER_SCRAM_CREDENTIALS: &[Field] = &[
+    array(&[
+        text(),   // name
+        fixed(1), // mechanism
+    ]), // deletions
+    array(&[
+        text(),   // name
+        fixed(1), // mechanism
+        fixed(4), // iterations
+        blob(),   // salt
+        blob(),   // salted_password
+    ]), // upsertions
 ];
 
 const DESCRIBE_QUORUM: &[Field] = &[

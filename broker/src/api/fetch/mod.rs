@@ -37,6 +37,8 @@ use super::kafka::FetchRequest;
 use super::produce::is_misdirected;
 use super::{Answer, Context, Handling, Request, RequestError};
 use crate::clock;
+use crate::security::Operation;
+use crate::security::quota::Quota;
 use crate::services::fetch_sessions::{
     FINAL_EPOCH, FetchedPartition, NO_SESSION, Plan, SessionRequest, Told, TopicKey, Wanted,
 };
@@ -52,6 +54,9 @@ const LEADER_HINT_VERSION: i16 = 12;
 const REPLICA_STATE_VERSION: i16 = 15;
 const NODE_ENDPOINT_VERSION: i16 = 16;
 const READ_COMMITTED: i8 = 1;
+/// A session ends if it has more partitions that its client cannot read here. Otherwise anybody
+/// could fill the memory with made-up ones.
+const UNKNOWN_IN_SESSION_MAX: usize = 1_000;
 
 pub fn handle(request: Request) -> Result<Handling, RequestError> {
     let fetch: FetchRequest = request.decode()?;
@@ -62,7 +67,7 @@ pub fn handle(request: Request) -> Result<Handling, RequestError> {
             Ok(Answer {
                 pieces: response.encode(context.correlation_id, context.version)?,
                 waited,
-                close_after: false,
+                ..Answer::default()
             })
         }),
     })
@@ -72,6 +77,8 @@ pub fn handle(request: Request) -> Result<Handling, RequestError> {
 struct Limits {
     min_bytes: usize,
     max_bytes: usize,
+    /// Not even one batch is sent, or a client could escape its quota with new connections.
+    is_over_quota: bool,
     read_committed: bool,
     from_replica: bool,
     /// Whether a replica that does not lead may answer.
@@ -114,7 +121,8 @@ impl Part {
     }
 }
 
-type Topics = HashMap<TopicKey, Option<Arc<TopicHandle>>>;
+/// The topics of a request, or why the client cannot read them.
+type Topics = HashMap<TopicKey, Result<Arc<TopicHandle>, ErrorCode>>;
 
 /// Also returns for how long the request waited for records.
 async fn answer(context: &Context, request: FetchRequest) -> (FetchResponse, Duration) {
@@ -124,7 +132,7 @@ async fn answer(context: &Context, request: FetchRequest) -> (FetchResponse, Dur
         session_request(context.version, request),
         clock::steady_ms(),
     );
-    let plan = match planned {
+    let mut plan = match planned {
         Ok(plan) => plan,
         Err(code) => {
             let refused = FetchResponse {
@@ -138,14 +146,25 @@ async fn answer(context: &Context, request: FetchRequest) -> (FetchResponse, Dur
     for ((topic, _), _) in &plan.partitions {
         if !topics.contains_key(topic) {
             let found = match topic {
-                TopicKey::Name(name) => broker.node.topics.by_name(name),
-                TopicKey::Id(id) => broker.node.topics.by_id(*id),
+                TopicKey::Name(name) => context.topic(Operation::Read, name),
+                TopicKey::Id(id) => context.topic_by_id(Operation::Read, *id),
             };
             topics.insert(topic.clone(), found);
         }
     }
+    let unknown = plan
+        .partitions
+        .iter()
+        .filter(|(key, _)| find(&topics, key).is_none());
+    if plan.partitions.len() > UNKNOWN_IN_SESSION_MAX && unknown.count() > UNKNOWN_IN_SESSION_MAX {
+        broker
+            .fetch_sessions
+            .close(std::mem::replace(&mut plan.session_id, NO_SESSION));
+    }
     let (parts, waited) = read_until_enough(context, &plan, &topics, &limits).await;
     count(&topics, &parts);
+    let bytes: usize = parts.iter().map(Part::bytes).sum();
+    context.account.charge(Quota::FetchedBytes, bytes as f64);
     (respond(context, &plan, &topics, parts), waited)
 }
 
@@ -153,7 +172,7 @@ async fn answer(context: &Context, request: FetchRequest) -> (FetchResponse, Dur
 fn count(topics: &Topics, parts: &[Part]) {
     for parts in parts.chunk_by(|one, next| one.key.0 == next.key.0) {
         let topic = parts.first().and_then(|part| topics.get(&part.key.0));
-        if let Some(Some(topic)) = topic {
+        if let Some(Ok(topic)) = topic {
             let failures = parts.iter().filter(|part| part.has_gone_wrong()).count();
             let bytes: usize = parts.iter().map(Part::bytes).sum();
             let served = topic.served();
@@ -171,9 +190,11 @@ fn limits(context: &Context, request: &FetchRequest) -> Limits {
         true => request.replica_state.replica_id,
         false => request.replica_id,
     };
+    let allowed = context.account.fetch_bytes_max().unwrap_or(usize::MAX);
     Limits {
-        min_bytes: usize::try_from(request.min_bytes).unwrap_or(0),
-        max_bytes: usize::try_from(max_bytes).unwrap_or(0),
+        min_bytes: usize::try_from(request.min_bytes).unwrap_or(0).min(allowed),
+        max_bytes: usize::try_from(max_bytes).unwrap_or(0).min(allowed),
+        is_over_quota: allowed == 0,
         read_committed: request.isolation_level == READ_COMMITTED,
         from_replica: replica_id.0 >= 0,
         from_any_replica: context.version >= RACK_VERSION,
@@ -255,13 +276,13 @@ async fn read_until_enough(
 }
 
 fn find(topics: &Topics, (topic, index): &FetchedPartition) -> Option<PartitionHandle> {
-    topics.get(topic)?.as_ref()?.partition(*index)
+    topics.get(topic)?.as_ref().ok()?.partition(*index)
 }
 
 async fn read_all(context: &Context, plan: &Plan, topics: &Topics, limits: &Limits) -> Vec<Part> {
     let mut parts = Vec::with_capacity(plan.partitions.len());
     let mut bytes_left = limits.max_bytes;
-    let mut any = false;
+    let mut any = limits.is_over_quota;
     for (key, wanted) in &plan.partitions {
         let part = read_part(context, topics, key, wanted, limits, bytes_left, !any).await;
         let bytes = part.bytes();
@@ -389,12 +410,10 @@ fn told(aborted: &AbortedTransaction) -> fetch_response::AbortedTransaction {
 
 fn partition(topics: &Topics, key: &FetchedPartition) -> Result<PartitionHandle, ErrorCode> {
     let (topic, index) = key;
-    let Some(found) = topics.get(topic).and_then(Option::as_ref) else {
-        return Err(match topic {
-            TopicKey::Id(_) => ErrorCode::UnknownTopicId,
-            TopicKey::Name(_) => ErrorCode::UnknownTopicOrPartition,
-        });
-    };
+    let found = topics
+        .get(topic)
+        .ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let found = found.as_ref().map_err(|code| *code)?;
     found.open_partition(*index)
 }
 
@@ -460,7 +479,9 @@ fn respond(context: &Context, plan: &Plan, topics: &Topics, parts: Vec<Part>) ->
         let (name, topic_id) = match &part.key.0 {
             TopicKey::Name(name) => (&**name, Uuid::nil()),
             TopicKey::Id(id) => {
-                let known = topics.get(&part.key.0).and_then(Option::as_ref);
+                let known = topics
+                    .get(&part.key.0)
+                    .and_then(|found| found.as_ref().ok());
                 (known.map_or("", |topic| &topic.name), *id)
             }
         };
@@ -490,7 +511,7 @@ fn respond(context: &Context, plan: &Plan, topics: &Topics, parts: Vec<Part>) ->
         false => Vec::new(),
     };
     FetchResponse {
-        throttle_time_ms: 0,
+        throttle_time_ms: context.account.throttle_time_ms(),
         error_code: 0,
         session_id: plan.session_id,
         topics: answered,

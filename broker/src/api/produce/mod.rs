@@ -27,6 +27,8 @@ use super::metadata::topic_name;
 use super::{Answer, Context, Handling, Request, RequestError, encode};
 use crate::clock;
 use crate::config::{CompressionType, TimestampType, TopicConfig};
+use crate::security::Operation;
+use crate::security::quota::Quota;
 use crate::shard::event::{Acks, AppendError, Appended, Held};
 use crate::shard::handle::PendingAppend;
 use crate::topics::TopicHandle;
@@ -77,6 +79,9 @@ pub fn handle(request: Request) -> Result<Handling, RequestError> {
         request.api.codec_version(request.context.version),
     );
     let mut context = request.context;
+    context
+        .account
+        .charge(Quota::ProducedBytes, request.body.len() as f64);
     let memory = context.memory.take();
     let acks = produce.acks;
     let sent = Sent::begin(&context, produce, memory);
@@ -132,11 +137,11 @@ impl Sent {
     }
 }
 
-/// The topic that a part of a request names.
-fn find_topic(context: &Context, data: &TopicProduceData) -> Option<Arc<TopicHandle>> {
+/// The topic that a part of a request names, if the client may write to it.
+fn find_topic(context: &Context, data: &TopicProduceData) -> Result<Arc<TopicHandle>, ErrorCode> {
     match context.version >= TOPIC_ID_VERSION {
-        true => context.broker.node.topics.by_id(data.topic_id),
-        false => context.broker.node.topics.by_name(&data.name),
+        true => context.topic_by_id(Operation::Write, data.topic_id),
+        false => context.topic(Operation::Write, &data.name),
     }
 }
 
@@ -169,7 +174,6 @@ fn send(
         .into_iter()
         .enumerate()
         .map(|(topic_at, data)| {
-            let by_id = context.version >= TOPIC_ID_VERSION;
             let topic = find_topic(context, &data);
             let partitions = data
                 .partition_data
@@ -183,9 +187,8 @@ fn send(
                     };
                     let part = match (&topic, acks) {
                         (_, None) => Part::Failed(Failure::new(ErrorCode::InvalidRequiredAcks)),
-                        (None, _) if by_id => Part::Failed(Failure::new(ErrorCode::UnknownTopicId)),
-                        (None, _) => Part::Failed(Failure::new(ErrorCode::UnknownTopicOrPartition)),
-                        (Some(topic), Some(acks)) => guard
+                        (Err(code), _) => Part::Failed(guard.err().unwrap_or(Failure::new(*code))),
+                        (Ok(topic), Some(acks)) => guard
                             .and_then(|guard| {
                                 let within = (acks, wait_ms_max);
                                 let with = (guard, memory.clone());
@@ -199,7 +202,7 @@ fn send(
             SentTopic {
                 name: topic_name(&data.name),
                 topic_id: data.topic_id,
-                handle: topic,
+                handle: topic.ok(),
                 partitions,
             }
         })
@@ -317,7 +320,9 @@ async fn collect(context: &Context, topics: Vec<SentTopic>) -> ProduceResponse {
                 .with_partition_responses(partitions),
         );
     }
-    let mut response = ProduceResponse::default().with_responses(responses);
+    let mut response = ProduceResponse::default()
+        .with_responses(responses)
+        .with_throttle_time_ms(context.account.throttle_time_ms());
     if misdirected && context.version >= LEADER_HINT_VERSION {
         hint_leaders(context, &mut response);
     }

@@ -20,6 +20,7 @@ use tokio::time::Instant;
 use super::super::Context;
 use super::super::kafka::produce_request::ProduceRequest;
 use super::{Failure, find_topic};
+use crate::security::{Operation, Resource};
 use crate::services::verify::{GuardSearch, Search, verify};
 use crate::transaction::coordinator::Producer;
 
@@ -81,6 +82,13 @@ pub async fn verified(context: &Context, request: &ProduceRequest) -> Result<Ver
     let batches: Vec<_> = headers(request)
         .filter(|(_, header)| header.is_transactional())
         .collect();
+    if !batches.is_empty() {
+        let id = Resource::TransactionalId(transactional_id);
+        context
+            .rights
+            .check(Operation::Write, id)
+            .map_err(Failure::new)?;
+    }
     let producer = |header: &BatchHeader| (header.producer_id, header.producer_epoch);
     if batches
         .windows(2)
@@ -122,7 +130,7 @@ async fn verify_partition(
     // A partition that is not on this broker is refused later, by the append.
     let found = request.topic_data.get(topic_at).and_then(|data| {
         let index = data.partition_data.get(partition_at)?.index;
-        let topic = find_topic(context, data)?;
+        let topic = find_topic(context, data).ok()?;
         let partition = topic.partition(index)?;
         (!topic.is_internal()).then_some((topic, index, partition))
     });

@@ -9,6 +9,7 @@ use streamgauge_protocol::versions::APIS;
 
 use super::{Context, Peer, Request, RequestError, dispatch};
 use crate::config::ConfigLoader;
+use crate::security::Caller;
 use crate::server;
 
 #[tokio::test]
@@ -31,6 +32,11 @@ async fn every_advertised_api_has_a_handler() {
             correlation_id: 0,
             client_id: None,
             memory: None,
+            account: Default::default(),
+            rights: running
+                .broker
+                .node
+                .rights(&Arc::default(), &Caller::broker(), api.name),
         };
         // No body is enough to see whether a handler would read one.
         let handled = dispatch(Request {

@@ -48,8 +48,9 @@ fn has_effects(step: &Step) -> bool {
                 | MetadataRecord::PartitionReassigning { .. }
                 | MetadataRecord::PartitionReassigned { .. }
         ),
-        Step::Replace(_) => true,
-        Step::Confirm(_) | Step::Pass => false,
+        // The records before a snapshot are about to be removed.
+        Step::Replace(_) | Step::Confirm(_) => true,
+        Step::Pass => false,
     }
 }
 

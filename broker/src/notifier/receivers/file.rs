@@ -18,7 +18,7 @@ use streamgauge_aggregator::declaration::yaml::{self, Kind, Node};
 
 use super::{Email, Endpoint, PagerDuty, Receiver, Receivers, Slack, Target};
 use crate::notifier::policy::{GroupBy, Manner, Policy};
-use crate::notifier::tls::Trust;
+use crate::tls::Trust;
 
 const PAGERDUTY_URL: &str = "https://events.pagerduty.com/v2/enqueue";
 const RECEIVERS_MAX: usize = 200;

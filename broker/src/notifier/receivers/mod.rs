@@ -17,7 +17,7 @@ use tokio::sync::watch;
 
 use super::policy::Policy;
 use super::state::Policies;
-use super::tls::Trust;
+use crate::tls::Trust;
 
 /// How often the file and those that it names are read again.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);

@@ -78,7 +78,7 @@ fn subject(text: &str) -> String {
 mod tests {
     use super::*;
     use crate::notifier::message::tests::message;
-    use crate::notifier::tls::Trust;
+    use crate::tls::Trust;
 
     #[test]
     fn an_email_has_short_lines_and_one_header_each() {

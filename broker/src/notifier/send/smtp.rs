@@ -6,9 +6,10 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
 use super::mail::HOST;
-use super::post::{Stream, connect, doubtful, refused};
+use super::post::{Stream, doubtful, refused};
 use crate::notifier::receivers::Email;
 use crate::notifier::state::Failure;
+use crate::tls::web;
 
 /// The port on which TLS begins at once.
 const TLS_PORT: u16 = 465;
@@ -17,7 +18,9 @@ const REPLY_BYTES_MAX: u64 = 16 << 10;
 
 /// `mail` is as [`super::mail::compose`] writes it.
 pub async fn send(email: &Email, mail: &str) -> Result<(), Failure> {
-    let stream = connect(&email.host, email.port).await?;
+    let stream = web::connect(&email.host, email.port)
+        .await
+        .map_err(refused)?;
     if email.port == TLS_PORT {
         let mut session = Session::new(secured(email, stream).await?);
         session.expect(220).await?;

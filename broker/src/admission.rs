@@ -5,7 +5,9 @@
 //! reached, a new connection gets the place of the oldest one that has not sent a whole request
 //! yet. Clients send their first request at once, and a slow client loses its place only while the
 //! broker is full. A connection that has sent a request keeps its place. If all of them have, the
-//! new connection is refused.
+//! new connection is refused. Where clients log in, only that keeps a place.
+//!
+//! The ports for HTTP and for other brokers follow the same rule, each with places of its own.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
@@ -55,6 +57,16 @@ impl Admission {
             total_max: config.max_connections,
             per_ip_max: config.max_connections_per_ip,
             per_ip_overrides: config.max_connections_per_ip_overrides.clone(),
+        }
+    }
+
+    /// So many places, for any addresses.
+    pub fn with_places(total_max: usize) -> Self {
+        Self {
+            places: Arc::default(),
+            total_max,
+            per_ip_max: usize::MAX,
+            per_ip_overrides: BTreeMap::new(),
         }
     }
 
@@ -128,8 +140,8 @@ impl Place {
     }
 
     /// Returns when another connection has got the place.
-    pub async fn displaced(&self) {
-        self.displaced.notified().await;
+    pub fn displaced(&self) -> impl Future<Output = ()> + use<> {
+        Arc::clone(&self.displaced).notified_owned()
     }
 }
 

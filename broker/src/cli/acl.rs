@@ -1,0 +1,157 @@
+//! `acl list|add|remove`.
+
+use clap::{ArgGroup, Args, Subcommand};
+
+use super::ConnectArgs;
+use super::error::CommandError;
+use super::terminal::{print, printable, table};
+use super::topic::row;
+use crate::security::acl::{Acl, PatternType, Permission, WILDCARD};
+use crate::security::{Operation, Principal, Resource};
+
+#[derive(Debug, Subcommand)]
+pub(super) enum AclCommand {
+    /// Print all ACLs.
+    List(ConnectArgs),
+    /// Allow or deny operations to a user.
+    Add(AclArgs),
+    /// Remove what `add` with the same arguments has added.
+    Remove(AclArgs),
+}
+
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("resource").required(true).multiple(true)))]
+pub(super) struct AclArgs {
+    /// The user, as alice or User:alice; * is everybody.
+    user: String,
+    /// Operations, such as read,write or all.
+    #[arg(required = true, value_delimiter = ',', value_parser = operation)]
+    operations: Vec<Operation>,
+    /// A topic; * is all of them, and shop-* all that begin so. May be repeated.
+    #[arg(long, group = "resource", value_name = "NAME")]
+    topic: Vec<String>,
+    /// A consumer group, in the same way.
+    #[arg(long, group = "resource", value_name = "NAME")]
+    group: Vec<String>,
+    /// A transactional id, in the same way.
+    #[arg(long, group = "resource", value_name = "NAME")]
+    transactional_id: Vec<String>,
+    /// The cluster itself.
+    #[arg(long, group = "resource")]
+    cluster: bool,
+    /// Only from this address.
+    #[arg(long, value_name = "IP")]
+    host: Option<std::net::IpAddr>,
+    /// Deny the operations, whatever other ACLs allow.
+    #[arg(long)]
+    deny: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+fn operation(text: &str) -> Result<Operation, String> {
+    let wanted = text.replace(['-', '_'], "");
+    let found = Operation::EACH
+        .iter()
+        .find(|known| format!("{known:?}").eq_ignore_ascii_case(&wanted));
+    found
+        .copied()
+        .ok_or_else(|| format!("expected one of {:?}", Operation::EACH))
+}
+
+impl AclArgs {
+    fn acls(&self) -> Result<Vec<Acl>, CommandError> {
+        let resources = (self.topic.iter().map(|name| Resource::Topic(name)))
+            .chain(self.group.iter().map(|name| Resource::Group(name)))
+            .chain(
+                self.transactional_id
+                    .iter()
+                    .map(|name| Resource::TransactionalId(name)),
+            )
+            .chain(self.cluster.then_some(Resource::Cluster));
+        let mut acls = Vec::new();
+        for resource in resources {
+            let (resource_type, name) = resource.parts();
+            let prefix = name
+                .strip_suffix(WILDCARD)
+                .filter(|prefix| !prefix.is_empty());
+            for &operation in &self.operations {
+                let known = resource.operations();
+                if operation != Operation::All && !known.contains(&operation) {
+                    let reason =
+                        format!("{resource} has no operation {operation:?}, only {known:?}");
+                    return Err(CommandError::Refused(reason));
+                }
+                acls.push(Acl {
+                    resource_type,
+                    name: prefix.unwrap_or(name).to_owned(),
+                    pattern_type: prefix.map_or(PatternType::Literal, |_| PatternType::Prefixed),
+                    principal: Principal::user(
+                        self.user.strip_prefix("User:").unwrap_or(&self.user),
+                    ),
+                    host: self
+                        .host
+                        .map_or(WILDCARD.to_owned(), |host| host.to_string()),
+                    operation,
+                    permission: if self.deny {
+                        Permission::Deny
+                    } else {
+                        Permission::Allow
+                    },
+                });
+            }
+        }
+        Ok(acls)
+    }
+}
+
+pub(super) async fn run(command: AclCommand) -> Result<(), CommandError> {
+    let acls = match command {
+        AclCommand::List(connect) => connect.connect_briefly().await?.list_acls().await?,
+        AclCommand::Add(args) => {
+            let acls = args.acls()?;
+            args.connect
+                .connect_briefly()
+                .await?
+                .create_acls(&acls)
+                .await?;
+            acls
+        }
+        AclCommand::Remove(args) => {
+            let removed = args
+                .connect
+                .connect_briefly()
+                .await?
+                .delete_acls(&args.acls()?)
+                .await?;
+            if removed.is_empty() {
+                return Err(CommandError::Refused(
+                    "there is no such ACL; see streamgauge acl list".to_owned(),
+                ));
+            }
+            removed
+        }
+    };
+    let mut rows = vec![row([
+        "PRINCIPAL",
+        "HOST",
+        "PERMISSION",
+        "OPERATION",
+        "RESOURCE",
+    ])];
+    rows.extend(acls.iter().map(|acl| {
+        let more = if acl.pattern_type == PatternType::Prefixed {
+            WILDCARD
+        } else {
+            ""
+        };
+        vec![
+            printable(&acl.principal.to_string()),
+            printable(&acl.host),
+            format!("{:?}", acl.permission),
+            format!("{:?}", acl.operation),
+            format!("{:?}:{}{more}", acl.resource_type, printable(&acl.name)),
+        ]
+    }));
+    print(&table(&rows))
+}

@@ -1,0 +1,80 @@
+//! `user list|set|delete`: the users that log in with a password.
+
+use std::io::{self, IsTerminal};
+
+use clap::{Args, Subcommand};
+
+use super::ConnectArgs;
+use super::error::CommandError;
+use super::terminal::{print, printable, table};
+use super::topic::row;
+use crate::security::Secret;
+use crate::security::sasl::Mechanism;
+use crate::security::scram::Hash;
+
+#[derive(Debug, Subcommand)]
+pub(super) enum UserCommand {
+    /// Print all users.
+    List(ConnectArgs),
+    /// Create a user, or change a password. The password is the first line of stdin.
+    Set(NameArgs),
+    /// Delete a user. Its ACLs stay.
+    Delete(NameArgs),
+}
+
+#[derive(Debug, Args)]
+pub(super) struct NameArgs {
+    user: String,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+pub(super) async fn run(command: UserCommand) -> Result<(), CommandError> {
+    match command {
+        UserCommand::List(connect) => {
+            let mut rows = vec![row(["USER", "MECHANISMS"])];
+            for (user, hashes) in connect.connect_briefly().await?.list_users().await? {
+                let names: Vec<&str> = hashes
+                    .into_iter()
+                    .map(|hash| Mechanism::Scram(hash).name())
+                    .collect();
+                rows.push(vec![printable(&user), names.join(",")]);
+            }
+            print(&table(&rows))
+        }
+        UserCommand::Set(NameArgs { user, connect }) => {
+            let password = password()?;
+            let mut client = connect.connect_briefly().await?;
+            for hash in Hash::EACH {
+                client.set_password(&user, hash, Some(&password)).await?;
+            }
+            print(&format!("set the password of {user}\n"))
+        }
+        UserCommand::Delete(NameArgs { user, connect }) => {
+            let mut client = connect.connect_briefly().await?;
+            let hashes = client.list_users().await?.remove(&user);
+            for hash in
+                hashes.ok_or_else(|| CommandError::Refused(format!("there is no user {user}")))?
+            {
+                client.set_password(&user, hash, None).await?;
+            }
+            print(&format!("deleted {user}\n"))
+        }
+    }
+}
+
+/// Reads from a pipe or a file: an argument or a terminal would show the password to others.
+fn password() -> Result<Secret, CommandError> {
+    let mut line = String::new();
+    if !io::stdin().is_terminal() {
+        io::stdin()
+            .read_line(&mut line)
+            .map_err(CommandError::io("stdin"))?;
+    }
+    match line.trim_end_matches(['\r', '\n']) {
+        "" => Err(CommandError::Refused(
+            "give the password on stdin: streamgauge user set NAME < FILE".to_owned(),
+        )),
+        password => Ok(Secret::new(password)),
+    }
+}

@@ -1,0 +1,55 @@
+//! Tells a client in any response for how long it must pause because of a quota (KIP-124, KIP-219).
+
+use crate::messages;
+use crate::monitoring::MonitoringResponse;
+use crate::newer::{Cordonable, Newer};
+
+pub trait Throttled {
+    /// Does nothing if the response has no field for it. Versions without the field leave it out.
+    fn set_throttle_time_ms(&mut self, _time_ms: i32) {}
+}
+
+macro_rules! with_field {
+    ($($response:ident)*) => {
+        $(impl Throttled for messages::$response {
+            fn set_throttle_time_ms(&mut self, time_ms: i32) {
+                self.throttle_time_ms = time_ms;
+            }
+        })*
+    };
+}
+
+with_field! {
+    ListOffsetsResponse MetadataResponse OffsetCommitResponse OffsetFetchResponse
+    FindCoordinatorResponse JoinGroupResponse HeartbeatResponse LeaveGroupResponse SyncGroupResponse
+    DescribeGroupsResponse ListGroupsResponse ApiVersionsResponse CreateTopicsResponse
+    DeleteTopicsResponse DeleteRecordsResponse InitProducerIdResponse OffsetForLeaderEpochResponse
+    AddPartitionsToTxnResponse AddOffsetsToTxnResponse EndTxnResponse TxnOffsetCommitResponse
+    DescribeAclsResponse CreateAclsResponse DeleteAclsResponse DescribeConfigsResponse
+    AlterConfigsResponse DescribeLogDirsResponse CreatePartitionsResponse DeleteGroupsResponse
+    ElectLeadersResponse IncrementalAlterConfigsResponse AlterPartitionReassignmentsResponse
+    ListPartitionReassignmentsResponse OffsetDeleteResponse DescribeClientQuotasResponse
+    AlterClientQuotasResponse DescribeUserScramCredentialsResponse AlterUserScramCredentialsResponse
+    UpdateFeaturesResponse DescribeClusterResponse DescribeProducersResponse
+    UnregisterBrokerResponse DescribeTransactionsResponse ListTransactionsResponse
+    GetTelemetrySubscriptionsResponse PushTelemetryResponse ListConfigResourcesResponse
+    DescribeTopicPartitionsResponse AddRaftVoterResponse RemoveRaftVoterResponse
+}
+
+impl Throttled for messages::SaslHandshakeResponse {}
+impl Throttled for messages::WriteTxnMarkersResponse {}
+impl Throttled for messages::SaslAuthenticateResponse {}
+impl Throttled for messages::DescribeQuorumResponse {}
+impl Throttled for MonitoringResponse {}
+
+impl<M: Throttled> Throttled for Newer<M> {
+    fn set_throttle_time_ms(&mut self, time_ms: i32) {
+        self.0.set_throttle_time_ms(time_ms);
+    }
+}
+
+impl Throttled for Cordonable {
+    fn set_throttle_time_ms(&mut self, time_ms: i32) {
+        self.response.set_throttle_time_ms(time_ms);
+    }
+}

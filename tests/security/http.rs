@@ -1,0 +1,157 @@
+//! The HTTP API shows nobody more than Kafka's protocol would, and jobs read no more than their owner.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
+
+use serde_json::json;
+use streamgauge_tests::process::poll;
+
+use crate::secured::*;
+
+const JOB: &str = r#"apply --topic counts -e "SELECT hash(email) AS who, COUNT(*) AS n FROM orders
+    GROUP BY hash(email), TUMBLE(t, INTERVAL '1' MINUTE)""#;
+
+#[test]
+fn each_question_needs_its_rights() {
+    let secured = Secured::start("http", &["http.viewers=User:wall"]);
+    secured.sh(&format!("as admin {JOB}"));
+    let address = secured.broker.http_address();
+    let token = |user: &str| secured.token("first", json!({ "sub": user }));
+    let curl = |options: &str, path: &str| {
+        secured.sh(&format!(
+            "curl -s --noproxy '*' {options} 'http://{address}{path}'"
+        ))
+    };
+    let status = |options: &str, path: &str| {
+        curl(&format!("-o /dev/null -w %{{http_code}} {options}"), path)
+    };
+    let (alice, viewer) = (
+        &format!("-u alice:{PASSWORD}"),
+        &format!("--oauth2-bearer {}", token("wall")),
+    );
+    assert_eq!(status("", "/healthz"), "200");
+    assert_eq!(status("-u alice:guess", "/"), "401");
+    assert_eq!(status("-H Host:evil.example", "/healthz"), "421");
+    assert_eq!(
+        status("-X POST -H Origin:http://evil.example", "/api/silences"),
+        "403"
+    );
+    assert!(curl("-I", "/").contains("content-security-policy: default-src 'none'"));
+    assert!(secured.sh("as admin api /api/topics").contains("counts"));
+    assert!(
+        secured
+            .try_sh("as alice api /api/topics/orders/tail")
+            .stderr
+            .contains("lacks")
+    );
+    let questions = [
+        ("/api/topics/counts", "describe --topic counts"),
+        ("/metrics", "describe --cluster"),
+        ("/api/brokers", ""),
+        ("/api/topics/counts/results", "read --topic counts"),
+        ("/api/v1/query?query=counts_n", ""),
+        ("/api/alerts", ""),
+        ("/api/topics/orders/tail", "read --topic orders"),
+        ("/api/jobs/counts", ""),
+    ];
+    for list in ["/api/topics", "/api/jobs", "/api/derived"] {
+        assert!(
+            curl(viewer, list).contains("counts") && !curl(alice, list).contains("counts"),
+            "{list}"
+        );
+    }
+    for (at, (path, right)) in questions.iter().enumerate() {
+        if !right.is_empty() {
+            for (later, _) in &questions[at..] {
+                assert_eq!(status(alice, later), "403", "{later} before {right}");
+            }
+            secured.sh(&format!("as admin acl add alice {right}"));
+        }
+        assert_eq!(
+            [status("", path), status(alice, path), status(viewer, path)],
+            ["401", "200", "200"],
+            "{path}"
+        );
+    }
+    secured.sh("as admin acl add wall all --cluster");
+    for (user, expected) in [("alice", "403"), ("wall", "403"), ("admin", "404")] {
+        assert_eq!(
+            status(
+                &format!("-X DELETE --oauth2-bearer {}", token(user)),
+                "/api/dashboards/x"
+            ),
+            expected,
+            "{user}"
+        );
+    }
+
+    let mut stream = TcpStream::connect(address).unwrap();
+    let head = format!(
+        "Host: localhost\r\nAuthorization: Bearer {}",
+        token("alice")
+    );
+    write!(
+        stream,
+        "GET /api/topics/counts/results/stream HTTP/1.0\r\n{head}\r\n\r\n"
+    )
+    .unwrap();
+    let mut lines = BufReader::new(stream.take(1_000))
+        .lines()
+        .map(Result::unwrap);
+    assert!(lines.next().unwrap().contains(" 200 "));
+    secured.sh("as admin acl remove alice read --topic counts");
+    // A stream that goes on sends a colon every ten seconds.
+    assert!(lines.filter(|line| line == ":").nth(6).is_none());
+}
+
+#[test]
+fn a_job_stops_and_goes_on_with_the_rights_of_its_owner() {
+    let mut secured = Secured::start("owner", &[]);
+    secured.sh("as admin acl add alice all --topic counts");
+    let refused = secured.try_sh(&format!("as alice {JOB}")).stderr;
+    assert!(
+        refused.contains("User:alice lacks the right Read on Topic:orders"),
+        "{refused}"
+    );
+    secured.sh(&format!(
+        "as admin acl add alice read --topic orders; as alice {JOB}"
+    ));
+    let shows = |secured: &Secured, wanted: &str| {
+        poll(TIME_MAX, || {
+            secured
+                .sh("as admin job describe counts")
+                .contains(wanted)
+                .then_some(())
+        })
+        .expect(wanted);
+    };
+    shows(&secured, "running");
+    secured.sh("as admin acl remove alice read --topic orders");
+    let waits = "its owner User:alice lacks the right Read on Topic:orders";
+    shows(&secured, waits);
+    // Another config is no new declaration, so the job does not get the rights of who has set it.
+    secured.sh("as admin topic alter counts -c retention.ms=-1");
+    secured.broker.kill_and_restart();
+    secured.sh(
+        r#"printf '{"email":"abc","t":"2026-01-01T12:0%s:00Z"}\n' 0 5 | as admin produce orders"#,
+    );
+    shows(&secured, waits);
+    secured.sh("as admin acl add alice read --topic orders");
+    let result = secured.sh("as alice consume counts --from-beginning --max-messages 1");
+    // The example of FIPS 180.
+    assert!(
+        result.contains("ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad"),
+        "{result}"
+    );
+}
+
+#[test]
+fn no_job_writes_to_an_internal_topic() {
+    let secured = Secured::start("forgery", &[]);
+    let job = "{ topic: t, from: { topic: orders }, time: record, window: { tumbling: 1m },
+                 aggregate: { n: count(*) }, dead_letter: { topic: __audit } }";
+    let refused = secured
+        .try_sh(&format!("echo '{job}' | as admin apply -f -"))
+        .stderr;
+    assert!(refused.contains("internal topic __audit"), "{refused}");
+}
