@@ -28,7 +28,7 @@ pub const NO_TIMESTAMP: i64 = -1;
 /// setting is not known here.
 const REBUILT_INDEX_INTERVAL_BYTES: usize = 4096;
 
-/// What the names of a segment's files end in, but for the producers' snapshot. The log is the last:
+/// The extensions of a segment's files, but for the producers' snapshot. The log is the last:
 /// opening finds the remaining files of a segment by its log.
 pub const SUFFIXES: [&str; 5] = ["index", "timeindex", "ridx", "txnindex", "log"];
 

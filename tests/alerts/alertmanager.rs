@@ -16,8 +16,8 @@ use super::hook::Hook;
 use super::shop::Shop;
 
 const TIME_MAX: Duration = Duration::from_secs(30);
-/// Debian's Alertmanager wants its templates in /usr/share. It is not installed, so it gets them there
-/// in a mount namespace of its own. The first argument is the package's directory.
+/// Debian's Alertmanager wants its templates in /usr/share. It is not installed, so it gets them
+/// there in a mount namespace of its own. The first argument is the package's directory.
 const START: &str = r#"mount --bind "$0/usr/share" /usr/share
 exec "$0/usr/bin/prometheus-alertmanager" "$@""#;
 

@@ -263,7 +263,7 @@ fn a_compacted_derived_topic_is_a_table_of_the_latest_results() {
     let mut latest = BTreeMap::new();
     for (topic, keys) in [("windows", SHOPS * (ROUNDS + 1)), ("shops", SHOPS)] {
         let mut found = Vec::new();
-        // Those of the last segment are not compacted yet.
+        // The results in the last segment are not compacted yet.
         let is_compacted = poll(TIME_MAX, || {
             found = results(kcat, &broker, topic);
             (found.len() <= keys + 2 * SHOPS).then_some(())

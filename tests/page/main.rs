@@ -1,4 +1,5 @@
-//! The page in a real browser: Chromium, driven by Playwright. `browser.mjs` has what a visitor does.
+//! The page in a real browser: Chromium, driven by Playwright. `browser.mjs` has what a visitor
+//! does.
 
 use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;

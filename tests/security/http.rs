@@ -1,4 +1,5 @@
-//! The HTTP API shows nobody more than Kafka's protocol would, and jobs read no more than their owner.
+//! The HTTP API shows nobody more than Kafka's protocol would, and jobs read no more than their
+//! owner.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;

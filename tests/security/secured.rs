@@ -35,7 +35,8 @@ impl Secured {
         Self::start_after(name, "true", more)
     }
 
-    /// Runs the shell commands `prepare` among the files first. `{dir}` in settings is their directory.
+    /// Runs the shell commands `prepare` among the files first. `{dir}` in settings is their
+    /// directory.
     pub fn start_after(name: &str, prepare: &str, more: &[&str]) -> Self {
         let files = tempfile::tempdir().unwrap();
         let dir = files.path();

@@ -108,8 +108,8 @@ impl Context {
         checked.map_err(|code| Refusal::new(code, self.rights.lack(operation, resource)))
     }
 
-    /// Checks that the client could own the job, if this config of a topic is a new declaration. The
-    /// job checks its owner again whenever the metadata changes.
+    /// Checks that the client could own the job, if this config of a topic is a new declaration.
+    /// The job checks its owner again whenever the metadata changes.
     pub(super) fn check_config(
         &self,
         topic: &str,

@@ -52,7 +52,8 @@ pub(super) enum SilenceCommand {
 
 #[derive(Debug, Args)]
 pub(super) struct AddArgs {
-    /// The alert's name, and conditions on its labels: shop=elm, shop!=elm, 'shop=~a|b', 'shop!~a.*'.
+    /// The alert's name, and conditions on its labels: shop=elm, shop!=elm, 'shop=~a|b',
+    /// 'shop!~a.*'.
     #[arg(required = true, value_name = "NAME|CONDITION")]
     conditions: Vec<String>,
     /// For how long, such as 30m, 4h or 2d.

@@ -36,8 +36,8 @@ impl Node {
         Rights::new(authorizer, policy, &self.audit, caller, request)
     }
 
-    /// Checks the rights for a job that reads one topic and writes others. The first of those is the
-    /// derived topic; the job creates the rest if they are missing.
+    /// Checks the rights for a job that reads one topic and writes others. The first of those is
+    /// the derived topic; the job creates the rest if they are missing.
     pub fn check_job(&self, rights: &Rights, source: &str, written: &[&str]) -> Result<(), String> {
         let check = |operation, topic| {
             let checked = match operation {

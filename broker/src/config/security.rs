@@ -21,7 +21,7 @@ const KEYS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
 
 #[derive(Clone, Debug)]
 pub struct SecurityConfig {
-    /// One for each of `listeners`, in the same order.
+    /// The security of each of `listeners`, in the same order.
     pub listeners: Vec<ListenerSecurity>,
     pub http: ListenerSecurity,
     pub http_login_required: bool,

@@ -1,9 +1,9 @@
 //! The level of the cluster's formats: Kafka's feature `metadata.version` (KIP-584, KIP-778).
 //!
 //! While a cluster is upgraded, brokers of two versions work together. So a broker may write what
-//! earlier versions cannot read only once the cluster's level allows it: see [`Format`]. An operator
-//! raises the level when all brokers know it. It never falls, because the logs hold the new formats
-//! from then on.
+//! earlier versions cannot read only once the cluster's level allows it: see [`Format`]. An
+//! operator raises the level when all brokers know it. It never falls, because the logs hold the
+//! new formats from then on.
 //!
 //! Levels are numbered like Kafka's metadata versions, so that Kafka's tools have names for them:
 //!

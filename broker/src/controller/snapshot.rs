@@ -1,7 +1,8 @@
 //! Snapshots of the image, so that the metadata log can begin later than at its first record.
 //!
-//! The controller writes a snapshot into the log itself: one record for each piece of the image, and
-//! nothing between them. Once they are committed, it moves the log's start up to the first of them.
+//! The controller writes a snapshot into the log itself: one record for each piece of the image,
+//! and nothing between them. Once they are committed, it moves the log's start up to the first of
+//! them.
 //!
 //! ```text
 //! log start after the snapshot ──┐

@@ -18,8 +18,8 @@ use hyper::{Method, Request, StatusCode};
 use crate::config::local_hostname;
 use crate::monitoring::Problem;
 
-/// Headers of every response. Scripts and styles come from this port alone, nothing may put the page
-/// into a frame, and the page tells other sites nothing.
+/// Headers of every response. Scripts and styles come from this port alone, nothing may put the
+/// page into a frame, and the page tells other sites nothing.
 pub const HEADERS: [(HeaderName, &str); 4] = [
     (
         hyper::header::CONTENT_SECURITY_POLICY,

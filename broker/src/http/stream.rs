@@ -10,8 +10,8 @@
 //! `watch` is the position in the query. The time is the broker's, since the reader's clock may be
 //! wrong. After a while without news, it comes alone.
 //!
-//! One stream is enough for a tab, because browsers allow only six connections to a server. The next
-//! answer is made when the last one has been taken, so a slow reader costs no memory.
+//! One stream is enough for a tab, because browsers allow only six connections to a server. The
+//! next answer is made when the last one has been taken, so a slow reader costs no memory.
 
 use std::convert::Infallible;
 use std::hash::{DefaultHasher, Hash, Hasher};

@@ -1,5 +1,5 @@
-//! Finds out who sends a request: by a password (Basic), a token (Bearer), or the certificate of the
-//! connection. There are no cookies or sessions; each request proves itself.
+//! Finds out who sends a request: by a password (Basic), a token (Bearer), or the certificate of
+//! the connection. There are no cookies or sessions; each request proves itself.
 
 use std::net::IpAddr;
 use std::sync::Arc;

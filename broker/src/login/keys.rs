@@ -34,7 +34,8 @@ enum Source {
 }
 
 impl TokenKeys {
-    /// A file must be readable now. A web server that is down does not keep the broker from starting.
+    /// A file must be readable now. A web server that is down does not keep the broker from
+    /// starting.
     pub fn new(config: &TokenConfig) -> Result<Self, String> {
         let source = match config.keys_url.strip_prefix("file:") {
             Some(path) => {

@@ -160,8 +160,8 @@ impl Gate {
         );
     }
 
-    /// Notes a refusal, and waits until the client may hear of it. The delay counts from the time at
-    /// which the attempt has `begun`, so all failures take equally long.
+    /// Notes a refusal, and waits until the client may hear of it. The delay counts from the time
+    /// at which the attempt has `begun`, so all failures take equally long.
     pub async fn refuse(&self, node: &Node, host: IpAddr, reason: String, begun: Instant) {
         let listener = &self.config.name;
         node.audit.note(

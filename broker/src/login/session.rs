@@ -1,9 +1,9 @@
 //! SASL on one connection: SaslHandshake 0 and 1, SaslAuthenticate 0 to 2 (KIP-43, KIP-152), and
 //! logging in again before the session ends (KIP-368).
 //!
-//! Before the login, a client may ask for ApiVersions and nothing else. After a handshake of version
-//! 0 the mechanism's messages travel bare, with nothing but their length, and a failure can only
-//! close the connection.
+//! Before the login, a client may ask for ApiVersions and nothing else. After a handshake of
+//! version 0 the mechanism's messages travel bare, with nothing but their length, and a failure can
+//! only close the connection.
 
 use std::net::IpAddr;
 use std::sync::Arc;

@@ -12,7 +12,8 @@ impl Counter {
         self.0.fetch_add(count, Ordering::Relaxed);
     }
 
-    /// Like [`Self::add`], but cheaper. Only one thread at a time may call this, or counts are lost.
+    /// Like [`Self::add`], but cheaper. Only one thread at a time may call this, or counts are
+    /// lost.
     pub fn add_alone(&self, count: u64) {
         let before = self.0.load(Ordering::Relaxed);
         self.0.store(before + count, Ordering::Relaxed);

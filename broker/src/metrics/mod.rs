@@ -38,8 +38,8 @@ const READ_TIME_MAX: Duration = Duration::from_secs(60);
 /// Pieces that wait for the client.
 const PIECES_MAX: usize = 4;
 
-/// Stands at the end of a text that was cut off. Prometheus then refuses all of it, and does not take
-/// the missing metrics for gone.
+/// Stands at the end of a text that was cut off. Prometheus then refuses all of it, and does not
+/// take the missing metrics for gone.
 const CUT_OFF: &[u8] = b"\n! cut off: the client has not taken the text in time\n";
 
 /// The text on its way.

@@ -1,5 +1,5 @@
-//! Alerts, their history, silences and receivers. One broker of the cluster knows them: the one that
-//! leads the notifier's partition. The others pass questions on to it.
+//! Alerts, their history, silences and receivers. One broker of the cluster knows them: the one
+//! that leads the notifier's partition. The others pass questions on to it.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -4,8 +4,8 @@
 //! Questions come over HTTP, from commands in a Kafka request, and from other brokers. This folder
 //! does not know which: sockets and the rules for browsers are in `http`.
 //!
-//! A question whose answer is spread over the brokers is passed on to them with [`ask_others`]. Each
-//! then answers for itself alone ([`Scope::Broker`]).
+//! A question whose answer is spread over the brokers is passed on to them with [`ask_others`].
+//! Each then answers for itself alone ([`Scope::Broker`]).
 
 mod access;
 mod alert_json;

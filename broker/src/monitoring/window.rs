@@ -24,8 +24,8 @@ const SHOWN_MAX: usize = 40;
 /// How much of each partition is searched, and read at a time.
 const SEARCHED_BYTES_MAX: usize = 64 << 20;
 const CHUNK_BYTES: usize = 1 << 20;
-/// How much is looked at to learn the event time at some place of the log. With a few records, a late
-/// one could mislead.
+/// How much is looked at to learn the event time at some place of the log. With a few records, a
+/// late one could mislead.
 const PROBE_BYTES: usize = 32 << 10;
 /// Fewer offsets than this are not halved again.
 const HALVED_MIN: i64 = 500;

@@ -8,13 +8,13 @@
 //! ```
 //!
 //! One broker of the cluster does this: the leader of the only partition of `__alert_state`. The
-//! topic is created with the first alert topic or silence. It has the positions in the alert topics,
-//! what each receiver has been told, and the silences. [`machine`] runs [`state`] over it, as
-//! [`crate::coordinator`] runs the coordinators of groups, so that a new leader goes on where the
-//! last one was.
+//! topic is created with the first alert topic or silence. It has the positions in the alert
+//! topics, what each receiver has been told, and the silences. [`machine`] runs [`state`] over it,
+//! as [`crate::coordinator`] runs the coordinators of groups, so that a new leader goes on where
+//! the last one was.
 //!
-//! [`state`] decides by the rules of [`due`] and [`policy`]. [`send`] puts messages into the formats
-//! of the receivers, which [`receivers`] reads from the operator's file.
+//! [`state`] decides by the rules of [`due`] and [`policy`]. [`send`] puts messages into the
+//! formats of the receivers, which [`receivers`] reads from the operator's file.
 
 pub mod alert;
 pub mod due;
@@ -61,7 +61,8 @@ use state::{Delivery, Event, Outcome, Reported};
 
 /// The notifier's topic has one partition.
 const PARTITION: i32 = 0;
-/// The log is written anew once it has grown by this many records, and by twice what the state takes.
+/// The log is written anew once it has grown by this many records, and by twice what the state
+/// takes.
 const GROWTH_MIN: i64 = 10_000;
 const GROWTH_LOOK_INTERVAL: Duration = Duration::from_secs(60);
 /// How long to wait before the reader is started again after a panic.
@@ -120,8 +121,8 @@ impl Notifier {
         receivers::follow(path, page_url, &self.receivers, &self.problem).await;
     }
 
-    /// Called when this broker becomes the leader of the notifier's partition. Must be called within
-    /// a tokio runtime.
+    /// Called when this broker becomes the leader of the notifier's partition. Must be called
+    /// within a tokio runtime.
     pub fn become_leader(&self, partition: PartitionHandle, leader_epoch: i32, node: Arc<Node>) {
         let history = Arc::new(Mutex::default());
         self.history.store(Arc::clone(&history));

@@ -1,7 +1,7 @@
 //! Reads the alert topics, and hands what they say to the notifier and to the history.
 //!
-//! The notifier's state has the offsets from which reading goes on. The history is only in memory, so
-//! that after a change of leader the latest changes are read once more for it.
+//! The notifier's state has the offsets from which reading goes on. The history is only in memory,
+//! so that after a change of leader the latest changes are read once more for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};

@@ -1,13 +1,13 @@
 //! What the notifier knows, and how it decides whom to tell of what.
 //!
-//! [`State::step`] takes an event and gives records for the log and messages to send. It changes the
-//! state only through these records ([`State::apply`]), so that reading them back from the log leads
-//! to the same state. A message may leave once the records beside it are committed. So a broker that
-//! no longer leads, and does not know it yet, sends none.
+//! [`State::step`] takes an event and gives records for the log and messages to send. It changes
+//! the state only through these records ([`State::apply`]), so that reading them back from the log
+//! leads to the same state. A message may leave once the records beside it are committed. So a
+//! broker that no longer leads, and does not know it yet, sends none.
 //!
 //! No message waits in a queue. A message is put together when it is due, from what is true at that
-//! moment, and again for each attempt. Each receiver takes only some at a time, and does not hold up
-//! others.
+//! moment, and again for each attempt. Each receiver takes only some at a time, and does not hold
+//! up others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! The notifier's rules, in a world whose clock the tests move. Its receivers remember what they were
-//! told, and its log is read back at every restart.
+//! The notifier's rules, in a world whose clock the tests move. Its receivers remember what they
+//! were told, and its log is read back at every restart.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -561,8 +561,8 @@ fn policies() -> impl Strategy<Value = Policy> {
 }
 
 proptest! {
-    /// Messages are lost, brokers change, and alerts flap. In the end the receiver knows which alerts
-    /// fire, and the notifier keeps nothing that it does not need.
+    /// Messages are lost, brokers change, and alerts flap. In the end the receiver knows which
+    /// alerts fire, and the notifier keeps nothing that it does not need.
     #[test]
     fn in_the_end_everybody_knows_what_fires(happenings in happenings(), policy in policies()) {
         let is_refreshed = policy.manner == Manner::Refreshed;

@@ -229,8 +229,8 @@ pub(super) fn closed_until(
     }
 }
 
-/// The steps of a chart, in order. A step has the windows that end after its start, and at or before
-/// its end.
+/// The steps of a chart, in order. A step has the windows that end after its start, and at or
+/// before its end.
 struct Steps {
     step_ms: i64,
     /// True if a step may have several windows.

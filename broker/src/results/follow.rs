@@ -1,5 +1,5 @@
-//! Results as they come, for programs that want each one. A reader that was cut off goes on where it
-//! was.
+//! Results as they come, for programs that want each one. A reader that was cut off goes on where
+//! it was.
 
 use std::collections::VecDeque;
 use std::fmt;

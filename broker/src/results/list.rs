@@ -1,7 +1,8 @@
 //! Results as they are in the topic, page by page, by time and group.
 //!
-//! The log is read from the end that comes first on the page, and no further than the page needs. If
-//! hardly any group is wanted, a page may end before it is full: the next one goes on from there.
+//! The log is read from the end that comes first on the page, and no further than the page needs.
+//! If hardly any group is wanted, a page may end before it is full: the next one goes on from
+//! there.
 
 use bytes::Bytes;
 use futures_util::future::join_all;

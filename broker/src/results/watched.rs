@@ -147,8 +147,8 @@ impl Watched {
         !state.places.is_empty() && state.contents.complete_after <= after_ms
     }
 
-    /// Reads what is new, then passes on the contents. They go back to `after_ms` unless that is too
-    /// much, and take about `bytes_max` bytes at most.
+    /// Reads what is new, then passes on the contents. They go back to `after_ms` unless that is
+    /// too much, and take about `bytes_max` bytes at most.
     pub(super) async fn read<T>(
         &self,
         cluster: &dyn JobCluster,

@@ -175,7 +175,8 @@ impl<'a> ClientFirst<'a> {
     }
 }
 
-/// Splits off a GS2 header (RFC 5801). Returns the user that the client wants to act as, and the rest.
+/// Splits off a GS2 header (RFC 5801). Returns the user that the client wants to act as, and the
+/// rest.
 pub(super) fn split_header(message: &str) -> Option<(Option<String>, &str)> {
     let rest = message.strip_prefix(['n', 'y'])?.strip_prefix(',')?;
     match rest.split_once(',')? {

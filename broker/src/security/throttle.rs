@@ -1,7 +1,7 @@
 //! Counts what clients use, and says for how long those must pause that are over their quota.
 //!
-//! Kafka averages over the last `quota.window.num` samples. A bucket that drains at the quota's rate
-//! and holds as much as that window allows the same in the long run and at once, and needs two
+//! Kafka averages over the last `quota.window.num` samples. A bucket that drains at the quota's
+//! rate and holds as much as that window allows the same in the long run and at once, and needs two
 //! numbers for each client.
 
 use std::collections::HashMap;

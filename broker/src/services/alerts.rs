@@ -34,8 +34,8 @@ impl Broker {
         }
     }
 
-    /// Creates the notifier's topic once there is an alert topic. The controller's broker does that,
-    /// in a task of its own.
+    /// Creates the notifier's topic once there is an alert topic. The controller's broker does
+    /// that, in a task of its own.
     pub(super) fn notify_of_alerts(self: &Arc<Self>) {
         let node = &self.node;
         let is_needed = node.controller.is_active()

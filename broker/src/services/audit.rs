@@ -1,7 +1,7 @@
 //! Writes this broker's audit events to the topic `__audit`.
 //!
-//! The topic is internal, so no client can write to it or delete from it. An append whose outcome is
-//! not known is repeated, so an event may be there twice.
+//! The topic is internal, so no client can write to it or delete from it. An append whose outcome
+//! is not known is repeated, so an event may be there twice.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -252,8 +252,8 @@ impl Broker {
     }
 }
 
-/// The times of old records that groups have to read next. Without it, groups that stand still would
-/// make the disk read the same places again and again.
+/// The times of old records that groups have to read next. Without it, groups that stand still
+/// would make the disk read the same places again and again.
 #[derive(Debug, Default)]
 pub struct RecordTimes(Mutex<HashMap<(PartitionKey, i64), i64>>);
 

@@ -1,7 +1,8 @@
 //! The lag of consumer groups over the last hours, and a list of all groups by how late they are.
 //!
-//! Each broker watches the groups that it coordinates. It looks every few seconds, and less often if
-//! there are so many groups that looking takes long. What a broker has seen is lost when it stops.
+//! Each broker watches the groups that it coordinates. It looks every few seconds, and less often
+//! if there are so many groups that looking takes long. What a broker has seen is lost when it
+//! stops.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -32,8 +33,8 @@ pub struct GroupLine {
     pub name: String,
     pub state: String,
     pub members: usize,
-    /// Records that the group has not read; `None` if it has committed nothing, or if the leaders of
-    /// all its partitions are silent.
+    /// Records that the group has not read; `None` if it has committed nothing, or if the leaders
+    /// of all its partitions are silent.
     pub lag: Option<i64>,
     /// The age of the oldest of these records.
     pub behind_ms: Option<i64>,

@@ -1,8 +1,8 @@
 //! The newest records of a topic that contain some text, for somebody who watches them come.
 //!
-//! The topic is searched backwards from its end, a part of it each time somebody asks. What has come
-//! meanwhile is searched first. So a search for a rare text reaches further back the longer it is
-//! watched, and no question takes long. A search that nobody asks for is forgotten.
+//! The topic is searched backwards from its end, a part of it each time somebody asks. What has
+//! come meanwhile is searched first. So a search for a rare text reaches further back the longer it
+//! is watched, and no question takes long. A search that nobody asks for is forgotten.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;

@@ -54,8 +54,8 @@ async fn connect(config: Arc<ClientConfig>, name: &str, stream: TcpStream) -> io
 }
 
 fn provider() -> CryptoProvider {
-    // The other provider, aws-lc-rs, knows key exchanges that withstand quantum computers, and takes
-    // several times as long to build.
+    // The other provider, aws-lc-rs, knows key exchanges that withstand quantum computers, and
+    // takes several times as long to build.
     #[expect(deprecated)]
     ring::default_provider()
 }
@@ -101,7 +101,8 @@ fn server_config(config: &TlsConfig) -> Result<ServerConfig, String> {
         .with_single_cert(chain, key)
         .map_err(unfit)?;
     if config.client_auth != ClientAuth::None {
-        // A client that resumes a session shows no certificate, so an expired one would go on working.
+        // A client that resumes a session shows no certificate, so an expired one would go on
+        // working.
         built.session_storage = Arc::new(tokio_rustls::rustls::server::NoServerSessionStorage {});
         built.send_tls13_tickets = 0;
     }

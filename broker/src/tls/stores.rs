@@ -1,7 +1,7 @@
 //! Reads key stores and trust stores: PEM (KIP-651) and PKCS12.
 //!
-//! The content tells the format. Since Java 9, `keytool` writes PKCS12 even into files called `.jks`,
-//! so most settings that say JKS work as they are.
+//! The content tells the format. Since Java 9, `keytool` writes PKCS12 even into files called
+//! `.jks`, so most settings that say JKS work as they are.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;

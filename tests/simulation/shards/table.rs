@@ -9,8 +9,8 @@ const TICKS_A_ROUND: usize = 50;
 const COMPACTION_STEPS: usize = 60;
 
 impl World {
-    /// In each round one broker is cut off, and one does not compact. The first one comes back slowly,
-    /// while leadership moves.
+    /// In each round one broker is cut off, and one does not compact. The first one comes back
+    /// slowly, while leadership moves.
     pub fn compact_while_replicas_are_away(&mut self) {
         let nodes = self.nodes.len();
         for _ in 0..ROUNDS {

@@ -89,8 +89,8 @@ pub fn alertmanager(message: &Message, now_ms: i64) -> Vec<Value> {
     requests.collect()
 }
 
-/// Alertmanager takes letters, digits and underscores only, and refuses all alerts of a request that
-/// has anything else.
+/// Alertmanager takes letters, digits and underscores only, and refuses all alerts of a request
+/// that has anything else.
 fn label_name(name: &str) -> String {
     let is_taken = |letter: char| letter.is_ascii_alphanumeric() || letter == '_';
     let name = name.replace(|letter| !is_taken(letter), "_");

@@ -41,7 +41,7 @@ pub(super) enum Stage {
     In,
 }
 
-/// What [`Log::swap_in`] has come to.
+/// The outcome of [`Log::swap_in`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Swap {
     /// Call [`CleanedSegment::sync`], and then [`Log::swap_in`] once more.
