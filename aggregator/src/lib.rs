@@ -17,6 +17,7 @@ pub mod merge;
 pub mod partial;
 pub mod plan;
 pub mod remedy;
+pub mod schema;
 pub mod snapshot;
 pub mod value;
 pub mod watermark;

@@ -1,0 +1,61 @@
+//! Parses the schemas that a registry holds. The registry compares them, and jobs read records with
+//! them.
+
+pub mod avro;
+pub mod protobuf;
+mod well_known;
+
+/// The languages of schemas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum SchemaType {
+    Avro,
+    Protobuf,
+    Json,
+}
+
+impl SchemaType {
+    /// The value of `schemaType` in the registry's API.
+    pub fn name(self) -> &'static str {
+        match self {
+            SchemaType::Avro => "AVRO",
+            SchemaType::Protobuf => "PROTOBUF",
+            SchemaType::Json => "JSON",
+        }
+    }
+
+    pub fn from_name(name: &str) -> Option<SchemaType> {
+        let all = [SchemaType::Avro, SchemaType::Protobuf, SchemaType::Json];
+        all.into_iter().find(|known| known.name() == name)
+    }
+}
+
+/// A schema with everything that is needed to parse it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SchemaText {
+    pub schema_type: SchemaType,
+    pub text: String,
+    /// All schemas that this one needs, directly or not. Each stands after those that it needs.
+    pub references: Vec<Reference>,
+}
+
+/// A schema to which another one refers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Reference {
+    /// The name of a type in Avro, and the imported path in Protobuf.
+    pub name: String,
+    pub text: String,
+}
+
+/// Why a text is no valid schema.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct SchemaError(pub String);
+
+impl SchemaError {
+    fn within(self, place: &str) -> SchemaError {
+        SchemaError(format!("{place}: {self}"))
+    }
+}
+
+#[cfg(test)]
+mod tests;

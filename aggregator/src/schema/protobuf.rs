@@ -1,0 +1,125 @@
+//! Protobuf schemas, as `.proto` text or as a `FileDescriptorProto` in base64. Clients send both.
+//!
+//! The imports that Confluent's registry knows by itself need no reference. Custom options are not
+//! resolved: they mean nothing to a reader, and a registry takes them without their definitions.
+
+use std::collections::HashSet;
+use std::panic::catch_unwind;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use prost_reflect::prost::Message;
+use prost_reflect::prost_types::{
+    DescriptorProto, EnumDescriptorProto, FileDescriptorProto, UninterpretedOption,
+};
+use prost_reflect::{DescriptorPool, FileDescriptor};
+
+use super::{Reference, SchemaError, well_known};
+
+/// The name of the schema's own file, as in Confluent's registry.
+const FILE_NAME: &str = "default";
+
+/// Parses a schema and resolves its types. Each of the `references` must stand after those that it
+/// imports, and may come twice.
+pub fn parse(text: &str, references: &[Reference]) -> Result<FileDescriptor, SchemaError> {
+    without_panic(|| {
+        // This is a copy, with the files of `google/protobuf`.
+        let mut pool = DescriptorPool::global();
+        for Reference { name, text } in references {
+            add(&mut pool, name, text).map_err(|error| error.within(name))?;
+        }
+        let taken: HashSet<_> = references.iter().map(|each| &each.name).collect();
+        let mut name = FILE_NAME.to_owned();
+        while taken.contains(&name) {
+            name.push('_');
+        }
+        add(&mut pool, &name, text)
+    })
+}
+
+/// Parses one file without looking at its imports. Names of types and options stay as written.
+pub fn parse_unresolved(text: &str) -> Result<FileDescriptorProto, SchemaError> {
+    // Every statement of a text has a character that base64 lacks.
+    if let Ok(bytes) = BASE64_STANDARD.decode(text.trim()) {
+        return FileDescriptorProto::decode(bytes.as_slice())
+            .map_err(|error| SchemaError(error.to_string()));
+    }
+    without_panic(|| {
+        protox_parse::parse(FILE_NAME, text).map_err(|error| {
+            let before = text
+                .bytes()
+                .take(error.span().map_or(text.len(), |span| span.start));
+            let line = before.filter(|byte| *byte == b'\n').count() + 1;
+            SchemaError(format!("line {line}: {error}"))
+        })
+    })
+}
+
+/// The libraries are made for a developer's own files. Here a client must not end the broker.
+fn without_panic<T>(
+    parse: impl FnOnce() -> Result<T, SchemaError> + std::panic::UnwindSafe,
+) -> Result<T, SchemaError> {
+    catch_unwind(parse).unwrap_or_else(|_| Err(SchemaError("the schema is malformed".into())))
+}
+
+/// Recurses only into well-known files.
+fn add(pool: &mut DescriptorPool, name: &str, text: &str) -> Result<FileDescriptor, SchemaError> {
+    if let Some(known) = pool.get_file_by_name(name) {
+        return Ok(known);
+    }
+    let mut file = parse_unresolved(text)?;
+    file.name = Some(name.to_owned());
+    file.source_code_info = None;
+    drop_custom_options(&mut file);
+    for import in &file.dependency {
+        if pool.get_file_by_name(import).is_none() {
+            let missing = || SchemaError(format!("the import {import} has no reference"));
+            let text = well_known::text(import).filter(|_| import != name);
+            add(pool, import, &text.ok_or_else(missing)?)?;
+        }
+    }
+    pool.add_file_descriptor_proto(file)
+        .map_err(|error| SchemaError(error.to_string()))?;
+    pool.get_file_by_name(name)
+        .ok_or_else(|| SchemaError("the schema is malformed".into()))
+}
+
+/// Each part of a file has its own type of options, and they share no trait.
+macro_rules! keep_standard {
+    ($parts:expr) => {
+        for part in $parts {
+            if let Some(options) = &mut part.options {
+                options.uninterpreted_option.retain(is_standard);
+            }
+        }
+    };
+}
+
+fn is_standard(option: &UninterpretedOption) -> bool {
+    matches!(option.name.as_slice(), [name] if !name.is_extension)
+        && option.aggregate_value.is_none()
+}
+
+fn drop_custom_options(file: &mut FileDescriptorProto) {
+    keep_standard!([&mut *file]);
+    keep_standard!(&mut file.extension);
+    keep_standard!(&mut file.service);
+    keep_standard!(file.service.iter_mut().flat_map(|each| &mut each.method));
+    drop_custom_options_of_types(&mut file.message_type, &mut file.enum_type);
+}
+
+/// Both parsers bound the nesting of messages.
+fn drop_custom_options_of_types(
+    messages: &mut [DescriptorProto],
+    enums: &mut [EnumDescriptorProto],
+) {
+    keep_standard!(enums.iter_mut());
+    keep_standard!(enums.iter_mut().flat_map(|each| &mut each.value));
+    keep_standard!(messages.iter_mut());
+    for message in messages {
+        keep_standard!(message.field.iter_mut().chain(&mut message.extension));
+        keep_standard!(&mut message.oneof_decl);
+        keep_standard!(&mut message.extension_range);
+        drop_custom_options_of_types(&mut message.nested_type, &mut message.enum_type);
+    }
+}
