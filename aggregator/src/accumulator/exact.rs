@@ -4,6 +4,9 @@
 //! (every finite double has one). So the total depends neither on the order of the additions nor on
 //! how they were split up. The common case is one checked addition of 128-bit integers; past 128
 //! bits the mantissa becomes a big integer. Scales are bounded by [`SCALE_MAX`], and so is memory.
+//!
+//! A sum of doubles alone stays a binary fraction, so that an addition is a shift and needs no
+//! powers of five. The expansion is made when the sum is encoded, or meets a decimal.
 
 use num_bigint::{BigInt, BigUint, Sign};
 
@@ -14,7 +17,7 @@ use crate::decimal::Decimal;
 pub const SCALE_MAX: u32 = 2200;
 
 /// `mantissa / 10^scale`.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Eq)]
 pub struct ExactSum {
     scale: u32,
     mantissa: Mantissa,
@@ -25,6 +28,15 @@ enum Mantissa {
     Small(i128),
     /// Only for values that do not fit [`Mantissa::Small`], so that equal sums have equal bytes.
     Big(Box<BigInt>),
+    /// The mantissa is this times `5^scale`, so the sum is this over `2^scale`.
+    Binary(i128),
+    BigBinary(Box<BigInt>),
+}
+
+impl PartialEq for ExactSum {
+    fn eq(&self, other: &ExactSum) -> bool {
+        self.to_big() == other.to_big()
+    }
 }
 
 impl Default for ExactSum {
@@ -61,37 +73,72 @@ impl ExactSum {
     }
 
     /// Adds a finite double exactly. The caller must keep track of infinities and NaN itself.
+    #[inline]
     pub fn add_double(&mut self, value: f64) {
-        if value != 0.0 {
-            self.add_slowly(&ExactSum::from_double(value));
+        match odd_and_exponent(value) {
+            (odd, exponent @ ..=0) => self.add_binary(odd.into(), exponent.unsigned_abs()),
+            _ => self.merge(&ExactSum::from_double(value)),
         }
+    }
+
+    /// Adds `numerator / 2^scale`.
+    #[inline]
+    fn add_binary(&mut self, numerator: i128, scale: u32) {
+        if let Mantissa::Binary(total) = &mut self.mantissa
+            && let Some(shift) = self.scale.checked_sub(scale)
+            && let Some(sum) = shifted(numerator, shift).and_then(|more| total.checked_add(more))
+        {
+            *total = sum;
+            return;
+        }
+        self.add_binary_slowly(numerator, scale);
+    }
+
+    #[inline(never)]
+    fn add_binary_slowly(&mut self, numerator: i128, scale: u32) {
+        let common = self.scale.max(scale);
+        let (own_shift, shift) = (common - self.scale, common - scale);
+        match (&mut self.mantissa, self.scale) {
+            (&mut Mantissa::Binary(total), _) | (&mut Mantissa::Small(total), 0) => {
+                let both = shifted(total, own_shift).zip(shifted(numerator, shift));
+                self.mantissa = match both.and_then(|(total, more)| total.checked_add(more)) {
+                    Some(sum) => Mantissa::Binary(sum),
+                    None => {
+                        let total = BigInt::from(total) << own_shift;
+                        Mantissa::BigBinary(Box::new(total + (BigInt::from(numerator) << shift)))
+                    }
+                };
+            }
+            (Mantissa::BigBinary(total), _) => {
+                if own_shift > 0 {
+                    **total <<= own_shift;
+                }
+                match shifted(numerator, shift) {
+                    Some(more) => **total += more,
+                    None => **total += BigInt::from(numerator) << shift,
+                }
+            }
+            _ => self.add_slowly(&ExactSum {
+                scale,
+                mantissa: Mantissa::Binary(numerator),
+            }),
+        }
+        self.scale = common;
     }
 
     /// The exact value of a finite double.
     pub fn from_double(value: f64) -> ExactSum {
-        debug_assert!(value.is_finite(), "{value} has no exact value");
-        if value == 0.0 || !value.is_finite() {
-            return ExactSum::ZERO;
-        }
-        let bits = value.to_bits();
-        let exponent_bits = ((bits >> 52) & 0x7ff) as i32;
-        let fraction = (bits & ((1 << 52) - 1)) as i64;
-        let (mut integer, mut exponent) = match exponent_bits {
-            0 => (fraction, -1074),
-            _ => (fraction | (1 << 52), exponent_bits - 1075),
-        };
-        let zeros = integer.trailing_zeros();
-        integer >>= zeros;
-        exponent += zeros as i32;
-        if value < 0.0 {
-            integer = -integer;
-        }
-        // 2^-n = 5^n / 10^n
-        if exponent >= 0 {
-            ExactSum::from_big(BigInt::from(integer) << exponent as u32, 0)
-        } else {
-            let scale = exponent.unsigned_abs();
-            ExactSum::from_big(BigInt::from(integer) * BigInt::from(5u8).pow(scale), scale)
+        let (odd, exponent) = odd_and_exponent(value);
+        let (shift, scale) = (
+            exponent.max(0).unsigned_abs(),
+            exponent.min(0).unsigned_abs(),
+        );
+        match shifted(odd.into(), shift) {
+            Some(numerator) => ExactSum {
+                scale,
+                mantissa: Mantissa::Binary(numerator),
+            },
+            None => ExactSum::from_big(BigInt::from(odd) << shift, 0),
         }
     }
 
@@ -106,6 +153,14 @@ impl ExactSum {
                 mantissa: Mantissa::Small(square),
             };
         }
+        if let Mantissa::Binary(numerator) = self.mantissa
+            && let Some(square) = numerator.checked_mul(numerator)
+        {
+            return ExactSum {
+                scale,
+                mantissa: Mantissa::Binary(square),
+            };
+        }
         let mantissa = self.big();
         ExactSum::from_big(&mantissa * &mantissa, scale)
     }
@@ -113,7 +168,9 @@ impl ExactSum {
     pub fn merge(&mut self, other: &ExactSum) {
         match other.mantissa {
             Mantissa::Small(mantissa) => self.add_decimal(mantissa, other.scale),
-            Mantissa::Big(_) => self.add_slowly(other),
+            Mantissa::Binary(numerator) => self.add_binary(numerator, other.scale),
+            _ if self.scale == 0 && self.mantissa == Mantissa::Small(0) => *self = other.clone(),
+            _ => self.add_slowly(other),
         }
     }
 
@@ -146,7 +203,7 @@ impl ExactSum {
             Mantissa::Small(mantissa) => {
                 mantissa.checked_mul(10i128.checked_pow(scale - self.scale)?)
             }
-            Mantissa::Big(_) => None,
+            _ => None,
         }
     }
 
@@ -155,7 +212,7 @@ impl ExactSum {
         if scale == self.scale {
             mantissa
         } else {
-            mantissa * BigInt::from(10u8).pow(scale - self.scale)
+            (mantissa * power_of_five(scale - self.scale)) << (scale - self.scale)
         }
     }
 
@@ -163,14 +220,16 @@ impl ExactSum {
         match &self.mantissa {
             Mantissa::Small(mantissa) => BigInt::from(*mantissa),
             Mantissa::Big(mantissa) => (**mantissa).clone(),
+            Mantissa::Binary(numerator) => power_of_five(self.scale) * *numerator,
+            Mantissa::BigBinary(numerator) => power_of_five(self.scale) * &**numerator,
         }
     }
 
-    /// The mantissa and the scale, if 128 bits hold the mantissa.
+    /// The mantissa and the scale, if 128 bits hold the mantissa and it is no binary fraction.
     pub fn to_small(&self) -> Option<(i128, u32)> {
         match self.mantissa {
             Mantissa::Small(mantissa) => Some((mantissa, self.scale)),
-            Mantissa::Big(_) => None,
+            _ => None,
         }
     }
 
@@ -181,14 +240,16 @@ impl ExactSum {
 
     fn is_negative(&self) -> bool {
         match &self.mantissa {
-            Mantissa::Small(mantissa) => *mantissa < 0,
-            Mantissa::Big(mantissa) => mantissa.sign() == Sign::Minus,
+            Mantissa::Small(mantissa) | Mantissa::Binary(mantissa) => *mantissa < 0,
+            Mantissa::Big(mantissa) | Mantissa::BigBinary(mantissa) => {
+                mantissa.sign() == Sign::Minus
+            }
         }
     }
 
     /// The sum divided by `count`, rounded once to the nearest double (ties to even).
     pub fn divided_by(&self, count: u64) -> f64 {
-        let denominator = BigUint::from(10u8).pow(self.scale) * count;
+        let denominator = (power_of_five(self.scale).magnitude() << self.scale) * count;
         let quotient = nearest_double(self.big().magnitude(), &denominator);
         if self.is_negative() {
             -quotient
@@ -205,8 +266,10 @@ impl ExactSum {
     /// Bytes on the heap.
     pub fn heap_bytes(&self) -> usize {
         match &self.mantissa {
-            Mantissa::Small(_) => 0,
-            Mantissa::Big(mantissa) => size_of::<BigInt>() + mantissa.bits() as usize / 8 + 8,
+            Mantissa::Small(_) | Mantissa::Binary(_) => 0,
+            Mantissa::Big(mantissa) | Mantissa::BigBinary(mantissa) => {
+                size_of::<BigInt>() + mantissa.bits() as usize / 8 + 8
+            }
         }
     }
 
@@ -220,6 +283,9 @@ impl ExactSum {
             Mantissa::Big(mantissa) => {
                 put_unsigned(out, u64::from(self.scale) * 2 + 1);
                 put_bytes(out, &mantissa.to_signed_bytes_le());
+            }
+            Mantissa::Binary(_) | Mantissa::BigBinary(_) => {
+                ExactSum::from_big(self.big(), self.scale).encode(out)
             }
         }
     }
@@ -251,6 +317,43 @@ impl From<Decimal> for ExactSum {
             mantissa: Mantissa::Small(value.mantissa()),
         }
     }
+}
+
+/// A finite double as an odd number times a power of two. Zero is `(0, 0)`.
+#[inline]
+fn odd_and_exponent(value: f64) -> (i64, i32) {
+    debug_assert!(value.is_finite(), "{value} has no exact value");
+    if value == 0.0 {
+        return (0, 0);
+    }
+    let bits = value.to_bits();
+    let fraction = (bits & ((1 << 52) - 1)) as i64;
+    let (integer, exponent) = match ((bits >> 52) & 0x7ff) as i32 {
+        0 => (fraction, -1074),
+        biased => (fraction | (1 << 52), biased - 1075),
+    };
+    let zeros = integer.trailing_zeros();
+    let odd = integer >> zeros;
+    (
+        if value < 0.0 { -odd } else { odd },
+        exponent + zeros as i32,
+    )
+}
+
+/// `number * 2^shift`, if 128 bits hold it.
+#[inline]
+fn shifted(number: i128, shift: u32) -> Option<i128> {
+    match number.checked_shl(shift) {
+        Some(product) => (product >> shift == number).then_some(product),
+        None => (number == 0).then_some(0),
+    }
+}
+
+fn power_of_five(exponent: u32) -> BigInt {
+    /// The greatest power of five that 128 bits hold.
+    const STEP: u32 = 55;
+    let rest = BigInt::from(5u128.pow(exponent % STEP));
+    (0..exponent / STEP).fold(rest, |power, _| power * 5u128.pow(STEP))
 }
 
 /// The double nearest to the square root of `numerator / denominator`.
@@ -410,6 +513,32 @@ mod tests {
             let mut reader = Reader::new("sum", &bytes);
             prop_assert_eq!(ExactSum::decode(&mut reader).unwrap(), whole);
             prop_assert!(reader.is_empty());
+        }
+
+        #[test]
+        fn binary_sums_are_encoded_as_the_sums_of_the_expansions(
+            parts in proptest::collection::vec((-1e3..1e3f64, -4i32..4), 0..40),
+            spread in 0i32..40,
+        ) {
+            let (mut sum, mut squares) = (ExactSum::ZERO, ExactSum::ZERO);
+            let (mut plain_sum, mut plain_squares) = (ExactSum::ZERO, ExactSum::ZERO);
+            for (number, exponent) in parts {
+                let value = number * 2f64.powi(exponent * spread);
+                sum.add_double(value);
+                squares.merge(&ExactSum::from_double(value).squared());
+                let text = format!("{value:.400}");
+                let (whole, fraction) = text.trim_end_matches('0').split_once('.').unwrap();
+                let digits = format!("{whole}{fraction}").parse().unwrap();
+                let expansion = ExactSum::from_big(digits, fraction.len() as u32);
+                plain_sum.merge(&expansion);
+                plain_squares.merge(&expansion.squared());
+            }
+            for (fast, plain) in [(sum, plain_sum), (squares, plain_squares)] {
+                let (mut left, mut right) = (Vec::new(), Vec::new());
+                fast.encode(&mut left);
+                plain.encode(&mut right);
+                prop_assert_eq!(left, right);
+            }
         }
 
         #[test]

@@ -69,6 +69,11 @@ impl Extreme {
     #[inline]
     fn yields_to(&self, value: &Value<'_>, wins: Ordering) -> bool {
         let Some(current) = &self.0 else { return true };
+        if let (Value::Double(value), Value::Double(current)) = (value, current)
+            && let Some(order) = value.partial_cmp(current)
+        {
+            return order == wins;
+        }
         match value.total_cmp(current) {
             Ordering::Equal => is_double(value) && !is_double(current),
             other => other == wins,
