@@ -11,6 +11,7 @@
 //! - `from.topic`, `from.format`, `time` itself, `time.field`, `time.unit`, `where`, `group_by`,
 //!   `window`, `allowed_lateness`, `empty`, `forget_after`, `key`, `aggregate`, `having`: need a
 //!   fresh job, because the existing state would mean something else.
+//! - `format`: needs a fresh job, because consumers expect one format in a topic.
 //! - `from.start`: needs a fresh job, because a running one already has its position.
 //! - `topic`: refused, because it names another derived topic.
 //! - `partitions`, downwards: refused, because Kafka's topics do not shrink.
@@ -68,6 +69,7 @@ pub fn check_change(old: &Plan, new: &Plan) -> Change {
         for part in [
             "from.topic",
             "from.format",
+            "format",
             "time",
             "where",
             "group_by",

@@ -150,4 +150,6 @@ pub enum Reading {
     /// The record cannot be read. There are only a few different reasons, and each is counted
     /// separately.
     Bad { reason: Cow<'static, str> },
+    /// The record is to be read again once the runtime has asked the registry for this schema.
+    NeedsSchema { id: i32 },
 }

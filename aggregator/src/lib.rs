@@ -10,6 +10,7 @@ pub mod decimal;
 pub mod declaration;
 pub mod decode;
 pub mod diagnostic;
+pub mod encode;
 pub mod expression;
 pub mod job;
 pub mod levels;

@@ -44,6 +44,21 @@ fn of_record(reason: &str) -> Option<&'static str> {
         | "the value is nested too deep" => {
             "check what the sender writes: each value must be a JSON object"
         }
+        "the value is not JSON, and seems to begin with a schema id" => {
+            "set from.format to avro, protobuf or json_schema; the job then has to begin anew, so \
+             delete the topic before you apply the declaration"
+        }
+        "the value does not begin with a schema id" => {
+            "let the sender use a serializer of the schema registry, or change from.format"
+        }
+        "the registry has no schema with the value's id" | "the value does not fit its schema" => {
+            "check that the sender and the broker use the same registry: the built-in one, or that \
+             of streamgauge.schema.registry.url"
+        }
+        "the value's schema cannot be parsed" => "the broker's log names the schema and the reason",
+        _ if reason.starts_with("CSV: ") || reason.starts_with("the value ") => {
+            "compare an example with from.format"
+        }
         "other reasons" => "see the dead-letter topic, if the declaration has one",
         _ => return None,
     })

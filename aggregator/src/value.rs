@@ -2,8 +2,8 @@
 //!
 //! Numbers are one SQL type, exact `NUMERIC`: [`Value::Int`] is the fast form of a whole number and
 //! equals the [`Value::Decimal`] of the same value. JSON makes no difference between `1` and `1.0`,
-//! so neither do comparison, group keys and output. [`Value::Double`] comes only from
-//! `CAST(… AS DOUBLE)`.
+//! so neither do comparison, group keys and output. [`Value::Double`] comes only from binary formats
+//! and from `CAST(… AS DOUBLE)`.
 //!
 //! The canonical encoding is one tag byte and a payload (integers little-endian). Equal values have
 //! equal bytes, so that encoded group keys can be hashed and compared as bytes:
@@ -134,6 +134,17 @@ impl<'a> Value<'a> {
                 Some(compare_number_with_double(left.as_decimal()?, *right))
             }
             (left, right) => Some(left.as_decimal()?.cmp(&right.as_decimal()?)),
+        }
+    }
+
+    /// The comparison in expressions. A decimal that meets a double becomes the nearest double
+    /// first, as in Flink: otherwise no double would ever equal `19.99`.
+    #[inline]
+    pub fn compare_as_written(&self, other: &Value<'_>) -> Option<Ordering> {
+        match (self, other) {
+            (Value::Double(left), right) => Some(compare_doubles(*left, right.to_f64()?)),
+            (left, Value::Double(right)) => Some(compare_doubles(left.to_f64()?, *right)),
+            _ => self.compare(other),
         }
     }
 

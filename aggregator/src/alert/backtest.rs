@@ -1,5 +1,6 @@
 //! Runs rules over past results, to see which alerts there would have been.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use super::judge::{Judge, Said};
@@ -30,7 +31,7 @@ pub fn backtest<'r>(
     let Some(rules) = &plan.rules else {
         return Vec::new();
     };
-    let mut groups: BTreeMap<Vec<u8>, BTreeMap<Window, Option<&str>>> = BTreeMap::new();
+    let mut groups: BTreeMap<Vec<u8>, BTreeMap<Window, Option<Cow<'_, str>>>> = BTreeMap::new();
     let mut end_ms = until_ms;
     for result in results {
         let pane = rules.windows.pane_at(result.timestamp);
@@ -41,7 +42,7 @@ pub fn backtest<'r>(
         end_ms = end_ms.max(pane.span.end());
         let json = result
             .value
-            .and_then(|value| std::str::from_utf8(value).ok());
+            .and_then(|value| plan.decoder.to_json(value).ok());
         groups.entry(group).or_default().insert(pane.span, json);
     }
     let mut said = Vec::new();
@@ -57,7 +58,14 @@ pub fn backtest<'r>(
             let result = results.remove(&window).flatten();
             let next = results.first_key_value();
             let silent_to_ms = next.map_or(end_ms, |(next, _)| next.start());
-            judge.judge(rules, &group, window, result, silent_to_ms, &mut said);
+            judge.judge(
+                rules,
+                &group,
+                window,
+                result.as_deref(),
+                silent_to_ms,
+                &mut said,
+            );
         }
     }
     said.sort_by(|left, right| (left.window, &left.key).cmp(&(right.window, &right.key)));

@@ -60,7 +60,7 @@ enum Judgement {
 }
 
 impl<J: Job> Combiner<J> {
-    /// Folds the records of a batch. Returns false if the combiner was full before the end.
+    /// Folds the records of a batch. Returns false if the combiner had to stop before the end.
     pub(super) fn add_records(
         &mut self,
         source_partition: i32,
@@ -101,6 +101,7 @@ impl<J: Job> Combiner<J> {
         let mut group = Vec::new();
         let mut scratch = J::next_scratch(std::mem::take(&mut self.scratch));
         let mut outcome = Ok(true);
+        self.missing_schema = None;
         for record in records.iter() {
             let record = match record {
                 Ok(record) => record,
@@ -118,6 +119,10 @@ impl<J: Job> Combiner<J> {
             }
             group.clear();
             self.add_record(&mut fold, &record, &mut scratch, &mut group);
+            if self.missing_schema.is_some() {
+                outcome = Ok(false);
+                break;
+            }
             fold.next_offset = record.offset + 1;
         }
         self.scratch = J::next_scratch(scratch);
@@ -151,6 +156,11 @@ impl<J: Job> Combiner<J> {
         let (event_time, wanted) = match reading {
             Reading::Row { event_time } => (event_time, true),
             Reading::Filtered { event_time } => (event_time, false),
+            Reading::NeedsSchema { id } => {
+                self.counters.records_in -= 1;
+                self.missing_schema = Some(id);
+                return;
+            }
             Reading::Bad { reason } => {
                 let partition = self.partition_of_source(fold);
                 return self.add_dead_letter(fold, record, partition, reason);
@@ -366,8 +376,12 @@ impl<J: Job> Combiner<J> {
 
     /// The internal partition for records without a group.
     fn partition_of_source(&self, fold: &Fold<J>) -> i32 {
-        fold.source_partition
-            .rem_euclid(self.config.internal_partition_count)
+        self.dead_letter_partition(fold.source_partition)
+    }
+
+    /// The internal partition that gets the unreadable records of a source partition.
+    pub fn dead_letter_partition(&self, source_partition: i32) -> i32 {
+        source_partition.rem_euclid(self.config.internal_partition_count)
     }
 
     fn add_dead_letter(

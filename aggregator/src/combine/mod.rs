@@ -128,7 +128,8 @@ pub struct SourceCover {
 pub struct Added {
     /// The source partition's next offset.
     pub next_offset: i64,
-    /// False if the combiner is full: flush it, then pass the same batch again.
+    /// False if the combiner has stopped. Fetch its [`Combiner::missing_schema`] if it has one, and
+    /// flush it otherwise. Then pass the same batch again.
     pub complete: bool,
 }
 
@@ -232,6 +233,7 @@ pub struct Combiner<J: Job> {
     internal_watermark_max: i64,
     /// See [`Combiner::want_report`].
     wanted_report: i64,
+    missing_schema: Option<i32>,
     counters: CombinerCounters,
 }
 
@@ -298,6 +300,7 @@ impl<J: Job> Combiner<J> {
             watermark: WATERMARK_MIN,
             internal_watermark_max: WATERMARK_MIN,
             wanted_report: WATERMARK_MIN,
+            missing_schema: None,
             counters: CombinerCounters::default(),
         }
     }
@@ -466,6 +469,11 @@ impl<J: Job> Combiner<J> {
             next_offset: source.next_offset,
             complete,
         })
+    }
+
+    /// The id of the schema for want of which the last batch was not completed.
+    pub fn missing_schema(&self) -> Option<i32> {
+        self.missing_schema
     }
 
     /// Skips offsets that hold no records for this job.

@@ -18,6 +18,7 @@
 //! including the doc comments.
 
 mod dashboard;
+mod format;
 mod read;
 mod rule;
 mod sql;
@@ -34,6 +35,7 @@ use crate::job::Emission;
 pub use dashboard::{CHARTS_MAX, ChartSize, Dashboard, DashboardChart};
 pub use rule::{Anomaly, Direction, NoData, RULES_MAX, Rule};
 
+pub use format::{Csv, CsvType, Format, Plain, ResultFormat};
 pub use text::Text;
 pub use window::{Window, WindowKind};
 
@@ -60,6 +62,9 @@ pub struct Declaration {
     /// Partitions of the derived topic. Default: the broker's num.partitions.
     #[schemars(range(min = 1))]
     pub partitions: Option<i32>,
+    /// The format of the results' values: json (default), or avro with a schema in the registry.
+    #[schemars(default)]
+    pub format: ResultFormat,
     /// The source topic.
     pub from: Source,
     /// Event time: `record` for the Kafka record timestamp, `append` for the time at which the
@@ -144,13 +149,6 @@ pub struct Source {
     /// Where to begin: earliest (default, as Kafka Streams does) or latest.
     #[schemars(default)]
     pub start: Start,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, JsonSchema)]
-#[schemars(rename_all = "lowercase")]
-pub enum Format {
-    #[default]
-    Json,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, JsonSchema)]

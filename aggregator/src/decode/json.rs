@@ -478,3 +478,29 @@ fn each_piece<'a>(raw: &'a str, mut take: impl FnMut(Piece<'a>)) -> Result<(), u
 fn hex_unit(letters: &mut std::str::Chars<'_>) -> Option<u32> {
     (0..4).try_fold(0, |unit, _| Some(unit << 4 | letters.next()?.to_digit(16)?))
 }
+
+/// The texts of the members of an object, each with its name as written, or those of the elements
+/// of an array. `text` must be valid JSON.
+pub(crate) fn children(text: &str) -> Option<Vec<(&str, &str)>> {
+    let mut scanner = Scanner::new(text, &[], &mut []);
+    let mut children = Vec::new();
+    while let Some(b'{' | b'[' | b',') = scanner.peek() {
+        scanner.at += 1;
+        scanner.skip_space();
+        if let Some(b'}' | b']') = scanner.peek() {
+            break;
+        }
+        let mut name = "";
+        if text.starts_with('{') {
+            name = scanner.string().ok()?.raw;
+            scanner.skip_space();
+            scanner.at += 1;
+            scanner.skip_space();
+        }
+        let start = scanner.at;
+        scanner.value(None, 0).ok()?;
+        children.push((name, text.get(start..scanner.at)?));
+        scanner.skip_space();
+    }
+    Some(children)
+}

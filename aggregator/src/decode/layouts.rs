@@ -326,7 +326,9 @@ fn constant_fields(
             Field::Value(Value::Null) => Field::Value(Value::Null),
             Field::Object => Field::Object,
             Field::NoContainer(kind) => Field::NoContainer(kind),
-            Field::Value(_) | Field::Array | Field::NumberOutOfRange(_) => return None,
+            Field::Value(_) | Field::Array | Field::NumberOutOfRange(_) | Field::Instant(_) => {
+                return None;
+            }
         };
         Some((slot, field))
     });

@@ -1,4 +1,5 @@
-//! Decodes a record's JSON value into the few fields that a plan reads, in one validating pass.
+//! Decodes a record's value into the few fields that a plan reads, in one pass. [`Decoder`] chooses
+//! the reader of the declared format. The rules here are those of JSON, which the others follow.
 //!
 //! The whole value must be JSON (RFC 8259, UTF-8, an object at the top). The decoder picks out the
 //! fields of the plan's [`Projection`] and skips everything else. Rules:
@@ -8,13 +9,31 @@
 //!   something other than an array, is an error when it is used;
 //! - numbers are exact; a number that needs more than 38 digits is an error when it is used.
 
+pub(crate) mod avro;
+mod binary;
+mod csv;
+mod decoder;
 mod json;
 mod layouts;
+mod protobuf;
+mod schemas;
 
 use std::borrow::Cow;
 
+use crate::decimal::{Decimal, DecimalError};
+use crate::plan::timestamp_text;
 use crate::value::Value;
 use layouts::{Layouts, Notes};
+
+pub use binary::split_schema_id;
+pub use decoder::Decoder;
+pub(crate) use json::children;
+pub use schemas::{Schemas, WriterSchema};
+
+/// The position of the whole value in a projection's tree.
+const ROOT: usize = 0;
+/// The name by which expressions read a value that has no named parts.
+const PLAIN_FIELD: &str = "value";
 
 /// The deepest nesting that is accepted in a record.
 pub const JSON_DEPTH_MAX: usize = 128;
@@ -64,8 +83,35 @@ pub enum Field<'a> {
     Array,
     /// The path leads through a value of this type, which has no members or elements.
     NoContainer(&'static str),
-    /// A number that needs more than 38 digits, as text.
+    /// A number that needs more than 38 digits, as text. Binary formats leave the text empty.
     NumberOutOfRange(&'a str),
+    /// A timestamp in milliseconds, in place of its text. Only a slot that nothing but the event
+    /// time reads has this: see [`Projection::note_time`].
+    Instant(i64),
+}
+
+impl<'a> Field<'a> {
+    /// `None` if the text is no number.
+    fn number(text: &'a str) -> Option<Field<'a>> {
+        if let Ok(whole) = text.parse() {
+            return Some(Field::Value(Value::Int(whole)));
+        }
+        match Decimal::parse(text.strip_prefix('+').unwrap_or(text)) {
+            Ok(decimal) => Some(Field::Value(Value::from_decimal(decimal))),
+            Err(DecimalError::OutOfRange) => Some(Field::NumberOutOfRange(text)),
+            Err(DecimalError::Malformed) => None,
+        }
+    }
+
+    /// `None` unless the field has a value.
+    fn write_json(&self, out: &mut String) -> Option<()> {
+        match self {
+            Field::Value(value) => value.write_json(out),
+            Field::Instant(time) => Value::String(timestamp_text(*time).into()).write_json(out),
+            _ => return None,
+        }
+        Some(())
+    }
 }
 
 /// A decoded record, with a slot for each path of the projection. It is reused from record to
@@ -81,7 +127,10 @@ pub struct Row<'a> {
     /// True for the columns of a result. A record with a value that cannot be computed is bad, but
     /// a result has no dead-letter topic.
     pub(crate) errors_are_null: bool,
+    /// The JSON of a result in Avro, for alert rules.
+    pub(crate) value_as_json: Option<String>,
     layouts: Layouts,
+    readers: decoder::Readers,
 }
 
 impl<'a> Row<'a> {
@@ -101,7 +150,9 @@ impl<'a> Row<'a> {
             record: RecordInput::default(),
             topic: self.topic,
             errors_are_null: self.errors_are_null,
+            value_as_json: None,
             layouts: self.layouts.after_clearing(),
+            readers: self.readers,
         }
     }
 
@@ -132,6 +183,20 @@ pub enum DecodeError {
     NotAnObject,
     #[error("the value is nested more than {JSON_DEPTH_MAX} deep")]
     TooDeep,
+    /// The only error that does not make the record bad: the schema must be fetched first.
+    #[error("schema {id} has not been fetched")]
+    NeedsSchema { id: i32 },
+    #[error("{}", self.kind())]
+    NoSchemaId,
+    #[error("{}", self.kind())]
+    UnknownSchema,
+    #[error("{}", self.kind())]
+    InvalidSchema,
+    #[error("{}", self.kind())]
+    NotOfSchema,
+    /// The value is not of the declared format, for this reason.
+    #[error("{0}")]
+    Unfit(&'static str),
 }
 
 impl DecodeError {
@@ -143,6 +208,12 @@ impl DecodeError {
             DecodeError::Malformed { .. } => "the value is not JSON",
             DecodeError::NotAnObject => "the value is JSON, but not an object",
             DecodeError::TooDeep => "the value is nested too deep",
+            DecodeError::NeedsSchema { .. } => "the schema has not been fetched",
+            DecodeError::NoSchemaId => "the value does not begin with a schema id",
+            DecodeError::UnknownSchema => "the registry has no schema with the value's id",
+            DecodeError::InvalidSchema => "the value's schema cannot be parsed",
+            DecodeError::NotOfSchema => "the value does not fit its schema",
+            DecodeError::Unfit(reason) => reason,
         }
     }
 }
@@ -162,9 +233,18 @@ struct Node {
     slot: Option<usize>,
     /// Slots strictly below this node.
     below: Vec<usize>,
+    /// True if the slot was asked for more than once.
+    is_shared: bool,
+    /// See [`Projection::note_time`].
+    is_only_time: bool,
 }
 
 impl Node {
+    fn member(&self, name: &str) -> Option<usize> {
+        let found = self.fields.iter().find(|(field, _)| **field == *name);
+        found.map(|(_, child)| *child)
+    }
+
     /// Sets what paths to and through this node find in a record that has a scalar here. `kind` is
     /// the scalar's type.
     fn store_scalar<'a>(&self, fields: &mut [Field<'a>], field: Field<'a>, kind: &'static str) {
@@ -226,6 +306,8 @@ impl Projection {
             trail.push(at);
         }
         if let Some(slot) = self.nodes[at].slot {
+            self.nodes[at].is_shared = true;
+            self.nodes[at].is_only_time = false;
             return slot;
         }
         let slot = self.paths.len();
@@ -235,6 +317,14 @@ impl Projection {
             self.nodes[*ancestor].below.push(slot);
         }
         slot
+    }
+
+    /// Notes that the event time is the field in this slot. Unless another expression reads it too,
+    /// a binary timestamp then need not be written as text and read back.
+    pub(crate) fn note_time(&mut self, slot: usize) {
+        if let Some(node) = self.nodes.iter_mut().find(|node| node.slot == Some(slot)) {
+            node.is_only_time = !node.is_shared;
+        }
     }
 
     /// The path of a slot, for messages.
@@ -268,6 +358,11 @@ impl Projection {
         row.fields
             .resize_with(self.paths.len(), || Field::Value(Value::Null));
         let bytes = record.value.ok_or(DecodeError::NoValue)?;
+        if split_schema_id(bytes).is_ok() {
+            return Err(DecodeError::Unfit(
+                "the value is not JSON, and seems to begin with a schema id",
+            ));
+        }
         let text = std::str::from_utf8(bytes).map_err(|error| DecodeError::NotUtf8 {
             position: error.valid_up_to(),
         })?;
@@ -293,5 +388,7 @@ pub(crate) fn text_or_bytes(bytes: Option<&[u8]>) -> Value<'_> {
     }
 }
 
+#[cfg(test)]
+mod format_tests;
 #[cfg(test)]
 mod tests;

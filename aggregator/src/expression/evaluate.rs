@@ -96,6 +96,7 @@ fn try_evaluate<'r>(node: &'r Node, row: &'r Row<'_>) -> Result<Value<'r>, Evalu
         Node::Literal(value) => value.reborrow(),
         Node::Field { slot, name } => match row.field(*slot) {
             Field::Value(value) => value.reborrow(),
+            Field::Instant(time) => Value::String(crate::plan::timestamp_text(*time).into()),
             Field::Object => return Err(error(name, "is an object, not a single value")),
             Field::Array => return Err(error(name, "is an array, not a single value")),
             Field::NoContainer(kind) => {
@@ -106,7 +107,10 @@ fn try_evaluate<'r>(node: &'r Node, row: &'r Row<'_>) -> Result<Value<'r>, Evalu
             }
         },
         Node::Key => text_or_bytes(record.key),
-        Node::WholeValue => text_or_bytes(record.value),
+        Node::WholeValue => match &row.value_as_json {
+            Some(json) => Value::String(Cow::Borrowed(json)),
+            None => text_or_bytes(record.value),
+        },
         Node::Timestamp => Value::Int(record.timestamp),
         Node::Partition => Value::Int(record.partition.into()),
         Node::Offset => Value::Int(record.offset),
@@ -344,7 +348,7 @@ fn compare(
             _ => None,
         });
     }
-    let order = left.compare(right).ok_or_else(|| {
+    let order = left.compare_as_written(right).ok_or_else(|| {
         error(
             "comparison",
             format!(

@@ -221,7 +221,7 @@ impl Function {
         left: &Value<'_>,
         right: &Value<'_>,
     ) -> Result<std::cmp::Ordering, EvaluationError> {
-        left.compare(right).ok_or_else(|| {
+        left.compare_as_written(right).ok_or_else(|| {
             self.error(&format!(
                 "cannot compare {} with {}",
                 left.type_name(),

@@ -83,6 +83,7 @@ fn arithmetic_is_exact_and_checked() {
         ("-amount * 2", "-25"),
         ("9223372036854775807 + 1", "9223372036854775808"),
         ("none + 1", "null"),
+        ("CAST(19.99 AS DOUBLE) = 19.99", "true"),
         ("CAST(amount AS DOUBLE) / 3", "4.166666666666667"),
     ]);
     assert_eq!(evaluated("n / 0").unwrap_err(), "/: division by zero");

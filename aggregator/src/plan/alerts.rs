@@ -7,7 +7,7 @@ use super::{Aggregate, EventTime, GroupColumn, Plan, ResultColumns};
 use crate::accumulator::AggregateFunction;
 use crate::alert::Rules;
 use crate::declaration::{Declaration, ResultKey};
-use crate::decode::{Projection, RecordInput, Row};
+use crate::decode::{Decoder, Projection, RecordInput, Row, Schemas};
 use crate::diagnostic::Diagnostic;
 use crate::expression::{Expression, compile};
 use crate::job::Emission;
@@ -47,7 +47,9 @@ impl Plan {
             topic: declaration.topic.clone(),
             partitions: declaration.partitions,
             source: declaration.from.clone(),
-            projection,
+            decoder: Decoder::of_results(source.avro.clone(), projection),
+            schemas: Schemas::default(),
+            avro: None,
             predicate: None,
             group_by,
             functions: vec![AggregateFunction::MaxBy],
@@ -94,9 +96,10 @@ impl Plan {
         let record = RecordInput {
             // A result that was taken back has no value, but its key names the group as well.
             value: value.or(key),
+            key,
             ..RecordInput::default()
         };
-        self.projection.decode(record, &mut row).ok()?;
+        self.decoder.decode(record, &mut row).ok()?;
         let mut group = Vec::new();
         for column in &self.group_by {
             let encoded = column

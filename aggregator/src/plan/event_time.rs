@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use super::timestamp::read_timestamp;
 use crate::declaration::Unit;
-use crate::decode::Row;
+use crate::decode::{Field, Row};
 use crate::expression::Expression;
 use crate::value::Value;
 
@@ -71,6 +71,11 @@ impl EventTime {
             EventTime::Append => return Ok(timestamp.max(earliest_ms)),
             EventTime::Field { expression, unit } => (expression, unit),
         };
+        match expression.field_slot().map(|slot| row.field(slot)) {
+            Some(Field::Value(value)) => return time_of(value, *unit),
+            Some(Field::Instant(time)) => return Ok(*time),
+            _ => {}
+        }
         expression
             .look(row, |value| time_of(value, *unit))
             .unwrap_or_else(|error| Err(Cow::Owned(format!("time: {error}"))))
@@ -112,9 +117,17 @@ fn time_of(value: &Value<'_>, unit: Option<Unit>) -> Result<i64, Cow<'static, st
                     .unwrap_or(-1),
             )
         }
+        Value::Double(number) => time_of_double(*number, unit),
         Value::Null => Err("time: the field is missing or null".into()),
         _ => Err("time: the field is neither text nor a number".into()),
     }
+}
+
+/// Goes by the digits that JSON would have, so that both give the same millisecond.
+#[inline(never)]
+fn time_of_double(number: f64, unit: Option<Unit>) -> Result<i64, Cow<'static, str>> {
+    let decimal = crate::decimal::Decimal::parse(&number.to_string());
+    time_of(&decimal.map_or(Value::Int(-1), Value::Decimal), unit)
 }
 
 fn plausible(milliseconds: i64) -> Result<i64, Cow<'static, str>> {

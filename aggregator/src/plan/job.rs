@@ -11,7 +11,7 @@ use crate::accumulator::row::{Place, RowState};
 use crate::accumulator::{Accumulator, AggregateFunction, Position};
 use crate::alert::Rules;
 use crate::declaration::ResultKey;
-use crate::decode::{RecordInput, Row};
+use crate::decode::{DecodeError, RecordInput, Row};
 use crate::expression::EvaluationError;
 use crate::job::{Emission, Job, Reading};
 use crate::value::{Value, write_json_string};
@@ -215,7 +215,7 @@ impl Plan {
         inputs: &mut Inputs<'a>,
     ) -> Result<Reading, Cow<'static, str>> {
         let row = &mut inputs.row;
-        if self.projection.reads_headers() {
+        if self.decoder.projection().reads_headers() {
             row.headers.clear();
             for header in record.headers {
                 let header = header.map_err(|_| Cow::Borrowed("the headers are damaged"))?;
@@ -236,9 +236,11 @@ impl Plan {
                 Some(_) => record.value.or(record.key),
             },
         };
-        self.projection
-            .decode(input, row)
-            .map_err(|error| Cow::Borrowed(error.kind()))?;
+        match self.decoder.decode(input, row) {
+            Ok(()) => {}
+            Err(DecodeError::NeedsSchema { id }) => return Ok(Reading::NeedsSchema { id }),
+            Err(error) => return Err(Cow::Borrowed(error.kind())),
+        }
         row.record.value = record.value;
         let event_time = self.event_time.read(row, earliest_ms)?;
         let bad = |part: &str, error: EvaluationError| Cow::Owned(format!("{part}: {error}"));

@@ -12,6 +12,7 @@
 mod alerts;
 mod arguments;
 mod event_time;
+mod formats;
 mod job;
 mod reader;
 mod result;
@@ -24,8 +25,9 @@ use crate::alert::Rules;
 use crate::declaration::{
     COLUMNS_MAX, Clock, Declaration, FORGET_AFTER_MS, ResultKey, Source, Text,
 };
-use crate::decode::Projection;
+use crate::decode::{Decoder, Projection, Schemas};
 use crate::diagnostic::Diagnostic;
+use crate::encode::AvroResults;
 use crate::expression::{
     CompileError, Expression, InnerAggregates, compile, compile_aggregate, is_aggregate_call,
 };
@@ -47,7 +49,11 @@ pub struct Plan {
     /// Number of partitions of the derived topic; `None` means the broker's default.
     pub partitions: Option<i32>,
     pub source: Source,
-    pub projection: Projection,
+    pub decoder: Decoder,
+    /// The runtime puts here the schemas for which combine stops.
+    pub schemas: Schemas,
+    /// If set, the runtime turns each result into Avro with this.
+    pub avro: Option<Arc<AvroResults>>,
     pub predicate: Option<Expression>,
     pub group_by: Vec<GroupColumn>,
     pub aggregates: Vec<Aggregate>,
@@ -204,6 +210,9 @@ impl Plan {
         if let Some(field) = &declaration.time.field {
             match compile(&field.text, &mut projection) {
                 Ok(expression) => {
+                    if let Some(slot) = expression.field_slot() {
+                        projection.note_time(slot);
+                    }
                     event_time = EventTime::Field {
                         expression,
                         unit: declaration.time.unit,
@@ -240,11 +249,17 @@ impl Plan {
         let needs_positions = aggregates
             .iter()
             .any(|aggregate| aggregate.function.needs_position());
+        let schemas = Schemas::default();
+        let decoder = Decoder::new(&declaration.from.format, projection, &schemas);
+        formats::check_fields(declaration, &decoder)?;
+        let columns = formats::window_columns(&group_by, &aggregates, &results);
         Ok(Plan {
             topic: declaration.topic.clone(),
             partitions: declaration.partitions,
             source: declaration.from.clone(),
-            projection,
+            decoder,
+            schemas,
+            avro: formats::avro_results(declaration, columns)?,
             predicate,
             group_by,
             functions: aggregates
@@ -313,6 +328,7 @@ fn state_text(
     let mut lines = vec![
         format!("from.topic {}", declaration.from.topic),
         format!("from.format {:?}", declaration.from.format),
+        format!("format {:?}", declaration.format),
         format!("time {}", event_time.text()),
         format!("where {}", predicate.map_or("", Expression::text)),
         format!("window {window:?}"),

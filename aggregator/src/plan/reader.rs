@@ -1,18 +1,21 @@
 //! Reads results back from a derived topic: the other side of `job.rs`.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use streamgauge_protocol::batch::{BatchRecords, RecordError, RecordRef};
 
 use super::Plan;
 use super::timestamp::read_timestamp;
 use crate::decode::{Field, PathStep, Projection, RecordInput, Row};
+use crate::encode::AvroResults;
 use crate::value::Value;
 
 /// Reads the results of one plan.
 #[derive(Debug)]
 pub struct ResultReader {
     projection: Projection,
+    avro: Option<Arc<AvroResults>>,
     window_start: usize,
     window_end: usize,
     groups: Vec<usize>,
@@ -48,6 +51,7 @@ impl ResultReader {
         let columns = columns.map(|column| slot(&column.name)).collect();
         ResultReader {
             projection,
+            avro: plan.avro.clone(),
             window_start,
             window_end,
             groups,
@@ -63,9 +67,22 @@ impl ResultReader {
         records: &BatchRecords,
         mut take: impl FnMut(&StoredResult<'_>),
     ) -> Result<(), RecordError> {
+        let mut texts = Vec::new();
+        if let Some(avro) = &self.avro {
+            texts.extend(
+                records
+                    .iter()
+                    .map_while(Result::ok)
+                    .map(|record| avro.to_json(record.value?)),
+            );
+        }
         let mut row = std::mem::take(&mut self.row).reuse();
-        for record in records.iter() {
-            if let Some(result) = self.read_one(&record?, &mut row) {
+        for (at, record) in records.iter().enumerate() {
+            let mut record = record?;
+            if let Some(Some(json)) = texts.get(at) {
+                record.value = Some(json.as_bytes());
+            }
+            if let Some(result) = self.read_one(&record, &mut row) {
                 take(&result);
             }
         }

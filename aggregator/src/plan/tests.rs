@@ -20,7 +20,7 @@ fn event_time_after(time: &str, json: &str, earliest_ms: i64) -> Result<i64, Str
         timestamp: 77,
         ..RecordInput::default()
     };
-    plan.projection.decode(record, &mut row).unwrap();
+    plan.decoder.decode(record, &mut row).unwrap();
     plan.event_time
         .read(&row, earliest_ms)
         .map_err(|reason| reason.into_owned())

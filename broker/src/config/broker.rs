@@ -105,6 +105,7 @@ pub struct BrokerConfig {
     /// Threads that own partitions; `None`: one for each core.
     pub shards: Option<usize>,
     pub declarations_dir: Option<PathBuf>,
+    pub external_registry: Option<super::registry::RegistryConfig>,
     pub aggregation_combine_interval_ms: i64,
     /// Unless it was changed at run time.
     pub aggregation_state_bytes_max: i64,
@@ -251,6 +252,7 @@ impl BrokerConfig {
                 .limit("streamgauge.shards")
                 .filter(|shards| *shards > 0),
             declarations_dir: read.text("streamgauge.declarations.dir").map(PathBuf::from),
+            external_registry: read.external_registry(),
             aggregation_combine_interval_ms: read
                 .number("streamgauge.aggregation.combine.interval.ms"),
             aggregation_state_bytes_max: read.number("streamgauge.aggregation.state.max.bytes"),
@@ -341,7 +343,7 @@ impl Reader<'_> {
         self.settings.value(name).map(|value| value.to_string())
     }
 
-    fn list(&self, name: &str) -> Vec<String> {
+    pub(super) fn list(&self, name: &str) -> Vec<String> {
         match self.settings.value(name) {
             Some(ConfigValue::List(list)) => list,
             _ => Vec::new(),

@@ -11,6 +11,7 @@ mod broker_table;
 pub mod client_metrics;
 pub mod definition;
 pub mod load;
+pub mod registry;
 pub mod security;
 pub mod settings;
 mod throttled_replicas;

@@ -400,7 +400,10 @@ fn has_word(code: &str, name: &str) -> bool {
 fn every_setting_is_read_or_marked_as_without_effect() {
     let source = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     let read = |file: &str| std::fs::read_to_string(source.join("config").join(file)).unwrap();
-    let (broker, topic) = (read("broker.rs") + &read("security.rs"), read("topic.rs"));
+    let broker = ["broker.rs", "security.rs", "registry.rs"]
+        .map(read)
+        .concat();
+    let topic = read("topic.rs");
     // A setting that takes one value only cannot be set to something else.
     let is_fixed = |definition: &Definition| matches!(definition.validator, Validator::Only(..));
     let is_read = |code: &str, name: &str| code.contains(&format!("\"{name}\""));

@@ -24,6 +24,8 @@ use super::error::JobError;
 use super::internal::StartMark;
 use super::log::{JobLog, LogError};
 use super::merge_task::{MergeHandle, MergeState};
+use super::pauses::Pauses;
+use super::schemas::{self, SchemaRegistry};
 use super::source_time::{Answer, SourceTimes};
 use super::status::{CombineStatus, JobState, RecordExample, SourceStatus, StatusCell};
 use crate::shard::derived_times::DerivedTimes;
@@ -60,6 +62,8 @@ pub struct CombineTask {
     pub source_disorder_ms: i64,
     /// Jobs that read this one's results ask here for a time that its watermark is to reach.
     pub derived_times: Arc<DerivedTimes>,
+    pub registry: Arc<dyn SchemaRegistry>,
+    pub pauses: Arc<Pauses>,
     pub flush_interval_ms: i64,
     pub clock: Clock,
     pub status: Arc<StatusCell>,
@@ -370,7 +374,7 @@ impl<'a> Running<'a> {
         Ok(true)
     }
 
-    async fn read_from(&mut self, partition: i32, now_ms: i64) -> Result<(), JobError> {
+    async fn read_from(&mut self, partition: i32, mut now_ms: i64) -> Result<(), JobError> {
         let Some(source) = usize::try_from(partition)
             .ok()
             .and_then(|at| self.task.sources.get(at))
@@ -399,6 +403,7 @@ impl<'a> Running<'a> {
             Err(error) => return Err(JobError::retry("the source cannot be read", error)),
         };
         self.dirty = true;
+        self.task.plan.schemas.forget_unknown();
         for slice in &chunk.slices {
             for batch in BatchIter::new(slice.clone()) {
                 let (_, batch) = batch.map_err(|error| {
@@ -413,9 +418,19 @@ impl<'a> Running<'a> {
                     .map_err(combine_error)?
                     .complete
                 {
-                    self.flush()?;
+                    match self.combiner.missing_schema() {
+                        None => self.flush_in_order(partition).await?,
+                        Some(id) if self.wait_for_schema(id, partition).await? => {
+                            now_ms = (self.task.clock)()
+                        }
+                        Some(_) => return Ok(()),
+                    }
+                    self.dirty = true;
                 }
             }
+        }
+        if self.has_doubtful_dead_letters() {
+            self.flush_in_order(partition).await?;
         }
         // If the read found nothing and did not advance, compaction has removed everything below
         // the stable offset. (A read that did advance may have skipped aborted transactions.)
@@ -427,6 +442,75 @@ impl<'a> Running<'a> {
         self.combiner
             .skip_to(partition, read_to)
             .map_err(combine_error)
+    }
+
+    /// Asks for a schema until the registry answers. Returns false if the job is stopped first. No
+    /// partition is read meanwhile, and the clock ends no window.
+    async fn wait_for_schema(&mut self, id: i32, source_partition: i32) -> Result<bool, JobError> {
+        let mut stop = self.task.stop.clone();
+        let mut has_failed = false;
+        loop {
+            let (registry, known) = (&*self.task.registry, &self.task.plan.schemas);
+            let fetching = async {
+                if has_failed {
+                    tokio::time::sleep(schemas::RETRY_INTERVAL).await;
+                }
+                schemas::fetch(registry, id, known).await
+            };
+            let failure = tokio::select! {
+                biased;
+                _ = stop.wait_for(|stop| *stop) => None,
+                fetched = fetching => match fetched {
+                    Ok(()) => break,
+                    Err(reason) => Some(reason),
+                },
+            };
+            // The records before this one may have ended windows.
+            self.flush_in_order(source_partition).await?;
+            if failure.is_none() {
+                return Ok(false);
+            }
+            self.task.pauses.set_of_combine(failure);
+            self.await_commits().await?;
+            has_failed = true;
+        }
+        if has_failed {
+            self.task.pauses.set_of_combine(None);
+        }
+        Ok(true)
+    }
+
+    /// True if the current chunk has dead letters that may be readable after a crash, because the
+    /// registry may know their ids by then.
+    fn has_doubtful_dead_letters(&self) -> bool {
+        let plan = &self.task.plan;
+        plan.dead_letter_topic.is_some() && plan.schemas.has_unknown()
+    }
+
+    /// Flushes, and lets doubtful dead letters commit before the other internal partitions cover
+    /// their offsets. After a crash, such a record could otherwise be neither counted nor kept.
+    async fn flush_in_order(&mut self, source_partition: i32) -> Result<(), JobError> {
+        if self.has_doubtful_dead_letters() {
+            let now_ms = (self.task.clock)();
+            let first = self.combiner.dead_letter_partition(source_partition);
+            let mut batches = self.combiner.flush(now_ms);
+            batches.sort_by_key(|batch| batch.internal_partition != first);
+            for batch in batches {
+                self.append(&batch, now_ms)?;
+                if batch.internal_partition == first {
+                    self.await_commits().await?;
+                }
+            }
+        }
+        self.flush()
+    }
+
+    async fn await_commits(&mut self) -> Result<(), JobError> {
+        while let Some(answer) = self.in_flight.next().await {
+            answer.map_err(|error| JobError::retry("partials cannot be appended", error))?;
+        }
+        self.in_flight_bytes = 0;
+        Ok(())
     }
 
     /// Sends everything pending, one batch to each internal partition.

@@ -23,6 +23,7 @@ use super::merge_task::{MergeHandle, MergeTask};
 use super::output::{OUTPUT_KINDS, OutputLogs};
 use super::pauses::Pauses;
 use super::scan::{Found, scan};
+use super::schemas::register_results;
 use super::source_time::{SourceTime, SourceTimes};
 use super::status::{Askable, JobState, StatusCell};
 use super::{Clock, JobsConfig, internal_topic};
@@ -192,6 +193,7 @@ async fn start(
     let found = scan(first_internal).await?;
     let mark = start_mark(spec, &plan, first_internal, &found, &sources, &config.clock).await?;
     let mark = Arc::new(mark);
+    let result_schema = register_results(&*config.registry, &plan, status).await;
     let mut found_first = Some(found);
 
     // If this broker leads the first internal partition no longer, the job is about to be stopped.
@@ -235,6 +237,7 @@ async fn start(
             start: Arc::clone(&mark),
             log: Arc::clone(log),
             output_logs,
+            result_schema: result_schema.clone(),
             first_producer_id: spec.first_producer_id,
             config: config.merger,
             cluster: Arc::clone(cluster),
@@ -278,6 +281,8 @@ async fn start(
         sources,
         internals,
         merges,
+        registry: Arc::clone(&config.registry),
+        pauses: Arc::clone(pauses),
         flush_interval_ms: config.flush_interval_ms,
         clock: Arc::clone(&config.clock),
         status: Arc::clone(status),

@@ -31,6 +31,7 @@ use super::log::{JobLog, LogError};
 use super::output::{OUTPUT_KINDS, OutputLogs, OutputWriter};
 use super::pauses::{Pauses, full_state};
 use super::scan::Found;
+use super::schemas::ResultSchema;
 use super::status::{MergeStatus, StatusCell};
 use crate::shard::derived_times::{DerivedTime, DerivedTimes};
 
@@ -75,6 +76,7 @@ pub struct MergeTask {
     pub log: Arc<dyn JobLog>,
     /// The logs for results, late records and dead letters.
     pub output_logs: [Option<OutputLogs>; OUTPUT_KINDS],
+    pub(super) result_schema: Option<ResultSchema>,
     pub first_producer_id: i64,
     pub config: MergerConfig,
     /// Says how much memory the state may take.
@@ -215,7 +217,8 @@ impl Running {
             merger.counters(),
             checkpoint.as_ref(),
         )
-        .await?;
+        .await?
+        .with_schema(task.result_schema.clone());
         let position = merger.next_offset();
         Ok(Running {
             live_from: task.log.stable_offset(),

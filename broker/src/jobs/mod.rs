@@ -33,6 +33,7 @@ mod pauses;
 pub mod reader;
 mod reminder;
 mod scan;
+pub mod schemas;
 mod source_time;
 pub mod status;
 mod supervisor;
@@ -75,6 +76,7 @@ pub struct JobsConfig {
     /// Bounds of the state of one internal partition.
     pub merger: MergerConfig,
     pub clock: Clock,
+    pub registry: Arc<dyn schemas::SchemaRegistry>,
 }
 
 /// A handle to the runtime while it runs.
@@ -97,7 +99,7 @@ pub fn start(
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(threads)
         .thread_name("jobs")
-        .enable_time()
+        .enable_all()
         .build()?;
     let (stop, stopped) = watch::channel(false);
     let supervising = supervise(cluster, config, statuses, stopped);

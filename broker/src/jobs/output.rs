@@ -30,6 +30,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesOrdered, StreamExt};
+use streamgauge_aggregator::decode::Row;
 use streamgauge_aggregator::merge::{LateRecord, MergerCounters, Outputs};
 use streamgauge_aggregator::partial::SourceRecord;
 use streamgauge_protocol::batch::{BatchBuilder, BatchIter, Header};
@@ -38,6 +39,7 @@ use tokio::time::Instant;
 use super::error::JobError;
 use super::internal::CheckpointMeta;
 use super::log::{JobLog, LogError};
+use super::schemas::ResultSchema;
 
 /// The number of kinds of output: results, late records and dead letters.
 pub const OUTPUT_KINDS: usize = 3;
@@ -86,6 +88,7 @@ pub struct OutputWriter {
     in_flight: FuturesOrdered<BoxFuture<'static, Result<Sent, LogError>>>,
     /// Includes the batches that wait for a first one.
     in_flight_bytes: usize,
+    schema: Option<ResultSchema>,
 }
 
 struct Target {
@@ -182,17 +185,30 @@ impl OutputWriter {
             source_topic,
             in_flight: FuturesOrdered::new(),
             in_flight_bytes: 0,
+            schema: None,
         })
+    }
+
+    /// With a schema, results are written in Avro.
+    pub(super) fn with_schema(self, schema: Option<ResultSchema>) -> OutputWriter {
+        OutputWriter { schema, ..self }
     }
 
     /// Sends the outputs that the logs do not have.
     pub fn send(&mut self, outputs: Outputs) -> Result<(), JobError> {
+        let mut row = Row::new();
         for result in &outputs.results {
+            let encoded = self.schema.as_ref().zip(result.value.as_deref());
+            let encoded =
+                encoded.map(|(schema, json)| schema.avro.encode(schema.id, json, &mut row));
+            let encoded = encoded.transpose().map_err(|reason| {
+                JobError::Permanent(format!("a result cannot be written in Avro: {reason}"))
+            })?;
             self.add(0, result.sequence, |builder| {
                 builder.push(
                     result.timestamp,
                     Some(&result.key),
-                    result.value.as_deref(),
+                    encoded.as_deref().or(result.value.as_deref()),
                     &[],
                 );
             })?;

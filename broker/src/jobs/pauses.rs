@@ -1,6 +1,6 @@
 //! The pauses of a job's merge tasks, for the job's status. A merge task pauses while its state is
 //! at its limit. It then applies nothing more, so combine soon stops reading too. Nothing is lost,
-//! and nothing restarts.
+//! and nothing restarts. Combine itself pauses while it cannot get a schema.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -32,6 +32,12 @@ impl Pauses {
             Some(reason) => drop(reasons.insert(internal_partition, reason)),
             None => drop(reasons.remove(&internal_partition)),
         });
+    }
+
+    /// Notes that combine pauses, or with `None` that it goes on.
+    pub fn set_of_combine(&self, reason: Option<String>) {
+        const NO_PARTITION: i32 = -1;
+        self.set(NO_PARTITION, reason);
     }
 
     /// Shows that the job runs, unless a merge task pauses already.

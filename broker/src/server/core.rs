@@ -29,6 +29,7 @@ use crate::fatal::Failures;
 use crate::group::config::GroupConfig;
 use crate::group::service::GroupCoordinator;
 use crate::group::topics::ImageLookup;
+use crate::jobs::schemas::{ExternalRegistry, NoRegistry};
 use crate::jobs::{BrokerCluster, JobsConfig};
 use crate::meters::Meters;
 use crate::metrics::SCRAPES_MAX;
@@ -97,6 +98,14 @@ pub async fn start(
         receivers,
         failures,
     } = ground;
+    let external_registry = config.external_registry.as_ref().map(ExternalRegistry::new);
+    let external_registry =
+        external_registry
+            .transpose()
+            .map_err(|reason| ServeError::Security {
+                part: "the external schema registry".to_owned(),
+                reason,
+            })?;
     let properties = MetaProperties::read(&*disk, &directory)?;
     check_identity(&config, properties.as_ref())?;
     let placed = Placed {
@@ -248,6 +257,10 @@ pub async fn start(
         results: Results::new(Arc::new(BrokerCluster::new(Arc::clone(&node)))),
         fetch_sessions: FetchSessions::new(config.max_incremental_fetch_session_cache_slots),
         auto_creations: Default::default(),
+        schemas: match external_registry {
+            Some(external) => Arc::new(external),
+            None => Arc::new(NoRegistry),
+        },
         forwarding: Semaphore::new(FORWARDED_BYTES_MAX),
         coordinating: Default::default(),
         throttles: Throttles::new(config.security.quota_window_seconds),
@@ -366,12 +379,14 @@ async fn joined_cluster(
 }
 
 /// The settings of a broker's jobs.
-pub fn jobs_config(node: &Node) -> JobsConfig {
+pub fn jobs_config(broker: &Broker) -> JobsConfig {
+    let node = &broker.node;
     JobsConfig {
         broker_id: node.id(),
         flush_interval_ms: node.config.aggregation_combine_interval_ms,
         checkpoints: Default::default(),
         merger: Default::default(),
+        registry: Arc::clone(&broker.schemas),
         clock: Arc::new(clock::now_ms),
     }
 }

@@ -420,7 +420,7 @@ impl RunningBroker {
 
 fn start_jobs(broker: &Broker, failures: &Failures) -> io::Result<JobsHandle> {
     let cluster = Arc::new(BrokerCluster::new(Arc::clone(&broker.node)));
-    let config = jobs_config(&broker.node);
+    let config = jobs_config(broker);
     jobs::start(cluster, config, Arc::clone(&broker.jobs), failures)
 }
 

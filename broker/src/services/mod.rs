@@ -28,6 +28,7 @@ use crate::cleaner::Cleaner;
 use crate::cluster::node::Node;
 use crate::group::service::GroupCoordinator;
 use crate::jobs::StatusRegistry;
+use crate::jobs::schemas::SchemaRegistry;
 use crate::meters::Meters;
 use crate::notifier::Notifier;
 use crate::results::Results;
@@ -56,6 +57,8 @@ pub struct Broker {
     /// The results of all aggregations of the cluster.
     pub results: Results,
     pub fetch_sessions: FetchSessions,
+    /// The registry with the schemas of records: the external one, if there is one.
+    pub schemas: Arc<dyn SchemaRegistry>,
     pub auto_creations: AutoCreations,
     /// Bytes of large requests that may still be forwarded to the controller.
     pub forwarding: Semaphore,

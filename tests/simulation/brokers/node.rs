@@ -453,7 +453,7 @@ async fn run(
             let (stop_jobs, stopped) = watch::channel(false);
             let jobs = supervise(
                 Arc::new(BrokerCluster::new(Arc::clone(&broker.node))),
-                jobs_config(&broker.node),
+                jobs_config(&broker),
                 Arc::clone(&broker.jobs),
                 stopped,
             );

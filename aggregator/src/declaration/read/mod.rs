@@ -1,6 +1,7 @@
 //! Turns YAML nodes into a [`Declaration`] and collects every mistake on the way.
 
 mod dashboard;
+mod format;
 mod rules;
 mod statement;
 mod window;
@@ -25,6 +26,7 @@ pub(super) const FIELDS: &[&str] = &[
     "topic",
     "description",
     "partitions",
+    "format",
     "from",
     "time",
     "sql",
@@ -297,6 +299,7 @@ impl Reader<'_> {
         // same.
         let declaration = Declaration {
             topic: topic.unwrap_or_default(),
+            format: self.result_format(&mapping),
             description,
             partitions,
             from: from.unwrap_or(Source {
@@ -442,9 +445,7 @@ impl Reader<'_> {
     /// `read_by_sql` is the topic that an SQL statement reads.
     fn source(&mut self, node: &Node, read_by_sql: Option<&Text>) -> Option<Source> {
         let mapping = self.mapping(node, "from", &["topic", "format", "start"])?;
-        let format = self
-            .choice(&mapping, "format", &[("json", Format::Json)])
-            .unwrap_or_default();
+        let format = self.source_format(&mapping).unwrap_or_default();
         let start = self
             .choice(
                 &mapping,

@@ -65,6 +65,14 @@ impl Reader<'_> {
         }
         let from = self.required(mapping, "from");
         let from = from.and_then(|node| self.source(node, None));
+        if from
+            .as_ref()
+            .is_some_and(|from| from.format != Format::Json)
+        {
+            let reason = "has no effect beside 'rules', which take the format from the declaration \
+                          of their source";
+            self.mistake(mapping.place, "from.format", reason, None);
+        }
         let forget_after_ms = self.duration(mapping, "forget_after", false);
         if forget_after_ms == Some(0) {
             let reason = "must be greater than 0";
@@ -97,6 +105,7 @@ impl Reader<'_> {
         // What windows and groups there are follows from the source topic's declaration.
         let declaration = Declaration {
             topic: head.topic.unwrap_or_default(),
+            format: Default::default(),
             description: head.description,
             partitions: head.partitions,
             from: from.unwrap_or(Source {

@@ -36,6 +36,7 @@ impl Lives {
             flush_interval_ms: 20,
             checkpoints: world.policy,
             merger: MergerConfig::default(),
+            registry: Arc::new(super::schemas::MemoryRegistry::default()),
             clock: Arc::new(move || BASE_MS + began.elapsed().as_millis() as i64),
         };
         let lives = (0..BROKERS).map(|_| Life {

@@ -5,6 +5,7 @@ mod alerts;
 mod brokers;
 pub mod memory;
 mod memory_brokers;
+mod schemas;
 mod state;
 mod status;
 mod times;
@@ -61,6 +62,7 @@ pub(super) struct World {
     pub(super) policy: CheckpointPolicy,
     /// True if a second broker runs the job as well.
     has_rival: bool,
+    registry: Arc<schemas::MemoryRegistry>,
 }
 
 impl World {
@@ -82,6 +84,7 @@ impl World {
                 interval_ms: 5000,
             },
             has_rival: false,
+            registry: Arc::default(),
         }
     }
 
@@ -144,6 +147,7 @@ impl World {
                 flush_interval_ms: 20,
                 checkpoints: self.policy,
                 merger: MergerConfig::default(),
+                registry: self.registry.clone(),
                 clock: Arc::new(move || began_ms + began.elapsed().as_millis() as i64),
             };
             let statuses = Arc::new(StatusRegistry::default());

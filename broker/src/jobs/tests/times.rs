@@ -68,6 +68,7 @@ impl World {
                 flush_interval_ms: 1_000,
                 checkpoints: self.policy,
                 merger: MergerConfig::default(),
+                registry: Arc::new(super::schemas::MemoryRegistry::default()),
                 clock,
             };
             let statuses = Arc::new(StatusRegistry::default());

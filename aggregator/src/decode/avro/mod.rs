@@ -1,0 +1,303 @@
+//! Reads Avro into the slots of a row.
+//!
+//! The writer's schema and the projection are compiled into steps, each of which skips a value or
+//! stores it. There is no reader's schema: a path finds a field by its name or by an alias, and is
+//! NULL where the schema has none. A union stands for the branch that the record has.
+
+mod scalar;
+mod show;
+
+use std::collections::HashMap;
+
+use super::binary::{Input, Slots, owned_text};
+use super::{JSON_DEPTH_MAX, Node, PLAIN_FIELD, ROOT};
+use crate::schema::avro::{Field, Schema, Type, TypeId};
+use scalar::{Blocks, Budget, Scalar, bytes, choose};
+
+pub(crate) use show::to_json;
+
+/// Reads the values of one schema for one projection.
+#[derive(Debug)]
+pub(super) struct Reader {
+    root: Step,
+    composites: Vec<Composite>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+#[repr(u8)]
+enum Step {
+    SkipVarint,
+    /// Skips a length, and so many bytes.
+    SkipSized,
+    Skip(usize),
+    Store {
+        scalar: Scalar,
+        node: usize,
+    },
+    /// A position in [`Reader::composites`].
+    Composite(usize),
+}
+
+/// `node` is `None` where nothing is read.
+#[derive(Debug)]
+#[repr(u8)]
+enum Composite {
+    Record {
+        node: Option<usize>,
+        fields: Vec<Step>,
+    },
+    Union(Vec<Step>),
+    Enum {
+        node: usize,
+        symbols: Vec<String>,
+    },
+    Array {
+        node: Option<usize>,
+        wanted: Vec<(u32, Step)>,
+        other: Step,
+    },
+    Map {
+        node: Option<usize>,
+        wanted: Vec<(Box<str>, usize, Step)>,
+        other: Step,
+    },
+    /// Each step reads the same bytes: the paths name a field by its name and by an alias.
+    Each(Vec<Step>),
+}
+
+impl Reader {
+    pub fn new(schema: &Schema, nodes: &[Node]) -> Reader {
+        let mut compiler = Compiler {
+            schema,
+            nodes,
+            composites: Vec::new(),
+            known: HashMap::new(),
+            unfinished: Vec::new(),
+        };
+        let root = compiler.step(schema.root(), Some(ROOT));
+        while let Some((place, id, node)) = compiler.unfinished.pop() {
+            compiler.composites[place] = compiler.composite(id, node);
+        }
+        Reader {
+            root,
+            composites: compiler.composites,
+        }
+    }
+
+    /// `None` unless the payload is exactly one value of the schema.
+    pub fn read<'a>(&self, payload: &'a [u8], slots: Slots<'a, '_>) -> Option<()> {
+        let mut walk = Walk {
+            composites: &self.composites,
+            slots,
+            budget: Budget::of(payload),
+        };
+        let rest = walk.one(&self.root, Input(payload), 0)?;
+        rest.0.is_empty().then_some(())
+    }
+}
+
+/// Works through a list instead of recursing, since types may form cycles and long chains.
+struct Compiler<'c> {
+    schema: &'c Schema,
+    nodes: &'c [Node],
+    composites: Vec<Composite>,
+    known: HashMap<(TypeId, Option<usize>), usize>,
+    unfinished: Vec<(usize, TypeId, Option<usize>)>,
+}
+
+impl Compiler<'_> {
+    fn step(&mut self, id: TypeId, mut node: Option<usize>) -> Step {
+        let written = self.schema.get(id);
+        let may_have_names = matches!(written, Type::Record { .. } | Type::Map(_) | Type::Union(_));
+        if node == Some(ROOT) && !may_have_names {
+            node = self.nodes[ROOT].member(PLAIN_FIELD);
+        }
+        match (written, node, Scalar::of(self.schema, id)) {
+            (Type::Null, ..) => Step::Skip(0),
+            (_, Some(node), Some(scalar)) => Step::Store { scalar, node },
+            (Type::Int | Type::Long | Type::Enum { .. }, None, _) => Step::SkipVarint,
+            (Type::String | Type::Bytes, ..) => Step::SkipSized,
+            (Type::Boolean, ..) => Step::Skip(1),
+            (Type::Float, ..) => Step::Skip(4),
+            (Type::Double, ..) => Step::Skip(8),
+            (Type::Fixed { size, .. }, ..) => Step::Skip(*size),
+            _ => Step::Composite(*self.known.entry((id, node)).or_insert_with(|| {
+                let place = self.composites.len();
+                self.composites.push(Composite::Each(Vec::new()));
+                self.unfinished.push((place, id, node));
+                place
+            })),
+        }
+    }
+
+    fn composite(&mut self, id: TypeId, node: Option<usize>) -> Composite {
+        let unread = Node::default();
+        let paths = node.map_or(&unread, |node| &self.nodes[node]);
+        match (self.schema.get(id), node) {
+            (Type::Record { fields, .. }, _) => Composite::Record {
+                node,
+                fields: self.fields(fields, paths),
+            },
+            (Type::Union(branches), _) => {
+                Composite::Union(branches.iter().map(|id| self.step(*id, node)).collect())
+            }
+            (Type::Enum { symbols, .. }, Some(node)) => Composite::Enum {
+                node,
+                symbols: symbols.clone(),
+            },
+            (Type::Array(item), _) => {
+                let wanted = paths.elements.iter();
+                let wanted = wanted.map(|(index, child)| (*index, self.step(*item, Some(*child))));
+                Composite::Array {
+                    node,
+                    wanted: wanted.collect(),
+                    other: self.step(*item, None),
+                }
+            }
+            (Type::Map(item), _) => {
+                let wanted = paths.fields.iter();
+                let wanted = wanted
+                    .map(|(key, child)| (key.clone(), *child, self.step(*item, Some(*child))));
+                Composite::Map {
+                    node,
+                    wanted: wanted.collect(),
+                    other: self.step(*item, None),
+                }
+            }
+            (other, _) => unreachable!("{} has a step of its own", other.keyword()),
+        }
+    }
+
+    fn fields(&mut self, fields: &[Field], paths: &Node) -> Vec<Step> {
+        let mut reads = vec![Vec::new(); fields.len()];
+        for (name, child) in &paths.fields {
+            let has_alias = |field: &Field| field.aliases.iter().any(|alias| **alias == **name);
+            let found = fields.iter().position(|field| *field.name == **name);
+            if let Some(at) = found.or_else(|| fields.iter().position(has_alias)) {
+                reads[at].push(self.step(fields[at].type_id, Some(*child)));
+            }
+        }
+        let steps = fields
+            .iter()
+            .zip(reads)
+            .map(|(field, reads)| match reads[..] {
+                [] => self.step(field.type_id, None),
+                [only] => only,
+                _ => {
+                    self.composites.push(Composite::Each(reads));
+                    Step::Composite(self.composites.len() - 1)
+                }
+            });
+        steps.filter(|step| *step != Step::Skip(0)).collect()
+    }
+}
+
+/// The input is passed and returned by value, so that it stays in registers.
+struct Walk<'a, 'r> {
+    composites: &'r [Composite],
+    slots: Slots<'a, 'r>,
+    budget: Budget,
+}
+
+impl<'a, 'r> Walk<'a, 'r> {
+    #[inline]
+    fn one(&mut self, step: &'r Step, input: Input<'a>, depth: usize) -> Option<Input<'a>> {
+        match step {
+            Step::Composite(place) => self.composite(&self.composites[*place], input, depth),
+            _ => self.steps(std::slice::from_ref(step), input, depth),
+        }
+    }
+
+    fn steps(
+        &mut self,
+        steps: &'r [Step],
+        mut input: Input<'a>,
+        depth: usize,
+    ) -> Option<Input<'a>> {
+        for mut step in steps {
+            // Many schemas make every field optional, so a union must not cost a call.
+            if let Step::Composite(place) = step
+                && let Composite::Union(branches) = &self.composites[*place]
+            {
+                step = choose(&mut input, branches)?;
+            }
+            match step {
+                Step::SkipVarint => _ = input.varint()?,
+                Step::SkipSized => _ = bytes(&mut input, None)?,
+                Step::Skip(size) => _ = input.take(*size)?,
+                Step::Store { scalar, node } => self.slots.store(*node, scalar.read(&mut input)?),
+                Step::Composite(place) => {
+                    input = self.composite(&self.composites[*place], input, depth)?
+                }
+            }
+        }
+        Some(input)
+    }
+
+    fn composite(
+        &mut self,
+        composite: &'r Composite,
+        mut input: Input<'a>,
+        depth: usize,
+    ) -> Option<Input<'a>> {
+        self.budget.spend().filter(|()| depth < JSON_DEPTH_MAX)?;
+        let depth = depth + 1;
+        match composite {
+            Composite::Record { node, fields } => {
+                if let Some(node) = node {
+                    self.slots.open_object(*node);
+                }
+                input = self.steps(fields, input, depth)?;
+            }
+            Composite::Union(branches) => {
+                input = self.one(choose(&mut input, branches)?, input, depth)?
+            }
+            Composite::Enum { node, symbols } => {
+                let symbol = choose(&mut input, symbols)?;
+                self.slots.store(*node, owned_text(symbol.clone()));
+            }
+            Composite::Array {
+                node,
+                wanted,
+                other,
+            } => {
+                if let Some(node) = node {
+                    self.slots.open_array(*node);
+                }
+                let (mut blocks, mut count) = (Blocks::default(), 0u32);
+                while blocks.has_next(&mut input)? {
+                    self.budget.spend()?;
+                    count = count.checked_add(1)?;
+                    let found = wanted.iter().find(|(index, _)| *index == count);
+                    input = self.one(found.map_or(other, |(_, step)| step), input, depth)?;
+                }
+            }
+            Composite::Map {
+                node,
+                wanted,
+                other,
+            } => {
+                if let Some(node) = node {
+                    self.slots.open_object(*node);
+                }
+                let mut blocks = Blocks::default();
+                while blocks.has_next(&mut input)? {
+                    let key = bytes(&mut input, None)?;
+                    let found = wanted.iter().find(|(name, ..)| name.as_bytes() == key);
+                    if let Some((_, child, _)) = found {
+                        // The last of equal keys counts.
+                        self.slots.clear(*child);
+                    }
+                    input = self.one(found.map_or(other, |(.., step)| step), input, depth)?;
+                }
+            }
+            Composite::Each(steps) => {
+                let start = input;
+                for step in steps {
+                    input = self.one(step, start, depth)?;
+                }
+            }
+        }
+        Some(input)
+    }
+}
