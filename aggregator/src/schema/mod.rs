@@ -5,8 +5,11 @@ pub mod avro;
 pub mod protobuf;
 mod well_known;
 
+use serde::{Deserialize, Serialize};
+
 /// The languages of schemas.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "UPPERCASE")]
 pub enum SchemaType {
     Avro,
     Protobuf,
@@ -30,7 +33,7 @@ impl SchemaType {
 }
 
 /// A schema with everything that is needed to parse it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SchemaText {
     pub schema_type: SchemaType,
     pub text: String,
@@ -39,7 +42,7 @@ pub struct SchemaText {
 }
 
 /// A schema to which another one refers.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reference {
     /// The name of a type in Avro, and the imported path in Protobuf.
     pub name: String,

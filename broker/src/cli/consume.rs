@@ -4,9 +4,11 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use clap::Args;
+use streamgauge_aggregator::decode::Schemas;
 use tokio::time::Instant;
 
 use super::ConnectArgs;
+use super::decoding::decode;
 use super::error::CommandError;
 use super::produce::Format;
 use super::record_line::{write_json, write_plain};
@@ -26,6 +28,9 @@ pub(super) struct ConsumeArgs {
     /// Format of the printed records.
     #[arg(long, value_enum, default_value_t)]
     format: Format,
+    /// Print values in Avro, Protobuf or JSON Schema as JSON, by their schemas in the registry.
+    #[arg(long)]
+    decode: bool,
     /// Print each key and this text before the value.
     #[arg(long, value_name = "TEXT")]
     key_separator: Option<String>,
@@ -114,6 +119,7 @@ async fn print_records(args: &ConsumeArgs, source: &mut Source) -> Result<(), Co
     let mut last_record_at = Instant::now();
     let mut stopped = std::pin::pin!(stop_signal());
     let mut out = Vec::new();
+    let schemas = Schemas::default();
     while left > 0 {
         let idle = last_record_at.elapsed();
         let wait = match args.timeout {
@@ -121,7 +127,7 @@ async fn print_records(args: &ConsumeArgs, source: &mut Source) -> Result<(), Co
             Some(timeout) => POLL_WAIT_MAX.min(timeout - idle),
             None => POLL_WAIT_MAX,
         };
-        let records = tokio::select! {
+        let mut records = tokio::select! {
             records = source.poll(wait) => records?,
             _ = &mut stopped => return Ok(()),
         };
@@ -131,6 +137,10 @@ async fn print_records(args: &ConsumeArgs, source: &mut Source) -> Result<(), Co
         let wanted = usize::try_from(left)
             .unwrap_or(usize::MAX)
             .min(records.len());
+        if args.decode {
+            records.truncate(wanted);
+            decode(&mut records, &schemas, &args.connect).await?;
+        }
         out.clear();
         for record in records.iter().take(wanted) {
             match args.format {

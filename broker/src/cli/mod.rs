@@ -14,6 +14,7 @@ mod broker;
 mod certs;
 mod consume;
 mod dashboard;
+mod decoding;
 mod demo;
 mod error;
 mod group;

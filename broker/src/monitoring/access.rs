@@ -67,9 +67,13 @@ pub fn authorize(
         // These lists leave out what the caller may not see.
         ["api", "topics" | "derived" | "jobs"] => Ok(()),
         ["api", "topics", topic] => need(Describe, Resource::Topic(topic)),
-        ["api", "topics", topic, "tail" | "results" | "chart", ..] => {
-            need(Read, Resource::Topic(topic))
-        }
+        [
+            "api",
+            "topics",
+            topic,
+            "tail" | "schema" | "results" | "chart",
+            ..,
+        ] => need(Read, Resource::Topic(topic)),
         // These show records of the source.
         ["api", "topics", topic, "window"] | ["api", "jobs", topic, ..] => {
             need(Describe, Resource::Topic(topic))?;

@@ -20,6 +20,7 @@ mod marks;
 mod prometheus;
 mod question;
 pub mod results;
+mod schemas;
 mod summary;
 mod tail;
 mod topics;
@@ -162,6 +163,9 @@ async fn route(broker: &Arc<Broker>, rights: &Rights, question: &Question) -> An
         ("GET", ["api", "topics"]) => topics::list(broker, rights, question).await,
         ("GET", ["api", "topics", topic]) => topics::describe(broker, question, topic).await,
         ("GET", ["api", "topics", topic, "tail"]) => tail::find(broker, question, topic).await,
+        ("GET", ["api", "topics", topic, "schema"]) => {
+            schemas::of_record(broker, question, topic).await
+        }
         ("GET", ["api", "topics", topic, "window"]) => window::find(broker, question, topic).await,
         ("GET", ["api", "topics", topic, "results"]) => {
             results::list(broker, topic, question).await

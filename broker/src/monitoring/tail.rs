@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Answer, Problem, Question, Scope, ask_others, json, topics};
+use super::{Answer, Problem, Question, Scope, ask_others, json, schemas, topics};
 use crate::services::Broker;
 use crate::services::tail::Tail;
 
@@ -19,6 +19,7 @@ pub(super) async fn find(
     let text = question.parameter("filter").unwrap_or_default();
     let tail = broker.tails.find(topic.topic_id, &partitions, text).await;
     let mut tail = tail.map_err(Problem::unavailable)?;
+    schemas::show_as_json(broker, &mut tail.records).await;
     let are_all_here = i32::try_from(partitions.len()) == Ok(topic.partition_count());
     if question.scope == Scope::Cluster && !are_all_here {
         let (answers, _) = ask_others(broker, question).await;

@@ -12,8 +12,9 @@ use serde_json::Value;
 use streamgauge_aggregator::job::{Job, Reading};
 use streamgauge_aggregator::plan::{EventTime, Plan};
 
-use super::{Answer, Problem, Question, Scope, ask_others, json, topics};
+use super::{Answer, Problem, Question, Scope, ask_others, json, schemas, topics};
 use crate::jobs::log::LogError;
+use crate::jobs::schemas::{SchemaRegistry, fetch};
 use crate::services::Broker;
 use crate::services::plans::Derived;
 use crate::services::records::{self, ShownRecord};
@@ -29,6 +30,9 @@ const CHUNK_BYTES: usize = 1 << 20;
 const PROBE_BYTES: usize = 32 << 10;
 /// Fewer offsets than this are not halved again.
 const HALVED_MIN: i64 = 500;
+
+/// The most schemas that are asked for in one chunk.
+const LOOKUPS_MAX: usize = 100;
 
 /// The records of a window and group.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,6 +63,7 @@ pub(super) async fn find(
             "this aggregation goes by the time at which it read each record, which is not kept",
         ));
     }
+    derived.plan.schemas.forget_unknown();
     let wanted = Arc::new(wanted(question, derived)?);
     let source = topics::find(broker, &wanted.derived.plan.source.topic)?;
     let mut partitions = source.handles();
@@ -70,12 +75,13 @@ pub(super) async fn find(
         ..WindowRecords::default()
     };
     for partition in &partitions {
-        let more = search(partition, &wanted).await;
+        let more = search(partition, &wanted, &*broker.schemas).await;
         add(
             &mut found,
             more.map_err(|error| Problem::unavailable(error.to_string()))?,
         );
     }
+    schemas::show_as_json(broker, &mut found.records).await;
     let are_all_here = i32::try_from(partitions.len()) == Ok(source.partition_count());
     if question.scope == Scope::Cluster && !are_all_here {
         let (answers, silent) = ask_others(broker, question).await;
@@ -139,11 +145,12 @@ fn wanted(question: &Question, derived: Arc<Derived>) -> Result<Wanted, Problem>
 async fn search(
     partition: &PartitionHandle,
     wanted: &Arc<Wanted>,
+    registry: &dyn SchemaRegistry,
 ) -> Result<WindowRecords, LogError> {
     let view = partition.view();
     let index = view.key().index;
     let end = view.last_stable_offset();
-    let mut next = begin(partition, wanted).await?;
+    let mut next = begin(partition, wanted, registry).await?;
     let mut searched = Searched::new(Arc::clone(wanted), index);
     let mut bytes = 0;
     while next < end && !searched.is_past_window() && bytes < SEARCHED_BYTES_MAX {
@@ -152,7 +159,7 @@ async fn search(
             break;
         }
         bytes += batches.iter().map(Bytes::len).sum::<usize>();
-        searched = look(searched, batches, next..end).await?;
+        searched = look(searched, batches, next..end, registry).await?;
         next = read_to;
     }
     searched.found.is_complete = next >= end || searched.is_past_window();
@@ -163,18 +170,35 @@ async fn search(
 async fn look(
     mut searched: Searched,
     batches: Vec<Bytes>,
-    offsets: Range<i64>,
+    mut offsets: Range<i64>,
+    registry: &dyn SchemaRegistry,
 ) -> Result<Searched, LogError> {
-    let looking = tokio::task::spawn_blocking(move || {
-        searched.look_at(&batches, &offsets);
-        searched
-    });
-    let looked = looking.await;
-    looked.map_err(|error| LogError::Failed(error.to_string()))
+    for _ in 0..=LOOKUPS_MAX {
+        let (batches, rest) = (batches.clone(), offsets.clone());
+        let looking =
+            tokio::task::spawn_blocking(move || (searched.look_at(&batches, &rest), searched));
+        let missing;
+        (missing, searched) = looking
+            .await
+            .map_err(|error| LogError::Failed(error.to_string()))?;
+        let Some((offset, id)) = missing else {
+            return Ok(searched);
+        };
+        let known = &searched.wanted.derived.plan.schemas;
+        fetch(registry, id, known).await.map_err(LogError::Failed)?;
+        offsets.start = offset;
+    }
+    Err(LogError::Failed(
+        "the records name too many schemas".to_owned(),
+    ))
 }
 
 /// An offset shortly before the first record of the window.
-async fn begin(partition: &PartitionHandle, wanted: &Arc<Wanted>) -> Result<i64, LogError> {
+async fn begin(
+    partition: &PartitionHandle,
+    wanted: &Arc<Wanted>,
+    registry: &dyn SchemaRegistry,
+) -> Result<i64, LogError> {
     let view = partition.view();
     let (mut from, mut to) = (view.log_start_offset(), view.last_stable_offset());
     let plan = &wanted.derived.plan;
@@ -183,7 +207,7 @@ async fn begin(partition: &PartitionHandle, wanted: &Arc<Wanted>) -> Result<i64,
         let middle = from + (to - from) / 2;
         let (batches, read_to) = records::read(partition, middle..to, PROBE_BYTES).await?;
         let probe = Searched::new(Arc::clone(wanted), view.key().index);
-        let probe = look(probe, batches, middle..to).await?;
+        let probe = look(probe, batches, middle..to, registry).await?;
         // Where no record has a time, the window may have begun before.
         let is_before = |newest_ms| newest_ms < wanted.times.start.saturating_sub(bound_ms);
         if probe.newest_ms.is_some_and(is_before) && read_to > middle {
@@ -228,7 +252,8 @@ impl Searched {
         newest_ms.saturating_sub(patience_ms) >= self.wanted.times.end
     }
 
-    fn look_at(&mut self, batches: &[Bytes], offsets: &Range<i64>) {
+    /// Stops at a record whose schema must be fetched, and returns its offset and the id.
+    fn look_at(&mut self, batches: &[Bytes], offsets: &Range<i64>) -> Option<(i64, i32)> {
         let wanted = Arc::clone(&self.wanted);
         let plan = &wanted.derived.plan;
         let mut kept: <Plan as Job>::Scratch<'_> = Default::default();
@@ -245,6 +270,9 @@ impl Searched {
                     &mut scratch,
                     &mut group,
                 );
+                if let Reading::NeedsSchema { id } = reading {
+                    return Some((record.offset, id));
+                }
                 let (Reading::Row { event_time } | Reading::Filtered { event_time }) = reading
                 else {
                     continue;
@@ -264,6 +292,7 @@ impl Searched {
             }
             kept = Plan::next_scratch(scratch);
         }
+        None
     }
 
     fn is_wanted(&mut self, group: &[u8]) -> bool {

@@ -261,6 +261,7 @@ pub async fn start(
             Some(external) => Arc::new(external),
             None => Arc::new(NoRegistry),
         },
+        shown_schemas: Default::default(),
         forwarding: Semaphore::new(FORWARDED_BYTES_MAX),
         coordinating: Default::default(),
         throttles: Throttles::new(config.security.quota_window_seconds),

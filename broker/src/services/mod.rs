@@ -22,6 +22,7 @@ pub mod verify;
 
 use std::sync::Arc;
 
+use streamgauge_aggregator::decode::Schemas;
 use tokio::sync::Semaphore;
 
 use crate::cleaner::Cleaner;
@@ -59,6 +60,8 @@ pub struct Broker {
     pub fetch_sessions: FetchSessions,
     /// The registry with the schemas of records: the external one, if there is one.
     pub schemas: Arc<dyn SchemaRegistry>,
+    /// The schemas of the records that the page has shown.
+    pub shown_schemas: Schemas,
     pub auto_creations: AutoCreations,
     /// Bytes of large requests that may still be forwarded to the controller.
     pub forwarding: Semaphore,

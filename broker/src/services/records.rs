@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use streamgauge_aggregator::decode::{Schemas, split_schema_id};
 use streamgauge_protocol::batch::{BatchIter, BatchRecords, RecordRef};
 
 use crate::jobs::log::{JobLog, LogError};
@@ -14,6 +15,9 @@ use crate::shard::handle::PartitionHandle;
 const TEXT_BYTES_MAX: usize = 4 * 1024;
 /// How much is shown of bytes that are no text.
 const BINARY_BYTES_MAX: usize = 48;
+/// The longest value that is decoded by its schema, and the longest JSON of such a value.
+const ENCODED_BYTES_MAX: usize = 16 << 10;
+const DECODED_BYTES_MAX: usize = 256 << 10;
 const HEADERS_MAX: usize = 20;
 /// The most that one batch may decompress to.
 const BATCH_BYTES_MAX: usize = 64 << 20;
@@ -30,12 +34,20 @@ pub struct ShownRecord {
     pub value: Option<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub headers: Vec<(String, Option<String>)>,
+    /// The schema id and the rest of a value that seems to have one.
+    #[serde(skip)]
+    pub encoded: Option<(i32, Bytes)>,
 }
 
 impl ShownRecord {
     pub fn new(partition: i32, record: &RecordRef<'_>) -> ShownRecord {
         let headers = record.headers.map_while(Result::ok).take(HEADERS_MAX);
+        let value = record
+            .value
+            .filter(|value| value.len() <= ENCODED_BYTES_MAX);
+        let encoded = value.and_then(|value| split_schema_id(value).ok());
         ShownRecord {
+            encoded: encoded.map(|(id, payload)| (id, Bytes::copy_from_slice(payload))),
             partition,
             offset: record.offset,
             time_ms: record.timestamp,
@@ -44,6 +56,20 @@ impl ShownRecord {
             headers: headers
                 .map(|header| (text(header.key.as_bytes()), header.value.map(text)))
                 .collect(),
+        }
+    }
+
+    pub fn schema_id(&self) -> Option<i32> {
+        self.encoded.as_ref().map(|(id, _)| *id)
+    }
+
+    /// Shows the value as JSON if its schema is among these.
+    pub fn decode(&mut self, schemas: &Schemas) {
+        if let Some((id, payload)) = self.encoded.take()
+            && let Ok(schema) = schemas.get(id)
+            && let Some(json) = schema.to_json(&payload, DECODED_BYTES_MAX)
+        {
+            self.value = Some(text(json.as_bytes()));
         }
     }
 }

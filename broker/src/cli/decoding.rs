@@ -1,0 +1,46 @@
+//! `consume --decode`: turns values with a schema id into JSON. The broker supplies the schemas.
+
+use streamgauge_aggregator::decode::{DecodeError, Schemas, WriterSchema, split_schema_id};
+use streamgauge_aggregator::schema::SchemaText;
+
+use super::error::CommandError;
+use super::{ConnectArgs, ask};
+use crate::client::ConsumedRecord;
+
+const JSON_BYTES_MAX: usize = 64 << 20;
+
+/// A value that cannot be decoded stays as it is, and stderr says why.
+pub(super) async fn decode(
+    records: &mut [ConsumedRecord],
+    schemas: &Schemas,
+    connect: &ConnectArgs,
+) -> Result<(), CommandError> {
+    schemas.forget_unknown();
+    for record in records {
+        let Some(Ok((id, payload))) = record.value.as_deref().map(split_schema_id) else {
+            continue;
+        };
+        let (partition, offset) = (record.partition, record.offset);
+        if let Err(DecodeError::NeedsSchema { .. }) = schemas.get(id) {
+            let topic = ask::encoded(&record.topic);
+            let target =
+                format!("/api/topics/{topic}/schema?partition={partition}&offset={offset}");
+            let answer =
+                serde_json::from_slice::<Option<SchemaText>>(&ask::get(connect, &target).await?);
+            match answer.map_err(|error| CommandError::Refused(format!("schema {id}: {error}")))? {
+                Some(text) => schemas.insert(id, WriterSchema::parse(&text)),
+                None => schemas.insert_unknown(id),
+            }
+        }
+        let json = schemas.get(id).and_then(|schema| {
+            schema
+                .to_json(payload, JSON_BYTES_MAX)
+                .ok_or(DecodeError::NotOfSchema)
+        });
+        match json {
+            Ok(json) => record.value = Some(json.into()),
+            Err(reason) => eprintln!("partition {partition}, offset {offset}: {reason}"),
+        }
+    }
+    Ok(())
+}
