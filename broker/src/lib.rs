@@ -25,6 +25,8 @@ pub mod results;
 
 pub mod jobs;
 
+pub mod registry;
+
 pub mod group;
 pub mod transaction;
 

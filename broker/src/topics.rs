@@ -25,6 +25,9 @@ pub const ALERT_STATE_TOPIC: &str = "__alert_state";
 /// The topic of logins, refusals and changes.
 pub const AUDIT_TOPIC: &str = "__audit";
 
+/// The topic of the schema registry. Clients may create and write it, so it is not internal.
+pub const SCHEMAS_TOPIC: &str = "_schemas";
+
 /// Longest topic name that Kafka takes (`Topic.MAX_NAME_LENGTH`).
 pub const TOPIC_NAME_BYTES_MAX: usize = 249;
 

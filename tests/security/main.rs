@@ -7,6 +7,7 @@ mod clients;
 mod http;
 mod parsers;
 mod quotas;
+mod registry;
 mod secured;
 mod table;
 

@@ -23,8 +23,7 @@ const FILE_NAME: &str = "default";
 /// imports, and may come twice.
 pub fn parse(text: &str, references: &[Reference]) -> Result<FileDescriptor, SchemaError> {
     without_panic(|| {
-        // This is a copy, with the files of `google/protobuf`.
-        let mut pool = DescriptorPool::global();
+        let mut pool = DescriptorPool::new();
         for Reference { name, text } in references {
             add(&mut pool, name, text).map_err(|error| error.within(name))?;
         }
@@ -64,7 +63,7 @@ fn without_panic<T>(
 
 /// Recurses only into well-known files.
 fn add(pool: &mut DescriptorPool, name: &str, text: &str) -> Result<FileDescriptor, SchemaError> {
-    if let Some(known) = pool.get_file_by_name(name) {
+    if let Some(known) = find(pool, name) {
         return Ok(known);
     }
     let mut file = parse_unresolved(text)?;
@@ -72,7 +71,7 @@ fn add(pool: &mut DescriptorPool, name: &str, text: &str) -> Result<FileDescript
     file.source_code_info = None;
     drop_custom_options(&mut file);
     for import in &file.dependency {
-        if pool.get_file_by_name(import).is_none() {
+        if find(pool, import).is_none() {
             let missing = || SchemaError(format!("the import {import} has no reference"));
             let text = well_known::text(import).filter(|_| import != name);
             add(pool, import, &text.ok_or_else(missing)?)?;
@@ -82,6 +81,20 @@ fn add(pool: &mut DescriptorPool, name: &str, text: &str) -> Result<FileDescript
         .map_err(|error| SchemaError(error.to_string()))?;
     pool.get_file_by_name(name)
         .ok_or_else(|| SchemaError("the schema is malformed".into()))
+}
+
+/// Adds a file of `google/protobuf` when it is first needed. With all of them in the pool, none
+/// could be the schema itself, as it is for records that are a `Struct` or a `StringValue`.
+fn find(pool: &mut DescriptorPool, name: &str) -> Option<FileDescriptor> {
+    if pool.get_file_by_name(name).is_none() {
+        let standard = DescriptorPool::global().get_file_by_name(name)?;
+        for import in standard.dependencies() {
+            find(pool, import.name())?;
+        }
+        pool.add_file_descriptor_proto(standard.file_descriptor_proto().clone())
+            .ok()?;
+    }
+    pool.get_file_by_name(name)
 }
 
 /// Each part of a file has its own type of options, and they share no trait.

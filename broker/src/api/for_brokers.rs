@@ -34,6 +34,7 @@ pub async fn serve(broker: Arc<Broker>, from: i32, payload: Bytes) -> Bytes {
         Ok(ClusterRequest::News(known)) => node.cluster.news(&known).await,
         Ok(ClusterRequest::Jobs(topic)) => overview::serve(node, &broker.jobs, &topic),
         Ok(ClusterRequest::Monitoring(question)) => monitoring::serve(&broker, &question).await,
+        Ok(ClusterRequest::Registry(question)) => broker.registry.serve(&question).await,
         Ok(ClusterRequest::Lag(offsets)) => lag::serve(&broker, offsets).await,
         Ok(ClusterRequest::Levels) => done(
             node,

@@ -14,6 +14,7 @@ pub mod producer_ids;
 pub mod quorum;
 pub mod reassignments;
 mod relay;
+pub mod replica_count;
 mod request;
 pub mod throttle;
 

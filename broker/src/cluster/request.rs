@@ -17,6 +17,7 @@
 //!          12 │ committed offsets          to the partitions' leader: `services::lag`
 //!          13 │ nothing                    to any broker: which levels does it know?
 //!          14 │ a caller, JSON │ 0 │ as 2  to the controller
+//!          15 │ a question, JSON           to a replica of `_schemas`: `registry`
 //! answer    status u8 │ metadata offset i64 │ the command's answer, JSON, or the Kafka response
 //! ```
 //!
@@ -46,6 +47,7 @@ const MONITORING: u8 = 11;
 const LAG: u8 = 12;
 const LEVELS: u8 = 13;
 const KAFKA_OF: u8 = 14;
+const REGISTRY: u8 = 15;
 
 const DONE: u8 = 0;
 const NOT_DONE: u8 = 1;
@@ -102,6 +104,7 @@ pub enum ClusterRequest {
     Jobs(Bytes),
     Monitoring(Bytes),
     Lag(Bytes),
+    Registry(Bytes),
     /// See [`crate::controller::levels`].
     Levels,
 }
@@ -168,6 +171,10 @@ impl ClusterRequest {
                 bytes.put_u8(MONITORING);
                 bytes.extend_from_slice(question);
             }
+            Self::Registry(question) => {
+                bytes.put_u8(REGISTRY);
+                bytes.extend_from_slice(question);
+            }
             Self::Lag(offsets) => {
                 bytes.put_u8(LAG);
                 bytes.extend_from_slice(offsets);
@@ -206,6 +213,7 @@ impl ClusterRequest {
             NEWS => Self::News(bytes),
             JOBS => Self::Jobs(bytes),
             MONITORING => Self::Monitoring(bytes),
+            REGISTRY => Self::Registry(bytes),
             LAG => Self::Lag(bytes),
             LEVELS => Self::Levels,
             _ => return Err(UnreadableRequest::Kind),

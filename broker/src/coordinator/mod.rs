@@ -11,7 +11,7 @@
 //! effects wait until its records have committed. After a failover, and after an append that
 //! failed, the same records rebuild the same state.
 
-mod batch;
+pub mod batch;
 pub mod clock;
 pub mod coordinators;
 pub mod leadership;

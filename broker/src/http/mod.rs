@@ -1,5 +1,5 @@
-//! The HTTP port: the page, the API of [`crate::monitoring`], `/metrics`, and probes for whatever
-//! runs the broker.
+//! The HTTP port: the page, the API of [`crate::monitoring`], `/metrics`, the schema registry, and
+//! probes for whatever runs the broker.
 //!
 //! This folder has the sockets and the rules for browsers. `guard` refuses requests that other web
 //! pages send through a visitor's browser. What the answers say is decided in `monitoring`.
@@ -7,6 +7,7 @@
 mod assets;
 mod guard;
 mod metrics;
+mod registry;
 mod results;
 mod stream;
 mod visitor;
@@ -35,6 +36,7 @@ use crate::config::BrokerConfig;
 use crate::config::security::HTTPS;
 use crate::login::Gate;
 use crate::monitoring::{self, Answer, Problem, Question};
+use crate::registry::is_registry_path;
 use crate::security::{Caller, Principal};
 use crate::services::Broker;
 use crate::tls::Stream;
@@ -196,7 +198,15 @@ async fn serve(shared: Arc<Shared>, stream: Stream, visitor: Visitor, place: Pla
             ..visitor.clone()
         };
         let (shared, admitted) = (&shared, &admitted);
-        async move { Ok::<_, Infallible>(finished(respond(shared, visitor, admitted, request).await)) }
+        let refusal = match is_registry_path(request.uri().path()) {
+            true => registry::refusal,
+            false => Answer::from,
+        };
+        async move {
+            let response = respond(shared, visitor, admitted, request).await;
+            let response = response.unwrap_or_else(|problem| from_answer(refusal(problem)));
+            Ok::<_, Infallible>(finished(response))
+        }
     });
     let connection = hyper::server::conn::http1::Builder::new()
         .timer(TokioTimer::new())
@@ -258,8 +268,7 @@ async fn respond(
     Ok(response)
 }
 
-fn finished(response: Result<Response<Body>, Problem>) -> Response<Body> {
-    let mut response = response.unwrap_or_else(|problem| from_answer(problem.into()));
+fn finished(mut response: Response<Body>) -> Response<Body> {
     if response.status() == StatusCode::UNAUTHORIZED {
         let challenge = HeaderValue::from_static(r#"Basic realm="Streamgauge", charset="UTF-8""#);
         response
@@ -289,6 +298,9 @@ async fn route(
         "/metrics" if is_read => metrics::respond(&shared.broker, &caller, request.headers()).await,
         "/api/stream" if is_read => stream::respond(shared, visitor, caller, request.uri().query()),
         _ if path.starts_with("/api/") => from_answer(ask(shared, &caller, request).await),
+        _ if is_registry_path(path) => {
+            from_answer(registry::answer(&shared.broker, &caller, request).await)
+        }
         _ if is_read => assets::respond(path, request.headers()),
         _ => from_answer(Problem::not_found(format!("there is no page {path}")).into()),
     }
@@ -307,15 +319,22 @@ fn ready(broker: &Broker) -> Response<Body> {
 }
 
 async fn ask(shared: &Shared, caller: &Arc<Caller>, request: Request<Incoming>) -> Answer {
+    match read_question(request).await {
+        Ok(question) => monitoring::answer(&shared.broker, caller, &question).await,
+        Err(problem) => problem.into(),
+    }
+}
+
+async fn read_question(request: Request<Incoming>) -> Result<Question, Problem> {
     let (head, body) = request.into_parts();
     let reading = Limited::new(body, BODY_BYTES_MAX).collect();
     let body = match tokio::time::timeout(REQUEST_TIME_MAX, reading).await {
         Ok(Ok(body)) => body.to_bytes(),
         Ok(Err(_)) => {
             let reason = format!("the request is cut off, or longer than {BODY_BYTES_MAX} bytes");
-            return Problem::bad_request(reason).into();
+            return Err(Problem::bad_request(reason));
         }
-        Err(_) => return Problem::bad_request("the request took too long").into(),
+        Err(_) => return Err(Problem::bad_request("the request took too long")),
     };
     let method = match head.method {
         Method::HEAD => Method::GET,
@@ -332,10 +351,7 @@ async fn ask(shared: &Shared, caller: &Arc<Caller>, request: Request<Incoming>) 
         target.push(if target.contains('?') { '&' } else { '?' });
         target.push_str(&String::from_utf8_lossy(&body));
     }
-    match Question::new(method.as_str(), &target, body) {
-        Ok(question) => monitoring::answer(&shared.broker, caller, &question).await,
-        Err(problem) => problem.into(),
-    }
+    Question::new(method.as_str(), &target, body)
 }
 
 fn from_answer(answer: Answer) -> Response<Body> {

@@ -36,6 +36,7 @@ use crate::metrics::SCRAPES_MAX;
 use crate::notifier::Notifier;
 use crate::notifier::receivers::Receivers;
 use crate::peers::Inbox;
+use crate::registry::Registry;
 use crate::results::Results;
 use crate::security::audit::Audit;
 use crate::security::throttle::Throttles;
@@ -255,6 +256,7 @@ pub async fn start(
         jobs: Default::default(),
         notifier: Notifier::new(receivers, Arc::new(clock::now_ms)),
         results: Results::new(Arc::new(BrokerCluster::new(Arc::clone(&node)))),
+        registry: Arc::new(Registry::new(Arc::clone(&node))),
         fetch_sessions: FetchSessions::new(config.max_incremental_fetch_session_cache_slots),
         auto_creations: Default::default(),
         schemas: match external_registry {

@@ -76,6 +76,11 @@ impl Broker {
             // What a receiver knows of a large group is one record.
             ("max.message.bytes", "8388608".to_owned()),
         ];
-        internal_topic(ALERT_STATE_TOPIC, 1, self.replicas_at_most(wanted), configs)
+        internal_topic(
+            ALERT_STATE_TOPIC,
+            1,
+            self.node.replicas_at_most(wanted),
+            configs,
+        )
     }
 }

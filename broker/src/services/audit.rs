@@ -60,7 +60,7 @@ impl Broker {
                 ("retention.ms", RETENTION_MS.to_string()),
                 ("retention.bytes", RETENTION_BYTES.to_string()),
             ];
-            let new = internal_topic(AUDIT_TOPIC, 1, self.replicas_at_most(wanted), configs);
+            let new = internal_topic(AUDIT_TOPIC, 1, self.node.replicas_at_most(wanted), configs);
             self.create_internal(new, wanted)
                 .await
                 .map_err(|refusal| refusal.message)?;

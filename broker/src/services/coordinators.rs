@@ -160,7 +160,8 @@ impl Broker {
         internal_topic(
             GROUP_METADATA_TOPIC,
             config.offsets_topic_num_partitions,
-            self.replicas_at_most(config.offsets_topic_replication_factor),
+            self.node
+                .replicas_at_most(config.offsets_topic_replication_factor),
             configs,
         )
     }
@@ -169,7 +170,9 @@ impl Broker {
     /// (`TransactionStateManager.transactionTopicConfigs`).
     fn transaction_topic(&self) -> NewTopic {
         let config = &self.node.config;
-        let replicas = self.replicas_at_most(config.transaction_state_log_replication_factor);
+        let replicas = self
+            .node
+            .replicas_at_most(config.transaction_state_log_replication_factor);
         // With fewer brokers than Kafka expects, the configured minimum could never be met.
         let in_sync = config
             .transaction_state_log_min_isr
@@ -189,14 +192,6 @@ impl Broker {
             replicas,
             configs,
         )
-    }
-
-    /// The configured number of replicas, but not more than the cluster has brokers.
-    pub(super) fn replicas_at_most(&self, configured: i16) -> i16 {
-        let node = &self.node;
-        let placement = node.controller.read(|image| node.placement(image));
-        let registered = placement.brokers.len() + placement.fenced.len();
-        replicas_at_most(configured, node.voters().len(), registered)
     }
 
     /// Creates a topic of the coordinators. `wanted` is the configured number of replicas.
@@ -219,21 +214,6 @@ impl Broker {
         }
         Ok(())
     }
-}
-
-/// The number of replicas that a topic of the coordinators gets.
-///
-/// Voters count even if they have not registered yet: when a cluster is formed, the first client
-/// may come before some of them. The topic is then refused until they are there, and the client
-/// asks again. Brokers that have joined since count as well.
-///
-/// Two brokers get one replica: with two, all groups would stop when either broker does.
-pub(super) fn replicas_at_most(configured: i16, voters: usize, registered: usize) -> i16 {
-    let brokers = match voters.max(registered) {
-        2 => 1,
-        brokers => i16::try_from(brokers).unwrap_or(i16::MAX),
-    };
-    configured.min(brokers).max(1)
 }
 
 /// The cluster as the transaction coordinator sees it. Ends with the broker.
@@ -299,20 +279,5 @@ pub(super) fn internal_topic<const N: usize>(
             .map(|(name, value)| (name.to_owned(), value))
             .collect::<BTreeMap<_, _>>(),
         internal: true,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::replicas_at_most;
-
-    #[test]
-    fn brokers_that_have_joined_a_founder_get_replicas_too() {
-        assert_eq!(replicas_at_most(3, 1, 1), 1, "a broker alone");
-        assert_eq!(replicas_at_most(3, 1, 3), 3, "one founder, two have joined");
-        assert_eq!(replicas_at_most(3, 1, 2), 1, "two replicas stop together");
-        assert_eq!(replicas_at_most(3, 1, 5), 3);
-        assert_eq!(replicas_at_most(3, 3, 1), 3, "two founders are yet to come");
-        assert_eq!(replicas_at_most(1, 3, 3), 1);
     }
 }

@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Broker;
-use super::coordinators::replicas_at_most;
+use crate::cluster::replica_count::replicas_at_most;
 use crate::controller::image::{Image, Topic};
 use crate::controller::reassign;
 use crate::topics::{
-    AGGREGATION_TOPIC_PREFIX, ALERT_STATE_TOPIC, AUDIT_TOPIC, GROUP_METADATA_TOPIC,
+    AGGREGATION_TOPIC_PREFIX, ALERT_STATE_TOPIC, AUDIT_TOPIC, GROUP_METADATA_TOPIC, SCHEMAS_TOPIC,
     TRANSACTION_STATE_TOPIC, is_internal,
 };
 
@@ -81,7 +81,7 @@ impl Broker {
         image.topics().filter_map(move |topic| {
             let config = &self.node.config;
             let factor = match topic.name.as_str() {
-                GROUP_METADATA_TOPIC | ALERT_STATE_TOPIC | AUDIT_TOPIC => {
+                GROUP_METADATA_TOPIC | ALERT_STATE_TOPIC | AUDIT_TOPIC | SCHEMAS_TOPIC => {
                     config.offsets_topic_replication_factor
                 }
                 TRANSACTION_STATE_TOPIC => config.transaction_state_log_replication_factor,

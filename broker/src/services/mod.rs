@@ -32,6 +32,7 @@ use crate::jobs::StatusRegistry;
 use crate::jobs::schemas::SchemaRegistry;
 use crate::meters::Meters;
 use crate::notifier::Notifier;
+use crate::registry::Registry;
 use crate::results::Results;
 use crate::security::throttle::Throttles;
 use crate::shard::handle::ShardHandle;
@@ -57,6 +58,8 @@ pub struct Broker {
     pub notifier: Notifier,
     /// The results of all aggregations of the cluster.
     pub results: Results,
+    /// The schemas of the cluster.
+    pub registry: Arc<Registry>,
     pub fetch_sessions: FetchSessions,
     /// The registry with the schemas of records: the external one, if there is one.
     pub schemas: Arc<dyn SchemaRegistry>,

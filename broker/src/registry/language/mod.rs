@@ -1,0 +1,108 @@
+//! The registry's knowledge of Avro, Protobuf and JSON Schema: whether a text is valid, whether two
+//! texts are the same schema, and whether one schema can read the data of another.
+
+mod avro_rules;
+mod avro_text;
+mod json_rules;
+mod json_schema;
+mod protobuf_file;
+mod protobuf_rules;
+mod protobuf_text;
+mod walk;
+
+use ring::digest::{SHA256, digest};
+use streamgauge_aggregator::schema::{SchemaText, SchemaType, avro};
+
+use super::Error;
+use super::schema::Fingerprint;
+use json_schema::Documents;
+use protobuf_file::ProtobufFile;
+use walk::Obstacle;
+
+/// A valid schema.
+pub struct Parsed {
+    source: SchemaText,
+    tree: Tree,
+}
+
+enum Tree {
+    Avro(avro::Schema),
+    Protobuf(ProtobufFile),
+    Json(Documents),
+}
+
+impl Parsed {
+    pub fn new(source: SchemaText) -> Result<Parsed, Error> {
+        let (text, references) = (&source.text, &source.references);
+        let tree = match source.schema_type {
+            SchemaType::Avro => avro::Schema::parse(text, references).map(Tree::Avro),
+            SchemaType::Protobuf => ProtobufFile::parse(text, references).map(Tree::Protobuf),
+            SchemaType::Json => Documents::parse(text, references).map(Tree::Json),
+        };
+        Ok(Parsed {
+            tree: tree.map_err(Error::invalid_schema)?,
+            source,
+        })
+    }
+
+    pub fn text(&self) -> &str {
+        &self.source.text
+    }
+
+    pub fn came_serialized(&self) -> bool {
+        matches!(&self.tree, Tree::Protobuf(file) if file.came_serialized)
+    }
+
+    /// The schema as the registry writes it. Normalizing also sorts where order means nothing.
+    pub fn for_storing(self, normalizes: bool) -> Result<Parsed, Error> {
+        let text = match &self.tree {
+            Tree::Avro(_) => avro_text::write(self.text(), &[], normalizes)?,
+            Tree::Json(documents) => documents.write(normalizes),
+            Tree::Protobuf(file) if normalizes || file.came_serialized => {
+                file.write(self.text(), normalizes)
+            }
+            // The text keeps its comments.
+            Tree::Protobuf(_) => return Ok(self),
+        };
+        Parsed::new(SchemaText {
+            text,
+            ..self.source
+        })
+    }
+
+    pub fn fingerprint(&self) -> Result<Fingerprint, Error> {
+        let text = match &self.tree {
+            Tree::Avro(_) => self.other_format()?,
+            Tree::Json(documents) => documents.write(false),
+            Tree::Protobuf(file) => file.write(self.text(), false),
+        };
+        Ok(digest(&SHA256, text.as_bytes()).as_ref().to_vec())
+    }
+
+    /// Avro with its references written out, or Protobuf as a descriptor in base64.
+    pub fn other_format(&self) -> Result<String, Error> {
+        match &self.tree {
+            Tree::Avro(_) => avro_text::write(self.text(), &self.source.references, false),
+            Tree::Protobuf(file) => Ok(file.serialized()),
+            Tree::Json(_) => Ok(self.text().to_owned()),
+        }
+    }
+
+    /// Empty if this schema can read all data that was written with the other one.
+    pub fn obstacles_to_reading(&self, writer: &Parsed) -> Vec<Obstacle> {
+        match (&self.tree, &writer.tree) {
+            (Tree::Avro(reader), Tree::Avro(writer)) => avro_rules::compare(reader, writer),
+            (Tree::Json(reader), Tree::Json(writer)) => json_rules::compare(reader, writer),
+            (Tree::Protobuf(reader), Tree::Protobuf(writer)) => {
+                protobuf_rules::compare(&reader.descriptor, &writer.descriptor)
+            }
+            _ => vec![Obstacle::at_root(
+                "SCHEMA_TYPE_CHANGED",
+                "is of a different schema type",
+            )],
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,96 @@
+//! Config and mode, of the whole registry or of one subject.
+
+use serde::{Deserialize, Serialize};
+
+use super::schema::{Metadata, RuleSet};
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Config {
+    /// The subject for which this one stands.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub alias: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub normalize: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub compatibility_level: Option<Level>,
+    /// A property of the metadata. Versions are compared only if they agree in it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub compatibility_group: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub default_metadata: Option<Metadata>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub override_metadata: Option<Metadata>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub default_rule_set: Option<RuleSet>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub override_rule_set: Option<RuleSet>,
+}
+
+impl Config {
+    /// Takes from the other config what this one leaves open.
+    pub fn or(self, other: Config) -> Config {
+        Config {
+            alias: self.alias.or(other.alias),
+            normalize: self.normalize.or(other.normalize),
+            compatibility_level: self.compatibility_level.or(other.compatibility_level),
+            compatibility_group: self.compatibility_group.or(other.compatibility_group),
+            default_metadata: self.default_metadata.or(other.default_metadata),
+            override_metadata: self.override_metadata.or(other.override_metadata),
+            default_rule_set: self.default_rule_set.or(other.default_rule_set),
+            override_rule_set: self.override_rule_set.or(other.override_rule_set),
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+pub enum Level {
+    None,
+    #[default]
+    Backward,
+    BackwardTransitive,
+    Forward,
+    ForwardTransitive,
+    Full,
+    FullTransitive,
+}
+
+impl Level {
+    /// Whether a new schema must read the data of earlier ones.
+    pub fn is_backward(self) -> bool {
+        !matches!(
+            self,
+            Level::None | Level::Forward | Level::ForwardTransitive
+        )
+    }
+
+    /// Whether earlier schemas must read the data of a new one.
+    pub fn is_forward(self) -> bool {
+        !matches!(
+            self,
+            Level::None | Level::Backward | Level::BackwardTransitive
+        )
+    }
+
+    /// The number of latest versions with which a new schema is compared.
+    pub fn reach(self) -> usize {
+        match self {
+            Level::None => 0,
+            Level::Backward | Level::Forward | Level::Full => 1,
+            _ => usize::MAX,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+pub enum Mode {
+    #[default]
+    Readwrite,
+    Readonly,
+    /// Set for the whole registry, this also holds for subjects with a mode of their own.
+    ReadonlyOverride,
+    /// Schemas come with their ids and versions, and are not compared.
+    Import,
+}
