@@ -7,7 +7,7 @@ use streamgauge_protocol::batch::{BatchBuilder, BatchIter, StampedBatch};
 
 use super::*;
 use crate::disk::real::RealDisk;
-use crate::disk::sim::SimDisk;
+use crate::disk::sim::{Faults, SimDisk};
 
 fn config() -> LogConfig {
     LogConfig {
@@ -186,4 +186,21 @@ fn what_was_read_long_ago_is_let_go() {
     );
     let open = segments.iter().filter(|segment| segment.has_open_file());
     assert_eq!(open.count(), 1, "a mapped segment needs no descriptor");
+}
+
+#[test]
+fn a_lost_index_is_made_again_only_once() {
+    let sim = SimDisk::new();
+    let disk: Arc<dyn Disk> = Arc::new(sim.clone());
+    let log = fill(&disk, Path::new("/data/orders-0"), 100);
+    let sealed = Arc::clone(&log.shared.segments.load()[0]);
+    sealed.unload();
+    disk.remove_file(&sealed.path("index")).unwrap();
+    let made = sealed.with_index(|index| index.encode_times());
+    sealed.unload();
+    sim.set_faults(Faults {
+        fail_reads: true,
+        ..Faults::default()
+    });
+    assert_eq!(sealed.with_index(|index| index.encode_times()), made);
 }

@@ -4,6 +4,7 @@
 //! Each seed is one run. `SIMULATION_SEEDS=10000` runs more of them, starting at
 //! `SIMULATION_FIRST`. `SIMULATION_SEED=17` repeats one run.
 
+mod aimed;
 mod model;
 mod moves;
 mod table;
@@ -20,6 +21,11 @@ const STEPS: u64 = 300;
 
 fn number_from_environment(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
+}
+
+/// Whether seeds leave out their random history, which takes most of their time.
+fn is_aimed_only() -> bool {
+    std::env::var_os("SIMULATION_AIMED").is_some()
 }
 
 /// Runs `run`, and prints `name` if it fails.
@@ -66,6 +72,10 @@ struct Tally {
 
 /// Runs one seed. Every fourth has a single broker.
 fn run(seed: u64) -> Tally {
+    if is_aimed_only() {
+        aimed::run(seed);
+        return Tally::default();
+    }
     let nodes = match seed % 8 {
         0 | 4 => 1,
         7 => 5,
@@ -88,6 +98,7 @@ fn run(seed: u64) -> Tally {
     if seed % 8 == 1 {
         world.compact_while_replicas_are_away();
     }
+    aimed::run(seed);
     Tally {
         starts: world.restarts,
         rested: world.rested,
@@ -132,7 +143,10 @@ fn whatever_fails_promises_are_kept() {
     });
     let sum = sum.into_inner().expect("adding does not fail");
     println!("{seeds} seeds: {sum:?}");
-    assert!(seeds < 50 || sum.compacted > seeds, "compaction hardly ran");
+    assert!(
+        seeds < 50 || is_aimed_only() || sum.compacted > seeds,
+        "compaction hardly ran"
+    );
 }
 
 /// Repeats one short history, and cuts the power at each operation of the disk in turn.

@@ -45,6 +45,13 @@ impl Moves {
         &self.founders
     }
 
+    /// Asks for replicas on these brokers.
+    pub fn assign(&mut self, wanted: Vec<i32>) {
+        if self.now().target(0).1 != wanted {
+            self.records.push(Record::Reassigning(wanted));
+        }
+    }
+
     fn after(&self, count: usize) -> Declared {
         let mut topic = Declared {
             name: "moving".into(),
@@ -130,9 +137,7 @@ impl World {
             Some(moving) if self.random.one_in(2) => moving.previous.clone(),
             _ => some_nodes(&mut self.random, nodes),
         };
-        if moves.now().target(0).1 != wanted {
-            moves.records.push(Record::Reassigning(wanted));
-        }
+        moves.assign(wanted);
     }
 
     /// Lets leaders report that their group has the wanted members, and lets nodes hear of new

@@ -112,6 +112,8 @@ pub struct World {
     down: Option<(usize, u64)>,
     /// A node that handles events, but does not write for this many more steps.
     busy: Option<(usize, u64)>,
+    /// A node whose rounds of syncs do not end for now.
+    pub slow: Option<usize>,
     /// Whether messages are also lost, doubled and reordered.
     pub unreliable: bool,
     /// Number of further steps in which clients ask for nothing, so that groups come to rest.
@@ -159,6 +161,7 @@ impl World {
             cut: Vec::new(),
             down: None,
             busy: None,
+            slow: None,
             unreliable: true,
             quiet: 0,
             rested: 0,
@@ -471,6 +474,9 @@ impl World {
 
     /// Syncs one file of the node's current round of syncs, or ends the round.
     pub fn sync_step(&mut self, node: usize) {
+        if self.slow == Some(node) {
+            return;
+        }
         let state = &mut self.nodes[node];
         let Some((round, tickets)) = &mut state.syncing else {
             return;
@@ -727,13 +733,7 @@ impl World {
         match (state.trouble, choice) {
             (Trouble::Fatal, _) => self.restart(node, true),
             (Trouble::Writes, _) => self.mend(node),
-            (Trouble::None, 0) => {
-                state.trouble = Trouble::Writes;
-                state.disk.set_faults(Faults {
-                    capacity_bytes: Some(state.disk.used_bytes() + small),
-                    ..Faults::default()
-                });
-            }
+            (Trouble::None, 0) => self.fill_disk(node, small),
             (Trouble::None, 1) => {
                 state.trouble = Trouble::Writes;
                 state.must_restart = has_peers;
@@ -751,6 +751,15 @@ impl World {
             }
             (Trouble::None, _) => self.stop_power_after(node, few),
         }
+    }
+
+    pub fn fill_disk(&mut self, node: usize, free_bytes: u64) {
+        let state = &mut self.nodes[node];
+        state.trouble = Trouble::Writes;
+        state.disk.set_faults(Faults {
+            capacity_bytes: Some(state.disk.used_bytes() + free_bytes),
+            ..Faults::default()
+        });
     }
 
     pub fn stop_power_after(&mut self, node: usize, operations: u64) {
@@ -771,6 +780,10 @@ impl World {
 
     pub fn produce(&mut self, number: usize) {
         let which = self.random.below(4) as usize;
+        self.produce_as(number, which);
+    }
+
+    pub fn produce_as(&mut self, number: usize, which: usize) {
         let records = 1 + self.random.below(3);
         let padding = self.random.below(120) as usize;
         let leader = self.guess_leader(number);
@@ -850,7 +863,7 @@ impl World {
     }
 
     /// Ends a transaction as its coordinator would, once all of its batches are acknowledged.
-    fn end_transaction(&mut self, number: usize, which: usize) {
+    pub fn end_transaction(&mut self, number: usize, which: usize) {
         let result = match self.random.one_in(2) {
             true => TransactionResult::Commit,
             false => TransactionResult::Abort,
@@ -948,7 +961,7 @@ impl World {
         self.handle(node, Event::Append(id, append));
     }
 
-    fn delete_records(&mut self, number: usize) {
+    pub fn delete_records(&mut self, number: usize) {
         let node = self.guess_leader(number);
         let topic = &mut self.topics[number];
         let Some(replica) = &topic.replicas[node] else {
@@ -1159,7 +1172,29 @@ impl World {
             topic.check_reads();
             topic.check_settled();
         }
+        self.check_members();
         self.unreliable = true;
+    }
+
+    /// Checks that every replica takes the assigned brokers for the voters. A replica that counts
+    /// others could be elected by a majority that is none.
+    fn check_members(&self) {
+        for topic in &self.topics {
+            for (node, state) in self.nodes.iter().enumerate() {
+                let (Some(shard), Some(id)) = (&state.shard, topic.id(node)) else {
+                    continue;
+                };
+                let mut assigned = topic.moves.target_known_to(node).voters;
+                let mut voters = shard.voters(id);
+                assigned.sort_unstable();
+                voters.sort_unstable();
+                let number = topic.number;
+                assert_eq!(
+                    voters, assigned,
+                    "topic {number}: the voters of node {node}"
+                );
+            }
+        }
     }
 
     /// Runs until all work that has begun is done.
@@ -1170,8 +1205,9 @@ impl World {
                 self.sync_step(node);
             }
             self.deliver(100);
-            let quiet =
-                self.network.is_empty() && self.nodes.iter().all(|node| node.syncing.is_none());
+            let mut nodes = self.nodes.iter().enumerate();
+            let quiet = self.network.is_empty()
+                && nodes.all(|(node, state)| state.syncing.is_none() || self.slow == Some(node));
             if quiet && !self.is_alone() {
                 return;
             }

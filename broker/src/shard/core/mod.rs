@@ -485,6 +485,15 @@ impl Shard {
         self.has_peers
     }
 
+    /// The Raft ids of the voters as a replica knows them; none if the replica does not run.
+    pub fn voters(&self, id: PartitionId) -> Vec<u64> {
+        let partition = self.partitions.get(id.0 as usize).and_then(Option::as_ref);
+        let state = partition.and_then(Partition::saved_state);
+        state.map_or_else(Vec::new, |state| {
+            [state.voters, state.voters_outgoing].concat()
+        })
+    }
+
     fn gather(&mut self, id: PartitionId, ready: Option<ReadyToken>, sync: Option<SyncTicket>) {
         let cover = sync.as_ref().map(SyncTicket::cover);
         self.gathered_tickets.extend(sync);
