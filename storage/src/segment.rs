@@ -83,6 +83,9 @@ pub struct Segment {
     max_timestamp: AtomicI64,
     max_timestamp_offset: AtomicI64,
     index: RwLock<Option<SparseIndex>>,
+    /// Whether the sparse index was made from the log, since its files are lost or damaged. Such an
+    /// index stays in memory: to make it takes a read of the whole segment.
+    is_index_rebuilt: AtomicBool,
     mapping: ArcSwapOption<Bytes>,
     /// End of the zeros that a truncation has left. The file must not become shorter than this.
     zeros_end: AtomicU64,
@@ -146,6 +149,7 @@ impl Segment {
             max_timestamp: AtomicI64::new(summary.max_timestamp),
             max_timestamp_offset: AtomicI64::new(summary.max_timestamp_offset),
             index: RwLock::new(None),
+            is_index_rebuilt: AtomicBool::new(false),
             mapping: ArcSwapOption::empty(),
             zeros_end: AtomicU64::new(0),
             reserve_bytes,
@@ -278,7 +282,7 @@ impl Segment {
         self.mapping.store(None);
         self.release_file();
         self.aborted().unload();
-        if self.index_files().is_some() {
+        if self.index_files().is_some() && !self.is_index_rebuilt.load(Ordering::Relaxed) {
             *self.index.write().unwrap_or_else(PoisonError::into_inner) = None;
         }
     }
@@ -459,6 +463,7 @@ impl Segment {
         let (ridx, files) = raft_index::encode(&self.summary(), epochs, places, &offsets, &times);
         self.write_file(&format!("ridx{ending}"), &ridx)?;
         self.set_index_files(Some(files));
+        self.is_index_rebuilt.store(false, Ordering::Relaxed);
         Ok(())
     }
 
@@ -550,6 +555,7 @@ impl Segment {
         }
         let loaded = self.load_index().unwrap_or_else(|| {
             tracing::warn!(log = %self.path("log").display(), "made lost or damaged indexes again");
+            self.is_index_rebuilt.store(true, Ordering::Relaxed);
             self.rebuild_index()
         });
         let mut index = self.index.write().unwrap_or_else(PoisonError::into_inner);
