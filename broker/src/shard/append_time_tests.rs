@@ -123,3 +123,36 @@ fn a_topic_without_append_times_promises_nothing() {
     let mut answer = trio.bound_time(0, 0);
     assert_eq!(answer.try_recv(), Ok(Err(TimeBoundError::NoAppendTimes)));
 }
+
+#[test]
+fn a_promise_outlasts_the_segment_that_holds_it() {
+    // Broker 1 removes the segment itself. Broker 2 is away, and is told where to begin.
+    for successor in [1, 2] {
+        let mut trio = Trio::with_append_times();
+        trio.nodes[2].is_cut_off = true;
+        trio.stamp(0);
+        trio.now_ms = 500_000;
+        trio.bound_time(0, 499_999).try_recv().unwrap().unwrap();
+        let partition = trio.nodes[0].id;
+        let deletion = Event::DeleteRecords {
+            partition,
+            before_offset: -1,
+            reply: oneshot::channel().0,
+        };
+        trio.nodes[0].shard.handle(deletion, trio.now_ms);
+        trio.run(0);
+        // Retention comes by.
+        trio.now_ms = 1_000_000;
+        trio.run(500);
+        assert_eq!(trio.nodes[0].view.reader().size_in_bytes(), 0);
+        trio.nodes[2].is_cut_off = false;
+        trio.run(3_000);
+        let to = Some(successor);
+        trio.nodes[0]
+            .shard
+            .handle(Event::Transfer { partition, to }, trio.now_ms);
+        trio.run(500);
+        trio.now_ms = 100_000;
+        assert_eq!(trio.stamp(successor as usize), 500_000, "{successor}");
+    }
+}

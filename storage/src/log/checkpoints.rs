@@ -3,7 +3,7 @@
 //! ```text
 //! log-start-checkpoint         0 | index, term and offset before the first entry,
 //!                              log start offset, offset of the producers it came with or -1,
-//!                              1 while the log is replaced | crc32
+//!                              1 while the log is replaced, the kept time if there is one | crc32
 //! recovery-point-checkpoint    0 | base offset of a segment, position in its file |
 //!                              term, first index, start offset: a line for each term in it |
 //!                              crc32
@@ -31,6 +31,17 @@ impl Log {
         read_recovery_point(disk, directory).synced
     }
 
+    /// The time that outlasts removed entries; see [`Self::keep_time`].
+    pub fn kept_time(&self) -> Option<i64> {
+        self.kept_time_ms
+    }
+
+    /// Keeps the last time of entries that are about to go. The time is saved with the log's next
+    /// start, so it is durable before any of them is removed.
+    pub fn keep_time(&mut self, time_ms: Option<i64>) {
+        self.kept_time_ms = time_ms;
+    }
+
     pub(super) fn write_start(
         &self,
         start: LogStart,
@@ -40,6 +51,7 @@ impl Log {
             start,
             log_start_offset,
             producers_offset: self.producers_offset,
+            kept_time_ms: self.kept_time_ms,
             replacing: false,
         };
         checkpoint.write(&*self.disk, &self.directory)
@@ -93,6 +105,8 @@ pub(super) struct StartCheckpoint {
     /// Whether the old log is being replaced by an empty one that begins here. Segments that are
     /// found then belong to the old log.
     pub replacing: bool,
+    /// See [`Log::keep_time`]. Earlier versions ignore this field.
+    pub kept_time_ms: Option<i64>,
 }
 
 impl StartCheckpoint {
@@ -101,6 +115,7 @@ impl StartCheckpoint {
             start,
             log_start_offset: start.offset,
             producers_offset: -1,
+            kept_time_ms: None,
             replacing: false,
         }
     }
@@ -108,8 +123,11 @@ impl StartCheckpoint {
     /// Writes the checkpoint; it is durable when this returns.
     pub fn write(&self, disk: &dyn Disk, directory: &Path) -> Result<(), StorageError> {
         let path = directory.join(START_FILE);
+        let time = self
+            .kept_time_ms
+            .map_or_else(String::new, |time| format!(" {time}"));
         let text = with_checksum(format!(
-            "0\n{} {} {} {} {} {}\n",
+            "0\n{} {} {} {} {} {}{time}\n",
             self.start.index.0,
             self.start.term.0,
             self.start.offset,
@@ -153,6 +171,7 @@ impl StartCheckpoint {
             log_start_offset: fields.next()?.parse().ok()?,
             producers_offset: fields.next().map_or(Some(-1), |field| field.parse().ok())?,
             replacing: fields.next() == Some("1"),
+            kept_time_ms: fields.next().map(str::parse).transpose().ok()?,
         })
     }
 }

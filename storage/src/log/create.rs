@@ -66,6 +66,7 @@ impl Log {
             bytes_since_index: 0,
             start,
             producers_offset: -1,
+            kept_time_ms: None,
             epochs: EpochTable::default(),
             dirty_files: vec![metadata_file, file],
             dirty_directories: directories,
@@ -97,6 +98,7 @@ impl Log {
             self.synced(ticket.cover());
         }
         let mut checkpoint = StartCheckpoint {
+            kept_time_ms: self.kept_time_ms,
             start,
             log_start_offset,
             producers_offset: producers.committed_end_offset(),

@@ -208,6 +208,8 @@ pub struct Log {
     start: LogStart,
     /// Offset of the producer snapshot that a leader sent with the start, or -1.
     producers_offset: i64,
+    /// See [`Self::keep_time`].
+    kept_time_ms: Option<i64>,
     epochs: EpochTable,
     dirty_files: Vec<Arc<dyn DiskFile>>,
     dirty_directories: Vec<PathBuf>,

@@ -171,6 +171,7 @@ impl Opening<'_> {
             bytes_since_index: found.bytes_since_index,
             start,
             producers_offset: checkpoint.producers_offset,
+            kept_time_ms: checkpoint.kept_time_ms,
             epochs,
             dirty_files: Vec::new(),
             dirty_directories: Vec::new(),

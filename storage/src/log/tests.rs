@@ -748,3 +748,16 @@ fn jitter_has_partitions_roll_apart_and_never_late() {
     assert!(times.iter().all(|ms| (41..=101).contains(ms)), "{times:?}");
     assert_eq!(rolled_after(0, 0), 101);
 }
+
+#[test]
+fn a_kept_time_is_durable_with_the_start() {
+    let sim = SimDisk::new();
+    let (disk, directory) = (Arc::new(sim.clone()), std::path::Path::new("/data/t-0"));
+    let (config, start) = (LogConfig::default(), LogStart::of_new_partition());
+    let mut log = Log::create(disk.clone(), directory, config.clone(), start, "id", 0).unwrap();
+    log.keep_time(Some(77));
+    log.start_anew(start, 0, &Default::default(), 0).unwrap();
+    sim.crash(&mut || 0);
+    let (log, _) = Log::open(disk, directory, config, 0).unwrap();
+    assert_eq!(log.kept_time(), Some(77));
+}

@@ -441,10 +441,9 @@ impl Topic {
                     let time = header.max_timestamp;
                     assert!(time >= append_time, "topic {topic}: append times go back");
                     append_time = time;
-                    // A promise lies in the log. It can go with the records up to its offset.
                     let mut bounds = self.bounds.iter();
                     let broken = bounds.find(|bound| {
-                        let is_promised = (start..=header.base_offset).contains(&bound.end_offset);
+                        let is_promised = bound.end_offset <= header.base_offset;
                         is_promised && bound.time_ms >= time
                     });
                     assert_eq!(

@@ -27,6 +27,7 @@ use super::start_here::{StartHere, StartHereError};
 mod assignment;
 mod compaction;
 mod election;
+mod kept_time;
 mod members;
 mod pace;
 mod proposals;
@@ -340,6 +341,7 @@ impl RaftGroup {
         if self.is_of_another_replica(&mut message) {
             return Ok(());
         }
+        self.take_kept_time(&mut message);
         let compacted_to = self.take_compacted(&mut message);
         let last = self.raw.raft.raft_log.last_index();
         let (kind, from, term) = (message.get_msg_type(), message.from, message.term);

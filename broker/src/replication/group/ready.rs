@@ -53,6 +53,8 @@ impl RaftGroup {
         self.stamp_messages(&mut after_sync);
         self.tell_compacted(&mut progress.messages);
         self.tell_compacted(&mut after_sync);
+        self.tell_kept_time(&mut progress.messages);
+        self.tell_kept_time(&mut after_sync);
         if ready.snapshot().get_metadata().index > 0 {
             let start = self.start_anew(ready.snapshot(), now_ms)?;
             progress.membership_changed = true;

@@ -11,8 +11,8 @@
 //! the last time in the log. A leader that has been deposed without knowing it cannot commit such
 //! an entry, and so promises nothing.
 //!
-//! The promises end when all that has a time was deleted from the log. If the next leader's clock
-//! is behind, jobs count its records in the next window.
+//! Before segments are removed, the last time is kept beside the log. A replica that is told where
+//! to begin gets that time, too.
 
 use std::collections::VecDeque;
 
@@ -57,7 +57,10 @@ impl AppendTimes {
 
     /// The time for what is appended now.
     pub fn next(&mut self, log: &Log, now_ms: i64) -> i64 {
-        let least_ms = self.least_ms.unwrap_or_else(|| last_time(log));
+        let least_ms = self
+            .least_ms
+            .or_else(|| last_time(log, log.last_index()))
+            .unwrap_or(i64::MIN);
         let next_ms = not_before(least_ms, now_ms);
         if next_ms < least_ms {
             // The next batch breaks the last bound.
@@ -96,33 +99,31 @@ fn not_before(least_ms: i64, now_ms: i64) -> i64 {
     }
 }
 
-/// The last append time in a log; `i64::MIN` if its last records have none.
-fn last_time(log: &Log) -> i64 {
-    let (first, last) = (log.first_index().0, log.last_index().0);
+/// The last append time in a log up to an entry; `None` if the last records have none.
+pub(super) fn last_time(log: &Log, up_to: RaftIndex) -> Option<i64> {
+    let (first, last) = (log.first_index().0, up_to.0);
     let searched = (first..=last).rev().take(ENTRIES_SEARCHED_MAX);
     for index in searched {
         let entries = match log.entries(RaftIndex(index), RaftIndex(index + 1), 1) {
             Ok(entries) => entries,
             Err(error) => {
                 tracing::warn!(%error, "the last append time cannot be read; the clock counts");
-                return i64::MIN;
+                return None;
             }
         };
-        let Some(entry) = entries.first() else {
-            return i64::MIN;
-        };
+        let entry = entries.first()?;
         if let Some(time_ms) = logged_time(&entry.batch) {
-            return time_ms;
+            return Some(time_ms);
         }
         let header = entry.batch.header();
         if !header.is_internal() {
             return match header.timestamp_type() {
-                BatchTimestampType::LogAppendTime => header.max_timestamp,
-                BatchTimestampType::CreateTime => i64::MIN,
+                BatchTimestampType::LogAppendTime => Some(header.max_timestamp),
+                BatchTimestampType::CreateTime => None,
             };
         }
     }
-    i64::MIN
+    log.kept_time()
 }
 
 impl Partition {

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use streamgauge_storage::{RaftIndex, StorageError};
 
+use super::append_times::last_time;
 use super::{DeleteReply, EARLIER_FAILURE, Life, Partition};
+use crate::config::TimestampType;
 use crate::replication::group::GroupError;
 use crate::shard::event::DeleteRecordsError;
 
@@ -90,6 +92,9 @@ impl Partition {
                         return;
                     }
                     self.snapshot_offset = limit;
+                }
+                if expires && self.config.message_timestamp_type == TimestampType::LogAppendTime {
+                    log.keep_time(last_time(log, committed));
                 }
                 log.expire_committed(now_ms, limit, committed)
             }
