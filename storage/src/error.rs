@@ -3,6 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use rustix::io::Errno;
+
 /// A failure of the storage, with the action that failed and the file.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
@@ -37,9 +39,39 @@ pub struct Corruption {
     pub reason: String,
 }
 
+impl Corruption {
+    /// Marks the failure of a read as damage if the bytes are lost: the device cannot read them, or
+    /// the file has become too short. Other failures may pass, and stay as they are.
+    pub(crate) fn mark(error: io::Error, file: &Path, position: u64) -> io::Error {
+        if !is_loss(&error) {
+            return error;
+        }
+        io::Error::other(Self {
+            file: file.to_owned(),
+            position,
+            reason: format!("the disk cannot read it: {error}"),
+        })
+    }
+
+    /// The damage with which [`Self::mark`] has marked an error.
+    pub(crate) fn within(error: &io::Error) -> Option<&Self> {
+        error.get_ref()?.downcast_ref()
+    }
+}
+
+/// Whether a read has failed because its bytes are lost. File systems say EBADMSG for a checksum
+/// of their own that is wrong.
+pub(crate) fn is_loss(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::UnexpectedEof
+        || matches!(Errno::from_io_error(error), Some(Errno::IO | Errno::BADMSG))
+}
+
 impl StorageError {
-    /// Names what was done to which file. A full disk gets its own variant.
+    /// Names what was done to which file. A full disk and damage get their own variants.
     pub(crate) fn io(action: &'static str, path: &Path, source: io::Error) -> Self {
+        if let Some(damage) = Corruption::within(&source) {
+            return Self::Corrupt(damage.clone());
+        }
         match source.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Self::DiskFull {
                 path: path.to_owned(),

@@ -7,23 +7,18 @@ use streamgauge_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader};
 
 use crate::segment::Segment;
 
-/// Largest piece read at once where a file is not mapped.
+/// Largest piece read at once, but for a frame that is larger.
 const READ_BYTES: usize = 256 * 1024;
+
+/// The first read of a frame whose size is not known yet. Small frames need no second one.
+const GUESSED_BYTES: usize = 4096;
 
 /// The bytes of the frame at a position.
 pub fn frame_at(segment: &Segment, position: u64) -> io::Result<Bytes> {
-    let bytes = segment.bytes(position, READ_BYTES)?;
-    let size = frame_size(&bytes)
-        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "no frame at this position"))?;
-    let whole = if size <= bytes.len() {
-        bytes
-    } else {
-        segment.bytes(position, size)?
-    };
-    if whole.len() < size {
-        return Err(io::ErrorKind::UnexpectedEof.into());
-    }
-    Ok(whole.slice(..size))
+    let frame = Frames::new(segment, position, GUESSED_BYTES).next()?;
+    frame
+        .map(|frame| frame.bytes())
+        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "no frame at this position"))
 }
 
 fn frame_size(bytes: &[u8]) -> Option<usize> {
@@ -75,6 +70,8 @@ impl Run {
         let size = frame.size();
         if frame.chunk.as_ptr() == self.chunk.as_ptr() && frame.from == self.to {
             self.to += size;
+            // More of the mapping may have been loaded since.
+            self.chunk = frame.chunk;
             return None;
         }
         let before = self.take();
@@ -94,7 +91,7 @@ impl Run {
 }
 
 impl<'a> Frames<'a> {
-    /// `read_bytes` is how much to read at once where the file is not mapped.
+    /// `read_bytes` is how much to read at once.
     pub fn new(segment: &'a Segment, position: u64, read_bytes: usize) -> Self {
         Self {
             segment,
@@ -114,7 +111,11 @@ impl<'a> Frames<'a> {
         if let Some(frame) = self.in_chunk() {
             return Ok(Some(frame));
         }
-        self.load(self.read_bytes)?;
+        if self.load(self.read_bytes).is_err() {
+            // The bytes that cannot be read may lie behind this frame.
+            self.read_bytes = BATCH_HEADER_BYTES;
+            self.load(self.read_bytes)?;
+        }
         if let Some(frame) = self.in_chunk() {
             return Ok(Some(frame));
         }
@@ -128,7 +129,7 @@ impl<'a> Frames<'a> {
                 ),
             )
         };
-        let size = frame_size(&self.chunk).ok_or_else(unreadable)?;
+        let size = self.rest().and_then(frame_size).ok_or_else(unreadable)?;
         self.load(size)?;
         self.in_chunk().map(Some).ok_or_else(|| {
             io::Error::new(
@@ -139,14 +140,19 @@ impl<'a> Frames<'a> {
     }
 
     fn load(&mut self, bytes_max: usize) -> io::Result<()> {
-        self.chunk = self.segment.bytes(self.position, bytes_max)?;
-        self.chunk_position = self.position;
+        (self.chunk_position, self.chunk) = self.segment.read(self.position, bytes_max)?;
         Ok(())
     }
 
+    /// The chunk from the next frame on.
+    fn rest(&self) -> Option<&[u8]> {
+        self.chunk
+            .get(usize::try_from(self.position - self.chunk_position).ok()?..)
+    }
+
     fn in_chunk(&mut self) -> Option<Frame> {
-        let from = usize::try_from(self.position - self.chunk_position).ok()?;
-        let rest = self.chunk.get(from..)?;
+        let rest = self.rest()?;
+        let from = self.chunk.len() - rest.len();
         let header = BatchHeader::parse(rest).ok()?;
         let size = header.size_in_bytes();
         if size > rest.len() {

@@ -32,6 +32,7 @@ use std::io;
 
 use crate::disk::DiskFile;
 use crate::epochs::EpochEntry;
+use crate::error::is_loss;
 use crate::ids::{RaftIndex, Term};
 
 const MAGIC: &[u8; 4] = b"SGRX";
@@ -191,7 +192,7 @@ pub fn read_block(
         + (first / BLOCK_FRAMES) as u64 * (CRC_BYTES + BLOCK_FRAMES * files.place_bytes()) as u64;
     let mut bytes = vec![0; CRC_BYTES + frames * files.place_bytes()];
     match file.read_at(position, &mut bytes) {
-        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
+        Err(error) if is_loss(&error) => return Ok(None),
         read => read?,
     }
     Ok(decode_block(&bytes, files, first))

@@ -14,8 +14,9 @@ use bytes::Bytes;
 use streamgauge_protocol::batch::BATCH_HEADER_BYTES;
 
 use crate::aborted::AbortedIndex;
-use crate::disk::{Disk, DiskFile};
+use crate::disk::{Disk, DiskFile, Mapping};
 use crate::epochs::EpochEntry;
+use crate::error::Corruption;
 use crate::frames::Frames;
 use crate::ids::RaftIndex;
 use crate::raft_index::{self, BLOCK_FRAMES, FramePlace, IndexFiles, SegmentSummary};
@@ -86,7 +87,7 @@ pub struct Segment {
     /// Whether the sparse index was made from the log, since its files are lost or damaged. Such an
     /// index stays in memory: to make it takes a read of the whole segment.
     is_index_rebuilt: AtomicBool,
-    mapping: ArcSwapOption<Bytes>,
+    mapping: ArcSwapOption<Mapping>,
     /// End of the zeros that a truncation has left. The file must not become shorter than this.
     zeros_end: AtomicU64,
     /// Number of bytes to map: the file will not grow beyond.
@@ -580,7 +581,7 @@ impl Segment {
         let mut index = SparseIndex::default();
         let mut bytes_since_index = 0;
         let mut largest = (NO_TIMESTAMP, -1);
-        let mut frames = Frames::new(self, 0, BATCH_HEADER_BYTES);
+        let mut frames = Frames::new(self, 0, usize::MAX);
         while let Ok(Some(frame)) = frames.next() {
             let header = frame.header;
             if header.is_internal() {
@@ -604,27 +605,30 @@ impl Segment {
         index
     }
 
-    /// Bytes of the file from `position` on: all that are published if the file is mapped, and at
-    /// most `bytes_max` if it must be read.
-    pub fn bytes(&self, position: u64, bytes_max: usize) -> io::Result<Bytes> {
+    /// Reads at most `bytes_max` published bytes from `position` on. Returns memory that ends with
+    /// them, and the position at which that memory begins.
+    pub fn read(&self, position: u64, bytes_max: usize) -> io::Result<(u64, Bytes)> {
         let end = self.end();
         if position >= end {
-            return Ok(Bytes::new());
+            return Ok((position, Bytes::new()));
         }
+        let count = usize::try_from(end - position).map_or(bytes_max, |left| left.min(bytes_max));
         if let Some(mapping) = self.mapping(end)?
-            && let (Ok(from), Ok(to)) = (usize::try_from(position), usize::try_from(end))
+            && let Ok(from) = usize::try_from(position)
+            && let Some(bytes) = mapping.load(from..from + count)
         {
-            return Ok(mapping.slice(from..to));
+            return Ok((0, bytes));
         }
-        let available = usize::try_from(end - position).unwrap_or(usize::MAX);
-        let mut buffer = vec![0; available.min(bytes_max)];
-        self.file()?.read_at(position, &mut buffer)?;
-        Ok(buffer.into())
+        let mut buffer = vec![0; count];
+        self.file()?
+            .read_at(position, &mut buffer)
+            .map_err(|error| Corruption::mark(error, &self.path("log"), position))?;
+        Ok((position, buffer.into()))
     }
 
-    fn mapping(&self, end: u64) -> io::Result<Option<Arc<Bytes>>> {
+    fn mapping(&self, end: u64) -> io::Result<Option<Arc<Mapping>>> {
         if let Some(mapping) = self.mapping.load_full()
-            && mapping.len() as u64 >= end
+            && mapping.reaches(end)
         {
             return Ok(Some(mapping));
         }
@@ -664,7 +668,8 @@ pub fn read_whole(disk: &dyn Disk, path: &Path) -> io::Result<Vec<u8>> {
     let file = disk.open(path)?;
     let len = usize::try_from(file.len()?).map_err(io::Error::other)?;
     let mut bytes = vec![0; len];
-    file.read_at(0, &mut bytes)?;
+    file.read_at(0, &mut bytes)
+        .map_err(|error| Corruption::mark(error, path, 0))?;
     Ok(bytes)
 }
 

@@ -63,6 +63,9 @@ pub struct LogStorage {
     /// The error with which a read for a follower failed. Raft can only be told to wait; the group
     /// finds the error here.
     pub unread: RefCell<Option<StorageError>>,
+    /// The error with which a read of committed entries failed. Raft would panic at it, so it gets
+    /// empty entries instead. The group finds the error here before it applies or sends anything.
+    pub unapplied: RefCell<Option<StorageError>>,
 }
 
 impl LogStorage {
@@ -72,6 +75,7 @@ impl LogStorage {
             hard_state,
             membership,
             unread: RefCell::new(None),
+            unapplied: RefCell::new(None),
         }
     }
 }
@@ -344,7 +348,14 @@ impl Storage for LogStorage {
             let stubs = self.log.entry_stubs(low, high);
             return match stubs {
                 Ok(stubs) => Ok(stubs.into_iter().map(stub_to_raft).collect()),
-                Err(error) => Err(storage_failure(error)),
+                Err(error) => {
+                    self.unapplied.replace(Some(error));
+                    let empty = |index| RaftEntry {
+                        index,
+                        ..RaftEntry::default()
+                    };
+                    Ok((low.0..high.0).map(empty).collect())
+                }
             };
         }
         let bytes_max = max_size.into().unwrap_or(u64::MAX);
@@ -387,6 +398,9 @@ impl Storage for LogStorage {
             Ok(data) => data,
             Err(error) => {
                 tracing::warn!(%error, "a replica that is far behind cannot be told where to begin");
+                if matches!(error, StorageError::Corrupt(_)) {
+                    self.unread.replace(Some(error));
+                }
                 return Err(raft::Error::Store(
                     RaftStorageError::SnapshotTemporarilyUnavailable,
                 ));
@@ -402,10 +416,6 @@ impl Storage for LogStorage {
         metadata.set_conf_state(self.membership.conf.clone());
         Ok(snapshot)
     }
-}
-
-fn storage_failure(error: streamgauge_storage::StorageError) -> raft::Error {
-    raft::Error::Store(RaftStorageError::Other(Box::new(error)))
 }
 
 #[cfg(test)]

@@ -13,6 +13,8 @@ pub mod changes;
 #[cfg(test)]
 mod compaction_tests;
 pub mod core;
+#[cfg(test)]
+mod damage_tests;
 pub mod derived_times;
 pub mod event;
 pub mod handle;

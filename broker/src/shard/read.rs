@@ -18,12 +18,8 @@ pub async fn read(
     offset_limit: i64,
     at_least_one: bool,
 ) -> Result<ReadSlices, ReadError> {
-    off_thread(view, offset, move |reader, is_cold| {
-        let read = reader.read(offset, bytes_max, offset_limit, at_least_one)?;
-        if is_cold {
-            read.populate();
-        }
-        Ok(read)
+    off_thread(view, offset, move |reader| {
+        reader.read(offset, bytes_max, offset_limit, at_least_one)
     })
     .await
 }
@@ -59,11 +55,8 @@ pub async fn read_committed(
     last_stable_offset: i64,
     at_least_one: bool,
 ) -> Result<Committed, ReadError> {
-    off_thread(view, offset, move |reader, is_cold| {
+    off_thread(view, offset, move |reader| {
         let read = reader.read(offset, bytes_max, last_stable_offset, at_least_one)?;
-        if is_cold {
-            read.populate();
-        }
         let aborted = match read.slices.is_empty() {
             true => Vec::new(),
             false => reader.aborted_transactions(offset, read.next_offset)?,
@@ -76,14 +69,14 @@ pub async fn read_committed(
 async fn off_thread<T: Send + 'static>(
     view: &PartitionView,
     offset: i64,
-    look: impl FnOnce(&LogReader, bool) -> Result<T, ReadError> + Send + 'static,
+    look: impl FnOnce(&LogReader) -> Result<T, ReadError> + Send + 'static,
 ) -> Result<T, ReadError> {
     let reader = view.reader();
     if !reader.is_cold(offset) {
-        return look(reader, false);
+        return look(reader);
     }
     let reader = reader.clone();
-    match tokio::task::spawn_blocking(move || look(&reader, true)).await {
+    match tokio::task::spawn_blocking(move || look(&reader)).await {
         Ok(read) => read,
         Err(error) => Err(ReadError::Io(std::io::Error::other(error))),
     }

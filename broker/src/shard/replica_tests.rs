@@ -42,8 +42,8 @@ pub(super) struct Trio {
     pub(super) now_ms: i64,
     /// All messages so far: sender, receiver and message.
     sent: Vec<(i32, i32, GroupMessage)>,
-    directory: tempfile::TempDir,
-    config: Arc<TopicConfig>,
+    pub(super) directory: tempfile::TempDir,
+    pub(super) config: Arc<TopicConfig>,
 }
 
 impl Trio {
@@ -191,7 +191,7 @@ impl Trio {
         self.nodes[node].view.is_serving()
     }
 
-    fn append(&mut self, acks: Acks, wait_ms_max: i64) -> Answer {
+    pub(super) fn append(&mut self, acks: Acks, wait_ms_max: i64) -> Answer {
         let mut batch = BatchBuilder::new();
         batch.push(self.now_ms, None, Some(b"value"), &[]);
         self.append_to(0, batch.build().unwrap(), |append| {
@@ -252,7 +252,7 @@ fn start_node(
     }
 }
 
-fn open_shard(disk: Arc<dyn Disk>, directory: &std::path::Path, node: i32) -> Shard {
+pub(super) fn open_shard(disk: Arc<dyn Disk>, directory: &std::path::Path, node: i32) -> Shard {
     let settings = ShardSettings {
         broker_id: node,
         number: 0,

@@ -4,6 +4,7 @@
 //! [`sim::SimDisk`], which keeps everything in memory, loses what was not synced when it "crashes",
 //! fills up and fails on demand. The traits hold what the log needs and nothing more.
 
+mod mapping;
 pub mod real;
 pub mod sim;
 
@@ -11,7 +12,7 @@ use std::io::{self, IoSlice};
 use std::path::Path;
 use std::sync::Arc;
 
-use bytes::Bytes;
+pub use mapping::Mapping;
 
 /// A directory tree.
 pub trait Disk: Send + Sync {
@@ -67,5 +68,5 @@ pub trait DiskFile: Send + Sync {
     /// Maps the file's first `len` bytes into memory; `None` where that is not possible. The file
     /// may be shorter: bytes past its end must not be touched until it has grown that far. A mapped
     /// file must not shrink below what may be touched.
-    fn map(&self, len: u64) -> io::Result<Option<Bytes>>;
+    fn map(&self, len: u64) -> io::Result<Option<Mapping>>;
 }

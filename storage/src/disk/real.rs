@@ -6,10 +6,9 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use memmap2::{Mmap, MmapOptions};
+use memmap2::MmapOptions;
 
-use super::{Disk, DiskFile};
+use super::{Disk, DiskFile, Mapping};
 
 /// The file system.
 #[derive(Debug, Default, Clone, Copy)]
@@ -107,7 +106,7 @@ impl DiskFile for RealFile {
         self.0.sync_data()
     }
 
-    fn map(&self, len: u64) -> io::Result<Option<Bytes>> {
+    fn map(&self, len: u64) -> io::Result<Option<Mapping>> {
         let Ok(len) = usize::try_from(len) else {
             return Ok(None);
         };
@@ -117,20 +116,12 @@ impl DiskFile for RealFile {
         // readers do not look at.
         let mapping = unsafe { MmapOptions::new().len(len).map(&self.0) };
         match mapping {
-            Ok(mapping) => Ok(Some(Bytes::from_owner(Mapping(mapping)))),
+            Ok(mapping) => Ok(Some(Mapping::new(mapping))),
             // Out of mappings or address space: reading still works.
             Err(error) if error.raw_os_error() == Some(rustix::io::Errno::NOMEM.raw_os_error()) => {
                 Ok(None)
             }
             Err(error) => Err(error),
         }
-    }
-}
-
-struct Mapping(Mmap);
-
-impl AsRef<[u8]> for Mapping {
-    fn as_ref(&self) -> &[u8] {
-        &self.0
     }
 }

@@ -10,9 +10,7 @@ use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use bytes::Bytes;
-
-use super::{Disk, DiskFile};
+use super::{Disk, DiskFile, Mapping};
 
 /// Size of the pieces that a disk writes whole or not at all.
 pub const SECTOR_BYTES: usize = 512;
@@ -36,6 +34,8 @@ pub struct Faults {
 struct Inode {
     current: Vec<u8>,
     durable: Vec<u8>,
+    /// The number of a sector that cannot be read.
+    lost_sector: Option<usize>,
 }
 
 #[derive(Debug, Default)]
@@ -76,12 +76,22 @@ impl SimDisk {
     pub fn flip_bit(&self, path: &Path, bit: usize) {
         let mut state = self.lock();
         if let Some(inode) = state.names.get(path).copied() {
-            let Inode { current, durable } = &mut state.inodes[inode];
+            let Inode {
+                current, durable, ..
+            } = &mut state.inodes[inode];
             for bytes in [current, durable] {
                 if let Some(byte) = bytes.get_mut(bit / 8) {
                     *byte ^= 1 << (bit % 8);
                 }
             }
+        }
+    }
+
+    /// Lets reads of one sector of a file fail with EIO, until the file is emptied.
+    pub fn lose_sector(&self, path: &Path, sector: usize) {
+        let mut state = self.lock();
+        if let Some(inode) = state.names.get(path).copied() {
+            state.inodes[inode].lost_sector = Some(sector);
         }
     }
 
@@ -232,6 +242,7 @@ impl Disk for SimDisk {
             }
         };
         state.inodes[inode].current.clear();
+        state.inodes[inode].lost_sector = None;
         Ok(Arc::new(SimFile {
             state: Arc::clone(&self.state),
             inode,
@@ -323,6 +334,13 @@ impl DiskFile for SimFile {
             return Err(refused("read"));
         }
         let from = usize::try_from(position).map_err(io::Error::other)?;
+        let sectors = from / SECTOR_BYTES..(from + buffer.len()).div_ceil(SECTOR_BYTES);
+        if state.inodes[self.inode]
+            .lost_sector
+            .is_some_and(|lost| sectors.contains(&lost))
+        {
+            return Err(rustix::io::Errno::IO.into());
+        }
         let bytes = state.inodes[self.inode]
             .current
             .get(from..)
@@ -387,7 +405,7 @@ impl DiskFile for SimFile {
         Ok(())
     }
 
-    fn map(&self, _: u64) -> io::Result<Option<Bytes>> {
+    fn map(&self, _: u64) -> io::Result<Option<Mapping>> {
         Ok(None)
     }
 }

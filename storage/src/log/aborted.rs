@@ -93,7 +93,9 @@ impl LogReader {
                 continue;
             }
             self.shared.touch(segment);
-            let entries = segment.aborted_entries()?;
+            let entries = segment
+                .aborted_entries()
+                .map_err(|error| self.failed(error))?;
             if aborted::collect(&entries, from, to, &mut found) {
                 break;
             }

@@ -160,16 +160,23 @@ impl Log {
 
     /// The topic id that a partition's directory was made for, in Kafka's text form; `None` if its
     /// creation was not finished.
-    pub fn topic_id(disk: &dyn Disk, directory: &Path) -> Option<String> {
-        let bytes = read_whole(disk, &directory.join(METADATA_FILE)).ok()?;
-        let text = String::from_utf8(bytes).ok()?;
-        // The end of the text may not have reached the disk.
-        let text = text.strip_suffix('\n')?;
-        let line = text
-            .lines()
-            .find_map(|line| line.strip_prefix("topic_id: "))?;
-        Some(line.trim().to_owned())
+    pub fn topic_id(disk: &dyn Disk, directory: &Path) -> Result<Option<String>, StorageError> {
+        let path = directory.join(METADATA_FILE);
+        match read_whole(disk, &path) {
+            Ok(bytes) => Ok(topic_id_in(&bytes)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(StorageError::io("read", &path, error)),
+        }
     }
+}
+
+fn topic_id_in(metadata: &[u8]) -> Option<String> {
+    // The end of the text may not have reached the disk.
+    let text = str::from_utf8(metadata).ok()?.strip_suffix('\n')?;
+    let line = text
+        .lines()
+        .find_map(|line| line.strip_prefix("topic_id: "))?;
+    Some(line.trim().to_owned())
 }
 
 /// Removes segments, recovery point and all snapshots but one; durable when this returns.

@@ -9,7 +9,7 @@ use super::*;
 use crate::disk::real::RealDisk;
 use crate::disk::sim::{Faults, SimDisk};
 
-fn config() -> LogConfig {
+pub(super) fn config() -> LogConfig {
     LogConfig {
         segment_bytes: 3000,
         index_interval_bytes: 200,
@@ -17,7 +17,7 @@ fn config() -> LogConfig {
     }
 }
 
-fn fill(disk: &Arc<dyn Disk>, directory: &Path, count: i64) -> Log {
+pub(super) fn fill(disk: &Arc<dyn Disk>, directory: &Path, count: i64) -> Log {
     let start = LogStart::of_new_partition();
     let mut log = Log::create(Arc::clone(disk), directory, config(), start, "id", 0).unwrap();
     for step in 0..count {
@@ -41,7 +41,7 @@ fn fill(disk: &Arc<dyn Disk>, directory: &Path, count: i64) -> Log {
     log
 }
 
-fn entries(log: &Log) -> Vec<Entry> {
+pub(super) fn entries(log: &Log) -> Vec<Entry> {
     log.entries(log.first_index(), log.last_index().next(), u64::MAX)
         .unwrap()
 }
@@ -53,7 +53,7 @@ fn first_offset_from(log: &Log, offset: i64) -> i64 {
     first.unwrap().unwrap().0.base_offset
 }
 
-fn check_against(log: &Log, expected: &[Entry]) {
+pub(super) fn check_against(log: &Log, expected: &[Entry]) {
     assert_eq!(entries(log), expected);
     for entry in expected {
         let header = entry.batch.header();

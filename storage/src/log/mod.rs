@@ -26,6 +26,7 @@ pub mod compaction;
 #[cfg(test)]
 mod crash_tests;
 mod create;
+mod damage;
 #[cfg(test)]
 mod index_tests;
 #[cfg(test)]
@@ -155,6 +156,7 @@ struct Shared {
     compacted_to: AtomicI64,
     /// The sealed segments that were read last, the latest at the end.
     loaded: Mutex<VecDeque<Weak<Segment>>>,
+    damage: damage::Damage,
 }
 
 impl Shared {
@@ -164,6 +166,7 @@ impl Shared {
             log_start_offset: AtomicI64::new(log_start_offset),
             compacted_to: AtomicI64::new(0),
             loaded: Mutex::default(),
+            damage: damage::Damage::default(),
         }
     }
 

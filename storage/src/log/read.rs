@@ -9,11 +9,15 @@ use streamgauge_protocol::batch::BatchRecords;
 use streamgauge_protocol::batch::validate::UNPACK_BYTES_MAX;
 
 use super::Shared;
+use crate::error::Corruption;
 use crate::frames::{Frame, Frames, Run};
 use crate::segment::{NO_TIMESTAMP, Segment};
 
 /// This many bytes at the end of the active segment are assumed to be in the page cache.
 const HOT_TAIL_BYTES: u64 = 64 * 1024 * 1024;
+
+/// The batches between an index entry and the wanted one should not take a read each.
+const READ_BYTES_MIN: usize = 8 * 1024;
 
 /// Reads a log below an offset that the caller names: the high watermark or the last stable offset.
 #[derive(Clone)]
@@ -33,21 +37,6 @@ pub struct ReadSlices {
     pub next_offset: i64,
     /// Whether the limit on bytes ended the read, so that there is more.
     pub limited: bool,
-}
-
-impl ReadSlices {
-    /// Touches every page, so that a later write to a socket does not wait for the disk. For
-    /// threads that may block.
-    pub fn populate(&self) {
-        const PAGE_BYTES: usize = 4096;
-        let touched = self
-            .slices
-            .iter()
-            .flat_map(|slice| slice.iter().step_by(PAGE_BYTES))
-            .fold(0u8, |sum, byte| sum ^ byte);
-        // The sum is of no use, but without one the compiler may leave out the reads.
-        std::hint::black_box(touched);
-    }
 }
 
 /// Why a read failed.
@@ -154,7 +143,8 @@ impl LogReader {
                 offset_limit,
                 at_least_one,
                 &mut found,
-            )?;
+            )
+            .map_err(|error| self.failed(error))?;
             if !found.slices.is_empty() || found.limited {
                 break;
             }
@@ -190,7 +180,7 @@ impl LogReader {
                 if next_offset >= offset_limit {
                     return Ok(None);
                 }
-                let Some(frame) = frames.next()? else {
+                let Some(frame) = frames.next().map_err(|error| self.failed(error))? else {
                     break;
                 };
                 next_offset = frame.header.next_offset();
@@ -248,13 +238,21 @@ fn read_segment(
     }
     let relative = u32::try_from(offset.saturating_sub(segment.base_offset()).max(0));
     let from = segment.with_index(|index| index.position_before(relative.unwrap_or(u32::MAX)));
-    let mut frames = Frames::new(segment, u64::from(from), bytes_max);
+    let mut frames = Frames::new(segment, u64::from(from), bytes_max.max(READ_BYTES_MIN));
     let mut run = Run::default();
     let mut next_offset = None;
     // Entries past the limit may be cut off at any time, so they are not even looked at.
-    while next_offset.is_none_or(|next| next < offset_limit)
-        && let Some(frame) = frames.next()?
-    {
+    while next_offset.is_none_or(|next| next < offset_limit) {
+        let frame = match frames.next() {
+            Ok(Some(frame)) => frame,
+            Ok(None) => break,
+            // The reader gets the batches before a lost sector now, and the error next time.
+            Err(error) if found.bytes > 0 && Corruption::within(&error).is_some() => {
+                found.limited = true;
+                break;
+            }
+            Err(error) => return Err(error),
+        };
         // Consumers rely on the base offset, and the batch's own checksum does not cover it.
         let base_offset = frame.header.base_offset;
         if next_offset.is_some_and(|next| next != base_offset)

@@ -511,7 +511,8 @@ impl Opening<'_> {
             let len = usize::try_from(file_bytes - position).unwrap_or(usize::MAX);
             let mut bytes = vec![0; len.min(TAIL_READ_BYTES)];
             let file = segment.file().map_err(failed)?;
-            file.read_at(position, &mut bytes).map_err(failed)?;
+            file.read_at(position, &mut bytes)
+                .map_err(|error| failed(Corruption::mark(error, &segment.path("log"), position)))?;
             if bytes.iter().any(|byte| *byte != 0) {
                 return Ok(false);
             }

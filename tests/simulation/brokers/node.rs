@@ -146,7 +146,7 @@ impl Node {
         let names = self.disk.list(Path::new(DIRECTORY)).unwrap_or_default();
         let is_one = |name: &String| {
             let directory = Path::new(DIRECTORY).join(name);
-            Log::topic_id(&self.disk, &directory).is_some()
+            Log::topic_id(&self.disk, &directory).is_ok_and(|id| id.is_some())
         };
         names.into_iter().filter(is_one).collect()
     }

@@ -177,7 +177,9 @@ impl GroupError {
     pub fn is_damage(&self) -> bool {
         matches!(
             self,
-            Self::LostEntries { .. } | Self::Unreadable(StorageError::Corrupt(_))
+            Self::LostEntries { .. }
+                | Self::Unreadable(StorageError::Corrupt(_))
+                | Self::Storage(StorageError::Corrupt(_))
         )
     }
 }

@@ -55,6 +55,9 @@ impl RaftGroup {
         self.tell_compacted(&mut after_sync);
         self.tell_kept_time(&mut progress.messages);
         self.tell_kept_time(&mut after_sync);
+        if let Some(error) = self.raw.store().unapplied.take() {
+            return Err(GroupError::Unreadable(error));
+        }
         if ready.snapshot().get_metadata().index > 0 {
             let start = self.start_anew(ready.snapshot(), now_ms)?;
             progress.membership_changed = true;

@@ -4,6 +4,8 @@
 //! were touched since the last time. So the cost of a shard depends on what happens in its
 //! partitions, not on how many it has.
 
+use std::sync::atomic::Ordering;
+
 use super::{PartitionId, RECOVERY_POINT_INTERVAL_MS, Shard, group_key};
 use crate::replication::hibernation::{Mark, Reliance};
 use crate::replication::{broker_id, raft_id};
@@ -71,6 +73,9 @@ impl Shard {
                 self.awake.insert(id);
             }
         }
+        if self.has_damage.swap(false, Ordering::AcqRel) {
+            self.heed_readers();
+        }
         if now_ms >= self.next_recovery_points_ms {
             self.next_recovery_points_ms = now_ms + RECOVERY_POINT_INTERVAL_MS;
             self.note_progress();
@@ -101,6 +106,16 @@ impl Shard {
             return false;
         }
         self.hard_states.is_durable()
+    }
+
+    /// Takes replicas out of their groups in which readers have found damage.
+    fn heed_readers(&mut self) {
+        for id in (0..).map(PartitionId).take(self.partitions.len()) {
+            if let Some(partition) = self.partition(id) {
+                partition.heed_readers();
+            }
+            self.note_end(id);
+        }
     }
 
     /// Ticks one partition. Returns whether it stays awake.

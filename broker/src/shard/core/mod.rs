@@ -8,6 +8,7 @@
 use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use raft::eraftpb::{ConfState, HardState, Message};
 use streamgauge_storage::StorageError;
@@ -99,6 +100,8 @@ pub struct Shard {
     left_behind: HashSet<PartitionKey>,
     /// A sync has failed: nothing that is written from here on can be relied on.
     has_failed: bool,
+    /// Set by a reader that has found damage in one of the logs.
+    has_damage: Arc<AtomicBool>,
     next_maintenance_ms: i64,
     next_producer_expiration_ms: i64,
     next_recovery_points_ms: i64,
@@ -134,6 +137,7 @@ impl Shard {
             has_peers: false,
             left_behind: HashSet::new(),
             has_failed: false,
+            has_damage: Arc::default(),
         })
     }
 
@@ -581,7 +585,8 @@ impl Shard {
         let exists = self.disk.exists(&directory)?;
         let saved = self.hard_states.get(group_key(key)).cloned();
         let was_removed = saved.as_ref().is_some_and(|saved| saved.voters.is_empty());
-        let is_other = Log::topic_id(&*self.disk, &directory).as_ref() != Some(&topic_id);
+        let is_other =
+            !was_removed && Log::topic_id(&*self.disk, &directory)?.as_ref() != Some(&topic_id);
         if exists && (was_removed || is_other) {
             // The files are from an older topic of the same name, from a creation that a crash
             // interrupted, or from a replica that was moved away. This one has written nothing
@@ -642,6 +647,7 @@ impl Shard {
         let committed = RaftGroup::recovered_commit(own_id, &log, &hard_state, &membership)?;
         let producers = log.recover_producers(log.offset_after(committed)?, now_ms)?;
         self.has_peers |= membership.has_others(own_id);
+        log.on_damage(Arc::clone(&self.has_damage));
         let high_watermark = log.log_start_offset();
         let joins_after = membership.joins_after;
         let view = Arc::new(PartitionView::of_replica(
@@ -693,7 +699,11 @@ impl Shard {
     /// Finishes a removal that a crash interrupted.
     fn remove_leftovers(&mut self, key: PartitionKey, directory: &Path, epoch: u64) {
         let topic_id = crate::ids::to_base64(key.topic_id);
-        let is_left = Log::topic_id(&*self.disk, directory).as_ref() == Some(&topic_id);
+        let is_left = match Log::topic_id(&*self.disk, directory) {
+            Ok(found) => found == Some(topic_id),
+            // The replica was moved away for this very damage.
+            Err(error) => matches!(error, StorageError::Corrupt(_)),
+        };
         // A saved state without members means that the removal was interrupted. If it has members,
         // another replica has come since.
         let has_come_again = self.hard_states.get(group_key(key)).is_some_and(|saved| {
@@ -719,7 +729,7 @@ impl Shard {
                 .rsplit_once('-')
                 .filter(|(topic, index)| is_partition(index) && !topics.contains(*topic));
             let path = directory.join(&name);
-            if topic.is_none() || Log::topic_id(&*self.disk, &path).is_none() {
+            if topic.is_none() || !matches!(Log::topic_id(&*self.disk, &path), Ok(Some(_))) {
                 continue;
             }
             match Log::remove(&*self.disk, &path) {

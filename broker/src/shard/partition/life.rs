@@ -1,5 +1,6 @@
 //! How a replica comes to lead, and what becomes of it when the disk refuses writes.
 
+use streamgauge_storage::StorageError;
 use streamgauge_storage::hard_state::SavedState;
 use streamgauge_storage::log::Log;
 
@@ -202,6 +203,25 @@ impl Partition {
     pub fn fail_damaged(&mut self, error: &GroupError) {
         self.fail(&error.to_string());
         self.view.publish_damaged();
+    }
+
+    /// Has the replica replaced if a reader has found a lost sector in it, and if the others can go
+    /// on without it. Otherwise all other records stay in service, and the reader that tries again
+    /// brings the question up again.
+    pub fn heed_readers(&mut self) {
+        let Life::Running(group) = &self.life else {
+            return;
+        };
+        let Some(damage) = group.log().take_damage() else {
+            return;
+        };
+        let able = match group.is_leader() {
+            true => group.in_sync_count(),
+            false => group.voters_count(),
+        };
+        if able > group.majority() {
+            self.fail_damaged(&GroupError::Unreadable(StorageError::Corrupt(damage)));
+        }
     }
 
     fn fail_pending(&mut self, reason: &str) {

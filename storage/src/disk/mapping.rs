@@ -1,0 +1,59 @@
+//! A file that is mapped into memory.
+//!
+//! The kernel kills a process (SIGBUS) that touches a page which it cannot read from the disk. So a
+//! mapping hands out bytes only after the kernel has said that they are in memory.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use memmap2::Mmap;
+
+pub struct Mapping {
+    map: Arc<Mmap>,
+    bytes: Bytes,
+}
+
+struct Owner(Arc<Mmap>);
+
+impl AsRef<[u8]> for Owner {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl Mapping {
+    pub(super) fn new(map: Mmap) -> Self {
+        let map = Arc::new(map);
+        let bytes = Bytes::from_owner(Owner(Arc::clone(&map)));
+        Self { map, bytes }
+    }
+
+    pub(crate) fn reaches(&self, position: u64) -> bool {
+        self.map.len() as u64 >= position
+    }
+
+    /// Brings a range into memory, and returns the file from its first byte to the range's end.
+    /// Only ranges that were loaded may be touched.
+    ///
+    /// `None` if a page cannot be read, or if the system cannot tell. A plain read then gets the
+    /// bytes or the error.
+    pub(crate) fn load(&self, range: Range<usize>) -> Option<Bytes> {
+        let end = range.end;
+        (self.reaches(end as u64) && self.populate(range)).then(|| self.bytes.slice(..end))
+    }
+
+    /// Linux has this call since 5.14.
+    #[cfg(target_os = "linux")]
+    fn populate(&self, range: Range<usize>) -> bool {
+        let advice = memmap2::Advice::PopulateRead;
+        self.map
+            .advise_range(advice, range.start, range.len())
+            .is_ok()
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    fn populate(&self, _: Range<usize>) -> bool {
+        false
+    }
+}
