@@ -6,6 +6,8 @@
 
 pub mod cli;
 
+pub mod recover;
+
 pub mod server;
 
 pub mod http;

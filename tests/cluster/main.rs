@@ -17,6 +17,7 @@ mod links;
 mod listeners;
 mod moves;
 mod racks;
+mod recovery;
 mod sectors;
 mod upgrade;
 mod workload;

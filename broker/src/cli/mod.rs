@@ -22,6 +22,7 @@ mod job;
 mod notes;
 mod produce;
 mod record_line;
+mod recover;
 mod schema;
 mod serve;
 mod statement;
@@ -90,6 +91,8 @@ enum Command {
         #[command(flatten)]
         connect: ConnectArgs,
     },
+    /// Restore a stopped cluster that has lost a majority of its brokers or replicas for good.
+    Recover(recover::RecoverArgs),
     /// Issue certificates for brokers and clients, from a small authority of one's own.
     Certs(certs::CertsArgs),
     /// List, create and delete users that log in with a password.
@@ -189,6 +192,7 @@ fn run(command: Command) -> Result<(), CommandError> {
         Command::Api { target, connect } => on_threads(None, async {
             ask::print_json(&ask::get(&connect, &target).await?)
         }),
+        Command::Recover(args) => recover::run(&args),
         Command::Certs(args) => certs::run(&args),
         Command::User(command) => on_threads(None, user::run(command)),
         Command::Acl(command) => on_threads(None, acl::run(command)),

@@ -20,7 +20,7 @@ pub mod reassign;
 pub mod record;
 mod reopen;
 mod shared_image;
-mod snapshot;
+pub(crate) mod snapshot;
 mod writer;
 
 use std::sync::Arc;

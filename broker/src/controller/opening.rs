@@ -25,11 +25,9 @@ pub struct Placed {
 }
 
 impl Placed {
-    /// The number of a partition's shard. Neighbouring partitions go to different shards.
+    /// The number of a partition's shard.
     pub fn shard_number(&self, key: PartitionKey) -> usize {
-        let hash =
-            (key.topic_id.as_u128() as u64).wrapping_add(u64::from(key.index.unsigned_abs()));
-        (hash % self.shards.len().max(1) as u64) as usize
+        key.shard(self.shards.len())
     }
 
     pub(super) fn shard(&self, key: PartitionKey) -> Option<&ShardHandle> {

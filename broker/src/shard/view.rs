@@ -23,6 +23,15 @@ pub struct PartitionKey {
     pub index: i32,
 }
 
+impl PartitionKey {
+    /// The number of the partition's shard. Neighbouring partitions go to different shards.
+    pub fn shard(self, shards: usize) -> usize {
+        let hash =
+            (self.topic_id.as_u128() as u64).wrapping_add(u64::from(self.index.unsigned_abs()));
+        (hash % shards.max(1) as u64) as usize
+    }
+}
+
 /// What a replica has appended as the leader since it was opened.
 #[derive(Debug, Default)]
 pub struct AppendCounts {

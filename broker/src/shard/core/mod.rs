@@ -803,7 +803,7 @@ impl Shard {
     }
 }
 
-fn group_key(key: PartitionKey) -> GroupKey {
+pub(crate) fn group_key(key: PartitionKey) -> GroupKey {
     GroupKey {
         topic_id: key.topic_id.into_bytes(),
         partition: key.index,

@@ -1,0 +1,408 @@
+//! The remaining copies of one Raft group, and how one of them becomes its only voter.
+//!
+//! The chosen log gets ordinary membership changes in a new term, so replicas that are added later
+//! learn the members from it as always. The saved state of every remaining replica gets the outcome
+//! at once, as from a snapshot. So no other replica can be elected under the old membership.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use protobuf::Message as _;
+use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2};
+use streamgauge_protocol::batch::StampedBatch;
+use streamgauge_storage::disk::real::RealDisk;
+use streamgauge_storage::hard_state::SavedState;
+use streamgauge_storage::log::{Entry, Log, LogConfig, LogStart};
+use streamgauge_storage::{RaftIndex, StorageError, Term};
+use uuid::Uuid;
+
+use super::survivor::Survivor;
+use super::{Fate, RecoverError, refused};
+use crate::replication::log_storage::InternalKind;
+use crate::replication::{broker_id, membership, raft_id};
+use crate::shard::view::PartitionKey;
+
+/// The lost brokers may have had later terms. Clients ignore a leader whose epoch is below one that
+/// they have seen.
+const SKIPPED_TERMS: u64 = 1_000;
+const STUBS_AT_ONCE_MAX: usize = 4096;
+
+pub struct Group {
+    /// The name of the partition's directories.
+    pub name: String,
+    key: PartitionKey,
+    /// The usable copies, the best one first.
+    copies: Vec<Replica>,
+    has_unusable: bool,
+    now_ms: i64,
+}
+
+pub struct Replica {
+    pub broker: i32,
+    pub log: Log,
+    state: SavedState,
+    /// The membership changes in the log that `state` does not include.
+    changes: Vec<ConfChangeV2>,
+}
+
+impl Group {
+    pub fn open(
+        survivors: &[Survivor],
+        topic: &str,
+        topic_id: Uuid,
+        index: i32,
+        now_ms: i64,
+    ) -> Result<Self, RecoverError> {
+        let mut group = Self {
+            name: format!("{topic}-{index}"),
+            key: PartitionKey { topic_id, index },
+            copies: Vec::new(),
+            has_unusable: false,
+            now_ms,
+        };
+        for survivor in survivors {
+            match group.open_copy(survivor) {
+                Ok(copy) => group.copies.extend(copy),
+                Err(
+                    error @ (RecoverError::Storage(StorageError::Corrupt(_))
+                    | RecoverError::Refused(_)),
+                ) => {
+                    let (partition, broker) = (&group.name, survivor.id);
+                    tracing::warn!(partition, broker, %error, "a copy cannot be used");
+                    group.has_unusable = true;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        rank(&mut group.copies);
+        Ok(group)
+    }
+
+    fn open_copy(&self, survivor: &Survivor) -> Result<Option<Replica>, RecoverError> {
+        let (path, state) = (survivor.path(&self.name), survivor.state(self.key));
+        let topic_id = crate::ids::to_base64(self.key.topic_id);
+        if state.is_some_and(was_removed) || Log::topic_id(&RealDisk, &path)? != Some(topic_id) {
+            return Ok(None);
+        }
+        let (log, report) =
+            Log::open(Arc::new(RealDisk), &path, LogConfig::default(), self.now_ms)?;
+        if let Some(damage) = report.corruption {
+            return Err(StorageError::Corrupt(damage).into());
+        }
+        let end = log.next_offset();
+        if log
+            .recover_producers(end, self.now_ms)?
+            .committed_end_offset()
+            > end
+        {
+            return Err(refused("the replica had begun anew, and had not caught up"));
+        }
+        Replica::new(survivor.id, log, state.cloned().unwrap_or_default()).map(Some)
+    }
+
+    pub fn best(&self) -> Result<&Replica, RecoverError> {
+        let none = || refused(format!("no usable copy of {} is left", self.name));
+        self.copies.first().ok_or_else(none)
+    }
+
+    pub fn fate(&self, assigned: &[i32]) -> Fate {
+        let Some(best) = self.copies.first() else {
+            return if self.has_unusable {
+                Fate::Unusable
+            } else {
+                Fate::Emptied
+            };
+        };
+        let voters = best.voters();
+        let is_steady = best.changes.is_empty()
+            && best.state.voters_outgoing.is_empty()
+            && voters.len() == assigned.len();
+        let left = self.copies.iter().filter(|copy| {
+            voters.contains(&copy.broker) && copy.state.settled >= copy.state.joins_after
+        });
+        Fate::Restored {
+            from: best.broker,
+            end_offset: best.log.next_offset(),
+            // Half of the voters have a member in every majority.
+            is_complete: is_steady && 2 * left.count() >= voters.len(),
+        }
+    }
+
+    /// Makes an empty copy, for a group that has none.
+    pub fn create_on(&mut self, survivors: &[Survivor], broker: i32) -> Result<(), RecoverError> {
+        for survivor in survivors.iter().filter(|survivor| survivor.id == broker) {
+            let path = survivor.path(&self.name);
+            if path.exists() {
+                // These are leftovers of a deleted topic or of a removed replica.
+                Log::remove(&RealDisk, &path)?;
+            }
+            let (start, topic_id) = (
+                LogStart::of_new_partition(),
+                crate::ids::to_base64(self.key.topic_id),
+            );
+            let log = Log::create(
+                Arc::new(RealDisk),
+                &path,
+                LogConfig::default(),
+                start,
+                &topic_id,
+                self.now_ms,
+            )?;
+            self.copies
+                .push(Replica::new(broker, log, SavedState::default())?);
+        }
+        Ok(())
+    }
+
+    /// Makes the best copy the only voter, and appends `batches` to it. `epoch` is that of the
+    /// last known assignment, to `members`. Returns the epoch that the next one must exceed.
+    pub fn force(
+        &mut self,
+        survivors: &mut [Survivor],
+        founders: &[i32],
+        members: &[i32],
+        epoch: u64,
+        batches: Vec<Bytes>,
+    ) -> Result<u64, RecoverError> {
+        let (key, best) = (self.key, self.best()?);
+        let states = survivors.iter().filter_map(|survivor| survivor.state(key));
+        let (mut term, mut epoch) = (best.last().1.0, epoch.max(best.state.settled));
+        for state in states {
+            term = term.max(state.term);
+            epoch = epoch.max(state.settled).max(state.joins_after);
+        }
+        let (term, chosen) = (Term(term + SKIPPED_TERMS), best.broker);
+        let entries = best.last_entries(founders, term, epoch, batches)?;
+        let log = &mut self.copies[0].log;
+        log.append(&entries, self.now_ms)?;
+        log.sync_ticket().map_or(Ok(()), |ticket| ticket.run())?;
+        for survivor in survivors {
+            let old = survivor.state(key);
+            let takes_part = old.map_or(members.contains(&survivor.id), |old| !was_removed(old));
+            if !takes_part && survivor.id != chosen {
+                continue;
+            }
+            let old = old.cloned().unwrap_or_default();
+            let mut state = SavedState {
+                term: term.0,
+                vote: raft_id(chosen),
+                commit: old.commit,
+                conf_index: log.last_index().0,
+                voters: vec![raft_id(chosen)],
+                settled: old.settled,
+                joins_after: old.joins_after,
+                ..SavedState::default()
+            };
+            if survivor.id == chosen {
+                // The broker may yet hear of earlier assignments. They must not remove this copy.
+                (state.settled, state.joins_after) = (epoch, epoch);
+            }
+            survivor.save(key, state)?;
+        }
+        Ok(epoch)
+    }
+
+    /// Spares the brokers a scan at their start.
+    pub fn close(mut self) -> Result<(), StorageError> {
+        self.copies.iter_mut().try_for_each(|copy| copy.log.close())
+    }
+}
+
+fn was_removed(state: &SavedState) -> bool {
+    state.voters.is_empty()
+}
+
+/// Sorts copies as an election would. Without a majority, a later term alone does not prove that a
+/// log holds what another copy knows to be committed, so that counts first.
+fn rank(copies: &mut [Replica]) {
+    let (index, term) = copies
+        .iter()
+        .map(Replica::committed)
+        .max()
+        .unwrap_or_default();
+    copies.sort_by_key(|copy| {
+        let (last_index, last_term) = copy.last();
+        Reverse((copy.log.term(index) == Ok(term), last_term, last_index))
+    });
+}
+
+impl Replica {
+    fn new(broker: i32, log: Log, state: SavedState) -> Result<Self, RecoverError> {
+        let mut copy = Self {
+            broker,
+            log,
+            state,
+            changes: Vec::new(),
+        };
+        let (first, end) = (copy.committed().0.next().0, copy.log.last_index().next().0);
+        for from in (first..end).step_by(STUBS_AT_ONCE_MAX) {
+            let to = end.min(from + STUBS_AT_ONCE_MAX as u64);
+            for stub in copy.log.entry_stubs(RaftIndex(from), RaftIndex(to))? {
+                let Some((kind, payload)) = stub.internal else {
+                    continue;
+                };
+                match (InternalKind::from_byte(kind), payload.first_chunk()) {
+                    (Some(InternalKind::ConfChange), _) if stub.index.0 > copy.state.conf_index => {
+                        copy.changes
+                            .push(ConfChangeV2::parse_from_bytes(&payload).map_err(refused)?);
+                    }
+                    (Some(InternalKind::Settled), Some(epoch)) => {
+                        copy.state.settled = copy.state.settled.max(u64::from_be_bytes(*epoch));
+                    }
+                    _ => {}
+                }
+            }
+        }
+        Ok(copy)
+    }
+
+    pub fn voters(&self) -> Vec<i32> {
+        self.state.voters.iter().copied().map(broker_id).collect()
+    }
+
+    fn last(&self) -> (RaftIndex, Term) {
+        let index = self.log.last_index();
+        (index, self.log.term(index).unwrap_or_default())
+    }
+
+    fn committed(&self) -> (RaftIndex, Term) {
+        let index =
+            RaftIndex(self.state.commit).clamp(self.log.start().index, self.log.last_index());
+        (index, self.log.term(index).unwrap_or_default())
+    }
+
+    /// The entries that a recovery appends to this copy.
+    fn last_entries(
+        &self,
+        founders: &[i32],
+        term: Term,
+        epoch: u64,
+        batches: Vec<Bytes>,
+    ) -> Result<Vec<Entry>, RecoverError> {
+        let (mut offset, leader_epoch) = (self.log.next_offset(), term.leader_epoch());
+        let internal = |kind: InternalKind, payload: &[u8]| {
+            StampedBatch::internal(kind as u8, payload, offset, leader_epoch)
+        };
+        let mut frames = Vec::new();
+        for change in self.changes_to_be_alone(founders) {
+            let payload = membership::encode(&change).map_err(refused)?;
+            frames.push(internal(InternalKind::ConfChange, &payload));
+        }
+        frames.push(internal(InternalKind::Settled, &epoch.to_be_bytes()));
+        for batch in batches {
+            let batch = StampedBatch::stamp(batch, offset, leader_epoch).map_err(refused)?;
+            offset = batch.header().next_offset();
+            frames.push(batch);
+        }
+        let indexes = (self.log.last_index().next().0..).map(RaftIndex);
+        Ok(indexes
+            .zip(frames)
+            .map(|(index, batch)| Entry { index, term, batch })
+            .collect())
+    }
+
+    /// The changes that lead from the membership at the log's end to this replica alone. Raft
+    /// passes over the removal of a replica that is no member.
+    fn changes_to_be_alone(&self, founders: &[i32]) -> Vec<ConfChangeV2> {
+        let (own, state) = (raft_id(self.broker), &self.state);
+        let mut others: BTreeSet<u64> = founders.iter().copied().map(raft_id).collect();
+        others.extend(
+            [&state.voters, &state.voters_outgoing, &state.learners]
+                .into_iter()
+                .flatten(),
+        );
+        let singles = self.changes.iter().flat_map(ConfChangeV2::get_changes);
+        others.extend(singles.map(|single| single.node_id));
+        others.remove(&own);
+        let is_joint = match self.changes.last() {
+            Some(last) => last.enter_joint().is_some(),
+            None => !state.voters_outgoing.is_empty(),
+        };
+        // An empty change leaves a joint membership.
+        let mut changes = Vec::from_iter(is_joint.then(ConfChangeV2::default));
+        changes.push(change(ConfChangeType::AddNode, own));
+        changes.extend(
+            others
+                .into_iter()
+                .map(|id| change(ConfChangeType::RemoveNode, id)),
+        );
+        changes
+    }
+}
+
+fn change(change_type: ConfChangeType, node_id: u64) -> ConfChangeV2 {
+    let mut change = ConfChangeV2::default();
+    change.mut_changes().push(ConfChangeSingle {
+        change_type,
+        node_id,
+        ..ConfChangeSingle::default()
+    });
+    change
+}
+
+#[cfg(test)]
+mod tests {
+    use raft::eraftpb::ConfState;
+    use raft::storage::MemStorage;
+    use streamgauge_storage::disk::sim::SimDisk;
+
+    use super::*;
+    use crate::replication::membership::{Step, Target, next_step};
+
+    /// A copy with one entry for each term, of which the first `committed` are known to be.
+    fn copy(broker: i32, terms: &[u64], committed: u64) -> Replica {
+        let (disk, start) = (Arc::new(SimDisk::new()), LogStart::of_new_partition());
+        let mut log =
+            Log::create(disk, "/t-0".as_ref(), LogConfig::default(), start, "", 0).unwrap();
+        for term in terms.iter().copied().map(Term) {
+            let batch = StampedBatch::internal(0, &[], 0, term.leader_epoch());
+            let index = log.last_index().next();
+            log.append(&[Entry { index, term, batch }], 0).unwrap();
+        }
+        let state = SavedState {
+            commit: start.index.0 + committed,
+            ..SavedState::default()
+        };
+        Replica::new(broker, log, state).unwrap()
+    }
+
+    #[test]
+    fn known_commits_count_before_terms_and_terms_before_length() {
+        let best = |mut copies: [Replica; 2]| {
+            rank(&mut copies);
+            copies[0].broker
+        };
+        assert_eq!(best([copy(1, &[1], 1), copy(2, &[1, 1], 0)]), 2);
+        assert_eq!(best([copy(1, &[1, 1, 1], 1), copy(2, &[1, 2], 1)]), 2);
+        assert_eq!(best([copy(1, &[1, 3], 1), copy(2, &[1, 2], 2)]), 2);
+    }
+
+    #[test]
+    fn any_replica_is_left_alone_at_any_step_of_a_move() {
+        let target = Target {
+            epoch: 1,
+            voters: vec![1, 4, 5],
+            learners: Vec::new(),
+        };
+        for (broker, steps) in (0..5).flat_map(|broker| (0..5).map(move |steps| (broker, steps))) {
+            let mut conf = ConfState::from((vec![1, 2, 3], vec![]));
+            let storage = MemStorage::new_with_conf_state(conf.clone());
+            let logger = slog::Logger::root(slog::Discard, slog::o!());
+            let mut later = raft::RawNode::new(&raft::Config::new(9), storage, &logger).unwrap();
+            let mut copy = copy(broker, &[], 0);
+            for _ in 0..steps {
+                let Some(Step::Change(change)) = next_step(1, &conf, 0, &target, |_| true) else {
+                    panic!("the move has four changes");
+                };
+                conf = later.apply_conf_change(&change).unwrap();
+                copy.changes.push(change);
+            }
+            for change in copy.changes_to_be_alone(&[0, 1, 2]) {
+                conf = later.apply_conf_change(&change).unwrap();
+            }
+            assert_eq!(conf, ConfState::from((vec![raft_id(broker)], vec![])));
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! Reads the metadata from a log that no broker has open, and makes the records of a recovery.
+
+use bytes::Bytes;
+use streamgauge_protocol::batch::validate::UNPACK_BYTES_MAX;
+use streamgauge_protocol::batch::{BatchBuilder, BatchIter, BatchRecords};
+use streamgauge_storage::log::Log;
+
+use super::{RecoverError, refused};
+use crate::controller::image::{BrokerInfo, Image};
+use crate::controller::record::MetadataRecord;
+use crate::controller::snapshot::{Replay, Step};
+
+/// The lost brokers may have given out producer ids that the remaining metadata does not know.
+const SKIPPED_PRODUCER_IDS: i64 = 1_000_000_000;
+const BATCH_RECORDS_MAX: usize = 1_000;
+const READ_BYTES_MAX: usize = 1024 * 1024;
+
+/// The image after all records of the log, since the recovery commits them all.
+pub fn image(log: &Log) -> Result<Image, RecoverError> {
+    replay(log).map_err(|error| refused(format!("{}: {error}", log.directory().display())))
+}
+
+fn replay(log: &Log) -> Result<Image, Box<dyn std::error::Error>> {
+    let (mut image, mut replay) = (Image::default(), Replay::default());
+    let (mut next, end) = (log.log_start_offset(), log.next_offset());
+    if next > 0 {
+        replay.miss();
+    }
+    while next < end {
+        let read = log.reader().read(next, READ_BYTES_MAX, end, true)?;
+        if read.next_offset <= next {
+            return Err(format!("offset {next} is missing").into());
+        }
+        next = read.next_offset;
+        for batch in read.slices.into_iter().flat_map(BatchIter::new) {
+            for record in BatchRecords::open(&batch?.1, UNPACK_BYTES_MAX)?.iter() {
+                let record = record?;
+                let value = record.value.unwrap_or_default();
+                match replay.take(record.offset, value.len(), MetadataRecord::decode(value)?)? {
+                    Step::Apply(record) => image.apply(record),
+                    Step::Replace(snapshot) | Step::Confirm(snapshot) => image = snapshot,
+                    Step::Pass => {}
+                }
+            }
+        }
+    }
+    match replay.is_behind() {
+        true => Err("the log ends within its first snapshot".into()),
+        false => Ok(image),
+    }
+}
+
+/// The records that take the lost brokers out of the cluster.
+pub fn without(image: &Image, lost: &[i32], voters: Vec<i32>) -> Vec<MetadataRecord> {
+    let next_producer_id = image
+        .next_producer_id()
+        .saturating_add(SKIPPED_PRODUCER_IDS);
+    let mut records = vec![
+        MetadataRecord::Voters { voters },
+        MetadataRecord::ProducerIds { next_producer_id },
+    ];
+    for known in lost.iter().filter_map(|id| image.broker(*id)) {
+        // The broker's id now belongs to a directory that nobody has. So the broker is refused if
+        // its disk turns up again.
+        records.push(MetadataRecord::Broker(BrokerInfo {
+            directory_id: crate::ids::new_id(),
+            ..known.clone()
+        }));
+        records.push(MetadataRecord::BrokerRemoved {
+            node_id: known.node_id,
+        });
+    }
+    records
+}
+
+pub fn batches(records: &[MetadataRecord], now_ms: i64) -> Result<Vec<Bytes>, RecoverError> {
+    let batch = |records: &[MetadataRecord]| {
+        let mut builder = BatchBuilder::new();
+        for record in records {
+            builder.push(now_ms, None, Some(&record.encode()), &[]);
+        }
+        builder.build().map_err(refused)
+    };
+    records.chunks(BATCH_RECORDS_MAX).map(batch).collect()
+}

@@ -1,0 +1,83 @@
+//! The data directory of a broker that is left.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use streamgauge_storage::checkpoint::MetaProperties;
+use streamgauge_storage::disk::real::RealDisk;
+use streamgauge_storage::hard_state::{HardStates, SavedState};
+use streamgauge_storage::lock::DirectoryLock;
+use uuid::Uuid;
+
+use super::{RecoverError, refused};
+use crate::server::core::shard_directory;
+use crate::shard::core::group_key;
+use crate::shard::view::PartitionKey;
+
+pub struct Survivor {
+    pub id: i32,
+    pub directory_id: Option<Uuid>,
+    cluster_id: String,
+    /// By shard; never empty.
+    states: Vec<HardStates>,
+    lock: DirectoryLock,
+}
+
+/// Locks the directories, which must be those of different brokers of one cluster.
+pub fn open_all(directories: &[PathBuf]) -> Result<Vec<Survivor>, RecoverError> {
+    let mut all: Vec<Survivor> = Vec::new();
+    for directory in directories {
+        let (next, name) = (Survivor::open(directory)?, directory.display());
+        if all.iter().any(|other| other.cluster_id != next.cluster_id) {
+            return Err(refused(format!("{name} belongs to another cluster")));
+        }
+        if all.iter().any(|other| other.id == next.id) {
+            return Err(refused(format!(
+                "{name} is a second directory of broker {}",
+                next.id
+            )));
+        }
+        all.push(next);
+    }
+    all.sort_by_key(|survivor| survivor.id);
+    Ok(all)
+}
+
+impl Survivor {
+    fn open(directory: &Path) -> Result<Self, RecoverError> {
+        let properties = MetaProperties::read(&RealDisk, directory)?
+            .filter(|_| shard_directory(directory, 0).exists())
+            .ok_or_else(|| refused(format!("{} is no data directory", directory.display())))?;
+        let lock = DirectoryLock::acquire(directory)?;
+        let states = (0..)
+            .map(|number| shard_directory(directory, number))
+            .take_while(|shard| shard.exists())
+            .map(|shard| HardStates::open(Arc::new(RealDisk), &shard));
+        Ok(Self {
+            id: properties.node_id,
+            directory_id: crate::ids::from_base64(&properties.directory_id),
+            cluster_id: properties.cluster_id,
+            states: states.collect::<Result<_, _>>()?,
+            lock,
+        })
+    }
+
+    pub fn path(&self, partition: &str) -> PathBuf {
+        self.lock.directory().join(partition)
+    }
+
+    pub fn state(&self, key: PartitionKey) -> Option<&SavedState> {
+        self.states[key.shard(self.states.len())].get(group_key(key))
+    }
+
+    /// The state is durable after [`Self::sync`].
+    pub fn save(&mut self, key: PartitionKey, state: SavedState) -> Result<(), RecoverError> {
+        let shard = key.shard(self.states.len());
+        Ok(self.states[shard].put(group_key(key), state)?)
+    }
+
+    pub fn sync(&mut self) -> Result<(), RecoverError> {
+        let mut tickets = self.states.iter_mut().filter_map(HardStates::sync_ticket);
+        Ok(tickets.try_for_each(|ticket| ticket.run())?)
+    }
+}
