@@ -2,8 +2,10 @@
 
 import json
 import sys
+import time
 
-from confluent_kafka import Producer
+from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient, NewTopic
 from confluent_kafka.schema_registry import (
     Schema, SchemaReference, SchemaRegistryClient, SchemaRegistryError, header_schema_id_serializer)
 from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
@@ -74,3 +76,28 @@ producer.produce("_schemas", key=json.dumps({"keytype": "SCHEMA", **place, "magi
 assert producer.flush(60) == 0
 assert client().get_schema(500).schema_str == '"int"'
 assert client().register_schema("buyer", stricter) == 501
+
+# A job fetches a schema with its references, and registers that of its results.
+declaration = """
+topic: sums
+format: avro
+from: { topic: protobuf, format: protobuf }
+time: record
+window: { tumbling: 1s }
+group_by: [name]
+aggregate: { codes: sum(error.code) }
+"""
+admin = AdminClient({"bootstrap.servers": bootstrap})
+for topic, config in [("protobuf", {}), ("sums", {"aggregation": declaration})]:
+    admin.create_topics([NewTopic(topic, 1, config=config)])[topic].result()
+value = ProtobufSerializer(Operation, client())(
+    Operation(name="a", error={"code": 5}), SerializationContext("protobuf", MessageField.VALUE))
+start = (int(time.time()) - 3600) * 1000
+for offset in [0, 1, 1_800_000]:
+    producer.produce("protobuf", value, timestamp=start + offset)
+assert producer.flush(60) == 0
+consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": "sums"})
+consumer.assign([TopicPartition("sums", 0, 0)])
+context = SerializationContext("sums", MessageField.VALUE)
+result = AvroDeserializer(client())(consumer.poll(60).value(), context)
+assert (result["name"], result["codes"]) == ("a", 10), result

@@ -28,7 +28,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use streamgauge_aggregator::schema::{Reference, SchemaText, SchemaType};
+use streamgauge_aggregator::schema::SchemaText;
 use streamgauge_protocol::error::ErrorCode;
 
 use crate::cluster::node::Node;
@@ -75,20 +75,11 @@ impl Registry {
     pub async fn schema(&self, id: i32) -> Result<Option<SchemaText>, Error> {
         let path = ["schemas", "ids", &id.to_string(), "bundle"];
         let request = Request::own("GET", &path, String::new());
-        let bundle: api::Bundle = match self.answer(request).await {
-            Ok(body) => serde_json::from_str(&body).map_err(Error::store)?,
-            Err(error) if error.is(Code::SchemaNotFound) => return Ok(None),
-            Err(error) => return Err(error),
-        };
-        let references = bundle.references.into_iter();
-        Ok(Some(SchemaText {
-            schema_type: SchemaType::from_name(&bundle.schema_type)
-                .ok_or_else(|| Error::invalid_schema("its type is unknown"))?,
-            text: bundle.schema,
-            references: references
-                .map(|(name, text)| Reference { name, text })
-                .collect(),
-        }))
+        match self.answer(request).await {
+            Ok(body) => serde_json::from_str(&body).map_err(Error::store),
+            Err(error) if error.is(Code::SchemaNotFound) => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 
     /// Registers an Avro schema unless the subject has it already, and returns its id.

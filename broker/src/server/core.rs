@@ -29,7 +29,7 @@ use crate::fatal::Failures;
 use crate::group::config::GroupConfig;
 use crate::group::service::GroupCoordinator;
 use crate::group::topics::ImageLookup;
-use crate::jobs::schemas::{ExternalRegistry, NoRegistry};
+use crate::jobs::schemas::ExternalRegistry;
 use crate::jobs::{BrokerCluster, JobsConfig};
 use crate::meters::Meters;
 use crate::metrics::SCRAPES_MAX;
@@ -249,6 +249,7 @@ pub async fn start(
             node.brokers_know_gaps()
         }))
     };
+    let registry = Arc::new(Registry::new(Arc::clone(&node)));
     let broker = Arc::new(Broker {
         node: Arc::clone(&node),
         groups,
@@ -256,12 +257,12 @@ pub async fn start(
         jobs: Default::default(),
         notifier: Notifier::new(receivers, Arc::new(clock::now_ms)),
         results: Results::new(Arc::new(BrokerCluster::new(Arc::clone(&node)))),
-        registry: Arc::new(Registry::new(Arc::clone(&node))),
+        registry: Arc::clone(&registry),
         fetch_sessions: FetchSessions::new(config.max_incremental_fetch_session_cache_slots),
         auto_creations: Default::default(),
         schemas: match external_registry {
             Some(external) => Arc::new(external),
-            None => Arc::new(NoRegistry),
+            None => registry,
         },
         shown_schemas: Default::default(),
         forwarding: Semaphore::new(FORWARDED_BYTES_MAX),

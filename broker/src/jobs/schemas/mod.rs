@@ -9,13 +9,14 @@ mod external;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, TryFutureExt};
 use streamgauge_aggregator::decode::{Schemas, WriterSchema};
 use streamgauge_aggregator::encode::AvroResults;
 use streamgauge_aggregator::plan::Plan;
 use streamgauge_aggregator::schema::SchemaText;
 
 use super::status::{JobState, StatusCell};
+use crate::registry::Registry;
 
 pub use external::ExternalRegistry;
 
@@ -35,16 +36,20 @@ pub trait SchemaRegistry: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<i32, String>>;
 }
 
-/// The registry of a broker that has none.
-pub struct NoRegistry;
-
-impl SchemaRegistry for NoRegistry {
-    fn schema(&self, _: i32) -> BoxFuture<'_, Result<Option<SchemaText>, String>> {
-        Box::pin(async { Err("streamgauge.schema.registry.url is not set".to_owned()) })
+impl SchemaRegistry for Registry {
+    fn schema(&self, id: i32) -> BoxFuture<'_, Result<Option<SchemaText>, String>> {
+        Box::pin(Registry::schema(self, id).map_err(|error| error.message))
     }
 
-    fn register<'a>(&'a self, _: &'a str, _: &'a str) -> BoxFuture<'a, Result<i32, String>> {
-        Box::pin(async { Err("streamgauge.schema.registry.url is not set".to_owned()) })
+    fn register<'a>(
+        &'a self,
+        subject: &'a str,
+        schema: &'a str,
+    ) -> BoxFuture<'a, Result<i32, String>> {
+        Box::pin(
+            self.register_avro(subject, schema)
+                .map_err(|error| error.message),
+        )
     }
 }
 

@@ -15,7 +15,6 @@ use super::settings::Mode;
 use super::store::{Store, context_of, plain};
 use super::{Code, Error, Reply, Request};
 use crate::security::Rights;
-pub use read::Bundle;
 
 const SUBJECT_BYTES_MAX: usize = 1024;
 

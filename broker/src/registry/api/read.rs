@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
@@ -11,14 +10,6 @@ use crate::registry::language::Parsed;
 use crate::registry::schema::Version;
 use crate::registry::store::{context_of, plain};
 use crate::registry::{Code, Error, Reply};
-
-/// A schema with the names and texts of all that it refers to. Jobs ask for this.
-#[derive(Serialize, Deserialize)]
-pub struct Bundle {
-    pub schema_type: String,
-    pub schema: String,
-    pub references: Vec<(String, String)>,
-}
 
 impl<'a> Call<'a> {
     /// Looks in the context of the parameter `subject`. Without a context, others count as well.
@@ -107,16 +98,11 @@ impl<'a> Call<'a> {
         Parsed::new(self.store.resolve(&version.subject, &version.schema)?)
     }
 
+    /// A schema with the texts of all that it refers to. Jobs ask for this.
     pub(super) fn bundle(&self, version: &Version) -> Reply {
         self.access.read_all()?;
         let resolved = self.store.resolve(&version.subject, &version.schema)?;
-        let references = resolved.references.into_iter();
-        let bundle = Bundle {
-            schema_type: resolved.schema_type.name().to_owned(),
-            schema: resolved.text,
-            references: references.map(|each| (each.name, each.text)).collect(),
-        };
-        Ok(json!(bundle).to_string())
+        Ok(json!(resolved).to_string())
     }
 
     pub(super) fn list_contexts(&self) -> Reply {
