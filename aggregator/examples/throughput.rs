@@ -361,7 +361,7 @@ fn merge(plan: &Arc<Plan>, partials: &[PartialBatch]) -> Merged {
         loop {
             results += outputs.results.len();
             for result in &outputs.results {
-                digest.write(&result.key);
+                digest.write(result.key.as_deref().unwrap_or_default());
                 digest.write(result.value.as_deref().unwrap_or_default());
             }
             if merger.is_done() {

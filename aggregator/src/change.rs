@@ -9,8 +9,8 @@
 //! - `partitions`, upwards: needs a fresh job, because groups move between partitions, and their
 //!   state with them.
 //! - `from.topic`, `from.format`, `time` itself, `time.field`, `time.unit`, `where`, `group_by`,
-//!   `window`, `allowed_lateness`, `empty`, `forget_after`, `key`, `aggregate`, `having`: need a
-//!   fresh job, because the existing state would mean something else.
+//!   `window`, `allowed_lateness`, `empty`, `forget_after`, `key`, `aggregate`, `having`, `join`,
+//!   `pattern`, `select`: need a fresh job, because the existing state would mean something else.
 //! - `format`: needs a fresh job, because consumers expect one format in a topic.
 //! - `from.start`: needs a fresh job, because a running one already has its position.
 //! - `topic`: refused, because it names another derived topic.
@@ -70,6 +70,11 @@ pub fn check_change(old: &Plan, new: &Plan) -> Change {
             "from.topic",
             "from.format",
             "format",
+            "from.as",
+            "join",
+            "pattern",
+            "pattern.by",
+            "select",
             "time",
             "where",
             "group_by",

@@ -1,5 +1,7 @@
 //! Checks the topic config `aggregation` before it is accepted.
 
+use std::cell::Cell;
+
 use crate::change::{Change, check_change};
 use crate::declaration::Declaration;
 use crate::diagnostic::Diagnostic;
@@ -164,23 +166,31 @@ pub fn compile_over(
     };
     let made_by = parse(&text).map_err(of_source)?;
     let plan = compile_rules_over(&declaration, &made_by, |source| {
-        source_disorder_ms(source, &find, CHAIN_JOBS_MAX)
+        source_disorder_ms(source, &find, &Cell::new(CHAIN_JOBS_MAX))
     });
     plan.map_err(|mistakes| in_lines(&mistakes))
 }
 
 /// How far the results that a job reads lie behind earlier ones, by [`Plan::result_disorder_ms`].
-fn source_disorder_ms(plan: &Plan, find: &impl Fn(&str) -> SourceTopic, jobs_max: u32) -> i64 {
-    if !plan.event_time.is_end_of_result() || jobs_max == 0 {
-        return 0;
-    }
-    let source = &plan.source.topic;
-    let SourceTopic::Derived(text) = find(source) else {
-        return 0;
+fn source_disorder_ms(
+    plan: &Plan,
+    find: &impl Fn(&str) -> SourceTopic,
+    jobs_left: &Cell<u32>,
+) -> i64 {
+    let of_source = |source: &str| {
+        let SourceTopic::Derived(text) = find(source) else {
+            return None;
+        };
+        let made_by = compile(source, &text).ok()?;
+        Some(made_by.result_disorder_ms(source_disorder_ms(&made_by, find, jobs_left)))
     };
-    compile(source, &text).map_or(0, |made_by| {
-        made_by.result_disorder_ms(source_disorder_ms(&made_by, find, jobs_max - 1))
-    })
+    // Joins make a tree of the chain, so all branches share the bound.
+    let take_job = |_: &&str| jobs_left.replace(jobs_left.get().saturating_sub(1)) > 0;
+    plan.chained_topics()
+        .take_while(take_job)
+        .filter_map(of_source)
+        .max()
+        .unwrap_or(0)
 }
 
 /// Compiles alert rules over the results of another declaration, to find their mistakes. What runs

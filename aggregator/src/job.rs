@@ -9,6 +9,7 @@ use streamgauge_protocol::batch::RecordRef;
 use crate::accumulator::row::{Place, RowState};
 use crate::accumulator::{Accumulator, AggregateFunction};
 use crate::alert::Rules;
+use crate::flow::Flow;
 use crate::window::{Window, WindowAssigner};
 
 /// The pure functions that make up a job: they evaluate a record, and write the result of a group
@@ -58,6 +59,11 @@ pub trait Job {
     /// If set, the results are alerts: merge judges these rules on each window, and does not write
     /// the window itself.
     fn rules(&self) -> Option<&Arc<Rules>> {
+        None
+    }
+
+    /// If set, records travel to merge one by one, as [`Reading::Event`].
+    fn flow(&self) -> Option<&Arc<Flow>> {
         None
     }
 
@@ -145,6 +151,9 @@ pub enum Emission {
 pub enum Reading {
     /// The record counts towards its window.
     Row { event_time: i64 },
+    /// The record is an event of a flow. In place of the group there is the event's payload, after
+    /// `key_bytes` that choose its internal partition.
+    Event { event_time: i64, key_bytes: usize },
     /// The job's filter excludes the record, but its event time still moves the watermark.
     Filtered { event_time: i64 },
     /// The record cannot be read. There are only a few different reasons, and each is counted

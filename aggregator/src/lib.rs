@@ -12,6 +12,7 @@ pub mod decode;
 pub mod diagnostic;
 pub mod encode;
 pub mod expression;
+pub mod flow;
 pub mod job;
 pub mod levels;
 pub mod merge;

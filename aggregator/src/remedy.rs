@@ -59,6 +59,11 @@ fn of_record(reason: &str) -> Option<&'static str> {
         _ if reason.starts_with("CSV: ") || reason.starts_with("the value ") => {
             "compare an example with from.format"
         }
+        "the record of a table has no key" => "give each record the key of the row that it changes",
+        "pattern: a key has more partial matches than max_partial_matches" => {
+            "the youngest were given up: narrow the first step, shorten within, or raise \
+             pattern.max_partial_matches"
+        }
         "other reasons" => "see the dead-letter topic, if the declaration has one",
         _ => return None,
     })

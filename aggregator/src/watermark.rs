@@ -14,6 +14,9 @@
 /// The watermark before any record: lower than every event time.
 pub const WATERMARK_MIN: i64 = i64::MIN;
 
+/// The bound on out-of-orderness of records whose times say nothing about those to come.
+pub const UNORDERED: i64 = i64::MAX;
+
 /// The watermark of one source partition, and whether the partition is idle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SourceWatermark {
@@ -31,6 +34,9 @@ impl SourceWatermark {
     /// Takes a record's event time into account, like Flink's `onEvent`.
     #[inline]
     pub fn observe(&mut self, event_time: i64, max_out_of_orderness_ms: i64) {
+        if max_out_of_orderness_ms == UNORDERED {
+            return;
+        }
         let watermark = event_time
             .saturating_sub(max_out_of_orderness_ms)
             .saturating_sub(1);

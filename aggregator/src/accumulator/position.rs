@@ -14,13 +14,13 @@ pub struct Position {
 }
 
 impl Position {
-    pub(super) fn encode(self, out: &mut Vec<u8>) {
+    pub(crate) fn encode(self, out: &mut Vec<u8>) {
         put_signed(out, self.event_time);
         put_signed(out, i64::from(self.partition));
         put_signed(out, self.offset);
     }
 
-    pub(super) fn decode(reader: &mut Reader<'_>) -> Result<Position, CodecError> {
+    pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Position, CodecError> {
         Ok(Position {
             event_time: reader.signed()?,
             partition: reader.signed32()?,

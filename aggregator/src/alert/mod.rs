@@ -162,6 +162,12 @@ fn why_not(source: &Plan) -> Option<String> {
             "'{topic}' has alerts itself; rules are judged on the results of an aggregation"
         ));
     }
+    if source.writes_records() {
+        return Some(format!(
+            "'{topic}' has single records; rules are judged on the results of windows, so count its \
+             records in another job"
+        ));
+    }
     let mut groups = source.group_by.iter();
     groups.any(|group| group.name == "alert").then(|| {
         format!(

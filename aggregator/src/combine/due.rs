@@ -5,6 +5,9 @@ use super::Combiner;
 use crate::job::{Emission, Job};
 use crate::watermark::WATERMARK_MIN;
 
+/// A flow may have something due in every millisecond. It is told the time in steps of this length.
+const AWAITED_STEP_MS: i64 = 50;
+
 /// What the next flush brings that somebody waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Due {
@@ -17,6 +20,13 @@ pub enum Due {
 }
 
 impl<J: Job> Combiner<J> {
+    /// For flows: takes [`crate::merge::Merger::next_due`] of an internal partition.
+    pub fn note_awaited(&mut self, internal_partition: usize, time: Option<i64>) {
+        if let Some(internal) = self.internals.get_mut(internal_partition) {
+            internal.awaited = time;
+        }
+    }
+
     /// The end of the first window that merge has yet to report, as far as known here; `None` if
     /// there is none.
     pub fn first_end(&self) -> Option<i64> {
@@ -28,7 +38,9 @@ impl<J: Job> Combiner<J> {
                 true => internal.watermark.max(internal.told_to_report),
                 false => internal.watermark,
             };
-            panes.next_end(&self.assigner, reached)
+            let awaited = internal.awaited.filter(|time| *time > reached);
+            let end = awaited.map(|time| time - time.rem_euclid(AWAITED_STEP_MS) + AWAITED_STEP_MS);
+            end.or_else(|| panes.next_end(&self.assigner, reached))
         });
         sent.chain(self.pending.first_end()).min()
     }
@@ -39,6 +51,8 @@ impl<J: Job> Combiner<J> {
             .watermark
             .max(self.reported_to().unwrap_or(WATERMARK_MIN));
         match self.first_end() {
+            // Any event may give a result.
+            _ if self.job.flow().is_some() && self.encoded_bytes > 0 => Due::Refinement,
             Some(end) if is_over(end, self.internal_watermark_max) => Due::Refinement,
             Some(end) if is_over(end, reached) => Due::Result,
             _ if self.job.emission() == Emission::OnChange && !self.pending.is_empty() => {

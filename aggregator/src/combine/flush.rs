@@ -18,8 +18,16 @@ impl<J: Job> Combiner<J> {
             let panes = &internal.open_panes;
             let is_wanted =
                 wanted <= *time && wanted > internal.watermark.max(internal.told_to_report);
-            is_wanted || panes.have_due(&self.assigner, internal.watermark, *time)
+            is_wanted
+                || internal.awaited.is_some_and(|awaited| awaited <= *time)
+                || panes.have_due(&self.assigner, internal.watermark, *time)
         });
+        let reaches_awaited = internal
+            .awaited
+            .is_some_and(|awaited| internal.watermark < awaited && awaited <= self.watermark);
+        // Events change windows when they are released.
+        internal.open_panes.have_changed |=
+            reaches_awaited || report_to.is_some() && internal.awaited.is_some();
         let is_early_due = internal.open_panes.have_changed
             && match self.job.emission() {
                 Emission::OnClose => false,
@@ -65,6 +73,7 @@ impl<J: Job> Combiner<J> {
         let closes_window = internal
             .open_panes
             .close_between(&self.assigner, told, reached)
+            || reaches_awaited
             || (!sole && crosses_pane_end(&self.assigner, told, reached));
         if !internal.has_data && !due && !closes_window && report_to.is_none() && !is_early_due {
             return None;

@@ -4,7 +4,7 @@
 //! them, but several combiners may share a job. It is a state machine without I/O: the runtime
 //! hands it committed batches ([`Combiner::add_batch`]) and appends what [`Combiner::flush`]
 //! returns, one record batch for each internal partition. The covers in these batches tell merge
-//! what it needs to take each record exactly once (see partial.rs).
+//! what it needs to take each record exactly once (see partial/mod.rs).
 //!
 //! **Times from the future.** A record whose event time is too far ahead of the broker's clock does
 //! not move the watermark. It becomes a dead letter in the internal partition of its group, where
@@ -46,6 +46,11 @@
 //! If the sources have the results of another job, that job can tell up to where it has reported
 //! them ([`Combiner::note_reported`]). Merge then goes by that time instead of the clock.
 //!
+//! **Flows** send each record as an event (`fold/events.rs`). Combine does not know what merge makes
+//! of these, so the runtime tells it which time merge waits for ([`Combiner::note_awaited`]). The
+//! partitions of a table have no watermark: they are read first, hold everything back while they
+//! have unread records, and are idle otherwise.
+//!
 //! **After a crash**, and when merge refuses a batch, the runtime builds a new combiner. It tells
 //! it what every internal partition has covered ([`Combiner::set_internal_state`]) and reads each
 //! source partition from the lowest such offset. The combiner skips exactly those records that an
@@ -68,7 +73,7 @@ use thiserror::Error;
 
 use crate::accumulator::encode_all;
 use crate::job::Job;
-use crate::partial::{PartialBatch, PartialBatchBuilder, RowTime};
+use crate::partial::{PartialBatch, PartialBatchBuilder, RowTime, SourceRecord};
 use crate::watermark::{SourceWatermark, WATERMARK_MIN, job_watermark};
 use crate::window::{Window, WindowAssigner};
 
@@ -91,14 +96,11 @@ pub struct CombinerConfig {
     pub empty_cover_interval_ms: i64,
     /// The most that one source batch may decompress to.
     pub decompressed_bytes_max: usize,
-    /// How far records are known to lie behind earlier ones of their partition, in milliseconds.
-    /// The job's own bound counts if it is greater.
-    pub source_disorder_ms: i64,
 }
 
 impl CombinerConfig {
     /// For a combiner of all source partitions: 4 MiB pending, an empty cover each second, 64 MiB
-    /// decompressed, records in order.
+    /// decompressed.
     pub fn new(internal_partition_count: i32, source_partition_count: i32) -> CombinerConfig {
         CombinerConfig {
             combiner_id: 0,
@@ -107,7 +109,6 @@ impl CombinerConfig {
             pending_bytes_max: 4 << 20,
             empty_cover_interval_ms: 1000,
             decompressed_bytes_max: 64 << 20,
-            source_disorder_ms: 0,
         }
     }
 }
@@ -197,6 +198,24 @@ impl BadRecord {
     }
 }
 
+impl From<&SourceRecord> for BadRecord {
+    fn from(record: &SourceRecord) -> BadRecord {
+        BadRecord {
+            source_partition: record.source_partition,
+            offset: record.offset,
+            timestamp: record.timestamp,
+            value: record
+                .value
+                .iter()
+                .flatten()
+                .take(BAD_VALUE_BYTES_MAX)
+                .copied()
+                .collect(),
+            value_bytes: record.value.as_ref().map(Bytes::len),
+        }
+    }
+}
+
 /// Up to this many reasons are counted separately; all others share one count.
 pub const BAD_REASONS_MAX: usize = 64;
 
@@ -252,6 +271,8 @@ struct Source {
     is_quiet: bool,
     /// See [`Combiner::note_reported`].
     reported_to: i64,
+    /// See [`Combiner::set_disorder`].
+    disorder_ms: i64,
 }
 
 #[derive(Debug, Default)]
@@ -273,6 +294,8 @@ struct Internal {
     judged_at: i64,
     /// Merge was told to report the windows that are over at this time.
     told_to_report: i64,
+    /// See [`Combiner::note_awaited`].
+    awaited: Option<i64>,
 }
 
 impl<J: Job> Combiner<J> {
@@ -384,6 +407,7 @@ impl<J: Job> Combiner<J> {
             unconfirmed: true,
             is_quiet: false,
             reported_to: WATERMARK_MIN,
+            disorder_ms: 0,
         };
         self.sources.insert(source_partition, source);
         // The old watermark did not include this source, so it no longer applies. What merge knows
@@ -403,6 +427,14 @@ impl<J: Job> Combiner<J> {
             internal.unreported.remove(&source_partition);
         }
         batches
+    }
+
+    /// Says how far the records of a source partition are known to lie behind earlier ones. The
+    /// job's own bound counts if it is greater.
+    pub fn set_disorder(&mut self, source_partition: i32, disorder_ms: i64) {
+        if let Some(source) = self.sources.get_mut(&source_partition) {
+            source.disorder_ms = disorder_ms;
+        }
     }
 
     /// Call this when the source topic has grown.
@@ -519,8 +551,15 @@ impl<J: Job> Combiner<J> {
             .sources
             .get_mut(&source_partition)
             .ok_or(CombineError::NotAssigned(source_partition))?;
-        if let Some(timeout) = self.job.idle_timeout_ms()
-            && now_ms.saturating_sub(source.active_at_ms) >= timeout
+        let quiet_ms = now_ms.saturating_sub(source.active_at_ms);
+        if self
+            .job
+            .idle_timeout_ms()
+            .is_some_and(|timeout| quiet_ms >= timeout)
+            || self
+                .job
+                .flow()
+                .is_some_and(|flow| flow.is_table(source_partition))
         {
             source.state.idle = true;
             source.is_quiet = true;

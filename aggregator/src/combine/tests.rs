@@ -73,6 +73,7 @@ fn describe(batches: &[PartialBatch]) -> Vec<String> {
                 Partial::DeadLetter(letter) => {
                     out.push(format!("bad {} {}", letter.record.offset, letter.reason))
                 }
+                other => panic!("{other:?}"),
             }
         }
     }

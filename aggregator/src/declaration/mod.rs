@@ -19,6 +19,8 @@
 
 mod dashboard;
 mod format;
+mod join;
+mod pattern;
 mod read;
 mod rule;
 mod sql;
@@ -30,9 +32,12 @@ use indexmap::IndexMap;
 use schemars::JsonSchema;
 
 use crate::diagnostic::Diagnostic;
+use crate::expression::CompileError;
 use crate::job::Emission;
 
 pub use dashboard::{CHARTS_MAX, ChartSize, Dashboard, DashboardChart};
+pub use join::{JOINS_MAX, Join, JoinKind, JoinTime, Within};
+pub use pattern::{AfterMatch, PARTIAL_MATCHES_MAX, Pattern, Quantifier, STEPS_MAX, Step};
 pub use rule::{Anomaly, Direction, NoData, RULES_MAX, Rule};
 
 pub use format::{Csv, CsvType, Format, Plain, ResultFormat};
@@ -50,7 +55,8 @@ pub const FORGET_AFTER_MS: i64 = 86_400_000;
 /// The most aggregates, and the most group columns, of one declaration.
 pub const COLUMNS_MAX: usize = 100;
 
-/// A derived topic: windowed aggregates of another topic, kept up to date by the broker.
+/// A derived topic: aggregates, joined records or matches of a pattern, which the broker makes from
+/// other topics.
 #[derive(Clone, Debug, JsonSchema)]
 #[schemars(deny_unknown_fields, transform = schema::forms)]
 pub struct Declaration {
@@ -75,6 +81,17 @@ pub struct Declaration {
     /// also names the source topic and the field with the event time.
     #[schemars(with = "Option<String>")]
     pub sql: Option<Text>,
+    /// Topics and tables whose records are joined to those of `from`, one after the other.
+    #[schemars(schema_with = "join::schema", default)]
+    pub join: Vec<Join>,
+    /// A sequence of events to look for. Each match becomes a record.
+    #[schemars(schema_with = "pattern::schema", default)]
+    pub pattern: Option<Pattern>,
+    /// The columns of a job that does not aggregate: names, or `name: SQL expression`. Default:
+    /// whole records.
+    // `None` for aggregations and alerts, and empty for whole records.
+    #[schemars(schema_with = "schema::group_by", default)]
+    pub select: Option<Vec<Column>>,
     /// SQL condition; records for which it is not true are left out.
     #[schemars(rename = "where", with = "Option<String>")]
     pub predicate: Option<Text>,
@@ -84,7 +101,7 @@ pub struct Declaration {
     pub group_by: Vec<Column>,
     /// The windows: their kind with their size, and what else the kind needs.
     #[schemars(schema_with = "window::schema")]
-    pub window: Window,
+    pub window: Option<Window>,
     /// The result columns: `name: aggregate`, such as sum(amount), or `name: SQL expression` over
     /// other result columns, such as failed / orders.
     #[schemars(schema_with = "schema::aggregate")]
@@ -112,9 +129,12 @@ pub struct Declaration {
     pub forget_after_ms: Option<i64>,
     /// The key of results: `window` (default), the group columns with `window_start` and
     /// `window_end`; or `group`, the group columns alone, so that a compacted topic keeps the
-    /// latest window of each group.
-    #[schemars(default)]
+    /// latest window of each group. For a job that does not aggregate: a list of columns.
+    #[schemars(schema_with = "schema::key", default)]
     pub key: ResultKey,
+    /// The field `key` of a job that does not aggregate.
+    #[schemars(skip)]
+    pub key_columns: Vec<Column>,
     /// The topic for records that come too late for their window. Default: they are only counted.
     pub late: Option<SideTopic>,
     /// The topic for records that cannot be read. Default: they are only counted.
@@ -138,11 +158,14 @@ pub struct Declaration {
 }
 
 /// The source topic.
-#[derive(Clone, Debug, JsonSchema)]
+#[derive(Clone, Debug, Default, JsonSchema)]
 #[schemars(deny_unknown_fields)]
 pub struct Source {
     /// The topic's name.
     pub topic: String,
+    /// The name by which expressions call the topic's records, as in `c.session`.
+    #[schemars(rename = "as")]
+    pub alias: Option<String>,
     /// The format of record values. Default: json.
     #[schemars(default)]
     pub format: Format,
@@ -249,6 +272,22 @@ impl Declaration {
         Documents::parse(text, file_name).map(|documents| documents.declarations)
     }
 
+    /// The topics that the job reads: `from`, then those of its joins.
+    pub fn sources(&self) -> impl Iterator<Item = &Source> {
+        std::iter::once(&self.from).chain(self.join.iter().map(|join| &join.source))
+    }
+
+    /// A mistake in the expression at `place`.
+    pub(crate) fn mistake(&self, place: &Text, field: &str, error: CompileError) -> Diagnostic {
+        let (line, column) = place.place(error.line, error.column);
+        Diagnostic {
+            line,
+            column,
+            suggestion: error.suggestion,
+            ..self.diagnostic(place, field, error.reason)
+        }
+    }
+
     pub(crate) fn diagnostic(
         &self,
         place: &Text,
@@ -300,13 +339,23 @@ mod schema {
     use schemars::{Schema, SchemaGenerator, json_schema};
     use serde_json::json;
 
-    /// Declares what the three forms of a declaration need.
+    /// Declares what the forms of a declaration need.
     pub(super) fn forms(schema: &mut Schema) {
         schema.insert("required".to_string(), json!(["topic"]));
         let fields = json!({ "required": ["from", "time", "window", "aggregate"] });
         let statement = json!({ "required": ["sql"] });
         let rules = json!({ "required": ["from", "rules"] });
-        schema.insert("oneOf".to_string(), json!([fields, statement, rules]));
+        let others = ["aggregate", "sql", "rules"].map(|field| json!({ "required": [field] }));
+        let records = json!({ "required": ["from"], "not": { "anyOf": others } });
+        schema.insert(
+            "oneOf".to_string(),
+            json!([fields, statement, rules, records]),
+        );
+    }
+
+    pub(super) fn key(generator: &mut SchemaGenerator) -> Schema {
+        let word = generator.subschema_for::<super::ResultKey>();
+        json_schema!({ "anyOf": [word, group_by(generator)] })
     }
 
     pub(super) fn time(generator: &mut SchemaGenerator) -> Schema {

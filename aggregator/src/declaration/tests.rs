@@ -37,7 +37,7 @@ fn the_example_is_read_as_written() {
     assert_eq!(declaration.time.max_ahead_ms, 3_600_000);
     assert_eq!(declaration.allowed_lateness_ms, 120_000);
     assert_eq!(
-        declaration.window,
+        declaration.window.clone().unwrap(),
         Window {
             kind: WindowKind::Tumbling {
                 size: Length::Time(60_000)
@@ -106,7 +106,7 @@ fn every_kind_of_window_is_read_and_checked() {
         let text = GOOD.replace("{ tumbling: 1m }", text);
         let declarations = Declaration::parse_all(&text, "f.yaml");
         declarations
-            .map(|declarations| declarations[0].window.clone())
+            .map(|declarations| declarations[0].window.clone().unwrap())
             .map_err(|mistakes| mistakes[0].to_string())
     };
     let fixed = |kind| {
@@ -217,7 +217,10 @@ fn days_weeks_and_months_follow_the_calendar() {
     let text = |window: &str| GOOD.replace("{ tumbling: 1m }", window);
     let assigner = |window: &str| {
         let declarations = Declaration::parse_all(&text(window), "f.yaml").unwrap();
-        format!("{:?}", declarations[0].window.assigner().unwrap())
+        format!(
+            "{:?}",
+            declarations[0].window.as_ref().unwrap().assigner().unwrap()
+        )
     };
     for (window, expected) in [
         (
@@ -364,7 +367,7 @@ fn mistakes_on_later_lines_of_an_expression_have_their_place_too() {
 
 #[test]
 fn missing_parts_and_zero_sizes_are_refused() {
-    let found = mistakes("topic: t\n");
+    let found = mistakes("topic: t\ngroup_by: [k]\n");
     for field in ["from", "time", "window", "aggregate"] {
         assert!(
             found

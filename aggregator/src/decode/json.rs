@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 
 use super::layouts::Notes;
-use super::{DecodeError, Field, JSON_DEPTH_MAX, Node};
+use super::{DecodeError, Field, JSON_DEPTH_MAX, Node, PathStep};
 use crate::decimal::Decimal;
 use crate::value::Value;
 
@@ -22,6 +22,21 @@ pub(super) struct Scanner<'a, 'p> {
 struct StringToken<'a> {
     raw: &'a str,
     escaped: bool,
+}
+
+/// The text of the value at a path, in a text that is known to be JSON.
+pub(crate) fn text_at<'a>(text: &'a str, path: &[PathStep]) -> Option<&'a str> {
+    path.iter().try_fold(text.trim(), |text, step| {
+        let children = children(text)?;
+        let scanner = Scanner::new(text, &[], &mut []);
+        let found = match step {
+            PathStep::Element(index) => children.get((*index as usize).checked_sub(1)?),
+            PathStep::Field(wanted) => children
+                .iter()
+                .rfind(|(name, _)| scanner.unescape(name).is_ok_and(|name| name == *wanted)),
+        };
+        found.map(|(_, text)| *text)
+    })
 }
 
 impl<'a, 'p> Scanner<'a, 'p> {

@@ -20,9 +20,13 @@ mod schemas;
 
 use std::borrow::Cow;
 
+use streamgauge_protocol::batch::RecordRef;
+
 use crate::decimal::{Decimal, DecimalError};
+use crate::expression::naming::Naming;
 use crate::plan::timestamp_text;
 use crate::value::Value;
+pub(crate) use json::text_at;
 use layouts::{Layouts, Notes};
 
 pub use binary::split_schema_id;
@@ -73,6 +77,19 @@ pub struct RecordInput<'a> {
     pub timestamp: i64,
     pub key: Option<&'a [u8]>,
     pub value: Option<&'a [u8]>,
+}
+
+impl<'a> RecordInput<'a> {
+    #[inline]
+    pub(crate) fn of(partition: i32, record: &RecordRef<'a>) -> RecordInput<'a> {
+        RecordInput {
+            partition,
+            offset: record.offset,
+            timestamp: record.timestamp,
+            key: record.key,
+            value: record.value,
+        }
+    }
 }
 
 /// The content of a projected path in one record.
@@ -156,6 +173,27 @@ impl<'a> Row<'a> {
         }
     }
 
+    /// Takes what the decoder does not get of the next record.
+    #[inline]
+    pub(crate) fn begin(
+        &mut self,
+        topic: &str,
+        record: &RecordRef<'a>,
+        with_headers: bool,
+    ) -> Result<(), &'static str> {
+        if with_headers {
+            self.headers.clear();
+            for header in record.headers {
+                let header = header.map_err(|_| "the headers are damaged")?;
+                self.headers.push((header.key, header.value));
+            }
+        }
+        if self.topic.is_empty() {
+            self.topic.push_str(topic);
+        }
+        Ok(())
+    }
+
     /// The record that was decoded last.
     pub fn record(&self) -> &RecordInput<'a> {
         &self.record
@@ -224,6 +262,8 @@ pub struct Projection {
     nodes: Vec<Node>,
     paths: Vec<Vec<PathStep>>,
     reads_headers: bool,
+    /// Says what the names in expressions mean.
+    pub(crate) naming: Naming,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -268,11 +308,19 @@ impl Default for Projection {
             nodes: vec![Node::default()],
             paths: Vec::new(),
             reads_headers: false,
+            naming: Naming::default(),
         }
     }
 }
 
 impl Projection {
+    pub(crate) fn with_naming(naming: Naming) -> Projection {
+        Projection {
+            naming,
+            ..Projection::default()
+        }
+    }
+
     /// The slot of a path. A new path gets a new slot.
     pub fn slot(&mut self, path: &[PathStep]) -> usize {
         let mut trail = vec![0];

@@ -18,8 +18,11 @@
 mod compile;
 mod evaluate;
 mod function;
+pub(crate) mod naming;
 
+pub(crate) use compile::conjuncts::{Conjunct, compile_conjuncts};
 pub(crate) use compile::is_bare_name;
+pub(crate) use compile::matches::{MatchExpression, Register, RegisterKind, compile_over_match};
 pub use compile::{
     AggregateCall, CompileError, InnerAggregates, ResultName, check_condition, compile,
     compile_aggregate, compile_over_columns, compile_over_results, is_aggregate, is_aggregate_call,
@@ -96,6 +99,15 @@ impl Expression {
             node: Node::WholeValue,
             text: "value".to_string(),
             static_type: StaticType::String,
+        }
+    }
+
+    /// An expression that nobody has written.
+    pub(crate) fn of_node(node: Node) -> Expression {
+        Expression {
+            node,
+            text: String::new(),
+            static_type: StaticType::Unknown,
         }
     }
 

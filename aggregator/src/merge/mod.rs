@@ -45,9 +45,11 @@ mod group;
 mod groups;
 pub mod operator;
 mod panes;
+mod results;
 mod sessions;
 mod state;
 mod steps;
+mod timeline;
 mod unsaved;
 mod windows;
 
@@ -72,10 +74,11 @@ use crate::watermark::{SourceWatermark, WATERMARK_MIN, job_watermark, least_acti
 use crate::window::{Window, WindowAssigner};
 
 use alerts::AlertsOfGroup;
-use operator::{Due, Operator, Report, Reported, Reporter, StateSize};
+use operator::{Added, Due, Operator, StateSize};
 use panes::{PaneRules, PanesOfGroup};
 use sessions::SessionsOfGroup;
 use steps::{Row, Step, Steps};
+use timeline::Timeline;
 use windows::Windows;
 
 /// Bounds of one merger.
@@ -89,6 +92,9 @@ pub struct MergerConfig {
     /// After so many results, or windows of groups that have none, the next ones wait for
     /// [`Merger::go_on`].
     pub results_max: usize,
+    /// The number of partitions to which the merger writes results. That is 1 unless the job has a
+    /// single internal partition; see [`crate::flow::Flow::is_partitioned`].
+    pub targets: usize,
 }
 
 impl Default for MergerConfig {
@@ -98,6 +104,7 @@ impl Default for MergerConfig {
             state_bytes_max: 1 << 30,
             decompressed_bytes_max: 256 << 20,
             results_max: 10_000,
+            targets: 1,
         }
     }
 }
@@ -136,12 +143,15 @@ pub enum MergeError {
 /// A record of the derived topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ResultRecord {
-    pub key: Bytes,
+    pub key: Option<Bytes>,
     /// `None` takes back an earlier result with the same key.
     pub value: Option<Bytes>,
-    /// The window's last millisecond.
+    pub headers: Vec<(Bytes, Option<Bytes>)>,
+    /// The window's last millisecond, or the event time of a single record.
     pub timestamp: i64,
-    /// How many results this merger made before this one.
+    /// Says which of the [`MergerConfig::targets`] gets the result.
+    pub target: usize,
+    /// How many results this merger made for that target before this one.
     pub sequence: u64,
 }
 
@@ -162,6 +172,8 @@ pub struct LateRecord {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeadLetterRecord {
     pub letter: DeadLetter,
+    /// True if combine could read the record, and so has not counted it.
+    pub is_from_merge: bool,
     /// How many dead letters this merger had before this one.
     pub sequence: u64,
 }
@@ -227,6 +239,8 @@ pub struct Merger<J> {
     reported_to: i64,
     pub(crate) operator: Box<dyn Operator>,
     pub(crate) counters: MergerCounters,
+    /// The number of results so far, by target.
+    pub(crate) sequences: Vec<u64>,
     /// The steps of the last batch that are left.
     steps: Steps,
     /// Set while a snapshot is being written.
@@ -256,7 +270,12 @@ impl<J: Job> Merger<J> {
                 Box::new(Windows::<PanesOfGroup>::new(rules, layout))
             }
         };
+        let operator = match job.flow() {
+            Some(flow) => Box::new(Timeline::new(Arc::clone(flow), operator)),
+            None => operator,
+        };
         Merger {
+            sequences: vec![0; config.targets.max(1)],
             job,
             config,
             internal_partition,
@@ -357,9 +376,24 @@ impl<J: Job> Merger<J> {
                     let order = (time, candidate.row.order, 0);
                     timed.push((order, Step::candidate(candidate)));
                 }
+                Partial::Events(events) => {
+                    for event in events.iter() {
+                        self.counters.rows += 1;
+                        let added = event.and_then(|event| self.add_event(&event, &mut outputs));
+                        self.counters.rows_for_closed_windows +=
+                            u64::from(added.map_err(corrupt)? != Added::Counted);
+                    }
+                }
+                Partial::Straggler(straggler) => {
+                    timed.push((
+                        (straggler.judged_at.min(others), 0, 0),
+                        Step::Straggler(straggler),
+                    ));
+                }
                 Partial::DeadLetter(letter) => {
                     outputs.dead_letters.push(DeadLetterRecord {
                         letter,
+                        is_from_merge: false,
                         sequence: self.counters.dead_letters,
                     });
                     self.counters.dead_letters += 1;
@@ -416,6 +450,16 @@ impl<J: Job> Merger<J> {
         self.operator.open_panes()
     }
 
+    /// The watermark at which there is something to report next.
+    pub fn next_due(&self) -> Option<i64> {
+        self.operator.next_due()
+    }
+
+    /// The number of results so far, by target.
+    pub fn sequences(&self) -> &[u64] {
+        &self.sequences
+    }
+
     pub fn counters(&self) -> MergerCounters {
         self.counters
     }
@@ -441,13 +485,8 @@ impl<J: Job> Merger<J> {
         assert!(self.is_done(), "the batch before has outputs left");
         let mut outputs = Outputs::default();
         if let Some(rules) = job.rules() {
-            let mut results = Results {
-                job: &*self.job,
-                outputs: &mut outputs.results,
-                sequence: &mut self.counters.results,
-                results_max: usize::MAX,
-            };
-            self.operator.change_rules(rules, &mut results);
+            let (operator, mut results) = self.reporting(&mut outputs);
+            operator.change_rules(rules, &mut results);
         }
         self.job = job;
         outputs
@@ -568,8 +607,9 @@ impl<J: Job> Merger<J> {
     /// True if so much ends that the state may be too large for a moment.
     fn relieves_state(&self, watermark_after: i64) -> bool {
         let state_bytes_max = self.config.state_bytes_max;
-        // Where windows overlap, nearly every batch ends one, and that frees little.
-        let bytes_max = match self.job.windows().has_overlaps() {
+        // Where windows overlap, nearly every batch ends one, and that frees little. Flows drop
+        // their records just as slowly.
+        let bytes_max = match self.job.windows().has_overlaps() || self.job.flow().is_some() {
             true => state_bytes_max.saturating_add(state_bytes_max / 4),
             false => usize::MAX,
         };
@@ -587,75 +627,6 @@ impl<J: Job> Merger<J> {
             size,
             state_bytes_max,
         })
-    }
-}
-
-/// Writes reports as records of the derived topic.
-struct Results<'a, J> {
-    job: &'a J,
-    outputs: &'a mut Vec<ResultRecord>,
-    sequence: &'a mut u64,
-    results_max: usize,
-}
-
-impl<J: Job> Results<'_, J> {
-    fn write(&mut self, group_key: &[u8], window: Window, value: Option<Vec<u8>>) {
-        let key = self.job.result_key(group_key.to_vec(), window);
-        self.push(key, window, value);
-    }
-
-    fn push(&mut self, key: Vec<u8>, window: Window, value: Option<Vec<u8>>) {
-        self.outputs.push(ResultRecord {
-            key: Bytes::from(key),
-            value: value.map(Bytes::from),
-            timestamp: window.max_timestamp(),
-            sequence: *self.sequence,
-        });
-        *self.sequence += 1;
-    }
-}
-
-impl<J: Job> Reporter for Results<'_, J> {
-    fn group_key(&self, group: &[u8]) -> Vec<u8> {
-        self.job.group_key(group)
-    }
-
-    fn is_full(&self, reports: usize) -> bool {
-        self.outputs.len().max(reports) >= self.results_max
-    }
-
-    fn keeps_latest_only(&self) -> bool {
-        self.job.keeps_latest_only()
-    }
-
-    fn report(&mut self, report: Report<'_>) -> Reported {
-        let Report {
-            group,
-            window,
-            before,
-            accumulators,
-            ..
-        } = report;
-        let value = self
-            .job
-            .result_value(group, window, before.results, accumulators);
-        if value.is_none() && !before.is_shown {
-            return before;
-        }
-        let reported = Reported {
-            results: before.results.saturating_add(1),
-            is_shown: value.is_some(),
-        };
-        self.write(report.group_key, window, value);
-        reported
-    }
-
-    fn retract(&mut self, group_key: &[u8], window: Window) {
-        self.write(group_key, window, None);
-    }
-
-    fn write_record(&mut self, key: Vec<u8>, window: Window, value: Vec<u8>) {
-        self.push(key, window, Some(value));
     }
 }
 

@@ -9,13 +9,27 @@ use std::sync::Arc;
 use crate::accumulator::Accumulator;
 use crate::alert::{Rules, Usual};
 use crate::codec::CodecError;
-use crate::partial::RowBytes;
+use crate::flow::Written;
+use crate::partial::{Event, RowBytes, SourceRecord};
 use crate::window::Window;
 
 /// Keeps rows, and reports the groups of windows that are over.
 pub trait Operator: Debug + Send {
     /// Adds a row to all its windows that are open at `late_at`.
     fn add(&mut self, row: &RowBytes<'_>, late_at: i64) -> Result<Added, CodecError>;
+
+    /// Adds an event of a flow, unless it is late at `late_at`.
+    fn add_event(
+        &mut self,
+        _event: &Event<'_>,
+        _late_at: i64,
+        _reporter: &mut dyn Reporter,
+    ) -> Result<Added, CodecError> {
+        Err(CodecError::Invalid {
+            what: "event",
+            detail: "the job takes rows".to_owned(),
+        })
+    }
 
     /// Reports the groups that have changed since their last report, in all windows that are due.
     /// Windows that are closed at `late_at` get no more records, so their state can go. Reports are
@@ -27,16 +41,21 @@ pub trait Operator: Debug + Send {
     /// True if [`Operator::report`] would report or drop something.
     fn has_due(&self, over_at: i64, late_at: i64) -> bool;
 
+    /// The first time at which there may be something to report.
+    fn next_due(&self) -> Option<i64>;
+
     /// The panes that hold rows and have windows left to report, in their order.
     fn open_panes(&self) -> Vec<Window>;
 
     fn size(&self) -> StateSize;
 
     /// See [`crate::alert::Judge::usual_at`]. `None` for groups that are not known.
-    fn usual_at(&self, group: &[u8], alert: &str, starts_ms: &[i64]) -> Option<Vec<Usual>>;
+    fn usual_at(&self, _group: &[u8], _alert: &str, _starts_ms: &[i64]) -> Option<Vec<Usual>> {
+        None
+    }
 
     /// Takes other alert rules, if this operator judges any.
-    fn change_rules(&mut self, rules: &Arc<Rules>, reporter: &mut dyn Reporter);
+    fn change_rules(&mut self, _rules: &Arc<Rules>, _reporter: &mut dyn Reporter) {}
 
     /// Begins to save the state as it is now. A snapshot before must be complete, unless this one
     /// has everything.
@@ -103,6 +122,12 @@ pub trait Reporter {
 
     /// Writes a record that is no result of a window, but was caused by one.
     fn write_record(&mut self, key: Vec<u8>, window: Window, value: Vec<u8>);
+
+    /// Writes a record of a flow.
+    fn write_single(&mut self, written: Written);
+
+    /// Tells of a record with which an expression of a flow could not compute.
+    fn unreadable(&mut self, reason: String, record: SourceRecord);
 }
 
 /// The state of a group in a window that is over.

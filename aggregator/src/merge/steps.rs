@@ -7,10 +7,10 @@
 use std::collections::VecDeque;
 
 use super::operator::{Added, Due};
-use super::{LateRecord, MergeError, Merger, Outputs, Results};
+use super::{LateRecord, MergeError, Merger, Outputs};
 use crate::codec::CodecError;
 use crate::job::Job;
-use crate::partial::{LateCandidate, RowBytes, RowTime, SourceRecord};
+use crate::partial::{Event, LateCandidate, RowBytes, RowTime, SourceRecord, Straggler};
 use crate::watermark::WATERMARK_MIN;
 use crate::window::Window;
 
@@ -21,6 +21,7 @@ pub(crate) enum Step {
     Advance(i64),
     Report(Due),
     Row(Row),
+    Straggler(Straggler),
     Candidate {
         row: Row,
         event_time: i64,
@@ -106,7 +107,16 @@ impl<J: Job> Merger<J> {
                     row,
                     event_time,
                     record,
-                } => self.judge(&row, event_time, record, outputs),
+                } => {
+                    let added = self.operator.add(&row.bytes(), self.late_at());
+                    added.map(|added| self.note_if_late(added, event_time, record, outputs))
+                }
+                Step::Straggler(straggler) => {
+                    let added = self.add_event(&straggler.event(), outputs);
+                    added.map(|added| {
+                        self.note_if_late(added, straggler.event_time, straggler.record, outputs)
+                    })
+                }
             };
             taken.map_err(|error| MergeError::Corrupt {
                 internal_partition: self.internal_partition,
@@ -124,14 +134,24 @@ impl<J: Job> Merger<J> {
         Ok(())
     }
 
-    fn judge(
+    pub(super) fn add_event(
         &mut self,
-        row: &Row,
+        event: &Event<'_>,
+        outputs: &mut Outputs,
+    ) -> Result<Added, CodecError> {
+        let late_at = self.late_at();
+        let (operator, mut results) = self.reporting(outputs);
+        operator.add_event(event, late_at, &mut results)
+    }
+
+    fn note_if_late(
+        &mut self,
+        added: Added,
         event_time: i64,
         record: SourceRecord,
         outputs: &mut Outputs,
-    ) -> Result<(), CodecError> {
-        if let Added::Late(window) = self.operator.add(&row.bytes(), self.late_at())? {
+    ) {
+        if let Added::Late(window) = added {
             outputs.late.push(LateRecord {
                 record,
                 event_time,
@@ -141,7 +161,6 @@ impl<J: Job> Merger<J> {
             });
             self.counters.late += 1;
         }
-        Ok(())
     }
 
     /// Reports the groups that have changed in the windows that are over: at the watermark, or at
@@ -152,13 +171,8 @@ impl<J: Job> Merger<J> {
             over_at: self.watermark.max(due.over_at),
             ..due
         };
-        let mut results = Results {
-            job: &*self.job,
-            outputs: &mut outputs.results,
-            sequence: &mut self.counters.results,
-            results_max: self.config.results_max,
-        };
-        let is_done = self.operator.report(due, late_at, &mut results);
+        let (operator, mut results) = self.reporting(outputs);
+        let is_done = operator.report(due, late_at, &mut results);
         if is_done {
             self.reported_to = self.reported_to.max(due.over_at);
         }

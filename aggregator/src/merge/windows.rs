@@ -291,6 +291,10 @@ impl<G: GroupWindows> Operator for Windows<G> {
             || idle.is_some_and(|(time, _)| *time <= late_at)
     }
 
+    fn next_due(&self) -> Option<i64> {
+        self.due.keys().next().map(Window::max_timestamp)
+    }
+
     fn open_panes(&self) -> Vec<Window> {
         let mut panes = BTreeSet::new();
         let assigner = &self.shared.assigner;

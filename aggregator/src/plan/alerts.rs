@@ -54,7 +54,7 @@ impl Plan {
             group_by,
             functions: vec![AggregateFunction::MaxBy],
             arguments: Arguments::new(&aggregates, true),
-            needs_positions: true,
+            flow: None,
             aggregates,
             results: ResultColumns::default(),
             window: rules.windows.clone(),

@@ -8,14 +8,14 @@ use std::borrow::Cow;
 use super::Aggregate;
 use crate::accumulator::row::{Place, RowState};
 use crate::accumulator::summary::Summary;
-use crate::accumulator::{AggregateFunction, Position};
+use crate::accumulator::{Accumulator, AggregateFunction, Position};
 use crate::decode::{Field, Row};
 use crate::expression::{EvaluationError, Expression, StaticType};
 use crate::value::Value;
 
 /// See the top of this file.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Arguments {
+pub(crate) struct Arguments {
     /// Everything that is checked and computed, in the order in which mistakes are reported.
     steps: Vec<Step>,
     /// The argument of each aggregate.
@@ -156,7 +156,7 @@ impl Arguments {
 
     /// Checks all arguments of a record, and computes those that are more than a field into
     /// `computed`. `Err` says why the record is bad.
-    pub(super) fn read(
+    pub(crate) fn read(
         &self,
         row: &Row<'_>,
         computed: &mut Vec<Value<'static>>,
@@ -187,23 +187,22 @@ impl Arguments {
         }
     }
 
-    /// The argument of each aggregate.
-    #[inline]
-    pub(super) fn values<'r>(
+    /// Adds the record to accumulators, one for each aggregate.
+    pub(crate) fn add(
         &self,
-        row: &'r Row<'_>,
-        computed: &'r [Value<'static>],
-    ) -> impl Iterator<Item = &'r Value<'r>> {
-        self.values.iter().map(|source| source.find(row, computed))
-    }
-
-    /// The second argument of each aggregate, NULL for most.
-    pub(super) fn by<'r>(
-        &self,
-        row: &'r Row<'_>,
-        computed: &'r [Value<'static>],
-    ) -> impl Iterator<Item = &'r Value<'r>> {
-        self.by.iter().map(|source| source.find(row, computed))
+        record: &Row<'_>,
+        computed: &[Value<'static>],
+        position: Position,
+        accumulators: &mut [Accumulator],
+    ) {
+        for (at, (accumulator, value)) in accumulators.iter_mut().zip(&self.values).enumerate() {
+            let by = self.by.get(at).unwrap_or(&Source::Never);
+            accumulator.add_at(
+                value.find(record, computed),
+                by.find(record, computed),
+                position,
+            );
+        }
     }
 }
 

@@ -3,9 +3,9 @@
 use std::borrow::Cow;
 
 use super::timestamp::read_timestamp;
-use crate::declaration::Unit;
-use crate::decode::{Field, Row};
-use crate::expression::Expression;
+use crate::declaration::{Clock, Time, Unit};
+use crate::decode::{Field, Projection, Row};
+use crate::expression::{CompileError, Expression, compile};
 use crate::value::Value;
 
 /// The years 1980 to 2199 in milliseconds. An epoch number outside of them is in another unit than
@@ -30,7 +30,31 @@ pub enum EventTime {
 }
 
 impl EventTime {
-    pub(super) fn text(&self) -> String {
+    pub(crate) fn compile(
+        time: &Time,
+        projection: &mut Projection,
+    ) -> Result<EventTime, CompileError> {
+        Ok(match (&time.field, time.clock) {
+            (Some(field), _) => EventTime::of_field(&field.text, time.unit, projection)?,
+            (None, None) => EventTime::Record,
+            (None, Some(Clock::Append)) => EventTime::Append,
+            (None, Some(Clock::Processing)) => EventTime::Processing,
+        })
+    }
+
+    pub(crate) fn of_field(
+        text: &str,
+        unit: Option<Unit>,
+        projection: &mut Projection,
+    ) -> Result<EventTime, CompileError> {
+        let expression = compile(text, projection)?;
+        if let Some(slot) = expression.field_slot() {
+            projection.note_time(slot);
+        }
+        Ok(EventTime::Field { expression, unit })
+    }
+
+    pub(crate) fn text(&self) -> String {
         match self {
             EventTime::Record => "record".to_string(),
             EventTime::Append => "append".to_string(),

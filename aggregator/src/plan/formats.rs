@@ -16,6 +16,10 @@ pub(super) fn avro_results(
     if declaration.format == ResultFormat::Json {
         return Ok(None);
     }
+    if columns.is_empty() {
+        let reason = "avro needs 'select'; without it, values are passed on as they are".to_owned();
+        return Err(mistake(declaration, "format", reason));
+    }
     let avro =
         AvroResults::new(columns).map_err(|reason| mistake(declaration, "format", reason))?;
     Ok(Some(Arc::new(avro)))

@@ -13,6 +13,7 @@ use crate::alert::Rules;
 use crate::declaration::ResultKey;
 use crate::decode::{DecodeError, RecordInput, Row};
 use crate::expression::EvaluationError;
+use crate::flow::{self, Flow, Sink};
 use crate::job::{Emission, Job, Reading};
 use crate::value::{Value, write_json_string};
 use crate::window::{Window, WindowAssigner};
@@ -24,6 +25,7 @@ pub struct Inputs<'a> {
     /// The arguments that are more than a field.
     computed: Vec<Value<'static>>,
     position: Position,
+    of_flow: flow::Scratch<'a>,
 }
 
 impl Job for Plan {
@@ -32,6 +34,7 @@ impl Job for Plan {
     fn next_scratch<'a>(last: Inputs<'_>) -> Inputs<'a> {
         Inputs {
             row: last.row.reuse(),
+            of_flow: last.of_flow.reuse(),
             ..Inputs::default()
         }
     }
@@ -41,7 +44,14 @@ impl Job for Plan {
     }
 
     fn windows(&self) -> WindowAssigner {
-        self.window.clone()
+        match self.flow.as_ref().map(|flow| &flow.sink) {
+            Some(Sink::Windows(grouping)) => grouping.windows.clone(),
+            _ => self.window.clone(),
+        }
+    }
+
+    fn flow(&self) -> Option<&Arc<Flow>> {
+        self.flow.as_ref()
     }
 
     fn max_out_of_orderness_ms(&self) -> i64 {
@@ -102,23 +112,12 @@ impl Job for Plan {
     }
 
     fn add(&self, scratch: &Inputs<'_>, accumulators: &mut [Accumulator]) {
-        let Inputs {
-            row,
-            computed,
-            position,
-        } = scratch;
-        let inputs = accumulators
-            .iter_mut()
-            .zip(self.arguments.values(row, computed));
-        if self.needs_positions {
-            for ((accumulator, value), by) in inputs.zip(self.arguments.by(row, computed)) {
-                accumulator.add_at(value, by, *position);
-            }
-        } else {
-            for (accumulator, value) in inputs {
-                accumulator.add(value);
-            }
-        }
+        self.arguments.add(
+            &scratch.row,
+            &scratch.computed,
+            scratch.position,
+            accumulators,
+        );
     }
 
     fn places(&self) -> Vec<Place> {
@@ -141,6 +140,7 @@ impl Job for Plan {
         if self.key == ResultKey::Group {
             return group_key;
         }
+        let window = self.shown(window);
         let mut json = group_key;
         // The bounds become members of the group's object, after its columns.
         json.pop();
@@ -161,6 +161,7 @@ impl Job for Plan {
         revision: u32,
         accumulators: &[Accumulator],
     ) -> Option<Vec<u8>> {
+        let window = self.shown(window);
         let window_start = timestamp_text(window.start());
         let window_end = timestamp_text(window.end());
         let computed = if self.results.is_plain() {
@@ -214,27 +215,28 @@ impl Plan {
         group: &mut Vec<u8>,
         inputs: &mut Inputs<'a>,
     ) -> Result<Reading, Cow<'static, str>> {
+        if let Some(flow) = &self.flow {
+            return Ok(flow.read(
+                source_partition,
+                record,
+                earliest_ms,
+                &mut inputs.of_flow,
+                group,
+            ));
+        }
         let row = &mut inputs.row;
-        if self.decoder.projection().reads_headers() {
-            row.headers.clear();
-            for header in record.headers {
-                let header = header.map_err(|_| Cow::Borrowed("the headers are damaged"))?;
-                row.headers.push((header.key, header.value));
-            }
-        }
-        if row.topic.is_empty() {
-            row.topic.push_str(&self.source.topic);
-        }
+        row.begin(
+            &self.source.topic,
+            record,
+            self.decoder.projection().reads_headers(),
+        )?;
         let input = RecordInput {
-            partition: source_partition,
-            offset: record.offset,
-            timestamp: record.timestamp,
-            key: record.key,
             value: match self.rules {
                 None => record.value,
                 // A result that was taken back has no value, but its key names the group as well.
                 Some(_) => record.value.or(record.key),
             },
+            ..RecordInput::of(source_partition, record)
         };
         match self.decoder.decode(input, row) {
             Ok(()) => {}
@@ -264,6 +266,17 @@ impl Plan {
             offset: record.offset,
         };
         Ok(Reading::Row { event_time })
+    }
+
+    /// The declared window for one of [`Job::windows`], which are steps after some window joins.
+    fn shown(&self, window: Window) -> Window {
+        let joined = self
+            .flow
+            .as_ref()
+            .and_then(|flow| flow.join_windows.as_ref());
+        joined
+            .and_then(|windows| windows.next_ending_after(window.max_timestamp()))
+            .unwrap_or(window)
     }
 
     /// Writes the columns of a group as members of a JSON object.

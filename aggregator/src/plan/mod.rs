@@ -22,19 +22,19 @@ use std::sync::Arc;
 
 use crate::accumulator::AggregateFunction;
 use crate::alert::Rules;
-use crate::declaration::{
-    COLUMNS_MAX, Clock, Declaration, FORGET_AFTER_MS, ResultKey, Source, Text,
-};
+use crate::declaration::{COLUMNS_MAX, Declaration, FORGET_AFTER_MS, ResultKey, Source, Text};
 use crate::decode::{Decoder, Projection, Schemas};
 use crate::diagnostic::Diagnostic;
 use crate::encode::AvroResults;
+use crate::expression::naming::Naming;
 use crate::expression::{
     CompileError, Expression, InnerAggregates, compile, compile_aggregate, is_aggregate_call,
 };
+use crate::flow::{self, Flow, Grouping};
 use crate::job::Emission;
 use crate::window::WindowAssigner;
 
-use arguments::Arguments;
+pub(crate) use arguments::Arguments;
 
 pub use event_time::EventTime;
 pub use reader::{ResultReader, StoredResult, group_text};
@@ -58,6 +58,7 @@ pub struct Plan {
     pub group_by: Vec<GroupColumn>,
     pub aggregates: Vec<Aggregate>,
     pub results: ResultColumns,
+    /// Single milliseconds if the job has no windows.
     pub window: WindowAssigner,
     pub event_time: EventTime,
     pub max_out_of_orderness_ms: i64,
@@ -72,10 +73,10 @@ pub struct Plan {
     pub dead_letter_topic: Option<String>,
     /// See [`crate::job::Job::rules`].
     pub rules: Option<Arc<Rules>>,
+    /// See [`crate::job::Job::flow`]. A flow reads and filters its records itself.
+    pub flow: Option<Arc<Flow>>,
     functions: Vec<AggregateFunction>,
     arguments: Arguments,
-    /// True if some function needs the positions of the records.
-    needs_positions: bool,
     state_text: String,
 }
 
@@ -106,15 +107,13 @@ impl Plan {
             return Err(vec![declaration.diagnostic(&rule.alert, "rules", reason)]);
         }
         let mut mistakes = Vec::new();
-        let mut projection = Projection::default();
+        let mut projection = Projection::with_naming(flow::naming(declaration));
+        let is_flow = projection.naming.columns.is_some();
         let mut report = |place: &Text, field: &str, error: CompileError| {
-            let mut diagnostic = declaration.diagnostic(place, field, error.reason);
-            (diagnostic.line, diagnostic.column) = place.place(error.line, error.column);
-            diagnostic.suggestion = error.suggestion;
-            mistakes.push(diagnostic);
+            mistakes.push(declaration.mistake(place, field, error));
         };
         let mut predicate = None;
-        if let Some(text) = &declaration.predicate {
+        if let Some(text) = declaration.predicate.as_ref().filter(|_| !is_flow) {
             let compiled = compile(&text.text, &mut projection).and_then(|expression| {
                 expression.must_be_condition()?;
                 Ok(expression)
@@ -202,26 +201,48 @@ impl Plan {
             let error = CompileError::new(format!("has more than {COLUMNS_MAX} aggregates"));
             report(&column.expression, "aggregate", error);
         }
-        let mut event_time = match declaration.time.clock {
-            None => EventTime::Record,
-            Some(Clock::Append) => EventTime::Append,
-            Some(Clock::Processing) => EventTime::Processing,
+        // The inputs of a flow read their times themselves.
+        let mut of_input =
+            Projection::with_naming(Naming::of_one(declaration.from.alias.as_deref()));
+        let timed = if is_flow {
+            &mut of_input
+        } else {
+            &mut projection
         };
-        if let Some(field) = &declaration.time.field {
-            match compile(&field.text, &mut projection) {
-                Ok(expression) => {
-                    if let Some(slot) = expression.field_slot() {
-                        projection.note_time(slot);
-                    }
-                    event_time = EventTime::Field {
-                        expression,
-                        unit: declaration.time.unit,
-                    }
-                }
-                Err(error) => report(field, "time.field", error),
-            }
-        }
-        let window = declaration.window.assigner();
+        let event_time = EventTime::compile(&declaration.time, timed).unwrap_or_else(|error| {
+            report(
+                &declaration.time.field.clone().unwrap_or_default(),
+                "time.field",
+                error,
+            );
+            EventTime::Record
+        });
+        let window = match &declaration.window {
+            Some(window) => window.assigner(),
+            None => WindowAssigner::tumbling(1, 0),
+        };
+        let functions: Vec<_> = aggregates
+            .iter()
+            .map(|aggregate| aggregate.function)
+            .collect();
+        let needs_positions = functions.iter().any(|function| function.needs_position());
+        let arguments = Arguments::new(&aggregates, needs_positions);
+        let schemas = Schemas::default();
+        let flow = window.clone().filter(|_| is_flow).map(|windows| {
+            let grouping = Grouping {
+                windows,
+                group_by: group_by.clone(),
+                functions: functions.clone(),
+                arguments: arguments.clone(),
+            };
+            Arc::new(Flow::compile(
+                declaration,
+                &mut projection,
+                grouping,
+                &schemas,
+                &mut mistakes,
+            ))
+        });
         if window.is_none() && mistakes.is_empty() {
             let place = Text {
                 line: 1,
@@ -242,17 +263,17 @@ impl Plan {
             &event_time,
             &window,
         );
-        for line in results.texts() {
+        let of_flow = flow.iter().flat_map(|flow| flow.state_lines.clone());
+        for line in results.texts().chain(of_flow) {
             state_text.push('\n');
             state_text.push_str(&line);
         }
-        let needs_positions = aggregates
-            .iter()
-            .any(|aggregate| aggregate.function.needs_position());
-        let schemas = Schemas::default();
         let decoder = Decoder::new(&declaration.from.format, projection, &schemas);
         formats::check_fields(declaration, &decoder)?;
-        let columns = formats::window_columns(&group_by, &aggregates, &results);
+        let columns = match flow.as_ref().filter(|flow| !flow.aggregates()) {
+            Some(flow) => flow.columns(),
+            None => formats::window_columns(&group_by, &aggregates, &results),
+        };
         Ok(Plan {
             topic: declaration.topic.clone(),
             partitions: declaration.partitions,
@@ -262,12 +283,9 @@ impl Plan {
             avro: formats::avro_results(declaration, columns)?,
             predicate,
             group_by,
-            functions: aggregates
-                .iter()
-                .map(|aggregate| aggregate.function)
-                .collect(),
-            arguments: Arguments::new(&aggregates, needs_positions),
-            needs_positions,
+            functions,
+            arguments,
+            flow,
             aggregates,
             results,
             window,
@@ -299,11 +317,65 @@ impl Plan {
     /// window without records. That record has moved the watermark, and windows that had ended long
     /// enough before get no more records.
     pub fn result_disorder_ms(&self, source_disorder_ms: i64) -> i64 {
+        let of_flow = self.flow.as_ref().map_or(0, |flow| flow.reach_ms());
         self.window
             .reach_ms()
+            .saturating_add(of_flow)
             .saturating_add(self.forget_after_ms.unwrap_or(0))
             .saturating_add(self.max_out_of_orderness_ms.max(source_disorder_ms))
             .saturating_add(self.allowed_lateness_ms)
+    }
+
+    /// The topics that the job reads, `from` first, each with its event time. Tables have none that
+    /// would move the watermark.
+    pub fn inputs(&self) -> Vec<(&Source, Option<&EventTime>)> {
+        let Some(flow) = &self.flow else {
+            return vec![(&self.source, Some(&self.event_time))];
+        };
+        let inputs = flow.inputs.iter();
+        inputs
+            .map(|input| {
+                (
+                    &input.source,
+                    (!input.is_table).then_some(&input.event_time),
+                )
+            })
+            .collect()
+    }
+
+    /// The names of [`Plan::inputs`].
+    pub fn source_topics(&self) -> Vec<&str> {
+        self.inputs()
+            .into_iter()
+            .map(|(source, _)| &*source.topic)
+            .collect()
+    }
+
+    /// The topics whose records have the end of a window as event time, if another job makes them.
+    pub fn chained_topics(&self) -> impl Iterator<Item = &str> {
+        let inputs = self.inputs().into_iter();
+        inputs.filter_map(|(source, time)| time?.is_end_of_result().then_some(&*source.topic))
+    }
+
+    /// True if the job writes single records, not the results of windows.
+    pub fn writes_records(&self) -> bool {
+        self.flow.as_ref().is_some_and(|flow| !flow.aggregates())
+    }
+
+    /// See [`Flow::result_delay_ms`].
+    pub fn result_delay_ms(&self) -> i64 {
+        self.flow.as_ref().map_or(0, |flow| flow.result_delay_ms())
+    }
+
+    /// See [`Flow::is_stateless`]. The results of such a job are in the order in which it has read
+    /// them, so [`Plan::result_disorder_ms`] does not hold for a backlog.
+    pub fn is_stateless(&self) -> bool {
+        self.flow.as_ref().is_some_and(|flow| flow.is_stateless())
+    }
+
+    /// See [`Flow::is_partitioned`].
+    pub fn is_partitioned(&self) -> bool {
+        self.flow.as_ref().is_none_or(|flow| flow.is_partitioned())
     }
 
     /// The meaning of the job's state, as text. Two plans with equal text can continue from each
@@ -329,6 +401,7 @@ fn state_text(
         format!("from.topic {}", declaration.from.topic),
         format!("from.format {:?}", declaration.from.format),
         format!("format {:?}", declaration.format),
+        format!("from.as {:?}", declaration.from.alias),
         format!("time {}", event_time.text()),
         format!("where {}", predicate.map_or("", Expression::text)),
         format!("window {window:?}"),

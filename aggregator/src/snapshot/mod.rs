@@ -7,7 +7,8 @@
 //!          (see merge/windows)
 //! head     internal partition signed32 | next offset signed | source partitions signed32
 //!          | watermark signed | counters: 7 times unsigned
-//!          | sources: count, each: a cover (see partial.rs) from = to, combiner signed32
+//!          | sources: count, each: a cover (see partial/mod.rs) from = to, combiner signed32
+//!          | if the merger has several targets: the number of results of each, unsigned
 //! ```
 //!
 //! A snapshot has the whole state, or the groups that have changed since the snapshot before.
@@ -178,6 +179,14 @@ impl<J: Job> Merger<J> {
             };
             self.sources.insert(cover.source_partition, known);
         }
+        match &mut self.sequences[..] {
+            [only] => *only = self.counters.results,
+            several => {
+                for sequence in several {
+                    *sequence = reader.unsigned()?;
+                }
+            }
+        }
         Ok(reader.finish()?)
     }
 
@@ -220,6 +229,11 @@ impl<J: Job> Merger<J> {
             };
             put_cover(&mut out, &cover);
             put_signed(&mut out, i64::from(known.combiner_id));
+        }
+        if self.sequences.len() > 1 {
+            for sequence in &self.sequences {
+                put_unsigned(&mut out, *sequence);
+            }
         }
         out
     }

@@ -69,7 +69,7 @@ impl Pipeline {
         results
             .map(|result| match result.value {
                 Some(value) => text(&value),
-                None => format!("{} taken back", text(&result.key)),
+                None => format!("{} taken back", text(result.key.as_ref().unwrap())),
             })
             .collect()
     }

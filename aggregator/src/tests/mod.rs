@@ -4,5 +4,6 @@ mod aggregates;
 mod alerts;
 mod emission;
 mod exactly_once;
+mod flows;
 pub mod text_job;
 mod world;

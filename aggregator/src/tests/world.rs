@@ -24,6 +24,7 @@ const CONFIG: MergerConfig = MergerConfig {
     state_bytes_max: 1 << 30,
     decompressed_bytes_max: 1 << 20,
     results_max: 2,
+    targets: 1,
 };
 
 /// A step of the test.
@@ -563,7 +564,7 @@ impl World {
                 None => (text, 0),
             };
             let text = Bytes::copy_from_slice(text.as_bytes());
-            let before = last.insert(result.key.clone(), (revision, text));
+            let before = last.insert(result.key.clone().unwrap(), (revision, text));
             let expected = before.as_ref().map_or(0, |(revision, _)| revision + 1);
             assert_eq!(revision, expected, "{result:?} after {before:?}");
         }
@@ -575,11 +576,14 @@ impl World {
         let mut last = BTreeMap::new();
         for result in self.internals.iter().flat_map(|internal| &internal.results) {
             let before = match &result.value {
-                None => last.remove(&result.key),
+                None => last.remove(result.key.as_ref().unwrap()),
                 Some(value) => {
                     let text = std::str::from_utf8(value).unwrap();
                     let text = text.split(" revision ").next().unwrap();
-                    last.insert(result.key.clone(), Bytes::copy_from_slice(text.as_bytes()))
+                    last.insert(
+                        result.key.clone().unwrap(),
+                        Bytes::copy_from_slice(text.as_bytes()),
+                    )
                 }
             };
             assert!(

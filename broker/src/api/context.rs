@@ -133,7 +133,8 @@ impl Context {
                 .into_iter()
                 .chain(side_topics.map(|side| &*side.topic))
                 .collect();
-            let checked = node.check_job(&self.rights, &declared.from.topic, &written);
+            let read: Vec<&str> = declared.sources().map(|source| &*source.topic).collect();
+            let checked = node.check_job(&self.rights, &read, &written);
             checked.map_err(|lack| {
                 Refusal::new(
                     ErrorCode::TopicAuthorizationFailed,

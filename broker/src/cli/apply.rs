@@ -99,11 +99,14 @@ pub(super) async fn run(args: &ApplyArgs) -> Result<(), CommandError> {
     // Last, since one declaration's topic may be another's source.
     let declared: BTreeSet<&str> = taken.iter().map(|taken| taken.topic.as_str()).collect();
     for declaration in &taken {
-        let Declaration { topic, from, .. } = declaration;
+        let topic = &declaration.topic;
         if !args.dry_run {
             notes::tell(&mut client, topic).await;
-        } else if !declared.contains(from.topic.as_str()) {
-            notes::tell_of_source(&mut client, topic, declaration).await?;
+            continue;
+        }
+        let sources = declaration.sources().map(|source| source.topic.as_str());
+        for source in sources.filter(|source| !declared.contains(source)) {
+            notes::tell_of_source(&mut client, topic, declaration, source).await?;
         }
     }
     if refused {

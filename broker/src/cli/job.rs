@@ -121,6 +121,9 @@ fn description(job: &JobStatus) -> String {
         line("restarts", &job.restarts.to_string());
     }
     line("source", &or_dash(job.source_topic.clone()));
+    if !job.joined_topics.is_empty() {
+        line("joined", &job.joined_topics.join(", "));
+    }
     if !job.merges.is_empty() {
         let merges = || job.merges.values();
         let unit = if summary.lag_unknown { "" } else { " records" };
@@ -171,7 +174,7 @@ fn records(job: &JobStatus) -> String {
             printable(reason),
             records.count,
             records.remedy,
-            latest.partition,
+            job.partition_text(latest.partition),
             latest.offset,
             time_text(latest.timestamp_ms),
         );
@@ -183,7 +186,7 @@ fn records(job: &JobStatus) -> String {
         let _ = writeln!(
             text,
             "  latest late record: partition {}, offset {}, event time {}; the watermark was {}",
-            latest.partition,
+            job.partition_text(latest.partition),
             latest.offset,
             time_text(latest.event_time_ms),
             time_text(latest.watermark_ms),
@@ -203,7 +206,7 @@ fn source_rows(job: &JobStatus) -> Vec<Vec<String>> {
     ])];
     rows.extend(job.sources.iter().map(|(partition, source)| {
         vec![
-            partition.to_string(),
+            job.partition_text(*partition),
             source.next_offset.to_string(),
             source.end_offset.to_string(),
             source.lag.to_string(),

@@ -1,7 +1,7 @@
 //! Notes on a topic for whoever made, changed or looks at it: settings that do not do what they
 //! seem to, and what its aggregation waits for. They go to stderr.
 
-use streamgauge_aggregator::declaration::{Clock, Declaration};
+use streamgauge_aggregator::declaration::{Clock, Declaration, Within};
 use streamgauge_protocol::error::ErrorCode;
 
 use crate::client::admin::ConfigEntry;
@@ -39,18 +39,20 @@ pub(super) async fn tell_of(
     let text = declared.and_then(|config| config.value.as_deref());
     let declarations = Declaration::parse_all(text.unwrap_or_default(), AGGREGATION);
     for declaration in declarations.unwrap_or_default() {
-        tell_of_source(client, name, &declaration).await?;
+        for source in declaration.sources() {
+            tell_of_source(client, name, &declaration, &source.topic).await?;
+        }
     }
     Ok(())
 }
 
-/// Says so if the aggregation that makes `topic` cannot read its source topic.
+/// Says so if the aggregation that makes `topic` cannot read one of its source topics.
 pub(super) async fn tell_of_source(
     client: &mut Client,
     topic: &str,
     declaration: &Declaration,
+    source: &str,
 ) -> Result<(), ClientError> {
-    let source = &declaration.from.topic;
     let found = match client.describe_topic(source).await {
         Ok(found) => found,
         Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
@@ -73,7 +75,9 @@ pub(super) async fn tell_of_source(
             without_leader.join(", ")
         );
     }
-    if declaration.time.clock == Some(Clock::Append) {
+    let mut joins = declaration.join.iter();
+    let is_table = joins.any(|join| join.within == Within::Table && join.source.topic == source);
+    if declaration.time.clock == Some(Clock::Append) && !is_table {
         let configs = client.describe_topic_configs(source).await?;
         let mut times = configs
             .iter()

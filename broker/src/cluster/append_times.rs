@@ -34,11 +34,12 @@ pub fn check_source_times(
     let Ok(plan) = compile(topic, declaration) else {
         return Ok(());
     };
-    let source = &plan.source.topic;
-    let is_lacking = matches!(plan.event_time, EventTime::Append)
-        && has_append_times(image, config, source) == Some(false);
-    match is_lacking {
-        true => Err(without_append_times(source)),
-        false => Ok(()),
+    for (source, time) in plan.inputs() {
+        if matches!(time, Some(EventTime::Append))
+            && has_append_times(image, config, &source.topic) == Some(false)
+        {
+            return Err(without_append_times(&source.topic));
+        }
     }
+    Ok(())
 }

@@ -38,7 +38,12 @@ impl Node {
 
     /// Checks the rights for a job that reads one topic and writes others. The first of those is
     /// the derived topic; the job creates the rest if they are missing.
-    pub fn check_job(&self, rights: &Rights, source: &str, written: &[&str]) -> Result<(), String> {
+    pub fn check_job(
+        &self,
+        rights: &Rights,
+        read: &[&str],
+        written: &[&str],
+    ) -> Result<(), String> {
         let check = |operation, topic| {
             let checked = match operation {
                 Operation::Create => rights.check_here_or_on_cluster(operation, topic),
@@ -52,7 +57,8 @@ impl Node {
                 rights.caller().principal
             ));
         }
-        check(Operation::Read, source)?;
+        read.iter()
+            .try_for_each(|topic| check(Operation::Read, topic))?;
         written
             .iter()
             .try_for_each(|topic| check(Operation::Write, topic))?;

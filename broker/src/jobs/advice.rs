@@ -27,18 +27,24 @@ pub fn advice(job: &JobStatus) -> Vec<String> {
 }
 
 fn on_sources(job: &JobStatus) -> impl Iterator<Item = String> {
-    let topic = &job.source_topic;
     let those = |is_so: fn(&SourceStatus) -> bool| {
         let found = job.sources.iter().filter(|(_, source)| is_so(source));
-        let found: Vec<String> = found.map(|(partition, _)| partition.to_string()).collect();
-        match &found[..] {
-            [] => None,
-            [one] => Some(format!("partition {one} of topic '{topic}'")),
-            several => Some(format!(
-                "partitions {} of topic '{topic}'",
-                several.join(", ")
-            )),
-        }
+        let found: Vec<(&str, i32)> = found.map(|(source, _)| job.source(*source)).collect();
+        let topics = found
+            .chunk_by(|one, other| one.0 == other.0)
+            .map(|of_topic| {
+                let numbers: Vec<String> = of_topic
+                    .iter()
+                    .map(|(_, number)| number.to_string())
+                    .collect();
+                let noun = if numbers.len() == 1 {
+                    "partition"
+                } else {
+                    "partitions"
+                };
+                format!("{noun} {} of topic '{}'", numbers.join(", "), of_topic[0].0)
+            });
+        topics.reduce(|before, next| format!("{before} and {next}"))
     };
     let unled = those(|source| !source.has_leader).map(|partitions| {
         format!(

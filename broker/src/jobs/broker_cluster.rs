@@ -328,7 +328,7 @@ impl JobCluster for BrokerCluster {
         let written: Vec<&str> = written.map(String::as_str).collect();
         let checked = node.check_job(
             &node.rights(&node.policy(), &owner, "job"),
-            &plan.source.topic,
+            &plan.source_topics(),
             &written,
         );
         checked.map_err(|lack| format!("its owner {lack}; grant that with streamgauge acl add, or let another user change the declaration"))

@@ -11,6 +11,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesOrdered, StreamExt};
 use streamgauge_aggregator::combine::due::Due;
 use streamgauge_aggregator::combine::{Combiner, CombinerConfig};
+use streamgauge_aggregator::flow::split_source;
 use streamgauge_aggregator::job::Emission;
 use streamgauge_aggregator::partial::PartialBatch;
 use streamgauge_aggregator::plan::Plan;
@@ -52,14 +53,14 @@ pub struct CombineTask {
     /// Distinct for each broker.
     pub combiner_id: i32,
     pub start: Arc<StartMark>,
-    /// The source topic's logs, by partition.
-    pub sources: Vec<Arc<dyn JobLog>>,
+    /// The logs of all source topics, by [`streamgauge_aggregator::flow::source_id`].
+    pub sources: BTreeMap<i32, Arc<dyn JobLog>>,
     /// The internal topic's logs, by partition.
     pub internals: Vec<Arc<dyn JobLog>>,
     pub merges: Vec<MergeHandle>,
     pub times: SourceTimes,
-    /// See [`CombinerConfig::source_disorder_ms`].
-    pub source_disorder_ms: i64,
+    /// For flows: the time that each merge task waits for.
+    pub awaited: watch::Receiver<Vec<Option<i64>>>,
     /// Jobs that read this one's results ask here for a time that its watermark is to reach.
     pub derived_times: Arc<DerivedTimes>,
     pub registry: Arc<dyn SchemaRegistry>,
@@ -148,13 +149,12 @@ async fn ask(merges: &[MergeHandle]) -> Result<Vec<MergeState>, JobError> {
 
 impl<'a> Running<'a> {
     fn start(task: &'a mut CombineTask, states: Vec<MergeState>) -> Result<Running<'a>, JobError> {
-        let count = |logs: &[Arc<dyn JobLog>]| i32::try_from(logs.len()).unwrap_or(i32::MAX);
+        let count = |logs: usize| i32::try_from(logs).unwrap_or(i32::MAX);
         let config = CombinerConfig {
             combiner_id: task.combiner_id,
             // A batch that produce has accepted must not stop a job.
             decompressed_bytes_max: UNPACK_BYTES_MAX,
-            source_disorder_ms: task.source_disorder_ms,
-            ..CombinerConfig::new(count(&task.internals), count(&task.sources))
+            ..CombinerConfig::new(count(task.internals.len()), count(task.sources.len()))
         };
         let mut combiner = Combiner::new(Arc::clone(&task.plan), config);
         let reached_ms = states.iter().map(|state| state.watermark).max();
@@ -165,11 +165,8 @@ impl<'a> Running<'a> {
         }
         let now_ms = (task.clock)();
         let mut epochs = Vec::with_capacity(task.sources.len());
-        for (partition, source) in (0..).zip(&task.sources) {
-            let start_offset = usize::try_from(partition)
-                .ok()
-                .and_then(|at| task.start.start_offsets.get(at).copied())
-                .unwrap_or(0);
+        for (&partition, source) in &task.sources {
+            let start_offset = task.start.start_offset(partition);
             let leader_epoch = source.leader_epoch();
             combiner.assign_source(partition, leader_epoch, start_offset, now_ms);
             task.times
@@ -202,7 +199,7 @@ impl<'a> Running<'a> {
                 self.flush()?;
                 return Ok(End::Stopped);
             }
-            for source in &self.task.sources {
+            for source in self.task.sources.values() {
                 source.wake(&notify);
             }
             if let Some(reason) = self.lost_leadership() {
@@ -243,6 +240,7 @@ impl<'a> Running<'a> {
                     self.take_time(answer)?;
                 }
                 () = std::future::ready(()), if progressed => {}
+                Ok(()) = self.task.awaited.changed() => {}
                 () = notify.notified(), if !held_back => {}
                 () = derived_times.wanted.notified(), if !held_back => {}
                 () = tokio::time::sleep(Duration::from_millis(wait_ms.unsigned_abs())) => {}
@@ -270,7 +268,12 @@ impl<'a> Running<'a> {
     /// Ends the windows that are over by the clock, if the job's event times allow that.
     fn advance_time(&mut self, now_ms: i64) -> Result<(), JobError> {
         self.time_due_ms = None;
-        if let Some(wanted_ms) = self.task.derived_times.wanted_ms() {
+        for (partition, time) in self.task.awaited.borrow_and_update().iter().enumerate() {
+            self.combiner.note_awaited(partition, *time);
+        }
+        let wanted_ms = self.task.derived_times.wanted_ms();
+        let wanted_ms = wanted_ms.map(|time| time.saturating_add(self.task.plan.result_delay_ms()));
+        if let Some(wanted_ms) = wanted_ms {
             self.combiner.want_report(wanted_ms);
         }
         if !self.task.times.are_known() {
@@ -279,7 +282,7 @@ impl<'a> Running<'a> {
         let reached_ms = self.combiner.watermark();
         let of_window = self.combiner.first_end().map(|end| end.saturating_sub(1));
         let mut targets = Vec::from_iter(of_window);
-        targets.extend(self.task.derived_times.wanted_ms());
+        targets.extend(wanted_ms);
         targets.retain(|target| *target > reached_ms);
         if targets.is_empty() {
             return Ok(());
@@ -319,8 +322,8 @@ impl<'a> Running<'a> {
     }
 
     fn lost_leadership(&self) -> Option<String> {
-        let mut sources = (0..).zip(self.task.sources.iter().zip(&self.epochs));
-        sources.find_map(|(partition, (source, epoch)): (i32, _)| {
+        let mut sources = self.task.sources.iter().zip(&self.epochs);
+        sources.find_map(|((partition, source), epoch)| {
             let now = source.leader_epoch();
             (now != *epoch).then(|| {
                 format!("source partition {partition} is in leader epoch {now} after {epoch}")
@@ -347,7 +350,7 @@ impl<'a> Running<'a> {
     async fn read_next(&mut self) -> Result<bool, JobError> {
         let now_ms = (self.task.clock)();
         let mut available = Vec::new();
-        for (partition, source) in (0..).zip(&self.task.sources) {
+        for (&partition, source) in &self.task.sources {
             let next_offset = self.combiner.next_offset(partition).unwrap_or(0);
             if next_offset < source.stable_offset() {
                 available.push(partition);
@@ -368,17 +371,14 @@ impl<'a> Running<'a> {
         };
         self.task
             .times
-            .note_unread(&mut self.combiner, now_ms)
+            .note_unread(&mut self.combiner, &available, now_ms)
             .map_err(combine_error)?;
         self.read_from(partition, now_ms).await?;
         Ok(true)
     }
 
     async fn read_from(&mut self, partition: i32, mut now_ms: i64) -> Result<(), JobError> {
-        let Some(source) = usize::try_from(partition)
-            .ok()
-            .and_then(|at| self.task.sources.get(at))
-        else {
+        let Some(source) = self.task.sources.get(&partition) else {
             return Ok(());
         };
         let source = Arc::clone(source);
@@ -390,8 +390,10 @@ impl<'a> Running<'a> {
         let chunk = match source.read(offset, READ_BYTES_MAX).await {
             Ok(chunk) => chunk,
             Err(LogError::OutOfRange { start_offset, .. }) if start_offset > offset => {
+                let (input, index) = split_source(partition);
+                let source = self.task.plan.source_topics().get(input).copied();
                 tracing::warn!(
-                    topic = %self.task.plan.topic, source = %self.task.plan.source.topic, partition, offset, start_offset,
+                    topic = %self.task.plan.topic, source, partition = index, offset, start_offset,
                     "records were deleted from the source before they were read"
                 );
                 self.dirty = true;
@@ -559,7 +561,7 @@ impl<'a> Running<'a> {
         let least = least_active(states.values().copied());
         let greatest = states.values().map(|state| state.watermark).max();
         let mut sources = BTreeMap::new();
-        for (partition, source) in (0..).zip(&self.task.sources) {
+        for (&partition, source) in &self.task.sources {
             if let Some(state) = states.get(&partition) {
                 let next_offset = self.combiner.next_offset(partition).unwrap_or(0);
                 let end_offset = source.high_watermark().max(next_offset);

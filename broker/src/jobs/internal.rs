@@ -2,7 +2,7 @@
 //! checkpoints.
 //!
 //! ```text
-//! combine's batch    records without keys, see the aggregator's partial.rs
+//! combine's batch    records without keys, see the aggregator's partial/mod.rs
 //! start mark         one record: key "start", value a StartMark as JSON; partition 0's first batch
 //! rules              one record: key "rules", value a StartMark as JSON
 //! checkpoint         key "checkpoint", value a CheckpointMeta as JSON
@@ -27,6 +27,7 @@
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use streamgauge_aggregator::flow::split_source;
 use streamgauge_aggregator::levels::{LevelError, Levels};
 use streamgauge_aggregator::snapshot::SnapshotChunk;
 use streamgauge_protocol::batch::{
@@ -61,8 +62,18 @@ pub struct StartMark {
     /// Indexed by source partition. Partitions that the source topic got later are read from their
     /// start.
     pub start_offsets: Vec<i64>,
+    /// The same for the topic of each join.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub joined: Vec<JoinedStart>,
     /// The levels with which the job writes.
     pub levels: Levels,
+}
+
+/// Says where the job began to read a joined topic.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JoinedStart {
+    pub topic_id: String,
+    pub start_offsets: Vec<i64>,
 }
 
 impl StartMark {
@@ -70,8 +81,28 @@ impl StartMark {
         self.derived_topic_id == topic_id.to_string()
     }
 
-    pub fn is_of_source(&self, topic_id: Uuid) -> bool {
-        self.source_topic_id == topic_id.to_string()
+    pub fn is_of_source(&self, input: usize, topic_id: Uuid) -> bool {
+        self.input(input)
+            .is_some_and(|(known, _)| known == topic_id.to_string())
+    }
+
+    /// The offset at which the job began to read a source partition.
+    pub fn start_offset(&self, source: i32) -> i64 {
+        let (input, partition) = split_source(source);
+        let offset = self
+            .input(input)
+            .and_then(|(_, offsets)| offsets.get(usize::try_from(partition).ok()?));
+        offset.copied().unwrap_or(0)
+    }
+
+    fn input(&self, input: usize) -> Option<(&str, &[i64])> {
+        match input.checked_sub(1) {
+            None => Some((&self.source_topic_id, &self.start_offsets)),
+            Some(join) => self
+                .joined
+                .get(join)
+                .map(|start| (&*start.topic_id, &*start.start_offsets)),
+        }
     }
 
     /// The batch to be appended to partition 0.

@@ -1,5 +1,6 @@
 //! Runs one job: its combine task and its merge tasks, over the logs of its topics.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
 use std::time::Duration;
@@ -7,7 +8,9 @@ use std::time::Duration;
 use streamgauge_aggregator::change::{Change, check_change};
 use streamgauge_aggregator::check::{SourceTopic, compile_over};
 use streamgauge_aggregator::declaration::Start;
+use streamgauge_aggregator::flow::source_id;
 use streamgauge_aggregator::levels::Levels;
+use streamgauge_aggregator::merge::MergerConfig;
 use streamgauge_aggregator::plan::Plan;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::JoinSet;
@@ -17,10 +20,10 @@ use uuid::Uuid;
 use super::cluster::{JobCluster, TopicInfo};
 use super::combine_task::CombineTask;
 use super::error::JobError;
-use super::internal::StartMark;
+use super::internal::{JoinedStart, StartMark};
 use super::log::JobLog;
 use super::merge_task::{MergeHandle, MergeTask};
-use super::output::{OUTPUT_KINDS, OutputLogs};
+use super::output::{OutputLogs, output_logs};
 use super::pauses::Pauses;
 use super::scan::{Found, scan};
 use super::schemas::register_results;
@@ -50,8 +53,8 @@ pub struct JobSpec {
     pub name: String,
     pub derived: TopicInfo,
     pub internal: TopicInfo,
-    pub source: TopicInfo,
-    pub time: TimeSpec,
+    /// In the order of [`Plan::inputs`].
+    pub inputs: Vec<InputSpec>,
     pub late: Option<TopicInfo>,
     pub dead_letter: Option<TopicInfo>,
     pub declaration: String,
@@ -60,6 +63,13 @@ pub struct JobSpec {
     /// See [`StartMark::allowed_lateness_ms`].
     pub allowed_lateness_ms: Option<i64>,
     pub first_producer_id: i64,
+}
+
+/// A topic that a job reads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct InputSpec {
+    pub topic: TopicInfo,
+    pub time: TimeSpec,
 }
 
 /// The source of knowledge about event times to come; see [`SourceTime`].
@@ -71,8 +81,8 @@ pub enum TimeSpec {
     /// The job with this internal topic.
     Results {
         internal: TopicInfo,
-        /// How far its results lie behind earlier ones, at most.
         disorder_ms: i64,
+        slack_ms: i64,
     },
     /// The same job, for alerts; see [`SourceTime::Reports`].
     Reports {
@@ -178,14 +188,20 @@ async fn start(
 ) -> Result<(JoinSet<Result<(), JobError>>, watch::Sender<bool>), JobError> {
     let opening = Opening { cluster, status };
     let internal_name = internal_topic(&spec.name);
-    let sources = opening.logs(&plan.source.topic, spec.source).await?;
+    let (mut sources, mut times) = (BTreeMap::new(), Vec::new());
+    for (number, (name, input)) in plan.source_topics().iter().zip(&spec.inputs).enumerate() {
+        let time = source_time(cluster, input.time).await?;
+        for (partition, log) in (0..).zip(opening.logs(name, input.topic).await?) {
+            sources.insert(source_id(number, partition), log);
+            times.push((source_id(number, partition), time.clone()));
+        }
+    }
     let internals = opening.logs(&internal_name, spec.internal).await?;
     let derived = opening.logs(&spec.name, spec.derived).await?;
     let late = opening.side_logs(&plan.late_topic, spec.late).await?;
     let dead_letter = opening
         .side_logs(&plan.dead_letter_topic, spec.dead_letter)
         .await?;
-    let time = source_time(cluster, spec.time).await?;
     let first_internal = internals
         .first()
         .ok_or_else(|| JobError::Permanent("the internal topic has no partitions".to_owned()))?;
@@ -202,9 +218,15 @@ async fn start(
 
     let (stop_tasks, stop) = watch::channel(false);
     let (refused_tx, refused) = mpsc::channel(1);
+    let (awaited_tx, awaited) = watch::channel(vec![None; internals.len()]);
     let mut tasks = JoinSet::new();
-    let all = [&sources, &internals, &derived, &late, &dead_letter];
-    let all = all.into_iter().flatten().cloned().collect();
+    let all = [&internals, &derived, &late, &dead_letter];
+    let all = all
+        .into_iter()
+        .flatten()
+        .chain(sources.values())
+        .cloned()
+        .collect();
     tasks.spawn(check_logs(all, stop.clone()));
     let mut merges = Vec::with_capacity(internals.len());
     let mut askable = Vec::with_capacity(internals.len());
@@ -217,29 +239,25 @@ async fn start(
             requests: requests_tx,
             applied: Arc::clone(&applied),
         });
-        let derived = derived.get(index).cloned().ok_or_else(|| {
-            JobError::Permanent(
-                "the derived topic has fewer partitions than its internal topic".to_owned(),
-            )
-        })?;
-        let output_logs: [_; OUTPUT_KINDS] = [
-            Some(OutputLogs {
-                target: derived,
-                others: Vec::new(),
-            }),
-            shared(&late, index),
-            shared(&dead_letter, index),
-        ];
+        let results = match plan.is_partitioned() {
+            true => derived.get(index..=index).unwrap_or_default(),
+            false => &derived,
+        };
+        let output_logs = output_logs(results, shared(&late, index), shared(&dead_letter, index))?;
         let task = MergeTask {
             plan: Arc::clone(&plan),
             internal_partition: i32::try_from(index).unwrap_or(i32::MAX),
-            source_partitions: spec.source.partitions,
+            source_partitions: i32::try_from(sources.len()).unwrap_or(i32::MAX),
             start: Arc::clone(&mark),
             log: Arc::clone(log),
             output_logs,
             result_schema: result_schema.clone(),
             first_producer_id: spec.first_producer_id,
-            config: config.merger,
+            config: MergerConfig {
+                targets: results.len(),
+                ..config.merger
+            },
+            awaited: awaited_tx.clone(),
             cluster: Arc::clone(cluster),
             pauses: Arc::clone(pauses),
             policy: config.checkpoints,
@@ -272,11 +290,8 @@ async fn start(
         plan,
         combiner_id: config.broker_id,
         start: mark,
-        times: SourceTimes::new(time, sources.len()),
-        source_disorder_ms: match spec.time {
-            TimeSpec::Results { disorder_ms, .. } => disorder_ms,
-            _ => 0,
-        },
+        times: SourceTimes::new(times),
+        awaited,
         derived_times,
         sources,
         internals,
@@ -307,7 +322,15 @@ async fn source_time(
         TimeSpec::Records => SourceTime::Records,
         TimeSpec::Append => SourceTime::Append,
         TimeSpec::Processing => SourceTime::Processing,
-        TimeSpec::Results { internal, .. } => SourceTime::Results(first(internal)?),
+        TimeSpec::Results {
+            internal,
+            disorder_ms,
+            slack_ms,
+        } => SourceTime::Results {
+            job: first(internal)?,
+            disorder_ms,
+            slack_ms,
+        },
         TimeSpec::Reports { internal } => SourceTime::Reports(first(internal)?),
     })
 }
@@ -337,7 +360,7 @@ async fn start_mark(
     plan: &Plan,
     log: &Arc<dyn JobLog>,
     found: &Found,
-    sources: &[Arc<dyn JobLog>],
+    sources: &BTreeMap<i32, Arc<dyn JobLog>>,
     clock: &Clock,
 ) -> Result<StartMark, JobError> {
     if let Some(unreadable) = &found.unreadable {
@@ -357,17 +380,28 @@ async fn start_mark(
                 .to_owned(),
         ));
     }
-    let start_offset = |source: &Arc<dyn JobLog>| match plan.source.start {
-        Start::Earliest => source.start_offset(),
-        Start::Latest => source.stable_offset(),
-    };
+    let inputs = plan.inputs().into_iter().zip(&spec.inputs).enumerate();
+    let starts = inputs.map(|(number, ((source, _), input))| {
+        let logs = sources.range(source_id(number, 0)..source_id(number + 1, 0));
+        let offsets = logs.map(|(_, log)| match source.start {
+            Start::Earliest => log.start_offset(),
+            Start::Latest => log.stable_offset(),
+        });
+        JoinedStart {
+            topic_id: id_text(input.topic.topic_id),
+            start_offsets: offsets.collect(),
+        }
+    });
+    let mut joined: Vec<JoinedStart> = starts.collect();
+    let from = joined.remove(0);
     let mark = StartMark {
         derived_topic_id: id_text(spec.derived.topic_id),
-        source_topic_id: id_text(spec.source.topic_id),
+        source_topic_id: from.topic_id,
         declaration: spec.declaration.clone(),
         source_declaration: spec.source_declaration.clone(),
         allowed_lateness_ms: spec.allowed_lateness_ms,
-        start_offsets: sources.iter().map(start_offset).collect(),
+        start_offsets: from.start_offsets,
+        joined,
         levels: Levels::KNOWN,
     };
     log.append(mark.to_batch((clock)())?).await?;
@@ -386,13 +420,15 @@ fn continued(spec: &JobSpec, plan: &Plan, mark: &StartMark) -> Result<StartMark,
     if !mark.is_of_derived(spec.derived.topic_id) {
         return Err(JobError::Stale);
     }
-    if !mark.is_of_source(spec.source.topic_id) {
-        return Err(JobError::Permanent(format!(
-            "source topic '{}' was deleted and created again; delete topic '{}' and create it again to begin anew",
-            plan.source.topic, spec.name
-        )));
-    }
     check_declaration(spec, plan, &mark.declaration)?;
+    for (number, (name, input)) in plan.source_topics().iter().zip(&spec.inputs).enumerate() {
+        if !mark.is_of_source(number, input.topic.topic_id) {
+            return Err(JobError::Permanent(format!(
+                "source topic '{name}' was deleted and created again; delete topic '{}' and create it again to begin anew",
+                spec.name
+            )));
+        }
+    }
     Ok(StartMark {
         declaration: spec.declaration.clone(),
         source_declaration: spec.source_declaration.clone(),

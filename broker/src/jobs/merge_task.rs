@@ -10,10 +10,10 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use streamgauge_aggregator::alert::Usual;
 use streamgauge_aggregator::check::{SourceTopic, compile_over};
-use streamgauge_aggregator::combine::SourceCover;
+use streamgauge_aggregator::combine::{BadRecord, SourceCover};
 use streamgauge_aggregator::job::Job;
 use streamgauge_aggregator::merge::operator::Extent;
-use streamgauge_aggregator::merge::{MergeError, Merger, MergerConfig};
+use streamgauge_aggregator::merge::{MergeError, Merger, MergerConfig, Outputs};
 use streamgauge_aggregator::partial::Cover;
 use streamgauge_aggregator::plan::Plan;
 use streamgauge_aggregator::snapshot::SnapshotError;
@@ -28,11 +28,11 @@ use super::cluster::JobCluster;
 use super::error::JobError;
 use super::internal::{CheckpointMeta, Entry, StartMark, classify};
 use super::log::{JobLog, LogError};
-use super::output::{OUTPUT_KINDS, OutputLogs, OutputWriter};
+use super::output::{OutputLogs, OutputWriter, output_counts};
 use super::pauses::{Pauses, full_state};
 use super::scan::Found;
 use super::schemas::ResultSchema;
-use super::status::{MergeStatus, StatusCell};
+use super::status::{MergeStatus, RecordExample, StatusCell};
 use crate::shard::derived_times::{DerivedTime, DerivedTimes};
 
 const READ_BYTES_MAX: usize = 256 * 1024;
@@ -75,7 +75,7 @@ pub struct MergeTask {
     pub start: Arc<StartMark>,
     pub log: Arc<dyn JobLog>,
     /// The logs for results, late records and dead letters.
-    pub output_logs: [Option<OutputLogs>; OUTPUT_KINDS],
+    pub output_logs: Vec<Option<OutputLogs>>,
     pub(super) result_schema: Option<ResultSchema>,
     pub first_producer_id: i64,
     pub config: MergerConfig,
@@ -89,6 +89,8 @@ pub struct MergeTask {
     /// From people who look at charts.
     pub questions: mpsc::Receiver<UsualQuestion>,
     pub applied: Arc<AtomicI64>,
+    /// Tells combine which time the merger of a flow waits for, by internal partition.
+    pub awaited: watch::Sender<Vec<Option<i64>>>,
     /// Says how far the results are complete.
     pub derived_times: Arc<DerivedTimes>,
     /// Notified when a batch in the live part of the log is refused, so that combine starts anew.
@@ -213,8 +215,12 @@ impl Running {
             task.output_logs.clone(),
             task.first_producer_id,
             task.internal_partition,
-            task.plan.source.topic.clone(),
-            merger.counters(),
+            task.plan
+                .source_topics()
+                .into_iter()
+                .map(str::to_owned)
+                .collect(),
+            output_counts(&merger),
             checkpoint.as_ref(),
         )
         .await?
@@ -424,8 +430,7 @@ impl Running {
             return Ok(false);
         }
         let more = self.merger.go_on();
-        self.outputs
-            .send(more.map_err(|error| JobError::Retry(error.to_string()))?)?;
+        self.send(more.map_err(|error| JobError::Retry(error.to_string()))?)?;
         Ok(true)
     }
 
@@ -440,10 +445,6 @@ impl Running {
             Err(error) => return Err(JobError::Retry(error.to_string())),
         };
         self.checkpoints.note_applied(batch.len());
-        if let Some(latest) = outputs.late.last() {
-            let count = outputs.late.len() as u64;
-            self.task.status.note_late(count, latest);
-        }
         if let Some(refusal) = &outputs.refused
             && header.base_offset >= self.live_from
         {
@@ -455,8 +456,25 @@ impl Running {
             // channel is full.
             self.task.refused.try_send(()).ok();
         }
-        self.outputs.send(outputs)?;
+        self.send(outputs)?;
         Ok(true)
+    }
+
+    /// Sends outputs, and notes the records among them that are in no result.
+    fn send(&mut self, outputs: Outputs) -> Result<(), JobError> {
+        let status = &self.task.status;
+        if let Some(latest) = outputs.late.last() {
+            status.note_late(outputs.late.len() as u64, latest);
+        }
+        for dead in outputs
+            .dead_letters
+            .iter()
+            .filter(|dead| dead.is_from_merge)
+        {
+            let example = RecordExample::from(&BadRecord::from(&dead.letter.record));
+            status.note_unreadable(&dead.letter.reason, 1, example);
+        }
+        self.outputs.send(outputs)
     }
 
     fn answer_requests(&mut self) {
@@ -549,19 +567,34 @@ impl Running {
         if !self.merger.is_done() {
             return;
         }
-        let Some(end_offset) = self.outputs.results_end() else {
-            return;
-        };
-        let mut sources = self.merger.covers();
-        let time = DerivedTime {
-            end_offset,
-            time_ms: self.task.plan.late_at(self.merger.watermark()),
-            watermark_ms: self.merger.watermark(),
-            reported_ms: self.merger.reported_to(),
-            is_quiet: sources.all(|(_, cover)| cover.state.idle),
-        };
-        let partition = self.task.internal_partition;
-        self.task.derived_times.report(partition, time);
+        let MergeTask {
+            plan,
+            internal_partition,
+            config,
+            ..
+        } = &self.task;
+        if plan.flow.is_some() {
+            let due = self.merger.next_due();
+            self.task.awaited.send_if_modified(|awaited| {
+                let own = awaited.get_mut(internal_partition.unsigned_abs() as usize);
+                own.is_some_and(|own| std::mem::replace(own, due) != due)
+            });
+        }
+        let delayed = |time_ms: i64| time_ms.saturating_sub(plan.result_delay_ms());
+        let is_quiet = self.merger.covers().all(|(_, cover)| cover.state.idle);
+        for (partition, target) in (*internal_partition..).zip(0..config.targets) {
+            let Some(end_offset) = self.outputs.results_end(target) else {
+                return;
+            };
+            let time = DerivedTime {
+                end_offset,
+                time_ms: delayed(plan.late_at(self.merger.watermark())),
+                watermark_ms: delayed(self.merger.watermark()),
+                reported_ms: delayed(self.merger.reported_to()),
+                is_quiet,
+            };
+            self.task.derived_times.report(partition, time);
+        }
     }
 
     fn publish(&self) {
@@ -570,7 +603,10 @@ impl Running {
         let size = self.merger.state_size();
         let status = MergeStatus {
             watermark_ms: self.merger.watermark(),
-            reported_to_ms: self.merger.reported_to(),
+            reported_to_ms: self
+                .merger
+                .reported_to()
+                .saturating_sub(self.task.plan.result_delay_ms()),
             lag: self.task.log.high_watermark().saturating_sub(self.position),
             windows_open: size.windows,
             groups: size.groups,

@@ -31,8 +31,10 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesOrdered, StreamExt};
 use streamgauge_aggregator::decode::Row;
-use streamgauge_aggregator::merge::{LateRecord, MergerCounters, Outputs};
+use streamgauge_aggregator::flow::split_source;
+use streamgauge_aggregator::merge::{LateRecord, Merger, Outputs};
 use streamgauge_aggregator::partial::SourceRecord;
+use streamgauge_aggregator::plan::Plan;
 use streamgauge_protocol::batch::{BatchBuilder, BatchIter, Header};
 use tokio::time::Instant;
 
@@ -79,12 +81,55 @@ pub struct OutputLogs {
     pub others: Vec<Arc<dyn JobLog>>,
 }
 
+/// The logs of an internal partition's outputs, each in its *place*: first one for each kind, then
+/// those of further results. A job with a single internal partition writes results to all derived
+/// partitions, with the same producer id.
+pub fn output_logs(
+    results: &[Arc<dyn JobLog>],
+    late: Option<OutputLogs>,
+    dead_letters: Option<OutputLogs>,
+) -> Result<Vec<Option<OutputLogs>>, JobError> {
+    let mut results = results.iter().map(|log| {
+        Some(OutputLogs {
+            target: Arc::clone(log),
+            others: Vec::new(),
+        })
+    });
+    let first = results.next().ok_or_else(|| {
+        JobError::Permanent(
+            "the derived topic has fewer partitions than its internal topic".to_owned(),
+        )
+    })?;
+    Ok([first, late, dead_letters]
+        .into_iter()
+        .chain(results)
+        .collect())
+}
+
+/// The number of a merger's outputs so far, by place.
+pub fn output_counts(merger: &Merger<Plan>) -> Vec<u64> {
+    let mut counts = merger.sequences().to_vec();
+    counts.splice(
+        1..1,
+        [merger.counters().late, merger.counters().dead_letters],
+    );
+    counts
+}
+
+fn place_of_result(target: usize) -> usize {
+    if target == 0 {
+        0
+    } else {
+        OUTPUT_KINDS - 1 + target
+    }
+}
+
 /// Writes the outputs of one internal partition.
 pub struct OutputWriter {
-    /// In the order of the kinds. `None` means that such outputs are only counted.
-    targets: [Option<Target>; OUTPUT_KINDS],
+    /// By place; see [`output_logs`]. `None` means that such outputs are only counted.
+    targets: Vec<Option<Target>>,
     generations: [u16; OUTPUT_KINDS],
-    source_topic: String,
+    source_topics: Vec<String>,
     in_flight: FuturesOrdered<BoxFuture<'static, Result<Sent, LogError>>>,
     /// Includes the batches that wait for a first one.
     in_flight_bytes: usize,
@@ -107,30 +152,29 @@ struct Target {
 
 /// A batch that was sent.
 struct Sent {
-    kind: usize,
+    place: usize,
     bytes: usize,
 }
 
 impl OutputWriter {
-    /// Asks each log how many outputs it has. `logs` is in the order of the kinds; `counters` are
-    /// as they were at the checkpoint.
+    /// Asks each log how many outputs it has. `logs` comes from [`output_logs`], and `counts` from
+    /// [`output_counts`] at the checkpoint.
     pub async fn open(
-        logs: [Option<OutputLogs>; OUTPUT_KINDS],
+        logs: Vec<Option<OutputLogs>>,
         first_producer_id: i64,
         internal_partition: i32,
-        source_topic: String,
-        counters: MergerCounters,
+        source_topics: Vec<String>,
+        counts: Vec<u64>,
         checkpoint: Option<&CheckpointMeta>,
     ) -> Result<OutputWriter, JobError> {
-        let counts = [counters.results, counters.late, counters.dead_letters];
-        let mut targets = [None, None, None];
+        let mut targets: Vec<_> = logs.iter().map(|_| None).collect();
         let mut generations = [0; OUTPUT_KINDS];
         let known = checkpoint.map(|checkpoint| &checkpoint.output_generations);
         for (generation, known) in generations.iter_mut().zip(known.into_iter().flatten()) {
             *generation = *known;
         }
         let output_ends = checkpoint.map_or(&[][..], |checkpoint| &checkpoint.output_ends);
-        for (kind, (logs, count)) in logs.into_iter().zip(counts).enumerate() {
+        for (place, (logs, count)) in logs.into_iter().zip(counts).enumerate() {
             let Some(OutputLogs {
                 target: log,
                 others,
@@ -138,6 +182,7 @@ impl OutputWriter {
             else {
                 continue;
             };
+            let kind = if place < OUTPUT_KINDS { place } else { 0 };
             let may_have_gaps = kind > 0;
             let mut sent_before = count;
             if may_have_gaps {
@@ -150,7 +195,7 @@ impl OutputWriter {
             let producer_id = producer_id(first_producer_id, internal_partition, kind);
             let mut last = log.last_sequence(producer_id).await?;
             if last.is_none() {
-                let from = output_ends.get(kind).copied().flatten().unwrap_or(0);
+                let from = output_ends.get(place).copied().flatten().unwrap_or(0);
                 last = find_last_sequence(&log, producer_id, from).await?;
                 // A partition that has forgotten the producer accepts a gap.
                 last = last.filter(|last| !may_have_gaps || count_after(count, *last).is_some());
@@ -169,7 +214,7 @@ impl OutputWriter {
                 ))
             };
             let sent = sent.ok_or_else(lost)?.max(sent_before);
-            targets[kind] = Some(Target {
+            targets[place] = Some(Target {
                 log,
                 producer_id,
                 sent,
@@ -182,7 +227,7 @@ impl OutputWriter {
         Ok(OutputWriter {
             targets,
             generations,
-            source_topic,
+            source_topics,
             in_flight: FuturesOrdered::new(),
             in_flight_bytes: 0,
             schema: None,
@@ -204,30 +249,35 @@ impl OutputWriter {
             let encoded = encoded.transpose().map_err(|reason| {
                 JobError::Permanent(format!("a result cannot be written in Avro: {reason}"))
             })?;
-            self.add(0, result.sequence, |builder| {
+            self.add(place_of_result(result.target), result.sequence, |builder| {
+                // These names were text when the job read them.
+                let headers = result.headers.iter().map(|(name, value)| Header {
+                    key: std::str::from_utf8(name).unwrap_or_default(),
+                    value: value.as_deref(),
+                });
                 builder.push(
                     result.timestamp,
-                    Some(&result.key),
+                    result.key.as_deref(),
                     encoded.as_deref().or(result.value.as_deref()),
-                    &[],
+                    &headers.collect::<Vec<_>>(),
                 );
             })?;
         }
-        let source_topic = std::mem::take(&mut self.source_topic);
+        let source_topics = std::mem::take(&mut self.source_topics);
         for late in &outputs.late {
             self.add(1, late.sequence, |builder| {
-                push_source_record(builder, &source_topic, &late.record, &late_headers(late));
+                push_source_record(builder, &source_topics, &late.record, &late_headers(late));
             })?;
         }
         for dead in &outputs.dead_letters {
             let reason = [("streamgauge.reason", dead.letter.reason.clone())];
             self.add(2, dead.sequence, |builder| {
-                push_source_record(builder, &source_topic, &dead.letter.record, &reason);
+                push_source_record(builder, &source_topics, &dead.letter.record, &reason);
             })?;
         }
-        self.source_topic = source_topic;
-        for kind in 0..OUTPUT_KINDS {
-            self.close_batch(kind)?;
+        self.source_topics = source_topics;
+        for place in 0..self.targets.len() {
+            self.close_batch(place)?;
         }
         Ok(())
     }
@@ -247,18 +297,18 @@ impl OutputWriter {
             let sent =
                 answer.map_err(|error| JobError::retry("outputs cannot be appended", error))?;
             self.in_flight_bytes = self.in_flight_bytes.saturating_sub(sent.bytes);
-            if let Some(target) = self.targets[sent.kind].as_mut() {
+            if let Some(target) = self.targets[sent.place].as_mut() {
                 target.batches -= 1;
                 target.known_at = Some(Instant::now());
             }
-            self.send_waiting(sent.kind);
+            self.send_waiting(sent.place);
         }
         Ok(())
     }
 
     /// The end of the results so far; `None` while some are not known to be in their log.
-    pub fn results_end(&self) -> Option<i64> {
-        let target = self.targets.first()?.as_ref()?;
+    pub fn results_end(&self, target: usize) -> Option<i64> {
+        let target = self.targets.get(place_of_result(target))?.as_ref()?;
         let end = target.log.appended_end().max(target.log.high_watermark());
         self.is_drained().then_some(end)
     }
@@ -287,11 +337,11 @@ impl OutputWriter {
 
     fn add(
         &mut self,
-        kind: usize,
+        place: usize,
         sequence: u64,
         push: impl FnOnce(&mut BatchBuilder),
     ) -> Result<(), JobError> {
-        let Some(target) = self.targets.get_mut(kind).and_then(Option::as_mut) else {
+        let Some(target) = self.targets.get_mut(place).and_then(Option::as_mut) else {
             return Ok(());
         };
         let next = target.sent + target.builder.records_count() as u64;
@@ -310,13 +360,13 @@ impl OutputWriter {
         }
         push(&mut target.builder);
         if target.builder.size_in_bytes() >= BATCH_BYTES_MAX {
-            self.close_batch(kind)?;
+            self.close_batch(place)?;
         }
         Ok(())
     }
 
-    fn close_batch(&mut self, kind: usize) -> Result<(), JobError> {
-        let Some(target) = self.targets.get_mut(kind).and_then(Option::as_mut) else {
+    fn close_batch(&mut self, place: usize) -> Result<(), JobError> {
+        let Some(target) = self.targets.get_mut(place).and_then(Option::as_mut) else {
             return Ok(());
         };
         let records = target.builder.records_count();
@@ -329,13 +379,13 @@ impl OutputWriter {
         target.sent += records as u64;
         self.in_flight_bytes += batch.len();
         target.waiting.push_back(batch);
-        self.send_waiting(kind);
+        self.send_waiting(place);
         Ok(())
     }
 
     /// Sends waiting batches: all of them if the log knows the producer, otherwise one at a time.
-    fn send_waiting(&mut self, kind: usize) {
-        let Some(target) = self.targets.get_mut(kind).and_then(Option::as_mut) else {
+    fn send_waiting(&mut self, place: usize) {
+        let Some(target) = self.targets.get_mut(place).and_then(Option::as_mut) else {
             return;
         };
         let is_known = target.known_at.is_some_and(|at| at.elapsed() < KNOWN_FOR);
@@ -346,7 +396,7 @@ impl OutputWriter {
             let answer = target.log.append(batch);
             target.batches += 1;
             self.in_flight.push_back(Box::pin(async move {
-                answer.await.map(|_| Sent { kind, bytes })
+                answer.await.map(|_| Sent { place, bytes })
             }));
         }
     }
@@ -447,11 +497,13 @@ fn late_headers(late: &LateRecord) -> [(&'static str, String); 5] {
 /// Adds the source's record as it was, with headers that say where it came from and why it is here.
 fn push_source_record(
     builder: &mut BatchBuilder,
-    source_topic: &str,
+    source_topics: &[String],
     record: &SourceRecord,
     reasons: &[(&str, String)],
 ) {
-    let partition = record.source_partition.to_string();
+    let (input, partition) = split_source(record.source_partition);
+    let source_topic = source_topics.get(input).map_or("", String::as_str);
+    let partition = partition.to_string();
     let offset = record.offset.to_string();
     // Header names are UTF-8 by Kafka's rules. An invalid one is repaired, because its record would
     // be lost otherwise.
@@ -497,7 +549,9 @@ mod tests {
 
     fn results(sequences: std::ops::Range<u64>) -> Outputs {
         let result = |sequence: u64| ResultRecord {
-            key: Bytes::from_static(b"k"),
+            key: Some(Bytes::from_static(b"k")),
+            headers: Vec::new(),
+            target: 0,
             value: Some(Bytes::from(sequence.to_string())),
             timestamp: 1,
             sequence,
@@ -512,8 +566,8 @@ mod tests {
         let target: Arc<dyn JobLog> = Arc::new(log.clone());
         let others = Vec::new();
         let logs = [Some(OutputLogs { target, others }), None, None];
-        let counters = MergerCounters::default();
-        OutputWriter::open(logs, 7, 0, "source".to_owned(), counters, None)
+        let counters = vec![0; OUTPUT_KINDS];
+        OutputWriter::open(logs.to_vec(), 7, 0, Vec::new(), counters, None)
             .await
             .unwrap()
     }

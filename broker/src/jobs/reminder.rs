@@ -6,6 +6,8 @@ use std::fmt::Write;
 
 const INTERVAL_MS: u64 = 60_000;
 
+use streamgauge_aggregator::flow::split_source;
+
 /// The records that the log has not mentioned yet.
 #[derive(Debug, Default)]
 pub struct Reminder {
@@ -59,7 +61,11 @@ impl Reminder {
             } else {
                 "; "
             };
-            let (partition, offset) = latest;
+            let (source, offset) = latest;
+            let partition = match split_source(source) {
+                (0, partition) => partition.to_string(),
+                (join, partition) => format!("{partition} of join {join}"),
+            };
             let _ = write!(
                 reminding.reasons,
                 "{separator}{reason} ({count}, the latest in partition {partition} at offset {offset})"

@@ -251,6 +251,7 @@ mod tests {
             source_declaration: None,
             allowed_lateness_ms: None,
             start_offsets: vec![0],
+            joined: Vec::new(),
             levels: Levels::KNOWN,
         }
     }

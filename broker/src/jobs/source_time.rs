@@ -10,11 +10,13 @@
 //!
 //! In all other cases only records move the watermark, and idle partitions do not hold it back.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use streamgauge_aggregator::combine::{CombineError, Combiner};
+use streamgauge_aggregator::flow::{source_id, split_source};
 use streamgauge_aggregator::plan::Plan;
 
 use super::log::{JobLog, LogError};
@@ -33,12 +35,20 @@ const CLOCK_DIFFERENCE_MS_MIN: i64 = 50;
 const CLOCK_BEHIND_MS_MAX: i64 = 5_000;
 
 /// The source of knowledge about the event times to come.
+#[derive(Clone, Default)]
 pub enum SourceTime {
+    #[default]
     Records,
     Append,
     Processing,
     /// The job that makes the source topic. The log is the first partition of its internal topic.
-    Results(Arc<dyn JobLog>),
+    Results {
+        job: Arc<dyn JobLog>,
+        /// How far its results lie behind earlier ones, at most.
+        disorder_ms: i64,
+        /// How far they may lie behind what the job tells.
+        slack_ms: i64,
+    },
     /// The same job, for alerts.
     Reports(Arc<dyn JobLog>),
 }
@@ -71,12 +81,12 @@ fn of_appends(bound: BoxFuture<'static, Result<TimeBound, LogError>>) -> Questio
     })
 }
 
-fn of_results(time: BoxFuture<'static, Result<DerivedTime, LogError>>) -> Question {
+fn of_results(time: BoxFuture<'static, Result<DerivedTime, LogError>>, slack_ms: i64) -> Question {
     Box::pin(async move {
         let time = time.await?;
         Ok(Promise {
             end_offset: time.end_offset,
-            time_ms: time.time_ms,
+            time_ms: time.time_ms.saturating_sub(slack_ms),
             reported_ms: None,
             is_quiet: time.is_quiet,
         })
@@ -97,15 +107,15 @@ fn of_reports(time: BoxFuture<'static, Result<DerivedTime, LogError>>) -> Questi
 
 /// The promises about the source partitions of a job.
 pub struct SourceTimes {
-    time: SourceTime,
-    partitions: Vec<PartitionTime>,
+    partitions: BTreeMap<i32, PartitionTime>,
     answers: FuturesUnordered<BoxFuture<'static, Answer>>,
 }
 
-pub type Answer = (usize, Result<Promise, LogError>);
+pub type Answer = (i32, Result<Promise, LogError>);
 
 #[derive(Default)]
 struct PartitionTime {
+    time: SourceTime,
     is_asked: bool,
     /// Counts once everything below its offset has been read.
     promise: Option<Promise>,
@@ -125,39 +135,45 @@ struct PartitionTime {
 }
 
 impl SourceTimes {
-    pub fn new(time: SourceTime, partitions: usize) -> SourceTimes {
+    /// Takes the source partitions by their numbers.
+    pub fn new(sources: impl IntoIterator<Item = (i32, SourceTime)>) -> SourceTimes {
+        let partition = |(source, time)| {
+            (
+                source,
+                PartitionTime {
+                    time,
+                    ..PartitionTime::default()
+                },
+            )
+        };
         SourceTimes {
-            time,
-            partitions: std::iter::repeat_with(PartitionTime::default)
-                .take(partitions)
-                .collect(),
+            partitions: sources.into_iter().map(partition).collect(),
             answers: FuturesUnordered::new(),
         }
     }
 
-    /// True if the end of a window is known without further records.
+    /// True if the time of some partition is known without further records.
     pub fn are_known(&self) -> bool {
-        !matches!(self.time, SourceTime::Records)
+        self.partitions
+            .values()
+            .any(|state| !matches!(state.time, SourceTime::Records))
     }
 
     /// True if a partition without new records may be idle.
     pub fn may_be_idle(&self, partition: i32) -> bool {
-        match self.time {
-            SourceTime::Records => true,
-            SourceTime::Append | SourceTime::Processing | SourceTime::Reports(_) => false,
-            SourceTime::Results(_) => {
-                let partition = usize::try_from(partition).ok();
-                partition
-                    .and_then(|at| self.partitions.get(at))
-                    .is_some_and(|partition| partition.is_quiet)
-            }
-        }
+        self.partitions
+            .get(&partition)
+            .is_some_and(|state| match state.time {
+                SourceTime::Records => true,
+                SourceTime::Append | SourceTime::Processing | SourceTime::Reports(_) => false,
+                SourceTime::Results { .. } => state.is_quiet,
+            })
     }
 
     /// Why a partition's time is not known, if somebody was asked in vain.
     pub fn refusal(&self) -> Option<String> {
-        let mut partitions = (0..).zip(&self.partitions);
-        partitions.find_map(|(index, partition): (i32, _)| {
+        self.partitions.iter().find_map(|(source, partition)| {
+            let (_, index) = split_source(*source);
             let refusal = partition.refusal.as_ref()?;
             Some(format!(
                 "the time of source partition {index} is not known: {refusal}"
@@ -173,31 +189,36 @@ impl SourceTimes {
         partition: i32,
         reached_ms: Option<i64>,
     ) -> Result<(), CombineError> {
-        let at = usize::try_from(partition).ok();
-        if let Some(state) = at.and_then(|at| self.partitions.get_mut(at)) {
-            // Another broker may lead the partition now.
-            (state.ahead_ms, state.ask_at_ms) = (0, 0);
-            // The new combiner does not know of it.
-            state.reported_ms = None;
-        }
-        match (&self.time, reached_ms) {
+        let Some(state) = self.partitions.get_mut(&partition) else {
+            return Ok(());
+        };
+        // Another broker may lead the partition now.
+        (state.ahead_ms, state.ask_at_ms) = (0, 0);
+        // The new combiner does not know of it.
+        state.reported_ms = None;
+        match (&state.time, reached_ms) {
             (SourceTime::Processing, Some(reached_ms)) => {
-                combiner.advance_watermark(partition, reached_ms)
+                combiner.advance_watermark(partition, reached_ms)?
             }
-            _ => Ok(()),
+            (SourceTime::Results { disorder_ms, .. }, _) => {
+                combiner.set_disorder(partition, *disorder_ms)
+            }
+            _ => {}
         }
+        Ok(())
     }
 
-    /// Call this before reading when any partition has unread records.
+    /// Call this before reading, with the partitions that have unread records.
     pub fn note_unread(
         &mut self,
         combiner: &mut Combiner<Plan>,
+        unread: &[i32],
         now_ms: i64,
     ) -> Result<(), CombineError> {
-        match self.time {
-            SourceTime::Results(_) => self.end_quiet(combiner, now_ms),
-            _ => Ok(()),
-        }
+        let inputs = unread.chunk_by(|one, other| split_source(*one).0 == split_source(*other).0);
+        inputs
+            .filter_map(<[i32]>::first)
+            .try_for_each(|source| self.end_quiet(combiner, *source, now_ms))
     }
 
     /// Prepares for reading records. With `time: processing` they get this time.
@@ -207,8 +228,8 @@ impl SourceTimes {
         partition: i32,
         now_ms: i64,
     ) -> Result<(), CombineError> {
-        match self.time {
-            SourceTime::Processing => combiner.advance_watermark(partition, now_ms - 1),
+        match self.partitions.get(&partition).map(|state| &state.time) {
+            Some(SourceTime::Processing) => combiner.advance_watermark(partition, now_ms - 1),
             _ => Ok(()),
         }
     }
@@ -219,7 +240,7 @@ impl SourceTimes {
     pub fn advance(
         &mut self,
         combiner: &mut Combiner<Plan>,
-        sources: &[Arc<dyn JobLog>],
+        sources: &BTreeMap<i32, Arc<dyn JobLog>>,
         targets: &[i64],
         now_ms: i64,
     ) -> Result<Option<i64>, CombineError> {
@@ -231,14 +252,15 @@ impl SourceTimes {
         let mut call_again = |at_ms: i64| {
             again_at_ms = Some(again_at_ms.map_or(at_ms, |other| other.min(at_ms)));
         };
-        for ((partition, mut watermark), state) in watermarks.into_iter().zip(&mut self.partitions)
+        for ((partition, mut watermark), state) in
+            watermarks.into_iter().zip(self.partitions.values_mut())
         {
             let next_offset = combiner.next_offset(partition).unwrap_or(0);
             if let Some(promise) = state
                 .promise
                 .take_if(|promise| next_offset >= promise.end_offset)
             {
-                let time_ms = match self.time {
+                let time_ms = match state.time {
                     // The leader's clock may be wrong. The watermark never goes back, so it must
                     // not go further than somebody needs.
                     SourceTime::Append => promise.time_ms.min(now_ms.max(state.wanted_ms)),
@@ -256,7 +278,7 @@ impl SourceTimes {
                 watermark = watermark.max(time_ms);
             }
             watermark = watermark.max(state.reported_ms.unwrap_or(watermark));
-            if matches!(self.time, SourceTime::Append) {
+            if matches!(state.time, SourceTime::Append) {
                 state.note_clock(watermark.saturating_add(1), now_ms, false);
             }
             state.forget_slow_clock(now_ms);
@@ -275,11 +297,10 @@ impl SourceTimes {
                 call_again(state.ask_at_ms);
                 continue;
             }
-            let at = usize::try_from(partition).unwrap_or(usize::MAX);
-            let Some(source) = sources.get(at) else {
+            let Some(source) = sources.get(&partition) else {
                 continue;
             };
-            let question = match &self.time {
+            let question = match &state.time {
                 SourceTime::Records => continue,
                 SourceTime::Processing => {
                     combiner.advance_watermark(partition, now_ms - 1)?;
@@ -289,14 +310,20 @@ impl SourceTimes {
                 // the job.
                 SourceTime::Append if next_offset < source.high_watermark() => continue,
                 SourceTime::Append => of_appends(source.time_bound(*wanted_ms)),
-                SourceTime::Results(job) => of_results(job.derived_time(partition, *wanted_ms)),
+                SourceTime::Results { job, slack_ms, .. } => {
+                    let wanted_ms = wanted_ms.saturating_add(*slack_ms);
+                    of_results(
+                        job.derived_time(split_source(partition).1, wanted_ms),
+                        *slack_ms,
+                    )
+                }
                 SourceTime::Reports(job) => of_reports(job.derived_time(partition, *wanted_ms)),
             };
             state.is_asked = true;
             state.asked_at_ms = now_ms;
             state.wanted_ms = *wanted_ms;
             self.answers
-                .push(Box::pin(async move { (at, question.await) }));
+                .push(Box::pin(async move { (partition, question.await) }));
         }
         Ok(again_at_ms)
     }
@@ -313,13 +340,13 @@ impl SourceTimes {
         combiner: &mut Combiner<Plan>,
         now_ms: i64,
     ) -> Result<(), CombineError> {
-        let Some(partition) = self.partitions.get_mut(at) else {
+        let Some(partition) = self.partitions.get_mut(&at) else {
             return Ok(());
         };
         partition.is_asked = false;
         match answer {
             Ok(promise) => {
-                if matches!(self.time, SourceTime::Append) {
+                if matches!(partition.time, SourceTime::Append) {
                     // A promise that suffices may be an old one.
                     let is_exact = promise.time_ms < partition.wanted_ms;
                     let leader_ms = promise.time_ms.saturating_add(1);
@@ -327,8 +354,8 @@ impl SourceTimes {
                 }
                 partition.refusal = None;
                 partition.promise = Some(promise);
-                match (&self.time, promise.is_quiet) {
-                    (SourceTime::Results(_), false) => self.end_quiet(combiner, now_ms)?,
+                match (&partition.time, promise.is_quiet) {
+                    (SourceTime::Results { .. }, false) => self.end_quiet(combiner, at, now_ms)?,
                     (_, is_quiet) => partition.is_quiet = is_quiet,
                 }
             }
@@ -345,11 +372,18 @@ impl SourceTimes {
     fn end_quiet(
         &mut self,
         combiner: &mut Combiner<Plan>,
+        source: i32,
         now_ms: i64,
     ) -> Result<(), CombineError> {
-        for (index, partition) in (0..).zip(&mut self.partitions) {
+        let (input, _) = split_source(source);
+        let of_input = self
+            .partitions
+            .range_mut(source_id(input, 0)..source_id(input + 1, 0));
+        for (index, partition) in
+            of_input.take_while(|(_, state)| matches!(state.time, SourceTime::Results { .. }))
+        {
             partition.is_quiet = false;
-            combiner.expect_records(index, now_ms)?;
+            combiner.expect_records(*index, now_ms)?;
         }
         Ok(())
     }
@@ -399,7 +433,12 @@ mod tests {
         let plan = Arc::new(compile("minutes", text).unwrap());
         let mut combiner = Combiner::new(plan, CombinerConfig::new(1, 2));
         let job = Arc::new(MemoryLog::default());
-        let mut times = SourceTimes::new(SourceTime::Results(job), 2);
+        let time = SourceTime::Results {
+            job,
+            disorder_ms: 0,
+            slack_ms: 0,
+        };
+        let mut times = SourceTimes::new([(0, time.clone()), (1, time)]);
         let quiet = Promise {
             end_offset: 0,
             time_ms: 5,
@@ -408,7 +447,7 @@ mod tests {
         };
         for partition in 0..2 {
             combiner.assign_source(partition, 1, 0, 0);
-            let answer = (partition as usize, Ok(quiet));
+            let answer = (partition, Ok(quiet));
             times.take(answer, &mut combiner, 0).unwrap();
         }
         let now_ms = 3_600_000;
@@ -420,7 +459,7 @@ mod tests {
             Vec::from_iter(states.map(|(_, state)| state.idle))
         };
         assert_eq!(are_idle(&mut combiner, &times), [true, true]);
-        times.note_unread(&mut combiner, now_ms).unwrap();
+        times.note_unread(&mut combiner, &[0], now_ms).unwrap();
         assert_eq!(are_idle(&mut combiner, &times), [false, false]);
         // This answer was on its way when the results came.
         times.take((0, Ok(quiet)), &mut combiner, now_ms).unwrap();

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use streamgauge_aggregator::alert::Usual;
 use streamgauge_aggregator::combine::partitioner::partition_for_key;
 use streamgauge_aggregator::combine::{BAD_REASONS_MAX, BadRecord};
+use streamgauge_aggregator::flow::split_source;
 use streamgauge_aggregator::job::Job;
 use streamgauge_aggregator::merge::LateRecord;
 use streamgauge_aggregator::plan::Plan;
@@ -48,6 +49,10 @@ pub struct JobStatus {
     #[serde(rename = "topic")]
     pub name: String,
     pub source_topic: String,
+    /// The topics of the job's joins. Wherever this status names a partition of the first of them,
+    /// its number is raised by 1,000,000; for the second by 2,000,000, and so on.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub joined_topics: Vec<String>,
     pub late_topic: Option<String>,
     pub dead_letter_topic: Option<String>,
     pub state: JobState,
@@ -204,6 +209,23 @@ impl JobStatus {
         self.reported_at_ms = now_ms;
         self.advice = advice(&self);
         self
+    }
+
+    /// The topic and the partition that a number in this status stands for.
+    pub fn source(&self, source: i32) -> (&str, i32) {
+        let (input, partition) = split_source(source);
+        let joined = input
+            .checked_sub(1)
+            .and_then(|join| self.joined_topics.get(join));
+        (joined.unwrap_or(&self.source_topic), partition)
+    }
+
+    /// A source partition for people: with its topic, if the job has several.
+    pub fn partition_text(&self, source: i32) -> String {
+        match (self.source(source), self.joined_topics.is_empty()) {
+            ((_, partition), true) => partition.to_string(),
+            ((topic, partition), false) => format!("{topic}-{partition}"),
+        }
     }
 
     pub fn summary(&self) -> JobSummary {

@@ -6,13 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use streamgauge_aggregator::plan::{EventTime, Plan};
+use streamgauge_aggregator::watermark::UNORDERED;
 use tokio::sync::watch;
 use tokio::task::{Id, JoinSet};
 use tokio::time::Instant;
 
 use super::cluster::{DerivedTopic, JobCluster, NewJobTopic, TopicInfo};
 use super::error::JobError;
-use super::job::{JobSpec, TimeSpec, run_job};
+use super::job::{InputSpec, JobSpec, TimeSpec, run_job};
 use super::output::producer_ids;
 use super::status::{JobState, StatusCell, StatusRegistry};
 use super::{JobsConfig, internal_topic};
@@ -191,12 +192,22 @@ impl Supervisor {
             Ok(plan) => {
                 status.update(|status| {
                     status.source_topic.clone_from(&plan.source.topic);
+                    status.joined_topics = plan
+                        .source_topics()
+                        .into_iter()
+                        .skip(1)
+                        .map(str::to_owned)
+                        .collect();
                     status.late_topic.clone_from(&plan.late_topic);
                     status.dead_letter_topic.clone_from(&plan.dead_letter_topic);
                 });
                 let source_declaration = self.source_declaration(&topic.name);
-                match self.time_spec(&plan) {
-                    Ok(time) => prepare(&self.cluster, &topic, &plan, time, source_declaration)
+                let inputs = plan.inputs().into_iter();
+                let times: Result<_, _> = inputs
+                    .map(|(source, time)| self.time_spec(&plan, &source.topic, time))
+                    .collect();
+                match times {
+                    Ok(times) => prepare(&self.cluster, &topic, &plan, times, source_declaration)
                         .await
                         .map(|spec| (spec, plan)),
                     Err(reason) => Err(reason),
@@ -223,8 +234,15 @@ impl Supervisor {
         }
     }
 
-    fn time_spec(&self, plan: &Plan) -> Result<TimeSpec, NotYet> {
-        let source = &plan.source.topic;
+    fn time_spec(
+        &self,
+        plan: &Plan,
+        source: &str,
+        time: Option<&EventTime>,
+    ) -> Result<TimeSpec, NotYet> {
+        let Some(time) = time else {
+            return Ok(TimeSpec::Records);
+        };
         if plan.rules.is_some() {
             // Its internal topic is a change of the metadata, after which this is looked at again.
             let internal = self.cluster.topic(&internal_topic(source));
@@ -234,7 +252,7 @@ impl Supervisor {
             })?;
             return Ok(TimeSpec::Reports { internal });
         }
-        match plan.event_time {
+        match time {
             EventTime::Processing => return Ok(TimeSpec::Processing),
             EventTime::Append => {
                 let is_lacking =
@@ -246,15 +264,24 @@ impl Supervisor {
             }
             EventTime::Record | EventTime::Field { .. } => {}
         }
-        let disorder_ms = match plan.event_time.is_end_of_result() {
-            true => self.result_disorder_ms(source, CHAIN_JOBS_MAX),
+        let disorder_ms = match time.is_end_of_result() {
+            true => self.result_disorder_ms(source, &mut (CHAIN_JOBS_MAX + 1)),
             false => None,
         };
         // Until the other job has begun, the records alone tell. Its internal topic is a change of
         // the metadata, after which this is looked at again.
         let internal = self.cluster.topic(&internal_topic(source));
         Ok(match disorder_ms.zip(internal) {
+            // Such a job also passes on the records that are behind its watermark.
+            Some((_, internal)) if self.plan(source).is_some_and(Plan::is_stateless) => {
+                TimeSpec::Results {
+                    internal,
+                    disorder_ms: UNORDERED,
+                    slack_ms: plan.max_out_of_orderness_ms,
+                }
+            }
             Some((disorder_ms, internal)) => TimeSpec::Results {
+                slack_ms: 0,
                 internal,
                 disorder_ms,
             },
@@ -264,13 +291,17 @@ impl Supervisor {
 
     /// How far the results in a derived topic lie behind earlier ones, at most. `None` if no job
     /// makes the topic.
-    fn result_disorder_ms(&self, topic: &str, jobs_max: u32) -> Option<i64> {
-        let plan = self.jobs.get(topic)?.plan.as_ref().ok()?;
-        let of_source = match plan.event_time.is_end_of_result() && jobs_max > 0 {
-            true => self.result_disorder_ms(&plan.source.topic, jobs_max - 1),
-            false => None,
-        };
-        Some(plan.result_disorder_ms(of_source.unwrap_or(0)))
+    fn result_disorder_ms(&self, topic: &str, jobs_left: &mut u32) -> Option<i64> {
+        let plan = self.plan(topic)?;
+        *jobs_left = jobs_left.checked_sub(1)?;
+        let of_sources = plan
+            .chained_topics()
+            .filter_map(|source| self.result_disorder_ms(source, jobs_left));
+        Some(plan.result_disorder_ms(of_sources.max().unwrap_or(0)))
+    }
+
+    fn plan(&self, topic: &str) -> Option<&Plan> {
+        self.jobs.get(topic)?.plan.as_deref().ok()
     }
 
     fn start_or_replace(&mut self, spec: JobSpec, plan: Arc<Plan>, status: Arc<StatusCell>) {
@@ -494,24 +525,32 @@ async fn prepare(
     cluster: &Arc<dyn JobCluster>,
     topic: &DerivedTopic,
     plan: &Plan,
-    time: TimeSpec,
+    times: Vec<TimeSpec>,
     source_declaration: Option<String>,
 ) -> Result<JobSpec, NotYet> {
     cluster
         .check_owner(topic.topic_id, plan)
         .map_err(NotYet::Waiting)?;
-    let source = cluster.topic(&plan.source.topic).ok_or_else(|| {
-        let name = &plan.source.topic;
-        NotYet::Waiting(format!(
-            "source topic '{name}' does not exist; to create it: streamgauge topic create {name}"
-        ))
-    })?;
+    let mut inputs = Vec::new();
+    for (name, time) in plan.source_topics().into_iter().zip(times) {
+        let topic = cluster.topic(name).ok_or_else(|| {
+            NotYet::Waiting(format!(
+                "source topic '{name}' does not exist; to create it: streamgauge topic create {name}"
+            ))
+        })?;
+        inputs.push(InputSpec { topic, time });
+    }
+    let partitions = if plan.is_partitioned() {
+        topic.partitions
+    } else {
+        1
+    };
     let internal_name = internal_topic(&topic.name);
     let internal = ensure_topic(
         cluster,
         NewJobTopic {
             name: internal_name.clone(),
-            partitions: topic.partitions,
+            partitions,
             replication_factor: topic.replication_factor,
             configs: internal_configs(),
             internal: true,
@@ -540,8 +579,7 @@ async fn prepare(
             partitions: topic.partitions,
         },
         internal,
-        source,
-        time,
+        inputs,
         late,
         dead_letter,
         declaration: topic.declaration.clone(),

@@ -77,11 +77,12 @@ pub fn authorize(
         // These show records of the source.
         ["api", "topics", topic, "window"] | ["api", "jobs", topic, ..] => {
             need(Describe, Resource::Topic(topic))?;
-            let declared = broker.declaration(topic);
-            need(
-                Read,
-                Resource::Topic(declared.as_ref().map_or(topic, |known| &known.from.topic)),
-            )
+            match broker.declaration(topic) {
+                Some(declared) => declared
+                    .sources()
+                    .try_for_each(|source| need(Read, Resource::Topic(&source.topic))),
+                None => need(Read, Resource::Topic(topic)),
+            }
         }
         ["metrics"] | ["api", "summary" | "brokers" | "groups" | "dashboards", ..] => {
             need(Describe, Resource::Cluster)

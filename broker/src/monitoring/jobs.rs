@@ -71,6 +71,10 @@ struct DescribedJob {
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
 struct Schedule {
     max_out_of_orderness_ms: i64,
+    /// True if the job has no results of windows.
+    writes_records: bool,
+    /// How much longer windows stay open, because outer joins wait for partners.
+    join_delay_ms: i64,
     /// Start and end of the window that is reported next. `None` for sessions, and before the first
     /// record.
     next_window_ms: Option<(i64, i64)>,
@@ -110,13 +114,14 @@ pub(super) async fn describe(broker: &Arc<Broker>, topic: &str) -> Result<Answer
 
 async fn late_record(broker: &Broker, status: &JobStatus) -> Option<ShownRecord> {
     let late = status.latest_late?;
-    let topic = broker.node.topics.by_name(&status.source_topic)?;
-    let partition = topic.partition(late.partition)?;
+    let (topic, index) = status.source(late.partition);
+    let topic = broker.node.topics.by_name(topic)?;
+    let partition = topic.partition(index)?;
     let offsets = late.offset..late.offset.saturating_add(1);
     let (batches, _) = records::read(&partition, offsets.clone(), 1).await.ok()?;
     let batch = records::open(&batches, &offsets).next()?;
     let record = records::within(&batch, &offsets).next()?;
-    Some(ShownRecord::new(late.partition, &record))
+    Some(ShownRecord::new(index, &record))
 }
 
 fn expressions(plan: &Plan) -> BTreeMap<String, String> {
@@ -140,6 +145,15 @@ fn expressions(plan: &Plan) -> BTreeMap<String, String> {
 
 fn schedule(plan: &Plan, watermark_ms: i64, now_ms: i64) -> Schedule {
     let max_out_of_orderness_ms = plan.max_out_of_orderness_ms;
+    if plan.writes_records() {
+        return Schedule {
+            max_out_of_orderness_ms,
+            writes_records: true,
+            ..Schedule::default()
+        };
+    }
+    let join_delay_ms = plan.result_delay_ms();
+    let watermark_ms = watermark_ms.saturating_sub(join_delay_ms);
     let next = plan
         .window
         .next_ending_after(watermark_ms.saturating_add(1));
@@ -159,6 +173,8 @@ fn schedule(plan: &Plan, watermark_ms: i64, now_ms: i64) -> Schedule {
     });
     Schedule {
         max_out_of_orderness_ms,
+        writes_records: false,
+        join_delay_ms,
         next_window_ms: next.map(|window| (window.start(), window.end())),
         window_ends_ms: ends.take(WINDOWS_MAX).map(|window| window.end()).collect(),
     }

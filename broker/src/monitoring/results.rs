@@ -32,9 +32,10 @@ const GROUP_PREFIX: &str = "group.";
 impl From<ResultsError> for Problem {
     fn from(error: ResultsError) -> Problem {
         let status = match error {
-            ResultsError::NoTopic(_) | ResultsError::NotDerived(_) | ResultsError::HasAlerts(_) => {
-                StatusCode::NOT_FOUND
-            }
+            ResultsError::NoTopic(_)
+            | ResultsError::NotDerived(_)
+            | ResultsError::HasAlerts(_)
+            | ResultsError::HasRecords(_) => StatusCode::NOT_FOUND,
             ResultsError::Declaration { .. } => StatusCode::INTERNAL_SERVER_ERROR,
             ResultsError::Unreadable { .. } => StatusCode::SERVICE_UNAVAILABLE,
         };

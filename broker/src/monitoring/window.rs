@@ -63,6 +63,11 @@ pub(super) async fn find(
             "this aggregation goes by the time at which it read each record, which is not kept",
         ));
     }
+    if derived.plan.flow.is_some() {
+        return Err(Problem::bad_request(
+            "the records behind a result can be shown only for aggregations of a single topic",
+        ));
+    }
     derived.plan.schemas.forget_unknown();
     let wanted = Arc::new(wanted(question, derived)?);
     let source = topics::find(broker, &wanted.derived.plan.source.topic)?;

@@ -56,6 +56,8 @@ pub enum ResultsError {
     NotDerived(String),
     #[error("topic {0} has alerts, and no results")]
     HasAlerts(String),
+    #[error("topic {0} has single records, and no results of windows; another job can count them")]
+    HasRecords(String),
     #[error("the declaration of topic {topic} has mistakes: {mistakes}")]
     Declaration { topic: String, mistakes: String },
     #[error("partition {partition} of topic {topic} cannot be read: {error}")]

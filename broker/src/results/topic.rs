@@ -64,6 +64,9 @@ impl ResultTopic {
                 mistakes,
             },
         })?;
+        if plan.writes_records() {
+            return Err(ResultsError::HasRecords(derived.name));
+        }
         let function = |source: &ResultSource| match source {
             ResultSource::Aggregate(at) => plan.aggregates.get(*at),
             ResultSource::Expression(_) => None,

@@ -115,7 +115,7 @@ impl Broker {
         Some(self.plans.get(topic, text, find))
     }
 
-    /// The names of all topics with results or alerts, each in order.
+    /// The names of all topics with results of windows or alerts, each in order.
     pub fn derived_topics(&self) -> DerivedTopics {
         let mut found = DerivedTopics::default();
         let mut topics = self.node.topics.all();
@@ -126,15 +126,10 @@ impl Broker {
             found.is_ok()
         });
         for topic in topics {
-            // Only few declarations need a closer look.
-            let text = topic.config().aggregation.clone().unwrap_or_default();
-            let has_alerts = text.contains("rules")
-                && self
-                    .derived(&topic.name)
-                    .is_some_and(|derived| derived.has_alerts());
-            match has_alerts {
-                true => found.alerts.push(Arc::clone(&topic.name)),
-                false => found.results.push(Arc::clone(&topic.name)),
+            match self.derived(&topic.name) {
+                Some(derived) if derived.has_alerts() => found.alerts.push(Arc::clone(&topic.name)),
+                Some(derived) if derived.plan.writes_records() => {}
+                _ => found.results.push(Arc::clone(&topic.name)),
             }
         }
         found

@@ -5,6 +5,7 @@
 //! `SIMULATION_SEED=17` repeats one run.
 
 mod client;
+mod flows;
 mod groups;
 mod host;
 mod network;

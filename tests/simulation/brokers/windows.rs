@@ -25,6 +25,7 @@ pub const DERIVED: &str = "orders-per-window";
 /// clocks.
 pub const STORED: &str = "orders-as-stored";
 pub const DERIVED_PARTITIONS: i32 = 2;
+pub const TIME: &str = "{ field: t, unit: ms, max_out_of_orderness: 500ms, idle_timeout: 1h }";
 
 /// The windows of a run. Each seed has one kind.
 #[derive(Debug, Clone, Copy)]
@@ -50,8 +51,7 @@ impl Kind {
 
     /// The declarations of the two derived topics.
     pub fn declarations(self) -> [(&'static str, String); 2] {
-        let field = "{ field: t, unit: ms, max_out_of_orderness: 500ms, idle_timeout: 1h }";
-        [(DERIVED, field), (STORED, "append")]
+        [(DERIVED, TIME), (STORED, "append")]
             .map(|(topic, time)| (topic, self.declaration(topic, time)))
     }
 
@@ -120,7 +120,7 @@ pub const SIDE_TOPICS: [&str; 2] = ["orders-late", "orders-bad"];
 const KEYS: [&str; 3] = ["a", "b", "c"];
 
 /// Key of the records that close all earlier windows.
-const CLOSING: &str = "end";
+pub const CLOSING: &str = "end";
 
 /// How much later the event times of the closing records are, in milliseconds.
 const CLOSING_MS: i64 = 60_000;
@@ -128,10 +128,10 @@ const CLOSING_MS: i64 = 60_000;
 /// A record of the source.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Order {
-    id: i64,
-    key: String,
-    value: i64,
-    time_ms: i64,
+    pub id: i64,
+    pub key: String,
+    pub value: i64,
+    pub time_ms: i64,
 }
 
 impl Order {

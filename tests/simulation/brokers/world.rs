@@ -16,6 +16,7 @@ use tokio::runtime::Runtime;
 use uuid::Uuid;
 
 use crate::client::{Client, Everybody};
+use crate::flows;
 use crate::groups::{self, Groups};
 use crate::host;
 use crate::network::{Content, Letter, Network, News, Place, broker_id};
@@ -78,6 +79,7 @@ pub struct World {
     groups: Arc<Groups>,
     orders: Arc<Orders>,
     windows: windows::Kind,
+    flow: Option<flows::Kind>,
     transfers: Arc<Transfers>,
     tally: Tally,
     /// Digest of all messages and their times.
@@ -118,6 +120,7 @@ impl World {
             groups: Arc::default(),
             orders: Arc::default(),
             windows: windows::Kind::of(seed),
+            flow: flows::Kind::of(seed),
             transfers: Arc::default(),
             tally: Tally::default(),
             digest: 0xcbf2_9ce4_8422_2325,
@@ -141,7 +144,8 @@ impl World {
             world.brokers().count() == world.nodes.len()
         });
         let mut client = self.client();
-        let declarations = self.windows.declarations();
+        let mut declarations = self.windows.declarations().to_vec();
+        declarations.extend(self.flow.map(|flow| (flows::DERIVED, flow.declaration())));
         let setup = self.clients.spawn(async move {
             let mut new = vec![
                 (groups::TOPIC, groups::PARTITIONS, vec![]),
@@ -336,11 +340,16 @@ impl World {
             panic!("{violation}");
         }
         let expected = windows::expected(self.windows, &orders);
+        let of_flow = self
+            .flow
+            .map(|flow| flow.expected(&orders))
+            .unwrap_or_default();
         self.until("all windows have results", |world| {
             let as_stored = world.results(windows::STORED).into_iter().collect();
             let expected_as_stored =
                 windows::expected_as_stored(world.windows, &stored, &as_stored);
             world.results(windows::DERIVED).len() >= expected.len()
+                && world.read_all(flows::DERIVED).len() >= of_flow.len()
                 && as_stored.len() >= expected_as_stored.len()
         });
         // Wait for results that should not come.
@@ -364,6 +373,13 @@ impl World {
             assert_eq!(results, *expected, "{topic}: windows and what they come to");
             self.tally.windows += results.len() as u64;
         }
+        let mut found: Vec<String> = self
+            .read_all(flows::DERIVED)
+            .into_iter()
+            .map(|(json, _)| json)
+            .collect();
+        found.sort();
+        assert_eq!(found, of_flow, "the records of {:?}", self.flow);
         for topic in windows::SIDE_TOPICS {
             let found = self.read_all(topic);
             assert!(found.is_empty(), "{topic} holds {found:?}");

@@ -2,6 +2,9 @@
 
 mod dashboard;
 mod format;
+mod join;
+mod pattern;
+mod query;
 mod rules;
 mod statement;
 mod window;
@@ -12,15 +15,15 @@ use indexmap::IndexMap;
 
 use super::yaml::{Kind, Node, documents};
 use super::{
-    COLUMNS_MAX, Clock, Column, DECLARATION_BYTES_MAX, Dashboard, Declaration, Documents, Format,
-    IDLE_TIMEOUT_MS, MAX_AHEAD_MS, ResultKey, SideTopic, Source, Start, Text, Time, Unit, Window,
-    WindowKind, is_column_name,
+    COLUMNS_MAX, Clock, Column, DECLARATION_BYTES_MAX, Dashboard, Declaration, Documents,
+    IDLE_TIMEOUT_MS, MAX_AHEAD_MS, SideTopic, Source, Start, Text, Time, Unit, WindowKind,
+    is_column_name,
 };
 use crate::check::compile_rules;
 use crate::diagnostic::{Diagnostic, did_you_mean};
 use crate::job::Emission;
 use crate::plan::Plan;
-use crate::window::Length;
+use query::Query;
 
 pub(super) const FIELDS: &[&str] = &[
     "topic",
@@ -30,6 +33,9 @@ pub(super) const FIELDS: &[&str] = &[
     "from",
     "time",
     "sql",
+    "join",
+    "pattern",
+    "select",
     "where",
     "group_by",
     "window",
@@ -46,6 +52,8 @@ pub(super) const FIELDS: &[&str] = &[
     "notify",
     "configs",
 ];
+/// The fields of `from`, which each join has too.
+const SOURCE_FIELDS: &[&str] = &["topic", "as", "format", "start"];
 /// How many windows may hold the same record if each record can give all of them new results.
 const REFINED_MAX: i64 = 1_000;
 /// The event times that need no mapping.
@@ -156,19 +164,6 @@ struct Reader<'f> {
     mistakes: Vec<Diagnostic>,
 }
 
-/// The parts of a declaration that an SQL statement can give too; `None` for those that a mistake
-/// makes unusable.
-#[derive(Default)]
-struct Query {
-    from: Option<Source>,
-    time: Option<Time>,
-    predicate: Option<Text>,
-    group_by: Option<Vec<Column>>,
-    window: Option<Window>,
-    aggregate: Option<Vec<Column>>,
-    having: Option<Text>,
-}
-
 /// A mapping whose entries are taken one by one.
 struct Mapping<'n> {
     place: &'n Text,
@@ -237,18 +232,14 @@ impl Reader<'_> {
             self.mistake(&node.place, "notify", reason, None);
         }
         let sql = self.text(&mapping, "sql", false);
-        let Query {
-            from,
-            time,
-            predicate,
-            group_by,
-            window,
-            aggregate,
-            having,
-        } = match &sql {
+        let query = match &sql {
             None => self.query(&mapping),
             Some(sql) => self.statement(&mapping, sql),
         };
+        if query.select.is_some() {
+            self.refuse_beside_records(&mapping, &query);
+        }
+        let window = query.window.as_ref();
         let first_mistake = self.mistakes.len();
         let allowed_lateness_ms = self
             .duration(&mapping, "allowed_lateness", false)
@@ -258,22 +249,13 @@ impl Reader<'_> {
         let reports_empty = empty.unwrap_or(false);
         let forget_after = self.duration(&mapping, "forget_after", false);
         let refines = emit != Emission::OnClose || allowed_lateness_ms > 0;
-        if refines
-            && window
-                .as_ref()
-                .is_some_and(|window| window.overlap() > REFINED_MAX)
-        {
+        if refines && window.is_some_and(|window| window.overlap() > REFINED_MAX) {
             let reason = "a record would be in more than 1,000 windows; with 'emit' or \
                           'allowed_lateness' each of them would get a new result";
             self.mistake(mapping.place, "window.every", reason, None);
         }
-        let is_session = matches!(
-            window,
-            Some(Window {
-                kind: WindowKind::Session { .. },
-                ..
-            })
-        );
+        let is_session =
+            window.is_some_and(|window| matches!(window.kind, WindowKind::Session { .. }));
         if reports_empty && is_session {
             let reason = "sessions are never empty; use other windows";
             self.mistake(mapping.place, "empty", reason, None);
@@ -281,20 +263,12 @@ impl Reader<'_> {
             let reason = "has an effect with 'empty: zero' only";
             self.mistake(mapping.place, "forget_after", reason, None);
         }
-        let keys = [("window", ResultKey::Window), ("group", ResultKey::Group)];
-        let key = self.choice(&mapping, "key", &keys).unwrap_or_default();
+        let (key, key_columns) = self.key(&mapping, &query);
         let late = self.side_topic(&mapping, "late");
         let dead_letter = self.side_topic(&mapping, "dead_letter");
         let configs = self.configs(&mapping);
-        if let (Some(group_by), Some(aggregate)) = (&group_by, &aggregate) {
-            self.column_names(group_by, aggregate);
-        }
-        let complete = topic.is_some()
-            && from.is_some()
-            && time.is_some()
-            && window.is_some()
-            && group_by.is_some()
-            && aggregate.is_some();
+        self.column_names(&query.group_by, &query.aggregate);
+        let complete = topic.is_some() && query.is_complete;
         // Placeholders stand in for missing parts, so that the expressions are checked all the
         // same.
         let declaration = Declaration {
@@ -302,24 +276,18 @@ impl Reader<'_> {
             format: self.result_format(&mapping),
             description,
             partitions,
-            from: from.unwrap_or(Source {
-                topic: String::new(),
-                format: Format::Json,
-                start: Start::Earliest,
-            }),
-            time: time.unwrap_or_default(),
+            from: query.from.unwrap_or_default(),
+            time: query.time.unwrap_or_default(),
             sql,
-            predicate,
-            group_by: group_by.unwrap_or_default(),
-            window: window.unwrap_or(Window {
-                kind: WindowKind::Tumbling {
-                    size: Length::Time(1),
-                },
-                offset_ms: 0,
-                time_zone: None,
-            }),
-            aggregate: aggregate.unwrap_or_default(),
-            having,
+            join: query.join,
+            pattern: query.pattern,
+            select: query.select,
+            predicate: query.predicate,
+            group_by: query.group_by,
+            window: query.window,
+            aggregate: query.aggregate,
+            having: query.having,
+            key_columns,
             allowed_lateness_ms,
             emit,
             reports_empty,
@@ -346,46 +314,8 @@ impl Reader<'_> {
         Some(declaration)
     }
 
-    /// Reads what is computed of what, from the fields for it.
-    fn query(&mut self, mapping: &Mapping<'_>) -> Query {
-        let from = self
-            .required(mapping, "from")
-            .and_then(|node| self.source(node, None));
-        let time = self
-            .required(mapping, "time")
-            .and_then(|node| self.time(node, None));
-        let predicate = self.text(mapping, "where", false);
-        let group_by = self.find(mapping, "group_by").map_or_else(
-            || Some(Vec::new()),
-            |node| self.columns(node, "group_by", true),
-        );
-        let window = self
-            .required(mapping, "window")
-            .and_then(|node| self.window(node));
-        let aggregate = self
-            .required(mapping, "aggregate")
-            .and_then(|node| self.columns(node, "aggregate", false));
-        if aggregate.as_ref().is_some_and(Vec::is_empty) {
-            self.mistake(
-                mapping.place,
-                "aggregate",
-                "needs at least one aggregate, e.g. orders: count(*)",
-                None,
-            );
-        }
-        Query {
-            from,
-            time,
-            predicate,
-            group_by,
-            window,
-            aggregate,
-            having: self.text(mapping, "having", false),
-        }
-    }
-
     fn topics_differ(&mut self, declaration: &Declaration, place: &Text) {
-        let mut seen = HashSet::from([declaration.from.topic.as_str()]);
+        let mut seen: HashSet<&str> = declaration.sources().map(|source| &*source.topic).collect();
         let topics = [
             ("topic", Some(&declaration.topic)),
             (
@@ -444,15 +374,7 @@ impl Reader<'_> {
 
     /// `read_by_sql` is the topic that an SQL statement reads.
     fn source(&mut self, node: &Node, read_by_sql: Option<&Text>) -> Option<Source> {
-        let mapping = self.mapping(node, "from", &["topic", "format", "start"])?;
-        let format = self.source_format(&mapping).unwrap_or_default();
-        let start = self
-            .choice(
-                &mapping,
-                "start",
-                &[("earliest", Start::Earliest), ("latest", Start::Latest)],
-            )
-            .unwrap_or_default();
+        let mapping = self.mapping(node, "from", SOURCE_FIELDS)?;
         let topic = self.topic(&mapping, "topic", read_by_sql.is_none());
         if let (Some(topic), Some(read)) = (&topic, read_by_sql)
             && *topic != read.text
@@ -460,8 +382,30 @@ impl Reader<'_> {
             let reason = format!("is '{topic}', but the statement reads '{}'", read.text);
             self.mistake(&node.place, "from.topic", reason, None);
         }
+        self.source_of(
+            &mapping,
+            read_by_sql.map(|read| read.text.clone()).or(topic),
+        )
+    }
+
+    /// Reads how a topic is read.
+    fn source_of(&mut self, mapping: &Mapping<'_>, topic: Option<String>) -> Option<Source> {
+        let format = self.source_format(mapping).unwrap_or_default();
+        let start = self
+            .choice(
+                mapping,
+                "start",
+                &[("earliest", Start::Earliest), ("latest", Start::Latest)],
+            )
+            .unwrap_or_default();
+        let alias = self.text(mapping, "as", false);
+        if let Some(alias) = alias.as_ref().filter(|alias| !is_column_name(&alias.text)) {
+            let reason = format!("'{}' is no name (letters, digits and _)", alias.text);
+            self.mistake(alias, &mapping.path("as"), reason, None);
+        }
         Some(Source {
-            topic: read_by_sql.map(|read| read.text.clone()).or(topic)?,
+            topic: topic?,
+            alias: alias.map(|alias| alias.text),
             format,
             start,
         })
@@ -503,16 +447,7 @@ impl Reader<'_> {
         let field = read_by_sql
             .cloned()
             .or_else(|| self.text(&mapping, "field", false));
-        let unit = self.choice(
-            &mapping,
-            "unit",
-            &[
-                ("s", Unit::S),
-                ("ms", Unit::Ms),
-                ("us", Unit::Us),
-                ("ns", Unit::Ns),
-            ],
-        );
+        let unit = self.unit(&mapping);
         if unit.is_some() && field.is_none() {
             self.mistake(
                 &node.place,
@@ -546,6 +481,16 @@ impl Reader<'_> {
             idle_timeout_ms,
             max_ahead_ms,
         })
+    }
+
+    fn unit(&mut self, mapping: &Mapping<'_>) -> Option<Unit> {
+        let units = [
+            ("s", Unit::S),
+            ("ms", Unit::Ms),
+            ("us", Unit::Us),
+            ("ns", Unit::Ns),
+        ];
+        self.choice(mapping, "unit", &units)
     }
 
     fn emit(&mut self, mapping: &Mapping<'_>) -> Option<Emission> {

@@ -7,11 +7,8 @@ use indexmap::IndexMap;
 use super::{FIELDS, Kind, Mapping, Node, Reader};
 use crate::alert;
 use crate::declaration::rule::{Anomaly, Direction, NoData, RULES_MAX, Rule};
-use crate::declaration::{
-    Declaration, Format, ResultKey, Source, Start, Text, Time, Window, WindowKind, is_column_name,
-};
+use crate::declaration::{Declaration, Format, ResultKey, Text, Time, is_column_name};
 use crate::job::Emission;
-use crate::window::Length;
 
 /// The fields that mean something beside `rules`.
 const ALERT_FIELDS: [&str; 8] = [
@@ -108,22 +105,16 @@ impl Reader<'_> {
             format: Default::default(),
             description: head.description,
             partitions: head.partitions,
-            from: from.unwrap_or(Source {
-                topic: String::new(),
-                format: Format::Json,
-                start: Start::Earliest,
-            }),
+            from: from.unwrap_or_default(),
             time: Time::default(),
             sql: None,
             predicate: None,
             group_by: Vec::new(),
-            window: Window {
-                kind: WindowKind::Tumbling {
-                    size: Length::Time(1),
-                },
-                offset_ms: 0,
-                time_zone: None,
-            },
+            window: None,
+            join: Vec::new(),
+            pattern: None,
+            select: None,
+            key_columns: Vec::new(),
             aggregate: Vec::new(),
             having: None,
             allowed_lateness_ms: 0,

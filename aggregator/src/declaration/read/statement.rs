@@ -2,11 +2,20 @@
 
 use super::{Kind, Mapping, Query, Reader, TIMES};
 use crate::declaration::sql::{self, Statement};
-use crate::declaration::{Format, Source, Start, Text, Time};
+use crate::declaration::{Source, Text, Time};
 use crate::diagnostic::Diagnostic;
 
 /// The fields that a statement replaces.
-const REPLACED: [&str; 5] = ["where", "group_by", "window", "aggregate", "having"];
+const REPLACED: [&str; 8] = [
+    "join",
+    "pattern",
+    "select",
+    "where",
+    "group_by",
+    "window",
+    "aggregate",
+    "having",
+];
 
 impl Reader<'_> {
     /// Reads what is computed of what, from an SQL statement.
@@ -41,19 +50,21 @@ impl Reader<'_> {
             Some(node) => self.source(node, Some(&topic)),
             None => Some(Source {
                 topic: topic.text.clone(),
-                format: Format::default(),
-                start: Start::default(),
+                ..Source::default()
             }),
         };
         let has_topic = self.topic_name(topic, "sql").is_some();
+        let time = self.time_of_statement(mapping, time_field);
         Query {
-            from: from.filter(|_| has_topic),
-            time: self.time_of_statement(mapping, time_field),
+            is_complete: has_topic && from.is_some() && time.is_some(),
+            from,
+            time,
             predicate,
-            group_by: Some(group_by),
+            group_by,
             window: Some(window),
-            aggregate: Some(aggregate),
+            aggregate,
             having,
+            ..Query::default()
         }
     }
 

@@ -2,6 +2,8 @@
 //! work is refused, with the position of the mistake.
 
 mod aggregate;
+pub(super) mod conjuncts;
+pub(super) mod matches;
 mod names;
 
 use std::collections::BTreeSet;
@@ -246,6 +248,8 @@ enum Scope<'p, 'i> {
     },
     /// Columns of results that are not known yet.
     AnyResult,
+    /// The events of a pattern's match.
+    Match(matches::MatchScope<'p>),
 }
 
 type Typed = (Node, StaticType);
@@ -268,6 +272,11 @@ impl Compiler<'_, '_> {
                     "is nested more than {EXPRESSION_DEPTH_MAX} deep; write long OR chains as IN (…)"
                 ),
             ));
+        }
+        if let Scope::Match(scope) = &mut self.scope
+            && let Some(reference) = scope.reference(expr, depth)?
+        {
+            return Ok(reference);
         }
         let depth = depth + 1;
         let boolean = |node| (node, StaticType::Boolean);

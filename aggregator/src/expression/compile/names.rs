@@ -7,9 +7,10 @@ use sqlparser::ast::{
 
 use super::aggregate::{compile_call, is_aggregate, result_type};
 use super::{CompileError, Compiler, Scope, Typed, refuse, string_literal};
-use crate::decode::{PathStep, path_text};
+use crate::decode::{PathStep, Projection, path_text};
 use crate::diagnostic::did_you_mean;
 use crate::expression::function::Function;
+use crate::expression::naming::{FlowColumn, Origin};
 use crate::expression::{Node, StaticType};
 use crate::value::Value;
 
@@ -57,31 +58,19 @@ impl Compiler<'_, '_> {
         names: &[ast::Ident],
     ) -> Result<Typed, CompileError> {
         match self.scope {
-            Scope::Record(_) => {}
+            Scope::Record(_) | Scope::Match(_) => {}
             Scope::Result { .. } => return self.result_column(expr, names),
             Scope::AnyResult => {
                 let name = expr.to_string().into();
                 return Ok((Node::Field { slot: 0, name }, StaticType::Unknown));
             }
         }
-        if let [name] = names
-            && name.quote_style.is_none()
-            && name.value.starts_with('_')
-        {
-            match name.value.to_ascii_lowercase().as_str() {
-                "_key" => return Ok((Node::Key, StaticType::Unknown)),
-                "_timestamp" => return Ok((Node::Timestamp, StaticType::Number)),
-                "_partition" => return Ok((Node::Partition, StaticType::Number)),
-                "_offset" => return Ok((Node::Offset, StaticType::Number)),
-                "_topic" => return Ok((Node::Topic, StaticType::String)),
-                _ => {}
-            }
-        }
         let path: Vec<PathStep> = names
             .iter()
             .map(|name| PathStep::Field(name.value.clone()))
             .collect();
-        self.field(expr, &path)
+        let is_bare = names.last().is_some_and(|name| name.quote_style.is_none());
+        self.field(expr, &path, is_bare)
     }
 
     fn result_column(&mut self, expr: &Expr, names: &[ast::Ident]) -> Result<Typed, CompileError> {
@@ -125,7 +114,7 @@ impl Compiler<'_, '_> {
     /// Compiles an aggregate that stands inside an expression over results.
     fn aggregate(&mut self, expr: &Expr, name: &str) -> Result<Typed, CompileError> {
         let (columns, used, inner) = match &mut self.scope {
-            Scope::Record(_) => {
+            Scope::Record(_) | Scope::Match(_) => {
                 let reason =
                     format!("the aggregate function '{name}' cannot be used on a single record");
                 let mut error = refuse(expr, reason);
@@ -160,7 +149,7 @@ impl Compiler<'_, '_> {
     /// Over results, a divisor of zero becomes NULL, and so does the quotient.
     pub(super) fn divisor(&self, node: Node) -> Node {
         match self.scope {
-            Scope::Record(_) => node,
+            Scope::Record(_) | Scope::Match(_) => node,
             Scope::Result { .. } | Scope::AnyResult => {
                 Node::Call(Function::NullIf, vec![node, Node::Literal(Value::Int(0))])
             }
@@ -190,6 +179,8 @@ impl Compiler<'_, '_> {
         for access in chain {
             path.push(match access {
                 AccessExpr::Dot(Expr::Identifier(name)) => PathStep::Field(name.value.clone()),
+                // A field may be called `user`, which the parser takes for a function.
+                AccessExpr::Dot(Expr::Function(call)) if bare_name(call).is_some() => PathStep::Field(call.name.to_string()),
                 AccessExpr::Subscript(Subscript::Index { index }) => {
                     if let Some(name) = string_literal(index) {
                         PathStep::Field(name.to_string())
@@ -204,18 +195,23 @@ impl Compiler<'_, '_> {
                 _ => return Err(refuse(expr, "this kind of access is not supported")),
             });
         }
-        self.field(expr, &path)
+        let is_bare = matches!(chain.last(), Some(AccessExpr::Dot(Expr::Identifier(name))) if name.quote_style.is_none());
+        self.field(expr, &path, is_bare)
     }
 
-    fn field(&mut self, expr: &Expr, path: &[PathStep]) -> Result<Typed, CompileError> {
+    /// `is_bare` says that the path's last part has no quotes.
+    fn field(
+        &mut self,
+        expr: &Expr,
+        path: &[PathStep],
+        is_bare: bool,
+    ) -> Result<Typed, CompileError> {
         let Scope::Record(projection) = &mut self.scope else {
             return Err(refuse(expr, "result columns have no members or elements"));
         };
-        let field = Node::Field {
-            slot: projection.slot(path),
-            name: path_text(path).into(),
-        };
-        Ok((field, StaticType::Unknown))
+        let resolved = projection.naming.resolve(path, is_bare);
+        let (column, static_type) = resolved.map_err(|reason| refuse(expr, reason))?;
+        Ok((node_of(column, &path_text(path), projection), static_type))
     }
 
     pub(super) fn call(
@@ -281,7 +277,8 @@ impl Compiler<'_, '_> {
                 ));
             };
             projection.read_headers();
-            return Ok((Node::Header(header.into()), StaticType::Unknown));
+            let column = FlowColumn::Of(0, Origin::Own(Node::Header(header.into())));
+            return Ok((node_of(column, header, projection), StaticType::Unknown));
         }
         let Some((function, least, most)) = Function::find(&name) else {
             let mut error = refuse(expr, format!("unknown function '{name}'"));
@@ -340,5 +337,18 @@ impl Compiler<'_, '_> {
                 _ => Err(refuse(at, "named arguments are not supported")),
             })
             .collect()
+    }
+}
+
+/// The node that reads a column: from the record itself, unless the job is a flow.
+fn node_of(column: FlowColumn, name: &str, projection: &mut Projection) -> Node {
+    let slot = match (column, projection.naming.columns.is_some()) {
+        (FlowColumn::Of(_, Origin::Own(node)), false) => return node,
+        (FlowColumn::Of(_, Origin::Path(path)), false) => projection.slot(&path),
+        (column, _) => projection.naming.slot(column),
+    };
+    Node::Field {
+        slot,
+        name: name.into(),
     }
 }

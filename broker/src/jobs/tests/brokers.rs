@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::memory_brokers::{BROKERS, MemoryBrokers};
-use super::{BASE_MS, DECLARATION, World, has_read_everything};
+use super::{BASE_MS, DECLARATION, Random, World, has_read_everything};
 use crate::jobs::log::JobLog;
 use crate::jobs::status::{JobState, StatusRegistry};
 use crate::jobs::supervisor::supervise;
@@ -21,7 +21,7 @@ struct Life {
     running: Option<(watch::Sender<bool>, JoinHandle<()>)>,
 }
 
-struct Lives {
+pub(super) struct Lives {
     brokers: Arc<MemoryBrokers>,
     config: JobsConfig,
     lives: Vec<Life>,
@@ -29,7 +29,7 @@ struct Lives {
 
 impl Lives {
     /// Starts all brokers. The clock of the jobs begins now.
-    fn start_all(brokers: &Arc<MemoryBrokers>, world: &World) -> Lives {
+    pub(super) fn start_all(brokers: &Arc<MemoryBrokers>, world: &World) -> Lives {
         let began = tokio::time::Instant::now();
         let config = JobsConfig {
             broker_id: 0,
@@ -53,7 +53,7 @@ impl Lives {
     }
 
     /// Lets time pass until the condition holds.
-    async fn wait_until(&self, what: &str, so: impl Fn(&Lives) -> bool) {
+    pub(super) async fn wait_until(&self, what: &str, so: impl Fn(&Lives) -> bool) {
         for _ in 0..12_000 {
             if so(self) {
                 return;
@@ -85,7 +85,20 @@ impl Lives {
         jobs.filter(|job| job.state == state).count()
     }
 
-    fn start(&mut self, id: i32) {
+    /// Causes one fault or starts a broker, and lets a moment pass.
+    pub(super) async fn have_trouble(&mut self, random: &mut Random) {
+        let id = 1 + random.below(BROKERS as u64) as i32;
+        match random.below(10) {
+            0 => self.stop(id, false).await,
+            1 => self.stop(id, true).await,
+            2 => self.brokers.change_controller(),
+            3..7 => self.brokers.change_a_leader(),
+            _ => self.start(id),
+        }
+        tokio::time::sleep(Duration::from_millis(random.below(700))).await;
+    }
+
+    pub(super) fn start(&mut self, id: i32) {
         let config = JobsConfig {
             broker_id: id,
             ..self.config.clone()
@@ -148,7 +161,7 @@ impl Lives {
     }
 }
 
-fn runtime() -> tokio::runtime::Runtime {
+pub(super) fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .start_paused(true)
@@ -167,15 +180,7 @@ fn history(seed: u64) {
             for _ in 0..world.random.below(4) {
                 world.produce();
             }
-            let id = 1 + world.random.below(BROKERS as u64) as i32;
-            match world.random.below(10) {
-                0 => lives.stop(id, false).await,
-                1 => lives.stop(id, true).await,
-                2 => brokers.change_controller(),
-                3..7 => brokers.change_a_leader(),
-                _ => lives.start(id),
-            }
-            tokio::time::sleep(Duration::from_millis(world.random.below(700))).await;
+            lives.have_trouble(&mut world.random).await;
         }
         brokers.heal();
         for id in 1..=BROKERS {
@@ -193,15 +198,18 @@ fn history(seed: u64) {
     world.check();
 }
 
-#[test]
-fn results_are_exact_through_changes_of_leaders_and_lost_answers() {
-    // A quick run has time for 60 histories; JOBS_SEEDS=5000 runs more, JOBS_SEED=17 runs a single
-    // one.
+/// A quick run has time for 60 histories; JOBS_SEEDS=5000 runs more, JOBS_SEED=17 runs a single one.
+pub(super) fn seeds() -> std::ops::Range<u64> {
     let number = |name| std::env::var(name).ok().map(|text| text.parse().unwrap());
     match number("JOBS_SEED") {
-        Some(seed) => history(seed),
-        None => (0..number("JOBS_SEEDS").unwrap_or(60)).for_each(history),
+        Some(seed) => seed..seed + 1,
+        None => 0..number("JOBS_SEEDS").unwrap_or(60),
     }
+}
+
+#[test]
+fn results_are_exact_through_changes_of_leaders_and_lost_answers() {
+    seeds().for_each(history);
 }
 
 #[test]

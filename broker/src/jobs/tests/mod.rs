@@ -3,6 +3,7 @@
 
 mod alerts;
 mod brokers;
+mod flows;
 pub mod memory;
 mod memory_brokers;
 mod schemas;

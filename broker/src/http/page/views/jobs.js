@@ -55,10 +55,10 @@ function job(node) {
   return (data) => {
     const job = read(data);
     text(title, job.topic);
-    content(what, [job.description, job.source], ([description, source]) => [
+    content(what, [job.description, job.topics], ([description, topics]) => [
       description ? `${description} ` : '',
       'From ',
-      h('a', { href: link('topics', source) }, source),
+      ...topics.flatMap((topic, i) => [i ? ' and ' : '', h('a', { href: link('topics', topic) }, topic)]),
       '.',
     ]);
     answer.replaceChildren(...explain(job));
@@ -75,8 +75,11 @@ function job(node) {
 /** What the sentence and the picture need. Times are null before the first record. */
 function read(data) {
   const bound = data.max_out_of_orderness_ms ?? 0;
+  const topics = [data.source_topic, ...(data.joined_topics ?? [])];
+  // The partitions of each joined topic are numbered from the next million on.
+  const place = (number) => ({ of: topics[Math.floor(number / 1e6)], partition: number % 1e6 });
   const partitions = Object.entries(data.sources).map(([partition, source]) => ({
-    partition: +partition,
+    ...place(+partition),
     ...source,
     watermark: source.watermark_ms,
     newest: source.watermark_ms == null ? null : source.watermark_ms + bound,
@@ -85,6 +88,9 @@ function read(data) {
   return {
     ...data,
     source: data.source_topic,
+    topics,
+    place,
+    delay: data.join_delay_ms ?? 0,
     partitions,
     bound,
     watermark: data.combine.watermark_ms,
@@ -124,21 +130,25 @@ function explain(job) {
   const window = next && `The window ${second(next[0])} – ${second(next[1])}`;
   const held = partitions.find((p) => holdsBack(p, partitions));
   const unled = partitions.find((p) => !p.has_leader);
-  const which = h('b', {}, next ? `${window} is still open.` : 'Sessions are still open.');
-  if (unled) return [which, ` Partition ${unled.partition} of ${source} cannot be read: it has no leader.`];
+  const open = next ? `${window} is still open.` : 'Sessions are still open.';
+  const which = h('b', {}, job.writes_records ? `The job has come to ${second(job.watermark)}.` : open);
+  if (unled) return [which, ` Partition ${unled.partition} of ${unled.of} cannot be read: it has no leader.`];
   const blocked = partitions.find((p) => p.awaits_transaction);
   if (blocked)
-    return [which, ` A transaction in partition ${blocked.partition} of ${source} has to end before the job reads on.`];
+    return [which, ` A transaction in partition ${blocked.partition} of ${blocked.of} has to end before the job reads on.`];
   if (job.isQuiet) {
+    if (job.writes_records || job.delay) return [which, ' No records come, so the job goes by the clock.'];
     if (!job.openWindows) return [h('b', {}, 'All results are there.'), ` ${source} has been quiet since ${second(Math.max(...partitions.map((p) => p.newest ?? 0)))}.`];
     return [which, ` ${source} is quiet, so the clock closes it.`];
   }
   if (held)
     return [
       which,
-      ` It waits for partition ${held.partition} of ${source}, which is ${duration(now - held.newest)} behind`,
+      ` It waits for partition ${held.partition} of ${held.of}, which is ${duration(now - held.newest)} behind`,
       held.lag ? ` with ${plural(held.lag, 'record')} to read.` : ' and has no newer record.',
     ];
+  if (job.writes_records) return [which];
+  if (job.delay) return [which, ` Its joins wait ${duration(job.delay)} for partners.`];
   if (!next) return [which, ` A session closes when its group has been silent for its gap, and ${duration(bound)} more.`];
   const wait = next[1] + bound - now;
   return [
@@ -157,9 +167,9 @@ function holdsBack(partition, all) {
 }
 
 /** Event time from left to right. Each partition reaches as far as its watermark; the least of them closes windows. */
-function reach({ partitions, watermark, ends, now, isQuiet }, width) {
+function reach({ partitions, watermark, ends, now, isQuiet, topics, delay }, width) {
   const narrow = width < 560;
-  const left = narrow ? 26 : 92;
+  const left = narrow ? 26 : topics.length > 1 ? 150 : 92;
   const right = narrow ? 8 : 150;
   const row = 34;
   const top = ends.length ? 58 : 16;
@@ -180,7 +190,7 @@ function reach({ partitions, watermark, ends, now, isQuiet }, width) {
     const a = x(ends[i - 1] ?? from);
     const b = x(end);
     if (b <= a) return;
-    const closed = end - 1 <= watermark || isQuiet;
+    const closed = end - 1 + delay <= watermark || (isQuiet && !delay);
     const box = { x: a + 1, y: 22, width: Math.max(0, b - a - 2), height: 22 };
     add(s('rect', { class: closed ? 'window closed' : 'window', ...box }));
     if (b - a > 54) add(s('text', { x: a + 8, y: 37 }, closed ? 'closed' : 'open'));
@@ -194,7 +204,7 @@ function reach({ partitions, watermark, ends, now, isQuiet }, width) {
   partitions.forEach((p, i) => {
     const y = top + i * row;
     const held = holdsBack(p, partitions);
-    const name = narrow ? p.partition : `partition ${p.partition}`;
+    const name = narrow ? p.partition : `${topics.length > 1 ? p.of.slice(0, 16) : 'partition'} ${p.partition}`;
     add(s('text', { x: left - 10, y: y + 17, 'text-anchor': 'end' }, name));
     add(s('line', { class: 'bed', x1: left, x2: width - right, y1: y + 13, y2: y + 13 }));
     if (!p.idle && p.watermark != null)
@@ -244,15 +254,15 @@ function note(p, now, narrow) {
 }
 
 const FATES = [
-  ['counted', 'in a window'],
+  ['counted', 'used by the job'],
   ['filtered', 'left out by where'],
-  ['late', 'window had closed'],
+  ['late', 'their time was over'],
   ['unreadable', 'not as declared'],
 ];
 
 function fate({ combine, late, unreadableCount: unreadable }) {
   const { records_in: read, filtered, late_candidates } = combine;
-  const all = { counted: Math.max(0, read - filtered - unreadable - late_candidates), filtered, late, unreadable };
+  const all = { counted: Math.max(0, read - filtered - unreadable - Math.min(late, late_candidates)), filtered, late, unreadable };
   const since = 'Late records count since the topic was created, all others since the broker took on the job.';
   return h(
     'dl',
@@ -273,6 +283,7 @@ function fate({ combine, late, unreadableCount: unreadable }) {
 function unused(job) {
   const examples = Object.entries(job.unreadable).map(([reason, { count, remedy, latest }]) => ({
     ...latest,
+    ...job.place(latest.partition),
     reason,
     head: `${number(count)} unreadable`,
     remedy,
@@ -284,6 +295,7 @@ function unused(job) {
   if (late)
     examples.unshift({
       ...late,
+      ...job.place(late.partition),
       reason: 'their windows had closed',
       head: `${number(job.late)} late`,
       remedy: `this one was ${duration(late.watermark_ms - late.event_time_ms)} behind the watermark`,
@@ -305,7 +317,7 @@ function example() {
       h('small', {}, sentence(e.remedy)),
       e.topic ? h('a', { href: link('topics', e.topic) }, e.topic) : '',
     ]);
-    const place = `The newest, at ${second(e.time)}, offset ${e.offset} of partition ${e.partition}`;
+    const place = `The newest, at ${second(e.time)}, offset ${e.offset} of partition ${e.partition} in ${e.of}`;
     content(value, e, () => [e.value == null ? '' : json(e.value, e.field), h('small', {}, place)]);
   });
 }

@@ -19,6 +19,10 @@
 //!            u8 = 3   a dead letter: reason bytes | the source record
 //!            u8 = 4   rows with a time until the record's end, each
 //!                       watermark signed | order unsigned | a row as above
+//!            u8 = 5   events of a flow until the record's end, each
+//!                       position | follows a gap u8 | payload bytes
+//!            u8 = 6   a straggler: judged at signed | event time signed | payload bytes
+//!                     | the source record
 //! source record       source signed32 | offset signed | timestamp signed
 //!                     | key optional bytes | value optional bytes
 //!                     | headers: count, each: name bytes, value optional bytes
@@ -29,6 +33,8 @@
 //! another without gaps or overlaps. Merge takes a batch only if all its covers continue what merge
 //! has.
 
+mod event;
+
 use bytes::Bytes;
 
 use crate::codec::{
@@ -37,10 +43,14 @@ use crate::codec::{
 use crate::levels::{self, Format, Levels};
 use crate::window::Window;
 
+pub use event::{Event, Events, Straggler};
+
 const KIND_ROWS: u8 = 1;
 const KIND_LATE_CANDIDATE: u8 = 2;
 const KIND_DEAD_LETTER: u8 = 3;
 const KIND_TIMED_ROWS: u8 = 4;
+const KIND_EVENTS: u8 = 5;
+const KIND_STRAGGLER: u8 = 6;
 
 /// Rows are packed into records of about this size.
 const ROWS_RECORD_BYTES: usize = 32 * 1024;
@@ -148,6 +158,8 @@ pub enum Partial<'a> {
     Rows(Rows<'a>),
     LateCandidate(LateCandidate<'a>),
     DeadLetter(DeadLetter),
+    Events(Events<'a>),
+    Straggler(Straggler),
 }
 
 /// The rows of one record, decoded one after the other.
@@ -171,6 +183,7 @@ pub struct PartialBatchBuilder {
     records: Vec<Bytes>,
     rows: Vec<u8>,
     timed_rows: Vec<u8>,
+    events: Vec<u8>,
 }
 
 impl PartialBatchBuilder {
@@ -207,7 +220,7 @@ impl PartialBatchBuilder {
 
     /// Completes the batch. The header's count of records is set here, whatever it was.
     pub fn finish(mut self, internal_partition: i32, header: PartialHeader) -> PartialBatch {
-        let rows = [self.rows, self.timed_rows].into_iter();
+        let rows = [self.rows, self.timed_rows, self.events].into_iter();
         self.records
             .extend(rows.filter(|rows| !rows.is_empty()).map(Bytes::from));
         let mut records = Vec::with_capacity(self.records.len() + 1);
@@ -437,6 +450,8 @@ pub fn decode_partial(bytes: &[u8]) -> Result<Partial<'_>, CodecError> {
             reader.finish()?;
             Ok(Partial::DeadLetter(DeadLetter { reason, record }))
         }
+        KIND_EVENTS => Ok(Partial::Events(Events(reader.exact(reader.remaining())?))),
+        KIND_STRAGGLER => Straggler::decode(reader).map(Partial::Straggler),
         other => Err(reader.unknown(u64::from(other))),
     }
 }
@@ -550,6 +565,7 @@ mod tests {
                     (letter.reason.as_str(), letter.record),
                     ("not JSON", record())
                 ),
+                other => panic!("{other:?}"),
             }
         }
         let rows = rows

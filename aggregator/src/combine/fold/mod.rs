@@ -1,5 +1,7 @@
 //! Folding: turns each record into a part of a row, a late candidate or a dead letter.
 
+mod events;
+
 use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
@@ -41,6 +43,8 @@ struct Fold<J> {
 
 /// Windows of other event times could lie outside of what 64 bits hold.
 const EVENT_TIMES: Range<i64> = i64::MIN / 4..i64::MAX / 4;
+
+const FROM_THE_FUTURE: &str = "time: further ahead of the broker's clock than time.max_ahead";
 
 /// True if a session that was closed at `late_at` could touch the record. The record must not
 /// become a part of it, so merge has to close that session first.
@@ -86,10 +90,7 @@ impl<J: Job> Combiner<J> {
                 _ => None,
             },
             source_partition,
-            bound_ms: self
-                .job
-                .max_out_of_orderness_ms()
-                .max(self.config.source_disorder_ms),
+            bound_ms: self.job.max_out_of_orderness_ms().max(source.disorder_ms),
             latest_ms: now_ms.saturating_add(self.job.max_ahead_ms()),
             always_whole: source.unconfirmed && !sole,
             covered_max: source.covered_max,
@@ -161,6 +162,13 @@ impl<J: Job> Combiner<J> {
                 self.missing_schema = Some(id);
                 return;
             }
+            Reading::Event {
+                event_time,
+                key_bytes,
+            } => {
+                let (key, payload) = group.split_at(key_bytes);
+                return self.add_event(fold, record, event_time, key, payload);
+            }
             Reading::Bad { reason } => {
                 let partition = self.partition_of_source(fold);
                 return self.add_dead_letter(fold, record, partition, reason);
@@ -179,9 +187,7 @@ impl<J: Job> Combiner<J> {
         // The record is judged by the watermark before its own event time, because Flink's operator
         // sees the record first. It could not close its own window anyway.
         let watermark = self.watermark;
-        fold.state.observe(event_time, fold.bound_ms);
-        fold.is_active = true;
-        self.watermark = watermark.max(fold.state.watermark.min(fold.others));
+        self.observe(fold, event_time);
         let pane = match fold.pane {
             _ if !wanted => None,
             Some(pane) if pane.span.contains(event_time) => Some(pane),
@@ -228,6 +234,14 @@ impl<J: Job> Combiner<J> {
         self.pending.update(row, is_large(record), |row| {
             fold.job.add_to_row(scratch, row);
         });
+    }
+
+    /// Moves the watermarks by a record's event time.
+    #[inline]
+    fn observe(&mut self, fold: &mut Fold<J>, event_time: i64) {
+        fold.state.observe(event_time, fold.bound_ms);
+        fold.is_active = true;
+        self.watermark = self.watermark.max(fold.state.watermark.min(fold.others));
     }
 
     /// Finds or adds the row of a record. `None` if merge has the record already.
@@ -363,8 +377,7 @@ impl<J: Job> Combiner<J> {
             return;
         }
         let partition = self.partition_of_group(fold, group);
-        let reason = "time: further ahead of the broker's clock than time.max_ahead";
-        self.add_dead_letter(fold, record, partition, Cow::Borrowed(reason));
+        self.add_dead_letter(fold, record, partition, Cow::Borrowed(FROM_THE_FUTURE));
     }
 
     fn partition_of_group(&self, fold: &Fold<J>, group: &[u8]) -> i32 {

@@ -1,0 +1,297 @@
+//! Turns the records of a flow's topics into events, which combine sends to merge.
+//!
+//! ```text
+//! of a stream          its columns (see tuple.rs)
+//! of a table           flags u8 (1 has a value, 2 its time is a substitute) | key bytes | columns
+//! of a stateless job   the result: key optional bytes | value bytes
+//!                      | headers until the end, each: name bytes, value optional bytes
+//! ```
+
+use std::borrow::Cow;
+
+use streamgauge_protocol::batch::RecordRef;
+
+use super::selection::object;
+use super::tuple::{Columns, put_column, put_value};
+use super::{Conditions, Flow, Sink, failed_in, split_source};
+use crate::codec::{CodecError, Reader, put_bytes, put_optional_bytes};
+use crate::declaration::Source;
+use crate::decode::{
+    DecodeError, Decoder, Field, PathStep, RecordInput, Row, path_text, text_at, text_or_bytes,
+};
+use crate::expression::Expression;
+use crate::job::Reading;
+use crate::plan::EventTime;
+use crate::value::Value;
+
+const HAS_VALUE: u8 = 1;
+const HAS_SUBSTITUTE_TIME: u8 = 2;
+
+/// The outcome for a record that gives no event.
+struct Unread(Reading);
+
+impl<R: Into<Cow<'static, str>>> From<R> for Unread {
+    fn from(reason: R) -> Unread {
+        Unread(Reading::Bad {
+            reason: reason.into(),
+        })
+    }
+}
+
+impl From<DecodeError> for Unread {
+    fn from(error: DecodeError) -> Unread {
+        match error {
+            DecodeError::NeedsSchema { id } => Unread(Reading::NeedsSchema { id }),
+            error => error.kind().into(),
+        }
+    }
+}
+
+/// A topic that a flow reads.
+#[derive(Debug)]
+pub struct Input {
+    pub source: Source,
+    pub is_table: bool,
+    pub event_time: EventTime,
+    /// True if the join names the topic's event time itself.
+    pub(super) has_own_time: bool,
+    /// True for a table whose format has no place for the job's time field.
+    pub(super) lacks_time: bool,
+    pub(super) decoder: Decoder,
+    /// Each with its slot in the flow's rows.
+    pub(super) columns: Vec<(usize, InputColumn)>,
+    /// The parts of `where` that are about this input alone.
+    pub(super) filter: Conditions,
+}
+
+/// Says where a column is found in a decoded record.
+#[derive(Debug)]
+pub(super) enum InputColumn {
+    Field {
+        slot: usize,
+        path: Vec<PathStep>,
+        /// True if the job writes the field as it is, even an object or an array.
+        is_written: bool,
+    },
+    WholeValue,
+    Own(Expression),
+    EventTime,
+}
+
+/// Memory for reading, reused from record to record.
+#[derive(Debug, Default)]
+pub(crate) struct Scratch<'a> {
+    /// By input.
+    rows: Vec<Row<'a>>,
+    part: Vec<u8>,
+}
+
+impl Scratch<'_> {
+    pub fn reuse<'b>(self) -> Scratch<'b> {
+        Scratch {
+            rows: self.rows.into_iter().map(Row::reuse).collect(),
+            part: self.part,
+        }
+    }
+}
+
+/// The event of a table.
+pub(crate) struct TableChange<'a> {
+    /// The record's key, encoded like a join's key.
+    pub key: &'a [u8],
+    /// `None` deletes the key.
+    pub columns: Option<&'a [u8]>,
+    /// True if the job goes by a field that the record lacks, so that it has its Kafka timestamp.
+    pub has_substitute_time: bool,
+}
+
+impl TableChange<'_> {
+    pub fn decode(payload: &[u8]) -> Result<TableChange<'_>, CodecError> {
+        let mut reader = Reader::new("version of a table", payload);
+        let flags = reader.byte()?;
+        let key = reader.bytes()?;
+        let columns = reader.exact(reader.remaining())?;
+        Ok(TableChange {
+            key,
+            columns: (flags & HAS_VALUE != 0).then_some(columns),
+            has_substitute_time: flags & HAS_SUBSTITUTE_TIME != 0,
+        })
+    }
+}
+
+impl Flow {
+    /// See [`Reading::Event`].
+    pub(crate) fn read<'a>(
+        &self,
+        source: i32,
+        record: &RecordRef<'a>,
+        earliest_ms: i64,
+        scratch: &mut Scratch<'a>,
+        out: &mut Vec<u8>,
+    ) -> Reading {
+        self.try_read(source, record, earliest_ms, scratch, out)
+            .unwrap_or_else(|unread| unread.0)
+    }
+
+    fn try_read<'a>(
+        &self,
+        source: i32,
+        record: &RecordRef<'a>,
+        earliest_ms: i64,
+        scratch: &mut Scratch<'a>,
+        out: &mut Vec<u8>,
+    ) -> Result<Reading, Unread> {
+        let (number, partition) = split_source(source);
+        let Scratch { rows, part } = scratch;
+        rows.resize_with(self.inputs.len(), Row::new);
+        let (input, row) = self
+            .inputs
+            .get(number)
+            .zip(rows.get_mut(number))
+            .ok_or("the job has no such input")?;
+        part.clear();
+        if input.is_table {
+            return input.read_version(partition, record, row, part, out);
+        }
+        input.decode(partition, record, row)?;
+        let event_time = input.event_time.read(row, earliest_ms)?;
+        if !self.is_partitioned() && input.filter.is_empty() {
+            input.put_columns(row, event_time, out)?;
+            return Ok(Reading::Event {
+                event_time,
+                key_bytes: 0,
+            });
+        }
+        input.put_columns(row, event_time, part)?;
+        let mut columns = Columns::new(self);
+        columns.load(input.slots(), part);
+        if !input.filter.hold(&columns.row, "where")? {
+            return Ok(Reading::Filtered { event_time });
+        }
+        let key = match &self.sink {
+            _ if !self.is_partitioned() => None,
+            Sink::Records(selection) => object(&selection.key, &columns)?,
+            Sink::Pattern(pattern) => Some(pattern.key_of(&columns)?),
+            Sink::Windows(_) => None,
+        };
+        out.extend_from_slice(key.as_deref().unwrap_or_default());
+        let key_bytes = out.len();
+        match &self.sink {
+            Sink::Records(selection) if self.is_stateless() => {
+                let value = object(&selection.value, &columns)?;
+                put_optional_bytes(out, key.as_deref().or(record.key));
+                put_bytes(out, value.as_deref().or(record.value).unwrap_or_default());
+                for header in record.headers {
+                    let header = header.map_err(|_| "the headers are damaged")?;
+                    put_bytes(out, header.key.as_bytes());
+                    put_optional_bytes(out, header.value);
+                }
+            }
+            _ => out.extend_from_slice(part),
+        }
+        Ok(Reading::Event {
+            event_time,
+            key_bytes,
+        })
+    }
+}
+
+impl Input {
+    pub(super) fn slots(&self) -> impl Iterator<Item = usize> {
+        self.columns.iter().map(|(slot, _)| *slot)
+    }
+
+    /// The slots of the columns that are fields, with their names.
+    pub(super) fn field_names(&self) -> impl Iterator<Item = (usize, String)> {
+        let input = self.source.alias.as_ref().unwrap_or(&self.source.topic);
+        self.columns
+            .iter()
+            .filter_map(move |(slot, column)| match column {
+                InputColumn::Field { path, .. } => {
+                    Some((*slot, format!("{input}.{}", path_text(path))))
+                }
+                _ => None,
+            })
+    }
+
+    fn read_version<'a>(
+        &self,
+        partition: i32,
+        record: &RecordRef<'a>,
+        row: &mut Row<'a>,
+        key: &mut Vec<u8>,
+        out: &mut Vec<u8>,
+    ) -> Result<Reading, Unread> {
+        record.key.ok_or("the record of a table has no key")?;
+        text_or_bytes(record.key).encode(key);
+        let (mut flags, mut event_time) = (0, record.timestamp);
+        if record.value.is_some() {
+            self.decode(partition, record, row)?;
+            flags |= HAS_VALUE;
+            match self.event_time.read(row, i64::MIN) {
+                Ok(time) if !self.lacks_time => event_time = time,
+                Err(reason) if self.has_own_time => return Err(reason.into()),
+                _ => flags |= HAS_SUBSTITUTE_TIME,
+            }
+        }
+        out.push(flags);
+        put_bytes(out, key);
+        if record.value.is_some() {
+            self.put_columns(row, event_time, out)?;
+        }
+        Ok(Reading::Event {
+            event_time,
+            key_bytes: 0,
+        })
+    }
+
+    fn decode<'a>(
+        &self,
+        partition: i32,
+        record: &RecordRef<'a>,
+        row: &mut Row<'a>,
+    ) -> Result<(), Unread> {
+        row.begin(
+            &self.source.topic,
+            record,
+            self.decoder.projection().reads_headers(),
+        )?;
+        Ok(self
+            .decoder
+            .decode(RecordInput::of(partition, record), row)?)
+    }
+
+    fn put_columns(&self, row: &Row<'_>, event_time: i64, out: &mut Vec<u8>) -> Result<(), Unread> {
+        for (_, column) in &self.columns {
+            match column {
+                InputColumn::Field {
+                    slot,
+                    path,
+                    is_written,
+                } => match row.field(*slot) {
+                    field @ (Field::Object | Field::Array) if *is_written => {
+                        put_column(
+                            field,
+                            text_at(&self.json(row)?, path).unwrap_or_default(),
+                            out,
+                        );
+                    }
+                    field => put_column(field, "", out),
+                },
+                InputColumn::WholeValue => put_column(&Field::Object, self.json(row)?.trim(), out),
+                InputColumn::Own(own) => own
+                    .look(row, |value| put_value(value, out))
+                    .map_err(failed_in("from"))?,
+                InputColumn::EventTime => Value::Int(event_time).encode(out),
+            }
+        }
+        Ok(())
+    }
+
+    /// The value of a decoded record as JSON.
+    fn json<'a>(&self, row: &Row<'a>) -> Result<Cow<'a, str>, Unread> {
+        Ok(self
+            .decoder
+            .to_json(row.record().value.unwrap_or_default())?)
+    }
+}

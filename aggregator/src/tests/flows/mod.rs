@@ -1,0 +1,169 @@
+//! Flows from records to results, through combine and merge.
+
+mod joins;
+mod mistakes;
+mod patterns;
+mod random;
+mod stateless;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use streamgauge_protocol::batch::BatchBuilder;
+
+use crate::check::compile;
+use crate::combine::{Combiner, CombinerConfig};
+use crate::flow::source_id;
+use crate::merge::operator::Extent;
+use crate::merge::{Merger, MergerConfig, Outputs};
+use crate::plan::Plan;
+
+/// Results come in small portions.
+const CONFIG: MergerConfig = MergerConfig {
+    state_bytes_max: 1 << 30,
+    decompressed_bytes_max: 1 << 20,
+    results_max: 3,
+    targets: 2,
+};
+
+/// A job with one partition in each source. Every batch also goes to a merger that is restored from
+/// the snapshots so far, which must give the same outputs.
+struct Rig {
+    plan: Arc<Plan>,
+    combiner: Combiner<Plan>,
+    merger: Merger<Plan>,
+    snapshots: Vec<Vec<Bytes>>,
+    /// The next offset of each input.
+    offsets: Vec<i64>,
+    now_ms: i64,
+    outputs: Outputs,
+}
+
+impl Rig {
+    fn new(declaration: &str) -> Rig {
+        let plan = compile("t", &format!("topic: t\n{declaration}"));
+        let plan = Arc::new(plan.unwrap_or_else(|mistakes| panic!("{mistakes}")));
+        let inputs = plan.inputs().len();
+        let config = CombinerConfig {
+            empty_cover_interval_ms: 0,
+            ..CombinerConfig::new(1, inputs as i32)
+        };
+        let mut combiner = Combiner::new(Arc::clone(&plan), config);
+        for input in 0..inputs {
+            combiner.assign_source(source_id(input, 0), 0, 0, 0);
+        }
+        Rig {
+            merger: Merger::new(Arc::clone(&plan), 0, inputs as i32, CONFIG),
+            plan,
+            combiner,
+            snapshots: Vec::new(),
+            offsets: vec![0; inputs],
+            now_ms: 0,
+            outputs: Outputs::default(),
+        }
+    }
+
+    /// Sends a record without a key. Its JSON may have single quotes.
+    fn send(&mut self, input: usize, time_ms: i64, json: &str) {
+        self.put(input, time_ms, None, Some(json));
+    }
+
+    fn put(&mut self, input: usize, time_ms: i64, key: Option<&str>, json: Option<&str>) {
+        let value = json.map(|json| json.replace('\'', "\""));
+        self.add(
+            input,
+            BatchBuilder::new().record(
+                time_ms,
+                key.map(str::as_bytes),
+                value.as_deref().map(str::as_bytes),
+            ),
+        );
+    }
+
+    fn add(&mut self, input: usize, record: BatchBuilder) {
+        let mut batch = record.build().unwrap().to_vec();
+        batch[..8].copy_from_slice(&self.offsets[input].to_be_bytes());
+        self.offsets[input] += 1;
+        let source = source_id(input, 0);
+        self.combiner
+            .add_batch(source, &batch.into(), self.now_ms)
+            .unwrap();
+    }
+
+    /// Moves the watermarks of all inputs, and returns the new results.
+    fn advance(&mut self, watermark: i64) -> Vec<String> {
+        for input in 0..self.offsets.len() {
+            self.combiner
+                .advance_watermark(source_id(input, 0), watermark)
+                .unwrap();
+        }
+        self.results()
+    }
+
+    /// Moves the clock while no records come, and returns the new results.
+    fn wait_until(&mut self, now_ms: i64) -> Vec<String> {
+        self.flush();
+        self.now_ms = now_ms;
+        for input in 0..self.offsets.len() {
+            self.combiner
+                .caught_up(source_id(input, 0), now_ms)
+                .unwrap();
+        }
+        self.results()
+    }
+
+    /// The new results, each as its timestamp and its value without quotes.
+    fn results(&mut self) -> Vec<String> {
+        self.flush();
+        let results = self.outputs.results.drain(..);
+        results
+            .map(|result| format!("{} {}", result.timestamp, plain(&result.value)))
+            .collect()
+    }
+
+    fn flush(&mut self) {
+        self.combiner.note_awaited(0, self.merger.next_due());
+        for batch in self.combiner.flush(self.now_ms) {
+            self.merger.begin_snapshot(match self.snapshots.len() {
+                0 => Extent::Everything,
+                _ => Extent::Changes,
+            });
+            let outputs = apply(&mut self.merger, &batch.records);
+            let chunks = std::iter::from_fn(|| self.merger.next_chunk());
+            self.snapshots
+                .push(chunks.map(|chunk| chunk.bytes).collect());
+            let restored =
+                Merger::restore(Arc::clone(&self.plan), 0, CONFIG, self.snapshots.clone());
+            assert_eq!(
+                apply(&mut restored.unwrap(), &batch.records),
+                outputs,
+                "after a restart"
+            );
+            gather(&mut self.outputs, outputs);
+        }
+        assert_eq!(self.merger.counters().rows_for_closed_windows, 0);
+    }
+}
+
+fn apply(merger: &mut Merger<Plan>, records: &[Bytes]) -> Outputs {
+    let values: Vec<&[u8]> = records.iter().map(|record| &record[..]).collect();
+    let offset = merger.next_offset();
+    let mut outputs = merger.apply(offset, offset + 1, &values).unwrap();
+    while !merger.is_done() {
+        gather(&mut outputs, merger.go_on().unwrap());
+    }
+    outputs
+}
+
+fn gather(all: &mut Outputs, more: Outputs) {
+    assert_eq!(more.refused, None);
+    all.results.extend(more.results);
+    all.late.extend(more.late);
+    all.dead_letters.extend(more.dead_letters);
+}
+
+fn plain(bytes: &Option<Bytes>) -> String {
+    String::from_utf8_lossy(bytes.as_deref().unwrap_or(b"-")).replace('"', "")
+}
+
+const NOTHING: [&str; 0] = [];

@@ -1,0 +1,67 @@
+//! Jobs that only filter and map.
+
+use streamgauge_protocol::batch::{BatchBuilder, Header};
+
+use super::{Rig, plain};
+
+#[test]
+fn a_filter_passes_records_on_as_they_are() {
+    let mut rig = Rig::new("from: { topic: s }\nwhere: n > 1 and header('h') = 'x'");
+    for value in [r#"{"n":1}"#, r#"{ "n": 2.50 }"#] {
+        let mut record = BatchBuilder::new();
+        record.push(
+            7,
+            Some(b"k"),
+            Some(value.as_bytes()),
+            &[Header {
+                key: "h",
+                value: Some(b"x"),
+            }],
+        );
+        rig.add(0, record);
+    }
+    rig.flush();
+    let result = &rig.outputs.results[0];
+    assert_eq!(plain(&result.key), "k");
+    assert_eq!(result.headers, [("h".into(), Some("x".into()))]);
+    assert_eq!(rig.results(), ["7 { n: 2.50 }"]);
+}
+
+#[test]
+fn no_time_makes_a_record_wait_or_late() {
+    let mut rig = Rig::new("from: { topic: s }\nselect: [twice: n * 2]");
+    for (time_ms, value) in [(900, "{'n':1}"), (9_000_000, "{'n':2}"), (5, "{'n':3}")] {
+        rig.send(0, time_ms, value);
+    }
+    assert_eq!(
+        rig.results(),
+        ["900 {twice:2}", "9000000 {twice:4}", "5 {twice:6}"]
+    );
+    assert_eq!(
+        rig.merger.watermark(),
+        899,
+        "a time from the future does not count"
+    );
+}
+
+#[test]
+fn objects_and_arrays_are_selected_whole() {
+    let mut rig = Rig::new(
+        "from: { topic: s, as: r }\nselect: [a, b: 'r.a.b[2]', at: r._time]\nkey: [at, n]",
+    );
+    rig.send(0, 3, "{'a':0, 'a' : {'b':[[], {'c':1.10}]}, 'n':4}");
+    rig.flush();
+    assert_eq!(plain(&rig.outputs.results[0].key), "{at:3,n:4}");
+    assert_eq!(rig.results(), ["3 {a:{b:[[], {c:1.10}]},b:{c:1.10},at:3}"]);
+}
+
+#[test]
+fn a_record_that_cannot_be_mapped_is_a_dead_letter() {
+    let mut rig = Rig::new("from: { topic: s }\nselect: [twice: n * 2]\ndead_letter: { topic: d }");
+    rig.send(0, 1, "{'n':'x'}");
+    assert!(rig.results().is_empty());
+    assert_eq!(
+        rig.outputs.dead_letters[0].letter.reason,
+        "twice: *: needs a number, got a string"
+    );
+}
