@@ -167,6 +167,10 @@ fn try_evaluate<'r>(node: &'r Node, row: &'r Row<'_>) -> Result<Value<'r>, Evalu
             }
             Value::Null
         }
+        Node::Prepared(call) => {
+            let (function, first, second) = &**call;
+            function.apply(&*operand(first, row)?, &*operand(second, row)?)?
+        }
         Node::Call(function, arguments) => function.apply(
             arguments
                 .iter()

@@ -30,7 +30,7 @@ pub use compile::{
 };
 
 use crate::value::Value;
-use function::Function;
+use function::{Function, Prepared};
 
 /// The longest text of an expression, in bytes.
 pub const EXPRESSION_BYTES_MAX: usize = 4096;
@@ -271,6 +271,7 @@ pub(crate) enum Node {
     },
     Cast(Box<Node>, CastTarget, bool),
     Call(Function, Vec<Node>),
+    Prepared(Box<(Prepared, Node, Node)>),
 }
 
 impl Node {

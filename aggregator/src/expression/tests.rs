@@ -284,3 +284,92 @@ fn mistakes_in_aggregates_name_the_parameter() {
         assert!(found.contains(wanted), "{text}: {found}");
     }
 }
+
+#[test]
+fn functions_over_doubles() {
+    all(&[
+        ("sqrt(6.25) + power(2, n)", "34.5"),
+        ("ln(2)", "0.6931471805599453"),
+        ("round(exp(2), 6)", "7.389056"),
+        ("sin(radians(30))", "0.49999999999999994"),
+        ("cos(radians(180))", "-1"),
+        ("acos(-1) - asin(1) - atan2(1, 0)", "0"),
+        ("sqrt(-1)", "\"NaN\""),
+        ("power(none, 2)", "null"),
+        (
+            "round(geo_distance(37.4439, -122.1663, 51.5257, -0.1122))",
+            "8635",
+        ),
+        ("round(geo_distance(0, 179.5, 0, -179.5))", "111"),
+    ]);
+}
+
+#[test]
+fn texts_are_searched_and_split() {
+    all(&[
+        ("replace('ababab', 'abab', 'z')", "\"zab\""),
+        ("split_index('http://a/b', '/', 2)", "\"a\""),
+        ("split_index('http://a/b', '/', 1)", "\"\""),
+        ("split_index('a/b', '/', 2)", "null"),
+        ("split_index('a/b', '/', -1)", "null"),
+        ("split_index('', '/', 0)", "null"),
+        ("regexp_extract('a=1&b=22', '(&|^)b=([^&]*)', 2)", "\"22\""),
+        (r"regexp_extract('a=1', '=(\d)')", "\"=1\""),
+        ("regexp_extract('a', 'a', 1)", "null"),
+        ("regexp_extract(none, 'a')", "null"),
+    ]);
+}
+
+#[test]
+fn times_are_text_or_milliseconds() {
+    let parts = "year quarter month week dayofyear dayofmonth dayofweek hour minute second";
+    for time in ["'2027-01-03T05:06:07.089+01:00'", "1798949167089"] {
+        let parts = parts
+            .split(' ')
+            .map(|part| evaluated(&format!("{part}({time})")).unwrap());
+        assert_eq!(
+            parts.collect::<Vec<_>>().join(" "),
+            "2027 1 1 53 3 3 1 4 6 7"
+        );
+        let formatted = format!("date_format({time}, 'yyyy-MM-dd''T''HH:mm:ss.SSS d/M/yy')");
+        all(&[(&formatted, "\"2027-01-03T04:06:07.089 3/1/27\"")]);
+    }
+    all(&[
+        ("timestampdiff(SECOND, _timestamp, 3999)", "2"),
+        ("timestampdiff(second, 3999, _timestamp)", "-2"),
+        ("timestampdiff(DAY, 0, '1970-01-03 12:00:00')", "2"),
+        ("timestampdiff(MONTH, '2027-01-31', '2027-02-28')", "1"),
+        ("timestampdiff(YEAR, '2027-01-30', '2025-01-31')", "-1"),
+    ]);
+}
+
+#[test]
+fn functions_say_what_is_wrong_with_their_arguments() {
+    let grown = (0..7).fold("'a'".to_owned(), |inner, _| {
+        format!("replace({inner}, 'a', 'aaaaaaaaaa')")
+    });
+    for (text, wanted) in [
+        (
+            "geo_distance(120, 0, 0, 0)",
+            "GEO_DISTANCE: needs latitudes",
+        ),
+        ("power(2, 'x')", "needs a number"),
+        ("hour(status)", "HOUR: needs a time"),
+        ("timestampdiff(AGE, 0, 1)", "1:15: the unit must be"),
+        ("date_format(0, 'MMM')", "'MMM' is not supported"),
+        ("date_format(0, status)", "must be a string literal"),
+        ("regexp_extract(status, '(')", "unclosed group"),
+        (&grown, "longer than 1 MiB"),
+    ] {
+        let found = evaluated(text).unwrap_err();
+        assert!(found.contains(wanted), "{text}: {found}");
+    }
+}
+
+#[test]
+fn the_page_for_users_has_every_function() {
+    let page = include_str!("../../../docs/functions.md");
+    for name in Function::names() {
+        assert!(page.contains(&format!("`{name}(")), "{name}");
+    }
+}

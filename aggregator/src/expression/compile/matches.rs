@@ -112,6 +112,10 @@ impl MatchScope<'_> {
                     "first" => self.navigation(expr, call, RegisterKind::First)?,
                     "last" => self.navigation(expr, call, RegisterKind::Last)?,
                     "header" => self.value(expr, RegisterKind::Last(0))?,
+                    // Flink, too, takes them only where they lead to no other event.
+                    "prev" | "next" if call.args.to_string().ends_with(", 0)") => {
+                        self.navigation(expr, call, RegisterKind::Last)?
+                    }
                     "prev" | "next" => {
                         let reason = "PREV and NEXT are not supported; last(x, 1) is the value of \
                                       the event before, within the match";

@@ -9,7 +9,7 @@ use super::aggregate::{compile_call, is_aggregate, result_type};
 use super::{CompileError, Compiler, Scope, Typed, refuse, string_literal};
 use crate::decode::{PathStep, Projection, path_text};
 use crate::diagnostic::did_you_mean;
-use crate::expression::function::Function;
+use crate::expression::function::{Function, Prepared};
 use crate::expression::naming::{FlowColumn, Origin};
 use crate::expression::{Node, StaticType};
 use crate::value::Value;
@@ -221,24 +221,27 @@ impl Compiler<'_, '_> {
         arguments: &[&Expr],
         depth: usize,
     ) -> Result<Typed, CompileError> {
-        let (result, first) = function.types();
+        let (result, _) = function.types();
+        let mut prepared = None;
         let mut nodes = Vec::with_capacity(arguments.len());
         let user = expr.to_string();
         for (at, argument) in arguments.iter().enumerate() {
-            let wanted = match (at, function) {
-                (0, _) => first,
-                (_, Function::Substring | Function::Round | Function::Truncate | Function::Mod) => {
-                    StaticType::Number
-                }
-                _ => StaticType::Unknown,
-            };
-            let node = self.typed(argument, wanted, &user, depth)?;
+            if let Some(read) = prepare(function, at, argument) {
+                prepared = Some(read.map_err(|reason| refuse(argument, reason))?);
+                continue;
+            }
+            let node = self.typed(argument, function.argument_type(at), &user, depth)?;
             nodes.push(match (at, function) {
                 (1, Function::Mod) => self.divisor(node),
                 _ => node,
             });
         }
-        Ok((Node::Call(function, nodes), result))
+        let Some(prepared) = prepared else {
+            return Ok((Node::Call(function, nodes), result));
+        };
+        let mut nodes = nodes.into_iter();
+        let mut next = || nodes.next().unwrap_or(Node::Literal(Value::Int(0)));
+        Ok((Node::Prepared(Box::new((prepared, next(), next()))), result))
     }
 
     pub(super) fn function(
@@ -337,6 +340,18 @@ impl Compiler<'_, '_> {
                 _ => Err(refuse(at, "named arguments are not supported")),
             })
             .collect()
+    }
+}
+
+/// Reads the argument at this position, if the function needs a constant there.
+fn prepare(function: Function, at: usize, argument: &Expr) -> Option<Result<Prepared, String>> {
+    let literal =
+        || string_literal(argument).ok_or_else(|| format!("'{argument}' must be a string literal"));
+    match (function, at) {
+        (Function::RegexpExtract, 1) => Some(literal().and_then(Prepared::regexp_extract)),
+        (Function::DateFormat, 1) => Some(literal().and_then(Prepared::date_format)),
+        (Function::TimestampDiff, 0) => Some(Prepared::timestamp_diff(&argument.to_string())),
+        _ => None,
     }
 }
 

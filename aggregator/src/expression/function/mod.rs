@@ -1,5 +1,9 @@
 //! The scalar functions: names, arity and what they do.
 
+mod double;
+mod prepared;
+mod time;
+
 use std::borrow::Cow;
 
 use sha2::{Digest, Sha256};
@@ -7,6 +11,12 @@ use sha2::{Digest, Sha256};
 use super::{EvaluationError, StaticType};
 use crate::decimal::Decimal;
 use crate::value::Value;
+use double::OfDoubles;
+pub(crate) use prepared::Prepared;
+use time::TimePart;
+
+/// The length up to which REPLACE may make a text grow. Nested calls would multiply it.
+const REPLACED_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Function {
@@ -28,6 +38,13 @@ pub(crate) enum Function {
     Mod,
     Greatest,
     Least,
+    Replace,
+    SplitIndex,
+    RegexpExtract,
+    DateFormat,
+    TimestampDiff,
+    Double(OfDoubles),
+    Part(TimePart),
 }
 
 /// Name, function, minimum and maximum number of arguments.
@@ -54,6 +71,37 @@ const FUNCTIONS: &[(&str, Function, usize, usize)] = &[
     ("mod", Function::Mod, 2, 2),
     ("greatest", Function::Greatest, 1, 64),
     ("least", Function::Least, 1, 64),
+    ("replace", Function::Replace, 3, 3),
+    ("split_index", Function::SplitIndex, 3, 3),
+    ("regexp_extract", Function::RegexpExtract, 2, 3),
+    ("date_format", Function::DateFormat, 2, 2),
+    ("timestampdiff", Function::TimestampDiff, 3, 3),
+    ("sqrt", Function::Double(OfDoubles::Sqrt), 1, 1),
+    ("power", Function::Double(OfDoubles::Power), 2, 2),
+    ("exp", Function::Double(OfDoubles::Exp), 1, 1),
+    ("ln", Function::Double(OfDoubles::Ln), 1, 1),
+    ("sin", Function::Double(OfDoubles::Sin), 1, 1),
+    ("cos", Function::Double(OfDoubles::Cos), 1, 1),
+    ("asin", Function::Double(OfDoubles::Asin), 1, 1),
+    ("acos", Function::Double(OfDoubles::Acos), 1, 1),
+    ("atan2", Function::Double(OfDoubles::Atan2), 2, 2),
+    ("radians", Function::Double(OfDoubles::Radians), 1, 1),
+    (
+        "geo_distance",
+        Function::Double(OfDoubles::GeoDistance),
+        4,
+        4,
+    ),
+    ("year", Function::Part(TimePart::Year), 1, 1),
+    ("quarter", Function::Part(TimePart::Quarter), 1, 1),
+    ("month", Function::Part(TimePart::Month), 1, 1),
+    ("week", Function::Part(TimePart::Week), 1, 1),
+    ("dayofyear", Function::Part(TimePart::DayOfYear), 1, 1),
+    ("dayofmonth", Function::Part(TimePart::DayOfMonth), 1, 1),
+    ("dayofweek", Function::Part(TimePart::DayOfWeek), 1, 1),
+    ("hour", Function::Part(TimePart::Hour), 1, 1),
+    ("minute", Function::Part(TimePart::Minute), 1, 1),
+    ("second", Function::Part(TimePart::Second), 1, 1),
 ];
 
 impl Function {
@@ -76,12 +124,29 @@ impl Function {
             Function::Coalesce | Function::NullIf | Function::Greatest | Function::Least => {
                 (Unknown, Unknown)
             }
-            Function::Lower | Function::Upper | Function::Trim | Function::Substring => {
-                (String, String)
-            }
-            Function::Concat | Function::Hash => (String, Unknown),
+            Function::Lower
+            | Function::Upper
+            | Function::Trim
+            | Function::Substring
+            | Function::Replace
+            | Function::SplitIndex
+            | Function::RegexpExtract => (String, String),
+            Function::Concat | Function::Hash | Function::DateFormat => (String, Unknown),
+            Function::Part(_) | Function::TimestampDiff => (Number, Unknown),
             Function::Length => (Number, String),
             _ => (Number, Number),
+        }
+    }
+
+    /// The type that the argument at this position must have.
+    pub(crate) fn argument_type(self, at: usize) -> StaticType {
+        match (at, self) {
+            (0, _) => self.types().1,
+            (_, Function::Replace) | (1, Function::SplitIndex) => StaticType::String,
+            (2, Function::SplitIndex | Function::RegexpExtract)
+            | (_, Function::Substring | Function::Round | Function::Truncate)
+            | (_, Function::Mod | Function::Double(_)) => StaticType::Number,
+            _ => StaticType::Unknown,
         }
     }
 
@@ -182,7 +247,52 @@ impl Function {
                 }
                 Ok(best)
             }
+            Function::Replace => {
+                self.replace(self.text(&first)?, self.text(&next())?, self.text(&next())?)
+            }
+            Function::SplitIndex => {
+                let part = split_index(
+                    self.text(&first)?,
+                    self.text(&next())?,
+                    self.whole(&next())?,
+                );
+                Ok(part.map_or(Value::Null, |part| Value::String(part.to_owned().into())))
+            }
+            Function::Part(part) => Ok(Value::Int(part.of(self.time(&first)?))),
+            Function::Double(function) => {
+                let mut numbers = [0.0; 4];
+                for (number, value) in numbers.iter_mut().zip([first].into_iter().chain(arguments))
+                {
+                    *number = value
+                        .to_f64()
+                        .ok_or_else(|| self.wrong_type(&value, "a number"))?;
+                }
+                let result = function.apply(numbers);
+                result
+                    .map(Value::Double)
+                    .map_err(|reason| self.error(reason))
+            }
+            // The compiler makes a `Prepared` of these.
+            Function::RegexpExtract | Function::DateFormat | Function::TimestampDiff => {
+                Err(self.error("needs a constant argument"))
+            }
         }
+    }
+
+    fn replace(self, text: &str, old: &str, new: &str) -> Result<Value<'static>, EvaluationError> {
+        let growth = match new.len().saturating_sub(old.len()) {
+            0 => 0,
+            each => each.saturating_mul(text.matches(old).count()),
+        };
+        if growth > REPLACED_BYTES_MAX.saturating_sub(text.len()) {
+            return Err(self.error("the result is longer than 1 MiB"));
+        }
+        Ok(Value::String(text.replace(old, new).into()))
+    }
+
+    fn time(self, value: &Value<'_>) -> Result<jiff::civil::DateTime, EvaluationError> {
+        time::time_of(value)
+            .ok_or_else(|| self.error("needs a time: ISO-8601 text, or milliseconds since 1970"))
     }
 
     fn numeric<'r>(
@@ -251,6 +361,15 @@ pub(crate) fn append_text(value: &Value<'_>, out: &mut String) {
     match value {
         Value::String(text) => out.push_str(text),
         other => other.write_json(out),
+    }
+}
+
+/// As in Flink, an empty text has no parts, and an empty separator stands for white space.
+fn split_index<'t>(text: &'t str, separator: &str, index: i64) -> Option<&'t str> {
+    let index = usize::try_from(index).ok().filter(|_| !text.is_empty())?;
+    match separator {
+        "" => text.split(char::is_whitespace).nth(index),
+        _ => text.split(separator).nth(index),
     }
 }
 
