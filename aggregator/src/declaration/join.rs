@@ -84,6 +84,8 @@ pub(super) fn schema(generator: &mut SchemaGenerator) -> Schema {
     join["oneOf"] = json!([
         { "required": ["topic", "on", "within"] },
         { "required": ["table", "on"] },
+        // Beside `sql`.
+        { "propertyNames": { "not": { "enum": ["table", "on", "type", "within"] } } },
     ]);
     json_schema!({ "type": "array", "maxItems": JOINS_MAX, "items": join })
 }

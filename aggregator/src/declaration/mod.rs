@@ -77,8 +77,8 @@ pub struct Declaration {
     /// broker stored the record, `processing` for the time at which the job reads it, or a mapping.
     #[schemars(schema_with = "schema::time")]
     pub time: Time,
-    /// An SQL statement in place of `where`, `group_by`, `window`, `aggregate` and `having`. It
-    /// also names the source topic and the field with the event time.
+    /// An SQL statement in place of `join`, `where`, `pattern`, `select`, `group_by`, `window`,
+    /// `aggregate` and `having`. It also names the source topic and the field with the event time.
     #[schemars(with = "Option<String>")]
     pub sql: Option<Text>,
     /// Topics and tables whose records are joined to those of `from`, one after the other.

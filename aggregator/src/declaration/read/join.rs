@@ -48,7 +48,7 @@ impl Reader<'_> {
         })
     }
 
-    fn join_time(&mut self, mapping: &Mapping<'_>) -> Option<JoinTime> {
+    pub(super) fn join_time(&mut self, mapping: &Mapping<'_>) -> Option<JoinTime> {
         let node = self.find(mapping, "time")?;
         let (field, unit) = match node.kind {
             Kind::Scalar if node.place.text == "record" => (None, None),

@@ -92,7 +92,7 @@ impl Reader<'_> {
         })
     }
 
-    fn partial_matches_max(&mut self, mapping: &Mapping<'_>) -> Option<usize> {
+    pub(super) fn partial_matches_max(&mut self, mapping: &Mapping<'_>) -> Option<usize> {
         let text = self.text(mapping, "max_partial_matches", false)?;
         let count = text
             .text

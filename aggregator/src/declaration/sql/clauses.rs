@@ -3,8 +3,8 @@
 use sqlparser::tokenizer::Token;
 
 use super::Refusal;
+use super::from::FromClause;
 use super::term::{Term, closing};
-use super::window::{TableFunction, table_function};
 use crate::expression::EXPRESSION_DEPTH_MAX;
 
 /// The clauses of a SELECT, each without its keyword.
@@ -12,25 +12,20 @@ pub(super) struct Clauses<'t> {
     /// The word SELECT, as the place of mistakes.
     pub(super) select: &'t Term,
     pub(super) selected: &'t [Term],
-    pub(super) table: Table,
+    pub(super) from: FromClause<'t>,
     pub(super) predicate: Option<&'t [Term]>,
-    pub(super) group_by: &'t [Term],
+    pub(super) grouping: Option<Grouping<'t>>,
+}
+
+pub(super) struct Grouping<'t> {
     /// The word GROUP, as the place of mistakes.
-    pub(super) group: &'t Term,
+    pub(super) word: &'t Term,
+    pub(super) by: &'t [Term],
     pub(super) having: Option<&'t [Term]>,
 }
 
-/// The table in FROM.
-pub(super) struct Table {
-    /// The name, with the dots in it.
-    pub(super) topic: Vec<Term>,
-    /// The name that may stand before a column.
-    pub(super) alias: String,
-    pub(super) function: Option<TableFunction>,
-}
-
 /// The words with which a clause begins.
-const CLAUSES: [&str; 13] = [
+pub(super) const CLAUSES: [&str; 13] = [
     "FROM",
     "WHERE",
     "GROUP",
@@ -47,7 +42,10 @@ const CLAUSES: [&str; 13] = [
 ];
 
 /// The words that begin a join, or otherwise change the table before them.
-const AFTER_TABLE: [&str; 14] = [
+pub(super) const AFTER_TABLE: [&str; 17] = [
+    "SEMI",
+    "ANTI",
+    "USING",
     "JOIN",
     "INNER",
     "LEFT",
@@ -69,7 +67,7 @@ impl<'t> Clauses<'t> {
         let Some(first) = terms.first() else {
             return Err(Refusal::default());
         };
-        let mut cursor = Cursor { terms, at: 0 };
+        let mut cursor = Cursor::new(terms);
         if !cursor.take("SELECT") {
             let name = first.text().to_ascii_uppercase();
             let refusal = first.refuse(format!("{name} is not supported"));
@@ -83,29 +81,16 @@ impl<'t> Clauses<'t> {
         }
         cursor.take("ALL");
         let selected = cursor.clause("SELECT")?;
-        let from = cursor.expect("FROM")?;
-        let table = cursor.table(from)?;
-        let predicate = match cursor.take("WHERE") {
-            true => Some(cursor.clause("WHERE")?),
-            false => None,
-        };
-        let group = match cursor.peek() {
-            None => None,
-            Some(term) if term.token == Token::SemiColon => None,
-            Some(_) => Some(cursor.expect("GROUP")?),
-        };
-        let Some(group) = group else {
-            let refusal = first.refuse("the statement has no GROUP BY, so no windows");
-            return Err(
-                refusal.suggest("add GROUP BY TUMBLE(order_time, INTERVAL '1' MINUTE) or the like")
-            );
-        };
-        cursor.expect("BY")?;
-        let group_by = cursor.clause("GROUP BY")?;
-        let having = match cursor.take("HAVING") {
-            true => Some(cursor.clause("HAVING")?),
-            false => None,
-        };
+        let from = FromClause::read(&mut cursor)?;
+        let predicate = cursor.optional("WHERE")?;
+        let mut grouping = None;
+        if cursor.is_at("GROUP") {
+            let word = cursor.expect("GROUP")?;
+            cursor.expect("BY")?;
+            let by = cursor.clause("GROUP BY")?;
+            let having = cursor.optional("HAVING")?;
+            grouping = Some(Grouping { word, by, having });
+        }
         if let Some(term) = cursor.peek() {
             if term.token != Token::SemiColon {
                 return Err(unsupported(term));
@@ -118,34 +103,50 @@ impl<'t> Clauses<'t> {
         Ok(Clauses {
             select: first,
             selected,
-            table,
+            from,
             predicate,
-            group_by,
-            group,
-            having,
+            grouping,
         })
     }
 }
 
-struct Cursor<'t> {
-    terms: &'t [Term],
-    at: usize,
+pub(super) struct Cursor<'t> {
+    pub(super) terms: &'t [Term],
+    pub(super) at: usize,
 }
 
 impl<'t> Cursor<'t> {
-    fn peek(&self) -> Option<&'t Term> {
+    pub(super) fn new(terms: &'t [Term]) -> Cursor<'t> {
+        Cursor { terms, at: 0 }
+    }
+
+    pub(super) fn peek(&self) -> Option<&'t Term> {
         self.terms.get(self.at)
     }
 
-    fn take(&mut self, keyword: &str) -> bool {
-        let is_next = self.peek().is_some_and(|term| term.is(keyword));
-        self.at += usize::from(is_next);
+    /// True if these keywords or signs come next. Spaces separate them.
+    pub(super) fn is_at(&self, phrase: &str) -> bool {
+        (self.at..).zip(phrase.split(' ')).all(|(at, word)| {
+            let term = self.terms.get(at);
+            term.is_some_and(|term| term.text().eq_ignore_ascii_case(word))
+        })
+    }
+
+    pub(super) fn is_at_any(&self, phrases: &[&str]) -> bool {
+        phrases.iter().any(|phrase| self.is_at(phrase))
+    }
+
+    pub(super) fn take(&mut self, phrase: &str) -> bool {
+        let is_next = self.is_at(phrase);
+        if is_next {
+            self.at += phrase.split(' ').count();
+        }
         is_next
     }
 
-    fn expect(&mut self, keyword: &str) -> Result<&'t Term, Refusal> {
+    pub(super) fn expect(&mut self, keyword: &str) -> Result<&'t Term, Refusal> {
         match self.peek() {
-            Some(term) if term.is(keyword) => {
+            Some(term) if self.is_at(keyword) => {
                 self.at += 1;
                 Ok(term)
             }
@@ -155,7 +156,7 @@ impl<'t> Cursor<'t> {
     }
 
     /// A mistake at the end of the statement.
-    fn refuse_end(&self, reason: &str) -> Refusal {
+    pub(super) fn refuse_end(&self, reason: &str) -> Refusal {
         let reason = format!("the statement ends too early: {reason}");
         let last = self.terms.last();
         last.map_or_else(Refusal::default, |last| last.refuse(reason))
@@ -163,6 +164,16 @@ impl<'t> Cursor<'t> {
 
     /// The terms up to the next clause.
     fn clause(&mut self, name: &str) -> Result<&'t [Term], Refusal> {
+        self.until(name, &CLAUSES)
+    }
+
+    /// The clause with this keyword, if it comes next.
+    pub(super) fn optional(&mut self, name: &str) -> Result<Option<&'t [Term]>, Refusal> {
+        self.take(name).then(|| self.clause(name)).transpose()
+    }
+
+    /// The terms up to the first of `ends` that is in no brackets.
+    pub(super) fn until(&mut self, name: &str, ends: &[&str]) -> Result<&'t [Term], Refusal> {
         let start = self.at;
         let mut depth = 0_usize;
         while let Some(term) = self.peek() {
@@ -191,7 +202,7 @@ impl<'t> Cursor<'t> {
                 let is_distinct_from = term.is("FROM")
                     && before(1).is_some_and(|term| term.is("DISTINCT"))
                     && before(2).is_some_and(|term| term.is_any(&["IS", "NOT"]));
-                if term.token == Token::SemiColon || (term.is_any(&CLAUSES) && !is_distinct_from) {
+                if term.token == Token::SemiColon || (self.is_at_any(ends) && !is_distinct_from) {
                     break;
                 }
             }
@@ -207,90 +218,33 @@ impl<'t> Cursor<'t> {
         }
     }
 
-    fn table(&mut self, from: &Term) -> Result<Table, Refusal> {
-        let Some(first) = self.peek() else {
-            return Err(from.refuse("FROM names no topic"));
-        };
-        if first.token == Token::LParen {
-            return Err(first.refuse("subqueries are not supported"));
-        }
-        let next = self.terms.get(self.at + 1);
-        let is_call = next.is_some_and(|next| next.token == Token::LParen);
-        let is_other = first.is_any(&AFTER_TABLE) || first.is_any(&CLAUSES);
-        if first.name().is_none() || is_other || (first.is("TABLE") && !is_call) {
-            return Err(unsupported(first));
-        }
-        let (topic, function) = if is_call {
-            let close = closing(self.terms, self.at + 1);
-            let close = close.ok_or_else(|| self.refuse_end("a bracket is not closed"))?;
-            // `TABLE(f(…))` is SQL's way to call a table function; Flink takes `f(…)` too.
-            let call = match first.is("TABLE") {
-                true => self.terms.get(self.at + 2..close),
-                false => self.terms.get(self.at..=close),
-            };
-            self.at = close + 1;
-            let call = call.unwrap_or_default();
-            if let Some(select) = call.iter().find(|term| term.is("SELECT")) {
-                return Err(select.refuse("subqueries are not supported"));
-            }
-            if call.is_empty() {
-                return Err(first.refuse("TABLE() names no table function"));
-            }
-            let function = table_function(call)?;
-            (function.table.clone(), Some(function))
-        } else {
-            let start = self.at;
-            self.at += 1;
-            while self.peek().is_some_and(|term| term.token == Token::Period) {
-                self.at += 2;
-            }
-            let name = self.terms.get(start..self.at);
-            (name.unwrap_or_default().to_vec(), None)
-        };
-        let is_name = |(at, term): (usize, &Term)| match at % 2 {
-            0 => term.name().is_some(),
-            _ => term.token == Token::Period,
-        };
-        let last = topic.last().and_then(Term::name);
-        let Some(name) = last.filter(|_| topic.iter().enumerate().all(is_name)) else {
-            return Err(topic.first().unwrap_or(first).refuse("is no topic name"));
-        };
-        let mut alias = name.to_string();
-        let has_as = self.take("AS");
-        if let Some(term) = self.peek() {
-            let is_alias = !term.is_any(&CLAUSES) && !term.is_any(&AFTER_TABLE);
-            if let Some(name) = term.name().filter(|_| is_alias) {
-                alias = name.to_string();
-                self.at += 1;
-            } else if has_as {
-                return Err(unsupported(term));
-            }
-        }
-        if let Some(minus) = self.peek().filter(|term| term.token == Token::Minus) {
-            let refusal = minus.refuse("a topic name with '-' needs quotes");
-            return Err(refusal.suggest("such as `shop-orders`"));
-        }
-        Ok(Table {
-            topic,
-            alias,
-            function,
-        })
+    /// The terms between the parentheses that come next.
+    pub(super) fn parenthesised(&mut self) -> Result<&'t [Term], Refusal> {
+        let open = self.at;
+        self.expect("(")?;
+        let close = closing(self.terms, open);
+        let close = close.ok_or_else(|| self.refuse_end("a bracket is not closed"))?;
+        self.at = close + 1;
+        Ok(&self.terms[open + 1..close])
     }
 }
 
 /// Refuses a term that begins something that jobs do not do, or that is out of place.
-fn unsupported(term: &Term) -> Refusal {
+pub(super) fn unsupported(term: &Term) -> Refusal {
     let name = term.text().to_ascii_uppercase();
     if term.is_quoted() {
         return term.refuse(format!("unexpected {}", term.text()));
     }
     match name.as_str() {
-        "JOIN" | "INNER" | "LEFT" | "RIGHT" | "FULL" | "CROSS" | "NATURAL" | "LATERAL" | "," => {
-            let name = if name == "," { "a second table" } else { &name };
-            term.refuse(format!("{name} is not supported: joins are not"))
-        }
+        "NATURAL" | "USING" => term
+            .refuse(format!("{name} is not supported"))
+            .suggest("write the equalities after ON"),
+        "SUBSET" => term.refuse("SUBSET is not supported"),
+        "MATCH_RECOGNIZE" => term
+            .refuse("MATCH_RECOGNIZE must follow the only topic in FROM")
+            .suggest("a pattern over joined topics is declared in YAML"),
         "ORDER" => term.refuse("ORDER BY is not supported: results come as their windows end"),
-        "WHERE" | "FROM" | "GROUP" | "HAVING" | "BY" => {
+        "WHERE" | "FROM" | "GROUP" | "HAVING" | "BY" | "JOIN" | "ON" => {
             term.refuse(format!("{name} stands in the wrong place"))
         }
         _ if term.is_any(&CLAUSES) || term.is_any(&AFTER_TABLE) => {

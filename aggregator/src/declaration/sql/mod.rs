@@ -1,5 +1,5 @@
-//! The SQL form of a declaration: a SELECT in place of `where`, `group_by`, `window`, `aggregate`
-//! and `having`.
+//! The SQL form of a declaration: a SELECT in place of `join`, `where`, `pattern`, `select`,
+//! `group_by`, `window`, `aggregate` and `having`.
 //!
 //! ```sql
 //! SELECT shop, TUMBLE_END(order_time, INTERVAL '1' MINUTE) AS minute, SUM(amount) AS revenue
@@ -16,7 +16,11 @@
 //! understands, and each part that a job cannot do would have to be looked for and refused.
 
 mod clauses;
+mod condition;
+mod from;
 mod interval;
+mod joins;
+mod recognize;
 mod select;
 mod term;
 mod window;
@@ -24,25 +28,52 @@ mod window;
 use sqlparser::tokenizer::Token;
 
 use super::window::OVERLAP_MAX;
-use super::{COLUMNS_MAX, Column, Text, Window, WindowKind};
+use super::{COLUMNS_MAX, Column, JoinKind, Pattern, Text, Window, WindowKind, Within};
+use crate::expression::is_aggregate;
 use crate::window::Length;
-use clauses::{Clauses, Table};
+use clauses::{Clauses, Grouping};
+use joins::{Inputs, Missing};
 use select::Names;
-use term::{Term, normalised, split, text_of};
+use term::{Term, split, text_of};
 use window::{Kind, WINDOW_COLUMNS, WindowCall, group_window};
 
+/// The longest interval of a join or a pattern: 100 years.
+const REACH_MS_MAX: i64 = 36_525 * 86_400_000;
+
 /// A statement as the fields of a declaration.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Statement {
     /// The source topic.
     pub(super) topic: Text,
-    /// The field with the event time; `None` for the record timestamp.
-    pub(super) time_field: Option<Text>,
+    /// The source's name in expressions, if there are joins.
+    pub(super) alias: Option<String>,
+    /// `None` if nothing in the statement goes by a time column of the source.
+    pub(super) time: Option<TimeColumn>,
+    pub(super) joins: Vec<Joined>,
     pub(super) predicate: Option<Text>,
+    pub(super) pattern: Option<Pattern>,
+    /// See [`super::Declaration::select`].
+    pub(super) select: Option<Vec<Column>>,
     pub(super) group_by: Vec<Column>,
-    pub(super) window: Window,
+    pub(super) window: Option<Window>,
     pub(super) aggregate: Vec<Column>,
     pub(super) having: Option<Text>,
+}
+
+/// The field with the event time; `None` for the record timestamp.
+#[derive(Clone, Debug)]
+pub(super) struct TimeColumn(pub(super) Option<Text>);
+
+/// The parts of a [`super::Join`] that a statement gives.
+#[derive(Clone, Debug)]
+pub(super) struct Joined {
+    pub(super) topic: Text,
+    pub(super) alias: String,
+    /// `None` for a table.
+    pub(super) time: Option<TimeColumn>,
+    pub(super) on: Text,
+    pub(super) kind: JoinKind,
+    pub(super) within: Within,
 }
 
 /// The part of a statement that cannot be run, its place in the file, and the reason.
@@ -72,33 +103,123 @@ pub(super) fn read(sql: &Text) -> Result<Statement, Refusal> {
         });
     }
     let clauses = Clauses::read(&terms)?;
-    let Table {
-        topic,
-        alias,
-        function,
-    } = &clauses.table;
-    // Both its name and its alias may stand before a column.
-    let name = topic.last().and_then(Term::name).unwrap_or(alias);
-    let normal = |terms: &[Term]| normalised(terms, &[alias, name]);
-    let groups = normal(clauses.group_by);
-    let (mut window, mut groups) = read_groups(&groups, function.is_some(), clauses.group)?;
+    let from = &clauses.from;
+    let mut statement = Statement {
+        topic: text_of_topic(&from.table.topic),
+        alias: (!from.joins.is_empty()).then(|| from.table.alias.clone()),
+        ..Statement::default()
+    };
+    if let Some(recognize) = &from.recognize {
+        recognize::read(&clauses, recognize, &mut statement)?;
+        return Ok(statement);
+    }
+    let mut inputs = Inputs::new(from);
+    let predicate = inputs.join(
+        &from.joins,
+        clauses.predicate.unwrap_or_default(),
+        &mut statement,
+    )?;
+    let predicate = Some(predicate.as_slice()).filter(|terms| !terms.is_empty());
+    match &clauses.grouping {
+        Some(grouping) => aggregation(&clauses, grouping, predicate, &mut inputs, &mut statement)?,
+        None => selection(&clauses, predicate, &inputs, &mut statement)?,
+    }
+    statement.time = inputs.first_time().map(time_column).transpose()?;
+    Ok(statement)
+}
+
+/// Reads a statement that writes each record.
+fn selection(
+    clauses: &Clauses<'_>,
+    predicate: Option<&[Term]>,
+    inputs: &Inputs<'_>,
+    statement: &mut Statement,
+) -> Result<(), Refusal> {
+    let table = &clauses.from.table;
+    let is_call =
+        |pair: &[Term]| pair[1].token == Token::LParen && pair[0].name().is_some_and(is_aggregate);
+    if clauses.selected.windows(2).any(is_call) {
+        let refusal = clauses
+            .select
+            .refuse("the statement has no GROUP BY, so no windows");
+        return Err(
+            refusal.suggest("add GROUP BY TUMBLE(order_time, INTERVAL '1' MINUTE) or the like")
+        );
+    }
+    if let Some(function) = &table.function {
+        if statement
+            .joins
+            .iter()
+            .all(|join| join.within != Within::SameWindow)
+        {
+            let refusal = function
+                .window
+                .name
+                .refuse("the windows are neither aggregated nor joined");
+            return Err(refusal.suggest("add GROUP BY window_start, window_end"));
+        }
+        statement.window = Some(declared(&function.window, function.offset_ms)?);
+    }
+    let text = |terms: &[Term]| {
+        inputs
+            .with_window(terms, Missing::IsNull)
+            .map(|terms| text_of(&terms))
+    };
+    statement.predicate = predicate.map(text).transpose()?;
+    let columns = statement.select.insert(Vec::new());
+    if statement.joins.is_empty() && select::is_star(clauses.selected, &table.names()) {
+        return Ok(());
+    }
+    for item in select::items(&inputs.normal(clauses.selected))? {
+        columns.push(Column {
+            name: item.name()?,
+            expression: text(item.terms)?,
+        });
+    }
+    Ok(())
+}
+
+/// Reads a statement with GROUP BY.
+fn aggregation(
+    clauses: &Clauses<'_>,
+    grouping: &Grouping<'_>,
+    predicate: Option<&[Term]>,
+    inputs: &mut Inputs<'_>,
+    statement: &mut Statement,
+) -> Result<(), Refusal> {
+    let function = &clauses.from.table.function;
+    let normal = |terms: &[Term]| inputs.with_window(&inputs.normal(terms), Missing::IsRefused);
+    let groups = normal(grouping.by)?;
+    let (mut window, mut groups) = read_groups(&groups, function.is_some(), grouping.word)?;
     let mut offset_ms = 0;
     if let Some(function) = function {
-        window = Some(function.window.clone());
+        if function.window.kind == Kind::Session && !statement.joins.is_empty() {
+            let refusal = function
+                .window
+                .name
+                .refuse("sessions cannot be formed before a join");
+            return Err(
+                refusal.suggest("join the topics themselves, and write SESSION in GROUP BY")
+            );
+        }
+        let time = normal(&function.window.time)?;
+        window = Some(WindowCall {
+            time,
+            ..function.window.clone()
+        });
         offset_ms = function.offset_ms;
         let partitions = function.partition_by.iter();
-        let partitions: Vec<Vec<Term>> = partitions.map(|terms| normal(terms)).collect();
+        let partitions: Vec<Vec<Term>> = partitions.map(|terms| inputs.normal(terms)).collect();
         check_partitions(&function.window, &partitions, &groups)?;
     }
-    let Some(mut window) = window else {
-        return Err(clauses.group.refuse("GROUP BY has no window").suggest(
+    let Some(window) = window else {
+        return Err(grouping.word.refuse("GROUP BY has no window").suggest(
             "add one, such as TUMBLE(order_time, INTERVAL '1' MINUTE), or read \
              TABLE(TUMBLE(…)) and group by window_start and window_end",
         ));
     };
-    window.time = normal(&window.time);
 
-    let selected = normal(clauses.selected);
+    let selected = normal(clauses.selected)?;
     let items = select::items(&selected)?;
     select::name_groups(&items, &mut groups)?;
     let names = Names {
@@ -111,9 +232,11 @@ pub(super) fn read(sql: &Text) -> Result<Statement, Refusal> {
         let refusal = clauses.select.refuse("SELECT has no aggregate");
         return Err(refusal.suggest("add one, such as COUNT(*) AS orders"));
     }
-    let predicate = clauses.predicate.map(&normal);
+    let predicate = predicate
+        .map(|terms| inputs.with_window(terms, Missing::IsRefused))
+        .transpose()?;
     let predicate = predicate.map(|terms| names.over_records(&terms));
-    let having = clauses.having.map(&normal);
+    let having = grouping.having.map(normal).transpose()?;
     let having = having.map(|terms| names.over_results(&terms));
     let group_by = groups.iter().map(|group| {
         Ok(Column {
@@ -121,15 +244,15 @@ pub(super) fn read(sql: &Text) -> Result<Statement, Refusal> {
             expression: names.over_records(&group.terms)?,
         })
     });
-    Ok(Statement {
-        topic: text_of_topic(topic),
-        time_field: time_field(&window)?,
-        predicate: predicate.transpose()?,
-        group_by: group_by.collect::<Result<_, _>>()?,
-        window: declared(&window, offset_ms)?,
-        aggregate,
-        having: having.transpose()?,
-    })
+    statement.predicate = predicate.transpose()?;
+    statement.group_by = group_by.collect::<Result<_, _>>()?;
+    statement.window = Some(declared(&window, offset_ms)?);
+    statement.aggregate = aggregate;
+    statement.having = having.transpose()?;
+    match function {
+        Some(_) => Ok(()),
+        None => inputs.go_by(&window.time, &window.name),
+    }
 }
 
 /// A column of GROUP BY.
@@ -241,13 +364,13 @@ fn text_of_topic(terms: &[Term]) -> Text {
     topic
 }
 
-fn time_field(window: &WindowCall) -> Result<Option<Text>, Refusal> {
-    match window.time.as_slice() {
-        [name] if name.is("_timestamp") => Ok(None),
+fn time_column(terms: &[Term]) -> Result<TimeColumn, Refusal> {
+    match terms {
+        [name] if name.is("_timestamp") => Ok(TimeColumn(None)),
         [name, ..] if name.is("PROCTIME") => {
             Err(name.refuse("PROCTIME() is not supported: windows go by the time of the records"))
         }
-        terms => Ok(Some(text_of(terms))),
+        terms => Ok(TimeColumn(Some(text_of(terms)))),
     }
 }
 

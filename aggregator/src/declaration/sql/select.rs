@@ -10,13 +10,13 @@ use crate::expression::is_aggregate;
 
 /// A column of SELECT.
 pub(super) struct Item<'t> {
-    terms: &'t [Term],
+    pub(super) terms: &'t [Term],
     alias: Option<&'t Term>,
 }
 
 impl Item<'_> {
     /// The alias, or else the name of the field.
-    fn name(&self) -> Result<String, Refusal> {
+    pub(super) fn name(&self) -> Result<String, Refusal> {
         if let Some(alias) = self.alias {
             let name = alias.name().unwrap_or_default();
             return match is_column_name(name) {
@@ -36,13 +36,39 @@ impl Item<'_> {
 
 /// The last name of a path such as `customer.country`.
 fn field_name(terms: &[Term]) -> Option<String> {
-    let is_path = |(at, term): (usize, &Term)| match at % 2 {
+    let name = terms.last()?.name()?;
+    (is_path(terms) && is_column_name(name)).then(|| name.to_string())
+}
+
+/// True for names with dots between them.
+pub(super) fn is_path(terms: &[Term]) -> bool {
+    let fits = |(at, term): (usize, &Term)| match at % 2 {
         0 => term.name().is_some(),
         _ => term.token == Token::Period,
     };
-    let name = terms.last()?.name()?;
-    let is_name = terms.iter().enumerate().all(is_path) && is_column_name(name);
-    is_name.then(|| name.to_string())
+    terms.len() % 2 == 1 && terms.iter().enumerate().all(fits)
+}
+
+/// True for `*` alone, or after the name of one of these tables.
+pub(super) fn is_star(terms: &[Term], tables: &[&str]) -> bool {
+    match terms {
+        [star] => star.token == Token::Mul,
+        [table, dot, star] if dot.token == Token::Period && star.token == Token::Mul => {
+            table.name().is_some_and(|name| tables.contains(&name))
+        }
+        _ => false,
+    }
+}
+
+/// Reads a list of columns whose expressions stay as they are.
+pub(super) fn plain(terms: &[Term]) -> Result<Vec<Column>, Refusal> {
+    let column = |item: &Item<'_>| {
+        Ok(Column {
+            name: item.name()?,
+            expression: text_of(item.terms),
+        })
+    };
+    items(terms)?.iter().map(column).collect()
 }
 
 pub(super) fn items(selected: &[Term]) -> Result<Vec<Item<'_>>, Refusal> {
@@ -53,7 +79,7 @@ pub(super) fn items(selected: &[Term]) -> Result<Vec<Item<'_>>, Refusal> {
     let items = items.into_iter().map(|terms| match terms {
         [] => Err(selected[0].refuse("SELECT has an empty column")),
         [star] | [.., star] if star.token == Token::Mul => {
-            let refusal = star.refuse("* is not supported in SELECT");
+            let refusal = star.refuse("* is not supported beside other columns, joins or GROUP BY");
             Err(refusal.suggest("name the columns of the result"))
         }
         [terms @ .., word, alias] if word.is("AS") && alias.name().is_some() => Ok(Item {

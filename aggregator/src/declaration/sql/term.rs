@@ -58,6 +58,23 @@ impl Term {
         &self.text
     }
 
+    /// The same term with white space before it.
+    pub(super) fn spaced(&self) -> Term {
+        Term {
+            is_spaced: true,
+            ..self.clone()
+        }
+    }
+
+    /// Another text at this term's place.
+    pub(super) fn replaced(&self, text: &str) -> Term {
+        Term {
+            token: Token::make_word(text, None),
+            text: text.to_owned(),
+            ..self.spaced()
+        }
+    }
+
     pub(super) fn refuse(&self, reason: impl Into<String>) -> Refusal {
         Refusal {
             line: self.line,
@@ -183,6 +200,22 @@ pub(super) fn normalised(terms: &[Term], tables: &[&str]) -> Vec<Term> {
         at += 1;
     }
     normalised
+}
+
+/// Like [`normalised`], where fields keep the name of their topic or variable before them.
+pub(super) fn qualified(terms: &[Term]) -> Vec<Term> {
+    let terms = paths(terms).flat_map(|path| path.iter().enumerate());
+    let written = terms.map(|(at, term)| match (at, term.name()) {
+        // The quotes tell a field of this name from the key of a table.
+        (2, Some(name)) if name.eq_ignore_ascii_case("key") => term.clone(),
+        _ => name_as_needed(term.clone(), at > 2),
+    });
+    written.collect()
+}
+
+/// Divides the terms into runs that dots connect, such as `c.user.id`, and single other terms.
+pub(super) fn paths(terms: &[Term]) -> impl Iterator<Item = &[Term]> {
+    terms.chunk_by(|term, next| term.token == Token::Period || next.token == Token::Period)
 }
 
 fn name_as_needed(mut term: Term, is_member: bool) -> Term {

@@ -279,11 +279,11 @@ fn everything_else_is_refused_by_name_and_place() {
     for (statement, wanted) in [
         (
             format!("{good}\nJOIN u ON a = b {GROUP}"),
-            "4:3: sql: JOIN is not supported",
+            "4:3: sql: a join needs a lower and an upper bound",
         ),
         (
             format!("{good}, u {GROUP}"),
-            "3:9: sql: a second table is not supported",
+            "3:9: sql: a join needs a lower and an upper bound",
         ),
         (
             format!("{good} {GROUP} ORDER BY n"),

@@ -4,6 +4,7 @@ mod joins;
 mod mistakes;
 mod patterns;
 mod random;
+mod sql;
 mod stateless;
 
 use std::sync::Arc;

@@ -1,0 +1,155 @@
+//! Takes the condition of a join apart, to find the bounds on time in it.
+
+use sqlparser::tokenizer::Token;
+
+use super::interval::interval;
+use super::select::is_path;
+use super::term::{Term, closing};
+use super::{REACH_MS_MAX, Refusal};
+
+/// The parts of a condition that AND connects. The clause's reader has bounded the nesting.
+pub(super) fn conjuncts(terms: &[Term]) -> Vec<&[Term]> {
+    let inner = without_parentheses(terms);
+    let mut parts = Vec::new();
+    let (mut start, mut is_between) = (0, false);
+    for (at, term) in outermost(inner) {
+        if term.is("OR") {
+            return vec![terms];
+        } else if term.is("BETWEEN") {
+            is_between = true;
+        } else if term.is("AND") && !std::mem::take(&mut is_between) {
+            parts.push(&inner[start..at]);
+            start = at + 1;
+        }
+    }
+    parts.push(&inner[start..]);
+    match parts.as_slice() {
+        _ if terms.is_empty() => Vec::new(),
+        // The compiler will say what is missing.
+        _ if parts.iter().any(|part| part.is_empty()) => vec![terms],
+        [_] => parts,
+        _ => parts.into_iter().flat_map(conjuncts).collect(),
+    }
+}
+
+/// Connects conditions with AND.
+pub(super) fn conjunction(parts: &[&[Term]]) -> Vec<Term> {
+    let mut terms = Vec::new();
+    for part in parts {
+        let [first, rest @ ..] = part else { continue };
+        let is_loose = parts.len() > 1 && outermost(part).any(|(_, term)| term.is("OR"));
+        if !terms.is_empty() {
+            terms.push(first.replaced("AND"));
+        }
+        terms.extend(is_loose.then(|| first.replaced("(")));
+        terms.push(first.spaced());
+        terms.extend_from_slice(rest);
+        terms.extend(is_loose.then(|| first.replaced(")")));
+    }
+    terms
+}
+
+fn without_parentheses(mut terms: &[Term]) -> &[Term] {
+    while let [open, inner @ .., _] = terms
+        && open.token == Token::LParen
+        && closing(terms, 0) == Some(terms.len() - 1)
+    {
+        terms = inner;
+    }
+    terms
+}
+
+/// The terms outside of brackets and CASE that follow no dot, with their positions.
+fn outermost(terms: &[Term]) -> impl Iterator<Item = (usize, &Term)> {
+    let (mut depth, mut follows_dot) = (0_usize, false);
+    terms.iter().enumerate().filter(move |(_, term)| {
+        if std::mem::replace(&mut follows_dot, term.token == Token::Period) {
+            return false;
+        }
+        if term.opens() || term.is("CASE") {
+            depth += 1;
+        } else if term.closes() || term.is("END") {
+            depth = depth.saturating_sub(1);
+        }
+        depth == 0
+    })
+}
+
+/// Says that `low + gap_ms <= high`, if the two columns are times.
+pub(super) struct Bound<'t> {
+    pub(super) low: &'t [Term],
+    pub(super) high: &'t [Term],
+    pub(super) gap_ms: i64,
+    /// True if an INTERVAL shows that they are.
+    pub(super) has_interval: bool,
+    /// The same as a condition of its own.
+    pub(super) terms: Vec<Term>,
+}
+
+/// Reads a comparison of columns, which intervals may shift. Empty for any other condition.
+pub(super) fn bounds(terms: &[Term]) -> Result<Vec<Bound<'_>>, Refusal> {
+    let Some((left, operator, right)) = cut(terms, &["<", "<=", ">", ">=", "=", "BETWEEN"]) else {
+        return Ok(Vec::new());
+    };
+    let pairs = match (&operator.token, cut(right, &["AND"])) {
+        (Token::Lt | Token::LtEq, _) => vec![(left, right)],
+        (Token::Gt | Token::GtEq, _) => vec![(right, left)],
+        (Token::Eq, _) => vec![(left, right), (right, left)],
+        (_, Some((low, _, high))) => vec![(low, left), (left, high)],
+        _ => Vec::new(),
+    };
+    let is_strict = matches!(operator.token, Token::Lt | Token::Gt);
+    let sign = [operator.replaced(if is_strict { "<" } else { "<=" })];
+    let mut bounds = Vec::new();
+    for (lower, higher) in pairs {
+        let Some(((low, low_ms), (high, high_ms))) = shifted(lower)?.zip(shifted(higher)?) else {
+            return Ok(Vec::new());
+        };
+        bounds.push(Bound {
+            low,
+            high,
+            gap_ms: low_ms.unwrap_or(0) - high_ms.unwrap_or(0) + i64::from(is_strict),
+            has_interval: low_ms.or(high_ms).is_some(),
+            terms: [lower, &sign, higher].concat(),
+        });
+    }
+    Ok(bounds)
+}
+
+/// Cuts an expression at the first of these operators that is in no brackets.
+pub(super) fn cut<'t>(
+    terms: &'t [Term],
+    operators: &[&str],
+) -> Option<(&'t [Term], &'t Term, &'t [Term])> {
+    let is_operator = |term: &Term| {
+        operators
+            .iter()
+            .any(|operator| term.text().eq_ignore_ascii_case(operator))
+    };
+    let (at, operator) = outermost(terms).find(|(_, term)| is_operator(term))?;
+    Some((&terms[..at], operator, &terms[at + 1..]))
+}
+
+/// A column, and the milliseconds that an interval adds to it.
+type Shifted<'t> = (&'t [Term], Option<i64>);
+
+/// Reads `o.time` or `o.time - INTERVAL '4' HOUR`.
+fn shifted(terms: &[Term]) -> Result<Option<Shifted<'_>>, Refusal> {
+    let terms = without_parentheses(terms);
+    let Some((column, sign, shift)) = cut(terms, &["+", "-"]) else {
+        return Ok(is_path(terms).then_some((terms, None)));
+    };
+    let is_interval = shift.first().is_some_and(|term| term.is("INTERVAL"));
+    if !is_path(column) || !is_interval || cut(shift, &["OR"]).is_some() {
+        return Ok(None);
+    }
+    let shift_ms = interval(shift, sign)?;
+    if shift_ms.abs() > REACH_MS_MAX {
+        return Err(sign.refuse("the interval is longer than 100 years"));
+    }
+    let is_added = sign.token == Token::Plus;
+    Ok(Some((
+        column,
+        Some(if is_added { shift_ms } else { -shift_ms }),
+    )))
+}
