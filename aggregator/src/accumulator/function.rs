@@ -1,9 +1,10 @@
 //! The aggregate functions with their parameters.
 
+use super::list::Order;
 use crate::codec::{CodecError, Reader};
 use crate::decimal::Decimal;
 
-/// The most values that `top_k` returns.
+/// The most values that `top_k`, `min_by` and `max_by` return.
 pub const TOP_MAX: u32 = 1_000;
 /// The most values that `array_agg` collects.
 pub const LIST_MAX: u32 = 10_000;
@@ -34,6 +35,11 @@ pub enum AggregateFunction {
     MaxBy,
     ArrayAgg {
         limit: u32,
+    },
+    /// `min_by(x, y, limit)` and `max_by(x, y, limit)`
+    ListBy {
+        limit: u32,
+        order: Order,
     },
     Percentile(Share),
     ApproxPercentile(Share),
@@ -67,7 +73,7 @@ impl AggregateFunction {
         use AggregateFunction::*;
         matches!(
             self,
-            FirstValue | LastValue | MinBy | MaxBy | ArrayAgg { .. }
+            FirstValue | LastValue | MinBy | MaxBy | ArrayAgg { .. } | ListBy { .. }
         )
     }
 
@@ -78,6 +84,7 @@ impl AggregateFunction {
             self,
             CountDistinct
                 | ArrayAgg { .. }
+                | ListBy { .. }
                 | Percentile(_)
                 | ApproxPercentile(_)
                 | TopK { .. }
@@ -89,7 +96,10 @@ impl AggregateFunction {
     /// True if the result is a list and not a single value.
     pub fn is_list(self) -> bool {
         use AggregateFunction::*;
-        matches!(self, ArrayAgg { .. } | TopK { .. } | ApproxTopK { .. })
+        matches!(
+            self,
+            ArrayAgg { .. } | ListBy { .. } | TopK { .. } | ApproxTopK { .. }
+        )
     }
 
     /// How many values `approx_top_k` can tell apart for certain; `None` for other functions.
@@ -133,6 +143,7 @@ impl AggregateFunction {
             AggregateFunction::TopK { .. } => 18,
             AggregateFunction::ApproxCountDistinct => 19,
             AggregateFunction::ApproxTopK { .. } => 20,
+            AggregateFunction::ListBy { .. } => 21,
         }
     }
 }

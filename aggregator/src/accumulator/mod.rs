@@ -79,7 +79,8 @@ impl Accumulator {
             FirstValue | LastValue | MinBy | MaxBy => {
                 Accumulator::Pick(Box::new(Pick::new(function)))
             }
-            ArrayAgg { limit } => Accumulator::List(Box::new(List::new(limit))),
+            ArrayAgg { limit } => Accumulator::List(Box::new(List::new(limit, None))),
+            ListBy { limit, order } => Accumulator::List(Box::new(List::new(limit, Some(order)))),
         }
     }
 
@@ -124,7 +125,7 @@ impl Accumulator {
     pub fn add_at(&mut self, value: &Value<'_>, by: &Value<'_>, position: Position) {
         match self {
             Accumulator::Pick(pick) => pick.add(value, by, position),
-            Accumulator::List(list) => list.add(value, position),
+            Accumulator::List(list) => list.add(value, by, position),
             other => other.add(value),
         }
     }
@@ -242,7 +243,10 @@ impl Accumulator {
             FirstValue | LastValue | MinBy | MaxBy => {
                 Accumulator::Pick(Box::new(Pick::decode(function, reader)?))
             }
-            ArrayAgg { limit } => Accumulator::List(Box::new(List::decode(limit, reader)?)),
+            ArrayAgg { limit } => Accumulator::List(Box::new(List::decode(limit, None, reader)?)),
+            ListBy { limit, order } => {
+                Accumulator::List(Box::new(List::decode(limit, Some(order), reader)?))
+            }
         })
     }
 }

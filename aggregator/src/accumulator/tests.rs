@@ -31,6 +31,10 @@ fn all() -> Vec<AggregateFunction> {
         MinBy,
         MaxBy,
         ArrayAgg { limit: 3 },
+        ListBy {
+            limit: 3,
+            order: list::Order::Greatest,
+        },
         Percentile(Share::HALF),
         Percentile(share("0.9")),
         ApproxPercentile(share("0.25")),
@@ -249,6 +253,20 @@ proptest! {
             if list.is_empty() { "null".into() } else { format!("[{}]", list.join(",")) },
         ];
         prop_assert_eq!(found.iter().map(json).collect::<Vec<_>>(), wanted);
+    }
+
+    #[test]
+    fn ranked_lists_agree_with_a_sorted_list(mut records in records(), is_greatest: bool) {
+        let order = if is_greatest { list::Order::Greatest } else { list::Order::Least };
+        let found = folded_at(&[AggregateFunction::ListBy { limit: 3, order }], &records);
+        records.retain(|(_, by, _)| !by.is_null());
+        records.sort_by(|left, right| {
+            let by = left.1.total_cmp(&right.1);
+            if is_greatest { by.reverse() } else { by }.then(left.2.cmp(&right.2))
+        });
+        let list: Vec<_> = records.iter().take(3).map(|(value, ..)| value.to_json()).collect();
+        let wanted = if list.is_empty() { "null".into() } else { format!("[{}]", list.join(",")) };
+        prop_assert_eq!(json(&found[0]), wanted);
     }
 
     #[test]

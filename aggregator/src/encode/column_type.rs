@@ -71,7 +71,7 @@ impl ColumnType {
             Avg | VarPop | VarSamp | StddevPop | StddevSamp | Percentile(_)
             | ApproxPercentile(_) => ColumnType::Double,
             Min | Max | FirstValue | LastValue | MinBy | MaxBy => ColumnType::Any,
-            ArrayAgg { .. } => ColumnType::List,
+            ArrayAgg { .. } | ListBy { .. } => ColumnType::List,
             TopK { .. } | ApproxTopK { .. } => ColumnType::Ranking,
         }
     }

@@ -4,6 +4,7 @@ use sqlparser::ast::{self, Expr, FunctionArgExpr, FunctionArguments};
 
 use super::names::bare_name;
 use super::{CompileError, Compiler, Scope, parse, refuse, want};
+use crate::accumulator::list::Order;
 use crate::accumulator::{AggregateFunction, LIST_MAX, Share, TOP_MAX};
 use crate::decimal::Decimal;
 use crate::decode::Projection;
@@ -25,8 +26,14 @@ const AGGREGATES: &[(&str, Arguments)] = &[
     ("stddev_samp", Arguments::One(AggregateFunction::StddevSamp)),
     ("first_value", Arguments::One(AggregateFunction::FirstValue)),
     ("last_value", Arguments::One(AggregateFunction::LastValue)),
-    ("min_by", Arguments::Two(AggregateFunction::MinBy)),
-    ("max_by", Arguments::Two(AggregateFunction::MaxBy)),
+    (
+        "min_by",
+        Arguments::Two(AggregateFunction::MinBy, Order::Least),
+    ),
+    (
+        "max_by",
+        Arguments::Two(AggregateFunction::MaxBy, Order::Greatest),
+    ),
     (
         "array_agg",
         Arguments::Limited("limit", LIST_MAX, |limit| AggregateFunction::ArrayAgg {
@@ -64,8 +71,8 @@ const AGGREGATES: &[(&str, Arguments)] = &[
 enum Arguments {
     /// `f(x)`
     One(AggregateFunction),
-    /// `f(x, y)`
-    Two(AggregateFunction),
+    /// `f(x, y)`, or `f(x, y, limit)` for a list in this order.
+    Two(AggregateFunction, Order),
     /// `f(x, k)`: the name of `k`, the most that it may be, and the function for it.
     Limited(&'static str, u32, fn(u32) -> AggregateFunction),
     /// `f(x, p)`, with `p` from 0 to 1.
@@ -79,7 +86,7 @@ impl Arguments {
                 "count(*), count(x) or count(DISTINCT x)".to_string()
             }
             Arguments::One(_) => format!("{name}(x)"),
-            Arguments::Two(_) => format!("{name}(x, y)"),
+            Arguments::Two(..) => format!("{name}(x, y) or {name}(x, y, limit)"),
             Arguments::Limited(parameter, ..) => format!("{name}(x, {parameter})"),
             Arguments::Share(_) => format!("{name}(x, p)"),
         }
@@ -179,9 +186,24 @@ pub(super) fn compile_call(
             (AggregateFunction::Count, None, None)
         }
         (
-            Arguments::Two(function),
+            Arguments::Two(function, _),
             [FunctionArgExpr::Expr(argument), FunctionArgExpr::Expr(by)],
         ) => (*function, Some(argument), Some(by)),
+        (
+            Arguments::Two(_, order),
+            [
+                FunctionArgExpr::Expr(argument),
+                FunctionArgExpr::Expr(by),
+                FunctionArgExpr::Expr(limit),
+            ],
+        ) => {
+            let (limit, order) = (read_limit(limit, "limit", TOP_MAX)?, *order);
+            (
+                AggregateFunction::ListBy { limit, order },
+                Some(argument),
+                Some(by),
+            )
+        }
         (
             Arguments::Limited(parameter, most, function),
             [
@@ -189,13 +211,7 @@ pub(super) fn compile_call(
                 FunctionArgExpr::Expr(limit),
             ],
         ) => {
-            let number = limit.to_string().parse::<u32>().ok();
-            let Some(number) = number.filter(|number| (1..=*most).contains(number)) else {
-                let reason = format!(
-                    "{parameter} must be a whole number from 1 to {most}, but is '{limit}'"
-                );
-                return Err(refuse(limit, reason));
-            };
+            let number = read_limit(limit, parameter, *most)?;
             (function(number), Some(argument), None)
         }
         (
@@ -262,6 +278,16 @@ pub(super) fn compile_call(
         argument,
         by,
         text,
+    })
+}
+
+fn read_limit(limit: &Expr, parameter: &str, most: u32) -> Result<u32, CompileError> {
+    let number = limit.to_string().parse().ok();
+    let number = number.filter(|number| (1..=most).contains(number));
+    number.ok_or_else(|| {
+        let reason =
+            format!("{parameter} must be a whole number from 1 to {most}, but is '{limit}'");
+        refuse(limit, reason)
     })
 }
 

@@ -4,7 +4,7 @@
 use foldhash::fast::RandomState;
 use indexmap::IndexMap;
 
-use crate::accumulator::{Accumulator, empty_row, encode_all};
+use crate::accumulator::{Accumulator, encode_all};
 use crate::codec::put_signed;
 use crate::decode::Row;
 use crate::flow::tuple::Tuple;
@@ -55,7 +55,12 @@ impl Fold {
             let new = Folded {
                 pane: pane.span,
                 group_bytes,
-                accumulators: empty_row(&grouping.functions),
+                accumulators: grouping
+                    .functions
+                    .iter()
+                    .copied()
+                    .map(Accumulator::new)
+                    .collect(),
             };
             self.rows.insert_full(self.key.clone(), new).0
         });

@@ -1,5 +1,6 @@
 //! Flows from records to results, through combine and merge.
 
+mod aggregates;
 mod joins;
 mod mistakes;
 mod patterns;
