@@ -18,6 +18,8 @@ use super::{Reference, SchemaError, well_known};
 
 /// The name of the schema's own file, as in Confluent's registry.
 const FILE_NAME: &str = "default";
+/// The longest full name of a type. It is written once, but is part of every name within the type.
+const NAME_BYTES_MAX: usize = 1024;
 
 /// Parses a schema and resolves its types. Each of the `references` must stand after those that it
 /// imports, and may come twice.
@@ -67,6 +69,16 @@ fn add(pool: &mut DescriptorPool, name: &str, text: &str) -> Result<FileDescript
         return Ok(known);
     }
     let mut file = parse_unresolved(text)?;
+    let services = file.service.iter().map(|each| each.name().len());
+    let longest = services.fold(
+        longest_name(&file.message_type, &file.enum_type),
+        usize::max,
+    );
+    if file.package().len() + longest > NAME_BYTES_MAX {
+        return Err(SchemaError(format!(
+            "a name has more than {NAME_BYTES_MAX} bytes"
+        )));
+    }
     file.name = Some(name.to_owned());
     file.source_code_info = None;
     drop_custom_options(&mut file);
@@ -81,6 +93,14 @@ fn add(pool: &mut DescriptorPool, name: &str, text: &str) -> Result<FileDescript
         .map_err(|error| SchemaError(error.to_string()))?;
     pool.get_file_by_name(name)
         .ok_or_else(|| SchemaError("the schema is malformed".into()))
+}
+
+fn longest_name(messages: &[DescriptorProto], enums: &[EnumDescriptorProto]) -> usize {
+    let messages = messages
+        .iter()
+        .map(|each| each.name().len() + longest_name(&each.nested_type, &each.enum_type));
+    let enums = enums.iter().map(|each| each.name().len());
+    messages.chain(enums).max().unwrap_or(0)
 }
 
 /// Adds a file of `google/protobuf` when it is first needed. With all of them in the pool, none

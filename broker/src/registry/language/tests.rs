@@ -268,6 +268,12 @@ fn hostile_schemas_overflow_no_stack() {
     }
 }
 
+#[test]
+fn a_long_name_is_not_copied_for_each_field() {
+    let text = format!("package {}; message M {{}}", "a".repeat(2000));
+    assert!(parse(Protobuf, &text, &[]).is_err());
+}
+
 fn avro_schemas() -> impl Strategy<Value = Value> {
     let leaf = prop_oneof![
         Just(json!("int")),
