@@ -5,5 +5,6 @@
 
 pub mod cluster;
 pub mod load;
+pub mod nexmark;
 pub mod server;
 pub mod table;

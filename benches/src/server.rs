@@ -211,9 +211,14 @@ impl Server {
 }
 
 /// User and system time of all threads of a process so far.
-pub(crate) fn cpu_seconds_of(process_id: u32) -> f64 {
+pub fn cpu_seconds_of(process_id: u32) -> f64 {
     let stat =
         fs::read_to_string(format!("/proc/{process_id}/stat")).expect("the broker is running");
+    cpu_seconds_in(&stat)
+}
+
+/// User and system time in the file `stat` of a process or a thread.
+pub fn cpu_seconds_in(stat: &str) -> f64 {
     // The process name is field 2 and may contain anything, even a `)`, so split at the last one.
     // The user and system times are fields 14 and 15.
     let (_, fields) = stat.rsplit_once(')').expect("a name in parentheses");

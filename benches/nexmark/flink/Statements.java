@@ -1,0 +1,24 @@
+import java.io.BufferedReader;
+import java.io.InputStreamReader;
+import java.util.concurrent.TimeUnit;
+import org.apache.flink.table.api.EnvironmentSettings;
+import org.apache.flink.table.api.TableEnvironment;
+
+/** Runs each line of standard input in Apache Flink, waits for its end, and prints "done". */
+class Statements {
+  public static void main(String[] arguments) {
+    TableEnvironment tables = TableEnvironment.create(EnvironmentSettings.inStreamingMode());
+    tables.getConfig().set("parallelism.default", "1");
+    tables.getConfig().set("pipeline.object-reuse", "true");
+    tables.getConfig().set("table.local-time-zone", "UTC");
+    try (BufferedReader lines = new BufferedReader(new InputStreamReader(System.in))) {
+      for (String line = lines.readLine(); line != null; line = lines.readLine()) {
+        tables.executeSql(line).await(20, TimeUnit.MINUTES);
+        System.out.println("done");
+      }
+    } catch (Exception error) {
+      error.printStackTrace();
+      System.exit(1);
+    }
+  }
+}

@@ -1,0 +1,7 @@
+# Each bid, partitioned by day and minute.
+topic: q10
+sql: |
+  SELECT auction, bidder, price, date_time, extra,
+         DATE_FORMAT(date_time, 'yyyy-MM-dd') AS dt, DATE_FORMAT(date_time, 'HH:mm') AS hm
+  FROM bid
+key: [dt, hm]
