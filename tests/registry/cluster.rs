@@ -9,7 +9,7 @@ use crate::*;
 
 const REGISTER: &str = "POST /subjects/numbers/versions";
 const WRITERS: usize = 6;
-const SCHEMAS_PER_WRITER: usize = 30;
+const SCHEMAS_MAX: usize = 10_000;
 
 #[test]
 fn ids_are_unique_and_known_everywhere_while_the_leader_dies() {
@@ -28,6 +28,8 @@ fn ids_are_unique_and_known_everywhere_while_the_leader_dies() {
         .unwrap()
     };
     let next = AtomicUsize::new(0);
+    let end = AtomicUsize::new(SCHEMAS_MAX);
+    let goes_on = || next.load(SeqCst) < end.load(SeqCst);
     let write = |broker: usize| {
         let schema = numbered(next.fetch_add(1, SeqCst));
         let id = ask_from(broker, REGISTER, &schema)["id"].as_i64().unwrap();
@@ -39,17 +41,20 @@ fn ids_are_unique_and_known_everywhere_while_the_leader_dies() {
     };
     let acknowledged: BTreeMap<_, _> = std::thread::scope(|scope| {
         let start = |writer| {
-            scope.spawn(move || Vec::from_iter((0..SCHEMAS_PER_WRITER).map(|_| write(writer))))
+            scope.spawn(move || {
+                Vec::from_iter(std::iter::from_fn(|| goes_on().then(|| write(writer))))
+            })
         };
         let writers: Vec<_> = (0..WRITERS).map(start).collect();
         poll(TIME_MAX, || (next.load(SeqCst) > 2 * WRITERS).then_some(())).unwrap();
         cluster.kill(cluster.leader("_schemas", 0));
+        end.store(next.load(SeqCst) + 10 * WRITERS, SeqCst);
         writers
             .into_iter()
             .flat_map(|writer| writer.join().unwrap())
             .collect()
     });
-    assert_eq!(acknowledged.len(), WRITERS * SCHEMAS_PER_WRITER);
+    assert_eq!(acknowledged.len(), next.load(SeqCst));
     for broker in 0..addresses.len() {
         let listed = ask_from(broker, "GET /schemas", &Value::Null);
         let listed = listed.as_array().unwrap().iter();
@@ -59,7 +64,7 @@ fn ids_are_unique_and_known_everywhere_while_the_leader_dies() {
 }
 
 #[test]
-fn a_replaced_leader_denies_no_id_of_its_successor() {
+fn a_leader_that_is_cut_off_neither_denies_nor_gives_out_ids() {
     if only_streamgauge("the schema registry") {
         return;
     }
@@ -71,15 +76,12 @@ fn a_replaced_leader_denies_no_id_of_its_successor() {
     };
     assert_eq!(register(cluster.http_address(1), 1), Some(1));
     let old = cluster.leader("_schemas", 0);
-    cluster.pause(old);
-    cluster.cut_off(old, Cut::BothWays);
-    assert_eq!(register(cluster.http_address(old % 3 + 1), 2), Some(2));
-
     let address = cluster.http_address(old);
+    cluster.cut_off(old, Cut::BothWays);
+    // The broker still takes itself for the leader, and cannot know what the others have done.
     let reading = send(address, "GET /schemas/ids/2", &Value::Null).unwrap();
     let writing = send(address, REGISTER, &numbered(3)).unwrap();
-    cluster.resume(old);
-    http::get(address, "/healthz", &[]);
+    assert_eq!(register(cluster.http_address(old % 3 + 1), 2), Some(2));
     cluster.heal();
     for (stream, expected) in [(reading, numbered(2)), (writing, json!({ "id": 3 }))] {
         let answer = receive(stream).unwrap();

@@ -1,7 +1,7 @@
 //! The task that answers requests on the broker that leads `_schemas`.
 //!
-//! The task takes one request at a time. Each is decided on the whole committed log, and its records
-//! are appended only in the leader epoch in which the log was read. So no id is given out twice.
+//! The task takes one request at a time. Each is decided on the whole committed log, and its
+//! records are appended only in the leader epoch of that reading. So no id is given out twice.
 //!
 //! The coordinators' runtime does not fit here. Clients may write this topic too, as a mirror of
 //! another registry does, and comparing schemas takes too long for a thread of tokio.

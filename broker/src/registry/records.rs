@@ -68,7 +68,9 @@ impl Record {
     }
 
     fn key(&self) -> Value {
-        let of_schema = |subject: &str, version: i32| json!({ "keytype": "SCHEMA", "subject": subject, "version": version, "magic": 1 });
+        fn of_schema(subject: &str, version: i32) -> Value {
+            json!({ "keytype": "SCHEMA", "subject": subject, "version": version, "magic": 1 })
+        }
         let (keytype, subject) = match self {
             Record::Version(version) => return of_schema(&version.subject, version.version),
             Record::Removal { subject, version } => return of_schema(subject, *version),

@@ -273,7 +273,8 @@ fn a_log_in_confluents_format_loads_and_its_keys_are_ours() {
 
 fn changes() -> impl Strategy<Value = String> {
     prop_oneof![
-        4 => r#"POST subjects/[ab]/versions \{"schema":"(int|long)"(,"id":[1-4],"version":[12])?\}"#,
+        4 =>
+            r#"POST subjects/[ab]/versions \{"schema":"(int|long)"(,"id":[1-4],"version":[12])?\}"#,
         4 => r"DELETE subjects/[ab](/versions/(1|2|latest))?(\?permanent=true)?",
         1 => r#"PUT mode(/a)?(\?force=true)? \{"mode":"(IMPORT|READWRITE)"\}"#,
         1 => r#"(PUT|DELETE) config(/a)? \{"compatibility":"(NONE|FULL)"\}"#,

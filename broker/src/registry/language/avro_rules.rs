@@ -1,4 +1,4 @@
-//! Schema resolution by Avro's specification. As in Java, namespaces and logical types do not count.
+//! Schema resolution as Avro specifies it. As in Java, namespaces and logical types do not count.
 
 use std::collections::{HashMap, HashSet};
 

@@ -1,8 +1,8 @@
 //! Reads JSON Schema, drafts 4 to 2020-12, as far as comparing needs it.
 //!
 //! A schema may demand several things at once, such as a type and an enum. Each of them is a
-//! [`Facet`], and the schema counts as the `allOf` of its facets. A `$ref` must lead into the schema
-//! or one of its references: the registry fetches nothing.
+//! [`Facet`], and the schema counts as the `allOf` of its facets. A `$ref` must lead into the
+//! schema or one of its references: the registry fetches nothing.
 
 use std::collections::HashMap;
 

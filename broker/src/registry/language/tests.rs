@@ -280,11 +280,20 @@ fn avro_schemas() -> impl Strategy<Value = Value> {
         Just(json!({ "type": "string", "b": 1, "a": 2 }))
     ];
     leaf.prop_recursive(4, 16, 2, |inner| {
-        let record = (inner.clone(), "(a\\.|b\\.)?[A-Z]{9}", proptest::option::of("a|b|")).prop_map(|(inner, name, space)| {
-            let fields = json!([{ "type": inner, "name": "x" }, { "name": "y", "type": ["null", name] }]);
+        let parts = (
+            inner.clone(),
+            "(a\\.|b\\.)?[A-Z]{9}",
+            proptest::option::of("a|b|"),
+        );
+        let record = parts.prop_map(|(inner, name, space)| {
+            let fields = json!([{ "type": inner, "name": "x" },
+                { "name": "y", "type": ["null", name] }]);
             json!({ "fields": fields, "name": name, "namespace": space, "type": "record" })
         });
-        prop_oneof![record, inner.prop_map(|inner| json!({ "items": inner, "type": "array" }))]
+        prop_oneof![
+            record,
+            inner.prop_map(|inner| json!({ "items": inner, "type": "array" }))
+        ]
     })
 }
 
