@@ -9,6 +9,8 @@
 //!
 //! The argument `state` measures instead how much memory merge needs for a million groups.
 
+mod formats;
+
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 use std::hash::Hasher;
@@ -24,6 +26,8 @@ use streamgauge_aggregator::merge::{Merger, MergerConfig};
 use streamgauge_aggregator::partial::PartialBatch;
 use streamgauge_aggregator::plan::Plan;
 use streamgauge_protocol::batch::BatchBuilder;
+
+use formats::Avro;
 
 const RECORDS: usize = 600_000;
 const RECORDS_COUNTED_BY_VALGRIND: usize = 120_000;
@@ -46,7 +50,8 @@ struct Workload {
     aggregates: &'static str,
     records_per_batch: usize,
     batches_per_flush: usize,
-    event: fn(&Event) -> String,
+    format: &'static str,
+    event: fn(&Event) -> Vec<u8>,
 }
 
 /// The data from which a record is made.
@@ -71,7 +76,8 @@ const TUMBLING: Workload = Workload {
     aggregates: FIVE,
     records_per_batch: 1_000,
     batches_per_flush: 100,
-    event: |event| plain(event, &event.time_ms.to_string()),
+    format: "json",
+    event: |event| plain(event, &event.time_ms.to_string()).into(),
 };
 
 const WORKLOADS: &[Workload] = &[
@@ -79,7 +85,7 @@ const WORKLOADS: &[Workload] = &[
     Workload {
         name: "iso-time",
         time: "{ field: ts, max_out_of_orderness: 1s }",
-        event: |event| plain(event, &format!("\"{}\"", iso_8601(event.time_ms))),
+        event: |event| plain(event, &format!("\"{}\"", iso_8601(event.time_ms))).into(),
         ..TUMBLING
     },
     Workload {
@@ -103,6 +109,7 @@ const WORKLOADS: &[Workload] = &[
                 2 => text.replace(",\"ok\":true", ""),
                 _ => text,
             }
+            .into()
         },
         ..TUMBLING
     },
@@ -113,6 +120,7 @@ const WORKLOADS: &[Workload] = &[
             let members: String = coupons.map(|bit| format!("\"c{bit}\":{bit},")).collect();
             let text = plain(event, &event.time_ms.to_string());
             text.replacen("\"shop\"", &format!("{members}\"shop\""), 1)
+                .into()
         },
         ..TUMBLING
     },
@@ -144,6 +152,43 @@ const WORKLOADS: &[Workload] = &[
         name: "small-batches",
         records_per_batch: 10,
         batches_per_flush: 500,
+        ..TUMBLING
+    },
+    Workload {
+        name: "doubles",
+        aggregates: "n: count(*), total: sum(cast(amount as double)), \
+                     least: min(cast(amount as double)), most: max(cast(amount as double)), \
+                     mean: avg(cast(amount as double))",
+        ..TUMBLING
+    },
+    Workload {
+        name: "avro",
+        format: "avro",
+        event: |event| formats::avro(event, Avro::Decimal),
+        ..TUMBLING
+    },
+    Workload {
+        name: "avro-optional",
+        format: "avro",
+        event: |event| formats::avro(event, Avro::Optional),
+        ..TUMBLING
+    },
+    Workload {
+        name: "avro-doubles",
+        format: "avro",
+        event: |event| formats::avro(event, Avro::Double),
+        ..TUMBLING
+    },
+    Workload {
+        name: "protobuf",
+        format: "protobuf",
+        event: formats::protobuf,
+        ..TUMBLING
+    },
+    Workload {
+        name: "csv",
+        format: formats::CSV,
+        event: formats::csv,
         ..TUMBLING
     },
 ];
@@ -207,11 +252,13 @@ fn main() {
 impl Workload {
     fn plan(&self) -> Arc<Plan> {
         let text = format!(
-            "topic: by-shop\nfrom: {{ topic: events }}\ntime: {}\ngroup_by: [shop]\n\
+            "topic: by-shop\nfrom: {{ topic: events, format: {} }}\ntime: {}\ngroup_by: [shop]\n\
              window: {}\n{}\naggregate: {{ {} }}\n",
-            self.time, self.window, self.more, self.aggregates
+            self.format, self.time, self.window, self.more, self.aggregates
         );
-        Arc::new(check::compile("by-shop", &text).expect("the declaration is sound"))
+        let plan = check::compile("by-shop", &text).expect("the declaration is sound");
+        formats::add_schemas(&plan.schemas);
+        Arc::new(plan)
     }
 
     /// With a record each millisecond, a group has a result for every 60 records.
@@ -238,7 +285,7 @@ impl Workload {
         for number in numbers {
             let event = event(*number);
             let value = (self.event)(&event);
-            builder.push(event.time_ms, None, Some(value.as_bytes()), &[]);
+            builder.push(event.time_ms, None, Some(&value), &[]);
         }
         builder.build().expect("the records fit a batch")
     }
