@@ -3,6 +3,7 @@
 
 mod clients;
 mod cluster;
+mod formats;
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
