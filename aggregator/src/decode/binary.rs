@@ -83,7 +83,7 @@ pub(super) fn owned_text(text: String) -> Field<'static> {
 }
 
 /// A decimal whose unscaled value is in big-endian two's complement.
-#[inline]
+#[inline(never)]
 pub(super) fn decimal(unscaled: &[u8], scale: i64) -> Field<'static> {
     if unscaled.len() <= 16
         && let Ok(scale) = u32::try_from(scale)
@@ -149,6 +149,30 @@ impl<'a, 'r> Slots<'a, 'r> {
 
     pub fn node(&self, node: usize) -> &'r Node {
         &self.nodes[node]
+    }
+
+    #[inline(always)]
+    pub fn set(&mut self, slot: usize, field: Field<'a>) {
+        if let Some(place) = self.fields.get_mut(slot) {
+            *place = field;
+        }
+    }
+
+    /// Sets a slot to a [`decimal`], quickly if 64 bits hold it.
+    #[inline(always)]
+    pub fn set_decimal(&mut self, slot: usize, unscaled: &[u8], scale: u32) {
+        if let [first, rest @ ..] = unscaled
+            && rest.len() < 8
+        {
+            let sign = i64::from(first.cast_signed());
+            let mantissa = rest
+                .iter()
+                .fold(sign, |high, low| high << 8 | i64::from(*low));
+            if let Some(decimal) = Decimal::new(mantissa.into(), scale) {
+                return self.set(slot, Field::Value(Value::from_decimal(decimal)));
+            }
+        }
+        self.set(slot, decimal(unscaled, scale.into()));
     }
 
     #[inline(always)]

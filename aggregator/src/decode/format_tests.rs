@@ -170,6 +170,21 @@ fn each_avro_type_is_read_and_skipped() {
             Probe::new("avro", &[&schema], "value").read(&value),
             *expected
         );
+        if *base != "null" {
+            for (union, present) in [
+                (format!("\"null\", {schema}"), 2),
+                (format!("{schema}, \"null\""), 0),
+            ] {
+                let fields = format!(r#"[{{"name": "a", "type": [{union}]}}]"#);
+                let schema = format!(r#"{{"type": "record", "name": "R", "fields": {fields}}}"#);
+                let value = framed(1, &[&[present], *payload].concat());
+                let values = [&value[..], &framed(1, &[2 - present]), &framed(1, &[4])];
+                assert_eq!(
+                    Probe::new("avro", &[&schema], "a").read_all(&values),
+                    [expected, "null", UNFIT]
+                );
+            }
+        }
         let skipping = Probe::new("avro", &[&schema], "other");
         assert_eq!(
             skipping.read_all(&[&value, &[&value[..], &[0]].concat()]),

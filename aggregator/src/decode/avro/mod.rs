@@ -10,9 +10,10 @@ mod show;
 use std::collections::HashMap;
 
 use super::binary::{Input, Slots, owned_text};
-use super::{JSON_DEPTH_MAX, Node, PLAIN_FIELD, ROOT};
-use crate::schema::avro::{Field, Schema, Type, TypeId};
-use scalar::{Blocks, Budget, Scalar, bytes, choose};
+use super::{Field, JSON_DEPTH_MAX, Node, PLAIN_FIELD, ROOT};
+use crate::schema::avro::{self, Schema, TimeUnit, Type, TypeId};
+use crate::value::Value;
+use scalar::{Blocks, Budget, Scalar, bytes, choose, count, milliseconds};
 
 pub(crate) use show::to_json;
 
@@ -30,6 +31,23 @@ enum Step {
     /// Skips a length, and so many bytes.
     SkipSized,
     Skip(usize),
+    /// These store the usual types, each straight into the slot with this number.
+    Long(usize),
+    Double(usize),
+    Text(usize),
+    Decimal {
+        slot: usize,
+        scale: u32,
+    },
+    Instant {
+        slot: usize,
+        unit: TimeUnit,
+    },
+    /// Reads the branch of a union of null and one other type, for which the next step stands.
+    /// Many schemas make every field optional.
+    Optional {
+        null_branch: usize,
+    },
     Store {
         scalar: Scalar,
         node: usize,
@@ -114,7 +132,7 @@ impl Compiler<'_> {
         }
         match (written, node, Scalar::of(self.schema, id)) {
             (Type::Null, ..) => Step::Skip(0),
-            (_, Some(node), Some(scalar)) => Step::Store { scalar, node },
+            (_, Some(node), Some(scalar)) => self.store(scalar, node),
             (Type::Int | Type::Long | Type::Enum { .. }, None, _) => Step::SkipVarint,
             (Type::String | Type::Bytes, ..) => Step::SkipSized,
             (Type::Boolean, ..) => Step::Skip(1),
@@ -127,6 +145,20 @@ impl Compiler<'_> {
                 self.unfinished.push((place, id, node));
                 place
             })),
+        }
+    }
+
+    fn store(&self, scalar: Scalar, node: usize) -> Step {
+        let paths = &self.nodes[node];
+        match (scalar, paths.slot.filter(|_| paths.below.is_empty())) {
+            (Scalar::Long, Some(slot)) => Step::Long(slot),
+            (Scalar::Double, Some(slot)) => Step::Double(slot),
+            (Scalar::String, Some(slot)) => Step::Text(slot),
+            (Scalar::Decimal { size: None, scale }, Some(slot)) => Step::Decimal { slot, scale },
+            (Scalar::Timestamp(unit), Some(slot)) if paths.is_only_time => {
+                Step::Instant { slot, unit }
+            }
+            _ => Step::Store { scalar, node },
         }
     }
 
@@ -168,27 +200,52 @@ impl Compiler<'_> {
         }
     }
 
-    fn fields(&mut self, fields: &[Field], paths: &Node) -> Vec<Step> {
+    fn fields(&mut self, fields: &[avro::Field], paths: &Node) -> Vec<Step> {
         let mut reads = vec![Vec::new(); fields.len()];
         for (name, child) in &paths.fields {
-            let has_alias = |field: &Field| field.aliases.iter().any(|alias| **alias == **name);
+            let has_alias =
+                |field: &avro::Field| field.aliases.iter().any(|alias| **alias == **name);
             let found = fields.iter().position(|field| *field.name == **name);
             if let Some(at) = found.or_else(|| fields.iter().position(has_alias)) {
-                reads[at].push(self.step(fields[at].type_id, Some(*child)));
+                reads[at].push(*child);
             }
         }
-        let steps = fields
-            .iter()
-            .zip(reads)
-            .map(|(field, reads)| match reads[..] {
-                [] => self.step(field.type_id, None),
-                [only] => only,
+        let mut steps = Vec::new();
+        for (field, nodes) in fields.iter().zip(reads) {
+            let mut id = field.type_id;
+            if let Some((null_branch, other)) = self.optional(id) {
+                steps.push(Step::Optional { null_branch });
+                id = other;
+            }
+            let step = match nodes[..] {
+                [] | [_] => self.step(id, nodes.first().copied()),
                 _ => {
-                    self.composites.push(Composite::Each(reads));
+                    let each = nodes
+                        .iter()
+                        .map(|node| self.step(id, Some(*node)))
+                        .collect();
+                    self.composites.push(Composite::Each(each));
                     Step::Composite(self.composites.len() - 1)
                 }
-            });
-        steps.filter(|step| *step != Step::Skip(0)).collect()
+            };
+            // A step that takes no bytes would be work that the budget does not see.
+            if step != Step::Skip(0) || id != field.type_id {
+                steps.push(step);
+            }
+        }
+        steps
+    }
+
+    /// For a union of null and one other type: the position of null, and the other type.
+    fn optional(&self, id: TypeId) -> Option<(usize, TypeId)> {
+        let Type::Union(branches) = self.schema.get(id) else {
+            return None;
+        };
+        match branches[..] {
+            [null, other] if *self.schema.get(null) == Type::Null => Some((0, other)),
+            [other, null] if *self.schema.get(null) == Type::Null => Some((1, other)),
+            _ => None,
+        }
     }
 }
 
@@ -214,23 +271,50 @@ impl<'a, 'r> Walk<'a, 'r> {
         mut input: Input<'a>,
         depth: usize,
     ) -> Option<Input<'a>> {
-        for mut step in steps {
-            // Many schemas make every field optional, so a union must not cost a call.
-            if let Step::Composite(place) = step
-                && let Composite::Union(branches) = &self.composites[*place]
-            {
-                step = choose(&mut input, branches)?;
+        let mut steps = steps.iter();
+        while let Some(mut step) = steps.next() {
+            if let Step::Optional { null_branch } = step {
+                step = steps.next()?;
+                if count(&mut input).filter(|branch| *branch < 2)? == *null_branch {
+                    continue;
+                }
             }
             match step {
                 Step::SkipVarint => _ = input.varint()?,
                 Step::SkipSized => _ = bytes(&mut input, None)?,
                 Step::Skip(size) => _ = input.take(*size)?,
-                Step::Store { scalar, node } => self.slots.store(*node, scalar.read(&mut input)?),
+                Step::Long(slot) => self
+                    .slots
+                    .set(*slot, Field::Value(Value::Int(input.signed()?))),
+                Step::Double(slot) => {
+                    let number = f64::from_le_bytes(input.array()?);
+                    self.slots.set(*slot, Field::Value(Value::Double(number)));
+                }
+                Step::Text(slot) => {
+                    let text = std::str::from_utf8(bytes(&mut input, None)?).ok()?;
+                    self.slots
+                        .set(*slot, Field::Value(Value::String(text.into())));
+                }
+                Step::Decimal { slot, scale } => {
+                    self.slots
+                        .set_decimal(*slot, bytes(&mut input, None)?, *scale)
+                }
+                Step::Instant { slot, unit } => self
+                    .slots
+                    .set(*slot, Field::Instant(milliseconds(input.signed()?, *unit))),
+                Step::Optional { .. } => unreachable!("a union holds no union"),
+                Step::Store { scalar, node } => input = self.store(scalar, *node, input)?,
                 Step::Composite(place) => {
                     input = self.composite(&self.composites[*place], input, depth)?
                 }
             }
         }
+        Some(input)
+    }
+
+    #[inline(never)]
+    fn store(&mut self, scalar: &Scalar, node: usize, mut input: Input<'a>) -> Option<Input<'a>> {
+        self.slots.store(node, scalar.read(&mut input)?);
         Some(input)
     }
 

@@ -84,12 +84,32 @@ impl Scalar {
     }
 }
 
+/// Reads a number that must not be negative. Most take one byte.
+#[inline(always)]
+pub(super) fn count(input: &mut Input<'_>) -> Option<usize> {
+    if let [first, rest @ ..] = input.0
+        && first & 0x81 == 0
+    {
+        input.0 = rest;
+        return Some(usize::from(first >> 1));
+    }
+    let count;
+    (count, *input) = long_count(*input)?;
+    Some(count)
+}
+
+#[cold]
+#[inline(never)]
+fn long_count(mut input: Input<'_>) -> Option<(usize, Input<'_>)> {
+    Some((input.signed()?.try_into().ok()?, input))
+}
+
 /// Without a `size`, the bytes follow their length.
 #[inline(always)]
 pub(super) fn bytes<'a>(input: &mut Input<'a>, size: Option<usize>) -> Option<&'a [u8]> {
     let size = match size {
         Some(size) => size,
-        None => input.signed()?.try_into().ok()?,
+        None => count(input)?,
     };
     input.take(size)
 }
@@ -97,7 +117,7 @@ pub(super) fn bytes<'a>(input: &mut Input<'a>, size: Option<usize>) -> Option<&'
 /// Reads the position of a branch or a symbol.
 #[inline(always)]
 pub(super) fn choose<'c, T>(input: &mut Input<'_>, choices: &'c [T]) -> Option<&'c T> {
-    choices.get(usize::try_from(input.signed()?).ok()?)
+    choices.get(count(input)?)
 }
 
 /// Counts through the items of an array or a map.
@@ -139,7 +159,7 @@ impl Budget {
 }
 
 #[inline]
-fn milliseconds(count: i64, unit: TimeUnit) -> i64 {
+pub(super) fn milliseconds(count: i64, unit: TimeUnit) -> i64 {
     match unit {
         TimeUnit::Millis => count,
         TimeUnit::Micros => count.div_euclid(1000),
