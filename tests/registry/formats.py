@@ -149,6 +149,13 @@ declare("of-calls", "calls", "protobuf", {
 send("tasks", (ProtobufSerializer(Operation, registry), Operation(error={"code": -5})))
 declare("of-tasks", "tasks", "protobuf", {"code": "sum(error.code)", "n": "count(response)"})
 
+create("pairs", aggregation=json.dumps({
+    "topic": "pairs", "format": "avro", "from": {"topic": "orders", "as": "o", "format": "avro"},
+    "time": {"idle_timeout": "200ms"},
+    "join": [{"topic": "calls", "as": "c", "format": "protobuf", "on": "o.placed = c.time",
+              "within": "1s"}],
+    "where": "o.weight = 0.1", "select": {"items": "o.items", "size": "c.size"}}))
+
 plain = {
     "json_schema": (JSONSerializer('{"title": "V"}', registry), {"value": 2}, 2),
     "text": (serialization.StringSerializer(), "é", "é"),
@@ -174,6 +181,8 @@ expect(first("alerts").value(), state="firing", value=39.98, labels={"shop": "Zo
 expect(first("of-calls").value(), size=5, via="x", host="", audience="b",
        latest="2026-01-01T12:00:00.000Z")
 expect(first("of-tasks").value(), code=-5, n=0)
+expect(AvroDeserializer(registry)(first("pairs").value(), context("pairs")),
+       items='["hat","cap"]', size=5)
 for name, (_, _, most) in plain.items():
     expect(first(f"of-{name}").value(), most=most)
 
