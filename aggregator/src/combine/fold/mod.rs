@@ -245,7 +245,7 @@ impl<J: Job> Combiner<J> {
     }
 
     /// Finds or adds the row of a record. `None` if merge has the record already.
-    #[inline]
+    #[inline(always)]
     fn row(
         &mut self,
         fold: &Fold<J>,
