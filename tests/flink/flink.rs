@@ -3,13 +3,13 @@
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 use std::time::Duration;
 
 use streamgauge_tests::fetch;
-use streamgauge_tests::process::spawn;
+use streamgauge_tests::process::{run, spawn};
 
 const JOBS_TIME_MAX: Duration = Duration::from_secs(240);
 
@@ -24,9 +24,21 @@ impl Flink {
     pub fn start(scratch: &Path) -> Option<Flink> {
         let mut java = fetch::flink()?;
         let log = scratch.join("flink.log");
+        // Flink finds the functions of patterns only on the class path.
+        let jars = java.get_args().last().expect("a class path").to_owned();
+        let mut javac = Command::new("javac");
+        javac
+            .args(["-proc:none", "-encoding", "UTF-8", "-cp"])
+            .arg(&jars)
+            .arg("-d")
+            .arg(scratch);
+        javac.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("flink/Queries.java"));
+        run(javac, JOBS_TIME_MAX).expect_success("javac");
+        java.arg("-cp")
+            .arg(std::env::join_paths([&*jars, scratch.as_os_str()]).expect("a class path"));
         // Flink compiles code for each job, which stays.
         java.arg("-XX:ReservedCodeCacheSize=512m")
-            .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("flink/Queries.java"))
+            .arg("Queries")
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(File::create(&log).expect("a log can be made"));

@@ -2,7 +2,7 @@
 //!
 //! Both read the same topics. `job.rs` writes each job as a declaration, and `sql.rs` as Flink's
 //! SQL. What is different on purpose (`docs/semantics.md`) is left out here, or put right in the
-//! SQL.
+//! SQL. `flows/` does the same for joins and patterns.
 //!
 //! - `FLINK_SEED`: runs this seed alone;
 //! - `FLINK_SEEDS`: how many seeds to run, by default 12;
@@ -10,6 +10,7 @@
 
 mod column;
 mod flink;
+mod flows;
 mod job;
 mod results;
 mod sql;
@@ -39,11 +40,28 @@ const SHOWN_MAX: usize = 3;
 
 #[test]
 fn random_jobs_give_the_results_of_apache_flink() {
+    beside_flink("flink", compare);
+}
+
+#[test]
+fn random_joins_and_patterns_give_the_results_of_apache_flink() {
+    beside_flink("flink-flows", flows::compare);
+}
+
+fn beside_flink(
+    name: &str,
+    compare: impl AsyncFn(std::ops::Range<u64>, &str, &mut Flink) -> Vec<u64>,
+) {
     if only_streamgauge("derived topics") {
         return;
     }
-    // The records are older than the default retention.
-    let broker = Broker::start_with("flink", &["log.retention.ms=-1"]);
+    // The records are older than the default retention, and Flink's last matches have the last of
+    // all timestamps.
+    let settings = [
+        "log.retention.ms=-1",
+        &format!("log.message.timestamp.after.max.ms={}", i64::MAX),
+    ];
+    let broker = Broker::start_with(name, &settings);
     let Some(mut flink) = Flink::start(broker.scratch_dir()) else {
         return;
     };
@@ -86,10 +104,7 @@ async fn compare(seeds: std::ops::Range<u64>, bootstrap: &str, flink: &mut Flink
     let statements = runs.iter().flat_map(|(job, _)| job.statements(bootstrap));
     flink.start_job(&statements.collect::<Vec<_>>());
     let declarations: Vec<String> = runs.iter().map(|(job, _)| job.declaration()).collect();
-    let mut apply = streamgauge();
-    apply.args(["apply", "-f", "-", "--bootstrap-server", bootstrap]);
-    let declarations = declarations.join("---\n");
-    run_with_input(apply, declarations.as_bytes(), APPLY_TIME_MAX).expect_success(&declarations);
+    apply(&declarations, bootstrap);
     flink.wait();
     let mut failed = Vec::new();
     for (job, stream) in &runs {
@@ -102,6 +117,13 @@ async fn compare(seeds: std::ops::Range<u64>, bootstrap: &str, flink: &mut Flink
         }
     }
     failed
+}
+
+fn apply(declarations: &[String], bootstrap: &str) {
+    let mut apply = streamgauge();
+    apply.args(["apply", "-f", "-", "--bootstrap-server", bootstrap]);
+    let declarations = declarations.join("---\n");
+    run_with_input(apply, declarations.as_bytes(), APPLY_TIME_MAX).expect_success(&declarations);
 }
 
 /// Creates the topics and writes the records.

@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- Only a list of what to fetch: Apache Flink with its SQL planner and Kafka connector. -->
+<!-- Only a list of what to fetch: Apache Flink with its SQL planner, CEP and Kafka connector. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>streamgauge</groupId>
@@ -44,6 +44,11 @@
       <groupId>org.apache.flink</groupId>
       <artifactId>flink-connector-kafka</artifactId>
       <version>5.0.0-2.2</version>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.flink</groupId>
+      <artifactId>flink-cep</artifactId>
+      <version>${flink.version}</version>
     </dependency>
     <dependency>
       <groupId>org.slf4j</groupId>

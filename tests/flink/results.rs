@@ -76,7 +76,7 @@ pub async fn of_flink(job: &Job, bootstrap: &str) -> Results {
     results
 }
 
-async fn consumer(topic: &str, bootstrap: &str) -> Consumer {
+pub async fn consumer(topic: &str, bootstrap: &str) -> Consumer {
     let client = Client::connect(ClientOptions::new(bootstrap)).await;
     let mut consumer = Consumer::new(client.expect("a connection"), ConsumerOptions::default());
     let assigned = consumer.assign_topic(topic, StartOffset::Earliest).await;

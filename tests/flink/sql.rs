@@ -96,7 +96,7 @@ impl Job {
     }
 }
 
-fn connector(topic: &str, bootstrap: &str) -> String {
+pub fn connector(topic: &str, bootstrap: &str) -> String {
     format!(
         "'connector' = 'kafka', 'topic' = '{topic}', 'format' = 'json', \
          'properties.bootstrap.servers' = '{bootstrap}'"

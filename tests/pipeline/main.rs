@@ -6,6 +6,7 @@ mod clocks;
 mod declarations_dir;
 mod demo;
 mod examples;
+mod flows;
 mod full_state;
 mod jobs;
 mod results;

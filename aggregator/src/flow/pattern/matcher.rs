@@ -3,7 +3,8 @@
 //! Each event may begin a *run*, a partial match. A run offers each later event to the steps that
 //! may come next. The rules are those of Flink's automaton:
 //!
-//! - A `not` step that the event fits ends the run.
+//! - A `not` step holds from the first event of the step before. An event that fits it ends the run,
+//!   unless the same event completes the match.
 //! - A greedy repetition takes every event that it can, and never gives one back. At a reluctant or
 //!   optional step the run forks, and the branch that is complete first counts.
 //! - A match waits for the runs that began before it, because these have precedence.
@@ -273,9 +274,11 @@ impl Offer<'_> {
         if run.phase == Phase::Matched {
             return runs.push_back(run);
         }
-        let Some(takers) = self.takers(&run) else {
-            return;
-        };
+        let takers = self.takers(&run);
+        if self.is_forbidden(&run) {
+            let taken = takers.iter().map(|step| self.take(run.clone(), *step));
+            return runs.extend(taken.filter(|run| run.phase == Phase::Matched));
+        }
         if let Some((last, others)) = takers.split_last() {
             runs.extend(others.iter().map(|step| self.take(run.clone(), *step)));
             return runs.push_back(self.take(run, *last));
@@ -292,29 +295,37 @@ impl Offer<'_> {
         runs.push_back(run);
     }
 
-    /// The steps that take the event, the preferred one first. `None` if the event ends the run.
-    fn takers(&mut self, run: &Run) -> Option<SmallVec<[usize; 4]>> {
+    /// The steps that take the event, the preferred one first.
+    fn takers(&mut self, run: &Run) -> SmallVec<[usize; 4]> {
         let mut takers = SmallVec::new();
         // Reluctant steps come after all later ones.
         let mut eager = 0;
-        let mut is_taken = run.phase == Phase::Closed;
-        for (at, step, count) in run.ahead(self.pattern) {
+        for (at, step, count) in run
+            .ahead(self.pattern)
+            .take_while(|_| run.phase == Phase::Open)
+        {
             let Some(times) = step.quantifier else {
-                match self.fits(run, at) {
-                    true => return None,
-                    false => continue,
-                }
+                continue;
             };
-            if !is_taken && count < times.max && self.fits(run, at) {
+            let takes = count < times.max && self.fits(run, at);
+            if takes {
                 takers.insert(eager, at);
                 eager += usize::from(!times.is_reluctant);
-                is_taken = !times.is_reluctant && times.max > 1;
             }
-            if count < times.min {
+            if count < times.min || takes && !times.is_reluctant && times.max > 1 {
                 break;
             }
         }
-        Some(takers)
+        takers
+    }
+
+    /// True if the event fits a `not` step that holds for the run.
+    fn is_forbidden(&mut self, run: &Run) -> bool {
+        let ahead = run.ahead(self.pattern);
+        let mut reached = ahead.take_while(|(_, step, count)| {
+            *count > 0 || step.quantifier.is_none_or(|times| times.min == 0)
+        });
+        reached.any(|(at, step, _)| step.quantifier.is_none() && self.fits(run, at))
     }
 
     /// True if the event meets the condition of a step, and the step can take it.

@@ -72,6 +72,8 @@ fn an_absent_event_ends_a_partial_match() {
     check("a !b c", "", "a b c a x c", "46@6");
     check("a b+ !c", "", "a c b b", "134@7");
     check("a b+ !c", "", "a b c b", "");
+    check("a{2} !b", "", "a b a a", "34@9");
+    check("a !b c", "", "a bc", "12@2");
 }
 
 #[test]

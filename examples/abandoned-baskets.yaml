@@ -1,0 +1,22 @@
+# Articles that were put into a basket, and not bought within 30 minutes.
+#
+# The left join passes on a click alone once its interval is over, and `where` keeps only these.
+# docs/joins.md has a timeline.
+#
+# To try it:
+#
+#   streamgauge topic create clicks
+#   streamgauge produce clicks < examples/data/clicks.jsonl
+#   streamgauge topic create purchases
+#   streamgauge produce purchases < examples/data/purchases.jsonl
+#   streamgauge apply -f examples/abandoned-baskets.yaml
+#   streamgauge consume abandoned-baskets --from-beginning
+topic: abandoned-baskets
+description: Articles that were put into a basket, and not bought within 30 minutes.
+from: { topic: clicks, as: c }
+join:
+  - { topic: purchases, as: p, on: c.session = p.session, within: { after: 30m }, type: left }
+time: { field: time, max_out_of_orderness: 5s, idle_timeout: 5s }
+where: c.action = 'basket' and p.session is null
+select: { user: c.user, article: c.article, since: c.time }
+key: [user]

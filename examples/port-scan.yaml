@@ -1,0 +1,22 @@
+# Addresses that were refused at five ports or more, and then logged in.
+#
+# Other events of the address, such as failed logins, may lie between the steps. docs/patterns.md
+# has a timeline.
+#
+# To try it:
+#
+#   streamgauge topic create connections
+#   streamgauge produce connections < examples/data/connections.jsonl
+#   streamgauge apply -f examples/port-scan.yaml
+#   streamgauge consume port-scan --from-beginning
+topic: port-scan
+description: Addresses that were refused at five ports or more, and then logged in.
+from: { topic: connections }
+time: { field: time, max_out_of_orderness: 5s, idle_timeout: 5s }
+pattern:
+  by: [address]
+  sequence:
+    - probe{5,}: event = 'refused'
+    - login: event = 'login' and approx_count_distinct(probe.port) >= 5
+  within: 15m
+select: { address: address, user: login.user, probes: count(probe), since: match_start }
