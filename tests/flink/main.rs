@@ -40,12 +40,61 @@ const SHOWN_MAX: usize = 3;
 
 #[test]
 fn random_jobs_give_the_results_of_apache_flink() {
-    beside_flink("flink", compare);
+    beside_flink("flink", async |seeds, bootstrap, flink| {
+        compare(seeds, bootstrap, flink, Sql::Written).await
+    });
 }
 
 #[test]
 fn random_joins_and_patterns_give_the_results_of_apache_flink() {
-    beside_flink("flink-flows", flows::compare);
+    beside_flink("flink-flows", async |seeds, bootstrap, flink| {
+        flows::compare(seeds, bootstrap, flink, Sql::Written).await
+    });
+}
+
+#[test]
+fn exported_jobs_give_the_same_results_in_apache_flink() {
+    beside_flink("flink-export", async |seeds, bootstrap, flink| {
+        let windows = compare(seeds.clone(), bootstrap, flink, Sql::Exported).await;
+        [
+            windows,
+            flows::compare(seeds, bootstrap, flink, Sql::Exported).await,
+        ]
+        .concat()
+    });
+}
+
+/// The origin of the SQL that Flink runs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Sql {
+    Written,
+    Exported,
+}
+
+/// The statements of `export flink`, one a line, with sources that end.
+fn export(declaration: &str, types: &[&str], bootstrap: &str) -> Vec<String> {
+    let mut export = streamgauge();
+    export
+        .args(["export", "flink", "-f", "-", "-b", bootstrap])
+        .args(types.iter().flat_map(|given| ["--type", given]));
+    let script =
+        run_with_input(export, declaration.as_bytes(), APPLY_TIME_MAX).expect_success(declaration);
+    let (_notes, script) = script
+        .split_once("SET 'table.local-time-zone' = '")
+        .expect("a time zone");
+    let (zone, script) = script.split_once("';\n").expect("a time zone");
+    let statements = script.split_terminator(";\n").map(|statement| {
+        let line = statement.trim().replace('\n', " ");
+        line.replace(
+            "'on-event'",
+            "'on-event', 'scan.bounded.mode' = 'latest-offset'",
+        )
+    });
+    (zone != "UTC")
+        .then(|| format!("ZONE {zone}"))
+        .into_iter()
+        .chain(statements)
+        .collect()
 }
 
 fn beside_flink(
@@ -90,18 +139,46 @@ fn setting(name: &str) -> Option<u64> {
 
 /// Runs the jobs of some seeds in both systems. Prints the differences, and returns the seeds that
 /// have any.
-async fn compare(seeds: std::ops::Range<u64>, bootstrap: &str, flink: &mut Flink) -> Vec<u64> {
+async fn compare(
+    seeds: std::ops::Range<u64>,
+    bootstrap: &str,
+    flink: &mut Flink,
+    sql: Sql,
+) -> Vec<u64> {
     let mut runs = Vec::new();
     for seed in seeds {
         let mut random = Random::new(seed);
-        let job = Job::random(seed, &mut random);
+        let mut job = Job::random(seed, &mut random);
+        if sql == Sql::Exported {
+            // An export refuses early results, and aggregates that go by the order of records.
+            job.has_early_results = false;
+            job.columns.retain(|column| {
+                !["place", "array_agg"]
+                    .iter()
+                    .any(|part| column.sql.contains(part))
+            });
+        }
         let stream = Stream::random(&job, &mut random);
         write(&job, &stream, bootstrap).await;
         runs.push((job, stream));
     }
     // A time zone holds for all statements after it.
     runs.sort_by_key(|(job, _)| job.window.zone);
-    let statements = runs.iter().flat_map(|(job, _)| job.statements(bootstrap));
+    let statements = runs.iter().flat_map(|(job, _)| match sql {
+        Sql::Written => job.statements(bootstrap),
+        Sql::Exported => {
+            // A slow start of Flink must not make a partition idle.
+            let declaration = job
+                .declaration()
+                .replace(&job.derived(), &job.flink())
+                .replace("timeout: 1s", "timeout: 1h");
+            export(
+                &declaration,
+                &["shop=STRING", "status=STRING", "quantity=BIGINT"],
+                bootstrap,
+            )
+        }
+    });
     flink.start_job(&statements.collect::<Vec<_>>());
     let declarations: Vec<String> = runs.iter().map(|(job, _)| job.declaration()).collect();
     apply(&declarations, bootstrap);

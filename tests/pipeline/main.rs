@@ -9,6 +9,7 @@ mod examples;
 mod flows;
 mod full_state;
 mod jobs;
+mod life;
 mod results;
 mod seed_case;
 mod sql;

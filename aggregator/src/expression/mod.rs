@@ -21,13 +21,13 @@ mod function;
 pub(crate) mod naming;
 
 pub(crate) use compile::conjuncts::{Conjunct, compile_conjuncts};
-pub(crate) use compile::is_bare_name;
 pub(crate) use compile::matches::{MatchExpression, Register, RegisterKind, compile_over_match};
 pub use compile::{
     AggregateCall, CompileError, InnerAggregates, ResultName, check_condition, compile,
     compile_aggregate, compile_over_columns, compile_over_results, is_aggregate, is_aggregate_call,
     result_type,
 };
+pub(crate) use compile::{is_bare_name, parse};
 
 use crate::value::Value;
 use function::{Function, Prepared};

@@ -57,11 +57,11 @@ pub struct Input {
     pub(super) has_own_time: bool,
     /// True for a table whose format has no place for the job's time field.
     pub(super) lacks_time: bool,
-    pub(super) decoder: Decoder,
+    pub(crate) decoder: Decoder,
     /// Each with its slot in the flow's rows.
     pub(super) columns: Vec<(usize, InputColumn)>,
     /// The parts of `where` that are about this input alone.
-    pub(super) filter: Conditions,
+    pub(crate) filter: Conditions,
 }
 
 /// Says where a column is found in a decoded record.

@@ -90,11 +90,11 @@ pub(crate) struct JoinStage {
 /// The expressions on one side of a join's equalities. The flag is set for those that are compared
 /// as text, because one side is a record's key.
 #[derive(Debug, Default)]
-pub(crate) struct JoinKey(Vec<(Expression, bool)>);
+pub(crate) struct JoinKey(pub Vec<(Expression, bool)>);
 
 /// Conditions that must all be true.
 #[derive(Debug, Default)]
-pub(crate) struct Conditions(Vec<Expression>);
+pub(crate) struct Conditions(pub Vec<Expression>);
 
 /// The use of the joined records.
 #[derive(Debug)]

@@ -12,6 +12,7 @@ use super::kafka::{
 use super::{Context, describe_configs};
 use crate::cluster::append_times::check_source_times;
 use crate::cluster::create_topics::declaration_of;
+use crate::cluster::job_level::check_job_level;
 use crate::cluster::node::Node;
 use crate::config::{AGGREGATION, BrokerConfig, ConfigMap, advice};
 use crate::controller::decide::Refusal;
@@ -181,6 +182,7 @@ fn check(
     let partitions = image.topic(topic).map_or(0, |topic| {
         i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX)
     });
+    check_job_level(image, new)?;
     let declaration = |configs: &ConfigMap| configs.get(AGGREGATION).cloned();
     let (old, new) = (declaration(old), declaration(new));
     streamgauge_aggregator::check::check_aggregation(

@@ -15,7 +15,7 @@ use streamgauge_protocol::error::ErrorCode;
 use super::error::CommandError;
 use super::statement::StatementArgs;
 use super::terminal::print;
-use super::{ConnectArgs, ask, notes};
+use super::{ConnectArgs, ask, life, notes};
 use crate::client::admin::NewTopic;
 use crate::client::{Client, ClientError};
 use crate::jobs::declared::{Declared, changes_to, configs_of};
@@ -37,6 +37,10 @@ pub(super) struct ApplyArgs {
     /// Let the broker check everything and change nothing.
     #[arg(long)]
     dry_run: bool,
+    /// Also delete all derived topics, with their results, and all dashboards that the files do not
+    /// declare.
+    #[arg(long, conflicts_with = "statement")]
+    prune: bool,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -111,6 +115,9 @@ pub(super) async fn run(args: &ApplyArgs) -> Result<(), CommandError> {
     }
     if refused {
         return Err(CommandError::Told);
+    }
+    if args.prune {
+        life::prune(&mut client, &declarations, &dashboards, args.dry_run).await?;
     }
     Ok(())
 }

@@ -21,17 +21,7 @@ pub(super) async fn decode(
             continue;
         };
         let (partition, offset) = (record.partition, record.offset);
-        if let Err(DecodeError::NeedsSchema { .. }) = schemas.get(id) {
-            let topic = ask::encoded(&record.topic);
-            let target =
-                format!("/api/topics/{topic}/schema?partition={partition}&offset={offset}");
-            let answer =
-                serde_json::from_slice::<Option<SchemaText>>(&ask::get(connect, &target).await?);
-            match answer.map_err(|error| CommandError::Refused(format!("schema {id}: {error}")))? {
-                Some(text) => schemas.insert(id, WriterSchema::parse(&text)),
-                None => schemas.insert_unknown(id),
-            }
-        }
+        fetch_schema(record, schemas, connect).await?;
         let json = schemas.get(id).and_then(|schema| {
             schema
                 .to_json(payload, JSON_BYTES_MAX)
@@ -40,6 +30,29 @@ pub(super) async fn decode(
         match json {
             Ok(json) => record.value = Some(json.into()),
             Err(reason) => eprintln!("partition {partition}, offset {offset}: {reason}"),
+        }
+    }
+    Ok(())
+}
+
+/// Adds the schema of a record to `schemas`, if it names one that they lack.
+pub(super) async fn fetch_schema(
+    record: &ConsumedRecord,
+    schemas: &Schemas,
+    connect: &ConnectArgs,
+) -> Result<(), CommandError> {
+    let Some(Ok((id, _))) = record.value.as_deref().map(split_schema_id) else {
+        return Ok(());
+    };
+    let (partition, offset) = (record.partition, record.offset);
+    if let Err(DecodeError::NeedsSchema { .. }) = schemas.get(id) {
+        let topic = ask::encoded(&record.topic);
+        let target = format!("/api/topics/{topic}/schema?partition={partition}&offset={offset}");
+        let answer =
+            serde_json::from_slice::<Option<SchemaText>>(&ask::get(connect, &target).await?);
+        match answer.map_err(|error| CommandError::Refused(format!("schema {id}: {error}")))? {
+            Some(text) => schemas.insert(id, WriterSchema::parse(&text)),
+            None => schemas.insert_unknown(id),
         }
     }
     Ok(())

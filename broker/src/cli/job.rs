@@ -10,6 +10,7 @@ use super::ask::{self, AnswerArgs, Format, parse, print_json};
 use super::error::CommandError;
 use super::terminal::{duration_text, or_dash, print, printable, table, time_text};
 use super::topic::row;
+use super::{life, trial};
 use crate::jobs::status::{JobState, JobStatus, JobSummary, SourceStatus};
 use crate::monitoring::Listed;
 
@@ -19,6 +20,16 @@ pub(super) enum JobCommand {
     List(AnswerArgs),
     /// Print what an aggregation is doing, why it waits, and which records it could not use.
     Describe(DescribeArgs),
+    /// Print what a declaration makes of the newest records. Changes nothing.
+    Test(trial::TestArgs),
+    /// Print the plan of a job or a declaration.
+    Explain(trial::ExplainArgs),
+    /// Stop a job. It keeps its state and its place in its sources.
+    Pause(life::JobArgs),
+    /// Let a paused job go on.
+    Resume(life::JobArgs),
+    /// Delete a job with its state and its results.
+    Delete(life::JobArgs),
 }
 
 #[derive(Debug, Args)]
@@ -33,6 +44,11 @@ pub(super) async fn run(command: JobCommand) -> Result<(), CommandError> {
     match command {
         JobCommand::List(args) => list(&args).await,
         JobCommand::Describe(args) => describe(&args).await,
+        JobCommand::Test(args) => trial::test(&args).await,
+        JobCommand::Explain(args) => trial::explain(&args).await,
+        JobCommand::Pause(args) => life::set_paused(&args, true).await,
+        JobCommand::Resume(args) => life::set_paused(&args, false).await,
+        JobCommand::Delete(args) => life::delete(&args).await,
     }
 }
 
@@ -235,6 +251,7 @@ fn state_text(state: JobState) -> &'static str {
         JobState::Restarting => "restarting",
         JobState::Waiting => "waiting",
         JobState::Failed => "failed",
+        JobState::Paused => "paused",
         JobState::Unknown => "unknown",
         JobState::Elsewhere => "elsewhere",
     }

@@ -17,8 +17,10 @@ mod dashboard;
 mod decoding;
 mod demo;
 mod error;
+mod export;
 mod group;
 mod job;
+mod life;
 mod notes;
 mod produce;
 mod record_line;
@@ -28,6 +30,7 @@ mod serve;
 mod statement;
 mod terminal;
 mod topic;
+mod trial;
 mod user;
 mod validate;
 mod window;
@@ -60,6 +63,9 @@ enum Command {
     Validate(validate::ValidateArgs),
     /// Create or change derived topics and dashboards as their declarations say.
     Apply(apply::ApplyArgs),
+    /// Print declarations for another system.
+    #[command(subcommand)]
+    Export(export::ExportCommand),
     /// Print the JSON Schema of declarations, for editors.
     Schema(schema::SchemaArgs),
     /// List, create, describe, change and delete topics.
@@ -75,7 +81,7 @@ enum Command {
     /// List and describe consumer groups.
     #[command(subcommand)]
     Group(group::GroupCommand),
-    /// Show what the aggregations are doing, and what holds them up.
+    /// Try, explain, pause and delete jobs, and show what holds them up.
     #[command(subcommand)]
     Job(job::JobCommand),
     /// Show what fires, silence it, and test who is told.
@@ -180,6 +186,7 @@ fn run(command: Command) -> Result<(), CommandError> {
         Command::Demo(args) => on_threads(None, demo::run(&args)),
         Command::Validate(args) => validate::run(&args),
         Command::Apply(args) => on_threads(None, apply::run(&args)),
+        Command::Export(command) => export::run(command),
         Command::Schema(args) => schema::run(&args),
         Command::Topic(command) => on_threads(None, topic::run(command)),
         Command::Produce(args) => on_threads(None, produce::run(&args)),

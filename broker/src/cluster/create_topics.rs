@@ -9,6 +9,7 @@ use streamgauge_protocol::error::ErrorCode;
 use tokio::time::Instant;
 
 use super::append_times::check_source_times;
+use super::job_level::check_job_level;
 use super::node::Node;
 use crate::config::{AGGREGATION, BrokerConfig, BrokerLayers, TopicConfig};
 use crate::controller::decide::{NewTopic, Placement, Refusal, create_topic};
@@ -125,6 +126,7 @@ fn check_declaration(image: &Image, config: &BrokerConfig, topic: &Topic) -> Res
     let declared = topic.configs.get(AGGREGATION).map(String::as_str);
     let find = |source: &str| declaration_of(image, source);
     check_aggregation(&topic.name, None, declared, partitions, find)
+        .and_then(|()| check_job_level(image, &topic.configs))
         .and_then(|()| match declared {
             Some(text) => check_source_times(image, config, &topic.name, text),
             None => Ok(()),

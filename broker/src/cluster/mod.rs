@@ -7,6 +7,7 @@ pub mod append_times;
 mod callers;
 pub mod create_topics;
 pub mod damage;
+pub mod job_level;
 pub mod leaders;
 pub mod news;
 pub mod node;

@@ -38,4 +38,6 @@ pub use topic::{
     CleanupPolicy, CompressionType, Flush, TimestampType, TopicConfig, TopicConfigError,
     inherited_value,
 };
-pub use topic_table::{AGGREGATION, Synonym, TOPIC_DEFINITIONS, TopicDefinition, topic_definition};
+pub use topic_table::{
+    AGGREGATION, AGGREGATION_PAUSED, Synonym, TOPIC_DEFINITIONS, TopicDefinition, topic_definition,
+};

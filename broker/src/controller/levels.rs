@@ -46,13 +46,19 @@ pub enum Format {
     /// ACLs, users, quotas and the owners of jobs in the metadata log; forwarded requests that name
     /// their caller.
     Security,
+    /// Jobs with joins, patterns, single records or other formats than JSON, and paused jobs.
+    NewerJobs,
 }
 
 impl Format {
     /// The first level at which the format may be written.
     const fn level(self) -> i16 {
         match self {
-            Self::MetadataSnapshot | Self::Gap | Self::ClientMetrics | Self::Security => 30,
+            Self::MetadataSnapshot
+            | Self::Gap
+            | Self::ClientMetrics
+            | Self::Security
+            | Self::NewerJobs => 30,
         }
     }
 }

@@ -19,7 +19,7 @@ use super::reader::PartitionReader;
 use crate::cluster::ClusterRequest;
 use crate::cluster::append_times::has_append_times;
 use crate::cluster::node::Node;
-use crate::config::{AGGREGATION, AGGREGATION_STATE_BYTES_MAX, dynamic_long};
+use crate::config::{AGGREGATION, AGGREGATION_PAUSED, AGGREGATION_STATE_BYTES_MAX, dynamic_long};
 use crate::controller::command::Command;
 use crate::controller::decide::NewTopic;
 use crate::controller::image::Topic;
@@ -316,6 +316,15 @@ impl JobCluster for BrokerCluster {
             topic_id,
             index: partition,
         }))
+    }
+
+    fn is_paused(&self, topic: &str) -> bool {
+        self.node.controller.read(|image| {
+            let paused = image
+                .topic(topic)
+                .and_then(|topic| topic.configs.get(AGGREGATION_PAUSED));
+            paused.is_some_and(|paused| paused.trim().eq_ignore_ascii_case("true"))
+        })
     }
 
     fn check_owner(&self, topic_id: Uuid, plan: &Plan) -> Result<(), String> {

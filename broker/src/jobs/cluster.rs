@@ -50,6 +50,11 @@ pub trait JobCluster: Send + Sync + 'static {
         MergerConfig::default().state_bytes_max
     }
 
+    /// True if an operator has stopped the job of a derived topic.
+    fn is_paused(&self, _topic: &str) -> bool {
+        false
+    }
+
     /// Checks that the owner of a derived topic may read and write what its job does.
     fn check_owner(&self, _topic_id: Uuid, _plan: &Plan) -> Result<(), String> {
         Ok(())

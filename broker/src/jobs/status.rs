@@ -35,6 +35,8 @@ pub enum JobState {
     Waiting,
     /// The job has stopped for the given reason, until somebody changes something.
     Failed,
+    /// An operator has stopped the job.
+    Paused,
     /// The broker that runs the job does not answer.
     Unknown,
     /// Another broker runs the job: the leader of its internal topic's first partition.

@@ -121,6 +121,7 @@ enum NotYet {
     Elsewhere,
     /// The job has to wait until the metadata changes, for the given reason.
     Waiting(String),
+    Paused,
     Failed(String),
     Retry(String),
 }
@@ -217,6 +218,9 @@ impl Supervisor {
             Err(CompileFailure::NoSource(reason)) => Err(NotYet::Waiting(reason)),
         };
         match prepared {
+            _ if self.cluster.is_paused(&topic.name) => {
+                self.hold(&topic.name, NotYet::Paused, &status)
+            }
             // The internal topic was only just created, and another broker leads it.
             Ok(_) if !self.cluster.runs_here(&internal_topic(&topic.name)) => {
                 self.hold(&topic.name, NotYet::Elsewhere, &status);
@@ -353,6 +357,15 @@ impl Supervisor {
                 status.forget_unused_records();
                 status.set(JobState::Elsewhere, None);
                 return;
+            }
+            NotYet::Paused => {
+                let reason = format!("it is paused; to go on: streamgauge job resume {name}");
+                // Nobody looks at the sources now, so their lag is not known.
+                status.update(|status| status.sources.clear());
+                (
+                    job.running.is_none() && status.set(JobState::Paused, Some(&reason)),
+                    reason,
+                )
             }
             NotYet::Waiting(reason) => (status.set(JobState::Waiting, Some(&reason)), reason),
             NotYet::Failed(reason) => (status.set(JobState::Failed, Some(&reason)), reason),

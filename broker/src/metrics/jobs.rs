@@ -5,11 +5,12 @@ use super::text::{Text, Value};
 use crate::jobs::status::{JobState, JobStatus, MergeStatus};
 
 /// The states that a job can have on the broker that runs it.
-const STATES: [(JobState, &str); 4] = [
+const STATES: [(JobState, &str); 5] = [
     (JobState::Running, "running"),
     (JobState::Restarting, "restarting"),
     (JobState::Waiting, "waiting"),
     (JobState::Failed, "failed"),
+    (JobState::Paused, "paused"),
 ];
 
 /// Reads a value of a job, if there is one.

@@ -44,7 +44,7 @@ fn trouble(job: &JobSummary) -> u8 {
     match job.state {
         JobState::Failed => 0,
         JobState::Restarting | JobState::Unknown => 1,
-        JobState::Waiting | JobState::Elsewhere => 2,
+        JobState::Waiting | JobState::Paused | JobState::Elsewhere => 2,
         JobState::Running if is_behind => 3,
         JobState::Running => 4,
     }

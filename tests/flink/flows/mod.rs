@@ -16,6 +16,7 @@ use streamgauge_tests::broker::streamgauge;
 use streamgauge_tests::process::{poll, run};
 use streamgauge_tests::random::Random;
 
+use crate::Sql;
 use crate::flink::Flink;
 use crate::results::consumer;
 use crate::sql::connector;
@@ -65,7 +66,7 @@ struct Event {
 type Row = Vec<Option<i64>>;
 
 /// Runs the cases of some seeds. Prints the differences, and returns the seeds that have any.
-pub async fn compare(seeds: Range<u64>, bootstrap: &str, flink: &mut Flink) -> Vec<u64> {
+pub async fn compare(seeds: Range<u64>, bootstrap: &str, flink: &mut Flink, sql: Sql) -> Vec<u64> {
     let (mut runs, mut statements, mut declarations) = (Vec::new(), Vec::new(), Vec::new());
     for seed in seeds {
         let random = &mut Random::new(seed);
@@ -74,17 +75,27 @@ pub async fn compare(seeds: Range<u64>, bootstrap: &str, flink: &mut Flink) -> V
             1 => joins::window(seed, random),
             2 => joins::temporal(seed, random),
             3 => patterns::recognized(seed, random),
+            _ if sql == Sql::Exported => continue,
             _ => patterns::relaxed(seed, random),
         };
-        let events = case.write(seed, random, bootstrap).await;
-        statements.extend(case.statements(seed, &events, bootstrap));
+        let events = case.write(seed, random, bootstrap, sql).await;
+        statements.extend(match sql {
+            Sql::Written => case.statements(seed, &events, bootstrap),
+            Sql::Exported => crate::export(
+                &declaration(&format!("flink_{seed}"), &case.yaml),
+                &["id=BIGINT", "v=BIGINT"],
+                bootstrap,
+            ),
+        });
         let mut forms = vec![(format!("yaml_{seed}"), case.yaml.clone())];
         if let Oracle::Sql(select) = &case.oracle {
             forms.push((format!("sql_{seed}"), format!("sql: |\n  {select}")));
         }
-        declarations.extend(forms.iter().map(|(topic, fields)| {
-            format!("topic: {topic}\ntime: {{ field: t, unit: ms, max_out_of_orderness: {BOUND_MS}ms, idle_timeout: 1h }}\n{fields}\n")
-        }));
+        declarations.extend(
+            forms
+                .iter()
+                .map(|(topic, fields)| declaration(topic, fields)),
+        );
         runs.push((seed, case, forms, events));
     }
     flink.start_job(&statements);
@@ -135,6 +146,11 @@ pub async fn compare(seeds: Range<u64>, bootstrap: &str, flink: &mut Flink) -> V
     failed
 }
 
+fn declaration(topic: &str, fields: &str) -> String {
+    let time = format!("field: t, unit: ms, max_out_of_orderness: {BOUND_MS}ms, idle_timeout: 1h");
+    format!("topic: {topic}\ntime: {{ {time} }}\n{fields}\n")
+}
+
 /// Waits until a job has come to the closing records, and returns the number of its results.
 fn results_in_the_end(topic: &str, bootstrap: &str) -> i64 {
     let results = poll(TIME_MAX, || {
@@ -153,7 +169,7 @@ fn results_in_the_end(topic: &str, bootstrap: &str) -> i64 {
 
 impl Case {
     /// Creates the topics and writes their events. Returns those of the left one.
-    async fn write(&self, seed: u64, random: &mut Random, bootstrap: &str) -> Vec<Event> {
+    async fn write(&self, seed: u64, random: &mut Random, bootstrap: &str, sql: Sql) -> Vec<Event> {
         let mut client = Client::connect(ClientOptions::new(bootstrap))
             .await
             .expect("a connection");
@@ -217,7 +233,9 @@ impl Case {
                     partition: Some(partition as i32),
                     timestamp: event.time,
                     key: is_table.then(|| key.as_deref().unwrap_or("none").as_bytes()),
-                    value: (!is_table || event.value > 0).then_some(value.as_bytes()),
+                    // An export's notes say that Flink dates deletions otherwise.
+                    value: (!is_table || event.value > 0 || sql == Sql::Exported)
+                        .then_some(value.as_bytes()),
                     ..ProducerRecord::default()
                 };
                 producer.send(&record).await.expect("a record is taken");

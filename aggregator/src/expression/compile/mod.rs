@@ -150,7 +150,7 @@ pub(crate) fn is_bare_name(word: &str) -> bool {
     }
 }
 
-fn parse(text: &str) -> Result<Expr, CompileError> {
+pub(crate) fn parse(text: &str) -> Result<Expr, CompileError> {
     let plain = |reason: String, line, column| CompileError {
         reason,
         line,

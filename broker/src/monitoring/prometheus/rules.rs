@@ -300,7 +300,7 @@ fn health(job: Option<&JobSummary>, is_declared: bool) -> (&'static str, Option<
         Some(job) => match job.state {
             JobState::Running => ("ok", None),
             JobState::Unknown | JobState::Elsewhere => ("unknown", job.reason.clone()),
-            JobState::Waiting | JobState::Restarting | JobState::Failed => {
+            JobState::Waiting | JobState::Restarting | JobState::Failed | JobState::Paused => {
                 ("err", job.reason.clone())
             }
         },

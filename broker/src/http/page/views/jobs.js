@@ -11,6 +11,7 @@ import { json } from './records.js';
 const STATES = {
   waiting: 'waiting',
   restarting: 'restarting',
+  paused: 'paused',
   failed: 'stopped',
   unknown: 'no answer',
   elsewhere: 'moving',

@@ -1,0 +1,146 @@
+//! The life of a job on the command line: tried, explained, paused, resumed, pruned and deleted.
+
+use std::time::Duration;
+
+use streamgauge_tests::broker::{Broker, only_streamgauge, streamgauge};
+use streamgauge_tests::process::{Finished, poll, run_with_input};
+
+const TIME_MAX: Duration = Duration::from_secs(60);
+
+const COUNTS: &str = "\
+topic: counts
+from: { topic: orders }
+time: { field: t }
+where: n > 0
+window: { tumbling: 1m }
+aggregate: { total: sum(n) }
+";
+
+fn on(broker: &Broker, line: &str, input: &str) -> Finished {
+    let mut command = streamgauge();
+    command
+        .args(line.split(' '))
+        .args(["-b", &broker.bootstrap()]);
+    run_with_input(command, input.as_bytes(), TIME_MAX)
+}
+
+/// Sends orders, each given as its minute and its `n`.
+fn produce(broker: &Broker, orders: &[(u8, &str)]) {
+    let lines = orders
+        .iter()
+        .map(|(minute, n)| format!("{{\"t\":\"2026-01-01T12:0{minute}:00Z\",\"n\":{n}}}\n"));
+    on(broker, "produce orders", &lines.collect::<String>()).expect_success("produce");
+}
+
+fn start(name: &str) -> Option<Broker> {
+    let broker = (!only_streamgauge("derived topics")).then(|| Broker::start(name))?;
+    on(&broker, "topic create orders --partitions 1", "").expect_success("orders");
+    Some(broker)
+}
+
+#[test]
+fn a_declaration_is_tried_on_the_newest_records_and_nothing_changes() {
+    let Some(broker) = start("job-test") else {
+        return;
+    };
+    produce(
+        &broker,
+        &[
+            (0, "100"),
+            (0, "1"),
+            (0, "2"),
+            (0, "0"),
+            (0, "true"),
+            (1, "7"),
+            (0, "9"),
+        ],
+    );
+    let tried = on(&broker, "job test -f - --last 6", COUNTS);
+    let totals: Vec<&str> = tried
+        .stdout
+        .lines()
+        .filter_map(|line| line.rsplit(':').next())
+        .collect();
+    assert_eq!(totals, ["3}", "7}"], "{}", tried.stderr);
+    assert_eq!(
+        tried.stderr,
+        "counts: 2 results of 6 records; 1 left out by where, 1 late, 1 unreadable\n  \
+         where: comparison: cannot compare a boolean with a number (1), such as offset 4 of orders-0\n"
+    );
+    assert_eq!(on(&broker, "topic list", "").stdout, "orders\n");
+    let plan = on(&broker, "job explain -f -", COUNTS).expect_success("explain");
+    assert!(
+        plan.contains("decode      n, t\n") && plan.contains("tumbling 1m"),
+        "{plan}"
+    );
+}
+
+#[test]
+fn a_paused_job_stays_paused_and_then_misses_nothing() {
+    let Some(mut broker) = start("job-pause") else {
+        return;
+    };
+    let shows = |broker: &Broker, state: &str| {
+        poll(TIME_MAX, || {
+            on(broker, "job describe counts", "")
+                .stdout
+                .contains(state)
+                .then_some(())
+        })
+        .expect(state);
+    };
+    let counts = COUNTS.replace("field: t", "field: t, idle_timeout: 1h");
+    on(&broker, "apply -f -", &counts).expect_success("apply");
+    produce(&broker, &[(0, "1")]);
+    shows(&broker, "groups: 1");
+    on(&broker, "job pause counts", "").expect_success("pause");
+    shows(&broker, "state: paused");
+    broker.kill_and_restart();
+    produce(&broker, &[(0, "2"), (1, "4")]);
+    assert_eq!(
+        on(&broker, "apply -f -", &counts).stdout,
+        "counts: unchanged\n"
+    );
+    shows(&broker, "state: paused");
+    assert_eq!(
+        on(&broker, "consume counts --from-beginning --timeout 1s", "").stdout,
+        ""
+    );
+    on(&broker, "job resume counts", "").expect_success("resume");
+    let result = on(
+        &broker,
+        "consume counts --from-beginning --max-messages 1",
+        "",
+    )
+    .stdout;
+    assert!(result.ends_with("\"total\":3}\n"), "{result}");
+}
+
+#[test]
+fn only_what_jobs_make_is_pruned_or_deleted() {
+    let Some(broker) = start("job-prune") else {
+        return;
+    };
+    let copy = "topic: copy\nfrom: { topic: counts }\n";
+    let all = format!("{COUNTS}---\n{copy}---\ndashboard: d\ncharts: [{{ topic: counts }}]\n");
+    on(&broker, "apply -f -", &all).expect_success("apply");
+    assert!(
+        on(&broker, "apply --prune -f -", copy)
+            .stderr
+            .contains("'copy' reads 'counts'")
+    );
+    let planned = on(&broker, "apply --prune --dry-run -f -", COUNTS).stdout;
+    let done = on(&broker, "apply --prune -f -", COUNTS).stdout;
+    assert_eq!(
+        done,
+        "counts: unchanged\ncopy: deleted\ndashboard d: deleted\n"
+    );
+    assert_eq!(planned.replace(" (dry run)", ""), done);
+    assert!(
+        on(&broker, "job delete orders", "")
+            .stderr
+            .contains("no job makes")
+    );
+    on(&broker, "job delete counts", "").expect_success("delete");
+    assert_eq!(on(&broker, "topic list", "").stdout, "orders\n");
+}
