@@ -156,3 +156,19 @@ fn no_job_writes_to_an_internal_topic() {
         .stderr;
     assert!(refused.contains("internal topic __audit"), "{refused}");
 }
+
+#[test]
+fn a_job_needs_the_right_to_read_each_topic_that_it_joins() {
+    let secured = Secured::start("joiner", &[]);
+    secured
+        .sh("as admin acl add alice all --topic named; as admin acl add alice read --topic orders");
+    let job =
+        "{ topic: named, from: { topic: orders }, join: [{ table: users, on: id = users.key }] }";
+    let refused = secured
+        .try_sh(&format!("echo '{job}' | as alice apply -f -"))
+        .stderr;
+    assert!(
+        refused.contains("lacks the right Read on Topic:users"),
+        "{refused}"
+    );
+}

@@ -17,7 +17,8 @@ use super::{Conditions, Flow, Sink, failed_in, split_source};
 use crate::codec::{CodecError, Reader, put_bytes, put_optional_bytes};
 use crate::declaration::Source;
 use crate::decode::{
-    DecodeError, Decoder, Field, PathStep, RecordInput, Row, path_text, text_at, text_or_bytes,
+    DecodeError, Decoder, Field, JSON_DEPTH_MAX, PathStep, Projection, RecordInput, Row, path_text,
+    text_at, text_or_bytes,
 };
 use crate::expression::Expression;
 use crate::job::Reading;
@@ -278,7 +279,11 @@ impl Input {
                     }
                     field => put_column(field, "", out),
                 },
-                InputColumn::WholeValue => put_column(&Field::Object, self.json(row)?.trim(), out),
+                InputColumn::WholeValue => {
+                    let json = self.json(row)?;
+                    check_depth(&json)?;
+                    put_column(&Field::Object, json.trim(), out);
+                }
                 InputColumn::Own(own) => own
                     .look(row, |value| put_value(value, out))
                     .map_err(failed_in("from"))?,
@@ -294,4 +299,22 @@ impl Input {
             .decoder
             .to_json(row.record().value.unwrap_or_default())?)
     }
+}
+
+/// Checks that a value can still be read when it is a member of a result.
+fn check_depth(json: &str) -> Result<(), DecodeError> {
+    if json
+        .bytes()
+        .filter(|byte| matches!(byte, b'{' | b'['))
+        .count()
+        < JSON_DEPTH_MAX
+    {
+        return Ok(());
+    }
+    let result = format!("{{\"\":{json}}}");
+    let record = RecordInput {
+        value: Some(result.as_bytes()),
+        ..RecordInput::default()
+    };
+    Projection::default().decode(record, &mut Row::new())
 }

@@ -207,6 +207,17 @@ pub struct Outputs {
     pub late: Vec<LateRecord>,
     pub dead_letters: Vec<DeadLetterRecord>,
     pub refused: Option<Refusal>,
+    /// The size of the values that the operator has made.
+    pub bytes: usize,
+}
+
+impl Outputs {
+    /// A join can make many large results of little state, so their number alone is no bound.
+    const BYTES_MAX: usize = 8 << 20;
+
+    fn is_full(&self, results_max: usize) -> bool {
+        self.results.len() >= results_max || self.bytes >= Outputs::BYTES_MAX
+    }
 }
 
 /// Counters that are part of the state: they depend on the internal log alone.

@@ -42,6 +42,7 @@ impl<J: Job> Merger<J> {
 impl<J: Job> Results<'_, J> {
     fn write(&mut self, group_key: &[u8], window: Window, value: Option<Vec<u8>>) {
         let (target, sequence) = self.number(Some(group_key));
+        self.outputs.bytes += value.as_ref().map_or(0, Vec::len);
         self.outputs.results.push(ResultRecord {
             key: Some(self.job.result_key(group_key.to_vec(), window).into()),
             value: value.map(Bytes::from),
@@ -71,7 +72,7 @@ impl<J: Job> Reporter for Results<'_, J> {
     }
 
     fn is_full(&self, reports: usize) -> bool {
-        self.outputs.results.len().max(reports) >= self.results_max
+        reports >= self.results_max || self.outputs.is_full(self.results_max)
     }
 
     fn keeps_latest_only(&self) -> bool {
@@ -115,6 +116,7 @@ impl<J: Job> Reporter for Results<'_, J> {
 
     fn write_single(&mut self, written: Written) {
         let (target, sequence) = self.number(written.key.as_deref());
+        self.outputs.bytes += written.value.len() + written.key.as_ref().map_or(0, Vec::len);
         self.outputs.results.push(ResultRecord {
             key: written.key.map(Bytes::from),
             value: Some(written.value.into()),
@@ -126,6 +128,7 @@ impl<J: Job> Reporter for Results<'_, J> {
     }
 
     fn unreadable(&mut self, reason: String, record: SourceRecord) {
+        self.outputs.bytes += record.value.as_ref().map_or(0, Bytes::len);
         self.outputs.dead_letters.push(DeadLetterRecord {
             letter: DeadLetter { reason, record },
             is_from_merge: true,

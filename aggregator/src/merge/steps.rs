@@ -82,7 +82,7 @@ impl<J: Job> Merger<J> {
     }
 
     pub(super) fn take_steps(&mut self, outputs: &mut Outputs) -> Result<(), MergeError> {
-        while outputs.results.len() < self.config.results_max
+        while !outputs.is_full(self.config.results_max)
             && let Some(step) = self.steps.pop_front()
         {
             let taken = match step {

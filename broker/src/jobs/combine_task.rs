@@ -373,7 +373,24 @@ impl<'a> Running<'a> {
             .times
             .note_unread(&mut self.combiner, &available, now_ms)
             .map_err(combine_error)?;
+        let end_offset = self
+            .task
+            .sources
+            .get(&partition)
+            .map(|source| source.high_watermark());
         self.read_from(partition, now_ms).await?;
+        // A busy table would otherwise hold back the time in every flush that its records cause.
+        let is_table = self
+            .task
+            .plan
+            .flow
+            .as_ref()
+            .is_some_and(|flow| flow.is_table(partition));
+        if is_table && self.combiner.next_offset(partition) >= end_offset {
+            self.combiner
+                .caught_up(partition, now_ms)
+                .map_err(combine_error)?;
+        }
         Ok(true)
     }
 

@@ -110,8 +110,8 @@ struct Running {
     waiting: Vec<(i64, oneshot::Sender<MergeState>)>,
     /// Set while the state is full.
     pause: Option<Pause>,
-    /// Batches below this offset are applied even if the state is full, because the one there ends
-    /// a window.
+    /// Batches below this offset are applied even if the state is full, because the last of them
+    /// ends a window.
     relief_at: i64,
     /// Which alert rules the merger judges by. `None` if there are none, or before the log names
     /// them.
@@ -364,7 +364,7 @@ impl Running {
         };
         for (header, batch) in &batches {
             if self.merger.is_relief(batch, &mut pause.covers) {
-                self.relief_at = header.base_offset;
+                self.relief_at = header.last_offset() + 1;
                 self.end_pause();
                 return Ok(true);
             }

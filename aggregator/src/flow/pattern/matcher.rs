@@ -75,6 +75,8 @@ struct Offer<'o> {
     pattern: &'o Pattern,
     event: Event<'o>,
     number: u64,
+    /// The event's own time, which may be before that of its position.
+    time: i64,
     /// For steps whose conditions are about the event alone: whether it fits.
     known: [Option<bool>; STEPS_MAX],
     failure: Option<String>,
@@ -89,6 +91,7 @@ impl Matcher {
         mut position: Position,
         found: &mut Vec<Found>,
     ) -> Result<(), String> {
+        let time = position.event_time;
         if !self.runs.is_empty() {
             // After the clock has released the events of a quiet stream, an earlier one may follow.
             position.event_time = position.event_time.max(self.latest_ms);
@@ -101,6 +104,7 @@ impl Matcher {
             pattern,
             event: Event { row, position },
             number,
+            time,
             known: [None; STEPS_MAX],
             failure: None,
         };
@@ -271,7 +275,8 @@ impl Run {
 impl Offer<'_> {
     /// Offers the event to a run, and appends what becomes of the run.
     fn make(&mut self, mut run: Run, runs: &mut VecDeque<Run>) {
-        if run.phase == Phase::Matched {
+        let is_before = run.first < self.number && self.time < run.registers.last.event_time;
+        if run.phase == Phase::Matched || is_before {
             return runs.push_back(run);
         }
         let takers = self.takers(&run);

@@ -84,6 +84,12 @@ impl Table {
         self.rows.update(change.key, |row| {
             row.lacks_earlier |= self.has_gaps && row.versions.is_empty();
             row.kept_ms = stage.delay_ms + flow.grace_ms().unwrap_or(0);
+            // A deletion has no time field, and its timestamp may be later than the time of what follows
+            // it. It must not delete that.
+            let is_outdated = |last: &mut Version| last.columns.is_none() && last.time > time;
+            while let Some(deletion) = row.versions.pop_back_if(is_outdated) {
+                row.bytes -= deletion.bytes();
+            }
             row.add(version);
         });
         has_value.map(drop)

@@ -162,3 +162,47 @@ fn a_pattern_gets_the_records_of_an_outer_join_in_order() {
     rig.send(1, 3, "{'s':2}");
     assert_eq!(rig.advance(103), ["3 {a:1,b:2}"]);
 }
+
+#[test]
+fn a_deletion_does_not_reach_the_row_that_follows_it() {
+    let mut rig = users("user = u.key");
+    rig.put(1, 20, Some("a"), None);
+    rig.put(1, 10, Some("a"), Some("{'country':'SE'}"));
+    rig.send(0, 30, "{'user':'a'}");
+    assert_eq!(rig.advance(30), ["30 {in:SE}"]);
+}
+
+#[test]
+fn large_results_come_in_small_portions() {
+    let mut rig = users("user = u.key");
+    rig.merger.config.results_max = 10_000;
+    rig.put(
+        1,
+        0,
+        Some("a"),
+        Some(&format!("{{'country':'{}'}}", "x".repeat(1 << 20))),
+    );
+    (0..30).for_each(|time_ms| rig.send(0, time_ms, "{'user':'a'}"));
+    rig.combiner
+        .caught_up(crate::flow::source_id(1, 0), 0)
+        .unwrap();
+    let batch = rig.combiner.flush(0).remove(0);
+    let values: Vec<&[u8]> = batch.records.iter().map(|record| &record[..]).collect();
+    assert_eq!(rig.merger.apply(0, 1, &values).unwrap().results.len(), 8);
+}
+
+#[test]
+fn a_record_whose_pairs_would_be_nested_too_deep_is_unreadable() {
+    let mut rig = orders("within: 1s", "");
+    for depth in [126, 127] {
+        rig.send(
+            0,
+            1,
+            &format!("{{'z':{}{}}}", "[".repeat(depth), "]".repeat(depth)),
+        );
+    }
+    assert_eq!(
+        rig.combiner.counters().bad["the value is nested too deep"].count,
+        1
+    );
+}

@@ -201,3 +201,14 @@ fn an_event_that_a_step_cannot_judge_is_a_dead_letter() {
         "step a: comparison: cannot compare a string with a number"
     );
 }
+
+#[test]
+fn an_event_does_not_follow_a_later_one_that_the_clock_has_released() {
+    let mut rig = Rig::new(
+        "from: { topic: s }\ntime: { max_out_of_orderness: 5s }\npattern: { sequence: [a: n = 1, b: n = 2], within: 1m }",
+    );
+    rig.send(0, 5_000, "{'n':1}");
+    rig.wait_until(20_000);
+    rig.send(0, 2_000, "{'n':2}");
+    assert_eq!(rig.advance(99_000), NOTHING);
+}

@@ -268,3 +268,24 @@ fn a_job_names_the_joined_topic_that_it_waits_for_or_cannot_read() {
         assert_eq!(place, ["names", "1"]);
     });
 }
+
+#[test]
+fn a_busy_table_does_not_hold_back_a_quiet_stream() {
+    let mut world = times::World::new();
+    world.cluster.create("events", 1, None);
+    world.cluster.create("names", 1, None);
+    declare(
+        &world.cluster,
+        "named",
+        1,
+        "from: { topic: events }\njoin: [{ table: names, on: k = names.key }]",
+    );
+    world.live(|cluster, _| async move {
+        send(&cluster, "events", 0, BASE_MS, 0);
+        for _ in 0..120 {
+            send(&cluster, "names", 0, 0, 0);
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        assert_eq!(results(&cluster, "named").len(), 1);
+    });
+}
