@@ -10,6 +10,7 @@ pub mod hard_state;
 mod ids;
 pub mod lock;
 pub mod log;
+mod paged;
 pub mod producer_state;
 mod raft_index;
 mod segment;

@@ -3,7 +3,7 @@
 //! The index has one [`FramePlace`] for each frame of the segment, in order. A frame is one entry,
 //! but for the gaps that compaction leaves: these stand for several. So each place says how many
 //! entries there are up to the frame's end. An entry's ordinal is its Raft index minus the segment's
-//! first. The places of the active segment are in memory. The file is written when a segment is
+//! first. The active segment's places are a paged list. The file is written when a segment is
 //! sealed and when a log is closed. It holds all that opening the segment needs, so a sealed segment
 //! is not scanned, and its places are read a block at a time. The file can be rebuilt by scanning
 //! the log, so it is not synced: whoever reads one checks it.
@@ -34,6 +34,7 @@ use crate::disk::DiskFile;
 use crate::epochs::EpochEntry;
 use crate::error::is_loss;
 use crate::ids::{RaftIndex, Term};
+use crate::paged::Item;
 
 const MAGIC: &[u8; 4] = b"SGRX";
 const VERSION: u32 = 2;
@@ -56,6 +57,32 @@ pub struct FramePlace {
     pub prefix_crc: u32,
     /// How many entries the segment has up to the frame's end.
     pub entries: u32,
+}
+
+impl Item for FramePlace {
+    const BYTES: usize = 16;
+    const BLOCK_ITEMS: usize = if cfg!(test) { 3 } else { 1024 };
+
+    fn encode(&self, into: &mut Vec<u8>) {
+        for number in [
+            self.position,
+            self.relative_next_offset,
+            self.prefix_crc,
+            self.entries,
+        ] {
+            into.extend(number.to_be_bytes());
+        }
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let mut fields = Fields(bytes);
+        Some(Self {
+            position: u32::from_be_bytes(fields.take()?),
+            relative_next_offset: u32::from_be_bytes(fields.take()?),
+            prefix_crc: u32::from_be_bytes(fields.take()?),
+            entries: u32::from_be_bytes(fields.take()?),
+        })
+    }
 }
 
 /// Where a segment begins and ends, and its largest timestamp: known without reading the segment.

@@ -19,6 +19,7 @@ use crate::epochs::EpochEntry;
 use crate::error::Corruption;
 use crate::frames::Frames;
 use crate::ids::RaftIndex;
+use crate::paged::Home;
 use crate::raft_index::{self, BLOCK_FRAMES, FramePlace, IndexFiles, SegmentSummary};
 use crate::segment_index::{OffsetEntry, SparseIndex, TimeEntry};
 
@@ -442,7 +443,26 @@ impl Segment {
         epochs: &[EpochEntry],
         places: &[FramePlace],
     ) -> io::Result<()> {
-        self.write_index_files_as("", epochs, places)
+        self.write_index_files_as("", epochs, places)?;
+        if let Some(index) = &mut *self.index.write().unwrap_or_else(PoisonError::into_inner) {
+            index.rely_on(|suffix| self.home(suffix));
+        }
+        Ok(())
+    }
+
+    /// Moves older entries of the active segment's sparse index to its files.
+    pub fn page_out_index(&self) -> io::Result<()> {
+        match &mut *self.index.write().unwrap_or_else(PoisonError::into_inner) {
+            Some(index) => index.page_out(|suffix| self.home(suffix)),
+            None => Ok(()),
+        }
+    }
+
+    fn home(&self, suffix: &str) -> Home {
+        Home {
+            disk: Arc::clone(&self.disk),
+            path: self.path(suffix),
+        }
     }
 
     /// Like [`Self::write_index_files`], with something added to the files' names.
@@ -572,7 +592,9 @@ impl Segment {
         if !as_written {
             return None;
         }
-        SparseIndex::decode(&offsets, &times, self.end())
+        let mut index = SparseIndex::decode(&offsets, &times, self.end())?;
+        index.rely_on(|suffix| self.home(suffix));
+        Some(index)
     }
 
     /// Builds the sparse index from the log. Damage in the log ends the index early; whoever reads

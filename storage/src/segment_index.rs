@@ -11,6 +11,14 @@
 //! gives the entry from which the log must be scanned. An index says nothing about the log after
 //! its last entry. It can always be rebuilt from the log, so it is neither synced nor trusted:
 //! whoever loads one checks it against the log.
+//!
+//! Only the newest entries are in memory; see [`crate::paged`].
+
+use std::io;
+
+use crate::paged::{self, Home, Item, Paged};
+
+const BLOCK_ENTRIES: usize = if cfg!(test) { 2 } else { 256 };
 
 /// Bytes of one entry of the offset index.
 pub const OFFSET_ENTRY_BYTES: usize = 8;
@@ -29,11 +37,45 @@ pub struct TimeEntry {
     pub relative_offset: u32,
 }
 
+impl Item for OffsetEntry {
+    const BYTES: usize = OFFSET_ENTRY_BYTES;
+    const BLOCK_ITEMS: usize = BLOCK_ENTRIES;
+
+    fn encode(&self, into: &mut Vec<u8>) {
+        into.extend(self.relative_offset.to_be_bytes());
+        into.extend(self.position.to_be_bytes());
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        Some(Self {
+            relative_offset: u32::from_be_bytes(*bytes.first_chunk()?),
+            position: u32::from_be_bytes(*bytes.last_chunk()?),
+        })
+    }
+}
+
+impl Item for TimeEntry {
+    const BYTES: usize = TIME_ENTRY_BYTES;
+    const BLOCK_ITEMS: usize = BLOCK_ENTRIES;
+
+    fn encode(&self, into: &mut Vec<u8>) {
+        into.extend(self.timestamp.to_be_bytes());
+        into.extend(self.relative_offset.to_be_bytes());
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        Some(Self {
+            timestamp: i64::from_be_bytes(*bytes.first_chunk()?),
+            relative_offset: u32::from_be_bytes(*bytes.last_chunk()?),
+        })
+    }
+}
+
 /// Both indexes of one segment.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Clone, Default)]
 pub struct SparseIndex {
-    offsets: Vec<OffsetEntry>,
-    times: Vec<TimeEntry>,
+    offsets: Paged<OffsetEntry>,
+    times: Paged<TimeEntry>,
 }
 
 impl SparseIndex {
@@ -60,22 +102,24 @@ impl SparseIndex {
 
     /// The position at which to begin a scan for an offset.
     pub fn position_before(&self, relative_offset: u32) -> u32 {
-        let after = self
+        let entry = self
             .offsets
-            .partition_point(|entry| entry.relative_offset <= relative_offset);
-        match after.checked_sub(1) {
-            Some(at) => self.offsets[at].position,
-            None => 0,
-        }
+            .hint(|entry| entry.relative_offset <= relative_offset);
+        entry.map_or(0, |entry| entry.position)
+    }
+
+    /// Like [`Self::position_before`], but reads no file, and may be a block of entries too early.
+    pub fn rough_position_before(&self, relative_offset: u32) -> u32 {
+        let entry = self
+            .offsets
+            .hint_from_memory(|entry| entry.relative_offset <= relative_offset);
+        entry.map_or(0, |entry| entry.position)
     }
 
     /// The last entry with a timestamp below `timestamp`. No batch up to that entry is as late as
     /// `timestamp`.
     pub fn time_before(&self, timestamp: i64) -> Option<TimeEntry> {
-        let after = self
-            .times
-            .partition_point(|entry| entry.timestamp < timestamp);
-        after.checked_sub(1).map(|at| self.times[at])
+        self.times.hint(|entry| entry.timestamp < timestamp)
     }
 
     pub fn offset_entries(&self) -> usize {
@@ -88,29 +132,32 @@ impl SparseIndex {
 
     /// Drops entries of batches at or after a position and offset.
     pub fn truncate(&mut self, relative_offset: u32, position: u32) {
-        self.offsets.retain(|entry| entry.position < position);
-        self.times
-            .retain(|entry| entry.relative_offset < relative_offset);
+        truncate(&mut self.offsets, |entry| entry.position < position);
+        truncate(&mut self.times, |entry| {
+            entry.relative_offset < relative_offset
+        });
     }
 
-    /// The bytes of the `.index` file.
-    pub fn encode_offsets(&self) -> Vec<u8> {
-        let mut bytes = Vec::with_capacity(self.offsets.len() * OFFSET_ENTRY_BYTES);
-        for entry in &self.offsets {
-            bytes.extend_from_slice(&entry.relative_offset.to_be_bytes());
-            bytes.extend_from_slice(&entry.position.to_be_bytes());
-        }
-        bytes
+    /// The bytes of the `.index` file. All entries are in memory afterwards.
+    pub fn encode_offsets(&mut self) -> Vec<u8> {
+        paged::encode(self.offsets.gather_hints())
     }
 
-    /// The bytes of the `.timeindex` file.
-    pub fn encode_times(&self) -> Vec<u8> {
-        let mut bytes = Vec::with_capacity(self.times.len() * TIME_ENTRY_BYTES);
-        for entry in &self.times {
-            bytes.extend_from_slice(&entry.timestamp.to_be_bytes());
-            bytes.extend_from_slice(&entry.relative_offset.to_be_bytes());
-        }
-        bytes
+    /// The bytes of the `.timeindex` file. All entries are in memory afterwards.
+    pub fn encode_times(&mut self) -> Vec<u8> {
+        paged::encode(self.times.gather_hints())
+    }
+
+    /// Moves older entries to the files, which `home` names by their suffixes.
+    pub fn page_out(&mut self, home: impl Fn(&str) -> Home) -> io::Result<()> {
+        self.offsets.page_out(|| home("index"))?;
+        self.times.page_out(|| home("timeindex"))
+    }
+
+    /// Drops older entries from memory, because the files have them.
+    pub fn rely_on(&mut self, home: impl Fn(&str) -> Home) {
+        self.offsets.rely_on(home("index"));
+        self.times.rely_on(home("timeindex"));
     }
 
     /// Reads both files' bytes. `None` if the entries are not in order or lie outside a log of
@@ -123,11 +170,7 @@ impl SparseIndex {
             return None;
         }
         for entry in offset_entries {
-            let (relative_offset, position) = entry.split_at(4);
-            let entry = OffsetEntry {
-                relative_offset: u32::from_be_bytes(relative_offset.try_into().ok()?),
-                position: u32::from_be_bytes(position.try_into().ok()?),
-            };
+            let entry = OffsetEntry::decode(entry)?;
             let follows = index.offsets.last().is_none_or(|last| {
                 last.relative_offset < entry.relative_offset && last.position < entry.position
             });
@@ -137,11 +180,7 @@ impl SparseIndex {
             index.offsets.push(entry);
         }
         for entry in time_entries {
-            let (timestamp, relative_offset) = entry.split_at(8);
-            let entry = TimeEntry {
-                timestamp: i64::from_be_bytes(timestamp.try_into().ok()?),
-                relative_offset: u32::from_be_bytes(relative_offset.try_into().ok()?),
-            };
+            let entry = TimeEntry::decode(entry)?;
             let follows = index.times.last().is_none_or(|last| {
                 last.timestamp < entry.timestamp && last.relative_offset < entry.relative_offset
             });
@@ -151,6 +190,12 @@ impl SparseIndex {
             index.times.push(entry);
         }
         Some(index)
+    }
+}
+
+fn truncate<T: Item>(entries: &mut Paged<T>, stays: impl Fn(&T) -> bool) {
+    if entries.truncate(&stays).is_err() {
+        entries.gather_hints().retain(stays);
     }
 }
 
@@ -190,14 +235,16 @@ mod tests {
 
     #[test]
     fn files_read_back_and_bad_ones_are_refused() {
-        let index = index();
+        let mut index = index();
         let (offsets, times) = (index.encode_offsets(), index.encode_times());
-        assert_eq!(SparseIndex::decode(&offsets, &times, 501), Some(index));
-        assert_eq!(SparseIndex::decode(&offsets, &times, 500), None);
-        assert_eq!(SparseIndex::decode(&offsets[1..], &times, 501), None);
+        let read = SparseIndex::decode(&offsets, &times, 501).unwrap();
+        assert_eq!(read.offsets.all().unwrap(), index.offsets.all().unwrap());
+        assert_eq!(read.times.all().unwrap(), index.times.all().unwrap());
+        assert!(SparseIndex::decode(&offsets, &times, 500).is_none());
+        assert!(SparseIndex::decode(&offsets[1..], &times, 501).is_none());
         let mut swapped = times.clone();
         swapped.rotate_left(TIME_ENTRY_BYTES);
-        assert_eq!(SparseIndex::decode(&offsets, &swapped, 501), None);
+        assert!(SparseIndex::decode(&offsets, &swapped, 501).is_none());
     }
 
     #[test]

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use streamgauge_protocol::batch::BatchHeader;
 
 use super::checkpoints::RECOVERY_POINT_FILE;
+use super::places::Places;
 use super::{Entry, Log, SyncedPoint};
 use crate::error::StorageError;
 use crate::ids::RaftIndex;
@@ -43,6 +44,7 @@ impl Log {
                 }
             }
         }
+        self.page_out();
         Ok(())
     }
 
@@ -100,12 +102,13 @@ impl Log {
             self.first_timestamp.get_or_insert(frame.max_timestamp);
         }
         let prefix_crc = crc32fast::hash(entry.batch.prefix());
-        push_place(
-            &mut self.places,
+        let place = place_after(
+            self.places.last(),
             frame,
             self.active.base_offset(),
             prefix_crc,
         );
+        self.places.push(place);
         self.epochs
             .observe(entry.term, entry.index, entry.batch.header().base_offset);
     }
@@ -133,7 +136,7 @@ impl Log {
             || waited_ms > self.config.segment_ms - self.jitter_ms()
             || index_full
             || header.next_offset() - self.active.base_offset() > RELATIVE_OFFSET_MAX
-            || entry_count(&self.places) as u64 + u64::from(header.entry_count()) > ENTRIES_MAX
+            || self.active_entries() as u64 + u64::from(header.entry_count()) > ENTRIES_MAX
     }
 
     /// Seals the active segment if it has records and is older than `segment.ms` by the clock. Appends
@@ -178,9 +181,7 @@ impl Log {
             self.failed = true;
             StorageError::io("sync", &self.active.path("log"), error)
         })?;
-        self.active
-            .write_index_files(self.epochs.since(self.active.first_index()), &self.places)
-            .map_err(|error| StorageError::io("write", &self.active.path("index"), error))?;
+        self.write_index_files()?;
         self.write_epochs()?;
         let base_offset = self.next_offset();
         let first_index = self.last_index().next();
@@ -197,7 +198,7 @@ impl Log {
     }
 
     fn begin(&mut self, created: Arc<Segment>, now_ms: i64) {
-        self.places = Vec::new();
+        self.places.clear();
         self.active.seal();
         self.active = Arc::clone(&created);
         self.first_timestamp = None;
@@ -207,6 +208,16 @@ impl Log {
         segments.push(created);
         self.publish_segments(segments);
         self.dirty_directories.push(self.directory.clone());
+    }
+
+    fn write_index_files(&self) -> Result<(), StorageError> {
+        let places = self
+            .places
+            .all()
+            .map_err(|error| self.places_error(error))?;
+        self.active
+            .write_index_files(self.epochs.since(self.active.first_index()), &places)
+            .map_err(|error| StorageError::io("write", &self.active.path("index"), error))
     }
 
     fn write_epochs(&self) -> Result<(), StorageError> {
@@ -235,21 +246,17 @@ impl Log {
             self.drop_active()?;
         }
         let ordinal = usize::try_from(index.0 - self.active.first_index().0).unwrap_or(usize::MAX);
-        if ordinal >= entry_count(&self.places) {
+        let Some(first_cut) = Places::new(self).find(&self.active, ordinal)? else {
             return Ok(());
-        }
-        let kept = frame_with(&self.places, ordinal);
-        if entry_count(self.places.get(..kept).unwrap_or_default()) != ordinal {
+        };
+        if first_cut.entries_before() as usize != ordinal {
             // Compaction removes only what is committed, and that is never cut off.
             let index = index.0;
             let reason = format!("entry {index} is compacted and must not be cut off");
             return Err(StorageError::Raft(reason));
         }
         let end = self.active.end();
-        let position = self
-            .places
-            .get(kept)
-            .map_or(end, |place| u64::from(place.position));
+        let position = u64::from(first_cut.place.position);
         // The file keeps its length, so an index of the old entries would still fit it. Neither
         // that index nor the old recovery point may come back after a power failure.
         self.active.set_index_files(None);
@@ -258,7 +265,9 @@ impl Log {
         self.disk
             .sync_dir(&self.directory)
             .map_err(|error| self.io_error("sync", error))?;
-        self.places.truncate(kept);
+        self.places
+            .truncate(|place| place.entries as usize <= ordinal)
+            .map_err(|error| self.places_error(error))?;
         self.epochs.truncate_from(index);
         let next_offset = self
             .places
@@ -348,7 +357,8 @@ impl Log {
         reopened.keep_zeros_of(&last);
         reopened.share_aborted(last.aborted());
         self.remove_if_there(&reopened.path("ridx"))?;
-        self.places = places;
+        self.places.clear();
+        self.places = places.into();
         self.active = Arc::clone(&reopened);
         let mut segments = self.shared.segments.load().as_ref().clone();
         segments.pop();
@@ -379,9 +389,7 @@ impl Log {
         }
         self.write_recovery_point()?;
         self.write_epochs()?;
-        self.active
-            .write_index_files(self.epochs.since(self.active.first_index()), &self.places)
-            .map_err(|error| StorageError::io("write", &self.active.path("index"), error))
+        self.write_index_files()
     }
 }
 
@@ -408,24 +416,25 @@ pub(super) fn push_place(
     base_offset: i64,
     prefix_crc: u32,
 ) {
-    let before = places.last().map_or(0, |last| last.entries);
-    places.push(FramePlace {
+    places.push(place_after(places.last(), frame, base_offset, prefix_crc));
+}
+
+fn place_after(
+    last: Option<&FramePlace>,
+    frame: &AppendedFrame,
+    base_offset: i64,
+    prefix_crc: u32,
+) -> FramePlace {
+    let before = last.map_or(0, |last| last.entries);
+    FramePlace {
         position: frame.position,
         relative_next_offset: u32::try_from(frame.next_offset - base_offset).unwrap_or(u32::MAX),
         prefix_crc,
         entries: before.saturating_add(frame.entries),
-    });
+    }
 }
 
 /// How many entries the first frames of a segment stand for.
 pub(super) fn entry_count(places: &[FramePlace]) -> usize {
     places.last().map_or(0, |last| last.entries as usize)
-}
-
-/// The number of the frame that holds the entry with an ordinal; the number of frames if none does.
-pub(super) fn frame_with(places: &[FramePlace], ordinal: usize) -> usize {
-    match places.len() == entry_count(places) {
-        true => ordinal.min(places.len()),
-        false => places.partition_point(|place| place.entries as usize <= ordinal),
-    }
 }

@@ -12,6 +12,7 @@ use crate::disk::Disk;
 use crate::epochs::EpochTable;
 use crate::error::StorageError;
 use crate::ids::{RaftIndex, Term};
+use crate::paged::Paged;
 use crate::producer_state::ProducerState;
 use crate::segment::{SUFFIXES, Segment, base_offset_of, file_name, read_whole};
 
@@ -60,7 +61,7 @@ impl Log {
             shared: Arc::new(Shared::new(vec![Arc::clone(&active)], start.offset)),
             compactions: compaction::Gate::default(),
             active,
-            places: Vec::new(),
+            places: Paged::default(),
             first_timestamp: None,
             active_since_ms: now_ms,
             bytes_since_index: 0,
@@ -107,6 +108,10 @@ impl Log {
         // The snapshot describes what the group has committed, so it is true of the old log, too,
         // if a crash comes now.
         self.write_producer_snapshot(producers, checkpoint.producers_offset)?;
+        // The checkpoint's name must not reach the disk without the snapshot's.
+        self.disk
+            .sync_dir(&self.directory)
+            .map_err(|error| self.io_error("sync", error))?;
         checkpoint.write(&*self.disk, &self.directory)?;
         // From here on there is no way back to the old log.
         self.failed = true;
@@ -126,7 +131,7 @@ impl Log {
         checkpoint.write(&*disk, &directory)?;
         let active = Arc::new(active);
         self.active = Arc::clone(&active);
-        self.places = Vec::new();
+        self.places.clear();
         self.first_timestamp = None;
         self.active_since_ms = now_ms;
         self.bytes_since_index = 0;

@@ -196,11 +196,14 @@ fn a_lost_index_is_made_again_only_once() {
     let sealed = Arc::clone(&log.shared.segments.load()[0]);
     sealed.unload();
     disk.remove_file(&sealed.path("index")).unwrap();
-    let made = sealed.with_index(|index| index.encode_times());
+    let made = sealed.with_index(|index| index.clone().encode_times());
     sealed.unload();
     sim.set_faults(Faults {
         fail_reads: true,
         ..Faults::default()
     });
-    assert_eq!(sealed.with_index(|index| index.encode_times()), made);
+    assert_eq!(
+        sealed.with_index(|index| index.clone().encode_times()),
+        made
+    );
 }

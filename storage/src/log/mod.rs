@@ -12,10 +12,11 @@
 //! topic-0/
 //!   00000000000000000000.log        batches, Kafka's format
 //!   00000000000000000000.index      \
-//!   00000000000000000000.timeindex   > written when the segment is sealed or the log closed
+//!   00000000000000000000.timeindex   > complete when the segment is sealed or the log closed
 //!   00000000000000000000.ridx       /
 //!   00000000000000000042.snapshot   producers at offset 42
 //!   00000000000000000000.txnindex   aborted transactions that end in the segment, if there are any
+//!   places.tmp                      where the active segment's older entries lie
 //!   leader-epoch-checkpoint, log-start-checkpoint, partition.metadata
 //! ```
 
@@ -60,10 +61,10 @@ use crate::disk::{Disk, DiskFile};
 use crate::epochs::EpochTable;
 use crate::error::StorageError;
 use crate::ids::{RaftIndex, Term};
+use crate::paged::Paged;
 use crate::raft_index::FramePlace;
 use crate::segment::Segment;
 
-use append::entry_count;
 use places::{Found, Places};
 pub use read::{LogReader, ReadError, ReadSlices, TimestampOffset};
 pub use recovery::RecoveryReport;
@@ -202,7 +203,7 @@ pub struct Log {
     /// The last of the shared segments.
     active: Arc<Segment>,
     /// The frames of the active segment, in order.
-    places: Vec<FramePlace>,
+    places: Paged<FramePlace>,
     /// For rolling by time: the timestamp of the active segment's first batch, if it has one, and
     /// the time at which the segment was made.
     first_timestamp: Option<i64>,
@@ -273,7 +274,7 @@ impl Log {
 
     /// Index of the last entry, or of the one before the first if there is none.
     pub fn last_index(&self) -> RaftIndex {
-        RaftIndex(self.active.first_index().0 + entry_count(&self.places) as u64 - 1)
+        RaftIndex(self.active.first_index().0 + self.active_entries() as u64 - 1)
     }
 
     /// The Kafka offset that the next record takes.

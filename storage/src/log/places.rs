@@ -1,22 +1,30 @@
-//! Finds where entries lie. The places of the active segment are in memory; those of sealed
-//! segments are read a block at a time, so that memory does not grow with the log.
+//! Finds where entries lie. The newest places of the active segment are in memory. All others are
+//! read a block at a time, so that memory does not grow with the log.
 
+use std::borrow::Cow;
+use std::io;
 use std::sync::Arc;
 
 use streamgauge_protocol::batch::BATCH_PREFIX_BYTES;
 
 use super::Log;
-use super::append::{entry_count, frame_of, frame_with, push_place};
+use super::append::{entry_count, frame_of, push_place};
 use crate::error::{Corruption, StorageError};
 use crate::frames::Frames;
 use crate::ids::RaftIndex;
+use crate::paged::Home;
 use crate::raft_index::FramePlace;
 use crate::segment::Segment;
+
+/// Holds the older places of the active segment. Opening a log removes it, like every `.tmp` file.
+const PLACES_FILE: &str = "places.tmp";
 
 /// Looks places up and keeps the last block, for lookups that follow each other.
 pub(super) struct Places<'a> {
     log: &'a Log,
     block: Option<Block>,
+    /// The places of the active segment around the last one that was found there.
+    active: Cow<'a, [FramePlace]>,
 }
 
 struct Block {
@@ -52,7 +60,11 @@ impl Found {
 
 impl<'a> Places<'a> {
     pub fn new(log: &'a Log) -> Self {
-        Self { log, block: None }
+        Self {
+            log,
+            block: None,
+            active: Cow::default(),
+        }
     }
 
     /// The frame that holds the entry with this ordinal in its segment, if it is there.
@@ -62,8 +74,15 @@ impl<'a> Places<'a> {
         ordinal: usize,
     ) -> Result<Option<Found>, StorageError> {
         if Arc::ptr_eq(segment, &self.log.active) {
-            let places = &self.log.places;
-            let frame = frame_with(places, ordinal);
+            let is_before = |place: &FramePlace| place.entries as usize <= ordinal;
+            let is_here = self.active.first().is_some_and(is_before)
+                && !self.active.last().is_some_and(is_before);
+            if !is_here {
+                let around = self.log.places.around(is_before);
+                self.active = around.map_err(|error| self.log.places_error(error))?;
+            }
+            let places = &self.active;
+            let frame = places.partition_point(is_before);
             return Ok(places.get(frame).map(|place| Found {
                 place: *place,
                 before: frame
@@ -150,6 +169,31 @@ impl Block {
 }
 
 impl Log {
+    /// How many entries the active segment holds.
+    pub(super) fn active_entries(&self) -> usize {
+        self.places.last().map_or(0, |last| last.entries as usize)
+    }
+
+    /// Moves the older parts of the active segment's indexes from memory to files. If that fails,
+    /// the next append tries again.
+    pub(super) fn page_out(&mut self) {
+        let home = || Home {
+            disk: Arc::clone(&self.disk),
+            path: self.directory.join(PLACES_FILE),
+        };
+        if let Err(error) = self
+            .places
+            .page_out(home)
+            .and_then(|()| self.active.page_out_index())
+        {
+            tracing::warn!(directory = %self.directory.display(), %error, "indexes stay in memory");
+        }
+    }
+
+    pub(super) fn places_error(&self, error: io::Error) -> StorageError {
+        StorageError::io("read", &self.directory.join(PLACES_FILE), error)
+    }
+
     /// All places of a sealed segment.
     pub(super) fn all_places(
         &self,

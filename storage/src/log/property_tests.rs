@@ -298,6 +298,10 @@ impl World {
                         !full_disk || matches!(done, Err(StorageError::DiskFull { .. })),
                         "{done:?}"
                     );
+                    if matches!(operation, Operation::Reopen) {
+                        // The old log went with its process, and its temporary files are removed.
+                        self.recover();
+                    }
                 }
             }
             Step::Crash {
@@ -500,6 +504,27 @@ proptest! {
     }
 }
 
+#[test]
+fn no_bit_of_a_sealed_segment_hides_a_batch() {
+    for records in 1..=4 {
+        let mut world = World::new();
+        while world.log.active_base_offset() == 0 {
+            let append = Operation::Append {
+                records,
+                newer_term: false,
+                timestamp: 0,
+            };
+            world.apply(&append).unwrap();
+        }
+        let path = directory().join("00000000000000000000.log");
+        for bit in 0..world.disk.open(&path).unwrap().len().unwrap() as usize * 8 {
+            world.disk.flip_bit(&path, bit);
+            check_flipped(&world, &path);
+            world.disk.flip_bit(&path, bit);
+        }
+    }
+}
+
 /// Checks that damage is reported by opening or by reading, or else does no harm.
 fn check_flipped(world: &World, path: &Path) {
     let Ok((log, report)) = Log::open(Arc::clone(&world.handle), &directory(), config(), 0) else {
@@ -535,7 +560,8 @@ fn check_flipped(world: &World, path: &Path) {
             let is_later = header.last_offset() < log.log_start_offset();
             assert!(
                 seen || is_later || (same(0..12) && same(16..bytes.len())),
-                "{path:?}"
+                "{path:?}: {:?} instead of {header:?}",
+                BatchHeader::parse(&found)
             );
         }
     }

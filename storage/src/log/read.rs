@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use streamgauge_protocol::batch::BatchRecords;
 use streamgauge_protocol::batch::validate::UNPACK_BYTES_MAX;
+use streamgauge_protocol::batch::{BATCH_PREFIX_BYTES, BatchRecords};
 
 use super::Shared;
 use crate::error::Corruption;
@@ -104,7 +104,7 @@ impl LogReader {
             return true;
         }
         let relative = u32::try_from(offset - active.base_offset()).unwrap_or(u32::MAX);
-        let position = active.with_index(|index| index.position_before(relative));
+        let position = active.with_index(|index| index.rough_position_before(relative));
         active.end().saturating_sub(u64::from(position)) > HOT_TAIL_BYTES
     }
 
@@ -241,10 +241,24 @@ fn read_segment(
     let mut frames = Frames::new(segment, u64::from(from), bytes_max.max(READ_BYTES_MIN));
     let mut run = Run::default();
     let mut next_offset = None;
+    let sealed_end = segment.is_sealed().then(|| segment.next_offset());
     // Entries past the limit may be cut off at any time, so they are not even looked at.
     while next_offset.is_none_or(|next| next < offset_limit) {
         let frame = match frames.next() {
             Ok(Some(frame)) => frame,
+            // The first batch of a read has none before it by which to check its offset. If it is
+            // also the segment's last, a wrong offset would let the reader skip it.
+            Ok(None)
+                if sealed_end
+                    .zip(next_offset)
+                    .is_some_and(|(end, next)| end != next) =>
+            {
+                let reason = format!(
+                    "the last batch of {} has a wrong offset",
+                    segment.path("log").display()
+                );
+                return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
+            }
             Ok(None) => break,
             // The reader gets the batches before a lost sector now, and the error next time.
             Err(error) if found.bytes > 0 && Corruption::within(&error).is_some() => {
@@ -270,6 +284,7 @@ fn read_segment(
         }
         next_offset = Some(frame.header.next_offset());
         if frame.header.is_internal() {
+            check_unserved(segment, &frame)?;
             found.slices.extend(run.take());
             // A gap may reach up to the limit. Readers must get past it all the same.
             let passed = frame.header.next_offset().min(offset_limit);
@@ -293,6 +308,17 @@ fn read_segment(
     }
     found.slices.extend(run.take());
     Ok(())
+}
+
+/// Checks a frame that no consumer gets to check. One flipped bit makes a batch look like a gap.
+fn check_unserved(segment: &Segment, frame: &Frame) -> io::Result<()> {
+    let bytes = frame.bytes();
+    let body = bytes.get(BATCH_PREFIX_BYTES..).unwrap_or_default();
+    frame.header.verify_crc(body).map_err(|error| {
+        let (path, position) = (segment.path("log"), frame.position);
+        let reason = format!("position {position} of {}: {error}", path.display());
+        io::Error::new(io::ErrorKind::InvalidData, reason)
+    })
 }
 
 fn record_where(

@@ -165,7 +165,7 @@ impl Opening<'_> {
             shared: Arc::new(Shared::new(segments, log_start_offset.max(start.offset))),
             compactions: compaction::Gate::default(),
             active,
-            places: found.places,
+            places: found.places.into(),
             first_timestamp: found.first_timestamp,
             active_since_ms: now_ms,
             bytes_since_index: found.bytes_since_index,
@@ -190,6 +190,7 @@ impl Opening<'_> {
         }
         if self.report.corruption.is_none() {
             log.settle_tail(found.file_bytes, self.report.scanned_entries > 0)?;
+            log.page_out();
         } else if let Err(error) = keep_recovery_point(&*log.disk, &log.directory) {
             let directory = log.directory.display();
             tracing::warn!(%directory, %error, "after a loss of power, damage may be taken for a torn tail");

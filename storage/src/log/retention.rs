@@ -6,7 +6,6 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::append::entry_count;
 use super::places::Places;
 use super::{Log, LogStart};
 use crate::error::StorageError;
@@ -58,7 +57,7 @@ impl Log {
 
     fn entry_count_of(&self, segment: &Arc<Segment>) -> usize {
         match Arc::ptr_eq(segment, &self.active) {
-            true => entry_count(&self.places),
+            true => self.active_entries(),
             false => segment.entry_count(),
         }
     }
