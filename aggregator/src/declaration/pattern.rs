@@ -98,7 +98,10 @@ pub(super) fn schema(generator: &mut SchemaGenerator) -> Schema {
     json_schema!({
         "type": "object",
         // The second form stands beside `sql`.
-        "anyOf": [{ "required": ["sequence"] }, { "propertyNames": { "const": "max_partial_matches" } }],
+        "anyOf": [
+            { "required": ["sequence"] },
+            { "propertyNames": { "const": "max_partial_matches" } },
+        ],
         "additionalProperties": false,
         "properties": {
             "by": super::schema::group_by(generator),

@@ -197,7 +197,8 @@ impl<'t> Inputs<'t> {
     ) -> Result<(Within, Vec<Term>), Refusal> {
         let unbounded = || {
             let (left, right) = (&self.0[0].table.alias, &join.table.alias);
-            join.word.refuse("a join needs a lower and an upper bound on time, or it keeps all records").suggest(format!(
+            let reason = "a join needs a lower and an upper bound on time, or it keeps all records";
+            join.word.refuse(reason).suggest(format!(
                 "add to ON: {right}.t BETWEEN {left}.t AND {left}.t + INTERVAL '1' HOUR, or join a \
                  table FOR SYSTEM_TIME AS OF {left}.t"
             ))
