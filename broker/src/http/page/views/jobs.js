@@ -249,7 +249,7 @@ function reach({ partitions, watermark, ends, now, isQuiet, topics, delay }, wid
 
 function note(p, now, narrow) {
   if (!p.has_leader) return 'no leader';
-  if (p.watermark == null) return 'no record yet';
+  if (p.watermark == null) return p.next_offset ? 'has no watermark' : 'no record yet';
   if (p.idle) return narrow ? `silent for ${duration(now - p.newest)}` : 'silent, not waited for';
   return p.lag > 100 ? `${number(p.lag)} to read` : `${duration(Math.max(0, now - p.newest))} behind`;
 }
