@@ -2,8 +2,8 @@
 //!
 //! Numbers are one SQL type, exact `NUMERIC`: [`Value::Int`] is the fast form of a whole number and
 //! equals the [`Value::Decimal`] of the same value. JSON makes no difference between `1` and `1.0`,
-//! so neither do comparison, group keys and output. [`Value::Double`] comes only from binary formats
-//! and from `CAST(… AS DOUBLE)`.
+//! so neither do comparison, group keys and output. [`Value::Double`] comes only from binary
+//! formats and from `CAST(… AS DOUBLE)`.
 //!
 //! The canonical encoding is one tag byte and a payload (integers little-endian). Equal values have
 //! equal bytes, so that encoded group keys can be hashed and compared as bytes:

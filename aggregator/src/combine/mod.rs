@@ -46,10 +46,10 @@
 //! If the sources have the results of another job, that job can tell up to where it has reported
 //! them ([`Combiner::note_reported`]). Merge then goes by that time instead of the clock.
 //!
-//! **Flows** send each record as an event (`fold/events.rs`). Combine does not know what merge makes
-//! of these, so the runtime tells it which time merge waits for ([`Combiner::note_awaited`]). The
-//! partitions of a table have no watermark: they are read first, hold everything back while they
-//! have unread records, and are idle otherwise.
+//! **Flows** send each record as an event (`fold/events.rs`). Combine does not know what merge
+//! makes of these, so the runtime tells it which time merge waits for ([`Combiner::note_awaited`]).
+//! The partitions of a table have no watermark: they are read first, hold everything back while
+//! they have unread records, and are idle otherwise.
 //!
 //! **After a crash**, and when merge refuses a batch, the runtime builds a new combiner. It tells
 //! it what every internal partition has covered ([`Combiner::set_internal_state`]) and reads each

@@ -373,7 +373,8 @@ impl Translator<'_> {
     }
 
     fn scalar(&mut self, name: &str, arguments: &[&Expr], wanted: Type) -> Result<Typed, String> {
-        // The type of the leading arguments, their number, and the type of the result if it differs.
+        // The type of the leading arguments, their number, and the type of the result if it
+        // differs.
         let (wanted, leading, result) = match name {
             "COALESCE" | "NULLIF" => (wanted, usize::MAX, None),
             "GREATEST" | "LEAST" => (wanted.max(Type::Ordered), usize::MAX, None),

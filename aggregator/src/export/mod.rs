@@ -1,7 +1,7 @@
 //! Writes a declaration as Apache Flink's SQL, with tables of its Kafka connector.
 //!
-//! Flink needs a type for each field, which a declaration does not have. So the statement is written
-//! several times, and each time learns types from how the fields are used.
+//! Flink needs a type for each field, which a declaration does not have. So the statement is
+//! written several times, and each time learns types from how the fields are used.
 
 mod expression;
 mod query;

@@ -300,7 +300,8 @@ impl Case {
         ]
     }
 
-    /// The sorted rows of a topic, up to `end` or its present end, without those of closing records.
+    /// The sorted rows of a topic, up to `end` or its present end, without those of closing
+    /// records.
     async fn rows(&self, topic: &str, end: Option<i64>, bootstrap: &str) -> Vec<Row> {
         let mut consumer = consumer(topic, bootstrap).await;
         let present = consumer

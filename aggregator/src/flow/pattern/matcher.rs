@@ -3,8 +3,8 @@
 //! Each event may begin a *run*, a partial match. A run offers each later event to the steps that
 //! may come next. The rules are those of Flink's automaton:
 //!
-//! - A `not` step holds from the first event of the step before. An event that fits it ends the run,
-//!   unless the same event completes the match.
+//! - A `not` step holds from the first event of the step before. An event that fits it ends the
+//!   run, unless the same event completes the match.
 //! - A greedy repetition takes every event that it can, and never gives one back. At a reluctant or
 //!   optional step the run forks, and the branch that is complete first counts.
 //! - A match waits for the runs that began before it, because these have precedence.

@@ -1,8 +1,8 @@
 //! Interval joins and window joins.
 //!
 //! Each side keeps its tuples by key, for as long as partners can come. A new tuple is paired with
-//! those of the other side, so each pair is made once, whichever of the two comes first. If an outer
-//! join has found no partner for a tuple by its deadline, it passes the tuple on alone.
+//! those of the other side, so each pair is made once, whichever of the two comes first. If an
+//! outer join has found no partner for a tuple by its deadline, it passes the tuple on alone.
 
 use std::collections::VecDeque;
 

@@ -1,8 +1,8 @@
 //! Tables: the versions of each key, for lookups as of a tuple's time.
 //!
 //! A version is kept until the next one is so old that no tuple is expected before it. A tuple that
-//! is older than all versions of a key finds nothing, unless earlier versions may have existed. Then
-//! the oldest known one stands in for them. That is so if
+//! is older than all versions of a key finds nothing, unless earlier versions may have existed.
+//! Then the oldest known one stands in for them. That is so if
 //!
 //! - they were dropped here,
 //! - compaction had removed records before the key's first one was read, or
@@ -84,8 +84,8 @@ impl Table {
         self.rows.update(change.key, |row| {
             row.lacks_earlier |= self.has_gaps && row.versions.is_empty();
             row.kept_ms = stage.delay_ms + flow.grace_ms().unwrap_or(0);
-            // A deletion has no time field, and its timestamp may be later than the time of what follows
-            // it. It must not delete that.
+            // A deletion has no time field, and its timestamp may be later than the time of what
+            // follows it. It must not delete that.
             let is_outdated = |last: &mut Version| last.columns.is_none() && last.time > time;
             while let Some(deletion) = row.versions.pop_back_if(is_outdated) {
                 row.bytes -= deletion.bytes();

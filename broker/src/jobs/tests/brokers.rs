@@ -198,7 +198,8 @@ fn history(seed: u64) {
     world.check();
 }
 
-/// A quick run has time for 60 histories; JOBS_SEEDS=5000 runs more, JOBS_SEED=17 runs a single one.
+/// A quick run has time for 60 histories; JOBS_SEEDS=5000 runs more, JOBS_SEED=17 runs a single
+/// one.
 pub(super) fn seeds() -> std::ops::Range<u64> {
     let number = |name| std::env::var(name).ok().map(|text| text.parse().unwrap());
     match number("JOBS_SEED") {
