@@ -3,16 +3,13 @@
 
 mod flink;
 
+use streamgauge_benches::flink::{Flink, MEASURABLE_SECONDS_MIN};
 use streamgauge_benches::nexmark::{events, jobs, rows};
 use streamgauge_benches::server::{Peer, Server};
-
-use flink::Flink;
 
 const QUERIES: &str = "q1,q2,q3,q5,q7,q8,q11,q17,q20,rising";
 const EVENTS: usize = 1_000_000;
 const PER_SECOND: usize = 10_000;
-/// The cost of starting a job in Flink varies by almost this much.
-const MEASURABLE_SECONDS_MIN: f64 = 0.3;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
@@ -48,7 +45,8 @@ async fn main() {
         let mut run = async |name: &str, until_ms| {
             let topic = format!("{query}_{name}");
             events::create_topic(&server, &topic).await;
-            flink.run(&server, &select, &topic, until_ms)
+            flink::declare_tables(flink, &server, until_ms);
+            flink.run(&server, &select, &topic)
         };
         run("warm_up", events::START_MS + span_ms / 4).await;
         let whole = run("flink", events::END_MS).await;

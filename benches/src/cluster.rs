@@ -158,8 +158,12 @@ impl Cluster {
 
     /// User and system time of all running brokers.
     pub fn cpu_seconds(&self) -> f64 {
+        self.cpu_seconds_of_each().iter().sum()
+    }
+
+    pub fn cpu_seconds_of_each(&self) -> Vec<f64> {
         let running = self.nodes.iter().filter_map(|node| node.child.as_ref());
-        running.map(|child| cpu_seconds_of(child.id())).sum()
+        running.map(|child| cpu_seconds_of(child.id())).collect()
     }
 
     /// Waits until every broker names all brokers in its metadata.

@@ -4,6 +4,7 @@
 //! `table` computes medians and ranges of repeated measurements.
 
 pub mod cluster;
+pub mod flink;
 pub mod load;
 pub mod nexmark;
 pub mod server;

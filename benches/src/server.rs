@@ -1,12 +1,13 @@
 //! A broker process that is measured, ours or Apache Kafka's, and what it has cost so far.
 
+use std::ffi::OsString;
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use streamgauge_tests::broker::{free_port, kafka_properties, streamgauge};
+use streamgauge_tests::broker::{free_port, kafka_properties, program, streamgauge};
 use streamgauge_tests::fetch::{kafka_jars, target_dir};
 use streamgauge_tests::http;
 use streamgauge_tests::process::{poll, run, spawn};
@@ -109,6 +110,8 @@ pub struct Server {
     pub peer: Peer,
     directory: PathBuf,
     port: u16,
+    /// The program and its arguments.
+    words: Vec<OsString>,
     child: Child,
 }
 
@@ -124,6 +127,11 @@ impl Server {
 
     /// The same with settings. `{port}` in `listeners` is the port of [`Server::address`].
     pub fn start_with(peer: Peer, settings: &[String]) -> Option<Server> {
+        Self::start_binary(peer, None, settings)
+    }
+
+    /// The same with another build of Streamgauge, if one is named.
+    pub fn start_binary(peer: Peer, binary: Option<&Path>, settings: &[String]) -> Option<Server> {
         let directory =
             target_dir()
                 .join("benches")
@@ -131,9 +139,9 @@ impl Server {
         let _ = fs::remove_dir_all(&directory);
         fs::create_dir_all(&directory).expect("a directory for the broker can be made");
         let port = free_port();
-        let mut command = match peer {
+        let command = match peer {
             Peer::Streamgauge => {
-                let mut command = streamgauge();
+                let mut command = binary.map_or_else(streamgauge, program);
                 command.arg("serve").arg("--data-dir");
                 command.arg(directory.join("data"));
                 command
@@ -148,22 +156,38 @@ impl Server {
             }
             Peer::Kafka => kafka(&directory, port, settings)?,
         };
-        let log = File::create(directory.join("broker.log")).expect("a log can be made");
-        command
-            .stdin(Stdio::null())
-            .stderr(log.try_clone().expect("a file handle can be doubled"))
-            .stdout(log);
+        let words = [command.get_program()]
+            .into_iter()
+            .chain(command.get_args());
         let server = Server {
             peer,
-            directory,
             port,
-            child: spawn(command),
+            words: words.map(OsString::from).collect(),
+            child: launch(command, &directory),
+            directory,
         };
-        let listening = poll(START_TIME_MAX, || {
-            TcpStream::connect_timeout(&server.address(), Duration::from_secs(1)).ok()
-        });
-        assert!(listening.is_some(), "{} does not listen", peer.name());
+        server.wait_until_listening();
         Some(server)
+    }
+
+    pub fn kill(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+
+    /// Starts a broker that was killed. Its CPU time counts from 0.
+    pub fn start_again(&mut self) {
+        let mut command = program(self.words[0].as_ref());
+        command.args(&self.words[1..]);
+        self.child = launch(command, &self.directory);
+        self.wait_until_listening();
+    }
+
+    fn wait_until_listening(&self) {
+        let listening = poll(START_TIME_MAX, || {
+            TcpStream::connect_timeout(&self.address(), Duration::from_secs(1)).ok()
+        });
+        assert!(listening.is_some(), "{} does not listen", self.peer.name());
     }
 
     pub fn address(&self) -> SocketAddr {
@@ -194,6 +218,11 @@ impl Server {
         self.memory_mib("VmRSS:")
     }
 
+    /// The resident memory without mapped files, in MiB.
+    pub fn anonymous_mib(&self) -> f64 {
+        self.memory_mib("RssAnon:")
+    }
+
     fn memory_mib(&self, field: &str) -> f64 {
         let status = fs::read_to_string(format!("/proc/{}/status", self.child.id()))
             .expect("the broker is running");
@@ -208,6 +237,15 @@ impl Server {
             .expect("a number of kB");
         kibibytes / 1024.0
     }
+}
+
+fn launch(mut command: Command, directory: &Path) -> Child {
+    let log = File::create(directory.join("broker.log")).expect("a log can be made");
+    command
+        .stdin(Stdio::null())
+        .stderr(log.try_clone().expect("a file handle can be doubled"))
+        .stdout(log);
+    spawn(command)
 }
 
 /// User and system time of all threads of a process so far.
@@ -233,8 +271,7 @@ pub fn cpu_seconds_in(stat: &str) -> f64 {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        self.kill();
         let _ = fs::remove_dir_all(&self.directory);
     }
 }

@@ -25,10 +25,7 @@ impl Table {
     }
 
     fn of(&self, row: &str, column: Column) -> Option<(f64, f64, f64)> {
-        let mut figures = self.figures.get(&(row.to_owned(), column))?.clone();
-        figures.sort_by(f64::total_cmp);
-        let median = (figures[(figures.len() - 1) / 2] + figures[figures.len() / 2]) / 2.0;
-        Some((median, figures[0], figures[figures.len() - 1]))
+        spread(self.figures.get(&(row.to_owned(), column))?)
     }
 
     /// A line for each figure: median [minimum..maximum] for each column, and our median divided by
@@ -65,7 +62,16 @@ impl Table {
     }
 }
 
-fn cell(figures: Option<(f64, f64, f64)>) -> String {
+/// The median, the least and the greatest figure.
+pub fn spread(figures: &[f64]) -> Option<(f64, f64, f64)> {
+    let mut figures = figures.to_vec();
+    figures.sort_by(f64::total_cmp);
+    let (least, most) = (*figures.first()?, *figures.last()?);
+    let median = (figures[(figures.len() - 1) / 2] + figures[figures.len() / 2]) / 2.0;
+    Some((median, least, most))
+}
+
+pub fn cell(figures: Option<(f64, f64, f64)>) -> String {
     figures.map_or("-".to_owned(), |(median, least, most)| {
         format!("{} [{}..{}]", short(median), short(least), short(most))
     })

@@ -62,8 +62,7 @@ pub async fn delete(server: &Server, query: &str) {
 async fn finished_status(server: &Server, topic: &str) -> Value {
     let deadline = Instant::now() + TIME_MAX;
     loop {
-        let status = command(server, &["job", "describe", topic, "--format", "json"]);
-        let status: Value = serde_json::from_str(&status).expect("JSON");
+        let status = status(server, topic);
         if each(&status["merges"], "watermark_ms").min().flatten() >= Some(END_MS) {
             return status;
         }
@@ -72,8 +71,13 @@ async fn finished_status(server: &Server, topic: &str) -> Value {
     }
 }
 
+pub fn status(server: &Server, topic: &str) -> Value {
+    let status = command(server, &["job", "describe", topic, "--format", "json"]);
+    serde_json::from_str(&status).expect("JSON")
+}
+
 /// A figure of each partition.
-fn each(partitions: &Value, name: &str) -> impl Iterator<Item = Option<i64>> {
+pub fn each(partitions: &Value, name: &str) -> impl Iterator<Item = Option<i64>> {
     let partitions = partitions.as_object().into_iter().flatten();
     partitions.map(move |(_, partition)| partition[name].as_i64())
 }

@@ -1,0 +1,113 @@
+//! What jobs cost a whole broker, beside Apache Flink and another build. `README.md` has the parts
+//! and the variables.
+
+mod backlog;
+mod events;
+mod jobs;
+mod live;
+
+use std::path::PathBuf;
+
+use streamgauge_benches::flink::Flink;
+use streamgauge_benches::server::{Peer, Server};
+use streamgauge_benches::table::{cell, spread};
+
+const PARTS: &str = "tumbling,iso,groups,twelve,live,latency,brokers";
+
+/// A column of the results.
+#[derive(Clone, Copy, PartialEq)]
+enum Subject {
+    Streamgauge,
+    Baseline,
+    Flink,
+}
+
+struct Bench {
+    events: usize,
+    seconds: usize,
+    repeats: usize,
+    baseline: Option<PathBuf>,
+    wants_flink: bool,
+    /// The build that is being measured.
+    subject: Subject,
+    /// The figures of each row, by subject.
+    rows: Vec<(String, [Vec<f64>; 3])>,
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() {
+    let number =
+        |name, default| std::env::var(name).map_or(default, |text| text.parse().expect(name));
+    let mut bench = Bench {
+        events: number("BENCH_EVENTS", 3_000_000),
+        seconds: number("BENCH_SECONDS", 10),
+        repeats: number("BENCH_REPEATS", 3),
+        baseline: std::env::var_os("BENCH_BASELINE").map(PathBuf::from),
+        wants_flink: std::env::var("BENCH_ONLY").as_deref() != Ok("streamgauge"),
+        subject: Subject::Streamgauge,
+        rows: Vec::new(),
+    };
+    println!("| | Streamgauge | baseline | Apache Flink |\n|---|---|---|---|");
+    for part in std::env::var("BENCH_PART")
+        .as_deref()
+        .unwrap_or(PARTS)
+        .split(',')
+    {
+        bench.run(part, Subject::Streamgauge).await;
+        if bench.baseline.is_some() && part != "brokers" {
+            bench.run(part, Subject::Baseline).await;
+        }
+        for (row, figures) in bench.rows.drain(..) {
+            let cells = figures.map(|figures| cell(spread(&figures)));
+            println!("| {part}: {row} | {} |", cells.join(" | "));
+        }
+    }
+}
+
+impl Bench {
+    async fn run(&mut self, part: &str, subject: Subject) {
+        self.subject = subject;
+        match part {
+            "tumbling" => backlog::one_job(self, events::PLAIN, jobs::BY_SHOP).await,
+            "iso" => backlog::one_job(self, events::ISO, jobs::FILTERED).await,
+            "groups" => backlog::many_groups(self).await,
+            "twelve" => backlog::twelve_jobs(self).await,
+            "brokers" => backlog::three_brokers(self).await,
+            "live" => live::cpu(self).await,
+            "latency" => live::latency(self).await,
+            _ => panic!("the parts are {PARTS}"),
+        }
+    }
+
+    fn server(&self) -> Server {
+        let binary = self
+            .baseline
+            .as_deref()
+            .filter(|_| self.subject == Subject::Baseline);
+        let settings = ["log.retention.ms=-1".to_owned()];
+        Server::start_binary(Peer::Streamgauge, binary, &settings).expect("a broker")
+    }
+
+    /// Flink runs in one round only.
+    fn flink(&self, round: usize) -> Option<Flink> {
+        let is_its_turn = self.subject == Subject::Streamgauge && round + 1 == self.repeats;
+        (self.wants_flink && is_its_turn).then(Flink::start)?
+    }
+
+    fn millions(&self) -> f64 {
+        self.events as f64 / 1e6
+    }
+
+    fn add(&mut self, row: &str, figure: f64) {
+        self.add_for(self.subject, row, figure);
+    }
+
+    fn add_for(&mut self, subject: Subject, row: &str, figure: f64) {
+        let known = self.rows.iter().position(|(name, _)| name == row);
+        let at = known.unwrap_or_else(|| {
+            self.rows.push((row.to_owned(), Default::default()));
+            self.rows.len() - 1
+        });
+        self.rows[at].1[subject as usize].push(figure);
+    }
+}

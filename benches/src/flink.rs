@@ -1,0 +1,98 @@
+//! Apache Flink in a process of its own, and the CPU that it takes; see `Statements.java`.
+
+use std::fs;
+use std::io::{BufRead, BufReader, Lines, Write};
+use std::process::{Child, ChildStdout, Stdio};
+
+use streamgauge_tests::fetch;
+use streamgauge_tests::process::spawn;
+
+use crate::server::{Server, cpu_seconds_in, cpu_seconds_of};
+
+/// The cost of starting a job in Flink varies by almost this much.
+pub const MEASURABLE_SECONDS_MIN: f64 = 0.3;
+
+/// These replace the options with which tests make Java start fast. Compiler threads must stay, so
+/// that their CPU can be left out.
+const JVM_OPTIONS: [&str; 4] = [
+    "-XX:TieredStopAtLevel=4",
+    "-XX:-UseDynamicNumberOfCompilerThreads",
+    "-Xms3g",
+    "-Xmx3g",
+];
+
+pub struct Flink {
+    process: Child,
+    said: Lines<BufReader<ChildStdout>>,
+}
+
+impl Flink {
+    /// `None` if there is no Java.
+    pub fn start() -> Option<Flink> {
+        let mut java = fetch::flink()?;
+        java.args(JVM_OPTIONS)
+            .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/src/Statements.java"));
+        java.stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut process = spawn(java);
+        let said = BufReader::new(process.stdout.take().expect("piped")).lines();
+        Some(Flink { process, said })
+    }
+
+    /// The options of a table that is a topic with JSON.
+    pub fn options(server: &Server, topic: &str) -> String {
+        format!(
+            "'connector' = 'kafka', 'format' = 'json', 'properties.bootstrap.servers' = '{}', \
+             'topic' = '{topic}'",
+            server.address()
+        )
+    }
+
+    /// Declares a table with the records of a topic whose timestamps are before a time.
+    pub fn source(&mut self, table: &str, columns: &str, options: &str, until_ms: i64) {
+        self.execute(&format!("DROP TABLE IF EXISTS {table}"));
+        self.execute(&format!(
+            "CREATE TABLE {table} ({columns}) \
+             WITH ({options}, 'scan.startup.mode' = 'earliest-offset', \
+             'scan.bounded.mode' = 'timestamp', 'scan.bounded.timestamp-millis' = '{until_ms}')"
+        ));
+    }
+
+    /// Runs a query into a topic. Returns its CPU seconds.
+    pub fn run(&mut self, server: &Server, select: &str, topic: &str) -> f64 {
+        self.execute(&format!("DROP TABLE IF EXISTS {topic}"));
+        let before = self.cpu_seconds();
+        self.execute(&format!(
+            "CREATE TABLE {topic} WITH ({}, \
+             'properties.batch.size' = '262144', 'properties.linger.ms' = '100') AS {select}",
+            Flink::options(server, topic)
+        ));
+        self.cpu_seconds() - before
+    }
+
+    fn execute(&mut self, statement: &str) {
+        let input = self.process.stdin.as_mut().expect("piped");
+        writeln!(input, "{}", statement.replace('\n', " ")).expect("Flink runs");
+        let mut said = self.said.by_ref().map_while(Result::ok);
+        assert!(
+            said.any(|line| line == "done"),
+            "Flink has not run {statement}"
+        );
+    }
+
+    /// The time of all threads but Java's compilers, which a job that runs for long hardly needs.
+    fn cpu_seconds(&self) -> f64 {
+        let threads =
+            fs::read_dir(format!("/proc/{}/task", self.process.id())).expect("Flink runs");
+        let stats =
+            threads.filter_map(|thread| fs::read_to_string(thread.ok()?.path().join("stat")).ok());
+        let compilers = stats.filter(|stat| stat.contains(" CompilerThre"));
+        cpu_seconds_of(self.process.id()) - compilers.map(|stat| cpu_seconds_in(&stat)).sum::<f64>()
+    }
+}
+
+impl Drop for Flink {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
