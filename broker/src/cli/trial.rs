@@ -127,6 +127,7 @@ async fn newest(
 ) -> Result<Records, CommandError> {
     let options = ConsumerOptions {
         reset: Some(StartOffset::Earliest),
+        reads_committed: true,
         ..ConsumerOptions::default()
     };
     let mut consumer = Consumer::new(connect.connect_briefly().await?, options);

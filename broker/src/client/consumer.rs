@@ -1,12 +1,13 @@
 //! Reads partitions from given offsets on.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use streamgauge_protocol::batch::{BatchError, BatchIter, BatchRecords, HeaderView};
+use streamgauge_protocol::batch::{BatchError, BatchHeader, BatchIter, BatchRecords, HeaderView};
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use streamgauge_protocol::messages::fetch_response::{AbortedTransaction, PartitionData};
 use streamgauge_protocol::messages::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsTopic,
 };
@@ -47,6 +48,9 @@ pub struct ConsumerOptions {
     /// Where to continue if the offset is no longer, or not yet, in the log. `None` makes that an
     /// error.
     pub reset: Option<StartOffset>,
+    /// Kafka's `read_committed`: aborted transactions are left out, and a log ends before its first
+    /// open one.
+    pub reads_committed: bool,
 }
 
 impl Default for ConsumerOptions {
@@ -55,6 +59,7 @@ impl Default for ConsumerOptions {
             fetch_bytes_max: 50 * 1024 * 1024,
             partition_bytes_max: 1024 * 1024,
             reset: Some(StartOffset::Latest),
+            reads_committed: false,
         }
     }
 }
@@ -191,6 +196,7 @@ impl Consumer {
                 .with_replica_id(BrokerId(-1))
                 .with_max_wait_ms(wait_ms)
                 .with_min_bytes(1)
+                .with_isolation_level(self.options.reads_committed.into())
                 .with_max_bytes(self.options.fetch_bytes_max)
                 .with_session_epoch(-1)
                 .with_topics(topics);
@@ -233,7 +239,7 @@ impl Consumer {
                 let partition = TopicPartition::new(topic.topic.as_str(), data.partition_index);
                 match check(data.error_code, || partition.to_string(), None) {
                     Ok(()) => {
-                        self.take_records(&partition, data.records.unwrap_or_default(), records)?;
+                        self.take_records(&partition, data, records)?;
                     }
                     Err(error) if error.code() == Some(ErrorCode::OffsetOutOfRange) => {
                         let Some(reset) = self.options.reset else {
@@ -256,7 +262,7 @@ impl Consumer {
     fn take_records(
         &mut self,
         partition: &TopicPartition,
-        batches: Bytes,
+        data: PartitionData,
         records: &mut Vec<ConsumedRecord>,
     ) -> Result<(), ClientError> {
         let Some(position) = self.positions.get_mut(partition) else {
@@ -266,17 +272,19 @@ impl Consumer {
             what: partition.to_string(),
             reason,
         };
-        for batch in BatchIter::new(batches) {
+        let mut aborted = Aborted::new(data.aborted_transactions.unwrap_or_default());
+        for batch in BatchIter::new(data.records.unwrap_or_default()) {
             let (header, bytes) = match batch {
                 Ok(batch) => batch,
                 // Brokers cut an answer at its byte limit.
                 Err(BatchError::Truncated { .. }) => break,
                 Err(error) => return Err(malformed(error.to_string())),
             };
+            let is_aborted = aborted.has(&header);
             if header.next_offset() <= *position {
                 continue;
             }
-            if !header.is_control() {
+            if !header.is_control() && !is_aborted {
                 let opened = BatchRecords::open(&bytes, BATCH_BYTES_MAX)
                     .map_err(|error| malformed(error.to_string()))?;
                 for view in opened.views() {
@@ -331,6 +339,7 @@ impl Consumer {
             .with_partitions(vec![asked]);
         let request = ListOffsetsRequest::default()
             .with_replica_id(BrokerId(-1))
+            .with_isolation_level(self.options.reads_committed.into())
             .with_topics(vec![topic]);
         let response: ListOffsetsResponse = self
             .client
@@ -347,6 +356,38 @@ impl Consumer {
             })?;
         check(answer.error_code, || partition.to_string(), None)?;
         Ok(answer.offset)
+    }
+}
+
+/// The aborted transactions in the answer for one partition.
+struct Aborted {
+    /// The transactions that have not begun yet, with the next one last.
+    ahead: Vec<AbortedTransaction>,
+    /// The producers that are within one.
+    producers: BTreeSet<i64>,
+}
+
+impl Aborted {
+    fn new(mut ahead: Vec<AbortedTransaction>) -> Aborted {
+        ahead.sort_by_key(|transaction| std::cmp::Reverse(transaction.first_offset));
+        Aborted {
+            ahead,
+            producers: BTreeSet::new(),
+        }
+    }
+
+    /// True if the batch has aborted records. Ask for every batch, in order.
+    fn has(&mut self, batch: &BatchHeader) -> bool {
+        while let Some(begun) = self
+            .ahead
+            .pop_if(|next| next.first_offset <= batch.last_offset())
+        {
+            self.producers.insert(begun.producer_id.0);
+        }
+        if batch.is_control() {
+            self.producers.remove(&batch.producer_id);
+        }
+        batch.is_transactional() && self.producers.contains(&batch.producer_id)
     }
 }
 
