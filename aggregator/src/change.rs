@@ -1,6 +1,6 @@
 //! The rules for changing the declaration of a running job.
 //!
-//! - `description`, `configs`, `late`, `dead_letter`: a change takes effect at once.
+//! - `description`, `configs`, `late`, `dead_letter`, `limits`: a change takes effect at once.
 //! - `emit`: a change takes effect for results written from then on.
 //! - `rules`, `notify`, and `forget_after` beside them: a change takes effect for windows judged
 //!   from then on. The job's log says from where.
@@ -102,6 +102,7 @@ pub fn check_change(old: &Plan, new: &Plan) -> Change {
         && old.idle_timeout_ms == new.idle_timeout_ms
         && old.max_ahead_ms == new.max_ahead_ms
         && old.emission == new.emission
+        && old.limits == new.limits
         && old.late_topic == new.late_topic
         && old.dead_letter_topic == new.dead_letter_topic;
     if same {

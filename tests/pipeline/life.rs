@@ -2,8 +2,16 @@
 
 use std::time::Duration;
 
+use streamgauge_protocol::batch::BatchBuilder;
+use streamgauge_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use streamgauge_protocol::messages::{
+    EndTxnRequest, FindCoordinatorRequest, InitProducerIdRequest, ProduceRequest, TopicName,
+    TransactionalId,
+};
 use streamgauge_tests::broker::{Broker, only_streamgauge, streamgauge};
+use streamgauge_tests::http::get;
 use streamgauge_tests::process::{Finished, poll, run_with_input};
+use streamgauge_tests::wire::Wire;
 
 const TIME_MAX: Duration = Duration::from_secs(60);
 
@@ -73,6 +81,96 @@ fn a_declaration_is_tried_on_the_newest_records_and_nothing_changes() {
         plan.contains("decode      n, t\n") && plan.contains("tumbling 1m"),
         "{plan}"
     );
+}
+
+/// Sends an order in a transaction. Returns the request that aborts it.
+fn begin(wire: &mut Wire, name: &'static str, n: u32) -> EndTxnRequest {
+    let id = TransactionalId(name.into());
+    let find = FindCoordinatorRequest::default()
+        .with_key(name.into())
+        .with_key_type(1);
+    let init = InitProducerIdRequest::default()
+        .with_transactional_id(Some(id.clone()))
+        .with_transaction_timeout_ms(600_000);
+    let producer = poll(TIME_MAX, || {
+        wire.ask(2, &find)?;
+        wire.ask(4, &init).filter(|answer| answer.error_code == 0)
+    })
+    .expect("a producer id");
+    let order = format!("{{\"t\":\"2026-01-01T12:00:00Z\",\"n\":{n}}}");
+    let batch = BatchBuilder::new()
+        .producer(producer.producer_id.0, producer.producer_epoch, 0)
+        .transactional()
+        .record(1, None, Some(order.as_bytes()));
+    let data = PartitionProduceData::default().with_records(batch.build().ok());
+    let topic = TopicProduceData::default()
+        .with_name(TopicName("orders".into()))
+        .with_partition_data(vec![data]);
+    let request = ProduceRequest::default()
+        .with_transactional_id(Some(id.clone()))
+        .with_acks(-1)
+        .with_timeout_ms(10_000)
+        .with_topic_data(vec![topic]);
+    poll(TIME_MAX, || {
+        let answer = wire.ask(12, &request)?;
+        (answer.responses[0].partition_responses[0].error_code == 0).then_some(())
+    })
+    .expect("the order is taken");
+    EndTxnRequest::default()
+        .with_transactional_id(id)
+        .with_producer_id(producer.producer_id)
+        .with_producer_epoch(producer.producer_epoch)
+}
+
+#[test]
+fn a_trial_leaves_out_aborted_and_open_transactions() {
+    let Some(broker) = start("job-test-transactions") else {
+        return;
+    };
+    let mut wire = Wire::connect(broker.address());
+    for (n, commits) in [(1, true), (10, false), (100, true), (1_000, false)] {
+        let end = begin(&mut wire, "till", n).with_committed(commits);
+        produce(&broker, &[(0, "2")]);
+        assert_eq!(wire.ask(5, &end).unwrap().error_code, 0);
+    }
+    // This one can begin only once the others have their markers.
+    begin(&mut wire, "till", 10_000);
+    let tried = on(&broker, "job test -f -", COUNTS).expect_success("job test");
+    assert!(tried.ends_with("\"total\":109}\n"), "{tried}");
+}
+
+#[test]
+fn a_job_at_its_limit_says_so_and_goes_on_when_apply_raises_it() {
+    let Some(broker) = start("job-limit") else {
+        return;
+    };
+    let shows = |part: &str| {
+        let described = || on(&broker, "job describe counts", "").stdout;
+        let found = poll(TIME_MAX, || described().contains(part).then_some(()));
+        assert!(found.is_some(), "{part} in:\n{}", described());
+    };
+    let apply = |groups: u32| {
+        let counts = COUNTS.replace("field: t", "field: t, idle_timeout: 1h");
+        let text = format!(
+            "{counts}partitions: 1\ngroup_by: [n]\nlimits: {{ groups_per_partition: {groups} }}"
+        );
+        on(&broker, "apply -f -", &text).expect_success("apply");
+    };
+    apply(2);
+    produce(&broker, &[(0, "1"), (0, "2")]);
+    shows("is at 100 % of limits.groups_per_partition");
+    produce(&broker, &[(0, "3")]);
+    shows("limits.groups_per_partition: 2, of which partition 0 takes 3");
+    produce(&broker, &[(0, "4"), (1, "1")]);
+    shows("limit reached");
+    let metrics = get(broker.http_address(), "/metrics", &[]).body;
+    assert!(
+        metrics.contains("limit=\"limits.groups_per_partition\"} 1.5"),
+        "{metrics}"
+    );
+    apply(10);
+    shows("results: 4\n");
+    shows("state: running");
 }
 
 #[test]

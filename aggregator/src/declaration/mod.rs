@@ -139,6 +139,10 @@ pub struct Declaration {
     pub late: Option<SideTopic>,
     /// The topic for records that cannot be read. Default: they are only counted.
     pub dead_letter: Option<SideTopic>,
+    /// Bounds of the job's state. A job that is past one waits, and loses nothing, until it is
+    /// raised.
+    #[schemars(default)]
+    pub limits: Limits,
     /// Alert rules over the results in the source topic, which must be a derived topic itself. Each
     /// change of an alert's state becomes a record of this topic. Most other fields belong to
     /// aggregations.
@@ -242,6 +246,24 @@ pub enum Unit {
 pub struct SideTopic {
     /// The topic's name.
     pub topic: String,
+}
+
+/// Bounds of the state of each partition of a job.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, JsonSchema)]
+#[schemars(deny_unknown_fields)]
+pub struct Limits {
+    /// Memory, e.g. 256MiB. The broker's streamgauge.aggregation.state.max.bytes holds as well.
+    #[schemars(rename = "state_per_partition", with = "Option<String>")]
+    pub state_bytes: Option<usize>,
+    /// The number of groups, with the keys of joins, tables and patterns.
+    #[schemars(rename = "groups_per_partition", range(min = 1))]
+    pub groups: Option<usize>,
+}
+
+impl Limits {
+    /// The fields, as messages name them.
+    pub const STATE: &str = "limits.state_per_partition";
+    pub const GROUPS: &str = "limits.groups_per_partition";
 }
 
 /// A named expression.

@@ -64,6 +64,7 @@ use crate::accumulator::row::RowLayout;
 use crate::alert::Usual;
 use crate::codec::CodecError;
 use crate::combine::SourceCover;
+use crate::declaration::Limits;
 use crate::job::Job;
 use crate::levels::LevelError;
 use crate::partial::{
@@ -130,13 +131,12 @@ pub enum MergeError {
     Level(#[from] LevelError),
     /// Nothing has changed and nothing is lost: apply the batch again with a higher bound.
     #[error(
-        "internal partition {internal_partition}: {} bytes of state, and {state_bytes_max} are allowed",
+        "internal partition {internal_partition}: {} bytes of state are past a limit",
         size.bytes
     )]
     StateFull {
         internal_partition: i32,
         size: StateSize,
-        state_bytes_max: usize,
     },
 }
 
@@ -240,6 +240,8 @@ pub struct MergerCounters {
 pub struct Merger<J> {
     pub(crate) job: Arc<J>,
     pub(crate) config: MergerConfig,
+    /// See [`Merger::set_limits`].
+    limits: Limits,
     pub(crate) internal_partition: i32,
     /// All internal offsets below this one have been applied.
     pub(crate) next_offset: i64,
@@ -289,6 +291,7 @@ impl<J: Job> Merger<J> {
             sequences: vec![0; config.targets.max(1)],
             job,
             config,
+            limits: Limits::default(),
             internal_partition,
             next_offset: 0,
             source_partition_count,
@@ -485,6 +488,12 @@ impl<J: Job> Merger<J> {
         self.config.state_bytes_max = bytes;
     }
 
+    /// Sets the limits of the job's declaration. Past one of them, no batch with rows is applied,
+    /// even if it ends a window.
+    pub fn set_limits(&mut self, limits: Limits) {
+        self.limits = limits;
+    }
+
     /// What is usual for a group in the windows that begin at these times, by the rule of an alert.
     /// `None` if the rule does not go by that, or the group is not known.
     pub fn usual_at(&self, group: &[u8], alert: &str, starts_ms: &[i64]) -> Option<Vec<Usual>> {
@@ -624,19 +633,22 @@ impl<J: Job> Merger<J> {
             true => state_bytes_max.saturating_add(state_bytes_max / 4),
             false => usize::MAX,
         };
-        self.operator.size().bytes <= bytes_max && self.frees_state(watermark_after)
+        let size = self.operator.size();
+        size.bytes <= bytes_max
+            && size.exceeded(self.limits).is_none()
+            && self.frees_state(watermark_after)
     }
 
     fn check_state_bytes(&self, has_rows: bool, watermark_after: i64) -> Result<(), MergeError> {
         let size = self.operator.size();
         let state_bytes_max = self.config.state_bytes_max;
-        if size.bytes <= state_bytes_max || !has_rows || self.relieves_state(watermark_after) {
+        let fits = size.bytes <= state_bytes_max && size.exceeded(self.limits).is_none();
+        if fits || !has_rows || self.relieves_state(watermark_after) {
             return Ok(());
         }
         Err(MergeError::StateFull {
             internal_partition: self.internal_partition,
             size,
-            state_bytes_max,
         })
     }
 }

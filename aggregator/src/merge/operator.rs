@@ -9,6 +9,7 @@ use std::sync::Arc;
 use crate::accumulator::Accumulator;
 use crate::alert::{Rules, Usual};
 use crate::codec::CodecError;
+use crate::declaration::Limits;
 use crate::flow::Written;
 use crate::partial::{Event, RowBytes, SourceRecord};
 use crate::window::Window;
@@ -158,4 +159,17 @@ pub struct StateSize {
     pub groups: usize,
     /// Approximate memory.
     pub bytes: usize,
+}
+
+impl StateSize {
+    /// The name and the value of a declared limit that this size exceeds.
+    pub fn exceeded(&self, limits: Limits) -> Option<(&'static str, usize)> {
+        let past =
+            |name, size, limit: Option<usize>| Some((name, limit.filter(|limit| size > *limit)?));
+        past(Limits::STATE, self.bytes, limits.state_bytes).or(past(
+            Limits::GROUPS,
+            self.groups,
+            limits.groups,
+        ))
+    }
 }

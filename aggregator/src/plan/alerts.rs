@@ -76,6 +76,7 @@ impl Plan {
             key: ResultKey::Group,
             late_topic: None,
             dead_letter_topic: None,
+            limits: declaration.limits,
             state_text: state_text(declaration),
             rules: Some(Arc::new(rules)),
         })

@@ -22,7 +22,9 @@ use std::sync::Arc;
 
 use crate::accumulator::AggregateFunction;
 use crate::alert::Rules;
-use crate::declaration::{COLUMNS_MAX, Declaration, FORGET_AFTER_MS, ResultKey, Source, Text};
+use crate::declaration::{
+    COLUMNS_MAX, Declaration, FORGET_AFTER_MS, Limits, ResultKey, Source, Text,
+};
 use crate::decode::{Decoder, Projection, Schemas};
 use crate::diagnostic::Diagnostic;
 use crate::encode::AvroResults;
@@ -71,6 +73,7 @@ pub struct Plan {
     pub key: ResultKey,
     pub late_topic: Option<String>,
     pub dead_letter_topic: Option<String>,
+    pub limits: Limits,
     /// See [`crate::job::Job::rules`].
     pub rules: Option<Arc<Rules>>,
     /// See [`crate::job::Job::flow`]. A flow reads and filters its records itself.
@@ -304,6 +307,7 @@ impl Plan {
                 .dead_letter
                 .as_ref()
                 .map(|side| side.topic.clone()),
+            limits: declaration.limits,
             rules: None,
             state_text,
         })

@@ -11,6 +11,7 @@ use super::error::CommandError;
 use super::terminal::{duration_text, or_dash, print, printable, table, time_text};
 use super::topic::row;
 use super::{life, trial};
+use crate::jobs::limits::{Usage, usages};
 use crate::jobs::status::{JobState, JobStatus, JobSummary, SourceStatus};
 use crate::monitoring::Listed;
 
@@ -151,6 +152,18 @@ fn description(job: &JobStatus) -> String {
         line("open windows", &windows.to_string());
         line("groups", &groups.to_string());
         line("state", &format!("{bytes} bytes"));
+        for usage in usages(job) {
+            let Usage {
+                name,
+                partition,
+                used,
+                limit,
+            } = usage;
+            line(
+                name,
+                &format!("{limit}, of which partition {partition} takes {used}"),
+            );
+        }
         line("results", &summary.results.to_string());
     }
     line("late records", &kept(summary.late, &job.late_topic));

@@ -14,6 +14,7 @@ pub fn check_job_level(image: &Image, configs: &ConfigMap) -> Result<(), String>
     let is_newer = |job: &Declaration| {
         job.select.is_some()
             || !job.join.is_empty()
+            || job.limits != declaration::Limits::default()
             || job.format != ResultFormat::Json
             || job.from.format != declaration::Format::Json
     };
@@ -42,5 +43,8 @@ mod tests {
             "window: { tumbling: 1m }\naggregate: { n: count(*) }"
         ));
         assert!(!is_taken("select: [a]"));
+        assert!(!is_taken(
+            "window: { tumbling: 1m }\naggregate: { n: count(*) }\nlimits: { groups_per_partition: 1 }"
+        ));
     }
 }

@@ -46,7 +46,7 @@ pub enum Format {
     /// ACLs, users, quotas and the owners of jobs in the metadata log; forwarded requests that name
     /// their caller.
     Security,
-    /// Jobs with joins, patterns, single records or other formats than JSON, and paused jobs.
+    /// Jobs with joins, patterns, single records, limits or other formats than JSON; paused jobs.
     NewerJobs,
 }
 

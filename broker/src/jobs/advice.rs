@@ -1,5 +1,6 @@
 //! What an operator should know or do about a job, from its status.
 
+use super::limits::on_limits;
 use super::status::{JobState, JobStatus, SourceStatus};
 
 /// Advice in whole sentences, the most urgent first.
@@ -7,6 +8,7 @@ pub fn advice(job: &JobStatus) -> Vec<String> {
     let mut advice = Vec::new();
     if job.state == JobState::Running {
         advice.extend(on_sources(job));
+        advice.extend(on_limits(job));
     }
     if !job.unreadable.is_empty() && job.dead_letter_topic.is_none() {
         advice.push(

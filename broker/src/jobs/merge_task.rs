@@ -27,9 +27,10 @@ use super::checkpoint::{CheckpointPolicy, Checkpoints};
 use super::cluster::JobCluster;
 use super::error::JobError;
 use super::internal::{CheckpointMeta, Entry, StartMark, classify};
+use super::limits::{LimitStatus, full_state};
 use super::log::{JobLog, LogError};
 use super::output::{OutputLogs, OutputWriter, output_counts};
-use super::pauses::{Pauses, full_state};
+use super::pauses::Pauses;
 use super::scan::Found;
 use super::schemas::ResultSchema;
 use super::status::{MergeStatus, RecordExample, StatusCell};
@@ -288,7 +289,7 @@ impl Running {
                 written = self.checkpoints.advance(), if self.checkpoints.is_writing() => written?,
                 () = std::future::ready(()), if progressed => {}
                 () = notify.notified() => {}
-                Ok(()) = settings.changed(), if self.pause.is_some() => {}
+                Ok(()) = settings.changed() => {}
                 () = tokio::time::sleep(due), if self.checkpoints.is_wanted() && !self.checkpoints.is_writing() => {}
             }
         }
@@ -327,6 +328,8 @@ impl Running {
                 self.checkpoints.note_applied(batch.len());
             }
             if matches!(entry, Entry::Partials) {
+                // The merger's own plan may be that of earlier alert rules.
+                self.merger.set_limits(self.task.plan.limits);
                 let is_relieved = header.base_offset < self.relief_at;
                 self.merger.set_state_bytes_max(match is_relieved {
                     true => usize::MAX,
@@ -373,7 +376,12 @@ impl Running {
         if next_offset >= end {
             let partition = self.task.internal_partition;
             let size = self.merger.state_size();
-            let reason = full_state(partition, size, pause.state_bytes_max);
+            let reason = full_state(
+                partition,
+                size,
+                self.task.plan.limits,
+                pause.state_bytes_max,
+            );
             self.task.pauses.set(partition, Some(reason));
         }
         Ok(true)
@@ -611,6 +619,7 @@ impl Running {
             windows_open: size.windows,
             groups: size.groups,
             state_bytes: size.bytes,
+            limits: LimitStatus::new(self.task.plan.limits, self.task.cluster.state_bytes_max()),
             results: counters.results,
             late: counters.late,
             dead_letters: counters.dead_letters,

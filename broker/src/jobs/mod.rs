@@ -24,6 +24,7 @@ pub mod declared;
 mod error;
 mod internal;
 mod job;
+pub mod limits;
 pub mod log;
 mod merge_task;
 mod output;

@@ -5,10 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use streamgauge_aggregator::merge::operator::StateSize;
-
 use super::status::{JobState, StatusCell};
-use crate::config::AGGREGATION_STATE_BYTES_MAX;
 
 /// Why merge tasks of a job pause, by internal partition.
 pub struct Pauses {
@@ -62,16 +59,4 @@ impl Pauses {
             }
         }
     }
-}
-
-/// The reason of a pause for want of memory.
-pub fn full_state(internal_partition: i32, size: StateSize, bytes_max: usize) -> String {
-    let StateSize {
-        windows,
-        groups,
-        bytes,
-    } = size;
-    format!(
-        "paused: the state of partition {internal_partition} takes {bytes} bytes, for {groups} groups in {windows} open windows, and {AGGREGATION_STATE_BYTES_MAX} is {bytes_max}; raise that setting, and the job goes on at once"
-    )
 }

@@ -20,6 +20,7 @@ use streamgauge_aggregator::remedy::remedy;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use super::advice::advice;
+use super::limits::LimitStatus;
 use super::merge_task::UsualQuestion;
 use super::reminder::{Reminder, Reminding};
 
@@ -136,6 +137,7 @@ pub struct MergeStatus {
     pub windows_open: usize,
     pub groups: usize,
     pub state_bytes: usize,
+    pub limits: LimitStatus,
     /// This and the following counters count from the job's creation.
     pub results: u64,
     pub late: u64,

@@ -132,6 +132,7 @@ families! {
         JOB_WINDOWS: Gauge "streamgauge_job_open_windows" ["topic"] "Windows that are open.";
         JOB_GROUPS: Gauge "streamgauge_job_groups" ["topic"] "Groups that have open windows.";
         JOB_STATE_BYTES: Gauge "streamgauge_job_state_bytes" ["topic"] "Memory of the open windows.";
+        JOB_LIMIT_USAGE: Gauge "streamgauge_job_limit_usage_ratio" ["topic", "limit"] "Share of a limit that the fullest partition takes. Above 1, the job waits.";
     }
     /// The broker's own health
     health {

@@ -2,6 +2,7 @@
 
 use super::families::{self as f, Family};
 use super::text::{Text, Value};
+use crate::jobs::limits::usages;
 use crate::jobs::status::{JobState, JobStatus, MergeStatus};
 
 /// The states that a job can have on the broker that runs it.
@@ -62,6 +63,12 @@ pub fn write(text: &mut Text<'_>, mut jobs: Vec<JobStatus>, now_ms: i64) {
             if let Some(value) = read(job) {
                 text.value(&[(&*job.name).into()], value);
             }
+        }
+    }
+    text.family(&f::JOB_LIMIT_USAGE);
+    for job in &jobs {
+        for usage in usages(job) {
+            text.value(&[(&*job.name).into(), usage.name.into()], usage.share());
         }
     }
 }

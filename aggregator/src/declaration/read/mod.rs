@@ -3,6 +3,7 @@
 mod dashboard;
 mod format;
 mod join;
+mod limits;
 mod pattern;
 mod query;
 mod rules;
@@ -48,6 +49,7 @@ pub(super) const FIELDS: &[&str] = &[
     "key",
     "late",
     "dead_letter",
+    "limits",
     "rules",
     "notify",
     "configs",
@@ -295,6 +297,7 @@ impl Reader<'_> {
             key,
             late,
             dead_letter,
+            limits: self.limits(&mapping),
             rules: Vec::new(),
             notify: Vec::new(),
             configs,

@@ -11,7 +11,7 @@ use crate::declaration::{Declaration, Format, ResultKey, Text, Time, is_column_n
 use crate::job::Emission;
 
 /// The fields that mean something beside `rules`.
-const ALERT_FIELDS: [&str; 8] = [
+const ALERT_FIELDS: [&str; 9] = [
     "topic",
     "description",
     "partitions",
@@ -19,6 +19,7 @@ const ALERT_FIELDS: [&str; 8] = [
     "rules",
     "notify",
     "forget_after",
+    "limits",
     "configs",
 ];
 const RULE_FIELDS: [&str; 10] = [
@@ -76,6 +77,7 @@ impl Reader<'_> {
             self.mistake(mapping.place, "forget_after", reason, None);
         }
         let configs = self.configs(mapping);
+        let limits = self.limits(mapping);
         let notify = self.notify(mapping);
         let rules = self.find(mapping, "rules")?;
         let Kind::List(nodes) = &rules.kind else {
@@ -124,6 +126,7 @@ impl Reader<'_> {
             key: ResultKey::Window,
             late: None,
             dead_letter: None,
+            limits,
             rules: read,
             notify,
             configs,

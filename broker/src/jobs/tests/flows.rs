@@ -13,6 +13,7 @@ use super::memory::MemoryCluster;
 use super::memory_brokers::{BROKERS, MemoryBrokers};
 use super::{BASE_MS, World, header, times, wait_until};
 use crate::jobs::log::JobLog;
+use crate::jobs::status::JobState;
 
 const FROM: &str =
     "from: { topic: events, as: e }\ntime: { max_out_of_orderness: 1s, idle_timeout: 1h }";
@@ -288,4 +289,40 @@ fn a_busy_table_does_not_hold_back_a_quiet_stream() {
         }
         assert_eq!(results(&cluster, "named").len(), 1);
     });
+}
+
+#[test]
+fn a_full_flow_goes_on_when_its_records_expire_unless_it_is_far_too_large() {
+    let pattern = "pattern: { by: [k], sequence: [x: true, not y: true], within: 5s }";
+    let join = "join: [{ topic: clicks, as: o, on: e.k = o.k, within: 5s }]";
+    for (flow, percent) in [(pattern, 90), (pattern, 70), (join, 90), (join, 70)] {
+        let mut world = times::World::new();
+        world.cluster.create("clicks", 1, None);
+        let from = "from: { topic: clicks, as: e }\ntime: { idle_timeout: 1h }";
+        declare(&world.cluster, "full", 1, &format!("{from}\n{flow}"));
+        world.live(|cluster, statuses| async move {
+            let job = || statuses.job("full").unwrap_or_default();
+            let settle = || tokio::time::sleep(Duration::from_secs(5));
+            (0..50).for_each(|key| send(&cluster, "clicks", 0, BASE_MS, key));
+            send(&cluster, "clicks", 0, BASE_MS + 100, 50);
+            settle().await;
+            let bytes = job().merges[&0].state_bytes;
+            cluster.set_state_bytes_max(bytes * percent / 100);
+            send(&cluster, "clicks", 0, BASE_MS + 100, 51);
+            wait_until(|| job().state == JobState::Waiting, &statuses).await;
+            send(&cluster, "clicks", 0, BASE_MS + 20_000, 52);
+            settle().await;
+            if percent < 80 {
+                assert_eq!(
+                    (job().state, job().merges[&0].state_bytes),
+                    (JobState::Waiting, bytes)
+                );
+                cluster.set_state_bytes_max(2 * bytes);
+                settle().await;
+            }
+            assert_eq!(job().state, JobState::Running, "{flow}");
+            assert_eq!(results(&cluster, "full").len(), 52, "{flow}");
+            assert!(job().merges[&0].state_bytes < bytes / 4, "{flow}");
+        });
+    }
 }

@@ -198,6 +198,44 @@ fn a_pause_ends_with_a_batch_that_has_very_many_results() {
 }
 
 #[test]
+fn a_job_past_its_own_limit_waits_until_its_declaration_raises_it() {
+    for (field, low, high) in [
+        ("groups_per_partition", "19", "21"),
+        ("state_per_partition", "19B", "1MB"),
+    ] {
+        let mut world = World::new(5, 1, 1);
+        let cluster = Arc::clone(&world.cluster);
+        let limited = |limit| format!("{DECLARATION}limits: {{ {field}: {limit} }}\n");
+        cluster.alter("sums", &limited(low));
+        world.live(|statuses, _, _| async move {
+            // The last batch ends the window, which does not help at this limit.
+            for (time_ms, groups) in [(0, 20), (0, 21), (10_000, 1)] {
+                append(&cluster, 0, BASE_MS + time_ms, groups);
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+            tokio::time::sleep(Duration::from_secs(60)).await;
+            let job = wait_for(&statuses, JobState::Waiting).await;
+            assert_eq!((job.merges[&0].groups, job.merges[&0].results), (20, 0));
+            let reason = job.reason.unwrap();
+            assert!(
+                reason.contains(&format!("limits.{field} is 19; apply")),
+                "{reason}"
+            );
+            cluster.alter("sums", &limited(high));
+            wait_until(
+                || statuses.job("sums").unwrap().summary().results >= 21,
+                &statuses,
+            )
+            .await;
+            assert_eq!(wait_for(&statuses, JobState::Running).await.restarts, 0);
+        });
+        world.cluster.crash(|| 0);
+        world.finish();
+        world.check();
+    }
+}
+
+#[test]
 fn a_late_topic_can_be_taken_away_and_put_back() {
     let without = DECLARATION.replace("late: { topic: sums-late }\n", "");
     for forgets in [false, true] {
