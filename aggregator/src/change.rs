@@ -6,18 +6,12 @@
 //!   from then on. The job's log says from where.
 //! - `time.max_out_of_orderness`, `time.idle_timeout`, `time.max_ahead`: a change takes effect for
 //!   records read from then on; the watermark never goes back.
-//! - `partitions`, upwards: needs a fresh job, because groups move between partitions, and their
-//!   state with them.
-//! - `from.topic`, `from.format`, `time` itself, `time.field`, `time.unit`, `where`, `group_by`,
-//!   `window`, `allowed_lateness`, `empty`, `forget_after`, `key`, `aggregate`, `having`, `join`,
-//!   `pattern`, `select`: need a fresh job, because the existing state would mean something else.
-//! - `format`: needs a fresh job, because consumers expect one format in a topic.
-//! - `from.start`: needs a fresh job, because a running one already has its position.
 //! - `topic`: refused, because it names another derived topic.
 //! - `partitions`, downwards: refused, because Kafka's topics do not shrink.
-//!
-//! A fresh job is a new derived topic, or this one deleted and created again. Results of two
-//! meanings are never mixed in one topic.
+//! - From results to alerts or back: refused, because receivers of alerts read the whole topic.
+//! - `from.start`: counts only for a job that has not begun.
+//! - Everything else needs a new version ([`crate::version`]), because the state would mean
+//!   something else, or would lie in other partitions.
 
 use crate::plan::Plan;
 
@@ -28,8 +22,7 @@ pub enum Change {
     None,
     /// May be applied while the job runs.
     Compatible,
-    /// Refused for the running job; the topic must be deleted and created again. Lists the parts
-    /// that differ.
+    /// A new version must take over. Lists the parts that differ.
     NeedsFreshState(Vec<String>),
     /// Can never be applied to this topic, for the given reason.
     Refused(String),
@@ -43,6 +36,11 @@ pub fn check_change(old: &Plan, new: &Plan) -> Change {
             old.topic, new.topic
         ));
     }
+    if old.rules.is_some() != new.rules.is_some() {
+        return Change::Refused(
+            "rules: a topic holds either alerts or results; declare a new topic".to_owned(),
+        );
+    }
     let mut fresh = Vec::new();
     // If a declaration gives no number of partitions, the topic keeps the one it has.
     if let (Some(before), Some(after)) = (old.partitions, new.partitions) {
@@ -54,9 +52,6 @@ pub fn check_change(old: &Plan, new: &Plan) -> Change {
         if after > before {
             fresh.push("partitions".to_string());
         }
-    }
-    if old.source.start != new.source.start {
-        fresh.push("from.start".to_string());
     }
     if old.state_text() != new.state_text() {
         let lines = |plan: &Plan, part: &str| {

@@ -76,6 +76,7 @@ pub fn check_aggregation(
         return Ok(());
     }
     let check_partitions = |declared: Option<i32>| match declared {
+        Some(declared) if declared > partitions && old.is_some() => Ok(()),
         Some(declared) if declared != partitions => Err(format!(
             "partitions: the declaration says {declared}, but topic '{topic}' has {partitions}"
         )),
@@ -100,14 +101,29 @@ pub fn check_aggregation(
         return Ok(());
     };
     match check_change(&old, &new) {
-        Change::None | Change::Compatible => Ok(()),
-        Change::NeedsFreshState(parts) => Err(format!(
-            "{}: a running aggregation cannot change this, since its state means something else; \
-             delete topic '{topic}' and create it again, or declare a new topic",
-            parts.join(", ")
-        )),
+        Change::None | Change::Compatible | Change::NeedsFreshState(_) => Ok(()),
         Change::Refused(reason) => Err(reason),
     }
+}
+
+/// The parts in which two declarations of a topic differ so that a new version must take over.
+/// `partitions` is the number that the topic has.
+pub fn parts_for_new_version(topic: &str, old: &str, new: &str, partitions: i32) -> Vec<String> {
+    let mut parts = match (compile(topic, old), compile(topic, new)) {
+        (Ok(old), Ok(new)) => match check_change(&old, &new) {
+            Change::NeedsFreshState(parts) => parts,
+            _ => Vec::new(),
+        },
+        // Alert rules change in place, as long as they are judged on the same topic.
+        (Err(_), Err(_)) if source_topic(old) == source_topic(new) => Vec::new(),
+        (Err(_), Err(_)) => vec!["from.topic".to_owned()],
+        _ => vec!["the declaration".to_owned()],
+    };
+    parts.retain(|part| part != "partitions");
+    if parse(new).is_ok_and(|new| new.partitions > Some(partitions)) {
+        parts.push("partitions".to_owned());
+    }
+    parts
 }
 
 /// Checks whether a topic may get more partitions. A derived topic may not, because its groups
@@ -115,7 +131,7 @@ pub fn check_aggregation(
 pub fn check_partition_growth(topic: &str, aggregation: Option<&str>) -> Result<(), String> {
     match aggregation {
         Some(text) if !text.trim().is_empty() => Err(format!(
-            "topic '{topic}' is derived: its groups and their state would move between partitions; declare a new topic"
+            "topic '{topic}' is derived: its groups and their state would move between partitions; raise `partitions` in its declaration instead"
         )),
         _ => Ok(()),
     }
@@ -225,7 +241,8 @@ pub fn source_topic(text: &str) -> Option<String> {
     Some(parse(text).ok()?.from.topic)
 }
 
-fn parse(text: &str) -> Result<Declaration, CompileFailure> {
+/// Reads the config `aggregation`.
+pub fn parse(text: &str) -> Result<Declaration, CompileFailure> {
     let mut declarations =
         Declaration::parse_all(text, FILE_NAME).map_err(|mistakes| in_lines(&mistakes))?;
     match (declarations.pop(), declarations.len()) {
@@ -279,12 +296,13 @@ mod tests {
     }
 
     #[test]
-    fn a_running_job_takes_compatible_changes_only() {
+    fn a_running_job_takes_changes_but_keeps_its_declaration_and_partitions() {
         let later = TEXT.replace("time: record", "time: { max_out_of_orderness: 5s }");
         assert_eq!(check("t", Some(TEXT), Some(&later), 2), Ok(()));
         let other = TEXT.replace("[a]", "[b]");
-        let error = check("t", Some(TEXT), Some(&other), 2).unwrap_err();
-        assert!(error.starts_with("group_by"), "{error}");
+        assert_eq!(check("t", Some(TEXT), Some(&other), 2), Ok(()));
+        let with = |partitions| check("t", Some(TEXT), Some(&TEXT.replace('2', partitions)), 2);
+        assert!(with("3").is_ok() && with("1").is_err());
         assert!(check("t", Some(TEXT), None, 2).is_err());
         assert!(check_partition_growth("t", Some(TEXT)).is_err());
         assert_eq!(check_partition_growth("t", None), Ok(()));

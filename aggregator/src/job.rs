@@ -29,6 +29,11 @@ pub trait Job {
 
     fn windows(&self) -> WindowAssigner;
 
+    /// The start that the results of one of [`Job::windows`] show.
+    fn shown_start(&self, window: Window) -> i64 {
+        window.start()
+    }
+
     /// How far, in milliseconds, a record's event time may lie behind the latest one seen and still
     /// be on time.
     fn max_out_of_orderness_ms(&self) -> i64;

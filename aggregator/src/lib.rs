@@ -25,6 +25,7 @@ pub mod schema;
 pub mod snapshot;
 pub mod trial;
 pub mod value;
+pub mod version;
 pub mod watermark;
 pub mod window;
 

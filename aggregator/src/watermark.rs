@@ -11,6 +11,8 @@
 //! order they fell idle, and a stage that sees only the end of it comes to the same watermark. No
 //! watermark ever goes back.
 
+use serde::{Deserialize, Serialize};
+
 /// The watermark before any record: lower than every event time.
 pub const WATERMARK_MIN: i64 = i64::MIN;
 
@@ -18,7 +20,7 @@ pub const WATERMARK_MIN: i64 = i64::MIN;
 pub const UNORDERED: i64 = i64::MAX;
 
 /// The watermark of one source partition, and whether the partition is idle.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceWatermark {
     pub watermark: i64,
     pub idle: bool,

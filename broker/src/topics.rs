@@ -32,7 +32,26 @@ pub const SCHEMAS_TOPIC: &str = "_schemas";
 pub const TOPIC_NAME_BYTES_MAX: usize = 249;
 
 /// The prefix of the topics between the two stages of an aggregation.
-pub const AGGREGATION_TOPIC_PREFIX: &str = "__aggregation-";
+pub const AGGREGATION_TOPIC_PREFIX: &str = "__aggregation";
+
+/// The internal topic of a version of a job. That of the first one has no number.
+pub fn aggregation_topic(derived_topic: &str, version: u32) -> String {
+    match version {
+        1 => format!("{AGGREGATION_TOPIC_PREFIX}-{derived_topic}"),
+        _ => format!("{AGGREGATION_TOPIC_PREFIX}{version}-{derived_topic}"),
+    }
+}
+
+/// The reverse of [`aggregation_topic`].
+pub fn job_of(topic: &str) -> Option<(&str, u32)> {
+    match topic
+        .strip_prefix(AGGREGATION_TOPIC_PREFIX)?
+        .split_once('-')?
+    {
+        ("", derived_topic) => Some((derived_topic, 1)),
+        (version, derived_topic) => Some((derived_topic, version.parse().ok()?)),
+    }
+}
 
 /// Whether clients see the topic as internal. They may read such topics, but not create them or
 /// write to them by accident.
@@ -41,7 +60,7 @@ pub fn is_internal(topic: &str) -> bool {
         || topic == TRANSACTION_STATE_TOPIC
         || topic == ALERT_STATE_TOPIC
         || topic == AUDIT_TOPIC
-        || topic.starts_with(AGGREGATION_TOPIC_PREFIX)
+        || job_of(topic).is_some()
 }
 
 /// Where a partition is.

@@ -118,6 +118,27 @@ impl Rules {
         self.rules.iter()
     }
 
+    pub(crate) fn without_rules(&self) -> Rules {
+        Rules {
+            rules: Vec::new(),
+            ..self.clone()
+        }
+    }
+
+    /// True if the results of both have the same groups and windows.
+    pub(crate) fn has_shape_of(&self, other: &Rules) -> bool {
+        let names = |rules: &Rules| {
+            Vec::from_iter(
+                rules
+                    .source
+                    .group_by
+                    .iter()
+                    .map(|column| column.name.clone()),
+            )
+        };
+        self.windows == other.windows && names(self) == names(other)
+    }
+
     /// True if both say the same of all results, although their texts for people may differ.
     fn judge_like(&self, other: &Rules) -> bool {
         let mut pairs = self.rules.iter().zip(&other.rules);

@@ -28,7 +28,8 @@ impl<J: Job> Combiner<J> {
         // Events change windows when they are released.
         internal.open_panes.have_changed |=
             reaches_awaited || report_to.is_some() && internal.awaited.is_some();
-        let is_early_due = internal.open_panes.have_changed
+        let is_early_due = self.reports_early
+            && internal.open_panes.have_changed
             && match self.job.emission() {
                 Emission::OnClose => false,
                 Emission::OnChange => true,

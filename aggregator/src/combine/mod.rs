@@ -51,11 +51,14 @@
 //! The partitions of a table have no watermark: they are read first, hold everything back while
 //! they have unread records, and are idle otherwise.
 //!
+//! **Other brokers** fold the records of the partitions that they lead; see [`digest`].
+//!
 //! **After a crash**, and when merge refuses a batch, the runtime builds a new combiner. It tells
 //! it what every internal partition has covered ([`Combiner::set_internal_state`]) and reads each
 //! source partition from the lowest such offset. The combiner skips exactly those records that an
 //! internal partition already has.
 
+pub mod digest;
 pub mod due;
 mod flush;
 mod fold;
@@ -68,12 +71,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 use streamgauge_protocol::batch::{BatchError, BatchHeader, BatchRecords, RecordRef};
 use thiserror::Error;
 
 use crate::accumulator::encode_all;
 use crate::job::Job;
 use crate::partial::{PartialBatch, PartialBatchBuilder, RowTime, SourceRecord};
+use crate::version::Scope;
 use crate::watermark::{SourceWatermark, WATERMARK_MIN, job_watermark};
 use crate::window::{Window, WindowAssigner};
 
@@ -115,7 +120,7 @@ impl CombinerConfig {
 
 /// The state of a source partition in one internal partition, as merge knows it: where its covers
 /// end, and what the last cover said.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceCover {
     pub leader_epoch: i32,
     pub to_offset: i64,
@@ -138,6 +143,8 @@ pub struct Added {
 pub enum CombineError {
     #[error("source partition {0} is not assigned")]
     NotAssigned(i32),
+    #[error("a record of source partition {0} that another broker has left over cannot be judged")]
+    Leftover(i32),
     #[error("internal partition {0} does not exist")]
     UnknownInternalPartition(i32),
     #[error("source partition {partition}, batch at offset {base_offset}: {error}")]
@@ -253,6 +260,11 @@ pub struct Combiner<J: Job> {
     /// See [`Combiner::want_report`].
     wanted_report: i64,
     missing_schema: Option<i32>,
+    scope: Scope,
+    /// See [`Combiner::report_only_by_watermark`].
+    reports_early: bool,
+    /// Set in a [`digest::Digester`].
+    leftovers: Option<Vec<digest::Leftover>>,
     counters: CombinerCounters,
 }
 
@@ -324,8 +336,26 @@ impl<J: Job> Combiner<J> {
             internal_watermark_max: WATERMARK_MIN,
             wanted_report: WATERMARK_MIN,
             missing_schema: None,
+            scope: Scope::default(),
+            reports_early: true,
+            leftovers: None,
             counters: CombinerCounters::default(),
         }
+    }
+
+    /// Restricts the combiner to the share of one version of the job.
+    pub fn set_scope(&mut self, scope: Scope) {
+        self.scope = scope;
+    }
+
+    /// Makes the combiner ask for no reports by the clock, and for none of open windows.
+    pub fn report_only_by_watermark(&mut self) {
+        self.reports_early = false;
+    }
+
+    /// The offset at which the scope ends a source partition.
+    pub fn end_offset(&self, source_partition: i32) -> i64 {
+        self.scope.reads_to.of(source_partition).unwrap_or(i64::MAX)
     }
 
     /// Sets what merge has in an internal partition: its covers, its watermark and its open panes.
@@ -465,13 +495,14 @@ impl<J: Job> Combiner<J> {
             base_offset,
             error,
         };
+        let reads_to = self.end_offset(source_partition);
         let source = self
             .sources
             .get_mut(&source_partition)
             .ok_or(CombineError::NotAssigned(source_partition))?;
         let header =
             BatchHeader::parse(batch).map_err(|error| failed(source.next_offset, error))?;
-        let end_offset = header.last_offset() + 1;
+        let end_offset = reads_to.min(header.last_offset() + 1);
         if end_offset <= source.next_offset || header.is_internal() {
             return Ok(Added {
                 next_offset: source.next_offset,
@@ -510,6 +541,7 @@ impl<J: Job> Combiner<J> {
 
     /// Skips offsets that hold no records for this job.
     pub fn skip_to(&mut self, source_partition: i32, offset: i64) -> Result<(), CombineError> {
+        let offset = offset.min(self.end_offset(source_partition));
         let source = self
             .sources
             .get_mut(&source_partition)
@@ -629,6 +661,20 @@ impl<J: Job> Combiner<J> {
     /// Takes out everything pending: at most one batch for each internal partition. Each is to be
     /// appended as one record batch, in the order of the flushes.
     pub fn flush(&mut self, now_ms: i64) -> Vec<PartialBatch> {
+        self.encode_rows();
+        let indexes = 0..self.internals.len();
+        indexes
+            .filter_map(|index| self.flush_internal(index, now_ms))
+            .collect()
+    }
+
+    /// True if the combiner takes no more records before a flush.
+    pub fn is_full(&self) -> bool {
+        self.pending_bytes() >= self.config.pending_bytes_max
+    }
+
+    /// Moves the pending rows into the batches of their internal partitions.
+    fn encode_rows(&mut self) {
         let internals = &mut self.internals;
         let counters = &mut self.counters;
         let assigner = &self.assigner;
@@ -658,11 +704,6 @@ impl<J: Job> Combiner<J> {
             },
         );
         self.encoded_bytes = 0;
-        let mut batches = Vec::new();
-        for index in 0..self.internals.len() {
-            batches.extend(self.flush_internal(index, now_ms));
-        }
-        batches
     }
 
     /// Approximate number of bytes that wait for the next flush.
@@ -705,6 +746,7 @@ impl<J: Job> Combiner<J> {
     fn over_by_clock(&self, now_ms: i64) -> Option<i64> {
         let all_quiet = self.is_sole() && self.sources.values().all(|source| source.is_quiet);
         match all_quiet {
+            _ if !self.reports_early => None,
             true => Some(
                 now_ms
                     .saturating_sub(self.job.max_out_of_orderness_ms())

@@ -46,6 +46,10 @@ impl OpenPanes {
         self.have_changed = true;
     }
 
+    pub fn starts(&self) -> Vec<i64> {
+        self.panes.keys().map(Window::start).collect()
+    }
+
     /// Drops the panes whose last window has closed.
     pub fn close(&mut self, watermark: i64) {
         while let Some(first) = self.panes.first_entry()

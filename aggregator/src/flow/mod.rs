@@ -162,6 +162,24 @@ impl Flow {
         self.delay_ms.saturating_add(within_ms)
     }
 
+    /// How far apart the records of one result, and the result's own time, may be.
+    pub(crate) fn span_ms(&self) -> i64 {
+        let of_joins = self.joins.iter().map(|join| match join.within {
+            Within::Interval {
+                before_ms,
+                after_ms,
+            } => before_ms.abs().max(after_ms.abs()),
+            // The records of such a result lie in its own window.
+            Within::SameWindow if self.aggregates() => 0,
+            Within::SameWindow => self
+                .join_windows
+                .as_ref()
+                .map_or(0, WindowAssigner::reach_ms),
+            Within::Table => 0,
+        });
+        of_joins.fold(self.reach_ms() - self.delay_ms, i64::saturating_add)
+    }
+
     /// How far a record may be behind the watermark and still find all its partners. The joins keep
     /// their records that much longer: half an interval, like Flink's. `None` without intervals.
     pub(crate) fn grace_ms(&self) -> Option<i64> {

@@ -152,7 +152,14 @@ impl GroupWindows for AlertsOfGroup {
     ) {
         let mut said = Vec::new();
         let group = reporter.group;
-        self.judge.change_rules(rules, later, group, &mut said);
+        if rules.has_shape_of(later) {
+            self.judge.change_rules(rules, later, group, &mut said);
+        } else {
+            // A new version of the source's job no longer has this group, or these windows.
+            self.judge
+                .change_rules(rules, &rules.without_rules(), group, &mut said);
+            self.clear();
+        }
         for said in said {
             reporter.write(said.key, said.window, said.value);
         }

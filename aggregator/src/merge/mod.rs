@@ -71,6 +71,7 @@ use crate::partial::{
     Cover, DeadLetter, Partial, PartialHeader, RowTime, SourceRecord, decode_header, decode_partial,
 };
 use crate::snapshot::SnapshotWriter;
+use crate::version::Scope;
 use crate::watermark::{SourceWatermark, WATERMARK_MIN, job_watermark, least_active};
 use crate::window::{Window, WindowAssigner};
 
@@ -256,6 +257,7 @@ pub struct Merger<J> {
     pub(crate) sequences: Vec<u64>,
     /// The steps of the last batch that are left.
     steps: Steps,
+    scope: Scope,
     /// Set while a snapshot is being written.
     pub(crate) snapshot: Option<SnapshotWriter>,
 }
@@ -301,6 +303,7 @@ impl<J: Job> Merger<J> {
             operator,
             counters: MergerCounters::default(),
             steps: Steps::new(),
+            scope: Scope::default(),
             snapshot: None,
         }
     }
@@ -498,6 +501,22 @@ impl<J: Job> Merger<J> {
     /// `None` if the rule does not go by that, or the group is not known.
     pub fn usual_at(&self, group: &[u8], alert: &str, starts_ms: &[i64]) -> Option<Vec<Usual>> {
         self.operator.usual_at(group, alert, starts_ms)
+    }
+
+    /// Restricts the outputs from here on. Snapshots do not have the scope.
+    pub fn set_scope(&mut self, scope: Scope) {
+        self.scope = scope;
+    }
+
+    /// Ends all alerts, because the job ends.
+    pub fn end_alerts(&mut self) -> Outputs {
+        let mut outputs = Outputs::default();
+        if let Some(rules) = self.job.rules() {
+            let none = Arc::new(rules.without_rules());
+            let (operator, mut results) = self.reporting(&mut outputs);
+            operator.change_rules(&none, &mut results);
+        }
+        outputs
     }
 
     /// Goes on under other alert rules. Alerts whose rules are gone end.

@@ -8,6 +8,7 @@ use crate::combine::partitioner::partition_for_key;
 use crate::flow::Written;
 use crate::job::Job;
 use crate::partial::{DeadLetter, SourceRecord};
+use crate::version::Scope;
 use crate::window::Window;
 
 /// Results without a key change their partition after so many, which keeps batches large.
@@ -16,6 +17,7 @@ const KEYLESS_RUN: u64 = 256;
 /// See the top of this file.
 pub(super) struct Results<'a, J> {
     job: &'a J,
+    scope: &'a Scope,
     outputs: &'a mut Outputs,
     counters: &'a mut MergerCounters,
     sequences: &'a mut [u64],
@@ -30,6 +32,7 @@ impl<J: Job> Merger<J> {
     ) -> (&'a mut dyn Operator, Results<'a, J>) {
         let results = Results {
             job: &*self.job,
+            scope: &self.scope,
             outputs,
             counters: &mut self.counters,
             sequences: &mut self.sequences,
@@ -87,6 +90,9 @@ impl<J: Job> Reporter for Results<'_, J> {
             accumulators,
             ..
         } = report;
+        if !self.scope.times.contains(&self.job.shown_start(window)) {
+            return before;
+        }
         let value = self
             .job
             .result_value(group, window, before.results, accumulators);
@@ -115,6 +121,9 @@ impl<J: Job> Reporter for Results<'_, J> {
     }
 
     fn write_single(&mut self, written: Written) {
+        if !self.scope.times.contains(&written.timestamp) {
+            return;
+        }
         let (target, sequence) = self.number(written.key.as_deref());
         self.outputs.bytes += written.value.len() + written.key.as_ref().map_or(0, Vec::len);
         self.outputs.results.push(ResultRecord {
@@ -128,6 +137,12 @@ impl<J: Job> Reporter for Results<'_, J> {
     }
 
     fn unreadable(&mut self, reason: String, record: SourceRecord) {
+        if !self
+            .scope
+            .answers_for_unreadable(record.source_partition, record.offset)
+        {
+            return;
+        }
         self.outputs.bytes += record.value.as_ref().map_or(0, Bytes::len);
         self.outputs.dead_letters.push(DeadLetterRecord {
             letter: DeadLetter { reason, record },

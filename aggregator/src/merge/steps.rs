@@ -108,7 +108,10 @@ impl<J: Job> Merger<J> {
                     event_time,
                     record,
                 } => {
-                    let added = self.operator.add(&row.bytes(), self.late_at());
+                    let added = match event_time < self.scope.times.start {
+                        true => Ok(Added::Late(row.pane)),
+                        false => self.operator.add(&row.bytes(), self.late_at()),
+                    };
                     added.map(|added| self.note_if_late(added, event_time, record, outputs))
                 }
                 Step::Straggler(straggler) => {
@@ -151,7 +154,11 @@ impl<J: Job> Merger<J> {
         record: SourceRecord,
         outputs: &mut Outputs,
     ) {
-        if let Added::Late(window) = added {
+        if let Added::Late(window) = added
+            && self
+                .scope
+                .answers_for_late(event_time, record.source_partition, record.offset)
+        {
             outputs.late.push(LateRecord {
                 record,
                 event_time,

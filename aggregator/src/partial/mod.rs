@@ -218,11 +218,30 @@ impl PartialBatchBuilder {
         self.records.push(record);
     }
 
+    /// Takes out everything that was added.
+    pub fn take_records(&mut self) -> Vec<Bytes> {
+        self.close_records();
+        std::mem::take(&mut self.records)
+    }
+
+    /// Adds the records of another builder, after everything that was added before.
+    pub fn add_records(&mut self, records: Vec<Bytes>) {
+        self.close_records();
+        self.records.extend(records);
+    }
+
+    fn close_records(&mut self) {
+        let open = [&mut self.rows, &mut self.timed_rows, &mut self.events].map(std::mem::take);
+        self.records.extend(
+            open.into_iter()
+                .filter(|open| !open.is_empty())
+                .map(Bytes::from),
+        );
+    }
+
     /// Completes the batch. The header's count of records is set here, whatever it was.
     pub fn finish(mut self, internal_partition: i32, header: PartialHeader) -> PartialBatch {
-        let rows = [self.rows, self.timed_rows, self.events].into_iter();
-        self.records
-            .extend(rows.filter(|rows| !rows.is_empty()).map(Bytes::from));
+        self.close_records();
         let mut records = Vec::with_capacity(self.records.len() + 1);
         records.push(Bytes::from(encode_header(&header, self.records.len())));
         records.append(&mut self.records);

@@ -50,6 +50,10 @@ impl Job for Plan {
         }
     }
 
+    fn shown_start(&self, window: Window) -> i64 {
+        self.shown(window).start()
+    }
+
     fn flow(&self) -> Option<&Arc<Flow>> {
         self.flow.as_ref()
     }

@@ -192,6 +192,14 @@ impl WindowAssigner {
         }
     }
 
+    /// Like [`WindowAssigner::pane_at`], but see [`SessionWindows::watched`].
+    pub fn watched_at(&self, timestamp: i64) -> Option<Pane> {
+        match self {
+            WindowAssigner::Session(sessions) => sessions.watched(sessions.alone(timestamp)?),
+            windows => windows.pane_at(timestamp),
+        }
+    }
+
     /// How far a window can end after a record that it has, in milliseconds, or a little more.
     pub fn reach_ms(&self) -> i64 {
         match self {

@@ -1,6 +1,8 @@
 //! DescribeConfigs, AlterConfigs and IncrementalAlterConfigs: run the pure parts of
 //! [`super::describe_configs`] and [`super::alter_configs`] on the metadata image.
 
+use std::sync::Arc;
+
 use super::alter_configs::{self, AlterDecision, ConfigChange, ConfigResource};
 use super::describe_configs::{RESOURCE_GROUP, RESOURCE_TOPIC};
 use super::kafka::describe_configs_response::DescribeConfigsResult;
@@ -13,6 +15,7 @@ use super::{Context, describe_configs};
 use crate::cluster::append_times::check_source_times;
 use crate::cluster::create_topics::declaration_of;
 use crate::cluster::job_level::check_job_level;
+use crate::cluster::job_versions::{added_partitions, with_versions};
 use crate::cluster::node::Node;
 use crate::config::{AGGREGATION, BrokerConfig, ConfigMap, advice};
 use crate::controller::decide::Refusal;
@@ -147,7 +150,24 @@ fn may_alter<'a>(
         Operation::AlterConfigs,
         resource_of(resource_type, resource),
     )?;
-    configs.try_for_each(|(name, value)| context.check_config(resource, name, value.as_deref()))
+    configs.try_for_each(|(name, value)| {
+        context.check_config(resource, name, value.as_deref())?;
+        let declaration = value.as_deref().filter(|_| &**name == AGGREGATION);
+        let controller = &context.broker.node.controller;
+        match declaration.and_then(|text| {
+            added_partitions(
+                &*controller.read(|image| image.topic(resource).cloned())?,
+                text,
+            )
+        }) {
+            // CreatePartitions asks for the same.
+            Some(added) => {
+                context.demand(Operation::Alter, Resource::Topic(resource))?;
+                context.account.mutate(added, false)
+            }
+            None => Ok(()),
+        }
+    })
 }
 
 type CheckTopic<'a> = &'a dyn Fn(&str, &ConfigMap, &ConfigMap) -> Result<(), String>;
@@ -157,12 +177,29 @@ async fn write<R: Send + 'static>(
     context: &Context,
     decide: impl FnOnce(&Image, &BrokerConfig, CheckTopic<'_>) -> AlterDecision<R> + Send + 'static,
 ) -> Result<R, Refusal> {
-    let config = context.broker.node.config.clone();
+    let node = Arc::clone(&context.broker.node);
     let decided = context.write(move |image| {
-        let decided = decide(image, &config, &|topic, old, new| {
-            check(image, &config, topic, old, new)
+        let (config, placement) = (&node.config, node.placement(image));
+        let decided = decide(image, config, &|topic, old, new| {
+            check(image, config, topic, old, new)?;
+            let record = image
+                .topic(topic)
+                .map(|topic| MetadataRecord::TopicConfigs {
+                    topic_id: topic.topic_id,
+                    configs: new.clone(),
+                });
+            record.map_or(Ok(()), |record| {
+                with_versions(image, &placement, record, &mut 0).map(drop)
+            })
         });
-        (records(image, &decided.changes), decided)
+        let mut next_producer_id = image.next_producer_id();
+        // The check above has found that none of them fails.
+        let all = records(image, &decided.changes)
+            .into_iter()
+            .flat_map(|record| {
+                with_versions(image, &placement, record, &mut next_producer_id).unwrap_or_default()
+            });
+        (all.collect(), decided)
     });
     let decided = decided
         .await

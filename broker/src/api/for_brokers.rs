@@ -33,6 +33,7 @@ pub async fn serve(broker: Arc<Broker>, from: i32, payload: Bytes) -> Bytes {
         Ok(ClusterRequest::Relay(request)) => node.cluster.relay(request).await,
         Ok(ClusterRequest::News(known)) => node.cluster.news(&known).await,
         Ok(ClusterRequest::Jobs(topic)) => overview::serve(node, &broker.jobs, &topic),
+        Ok(ClusterRequest::JobWork(request)) => broker.jobs.inbox.serve(request).await,
         Ok(ClusterRequest::Monitoring(question)) => monitoring::serve(&broker, &question).await,
         Ok(ClusterRequest::Registry(question)) => broker.registry.serve(&question).await,
         Ok(ClusterRequest::Lag(offsets)) => lag::serve(&broker, offsets).await,

@@ -9,7 +9,9 @@ use std::path::PathBuf;
 
 use clap::Args;
 use serde_json::{Value, json};
+use streamgauge_aggregator::check::{compile, parse, parts_for_new_version};
 use streamgauge_aggregator::declaration::{Dashboard, Declaration, Documents};
+use streamgauge_aggregator::version::{Position, is_cut_by_time};
 use streamgauge_protocol::error::ErrorCode;
 
 use super::error::CommandError;
@@ -18,6 +20,7 @@ use super::terminal::print;
 use super::{ConnectArgs, ask, life, notes};
 use crate::client::admin::NewTopic;
 use crate::client::{Client, ClientError};
+use crate::config::{AGGREGATION, AGGREGATION_RESET};
 use crate::jobs::declared::{Declared, changes_to, configs_of};
 
 #[derive(Debug, Args)]
@@ -37,6 +40,10 @@ pub(super) struct ApplyArgs {
     /// Let the broker check everything and change nothing.
     #[arg(long)]
     dry_run: bool,
+    /// Also compute the results anew from here: earliest, latest, a time, a duration such as 2h, an
+    /// offset, or offsets such as 0:120,1:90. Alerts are left as they are.
+    #[arg(long, value_name = "POSITION", value_parser = life::position)]
+    from: Option<Position>,
     /// Also delete all derived topics, with their results, and all dashboards that the files do not
     /// declare.
     #[arg(long, conflicts_with = "statement")]
@@ -78,7 +85,7 @@ pub(super) async fn run(args: &ApplyArgs) -> Result<(), CommandError> {
     let mut refused = false;
     let mut taken = Vec::new();
     for declaration in &declarations {
-        match apply(&mut client, declaration, args.dry_run).await {
+        match apply(&mut client, declaration, args.from.as_ref(), args.dry_run).await {
             Ok(applied) => {
                 taken.push(declaration);
                 let dry = if args.dry_run { " (dry run)" } else { "" };
@@ -162,22 +169,25 @@ pub(super) fn read_documents(paths: &[PathBuf]) -> Result<Documents, CommandErro
 pub(super) async fn apply(
     client: &mut Client,
     declaration: &Declaration,
+    from: Option<&Position>,
     dry_run: bool,
 ) -> Result<Applied, ClientError> {
-    match client.describe_topic(&declaration.topic).await {
-        Ok(_) => {}
+    let from = from.filter(|_| declaration.rules.is_empty());
+    let reset = from.map(|from| (AGGREGATION_RESET.to_owned(), from.to_string()));
+    let partitions = match client.describe_topic(&declaration.topic).await {
+        Ok(topic) => i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
         Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
             let topic = NewTopic {
                 name: declaration.topic.clone(),
                 partitions: declaration.partitions,
                 replication_factor: None,
-                configs: configs_of(declaration).into_iter().collect(),
+                configs: configs_of(declaration).into_iter().chain(reset).collect(),
             };
             client.create_topic(&topic, dry_run).await?;
             return Ok(Applied::Created);
         }
         Err(error) => return Err(error),
-    }
+    };
     let present = client.describe_topic_configs(&declaration.topic).await?;
     let in_force: BTreeMap<String, String> = present
         .into_iter()
@@ -185,13 +195,54 @@ pub(super) async fn apply(
         .collect();
     let changes: Vec<_> = changes_to(declaration, &in_force)
         .into_iter()
+        .chain(reset)
         .map(|(name, value)| (name, Some(value)))
         .collect();
     if changes.is_empty() {
         return Ok(Applied::Unchanged);
     }
-    client
-        .alter_topic_configs(&declaration.topic, &changes, dry_run)
-        .await?;
+    let topic = &declaration.topic;
+    client.alter_topic_configs(topic, &changes, true).await?;
+    if let Some(old) = in_force
+        .get(AGGREGATION)
+        .filter(|old| !old.trim().is_empty())
+    {
+        eprintln!(
+            "{topic}: {}",
+            consequence(old, declaration, partitions, from)
+        );
+    }
+    if !dry_run {
+        client.alter_topic_configs(topic, &changes, false).await?;
+    }
     Ok(Applied::Changed)
+}
+
+/// Says what will happen to a running job.
+fn consequence(old: &str, new: &Declaration, partitions: i32, from: Option<&Position>) -> String {
+    if let Some(from) = from {
+        return life::reset_text(from);
+    }
+    let parts = parts_for_new_version(&new.topic, old, &new.text, partitions);
+    if parts.is_empty() {
+        let has_other_start = parse(old).is_ok_and(|old| old.from.start != new.from.start);
+        let hint = if has_other_start {
+            "; from.start counts only for a new job, use --from"
+        } else {
+            ""
+        };
+        return format!("the job continues with its state{hint}");
+    }
+    let when = match [old, &new.text].map(|text| compile(&new.topic, text)) {
+        [Ok(old), Ok(new)] if is_cut_by_time(&old, &new) => match new.writes_records() {
+            true => "once it has read all that its first result needs",
+            false => "with the first window that begins after the change",
+        },
+        [Ok(old), _] if old.is_stateless() => "with the next record",
+        _ => "with the next record, and the old one ends all that is open",
+    };
+    format!(
+        "a new version takes over {when} (differs in {})",
+        parts.join(", ")
+    )
 }

@@ -29,6 +29,9 @@ pub(super) enum JobCommand {
     Pause(life::JobArgs),
     /// Let a paused job go on.
     Resume(life::JobArgs),
+    /// Compute a job's results anew from an offset or a time. Live results go on meanwhile.
+    #[command(visible_alias = "backfill")]
+    Reset(life::ResetArgs),
     /// Delete a job with its state and its results.
     Delete(life::JobArgs),
 }
@@ -49,6 +52,7 @@ pub(super) async fn run(command: JobCommand) -> Result<(), CommandError> {
         JobCommand::Explain(args) => trial::explain(&args).await,
         JobCommand::Pause(args) => life::set_paused(&args, true).await,
         JobCommand::Resume(args) => life::set_paused(&args, false).await,
+        JobCommand::Reset(args) => life::reset(&args).await,
         JobCommand::Delete(args) => life::delete(&args).await,
     }
 }
@@ -127,6 +131,34 @@ fn description(job: &JobStatus) -> String {
     if let Some(broker) = job.broker {
         line("broker", &broker.to_string());
     }
+    if let Some(shares) = shares_text(job) {
+        line("other brokers", &shares);
+    }
+    if job.version > 1 || job.handover.is_some() {
+        let handover = job.handover.iter().map(|handover| format!(", {handover}"));
+        line(
+            "version",
+            &format!("{}{}", job.version, String::from_iter(handover)),
+        );
+    }
+    for other in &job.other_versions {
+        let summary = other.summary();
+        let state = format!(
+            "{}, lag {}, {} unreadable",
+            state_text(other.state),
+            lag_text(&summary),
+            summary.unreadable
+        );
+        let parts = [
+            other.handover.as_deref(),
+            Some(&state),
+            other.reason.as_deref(),
+        ];
+        line(
+            &format!("version {}", other.version),
+            &indented(&Vec::from_iter(parts.into_iter().flatten()).join("; ")),
+        );
+    }
     if let Some(failure) = &job.last_failure
         && job.reason.is_none()
     {
@@ -182,6 +214,24 @@ fn description(job: &JobStatus) -> String {
         text.push_str(&table(&source_rows(job)));
     }
     text
+}
+
+/// The work that other brokers do for a job.
+fn shares_text(job: &JobStatus) -> Option<String> {
+    let folds = job
+        .combine
+        .delegated
+        .iter()
+        .map(|(broker, records)| format!("{broker} has folded {records} records"));
+    let elsewhere = job
+        .merges
+        .iter()
+        .filter(|(_, merge)| merge.broker != job.broker);
+    let merges = elsewhere.filter_map(|(partition, merge)| {
+        Some(format!("{} merges partition {partition}", merge.broker?))
+    });
+    let shares = Vec::from_iter(folds.chain(merges));
+    (!shares.is_empty()).then(|| shares.join(", "))
 }
 
 /// How many records there are, and the topic that has them.

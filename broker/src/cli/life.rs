@@ -1,15 +1,16 @@
-//! `job pause`, `job resume`, `job delete`, and `apply --prune`. All of them are changes of topics,
-//! which any Kafka admin client could make too.
+//! `job pause`, `job resume`, `job reset`, `job delete`, and `apply --prune`. All of them are
+//! changes of topics, which any Kafka admin client could make too.
 
 use clap::Args;
 use serde_json::Value;
 use streamgauge_aggregator::declaration::{Dashboard, Declaration};
+use streamgauge_aggregator::version::Position;
 
 use super::error::CommandError;
 use super::terminal::print;
 use super::{ConnectArgs, ask};
 use crate::client::Client;
-use crate::config::{AGGREGATION, AGGREGATION_PAUSED};
+use crate::config::{AGGREGATION, AGGREGATION_PAUSED, AGGREGATION_RESET};
 use crate::monitoring::Listed;
 
 #[derive(Debug, Args)]
@@ -18,6 +19,50 @@ pub(super) struct JobArgs {
     topic: String,
     #[command(flatten)]
     connect: ConnectArgs,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct ResetArgs {
+    #[command(flatten)]
+    job: JobArgs,
+    /// earliest, latest, a time, a duration such as 2h, an offset, or offsets such as 0:120,1:90.
+    #[arg(long, visible_alias = "to", value_name = "POSITION", value_parser = position)]
+    from: Position,
+    /// Let the broker check everything and change nothing.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// Also takes a duration, which means so long ago.
+pub(super) fn position(text: &str) -> Result<Position, String> {
+    text.parse().or_else(|reason| {
+        let ago = humantime::parse_duration(text).map_err(|_| reason)?;
+        let ago_ms = i64::try_from(ago.as_millis()).unwrap_or(i64::MAX);
+        Ok(Position::Time(
+            crate::clock::now_ms().saturating_sub(ago_ms).max(0),
+        ))
+    })
+}
+
+/// Says what a reset does.
+pub(super) fn reset_text(from: &Position) -> String {
+    format!(
+        "a new version computes from {from} and replaces results by key; live results go on until it has caught up"
+    )
+}
+
+pub(super) async fn reset(args: &ResetArgs) -> Result<(), CommandError> {
+    let mut client = args.job.connect.connect_briefly().await?;
+    let change = (AGGREGATION_RESET.to_owned(), Some(args.from.to_string()));
+    client
+        .alter_topic_configs(&args.job.topic, &[change], args.dry_run)
+        .await?;
+    let dry = if args.dry_run { " (dry run)" } else { "" };
+    print(&format!(
+        "{}: {}{dry}\n",
+        args.job.topic,
+        reset_text(&args.from)
+    ))
 }
 
 pub(super) async fn set_paused(args: &JobArgs, is_paused: bool) -> Result<(), CommandError> {

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use super::append_times::check_source_times;
 use super::job_level::check_job_level;
+use super::job_versions::with_versions;
 use super::node::Node;
 use crate::config::{AGGREGATION, BrokerConfig, BrokerLayers, TopicConfig};
 use crate::controller::decide::{NewTopic, Placement, Refusal, create_topic};
@@ -79,6 +80,7 @@ fn decide(
 ) -> (Vec<MetadataRecord>, Vec<(String, Decided)>) {
     // Topics of one request must not collide with each other either.
     let mut after = image.clone();
+    let mut next_producer_id = image.next_producer_id();
     let mut records = Vec::new();
     let mut outcomes = Vec::with_capacity(wanted.len());
     for new in wanted {
@@ -89,12 +91,16 @@ fn decide(
                 let topic = after.topic(&new.name).cloned().ok_or_else(|| {
                     Refusal::new(ErrorCode::UnknownTopicOrPartition, "the topic was not made")
                 })?;
-                check_declaration(&after, config, &topic).inspect_err(|_| {
+                let all = check_declaration(&after, config, &topic).and_then(|()| {
+                    let all = with_versions(image, placement, record, &mut next_producer_id);
+                    all.map_err(|reason| Refusal::new(ErrorCode::InvalidConfig, reason))
+                });
+                let all = all.inspect_err(|_| {
                     after.apply(MetadataRecord::TopicRemoved {
                         topic_id: topic.topic_id,
                     });
                 })?;
-                records.push(record);
+                records.extend(all);
                 Ok(topic)
             });
         outcomes.push((new.name, outcome));

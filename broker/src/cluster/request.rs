@@ -18,6 +18,7 @@
 //!          13 │ nothing                    to any broker: which levels does it know?
 //!          14 │ a caller, JSON │ 0 │ as 2  to the controller
 //!          15 │ a question, JSON           to a replica of `_schemas`: `registry`
+//!          16 │ work for a job, JSON       to the leader of its partitions: `jobs::guest`
 //! answer    status u8 │ metadata offset i64 │ the command's answer, JSON, or the Kafka response
 //! ```
 //!
@@ -48,6 +49,7 @@ const LAG: u8 = 12;
 const LEVELS: u8 = 13;
 const KAFKA_OF: u8 = 14;
 const REGISTRY: u8 = 15;
+const JOB_WORK: u8 = 16;
 
 const DONE: u8 = 0;
 const NOT_DONE: u8 = 1;
@@ -102,6 +104,7 @@ pub enum ClusterRequest {
     /// See [`super::news`].
     News(Bytes),
     Jobs(Bytes),
+    JobWork(Bytes),
     Monitoring(Bytes),
     Lag(Bytes),
     Registry(Bytes),
@@ -163,6 +166,10 @@ impl ClusterRequest {
                 bytes.put_u8(NEWS);
                 bytes.extend_from_slice(known);
             }
+            Self::JobWork(request) => {
+                bytes.put_u8(JOB_WORK);
+                bytes.extend_from_slice(request);
+            }
             Self::Jobs(topic) => {
                 bytes.put_u8(JOBS);
                 bytes.extend_from_slice(topic);
@@ -211,6 +218,7 @@ impl ClusterRequest {
             CATCH_UP => Self::CatchUp,
             RELAY => Self::Relay(bytes),
             NEWS => Self::News(bytes),
+            JOB_WORK => Self::JobWork(bytes),
             JOBS => Self::Jobs(bytes),
             MONITORING => Self::Monitoring(bytes),
             REGISTRY => Self::Registry(bytes),

@@ -39,5 +39,6 @@ pub use topic::{
     inherited_value,
 };
 pub use topic_table::{
-    AGGREGATION, AGGREGATION_PAUSED, Synonym, TOPIC_DEFINITIONS, TopicDefinition, topic_definition,
+    AGGREGATION, AGGREGATION_PAUSED, AGGREGATION_RESET, Synonym, TOPIC_DEFINITIONS,
+    TopicDefinition, topic_definition,
 };

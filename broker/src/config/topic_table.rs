@@ -46,6 +46,7 @@ const fn topic(definition: Definition, synonyms: &'static [Synonym]) -> TopicDef
 /// The topic setting that carries a derived topic's declaration.
 pub const AGGREGATION: &str = "aggregation";
 pub const AGGREGATION_PAUSED: &str = "aggregation.paused";
+pub const AGGREGATION_RESET: &str = "aggregation.reset";
 
 const NO_TIERED_STORAGE: &str = "Tiered storage is not supported";
 const LONG_MAX: &str = "9223372036854775807";
@@ -60,6 +61,8 @@ pub static TOPIC_DEFINITIONS: &[TopicDefinition] = &[
         "The declaration, in YAML, of the aggregation whose results this topic holds. Empty: an ordinary topic."), &[]),
     topic(Definition::new(AGGREGATION_PAUSED, Boolean, Some("false"), Any,
         "While true, the job that makes this topic stands still. It keeps its state and its place in its sources."), &[]),
+    topic(Definition::new(AGGREGATION_RESET, String, Some(""), Any,
+        "Setting this makes the job compute anew from earliest, latest, a time, an offset, or offsets such as 0:1200,1:900. The value is not kept."), &[]),
     topic(Definition::new("cleanup.policy", List, Some("delete"), EachOneOf(&["compact", "delete"]),
         "What becomes of old data: \"delete\" removes whole segments by age or size, \"compact\" keeps the newest record of every key. Both may be given."),
         &[same("log.cleanup.policy")]),

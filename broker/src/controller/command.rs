@@ -2,6 +2,7 @@
 //! forwarded as they are.
 
 use serde::{Deserialize, Serialize};
+use streamgauge_aggregator::version::{Step, Versions};
 use streamgauge_protocol::error::ErrorCode;
 use uuid::Uuid;
 
@@ -30,6 +31,14 @@ pub enum Command {
         #[serde(with = "base64")]
         topic_id: Uuid,
         count: i64,
+    },
+    /// A version of a job has done the duty that it has in this epoch.
+    JobStep {
+        #[serde(with = "base64")]
+        topic_id: Uuid,
+        version: u32,
+        epoch: u64,
+        step: Step,
     },
     /// The partition's group has reached the members of the assignment with this epoch.
     PartitionSettled {
@@ -123,6 +132,13 @@ pub fn decide(image: &Image, command: Command) -> (Vec<MetadataRecord>, CommandA
             if let Some(first) = topic.aggregation_producer_id {
                 return (Vec::new(), CommandAnswer::ProducerIds { first });
             }
+            if image.versions_of(topic_id).is_some() {
+                let refusal = Refusal::new(
+                    ErrorCode::InvalidRequest,
+                    "the job was replaced before it began",
+                );
+                return (Vec::new(), CommandAnswer::refused(refusal));
+            }
             let producer_id = image.next_producer_id();
             let records = vec![
                 MetadataRecord::ProducerIds {
@@ -134,6 +150,20 @@ pub fn decide(image: &Image, command: Command) -> (Vec<MetadataRecord>, CommandA
                 },
             ];
             (records, CommandAnswer::ProducerIds { first: producer_id })
+        }
+        Command::JobStep {
+            topic_id,
+            version,
+            epoch,
+            step,
+        } => {
+            let record = image.versions_of(topic_id).and_then(|versions| {
+                let mut versions = Versions::clone(versions);
+                versions
+                    .step(version, epoch, step)
+                    .then_some(MetadataRecord::JobVersions { topic_id, versions })
+            });
+            (record.into_iter().collect(), CommandAnswer::Done)
         }
         Command::PartitionSettled {
             topic_id,

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use streamgauge_aggregator::version::Versions;
 use uuid::Uuid;
 
 use super::assignment::Moved;
@@ -118,6 +119,8 @@ pub struct Image {
     policy: Arc<Policy>,
     /// By derived topic.
     owners: BTreeMap<Uuid, Arc<Caller>>,
+    /// By derived topic. A job that has only ever had one version has no entry.
+    job_versions: BTreeMap<Uuid, Arc<Versions>>,
 }
 
 /// A part of the image, as snapshots hold it; see [`super::snapshot`].
@@ -156,6 +159,11 @@ pub enum Piece {
         #[serde(with = "base64")]
         topic_id: Uuid,
         owner: Caller,
+    },
+    JobVersions {
+        #[serde(with = "base64")]
+        topic_id: Uuid,
+        versions: Versions,
     },
     Policy(Change),
     /// The last piece.
@@ -255,6 +263,9 @@ impl Image {
                 }
             }
             MetadataRecord::Owner { topic_id, owner } => self.add(Piece::Owner { topic_id, owner }),
+            MetadataRecord::JobVersions { topic_id, versions } => {
+                self.add(Piece::JobVersions { topic_id, versions })
+            }
             MetadataRecord::Policy { changes } => {
                 for change in changes {
                     self.add(Piece::Policy(change));
@@ -262,6 +273,7 @@ impl Image {
             }
             MetadataRecord::TopicRemoved { topic_id } => {
                 self.owners.remove(&topic_id);
+                self.job_versions.remove(&topic_id);
                 if let Some(name) = self.names.remove(&topic_id) {
                     self.topics.remove(&name);
                 }
@@ -317,7 +329,14 @@ impl Image {
             dashboards,
             policy,
             owners,
+            job_versions,
         } = self;
+        let job_versions = job_versions
+            .iter()
+            .map(|(topic_id, versions)| Piece::JobVersions {
+                topic_id: *topic_id,
+                versions: Versions::clone(versions),
+            });
         let owners = owners.iter().map(|(topic_id, owner)| Piece::Owner {
             topic_id: *topic_id,
             owner: Caller::clone(owner),
@@ -361,6 +380,7 @@ impl Image {
             .chain(dashboards)
             .chain(subscriptions)
             .chain(owners)
+            .chain(job_versions)
             .chain(policy.changes().map(Piece::Policy))
             .chain(std::iter::once(Piece::End))
     }
@@ -398,6 +418,9 @@ impl Image {
             }
             Piece::ClientMetrics { name, configs } => {
                 Arc::make_mut(&mut self.client_metrics).insert(name, configs);
+            }
+            Piece::JobVersions { topic_id, versions } => {
+                drop(self.job_versions.insert(topic_id, Arc::new(versions)))
             }
             Piece::Owner { topic_id, owner } => drop(self.owners.insert(topic_id, Arc::new(owner))),
             Piece::Policy(change) => Arc::make_mut(&mut self.policy).apply(change),
@@ -494,6 +517,10 @@ impl Image {
             .get(&topic_id)
             .cloned()
             .unwrap_or_else(|| Caller::anonymous(Caller::NOWHERE))
+    }
+
+    pub fn versions_of(&self, topic_id: Uuid) -> Option<&Arc<Versions>> {
+        self.job_versions.get(&topic_id)
     }
 
     pub fn next_producer_id(&self) -> i64 {

@@ -46,6 +46,8 @@ pub enum Format {
     /// ACLs, users, quotas and the owners of jobs in the metadata log; forwarded requests that name
     /// their caller.
     Security,
+    /// Versions of jobs, and the requests by which brokers share the work of a job.
+    JobVersions,
     /// Jobs with joins, patterns, single records, limits or other formats than JSON; paused jobs.
     NewerJobs,
 }
@@ -55,6 +57,7 @@ impl Format {
     const fn level(self) -> i16 {
         match self {
             Self::MetadataSnapshot
+            | Self::JobVersions
             | Self::Gap
             | Self::ClientMetrics
             | Self::Security

@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use streamgauge_aggregator::version::Versions;
 use uuid::Uuid;
 
 use super::image::{BrokerInfo, Piece};
@@ -94,6 +95,12 @@ pub enum MetadataRecord {
         #[serde(with = "base64")]
         topic_id: Uuid,
         producer_id: i64,
+    },
+    /// The versions of a derived topic's job, replacing those that it had.
+    JobVersions {
+        #[serde(with = "base64")]
+        topic_id: Uuid,
+        versions: Versions,
     },
     /// The caller with whose rights the job of a derived topic runs.
     Owner {

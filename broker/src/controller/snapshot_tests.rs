@@ -2,6 +2,7 @@ use std::collections::BTreeMap;
 
 use proptest::collection::vec;
 use proptest::prelude::*;
+use streamgauge_aggregator::version::Versions;
 use uuid::Uuid;
 
 use super::super::image::{BrokerInfo, Endpoint};
@@ -131,6 +132,10 @@ fn change() -> impl Strategy<Value = MetadataRecord> {
             }
         }),
         topic_id().prop_map(|topic_id| Record::TopicRemoved { topic_id }),
+        topic_id().prop_map(|topic_id| Record::JobVersions {
+            topic_id,
+            versions: Versions::first("text".to_owned(), 1),
+        }),
         topic_id().prop_map(|topic_id| Record::Owner {
             topic_id,
             owner: Caller::clone(&Caller::broker()),

@@ -6,9 +6,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use streamgauge_aggregator::plan::Plan;
+use streamgauge_aggregator::version::{Step, Version, Versions};
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_storage::log::ReadError;
-use tokio::sync::{Notify, Semaphore, watch};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use uuid::Uuid;
 
 use super::cluster::{DerivedTopic, JobCluster, NewJobTopic, TopicInfo};
@@ -22,7 +23,8 @@ use crate::cluster::node::Node;
 use crate::config::{AGGREGATION, AGGREGATION_PAUSED, AGGREGATION_STATE_BYTES_MAX, dynamic_long};
 use crate::controller::command::Command;
 use crate::controller::decide::NewTopic;
-use crate::controller::image::Topic;
+use crate::controller::image::{Image, Topic};
+use crate::controller::levels::Format;
 use crate::shard::derived_times::{DerivedTime, DerivedTimes};
 use crate::shard::event::{Acks, AppendError, DeleteRecordsError, TimeBound, TimeBoundError};
 use crate::shard::handle::PartitionHandle;
@@ -207,7 +209,7 @@ impl PartitionPlace for BrokerPartition {
 
 /// The most questions that other brokers hold back until there is news. The bound leaves room for
 /// the other requests that a peer takes at the same time. Beyond it, the peer is polled instead.
-const LONG_POLLS_MAX: usize = 64;
+const LONG_POLLS_MAX: usize = 128;
 const SHORT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The jobs' view of a node.
@@ -237,7 +239,7 @@ fn partitions(topic: &Topic) -> i32 {
     i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX)
 }
 
-fn derived(topic: &Topic) -> Option<DerivedTopic> {
+fn derived(image: &Image, topic: &Topic) -> Option<DerivedTopic> {
     let declaration = topic.configs.get(AGGREGATION)?;
     if declaration.trim().is_empty() {
         return None;
@@ -250,6 +252,10 @@ fn derived(topic: &Topic) -> Option<DerivedTopic> {
         replication_factor: i16::try_from(replicas).unwrap_or(i16::MAX),
         declaration: declaration.clone(),
         producer_id: topic.aggregation_producer_id,
+        versions: image
+            .versions_of(topic.topic_id)
+            .cloned()
+            .unwrap_or_else(|| Arc::new(Versions::first(declaration.clone(), partitions(topic)))),
     })
 }
 
@@ -259,14 +265,17 @@ impl JobCluster for BrokerCluster {
     }
 
     fn derived_topics(&self) -> Vec<DerivedTopic> {
-        self.node
-            .controller
-            .read(|image| image.topics().filter_map(|topic| derived(topic)).collect())
+        self.node.controller.read(|image| {
+            image
+                .topics()
+                .filter_map(|topic| derived(image, topic))
+                .collect()
+        })
     }
 
     fn derived_topic(&self, name: &str) -> Option<DerivedTopic> {
         let controller = &self.node.controller;
-        controller.read(|image| image.topic(name).and_then(|topic| derived(topic)))
+        controller.read(|image| image.topic(name).and_then(|topic| derived(image, topic)))
     }
 
     fn topics_with_prefix(&self, prefix: &str) -> Vec<(String, Uuid)> {
@@ -352,6 +361,57 @@ impl JobCluster for BrokerCluster {
             // The topic does not exist yet. The controller is to create it.
             None => node.controller.is_active(),
         }
+    }
+
+    fn worker(&self, topic_id: Uuid, partition: i32) -> Option<i32> {
+        let may_share = self
+            .node
+            .controller
+            .read(|image| image.may_write(Format::JobVersions));
+        self.node
+            .leadership(topic_id, partition)
+            .filter(|_| may_share)
+            .map(|known| known.leader)
+    }
+
+    fn ask(
+        &self,
+        broker: i32,
+        request: Bytes,
+        time_max: Duration,
+    ) -> BoxFuture<'static, Result<Bytes, String>> {
+        let (node, request) = (Arc::clone(&self.node), ClusterRequest::JobWork(request));
+        Box::pin(async move {
+            node.cluster
+                .ask(broker, &request, time_max)
+                .await
+                .map_err(|error| error.to_string())
+        })
+    }
+
+    fn hold_question(&self) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.long_polls).try_acquire_owned().ok()
+    }
+
+    fn step(
+        &self,
+        topic_id: Uuid,
+        version: &Version,
+        step: Step,
+    ) -> BoxFuture<'static, Result<(), String>> {
+        let node = Arc::clone(&self.node);
+        let command = Command::JobStep {
+            topic_id,
+            version: version.number,
+            epoch: version.epoch,
+            step,
+        };
+        Box::pin(async move {
+            node.command(command)
+                .await
+                .map(drop)
+                .map_err(|refusal| refusal.message)
+        })
     }
 
     fn state_bytes_max(&self) -> usize {

@@ -3,15 +3,20 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use serde::{Deserialize, Serialize};
 use streamgauge_aggregator::merge::MergerConfig;
 use streamgauge_aggregator::plan::Plan;
-use tokio::sync::watch;
+use streamgauge_aggregator::version::{Step, Version, Versions};
+use tokio::sync::{OwnedSemaphorePermit, watch};
 use uuid::Uuid;
 
 use super::log::JobLog;
 use super::reader::PartitionReader;
+use crate::topics::aggregation_topic;
 
 /// Reads topics, and asks for changes to them.
 pub trait JobCluster: Send + Sync + 'static {
@@ -43,6 +48,29 @@ pub trait JobCluster: Send + Sync + 'static {
 
     /// True if this broker is to run the job with this internal topic.
     fn runs_here(&self, internal_topic: &str) -> bool;
+
+    /// The broker that leads a partition, and so is to do the work of jobs on it. `None` if there is
+    /// none, or if brokers cannot share the work yet.
+    fn worker(&self, topic_id: Uuid, partition: i32) -> Option<i32>;
+
+    /// Sends a request of [`super::guest`] to another broker.
+    fn ask(
+        &self,
+        broker: i32,
+        request: Bytes,
+        time_max: Duration,
+    ) -> BoxFuture<'static, Result<Bytes, String>>;
+
+    /// Allows a request that the other broker holds back for a while, unless there are too many.
+    fn hold_question(&self) -> Option<OwnedSemaphorePermit>;
+
+    /// Reports a step of a version to the controller. It is no error if the step is outdated.
+    fn step(
+        &self,
+        topic_id: Uuid,
+        version: &Version,
+        step: Step,
+    ) -> BoxFuture<'static, Result<(), String>>;
 
     /// The most memory that the state of one internal partition may take on this broker. May change
     /// with the metadata.
@@ -86,11 +114,20 @@ pub struct DerivedTopic {
     pub declaration: String,
     /// The first of the topic's producer ids, if it has any.
     pub producer_id: Option<i64>,
+    pub versions: Arc<Versions>,
+}
+
+impl DerivedTopic {
+    /// The internal topic of the version that writes the newest results.
+    pub fn internal_topic(&self) -> String {
+        aggregation_topic(&self.name, self.versions.front().number)
+    }
 }
 
 /// The topic that a name refers to at the moment, and its number of partitions.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicInfo {
+    #[serde(with = "crate::ids::base64")]
     pub topic_id: Uuid,
     pub partitions: i32,
 }

@@ -10,29 +10,32 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesOrdered, StreamExt};
 use streamgauge_aggregator::combine::due::Due;
-use streamgauge_aggregator::combine::{Combiner, CombinerConfig};
+use streamgauge_aggregator::combine::{CombineError, Combiner, CombinerConfig};
 use streamgauge_aggregator::flow::split_source;
 use streamgauge_aggregator::job::Emission;
 use streamgauge_aggregator::partial::PartialBatch;
 use streamgauge_aggregator::plan::Plan;
+use streamgauge_aggregator::version::{Duty, Gate, Scope};
 use streamgauge_aggregator::watermark::least_active;
+use streamgauge_protocol::batch::BatchIter;
 use streamgauge_protocol::batch::validate::UNPACK_BYTES_MAX;
-use streamgauge_protocol::batch::{BatchBuilder, BatchIter};
-use tokio::sync::{Notify, mpsc, oneshot, watch};
+use tokio::sync::{Notify, watch};
 
 use super::Clock;
+use super::delegation::{Delegation, Turn};
 use super::error::JobError;
-use super::internal::StartMark;
+use super::internal::{StartMark, partials_batch};
+use super::job::{JobContext, JobSpec};
 use super::log::{JobLog, LogError};
-use super::merge_task::{MergeHandle, MergeState};
+use super::merge_links::{MergeHandle, MergeState, states};
 use super::pauses::Pauses;
-use super::schemas::{self, SchemaRegistry};
+use super::schemas;
 use super::source_time::{Answer, SourceTimes};
 use super::status::{CombineStatus, JobState, RecordExample, SourceStatus, StatusCell};
 use crate::shard::derived_times::DerivedTimes;
 
 /// The most to read at once. Combining a chunk of this size takes less than a millisecond.
-const READ_BYTES_MAX: usize = 256 * 1024;
+pub const READ_BYTES_MAX: usize = 256 * 1024;
 /// Reading pauses while more bytes of partials than this are unanswered.
 const IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
 /// Reading pauses while a merge task is this many internal records behind.
@@ -43,15 +46,18 @@ const QUIET_TICK_MS: i64 = 250;
 /// Results are passed on at once when all records have been read. While there is more to read, and
 /// for records that refine results, flushes are at least this far apart: in a backlog of short
 /// windows, each chunk may end many.
-const RESULT_INTERVAL_MS: i64 = 50;
+pub const RESULT_INTERVAL_MS: i64 = 50;
 /// The longest wait for the clock.
 const WAIT_MS_MAX: i64 = 1_000;
 
 /// Everything that a combine task is given.
 pub struct CombineTask {
     pub plan: Arc<Plan>,
-    /// Distinct for each broker.
-    pub combiner_id: i32,
+    pub job: JobContext,
+    pub spec: Arc<JobSpec>,
+    pub scope: Scope,
+    /// Nothing is read or passed on while the watermark is above this; see [`Gate`].
+    pub watermark_max: watch::Receiver<i64>,
     pub start: Arc<StartMark>,
     /// The logs of all source topics, by [`streamgauge_aggregator::flow::source_id`].
     pub sources: BTreeMap<i32, Arc<dyn JobLog>>,
@@ -63,12 +69,10 @@ pub struct CombineTask {
     pub awaited: watch::Receiver<Vec<Option<i64>>>,
     /// Jobs that read this one's results ask here for a time that its watermark is to reach.
     pub derived_times: Arc<DerivedTimes>,
-    pub registry: Arc<dyn SchemaRegistry>,
     pub pauses: Arc<Pauses>,
-    pub flush_interval_ms: i64,
     pub clock: Clock,
     pub status: Arc<StatusCell>,
-    pub refused: mpsc::Receiver<()>,
+    pub refusals: watch::Receiver<u64>,
     pub stop: watch::Receiver<bool>,
 }
 
@@ -82,6 +86,7 @@ enum End {
 struct Running<'a> {
     task: &'a mut CombineTask,
     combiner: Combiner<Plan>,
+    delegation: Delegation,
     epochs: Vec<i32>,
     in_flight: FuturesOrdered<BoxFuture<'static, Result<usize, LogError>>>,
     in_flight_bytes: usize,
@@ -105,10 +110,10 @@ impl CombineTask {
             let states = tokio::select! {
                 biased;
                 _ = stop.wait_for(|stop| *stop) => return Ok(()),
-                states = ask(&self.merges) => states?,
+                states = states(&self.merges) => states?,
             };
             // Refusals up to now concern the previous combiner.
-            while self.refused.try_recv().is_ok() {}
+            self.refusals.mark_unchanged();
             let mut running = Running::start(&mut self, states)?;
             let ended = running.run().await;
             running.drain().await;
@@ -127,36 +132,20 @@ impl CombineTask {
     }
 }
 
-/// Asks every merge task what it has, once it has applied everything that is in its log now.
-async fn ask(merges: &[MergeHandle]) -> Result<Vec<MergeState>, JobError> {
-    let gone = |_| JobError::Retry("a merge task has ended".to_owned());
-    let mut replies = Vec::with_capacity(merges.len());
-    for merge in merges {
-        let (reply, answer) = oneshot::channel();
-        merge
-            .requests
-            .send(reply)
-            .await
-            .map_err(|_| JobError::Retry("a merge task has ended".to_owned()))?;
-        replies.push(answer);
-    }
-    let mut states = Vec::with_capacity(replies.len());
-    for answer in replies {
-        states.push(answer.await.map_err(gone)?);
-    }
-    Ok(states)
-}
-
 impl<'a> Running<'a> {
     fn start(task: &'a mut CombineTask, states: Vec<MergeState>) -> Result<Running<'a>, JobError> {
         let count = |logs: usize| i32::try_from(logs).unwrap_or(i32::MAX);
         let config = CombinerConfig {
-            combiner_id: task.combiner_id,
+            combiner_id: task.job.config.broker_id,
             // A batch that produce has accepted must not stop a job.
             decompressed_bytes_max: UNPACK_BYTES_MAX,
             ..CombinerConfig::new(count(task.internals.len()), count(task.sources.len()))
         };
         let mut combiner = Combiner::new(Arc::clone(&task.plan), config);
+        combiner.set_scope(task.scope.clone());
+        if task.spec.gate != Gate::Open {
+            combiner.report_only_by_watermark();
+        }
         let reached_ms = states.iter().map(|state| state.watermark).max();
         for (index, state) in (0..).zip(states) {
             combiner
@@ -175,6 +164,7 @@ impl<'a> Running<'a> {
             epochs.push(leader_epoch);
         }
         Ok(Running {
+            delegation: Delegation::new(task.job.clone(), Arc::clone(&task.spec)),
             task,
             combiner,
             epochs,
@@ -209,6 +199,7 @@ impl<'a> Running<'a> {
             let progressed = !held_back && self.read_next().await?;
             let now_ms = (self.task.clock)();
             self.advance_time(now_ms)?;
+            self.close_at_the_end().map_err(combine_error)?;
             if !held_back && now_ms >= self.flush_at_ms(progressed) {
                 self.flush()?;
             } else if now_ms.saturating_sub(self.published_at_ms) >= QUIET_TICK_MS {
@@ -229,7 +220,7 @@ impl<'a> Running<'a> {
             tokio::select! {
                 biased;
                 changed = stop.changed() => if changed.is_err() { return Ok(End::Stopped); },
-                Some(()) = self.task.refused.recv() => {
+                Ok(()) = self.task.refusals.changed() => {
                     return Ok(End::StartAnew("merge has refused a batch".to_owned()));
                 }
                 Some(answer) = self.in_flight.next() => match answer {
@@ -239,6 +230,7 @@ impl<'a> Running<'a> {
                 Some(answer) = self.task.times.next_answer() => {
                     self.take_time(answer)?;
                 }
+                Some(()) = self.delegation.next_answer() => {}
                 () = std::future::ready(()), if progressed => {}
                 Ok(()) = self.task.awaited.changed() => {}
                 () = notify.notified(), if !held_back => {}
@@ -251,10 +243,11 @@ impl<'a> Running<'a> {
     /// When to flush next, if nothing else happens. `is_busy` says that there are unread records.
     fn flush_at_ms(&self, is_busy: bool) -> i64 {
         let hold_ms = match self.task.plan.emission {
-            Emission::Every(interval_ms) => interval_ms.min(self.task.flush_interval_ms),
-            Emission::OnClose | Emission::OnChange => self.task.flush_interval_ms,
+            Emission::Every(interval_ms) => interval_ms.min(self.task.job.config.flush_interval_ms),
+            Emission::OnClose | Emission::OnChange => self.task.job.config.flush_interval_ms,
         };
         let after_ms = match self.combiner.due() {
+            _ if self.combiner.is_full() => return i64::MIN,
             Due::Result if !is_busy && self.combiner.watermark() > self.flushed_watermark => {
                 return i64::MIN;
             }
@@ -300,6 +293,29 @@ impl<'a> Running<'a> {
         Ok(())
     }
 
+    /// A version that ends at offsets reports all its windows once it is there.
+    fn close_at_the_end(&mut self) -> Result<(), CombineError> {
+        let (combiner, mut sources) = (&mut self.combiner, self.task.sources.keys());
+        if let Some(close_ms) = self
+            .task
+            .spec
+            .version
+            .end
+            .as_ref()
+            .and_then(|cut| cut.close_ms)
+            && sources
+                .clone()
+                .all(|source| combiner.next_offset(*source) >= Some(combiner.end_offset(*source)))
+        {
+            sources.try_for_each(|source| combiner.advance_watermark(*source, close_ms))?;
+        }
+        Ok(())
+    }
+
+    fn is_at_gate(&self) -> bool {
+        self.combiner.watermark() > *self.task.watermark_max.borrow()
+    }
+
     fn take_time(&mut self, answer: Answer) -> Result<(), JobError> {
         let now_ms = (self.task.clock)();
         let times = &mut self.task.times;
@@ -342,7 +358,7 @@ impl<'a> Running<'a> {
                 let applied = merge.applied.load(Ordering::Acquire);
                 log.high_watermark().saturating_sub(applied) > MERGE_LAG_MAX
             });
-        lags || self.in_flight_bytes >= IN_FLIGHT_BYTES_MAX
+        lags || self.is_at_gate() || self.in_flight_bytes >= IN_FLIGHT_BYTES_MAX
     }
 
     /// Reads a chunk of the partition with the lowest watermark. Returns false if all partitions
@@ -352,7 +368,12 @@ impl<'a> Running<'a> {
         let mut available = Vec::new();
         for (&partition, source) in &self.task.sources {
             let next_offset = self.combiner.next_offset(partition).unwrap_or(0);
-            if next_offset < source.stable_offset() {
+            if self.delegation.turn(partition) != Turn::Read
+                || next_offset
+                    < source
+                        .stable_offset()
+                        .min(self.combiner.end_offset(partition))
+            {
                 available.push(partition);
                 self.combiner.has_unread(partition).map_err(combine_error)?;
             } else if next_offset >= source.high_watermark()
@@ -366,13 +387,37 @@ impl<'a> Running<'a> {
                     .map_err(combine_error)?;
             }
         }
-        let Some(partition) = self.combiner.pick(&available) else {
-            return Ok(false);
-        };
         self.task
             .times
             .note_unread(&mut self.combiner, &available, now_ms)
             .map_err(combine_error)?;
+        if self.task.spec.duty != Duty::Finish {
+            self.delegation
+                .ask(
+                    &mut self.combiner,
+                    &self.task.sources,
+                    &self.task.times,
+                    now_ms,
+                )
+                .map_err(combine_error)?;
+        }
+        available.retain(|partition| self.delegation.turn(*partition) != Turn::Held);
+        let Some(partition) = self.combiner.pick(&available) else {
+            return Ok(false);
+        };
+        match self.delegation.turn(partition) {
+            Turn::Read => {}
+            Turn::Await | Turn::Held => return Ok(false),
+            Turn::Add(broker) => {
+                self.dirty = true;
+                // A record with an unknown schema is read here; see `has_doubtful_dead_letters`.
+                self.task.plan.schemas.forget_unknown();
+                self.delegation
+                    .add(broker, &mut self.combiner, now_ms)
+                    .map_err(combine_error)?;
+                return Ok(true);
+            }
+        }
         let end_offset = self
             .task
             .sources
@@ -438,6 +483,7 @@ impl<'a> Running<'a> {
                     .complete
                 {
                     match self.combiner.missing_schema() {
+                        None if self.is_at_gate() => return Ok(()),
                         None => self.flush_in_order(partition).await?,
                         Some(id) if self.wait_for_schema(id, partition).await? => {
                             now_ms = (self.task.clock)()
@@ -451,15 +497,8 @@ impl<'a> Running<'a> {
         if self.has_doubtful_dead_letters() {
             self.flush_in_order(partition).await?;
         }
-        // If the read found nothing and did not advance, compaction has removed everything below
-        // the stable offset. (A read that did advance may have skipped aborted transactions.)
-        let read_to = if chunk.slices.is_empty() && chunk.next_offset <= offset {
-            chunk.stable_offset.max(offset)
-        } else {
-            chunk.next_offset
-        };
         self.combiner
-            .skip_to(partition, read_to)
+            .skip_to(partition, chunk.read_to(offset))
             .map_err(combine_error)
     }
 
@@ -469,7 +508,7 @@ impl<'a> Running<'a> {
         let mut stop = self.task.stop.clone();
         let mut has_failed = false;
         loop {
-            let (registry, known) = (&*self.task.registry, &self.task.plan.schemas);
+            let (registry, known) = (&*self.task.job.config.registry, &self.task.plan.schemas);
             let fetching = async {
                 if has_failed {
                     tokio::time::sleep(schemas::RETRY_INTERVAL).await;
@@ -509,7 +548,7 @@ impl<'a> Running<'a> {
     /// Flushes, and lets doubtful dead letters commit before the other internal partitions cover
     /// their offsets. After a crash, such a record could otherwise be neither counted nor kept.
     async fn flush_in_order(&mut self, source_partition: i32) -> Result<(), JobError> {
-        if self.has_doubtful_dead_letters() {
+        if self.has_doubtful_dead_letters() && !self.is_at_gate() {
             let now_ms = (self.task.clock)();
             let first = self.combiner.dead_letter_partition(source_partition);
             let mut batches = self.combiner.flush(now_ms);
@@ -535,6 +574,10 @@ impl<'a> Running<'a> {
     /// Sends everything pending, one batch to each internal partition.
     fn flush(&mut self) -> Result<(), JobError> {
         let now_ms = (self.task.clock)();
+        if self.is_at_gate() {
+            self.publish(now_ms);
+            return Ok(());
+        }
         for batch in self.combiner.flush(now_ms) {
             self.append(&batch, now_ms)?;
         }
@@ -555,13 +598,7 @@ impl<'a> Running<'a> {
                     partials.internal_partition
                 ))
             })?;
-        let mut builder = BatchBuilder::new();
-        for record in &partials.records {
-            builder.push(now_ms, None, Some(record), &[]);
-        }
-        let batch = builder
-            .build()
-            .map_err(|error| JobError::retry("a batch of partials cannot be written", error))?;
+        let batch = partials_batch(&partials.records, self.task.spec.version.epoch, now_ms)?;
         let bytes = batch.len();
         let answer = log.append(batch);
         self.in_flight_bytes += bytes;
@@ -602,6 +639,7 @@ impl<'a> Running<'a> {
             filtered: counters.filtered,
             late_candidates: counters.late_candidates,
             rows_out: counters.rows_out,
+            delegated: self.delegation.records(),
             watermark_ms: self.combiner.watermark(),
         };
         self.task.status.update(|job| {
@@ -628,6 +666,6 @@ impl<'a> Running<'a> {
     }
 }
 
-fn combine_error(error: streamgauge_aggregator::combine::CombineError) -> JobError {
+fn combine_error(error: CombineError) -> JobError {
     JobError::Retry(error.to_string())
 }

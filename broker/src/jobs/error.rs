@@ -2,12 +2,13 @@
 
 use std::fmt::Display;
 
+use serde::{Deserialize, Serialize};
 use streamgauge_aggregator::levels::LevelError;
 use thiserror::Error;
 
 use super::log::LogError;
 
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
+#[derive(Debug, Clone, PartialEq, Eq, Error, Serialize, Deserialize)]
 pub enum JobError {
     /// The cause may pass: the job is restarted after a while.
     #[error("{0}")]

@@ -5,10 +5,14 @@
 //! combine's batch    records without keys, see the aggregator's partial/mod.rs
 //! start mark         one record: key "start", value a StartMark as JSON; partition 0's first batch
 //! rules              one record: key "rules", value a StartMark as JSON
+//! fence              one record: key "fence", value a Fence as JSON
 //! checkpoint         key "checkpoint", value a CheckpointMeta as JSON
 //!   then each chunk  key "chunk" | checkpoint id u64 BE | number u32 BE | last u8,
 //!                    value a chunk of the merger's snapshot
 //! ```
+//!
+//! The first record of combine's batch has the epoch of its version as a header, u64 BE, unless that
+//! is 0. After a fence, batches of earlier epochs are skipped.
 //!
 //! Alert rules may change while their job runs. From a "rules" on, the partition is judged by those
 //! of the declaration in it. So a restart judges each window by the rules of then, and says nothing
@@ -30,8 +34,9 @@ use serde::{Deserialize, Serialize};
 use streamgauge_aggregator::flow::split_source;
 use streamgauge_aggregator::levels::{LevelError, Levels};
 use streamgauge_aggregator::snapshot::SnapshotChunk;
+use streamgauge_aggregator::version::{Offsets, Scope};
 use streamgauge_protocol::batch::{
-    BatchBuilder, BatchError, BatchHeader, BatchRecords, RecordError,
+    BatchBuilder, BatchError, BatchHeader, BatchRecords, Header, RecordError,
 };
 use uuid::Uuid;
 
@@ -39,8 +44,11 @@ use super::error::JobError;
 
 const KEY_START: &[u8] = b"start";
 const KEY_RULES: &[u8] = b"rules";
+const KEY_FENCE: &[u8] = b"fence";
 const KEY_CHECKPOINT: &[u8] = b"checkpoint";
 const KEY_CHUNK: &[u8] = b"chunk";
+
+const HEADER_EPOCH: &str = "epoch";
 
 /// The most that one internal batch may decompress to. Our own are not compressed.
 pub const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
@@ -65,6 +73,9 @@ pub struct StartMark {
     /// The same for the topic of each join.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub joined: Vec<JoinedStart>,
+    /// See [`Scope::history_to`].
+    #[serde(default)]
+    pub history_to: Offsets,
     /// The levels with which the job writes.
     pub levels: Levels,
 }
@@ -123,6 +134,39 @@ impl StartMark {
     }
 }
 
+/// The beginning of an epoch of a version; see [`streamgauge_aggregator::version`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Fence {
+    pub epoch: u64,
+    pub scope: Scope,
+    /// The next version may write results from this time on.
+    pub next_result_ms: Option<i64>,
+    /// True if the version ends here.
+    pub is_last: bool,
+}
+
+impl Fence {
+    pub fn to_batch(&self, now_ms: i64) -> Result<Bytes, JobError> {
+        json_batch(KEY_FENCE, self, now_ms)
+    }
+}
+
+/// A batch of combine's.
+pub fn partials_batch(records: &[Bytes], epoch: u64, now_ms: i64) -> Result<Bytes, JobError> {
+    let bytes = epoch.to_be_bytes();
+    let mut header = (epoch > 0).then_some(Header {
+        key: HEADER_EPOCH,
+        value: Some(&bytes),
+    });
+    let mut builder = BatchBuilder::new();
+    for record in records {
+        builder.push(now_ms, None, Some(record), header.take().as_slice());
+    }
+    builder
+        .build()
+        .map_err(|error| JobError::retry("a batch of partials cannot be written", error))
+}
+
 /// The record that precedes a snapshot's chunks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckpointMeta {
@@ -140,6 +184,9 @@ pub struct CheckpointMeta {
     /// The generations of the producer ids for these logs; see [`super::output`].
     #[serde(default)]
     pub output_generations: Vec<u16>,
+    /// The last fence that was applied.
+    #[serde(default)]
+    pub fence: Box<Fence>,
 }
 
 impl CheckpointMeta {
@@ -176,7 +223,10 @@ fn json_batch(key: &[u8], value: &impl Serialize, now_ms: i64) -> Result<Bytes, 
 #[derive(Debug)]
 pub enum Entry {
     /// A batch of combine's, for merge to apply.
-    Partials,
+    Partials {
+        epoch: u64,
+    },
+    Fence(Fence),
     Start(StartMark),
     Rules(StartMark),
     Checkpoint(CheckpointMeta),
@@ -225,7 +275,14 @@ pub fn classify(header: &BatchHeader, batch: &Bytes) -> Result<Entry, BatchError
     };
     let first = first.map_err(|error: RecordError| BatchError::Records(error))?;
     let (Some(key), value) = (first.key, first.value.unwrap_or_default()) else {
-        return Ok(Entry::Partials);
+        let header = first
+            .headers
+            .iter()
+            .find(|header| header.key == HEADER_EPOCH);
+        let bytes = header.and_then(|header| header.value.as_deref()?.try_into().ok());
+        return Ok(Entry::Partials {
+            epoch: bytes.map_or(0, u64::from_be_bytes),
+        });
     };
     let entry = if key == KEY_START {
         let head = serde_json::from_slice(&value).ok();
@@ -233,6 +290,8 @@ pub fn classify(header: &BatchHeader, batch: &Bytes) -> Result<Entry, BatchError
     } else if key == KEY_RULES {
         let head = serde_json::from_slice(&value).ok();
         head.and_then(|head| read_json(head, &value, Entry::Rules))
+    } else if key == KEY_FENCE {
+        serde_json::from_slice(&value).ok().map(Entry::Fence)
     } else if key == KEY_CHECKPOINT {
         let head: Option<CheckpointHead> = serde_json::from_slice(&value).ok();
         head.and_then(|head| read_json(head.start, &value, Entry::Checkpoint))

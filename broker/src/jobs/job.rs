@@ -1,44 +1,37 @@
-//! Runs one job: its combine task and its merge tasks, over the logs of its topics.
+//! Runs one version of a job at its home: the combine task, the merge tasks or their places on
+//! other brokers, and the steward.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::AtomicI64;
 use std::time::Duration;
 
-use streamgauge_aggregator::change::{Change, check_change};
-use streamgauge_aggregator::check::{SourceTopic, compile_over};
-use streamgauge_aggregator::declaration::Start;
+use futures_util::future::try_join_all;
+use serde::{Deserialize, Serialize};
 use streamgauge_aggregator::flow::source_id;
-use streamgauge_aggregator::levels::Levels;
-use streamgauge_aggregator::merge::MergerConfig;
 use streamgauge_aggregator::plan::Plan;
-use tokio::sync::{Notify, mpsc, watch};
+use streamgauge_aggregator::version::{Duty, Gate, Version};
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
-use tokio::time::Instant;
-use uuid::Uuid;
 
+use super::JobsConfig;
 use super::cluster::{JobCluster, TopicInfo};
 use super::combine_task::CombineTask;
 use super::error::JobError;
-use super::internal::{JoinedStart, StartMark};
+use super::internal::Fence;
 use super::log::JobLog;
-use super::merge_task::{MergeHandle, MergeTask};
-use super::output::{OutputLogs, output_logs};
-use super::pauses::Pauses;
+use super::merge_links::{MergeHandle, MergeLinks, MergeSetup};
+use super::merge_place::MergePlace;
+use super::opening::{JobLogs, Opening};
 use super::scan::{Found, scan};
 use super::schemas::register_results;
 use super::source_time::{SourceTime, SourceTimes};
+use super::start_mark::start_mark;
 use super::status::{Askable, JobState, StatusCell};
-use super::{Clock, JobsConfig, internal_topic};
+use super::steward::Steward;
+use crate::topics::aggregation_topic;
 
 /// How long the other tasks of a job may take to end once one has ended.
-const STOP_TIME_MAX: Duration = Duration::from_secs(10);
-
-/// How often to check whether a partition has a leader.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
-/// After this long without a leader, the job's status says that the job waits for one. Elections
-/// take less.
-const LEADER_PATIENCE: Duration = Duration::from_secs(1);
+pub const STOP_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// How often a running job may have something for the log.
 const REMIND_INTERVAL: Duration = Duration::from_secs(1);
@@ -47,7 +40,7 @@ const REMIND_INTERVAL: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Everything that a job depends on. If any of it changes, the job is restarted.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobSpec {
     /// The derived topic.
     pub name: String,
@@ -57,23 +50,48 @@ pub struct JobSpec {
     pub inputs: Vec<InputSpec>,
     pub late: Option<TopicInfo>,
     pub dead_letter: Option<TopicInfo>,
-    pub declaration: String,
+    pub version: Version,
+    pub duty: Duty,
+    pub gate: Gate,
     /// The declaration of the source topic, if that has results on which alert rules are judged.
     pub source_declaration: Option<String>,
-    /// See [`StartMark::allowed_lateness_ms`].
+    /// See [`super::internal::StartMark::allowed_lateness_ms`].
     pub allowed_lateness_ms: Option<i64>,
     pub first_producer_id: i64,
 }
 
+impl JobSpec {
+    pub fn internal_name(&self) -> String {
+        aggregation_topic(&self.name, self.version.number)
+    }
+
+    pub fn input_ids(&self) -> Vec<String> {
+        self.inputs
+            .iter()
+            .map(|input| input.topic.topic_id.to_string())
+            .collect()
+    }
+}
+
+/// A compiled job with the broker on which it runs.
+#[derive(Clone)]
+pub struct JobContext {
+    pub plan: Arc<Plan>,
+    pub cluster: Arc<dyn JobCluster>,
+    pub config: JobsConfig,
+}
+
+type Tasks = JoinSet<Result<(), JobError>>;
+
 /// A topic that a job reads.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InputSpec {
     pub topic: TopicInfo,
     pub time: TimeSpec,
 }
 
 /// The source of knowledge about event times to come; see [`SourceTime`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TimeSpec {
     Records,
     Append,
@@ -94,21 +112,12 @@ pub enum TimeSpec {
 /// this broker does that here.
 pub async fn run_job(
     spec: JobSpec,
-    plan: Arc<Plan>,
-    cluster: Arc<dyn JobCluster>,
-    config: JobsConfig,
+    job: JobContext,
     status: Arc<StatusCell>,
     mut stop: watch::Receiver<bool>,
 ) -> Result<(), JobError> {
     let topic = spec.name.clone();
-    let ended = run(
-        spec,
-        plan,
-        cluster,
-        config,
-        Arc::clone(&status),
-        stop.clone(),
-    );
+    let ended = run(spec, job, Arc::clone(&status), stop.clone());
     match ended.await {
         Err(JobError::Waits(reason)) => {
             if status.set(JobState::Waiting, Some(&reason)) {
@@ -123,9 +132,7 @@ pub async fn run_job(
 
 async fn run(
     spec: JobSpec,
-    plan: Arc<Plan>,
-    cluster: Arc<dyn JobCluster>,
-    config: JobsConfig,
+    job: JobContext,
     status: Arc<StatusCell>,
     mut stop: watch::Receiver<bool>,
 ) -> Result<(), JobError> {
@@ -133,14 +140,13 @@ async fn run(
         let mut stop = stop.clone();
         async move { drop(stop.wait_for(|stop| *stop).await) }
     };
-    let pauses = Arc::new(Pauses::new(spec.name.clone(), Arc::clone(&status)));
-    let (tasks, stop_tasks) = tokio::select! {
+    let config = &job.config;
+    let (stop_tasks, tasks_stopped) = watch::channel(false);
+    let mut tasks = tokio::select! {
         biased;
         () = stopped => return Ok(()),
-        started = start(&spec, plan, &cluster, &config, &status, &pauses) => started?,
+        started = start(Arc::new(spec), &job, &status, tasks_stopped) => started?,
     };
-    let mut tasks = tasks;
-    pauses.show_running();
     let first = loop {
         tokio::select! {
             biased;
@@ -179,15 +185,17 @@ fn outcome(
 }
 
 async fn start(
-    spec: &JobSpec,
-    plan: Arc<Plan>,
-    cluster: &Arc<dyn JobCluster>,
-    config: &JobsConfig,
+    spec: Arc<JobSpec>,
+    job: &JobContext,
     status: &Arc<StatusCell>,
-    pauses: &Arc<Pauses>,
-) -> Result<(JoinSet<Result<(), JobError>>, watch::Sender<bool>), JobError> {
+    stop: watch::Receiver<bool>,
+) -> Result<Tasks, JobError> {
+    let JobContext {
+        plan,
+        cluster,
+        config,
+    } = job;
     let opening = Opening { cluster, status };
-    let internal_name = internal_topic(&spec.name);
     let (mut sources, mut times) = (BTreeMap::new(), Vec::new());
     for (number, (name, input)) in plan.source_topics().iter().zip(&spec.inputs).enumerate() {
         let time = source_time(cluster, input.time).await?;
@@ -196,116 +204,144 @@ async fn start(
             times.push((source_id(number, partition), time.clone()));
         }
     }
-    let internals = opening.logs(&internal_name, spec.internal).await?;
-    let derived = opening.logs(&spec.name, spec.derived).await?;
-    let late = opening.side_logs(&plan.late_topic, spec.late).await?;
-    let dead_letter = opening
-        .side_logs(&plan.dead_letter_topic, spec.dead_letter)
+    let logs = opening
+        .job_logs(&spec, plan, 0..spec.internal.partitions)
         .await?;
-    let first_internal = internals
+    let first_internal = logs
+        .internals
         .first()
         .ok_or_else(|| JobError::Permanent("the internal topic has no partitions".to_owned()))?;
     first_internal.catch_up().await?;
     let found = scan(first_internal).await?;
-    let mark = start_mark(spec, &plan, first_internal, &found, &sources, &config.clock).await?;
-    let mark = Arc::new(mark);
-    let result_schema = register_results(&*config.registry, &plan, status).await;
-    let mut found_first = Some(found);
+    let mark = start_mark(&spec, plan, first_internal, &found, &sources, &config.clock).await?;
+    let result_schema = register_results(&*config.registry, plan, status).await;
+    let topic_ids = spec.input_ids();
+    let fence = Fence {
+        epoch: spec.version.epoch,
+        scope: spec.version.scope(
+            plan,
+            &topic_ids,
+            mark.history_to.of_inputs(&topic_ids, None),
+        ),
+        next_result_ms: spec.version.end.as_ref().map(|cut| cut.first_result_ms),
+        is_last: spec.duty == Duty::End,
+    };
+    if fence.epoch > 0 {
+        let batch = fence.to_batch((config.clock)())?;
+        try_join_all(logs.internals.iter().map(|log| log.append(batch.clone()))).await?;
+    }
 
     // If this broker leads the first internal partition no longer, the job is about to be stopped.
     let derived_times = first_internal.derived_times().unwrap_or_default();
     derived_times.clear();
+    let links = MergeLinks::new(&spec, Arc::clone(status), derived_times);
+    links.pauses.show_running();
 
-    let (stop_tasks, stop) = watch::channel(false);
-    let (refused_tx, refused) = mpsc::channel(1);
-    let (awaited_tx, awaited) = watch::channel(vec![None; internals.len()]);
     let mut tasks = JoinSet::new();
-    let all = [&internals, &derived, &late, &dead_letter];
-    let all = all
-        .into_iter()
-        .flatten()
-        .chain(sources.values())
-        .cloned()
-        .collect();
-    tasks.spawn(check_logs(all, stop.clone()));
-    let mut merges = Vec::with_capacity(internals.len());
-    let mut askable = Vec::with_capacity(internals.len());
-    for (index, log) in internals.iter().enumerate() {
+    tasks.spawn(check_logs(
+        logs.all().chain(sources.values()).cloned().collect(),
+        stop.clone(),
+    ));
+    let setup = MergeSetup {
+        spec: JobSpec::clone(&spec),
+        start: mark.clone(),
+        partition: 0,
+        schema_id: result_schema.map(|schema| schema.id),
+    };
+    let merges = start_merges(&mut tasks, job, &setup, &logs, &links, found, &stop)?;
+    let steward = Steward {
+        job: job.clone(),
+        spec: Arc::clone(&spec),
+        start: Arc::new(mark),
+        scope: fence.scope.clone(),
+        merges: merges.clone(),
+        links: links.clone(),
+        watermark_max: watch::Sender::new(match spec.gate {
+            Gate::Open => i64::MAX,
+            Gate::Before(time_ms) => time_ms.saturating_sub(1),
+            Gate::Shut | Gate::Behind(_) => i64::MIN,
+        }),
+    };
+    if spec.duty.reads() && spec.gate != Gate::Shut {
+        let combine = CombineTask {
+            job: job.clone(),
+            scope: fence.scope,
+            watermark_max: steward.watermark_max.subscribe(),
+            plan: Arc::clone(plan),
+            start: Arc::clone(&steward.start),
+            times: SourceTimes::new(times),
+            awaited: links.awaited.subscribe(),
+            derived_times: links.derived_times,
+            sources,
+            internals: logs.internals,
+            merges,
+            pauses: links.pauses,
+            clock: Arc::clone(&config.clock),
+            status: links.status,
+            refusals: links.refusals.subscribe(),
+            stop: stop.clone(),
+            spec,
+        };
+        tasks.spawn(combine.run());
+    }
+    tasks.spawn(steward.run(stop));
+    Ok(tasks)
+}
+
+/// `first` and `found` are those of the first internal partition.
+fn start_merges(
+    tasks: &mut Tasks,
+    job: &JobContext,
+    first: &MergeSetup,
+    logs: &JobLogs,
+    links: &MergeLinks,
+    found: Found,
+    stop: &watch::Receiver<bool>,
+) -> Result<Vec<MergeHandle>, JobError> {
+    let (mut handles, mut askable, mut found) = (Vec::new(), Vec::new(), Some(found));
+    for partition in 0..first.spec.internal.partitions {
+        let setup = MergeSetup {
+            partition,
+            ..first.clone()
+        };
+        let links = MergeLinks {
+            applied: Arc::default(),
+            ..links.clone()
+        };
+        let (logs, stop) = (logs.of_merge(partition, &job.plan)?, stop.clone());
         let (requests_tx, requests) = mpsc::channel(4);
         let (questions_tx, questions) = mpsc::channel(4);
         askable.push(questions_tx);
-        let applied = Arc::new(AtomicI64::new(0));
-        merges.push(MergeHandle {
+        handles.push(MergeHandle {
             requests: requests_tx,
-            applied: Arc::clone(&applied),
+            applied: Arc::clone(&links.applied),
         });
-        let results = match plan.is_partitioned() {
-            true => derived.get(index..=index).unwrap_or_default(),
-            false => &derived,
-        };
-        let output_logs = output_logs(results, shared(&late, index), shared(&dead_letter, index))?;
-        let task = MergeTask {
-            plan: Arc::clone(&plan),
-            internal_partition: i32::try_from(index).unwrap_or(i32::MAX),
-            source_partitions: i32::try_from(sources.len()).unwrap_or(i32::MAX),
-            start: Arc::clone(&mark),
-            log: Arc::clone(log),
-            output_logs,
-            result_schema: result_schema.clone(),
-            first_producer_id: spec.first_producer_id,
-            config: MergerConfig {
-                targets: results.len(),
-                ..config.merger
-            },
-            awaited: awaited_tx.clone(),
-            cluster: Arc::clone(cluster),
-            pauses: Arc::clone(pauses),
-            policy: config.checkpoints,
-            clock: Arc::clone(&config.clock),
-            status: Arc::clone(status),
-            requests,
-            questions,
-            applied,
-            derived_times: Arc::clone(&derived_times),
-            refused: refused_tx.clone(),
-            stop: stop.clone(),
-        };
-        let found: Option<Found> = found_first.take();
-        tasks.spawn(async move {
-            let found = match found {
-                Some(found) => found,
-                None => {
-                    task.log.catch_up().await?;
-                    scan(&task.log).await?
+        // Alert rules get few records, and the page asks their tasks here what is usual.
+        if partition == 0 || job.plan.rules.is_some() {
+            tasks.spawn(
+                setup
+                    .task(job, logs, links, requests, questions, stop)
+                    .run(found.take()),
+            );
+        } else {
+            let job = job.clone();
+            tasks.spawn(
+                MergePlace {
+                    job,
+                    setup,
+                    logs,
+                    links,
+                    stop,
                 }
-            };
-            task.run(found).await
-        });
+                .run(requests),
+            );
+        }
     }
-    status.set_askable(Askable {
-        plan: Arc::clone(&plan),
+    links.status.set_askable(Askable {
+        plan: Arc::clone(&job.plan),
         merges: askable,
     });
-    let combine = CombineTask {
-        plan,
-        combiner_id: config.broker_id,
-        start: mark,
-        times: SourceTimes::new(times),
-        awaited,
-        derived_times,
-        sources,
-        internals,
-        merges,
-        registry: Arc::clone(&config.registry),
-        pauses: Arc::clone(pauses),
-        flush_interval_ms: config.flush_interval_ms,
-        clock: Arc::clone(&config.clock),
-        status: Arc::clone(status),
-        refused,
-        stop,
-    };
-    tasks.spawn(combine.run());
-    Ok((tasks, stop_tasks))
+    Ok(handles)
 }
 
 async fn source_time(
@@ -349,190 +385,6 @@ async fn check_logs(
             biased;
             _ = stop.wait_for(|stop| *stop) => return Ok(()),
             () = tokio::time::sleep(CHECK_INTERVAL) => {}
-        }
-    }
-}
-
-/// Returns the start mark in the log, with the declaration that the job has now. Writes a mark if
-/// the job begins now.
-async fn start_mark(
-    spec: &JobSpec,
-    plan: &Plan,
-    log: &Arc<dyn JobLog>,
-    found: &Found,
-    sources: &BTreeMap<i32, Arc<dyn JobLog>>,
-    clock: &Clock,
-) -> Result<StartMark, JobError> {
-    if let Some(unreadable) = &found.unreadable {
-        return Err(
-            match unreadable.derived_topic_id == id_text(spec.derived.topic_id) {
-                true => JobError::level(&spec.name, unreadable.error),
-                false => JobError::Stale,
-            },
-        );
-    }
-    if let Some(mark) = found.start_mark() {
-        return continued(spec, plan, mark);
-    }
-    if found.end_offset > 0 {
-        return Err(JobError::Permanent(
-            "the internal topic does not say where the job began: records were deleted from it"
-                .to_owned(),
-        ));
-    }
-    let inputs = plan.inputs().into_iter().zip(&spec.inputs).enumerate();
-    let starts = inputs.map(|(number, ((source, _), input))| {
-        let logs = sources.range(source_id(number, 0)..source_id(number + 1, 0));
-        let offsets = logs.map(|(_, log)| match source.start {
-            Start::Earliest => log.start_offset(),
-            Start::Latest => log.stable_offset(),
-        });
-        JoinedStart {
-            topic_id: id_text(input.topic.topic_id),
-            start_offsets: offsets.collect(),
-        }
-    });
-    let mut joined: Vec<JoinedStart> = starts.collect();
-    let from = joined.remove(0);
-    let mark = StartMark {
-        derived_topic_id: id_text(spec.derived.topic_id),
-        source_topic_id: from.topic_id,
-        declaration: spec.declaration.clone(),
-        source_declaration: spec.source_declaration.clone(),
-        allowed_lateness_ms: spec.allowed_lateness_ms,
-        start_offsets: from.start_offsets,
-        joined,
-        levels: Levels::KNOWN,
-    };
-    log.append(mark.to_batch((clock)())?).await?;
-    // Read the mark back, because another broker may have begun the job at the same time.
-    log.catch_up().await?;
-    let found = scan(log).await?;
-    let mark = found
-        .start_mark()
-        .ok_or_else(|| JobError::Retry("the job's beginning is not in its log yet".to_owned()))?;
-    continued(spec, plan, mark)
-}
-
-/// Checks that the job may go on from the state to which the mark belongs. Returns the mark that
-/// the next checkpoints get.
-fn continued(spec: &JobSpec, plan: &Plan, mark: &StartMark) -> Result<StartMark, JobError> {
-    if !mark.is_of_derived(spec.derived.topic_id) {
-        return Err(JobError::Stale);
-    }
-    check_declaration(spec, plan, &mark.declaration)?;
-    for (number, (name, input)) in plan.source_topics().iter().zip(&spec.inputs).enumerate() {
-        if !mark.is_of_source(number, input.topic.topic_id) {
-            return Err(JobError::Permanent(format!(
-                "source topic '{name}' was deleted and created again; delete topic '{}' and create it again to begin anew",
-                spec.name
-            )));
-        }
-    }
-    Ok(StartMark {
-        declaration: spec.declaration.clone(),
-        source_declaration: spec.source_declaration.clone(),
-        allowed_lateness_ms: spec.allowed_lateness_ms,
-        ..mark.clone()
-    })
-}
-
-/// Checks that the state of an earlier declaration means the same under the present one. This
-/// program compiles both, so it does not matter which version wrote the state.
-fn check_declaration(spec: &JobSpec, plan: &Plan, earlier: &str) -> Result<(), JobError> {
-    if earlier == spec.declaration {
-        return Ok(());
-    }
-    let begin_anew = format!("delete topic '{}' and create it again", spec.name);
-    let find = |_: &str| SourceTopic::of(spec.source_declaration.as_deref());
-    let earlier = compile_over(&spec.name, earlier, find).map_err(|mistakes| {
-        JobError::Permanent(format!(
-            "the state was made under a declaration that this version does not understand; {begin_anew}: {mistakes}"
-        ))
-    })?;
-    match check_change(&earlier, plan) {
-        Change::None | Change::Compatible => Ok(()),
-        Change::NeedsFreshState(parts) => Err(JobError::Permanent(format!(
-            "the state was made under another declaration, which differs in {}; {begin_anew}",
-            parts.join(", ")
-        ))),
-        Change::Refused(reason) => Err(JobError::Permanent(format!("{reason}; or {begin_anew}"))),
-    }
-}
-
-fn id_text(id: Uuid) -> String {
-    id.to_string()
-}
-
-/// Several internal partitions may share a partition of a side topic; each has its own producer id
-/// there.
-fn shared(logs: &[Arc<dyn JobLog>], index: usize) -> Option<OutputLogs> {
-    let at = index % logs.len().max(1);
-    let target = Arc::clone(logs.get(at)?);
-    let others = logs.iter().enumerate().filter(|(other, _)| *other != at);
-    Some(OutputLogs {
-        target,
-        others: others.map(|(_, log)| Arc::clone(log)).collect(),
-    })
-}
-
-/// Opens the logs of a job's topics.
-struct Opening<'a> {
-    cluster: &'a Arc<dyn JobCluster>,
-    status: &'a StatusCell,
-}
-
-impl Opening<'_> {
-    /// The logs of the topic for late records or dead letters, if the job has one.
-    async fn side_logs(
-        &self,
-        name: &Option<String>,
-        topic: Option<TopicInfo>,
-    ) -> Result<Vec<Arc<dyn JobLog>>, JobError> {
-        match (name, topic) {
-            (Some(name), Some(topic)) => self.logs(name, topic).await,
-            _ => Ok(Vec::new()),
-        }
-    }
-
-    /// The logs of all partitions, once they have leaders.
-    async fn logs(&self, name: &str, topic: TopicInfo) -> Result<Vec<Arc<dyn JobLog>>, JobError> {
-        let mut logs = Vec::new();
-        for partition in 0..topic.partitions {
-            let log = self.cluster.log(topic.topic_id, partition).ok_or_else(|| {
-                JobError::Retry(format!(
-                    "partition {partition} of topic '{name}' is offline"
-                ))
-            })?;
-            self.wait_for_leader(&*log, name, partition).await?;
-            logs.push(log);
-        }
-        Ok(logs)
-    }
-
-    async fn wait_for_leader(
-        &self,
-        log: &dyn JobLog,
-        name: &str,
-        partition: i32,
-    ) -> Result<(), JobError> {
-        let notify = Arc::new(Notify::new());
-        let began = Instant::now();
-        loop {
-            log.wake(&notify);
-            if log.is_serving() {
-                return Ok(());
-            }
-            log.check()?;
-            if began.elapsed() >= LEADER_PATIENCE {
-                let reason = format!("partition {partition} of topic '{name}' has no leader");
-                if self.status.set(JobState::Waiting, Some(&reason)) {
-                    let topic = self.status.read().name;
-                    tracing::warn!(topic, reason, "aggregation waits");
-                }
-            }
-            // Nobody is notified when a leader on another broker becomes known.
-            drop(tokio::time::timeout(LOOK_INTERVAL, notify.notified()).await);
         }
     }
 }

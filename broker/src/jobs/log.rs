@@ -99,6 +99,18 @@ pub struct Chunk {
     pub stable_offset: i64,
 }
 
+impl Chunk {
+    /// The offset at which to go on after a read from `offset`.
+    pub fn read_to(&self, offset: i64) -> i64 {
+        // If the read found nothing and did not advance, compaction has removed everything below
+        // the stable offset. (A read that did advance may have skipped aborted transactions.)
+        match self.slices.is_empty() && self.next_offset <= offset {
+            true => self.stable_offset.max(offset),
+            false => self.next_offset,
+        }
+    }
+}
+
 /// The reason of [`JobLog::derived_time`] while the job that makes the results does not run.
 pub(super) const NOT_STARTED: &str = "the aggregation that makes the source topic has not started";
 

@@ -2,22 +2,22 @@
 //! commits, sends outputs and makes checkpoints.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use streamgauge_aggregator::alert::Usual;
 use streamgauge_aggregator::check::{SourceTopic, compile_over};
-use streamgauge_aggregator::combine::{BadRecord, SourceCover};
+use streamgauge_aggregator::combine::BadRecord;
 use streamgauge_aggregator::job::Job;
 use streamgauge_aggregator::merge::operator::Extent;
 use streamgauge_aggregator::merge::{MergeError, Merger, MergerConfig, Outputs};
 use streamgauge_aggregator::partial::Cover;
 use streamgauge_aggregator::plan::Plan;
 use streamgauge_aggregator::snapshot::SnapshotError;
-use streamgauge_aggregator::window::Window;
 use streamgauge_protocol::batch::{BatchHeader, BatchIter};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use uuid::Uuid;
@@ -26,15 +26,15 @@ use super::Clock;
 use super::checkpoint::{CheckpointPolicy, Checkpoints};
 use super::cluster::JobCluster;
 use super::error::JobError;
-use super::internal::{CheckpointMeta, Entry, StartMark, classify};
+use super::internal::{CheckpointMeta, Entry, Fence, StartMark, classify};
 use super::limits::{LimitStatus, full_state};
 use super::log::{JobLog, LogError};
+use super::merge_links::{MergeLinks, MergeState};
 use super::output::{OutputLogs, OutputWriter, output_counts};
-use super::pauses::Pauses;
-use super::scan::Found;
+use super::scan::{Found, scan};
 use super::schemas::ResultSchema;
-use super::status::{MergeStatus, RecordExample, StatusCell};
-use crate::shard::derived_times::{DerivedTime, DerivedTimes};
+use super::status::{MergeStatus, RecordExample};
+use crate::shard::derived_times::DerivedTime;
 
 const READ_BYTES_MAX: usize = 256 * 1024;
 /// Applying pauses while a checkpoint needs more memory than this, because its groups change faster
@@ -44,28 +44,12 @@ const CHECKPOINT_BYTES_MAX: usize = 16 << 20;
 /// Between two tries to put the task's own rules in force.
 const RULES_PAUSE: Duration = Duration::from_secs(1);
 
-/// The state of a merge task from which a new combiner starts; see `Combiner::set_internal_state`.
-#[derive(Debug, Clone)]
-pub struct MergeState {
-    pub covers: Vec<(i32, SourceCover)>,
-    pub watermark: i64,
-    pub open_panes: Vec<Window>,
-}
-
 /// A question about what is usual for a group; see `Merger::usual_at`.
 pub struct UsualQuestion {
     pub group: Vec<u8>,
     pub alert: String,
     pub starts_ms: Vec<i64>,
     pub reply: oneshot::Sender<Option<Vec<Usual>>>,
-}
-
-/// The combine task's access to a merge task.
-#[derive(Clone)]
-pub struct MergeHandle {
-    pub requests: mpsc::Sender<oneshot::Sender<MergeState>>,
-    /// Everything below this internal offset has been applied.
-    pub applied: Arc<AtomicI64>,
 }
 
 /// Everything that a merge task is given.
@@ -82,20 +66,15 @@ pub struct MergeTask {
     pub config: MergerConfig,
     /// Says how much memory the state may take.
     pub cluster: Arc<dyn JobCluster>,
-    pub pauses: Arc<Pauses>,
     pub policy: CheckpointPolicy,
     pub clock: Clock,
-    pub status: Arc<StatusCell>,
     pub requests: mpsc::Receiver<oneshot::Sender<MergeState>>,
     /// From people who look at charts.
     pub questions: mpsc::Receiver<UsualQuestion>,
-    pub applied: Arc<AtomicI64>,
-    /// Tells combine which time the merger of a flow waits for, by internal partition.
-    pub awaited: watch::Sender<Vec<Option<i64>>>,
-    /// Says how far the results are complete.
-    pub derived_times: Arc<DerivedTimes>,
-    /// Notified when a batch in the live part of the log is refused, so that combine starts anew.
-    pub refused: mpsc::Sender<()>,
+    pub links: MergeLinks,
+    pub broker_id: i32,
+    /// The task also tells the time of these derived partitions, which only later versions write.
+    pub later_partitions: Range<i32>,
     pub stop: watch::Receiver<bool>,
 }
 
@@ -108,6 +87,7 @@ struct Running {
     position: i64,
     /// Batches below this offset are replayed; nobody is notified if they are refused.
     live_from: i64,
+    fence: Fence,
     waiting: Vec<(i64, oneshot::Sender<MergeState>)>,
     /// Set while the state is full.
     pause: Option<Pause>,
@@ -134,8 +114,15 @@ struct Pause {
 
 impl MergeTask {
     /// Runs until it is told to stop. `found` is what [`super::scan::scan`] has found in the
-    /// log.
-    pub async fn run(self, found: Found) -> Result<(), JobError> {
+    /// log, if that was scanned already.
+    pub async fn run(self, found: Option<Found>) -> Result<(), JobError> {
+        let found = match found {
+            Some(found) => found,
+            None => {
+                self.log.catch_up().await?;
+                scan(&self.log).await?
+            }
+        };
         let mut running = Running::restore(self, found).await?;
         let result = running.run().await;
         // Everything sent must be answered before another task begins. Otherwise that one could not
@@ -176,7 +163,7 @@ impl Running {
         let log = Arc::clone(&task.log);
         let checkpoints = Checkpoints::new(task.policy, log, found.chain.as_ref(), now_ms);
         let mut rules = None;
-        let (merger, checkpoint) = match found.chain {
+        let (mut merger, checkpoint) = match found.chain {
             Some(chain) => {
                 let checkpoint = chain.latest().meta.clone();
                 let mut plan = Arc::clone(&task.plan);
@@ -227,7 +214,12 @@ impl Running {
         .await?
         .with_schema(task.result_schema.clone());
         let position = merger.next_offset();
+        let fence = checkpoint
+            .map(|checkpoint| *checkpoint.fence)
+            .unwrap_or_default();
+        merger.set_scope(fence.scope.clone());
         Ok(Running {
+            fence,
             live_from: task.log.stable_offset(),
             merger,
             outputs,
@@ -273,6 +265,7 @@ impl Running {
                 biased;
                 changed = stop.changed() => if changed.is_err() { return self.finish().await; },
                 Some(reply) = self.task.requests.recv() => {
+                    self.waiting.retain(|(_, reply)| !reply.is_closed());
                     // All appends that combine has had answers for are below this offset.
                     self.waiting.push((self.task.log.appended_end(), reply));
                 }
@@ -301,7 +294,10 @@ impl Running {
         if !self.merger.is_done() {
             return self.send_more();
         }
-        self.task.applied.store(self.position, Ordering::Release);
+        self.task
+            .links
+            .applied
+            .store(self.position, Ordering::Release);
         let end = self.task.log.stable_offset();
         if self.position >= end
             || self.outputs.is_full()
@@ -327,7 +323,10 @@ impl Running {
                 self.take_rules(mark)?;
                 self.checkpoints.note_applied(batch.len());
             }
-            if matches!(entry, Entry::Partials) {
+            if let Entry::Fence(fence) = &entry {
+                self.take_fence(fence)?;
+            }
+            if matches!(entry, Entry::Partials { epoch } if epoch >= self.fence.epoch) {
                 // The merger's own plan may be that of earlier alert rules.
                 self.merger.set_limits(self.task.plan.limits);
                 let is_relieved = header.base_offset < self.relief_at;
@@ -353,7 +352,10 @@ impl Running {
         // Normally this changes nothing: only compaction leaves offsets without batches, and
         // internal topics are not compacted.
         self.position = self.position.max(next_offset);
-        self.task.applied.store(self.position, Ordering::Release);
+        self.task
+            .links
+            .applied
+            .store(self.position, Ordering::Release);
         Ok(true)
     }
 
@@ -382,16 +384,28 @@ impl Running {
                 self.task.plan.limits,
                 pause.state_bytes_max,
             );
-            self.task.pauses.set(partition, Some(reason));
+            self.task.links.pauses.set(partition, Some(reason));
         }
         Ok(true)
+    }
+
+    fn take_fence(&mut self, fence: &Fence) -> Result<(), JobError> {
+        if fence.epoch <= self.fence.epoch {
+            return Ok(());
+        }
+        if fence.is_last && !self.fence.is_last {
+            self.outputs.send(self.merger.end_alerts())?;
+        }
+        self.merger.set_scope(fence.scope.clone());
+        self.fence = fence.clone();
+        Ok(())
     }
 
     /// Judges by the rules of a mark from here on.
     fn take_rules(&mut self, mark: &StartMark) -> Result<(), JobError> {
         let rules = self.rules.as_ref();
         let is_same = rules.is_some_and(|rules| rules.has_rules_of(mark));
-        if self.task.plan.rules.is_none() || is_same {
+        if self.task.plan.rules.is_none() || is_same || self.fence.is_last {
             return Ok(());
         }
         let plan = self.task.plan_of(mark)?;
@@ -405,6 +419,7 @@ impl Running {
     fn has_own_rules(&self) -> bool {
         let rules = self.rules.as_ref();
         self.task.plan.rules.is_none()
+            || self.fence.is_last
             || rules.is_some_and(|rules| rules.has_rules_of(&self.task.start))
     }
 
@@ -427,7 +442,10 @@ impl Running {
 
     fn end_pause(&mut self) {
         if self.pause.take().is_some() {
-            self.task.pauses.set(self.task.internal_partition, None);
+            self.task
+                .links
+                .pauses
+                .set(self.task.internal_partition, None);
         }
     }
 
@@ -460,9 +478,7 @@ impl Running {
                 topic = %self.task.plan.topic, internal_partition = self.task.internal_partition, ?refusal,
                 "a batch of partials was refused"
             );
-            // A single message is enough for any number of refusals, so it does not matter if the
-            // channel is full.
-            self.task.refused.try_send(()).ok();
+            self.task.links.note_refusal();
         }
         self.send(outputs)?;
         Ok(true)
@@ -470,7 +486,7 @@ impl Running {
 
     /// Sends outputs, and notes the records among them that are in no result.
     fn send(&mut self, outputs: Outputs) -> Result<(), JobError> {
-        let status = &self.task.status;
+        let status = &self.task.links.status;
         if let Some(latest) = outputs.late.last() {
             status.note_late(outputs.late.len() as u64, latest);
         }
@@ -504,7 +520,13 @@ impl Running {
             let state = MergeState {
                 covers: self.merger.covers().collect(),
                 watermark: self.merger.watermark(),
+                reported_to: self
+                    .merger
+                    .reported_to()
+                    .saturating_sub(self.task.plan.result_delay_ms()),
                 open_panes: self.merger.open_panes(),
+                epoch: self.fence.epoch,
+                is_written: self.outputs.is_drained(),
             };
             drop(reply.send(state));
         }
@@ -531,6 +553,7 @@ impl Running {
             },
             output_ends: self.outputs.ends(),
             output_generations: self.outputs.generations(),
+            fence: Box::new(self.fence.clone()),
         };
         self.checkpoints.begin(&meta, now_ms)
     }
@@ -582,13 +605,15 @@ impl Running {
             ..
         } = &self.task;
         if plan.flow.is_some() {
-            let due = self.merger.next_due();
-            self.task.awaited.send_if_modified(|awaited| {
-                let own = awaited.get_mut(internal_partition.unsigned_abs() as usize);
-                own.is_some_and(|own| std::mem::replace(own, due) != due)
-            });
+            self.task
+                .links
+                .set_awaited(*internal_partition, self.merger.next_due());
         }
-        let delayed = |time_ms: i64| time_ms.saturating_sub(plan.result_delay_ms());
+        let time_max = self
+            .fence
+            .next_result_ms
+            .map_or(i64::MAX, |next| next.saturating_sub(1));
+        let delayed = |time_ms: i64| time_ms.saturating_sub(plan.result_delay_ms()).min(time_max);
         let is_quiet = self.merger.covers().all(|(_, cover)| cover.state.idle);
         for (partition, target) in (*internal_partition..).zip(0..config.targets) {
             let Some(end_offset) = self.outputs.results_end(target) else {
@@ -601,7 +626,16 @@ impl Running {
                 reported_ms: delayed(self.merger.reported_to()),
                 is_quiet,
             };
-            self.task.derived_times.report(partition, time);
+            self.task.links.derived_times.report(partition, time);
+            for later in self.task.later_partitions.clone() {
+                self.task.links.derived_times.report(
+                    later,
+                    DerivedTime {
+                        end_offset: 0,
+                        ..time
+                    },
+                );
+            }
         }
     }
 
@@ -610,6 +644,7 @@ impl Running {
         let counters = self.merger.counters();
         let size = self.merger.state_size();
         let status = MergeStatus {
+            broker: Some(self.task.broker_id),
             watermark_ms: self.merger.watermark(),
             reported_to_ms: self
                 .merger
@@ -625,9 +660,10 @@ impl Running {
             dead_letters: counters.dead_letters,
             rows_for_closed_windows: counters.rows_for_closed_windows,
         };
-        self.task.status.update(|job| {
+        self.task.links.status.update(|job| {
             job.merges.insert(self.task.internal_partition, status);
         });
+        self.task.links.published.notify_one();
     }
 }
 

@@ -10,6 +10,11 @@
 //!     -> derived, late and dead-letter partitions
 //! ```
 //!
+//! A job's *home* is the leader of its first internal partition. The combine task runs there, but
+//! lets the leaders of the source partitions fold their records (`delegation`). Each merge task runs
+//! where its partition is led (`merge_place`). `guest` is the other side of both. While a changed
+//! declaration takes over, each *version* runs like a job of its own (`steward`).
+//!
 //! Jobs see logs and metadata through two narrow traits ([`log::JobLog`], [`cluster::JobCluster`]).
 //! They run on threads of their own, because folding, decompressing and reading cold logs would
 //! hold up connections.
@@ -21,22 +26,30 @@ pub mod cluster;
 mod cluster_log;
 mod combine_task;
 pub mod declared;
+mod delegation;
 mod error;
+mod guest;
 mod internal;
 mod job;
 pub mod limits;
 pub mod log;
+mod merge_links;
+mod merge_place;
 mod merge_task;
+mod opening;
 mod output;
 pub mod overview;
 pub mod partition_request;
 mod pauses;
+mod prepare;
 pub mod reader;
 mod reminder;
 mod scan;
 pub mod schemas;
 mod source_time;
+mod start_mark;
 pub mod status;
+mod steward;
 mod supervisor;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -49,19 +62,12 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::fatal::Failures;
-use crate::topics::AGGREGATION_TOPIC_PREFIX;
 
 pub use broker_cluster::BrokerCluster;
 pub use checkpoint::CheckpointPolicy;
 use cluster::JobCluster;
 pub use status::StatusRegistry;
 pub use supervisor::supervise;
-
-/// The name of a derived topic's internal topic. Whoever deletes the derived topic may delete the
-/// internal one too; otherwise the supervisor does.
-pub fn internal_topic(derived_topic: &str) -> String {
-    format!("{AGGREGATION_TOPIC_PREFIX}{derived_topic}")
-}
 
 /// Milliseconds since the epoch.
 pub type Clock = Arc<dyn Fn() -> i64 + Send + Sync>;
@@ -73,6 +79,9 @@ pub struct JobsConfig {
     /// For how long combine holds partial results back at most while records arrive. It passes them
     /// on earlier when a window is over, and when they take much memory.
     pub flush_interval_ms: i64,
+    /// Another broker folds the partitions that it leads if they have this many unread records, or
+    /// get this many in a second.
+    pub delegated_records_min: i64,
     pub checkpoints: CheckpointPolicy,
     /// Bounds of the state of one internal partition.
     pub merger: MergerConfig,

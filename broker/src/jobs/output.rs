@@ -42,9 +42,7 @@ use super::error::JobError;
 use super::internal::CheckpointMeta;
 use super::log::{JobLog, LogError};
 use super::schemas::ResultSchema;
-
-/// The number of kinds of output: results, late records and dead letters.
-pub const OUTPUT_KINDS: usize = 3;
+use crate::cluster::job_versions::OUTPUT_KINDS;
 
 /// A batch of outputs is closed at this size.
 const BATCH_BYTES_MAX: usize = 512 * 1024;
@@ -66,11 +64,6 @@ const GENERATION_STEP: i64 = 1 << 47;
 
 fn of_generation(producer_id: i64, generation: u16) -> i64 {
     producer_id + i64::from(generation) * GENERATION_STEP
-}
-
-/// How many producer ids a job needs.
-pub fn producer_ids(internal_partitions: i32) -> i64 {
-    i64::from(internal_partitions) * OUTPUT_KINDS as i64
 }
 
 /// The logs that one kind of output of one internal partition goes to.

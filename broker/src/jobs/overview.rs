@@ -14,9 +14,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use streamgauge_aggregator::check::source_topic;
 
+use super::BrokerCluster;
 use super::cluster::{DerivedTopic, JobCluster};
 use super::status::{JobState, JobStatus, JobSummary, StatusRegistry};
-use super::{BrokerCluster, internal_topic};
 use crate::clock;
 use crate::cluster::ClusterRequest;
 use crate::cluster::node::Node;
@@ -26,12 +26,18 @@ const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Every job of the cluster, in the order of the topics.
 pub async fn list(node: &Arc<Node>, here: &StatusRegistry) -> Vec<JobSummary> {
-    gather(node, here, None).await.into_values().collect()
+    gather(node, here, None).await.0.into_values().collect()
 }
 
 /// The job that makes a derived topic; `None` if the topic is not one.
 pub async fn describe(node: &Arc<Node>, here: &StatusRegistry, topic: &str) -> Option<JobStatus> {
-    gather(node, here, Some(topic)).await.remove(topic)
+    let (mut jobs, mut other_versions) = gather::<JobStatus>(node, here, Some(topic)).await;
+    other_versions.sort_by_key(|status| (status.version, status.state));
+    other_versions.dedup_by_key(|status| status.version);
+    Some(JobStatus {
+        other_versions,
+        ..jobs.remove(topic)?
+    })
 }
 
 /// Answers another broker's question with the jobs that run here.
@@ -51,9 +57,17 @@ pub fn serve(node: &Node, here: &StatusRegistry, question: &[u8]) -> Bytes {
 trait Report: From<JobStatus> + Serialize + DeserializeOwned {
     fn topic(&self) -> &str;
     fn state(&self) -> JobState;
+
+    fn is_aside(&self) -> bool {
+        false
+    }
 }
 
 impl Report for JobStatus {
+    fn is_aside(&self) -> bool {
+        self.is_aside
+    }
+
     fn topic(&self) -> &str {
         &self.name
     }
@@ -82,7 +96,7 @@ impl From<JobStatus> for JobSummary {
 /// The jobs that run on this broker.
 fn reports<R: Report>(node: &Node, here: &StatusRegistry, topic: Option<&str>) -> Vec<R> {
     let statuses = match topic {
-        Some(topic) => here.job(topic).into_iter().collect(),
+        Some(topic) => here.versions(topic),
         None => here.all(),
     };
     let (broker, now_ms) = (node.id(), clock::now_ms());
@@ -93,11 +107,12 @@ fn reports<R: Report>(node: &Node, here: &StatusRegistry, topic: Option<&str>) -
         .collect()
 }
 
+/// Returns the jobs, and the versions that run beside them.
 async fn gather<R: Report>(
     node: &Arc<Node>,
     here: &StatusRegistry,
     topic: Option<&str>,
-) -> BTreeMap<String, R> {
+) -> (BTreeMap<String, R>, Vec<R>) {
     // Peers serve a limited number of requests at a time, most of which are more urgent.
     let turn = here.questions.acquire().await;
     let question = topic.unwrap_or_default().as_bytes();
@@ -125,6 +140,7 @@ async fn gather<R: Report>(
             reported.extend(jobs);
         }
     }
+    let (aside, reported): (Vec<R>, Vec<R>) = reported.into_iter().partition(R::is_aside);
     let mut found: BTreeMap<String, R> = BTreeMap::new();
     for job in reported {
         let name = job.topic().to_owned();
@@ -138,7 +154,7 @@ async fn gather<R: Report>(
     for derived in cluster.derived_topics() {
         let is_wanted = topic.is_none_or(|topic| topic == derived.name);
         if is_wanted && !found.contains_key(&derived.name) {
-            let internal = cluster.topic(&internal_topic(&derived.name));
+            let internal = cluster.topic(&derived.internal_topic());
             let leader = internal.map(|internal| {
                 let known = node.leadership(internal.topic_id, 0);
                 known.map(|known| known.leader)
@@ -147,7 +163,7 @@ async fn gather<R: Report>(
             found.insert(derived.name, R::from(status));
         }
     }
-    found
+    (found, aside)
 }
 
 /// The status of a job that no broker has reported. `leader` is that of the internal topic's first
@@ -157,7 +173,7 @@ fn unreported(
     leader: Option<Option<i32>>,
     answered: &BTreeSet<i32>,
 ) -> JobStatus {
-    let internal = internal_topic(&derived.name);
+    let internal = derived.internal_topic();
     let (state, reason) = match leader {
         None => (
             JobState::Waiting,
@@ -187,6 +203,7 @@ fn unreported(
 
 #[cfg(test)]
 mod tests {
+    use streamgauge_aggregator::version::Versions;
     use uuid::Uuid;
 
     use super::*;
@@ -202,6 +219,7 @@ mod tests {
                           window: { tumbling: 1m }\naggregate: { n: count(*) }\n"
                 .to_owned(),
             producer_id: None,
+            versions: Arc::new(Versions::first(String::new(), 1)),
         };
         for (leader, state, reason) in [
             (None, JobState::Waiting, "the controller"),

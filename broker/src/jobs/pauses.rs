@@ -25,6 +25,15 @@ impl Pauses {
 
     /// Notes that a merge task pauses, or with `None` that it goes on.
     pub fn set(&self, internal_partition: i32, reason: Option<String>) {
+        let is_known = self
+            .reasons
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .get(&internal_partition)
+            == reason.as_ref();
+        if is_known {
+            return;
+        }
         self.show(|reasons| match reason {
             Some(reason) => drop(reasons.insert(internal_partition, reason)),
             None => drop(reasons.remove(&internal_partition)),

@@ -130,7 +130,7 @@ impl Collector {
         let bytes_before = self.bytes;
         self.bytes += batch_bytes;
         match entry {
-            Entry::Partials | Entry::Rules(_) | Entry::Foreign => {}
+            Entry::Partials { .. } | Entry::Fence(_) | Entry::Rules(_) | Entry::Foreign => {}
             // If two brokers begin a job at once, the first mark in the log counts.
             Entry::Start(start) => drop(self.start.get_or_insert(start)),
             Entry::Unreadable(unreadable) => self.note_unreadable(unreadable),
@@ -245,6 +245,7 @@ mod tests {
 
     fn mark(declaration: &str) -> StartMark {
         StartMark {
+            history_to: Default::default(),
             derived_topic_id: "d".to_owned(),
             source_topic_id: "s".to_owned(),
             declaration: declaration.to_owned(),
@@ -262,6 +263,7 @@ mod tests {
 
     fn changes(id: u64, after: Option<u64>, state_offset: i64) -> Bytes {
         let meta = CheckpointMeta {
+            fence: Box::default(),
             id,
             after,
             state_offset,

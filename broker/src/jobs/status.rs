@@ -20,6 +20,7 @@ use streamgauge_aggregator::remedy::remedy;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use super::advice::advice;
+use super::guest::Inbox;
 use super::limits::LimitStatus;
 use super::merge_task::UsualQuestion;
 use super::reminder::{Reminder, Reminding};
@@ -58,6 +59,14 @@ pub struct JobStatus {
     pub joined_topics: Vec<String>,
     pub late_topic: Option<String>,
     pub dead_letter_topic: Option<String>,
+    /// The number of the version that this status is about.
+    pub version: u32,
+    /// The version's part in a change or a reset that is under way.
+    pub handover: Option<String>,
+    /// True unless the version writes the newest results.
+    pub is_aside: bool,
+    /// The versions that run beside this one.
+    pub other_versions: Vec<JobStatus>,
     pub state: JobState,
     /// Why the job does not run, or why a job that runs cannot end its windows.
     pub reason: Option<String>,
@@ -118,6 +127,8 @@ pub struct CombineStatus {
     pub filtered: u64,
     pub late_candidates: u64,
     pub rows_out: u64,
+    /// How many of the records other brokers have folded, by broker.
+    pub delegated: BTreeMap<i32, u64>,
     /// The job's watermark: the minimum over the active source partitions.
     #[serde(with = "watermark")]
     pub watermark_ms: i64,
@@ -127,6 +138,8 @@ pub struct CombineStatus {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MergeStatus {
+    /// The broker that merges the partition.
+    pub broker: Option<i32>,
     #[serde(with = "watermark")]
     pub watermark_ms: i64,
     /// All windows that are over at this time have been reported, by the watermark or by the clock.
@@ -250,7 +263,7 @@ impl JobStatus {
         }
     }
 
-    fn is_quiet(&self) -> bool {
+    pub(super) fn is_quiet(&self) -> bool {
         let mut sources = self.sources.values();
         !self.sources.is_empty() && sources.all(|source| source.idle && source.lag == 0)
     }
@@ -331,6 +344,21 @@ impl StatusCell {
 
     fn change<T>(&self, change: impl FnOnce(&mut Kept) -> T) -> T {
         change(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    pub(super) fn name_topics(&self, plan: &Plan) {
+        self.update(|status| {
+            status.name.clone_from(&plan.topic);
+            status.source_topic.clone_from(&plan.source.topic);
+            status.joined_topics = plan
+                .source_topics()
+                .into_iter()
+                .skip(1)
+                .map(str::to_owned)
+                .collect();
+            status.late_topic.clone_from(&plan.late_topic);
+            status.dead_letter_topic.clone_from(&plan.dead_letter_topic);
+        });
     }
 
     pub(super) fn set_askable(&self, askable: Askable) {
@@ -428,10 +456,15 @@ impl StatusCell {
     }
 }
 
+/// A derived topic, and the number of a version of its job.
+pub(super) type JobKey = (String, u32);
+
 /// All jobs of this broker.
 #[derive(Debug)]
 pub struct StatusRegistry {
-    jobs: RwLock<BTreeMap<String, Arc<StatusCell>>>,
+    jobs: RwLock<BTreeMap<JobKey, Arc<StatusCell>>>,
+    /// Takes the work that this broker does for jobs of others.
+    pub inbox: Inbox,
     /// How many questions about jobs this broker may pass on to the others at a time.
     pub(super) questions: Semaphore,
 }
@@ -442,6 +475,7 @@ impl Default for StatusRegistry {
     fn default() -> StatusRegistry {
         StatusRegistry {
             jobs: RwLock::default(),
+            inbox: Inbox::default(),
             questions: Semaphore::new(QUESTIONS_MAX),
         }
     }
@@ -455,16 +489,24 @@ impl StatusRegistry {
             .unwrap_or_else(PoisonError::into_inner)
             .values()
             .map(|cell| cell.read())
+            .filter(|status| !status.is_aside)
             .collect()
     }
 
     /// The status of the job that makes a derived topic.
     pub fn job(&self, derived_topic: &str) -> Option<JobStatus> {
-        self.jobs
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get(derived_topic)
-            .map(|cell| cell.read())
+        self.versions(derived_topic)
+            .into_iter()
+            .find(|status| !status.is_aside)
+    }
+
+    /// The status of each version of that job.
+    pub fn versions(&self, derived_topic: &str) -> Vec<JobStatus> {
+        let jobs = self.jobs.read().unwrap_or_else(PoisonError::into_inner);
+        let key = |number| (derived_topic.to_owned(), number);
+        jobs.range(key(0)..=key(u32::MAX))
+            .map(|(_, cell)| cell.read())
+            .collect()
     }
 
     /// What is usual for a group, by the rule of an alert, in the windows that begin at these
@@ -479,7 +521,7 @@ impl StatusRegistry {
     ) -> Option<Vec<Usual>> {
         let askable = {
             let jobs = self.jobs.read().unwrap_or_else(PoisonError::into_inner);
-            let cell = jobs.get(alert_topic)?;
+            let (_, cell) = jobs.iter().find(|((topic, _), _)| topic == alert_topic)?;
             cell.change(|kept| kept.askable.clone())?
         };
         let group = askable.plan.group_of_columns(group)?;
@@ -497,20 +539,20 @@ impl StatusRegistry {
         answer.await.ok()?
     }
 
-    pub(super) fn cell(&self, derived_topic: &str) -> Arc<StatusCell> {
+    pub(super) fn cell(&self, key: &JobKey) -> Arc<StatusCell> {
         let mut jobs = self.jobs.write().unwrap_or_else(PoisonError::into_inner);
         let new = || {
             let cell = StatusCell::default();
-            cell.update(|status| status.name = derived_topic.to_owned());
+            cell.update(|status| (status.name, status.version) = key.clone());
             Arc::new(cell)
         };
-        Arc::clone(jobs.entry(derived_topic.to_owned()).or_insert_with(new))
+        Arc::clone(jobs.entry(key.clone()).or_insert_with(new))
     }
 
-    pub(super) fn remove(&self, derived_topic: &str) {
+    pub(super) fn remove(&self, key: &JobKey) {
         self.jobs
             .write()
             .unwrap_or_else(PoisonError::into_inner)
-            .remove(derived_topic);
+            .remove(key);
     }
 }

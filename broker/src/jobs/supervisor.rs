@@ -1,26 +1,28 @@
 //! The supervisor: keeps the running jobs in step with the derived topics that are declared.
 
-use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use streamgauge_aggregator::check::{CHAIN_JOBS_MAX, CompileFailure};
 use streamgauge_aggregator::plan::{EventTime, Plan};
+use streamgauge_aggregator::version::{Duty, Step, Version};
 use streamgauge_aggregator::watermark::UNORDERED;
 use tokio::sync::watch;
 use tokio::task::{Id, JoinSet};
 use tokio::time::Instant;
 
-use super::cluster::{DerivedTopic, JobCluster, NewJobTopic, TopicInfo};
+use super::cluster::{DerivedTopic, JobCluster, TopicInfo};
 use super::error::JobError;
-use super::job::{InputSpec, JobSpec, TimeSpec, run_job};
-use super::output::producer_ids;
-use super::status::{JobState, StatusCell, StatusRegistry};
-use super::{JobsConfig, internal_topic};
+use super::job::{JobContext, JobSpec, TimeSpec, run_job};
+use super::prepare::{Compiled, NotYet, prepare};
+use super::status::{JobKey, JobState, StatusCell, StatusRegistry};
+use super::{JobsConfig, guest};
 use crate::cluster::append_times::without_append_times;
-use crate::topics::AGGREGATION_TOPIC_PREFIX;
-use streamgauge_aggregator::check::{CHAIN_JOBS_MAX, CompileFailure, SourceTopic, compile_over};
+use crate::topics::{AGGREGATION_TOPIC_PREFIX, aggregation_topic, job_of};
 
+/// A version that is to end is given up once it has waited for something this long.
+const ENDING_PATIENCE: Duration = Duration::from_secs(10);
 const RETRY_MIN: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(10);
 /// A job that has run for this long is retried with the shortest delay again.
@@ -28,6 +30,25 @@ const STEADY_AFTER: Duration = Duration::from_secs(5);
 
 /// Follows the metadata until it is told to stop, then stops all jobs cleanly.
 pub async fn supervise(
+    cluster: Arc<dyn JobCluster>,
+    config: JobsConfig,
+    statuses: Arc<StatusRegistry>,
+    stop: watch::Receiver<bool>,
+) {
+    let guests = guest::serve(
+        &statuses.inbox,
+        Arc::clone(&cluster),
+        config.clone(),
+        stop.clone(),
+    );
+    futures_util::future::join(
+        guests,
+        supervise_own(cluster, config, Arc::clone(&statuses), stop),
+    )
+    .await;
+}
+
+async fn supervise_own(
     cluster: Arc<dyn JobCluster>,
     config: JobsConfig,
     statuses: Arc<StatusRegistry>,
@@ -76,6 +97,21 @@ async fn places_changed(cluster: Arc<dyn JobCluster>, places: Vec<(String, bool)
     }
 }
 
+fn versions(topics: &[DerivedTopic]) -> Vec<(JobKey, &DerivedTopic, &Version)> {
+    let versions = topics.iter().flat_map(|topic| {
+        topic
+            .versions
+            .all()
+            .iter()
+            .map(move |version| ((topic.name.clone(), version.number), topic, version))
+    });
+    versions.collect()
+}
+
+fn keys(topics: &[DerivedTopic]) -> BTreeSet<JobKey> {
+    versions(topics).into_iter().map(|(key, ..)| key).collect()
+}
+
 async fn sleep_until(at: Option<Instant>) {
     if let Some(at) = at {
         tokio::time::sleep_until(at).await;
@@ -86,19 +122,17 @@ struct Supervisor {
     cluster: Arc<dyn JobCluster>,
     config: JobsConfig,
     statuses: Arc<StatusRegistry>,
-    jobs: BTreeMap<String, SupervisedJob>,
+    jobs: BTreeMap<JobKey, SupervisedJob>,
     tasks: JoinSet<Result<(), JobError>>,
-    names: BTreeMap<Id, String>,
-    /// When to look again for internal topics to delete; `None` if there are none.
+    names: BTreeMap<Id, JobKey>,
+    /// When to look again for internal topics to delete, and for versions to give up.
     sweep_at: Option<Instant>,
 }
 
 struct SupervisedJob {
-    plan: Result<Arc<Plan>, CompileFailure>,
-    declaration: String,
-    /// The topics that the job's rules depend on, if it has any, as they were when the rules were
-    /// compiled. First comes the one whose results are judged.
-    judged: Vec<(String, SourceTopic)>,
+    compiled: Compiled,
+    /// Since when the version, which is to end, has been waiting.
+    stuck_since: Option<Instant>,
     running: Option<JobSpec>,
     stop: watch::Sender<bool>,
     /// The spec with which the job failed for good. The job is started again only with another one.
@@ -115,127 +149,151 @@ const PLACES_INTERVAL: Duration = Duration::from_millis(100);
 /// How often to try to delete internal topics that are no longer needed.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Why a job is not started.
-enum NotYet {
-    /// Another broker is to run the job.
-    Elsewhere,
-    /// The job has to wait until the metadata changes, for the given reason.
-    Waiting(String),
-    Paused,
-    Failed(String),
-    Retry(String),
-}
-
 impl Supervisor {
     async fn reconcile(&mut self) {
+        self.sweep_at = None;
         let declared = self.cluster.derived_topics();
-        let names: BTreeSet<String> = declared.iter().map(|topic| topic.name.clone()).collect();
         // Compile all of them first: a job needs to know the one that makes its source topic.
-        for topic in &declared {
-            self.compile(topic, &declared);
+        for (key, topic, version) in versions(&declared) {
+            self.compile(&key, version);
+            self.statuses.cell(&key).update(|status| {
+                status.is_aside = topic.versions.front().number != version.number;
+                status.handover = topic.versions.describe(version.number);
+            });
         }
-        for topic in declared {
-            self.reconcile_job(topic).await;
+        for (key, topic, version) in versions(&declared) {
+            self.reconcile_job(&key, topic, version).await;
+            self.give_up_if_stuck(&key, topic, version).await;
         }
-        self.drop_undeclared(&names).await;
+        self.drop_undeclared(&keys(&declared)).await;
     }
 
-    fn compile(&mut self, topic: &DerivedTopic, declared: &[DerivedTopic]) {
-        let cluster = &self.cluster;
-        let find = |source: &str| {
-            let mut declared = declared.iter();
-            match declared.find(|other| other.name == source) {
-                Some(other) => SourceTopic::Derived(other.declaration.clone()),
-                None if cluster.topic(source).is_some() => SourceTopic::Plain,
-                None => SourceTopic::Missing,
-            }
-        };
+    fn compile(&mut self, key: &JobKey, version: &Version) {
+        let compile = || Compiled::new(&*self.cluster, &key.0, &version.declaration);
         let job = self
             .jobs
-            .entry(topic.name.clone())
-            .or_insert_with(SupervisedJob::new);
-        // Rules are checked again when the results that they are judged on have changed.
-        let mut judged = job.judged.iter();
-        let is_judged_anew = judged.any(|(source, known)| find(source) != *known);
-        if job.declaration != topic.declaration || is_judged_anew {
-            self.statuses.cell(&topic.name).forget_unused_records();
-            let judged = RefCell::new(Vec::new());
-            let plan = compile_over(&topic.name, &topic.declaration, |source| {
-                let found = find(source);
-                let mut judged = judged.borrow_mut();
-                judged.push((source.to_owned(), found.clone()));
-                found
-            });
-            job.plan = plan.map(Arc::new);
-            job.judged = judged.into_inner();
-            job.declaration = topic.declaration.clone();
+            .entry(key.clone())
+            .or_insert_with(|| SupervisedJob::new(compile()));
+        if !job
+            .compiled
+            .is_current(&*self.cluster, &version.declaration)
+        {
+            self.statuses.cell(key).forget_unused_records();
+            job.compiled = compile();
             job.retry_at = None;
             job.retry_delay = RETRY_MIN;
         }
     }
 
-    async fn reconcile_job(&mut self, topic: DerivedTopic) {
-        let Some(job) = self.jobs.get_mut(&topic.name) else {
+    async fn reconcile_job(&mut self, key: &JobKey, topic: &DerivedTopic, version: &Version) {
+        let Some(job) = self.jobs.get_mut(key) else {
             return;
         };
         if job.retry_at.is_some_and(|at| Instant::now() < at) {
             return;
         }
         job.retry_at = None;
-        let plan = job.plan.clone();
-        let status = self.statuses.cell(&topic.name);
-        job.runs_here = self.cluster.runs_here(&internal_topic(&topic.name));
+        let plan = job.compiled.plan.clone();
+        let source_declaration = job.compiled.source_declaration.clone();
+        let status = self.statuses.cell(key);
+        let internal = aggregation_topic(&topic.name, version.number);
+        job.runs_here = self.cluster.runs_here(&internal);
         if !job.runs_here {
-            self.hold(&topic.name, NotYet::Elsewhere, &status);
+            self.hold(key, NotYet::Elsewhere, &status);
             return;
         }
         let prepared = match plan {
             Ok(plan) => {
-                status.update(|status| {
-                    status.source_topic.clone_from(&plan.source.topic);
-                    status.joined_topics = plan
-                        .source_topics()
-                        .into_iter()
-                        .skip(1)
-                        .map(str::to_owned)
-                        .collect();
-                    status.late_topic.clone_from(&plan.late_topic);
-                    status.dead_letter_topic.clone_from(&plan.dead_letter_topic);
-                });
-                let source_declaration = self.source_declaration(&topic.name);
+                status.name_topics(&plan);
                 let inputs = plan.inputs().into_iter();
                 let times: Result<_, _> = inputs
                     .map(|(source, time)| self.time_spec(&plan, &source.topic, time))
                     .collect();
                 match times {
-                    Ok(times) => prepare(&self.cluster, &topic, &plan, times, source_declaration)
-                        .await
-                        .map(|spec| (spec, plan)),
+                    Ok(times) => prepare(
+                        &self.cluster,
+                        topic,
+                        version,
+                        &plan,
+                        times,
+                        source_declaration,
+                    )
+                    .await
+                    .map(|spec| (spec, plan)),
                     Err(reason) => Err(reason),
                 }
             }
             Err(CompileFailure::Mistakes(mistakes)) => Err(NotYet::Failed(mistakes)),
             Err(CompileFailure::NoSource(reason)) => Err(NotYet::Waiting(reason)),
         };
+        let is_outdated = || {
+            self.cluster
+                .derived_topic(&topic.name)
+                .is_none_or(|now| now.versions != topic.versions)
+        };
         match prepared {
-            _ if self.cluster.is_paused(&topic.name) => {
-                self.hold(&topic.name, NotYet::Paused, &status)
-            }
+            _ if self.cluster.is_paused(&topic.name) => self.hold(key, NotYet::Paused, &status),
             // The internal topic was only just created, and another broker leads it.
-            Ok(_) if !self.cluster.runs_here(&internal_topic(&topic.name)) => {
-                self.hold(&topic.name, NotYet::Elsewhere, &status);
+            Ok(_) if !self.cluster.runs_here(&internal) => {
+                self.hold(key, NotYet::Elsewhere, &status)
             }
-            Ok((spec, plan)) => self.start_or_replace(spec, plan, status),
-            Err(reason) => self.hold(&topic.name, reason, &status),
+            // A version that has ended meanwhile must not begin again in a new internal topic.
+            Ok(_) if is_outdated() => {}
+            Ok((spec, plan)) => self.start_or_replace(key, spec, plan, status),
+            Err(reason) => self.hold(key, reason, &status),
         }
     }
 
-    /// The declaration of the topic on whose results a job's rules are judged.
-    fn source_declaration(&self, name: &str) -> Option<String> {
-        match self.jobs.get(name)?.judged.first()? {
-            (_, SourceTopic::Derived(declaration)) => Some(declaration.clone()),
-            _ => None,
+    /// Later versions do not wait for one whose source is gone, or which cannot even end.
+    async fn give_up_if_stuck(&mut self, key: &JobKey, topic: &DerivedTopic, version: &Version) {
+        let is_newest = topic.versions.all().last() == Some(version);
+        let Some(job) = self
+            .jobs
+            .get_mut(key)
+            .filter(|job| job.runs_here && !is_newest)
+        else {
+            return;
+        };
+        self.sweep_at = Some(Instant::now() + SWEEP_INTERVAL);
+        let state = self.statuses.cell(key).update(|status| status.state);
+        let is_stuck = topic.versions.duty(version.number) == Duty::End
+            && !matches!(state, JobState::Running | JobState::Paused);
+        job.stuck_since = is_stuck.then(|| job.stuck_since.unwrap_or_else(Instant::now));
+        let cannot_run = match &job.compiled.plan {
+            Ok(plan) => plan
+                .source_topics()
+                .iter()
+                .any(|source| self.cluster.topic(source).is_none()),
+            Err(_) => true,
+        };
+        if cannot_run
+            || job
+                .stuck_since
+                .is_some_and(|since| since.elapsed() >= ENDING_PATIENCE)
+        {
+            tracing::warn!(
+                topic = topic.name,
+                version = version.number,
+                "a version that cannot run is given up"
+            );
+            if let Err(reason) = self
+                .cluster
+                .step(topic.topic_id, version, Step::GiveUp)
+                .await
+            {
+                tracing::warn!(
+                    topic = topic.name,
+                    reason,
+                    "the controller does not take that"
+                );
+            }
         }
+    }
+
+    /// The internal topic of the job that makes a topic, once that job has begun.
+    fn internal_of(&self, topic: &str) -> Option<TopicInfo> {
+        self.cluster
+            .topic(&self.cluster.derived_topic(topic)?.internal_topic())
     }
 
     fn time_spec(
@@ -249,7 +307,7 @@ impl Supervisor {
         };
         if plan.rules.is_some() {
             // Its internal topic is a change of the metadata, after which this is looked at again.
-            let internal = self.cluster.topic(&internal_topic(source));
+            let internal = self.internal_of(source);
             let internal = internal.ok_or_else(|| {
                 let reason = format!("the aggregation that makes topic '{source}' has not begun");
                 NotYet::Waiting(reason)
@@ -274,7 +332,7 @@ impl Supervisor {
         };
         // Until the other job has begun, the records alone tell. Its internal topic is a change of
         // the metadata, after which this is looked at again.
-        let internal = self.cluster.topic(&internal_topic(source));
+        let internal = self.internal_of(source);
         Ok(match disorder_ms.zip(internal) {
             // Such a job also passes on the records that are behind its watermark.
             Some((_, internal)) if self.plan(source).is_some_and(Plan::is_stateless) => {
@@ -305,11 +363,23 @@ impl Supervisor {
     }
 
     fn plan(&self, topic: &str) -> Option<&Plan> {
-        self.jobs.get(topic)?.plan.as_deref().ok()
+        let number = self.cluster.derived_topic(topic)?.versions.front().number;
+        self.jobs
+            .get(&(topic.to_owned(), number))?
+            .compiled
+            .plan
+            .as_deref()
+            .ok()
     }
 
-    fn start_or_replace(&mut self, spec: JobSpec, plan: Arc<Plan>, status: Arc<StatusCell>) {
-        let Some(job) = self.jobs.get_mut(&spec.name) else {
+    fn start_or_replace(
+        &mut self,
+        key: &JobKey,
+        spec: JobSpec,
+        plan: Arc<Plan>,
+        status: Arc<StatusCell>,
+    ) {
+        let Some(job) = self.jobs.get_mut(key) else {
             return;
         };
         if let Some(running) = &job.running {
@@ -329,22 +399,19 @@ impl Supervisor {
         job.stop = stop;
         job.running = Some(spec.clone());
         job.started_at = Some(Instant::now());
-        let name = spec.name.clone();
-        let run = run_job(
-            spec,
+        let context = JobContext {
             plan,
-            Arc::clone(&self.cluster),
-            self.config.clone(),
-            status,
-            stopped,
-        );
-        let handle = self.tasks.spawn(run);
-        self.names.insert(handle.id(), name);
+            cluster: Arc::clone(&self.cluster),
+            config: self.config.clone(),
+        };
+        let handle = self.tasks.spawn(run_job(spec, context, status, stopped));
+        self.names.insert(handle.id(), key.clone());
     }
 
     /// Stops a job that cannot run now, and records the reason in its status.
-    fn hold(&mut self, name: &str, reason: NotYet, status: &StatusCell) {
-        let Some(job) = self.jobs.get_mut(name) else {
+    fn hold(&mut self, key: &JobKey, reason: NotYet, status: &StatusCell) {
+        let (name, version) = key;
+        let Some(job) = self.jobs.get_mut(key) else {
             return;
         };
         if job.running.is_some() {
@@ -375,7 +442,7 @@ impl Supervisor {
             }
         };
         if is_news {
-            tracing::warn!(topic = %name, reason, "aggregation does not run");
+            tracing::warn!(topic = %name, version, reason, "aggregation does not run");
         }
     }
 
@@ -387,17 +454,18 @@ impl Supervisor {
                 Err(JobError::retry("the job's task has failed", error)),
             ),
         };
-        let Some(name) = self.names.remove(&id) else {
+        let Some(key) = self.names.remove(&id) else {
             return;
         };
-        let Some(job) = self.jobs.get_mut(&name) else {
+        let Some(job) = self.jobs.get_mut(&key) else {
             return;
         };
         let spec = job.running.take();
-        let status = self.statuses.cell(&name);
+        let status = self.statuses.cell(&key);
+        let (name, version) = key;
         if spec
             .as_ref()
-            .is_some_and(|spec| spec.declaration != job.declaration)
+            .is_some_and(|spec| spec.version.declaration != job.compiled.declaration)
         {
             // The job may have noted some while it was being stopped.
             status.forget_unused_records();
@@ -438,14 +506,14 @@ impl Supervisor {
         }
         let reason = error.to_string();
         if status.fail(state, &reason, (self.config.clock)()) {
-            tracing::warn!(topic = %name, reason, "aggregation has stopped");
+            tracing::warn!(topic = %name, version, reason, "aggregation has stopped");
         }
     }
 
     /// Stops the jobs of topics that no longer exist, and deletes their internal topics. This
     /// includes topics that were left when the broker last stopped.
-    async fn drop_undeclared(&mut self, declared: &BTreeSet<String>) {
-        let gone: Vec<String> = self
+    async fn drop_undeclared(&mut self, declared: &BTreeSet<JobKey>) {
+        let gone: Vec<JobKey> = self
             .jobs
             .keys()
             .filter(|name| !declared.contains(*name))
@@ -457,22 +525,21 @@ impl Supervisor {
             };
             if job.running.is_some() {
                 job.stop.send_replace(true);
+                self.statuses
+                    .cell(&name)
+                    .update(|status| status.is_aside = true);
                 continue;
             }
             self.jobs.remove(&name);
             self.statuses.remove(&name);
         }
-        self.sweep_at = None;
         let internal = self.cluster.topics_with_prefix(AGGREGATION_TOPIC_PREFIX);
         // Read the derived topics after the internal ones. An internal topic is created after its
         // derived topic, so if that is missing now, it was deleted.
-        let declared = self.cluster.derived_topics();
-        let declared: BTreeSet<String> = declared.into_iter().map(|topic| topic.name).collect();
+        let declared = keys(&self.cluster.derived_topics());
         for (topic, topic_id) in internal {
-            let Some(name) = topic.strip_prefix(AGGREGATION_TOPIC_PREFIX) else {
-                continue;
-            };
-            if declared.contains(name) || self.jobs.contains_key(name) {
+            let key = job_of(&topic).map(|(name, number)| (name.to_owned(), number));
+            if key.is_none_or(|key| declared.contains(&key) || self.jobs.contains_key(&key)) {
                 continue;
             }
             // The broker that leads the internal topic deletes it. That may become this broker, so
@@ -494,7 +561,7 @@ impl Supervisor {
     /// For each internal topic, whether this broker was to run its job when that was last checked.
     fn places(&self) -> Vec<(String, bool)> {
         let jobs = self.jobs.iter();
-        jobs.map(|(name, job)| (internal_topic(name), job.runs_here))
+        jobs.map(|((name, number), job)| (aggregation_topic(name, *number), job.runs_here))
             .collect()
     }
 
@@ -505,11 +572,10 @@ impl Supervisor {
 }
 
 impl SupervisedJob {
-    fn new() -> SupervisedJob {
+    fn new(compiled: Compiled) -> SupervisedJob {
         SupervisedJob {
-            plan: Err(CompileFailure::Mistakes(String::new())),
-            declaration: String::new(),
-            judged: Vec::new(),
+            compiled,
+            stuck_since: None,
             running: None,
             stop: watch::channel(false).0,
             dead: None,
@@ -531,121 +597,4 @@ impl SupervisedJob {
         self.retry_at = Some(Instant::now() + self.retry_delay);
         self.retry_delay = (self.retry_delay * 2).min(RETRY_MAX);
     }
-}
-
-/// Makes sure that everything exists that the job needs: its topics and its producer ids.
-async fn prepare(
-    cluster: &Arc<dyn JobCluster>,
-    topic: &DerivedTopic,
-    plan: &Plan,
-    times: Vec<TimeSpec>,
-    source_declaration: Option<String>,
-) -> Result<JobSpec, NotYet> {
-    cluster
-        .check_owner(topic.topic_id, plan)
-        .map_err(NotYet::Waiting)?;
-    let mut inputs = Vec::new();
-    for (name, time) in plan.source_topics().into_iter().zip(times) {
-        let topic = cluster.topic(name).ok_or_else(|| {
-            NotYet::Waiting(format!(
-                "source topic '{name}' does not exist; to create it: streamgauge topic create {name}"
-            ))
-        })?;
-        inputs.push(InputSpec { topic, time });
-    }
-    let partitions = if plan.is_partitioned() {
-        topic.partitions
-    } else {
-        1
-    };
-    let internal_name = internal_topic(&topic.name);
-    let internal = ensure_topic(
-        cluster,
-        NewJobTopic {
-            name: internal_name.clone(),
-            partitions,
-            replication_factor: topic.replication_factor,
-            configs: internal_configs(),
-            internal: true,
-        },
-    )
-    .await?;
-    if internal.partitions > topic.partitions {
-        return Err(NotYet::Failed(format!(
-            "topic '{internal_name}' has {} partitions, its derived topic {}",
-            internal.partitions, topic.partitions
-        )));
-    }
-    let late = side_topic(cluster, topic, plan.late_topic.as_deref()).await?;
-    let dead_letter = side_topic(cluster, topic, plan.dead_letter_topic.as_deref()).await?;
-    let first_producer_id = match topic.producer_id {
-        Some(first) => first,
-        None => cluster
-            .assign_producer_ids(topic.topic_id, producer_ids(internal.partitions))
-            .await
-            .map_err(NotYet::Retry)?,
-    };
-    Ok(JobSpec {
-        name: topic.name.clone(),
-        derived: TopicInfo {
-            topic_id: topic.topic_id,
-            partitions: topic.partitions,
-        },
-        internal,
-        inputs,
-        late,
-        dead_letter,
-        declaration: topic.declaration.clone(),
-        source_declaration,
-        allowed_lateness_ms: plan.rules.as_ref().map(|_| plan.allowed_lateness_ms),
-        first_producer_id,
-    })
-}
-
-async fn side_topic(
-    cluster: &Arc<dyn JobCluster>,
-    derived: &DerivedTopic,
-    name: Option<&str>,
-) -> Result<Option<TopicInfo>, NotYet> {
-    let Some(name) = name else { return Ok(None) };
-    let new = NewJobTopic {
-        name: name.to_owned(),
-        partitions: -1,
-        replication_factor: derived.replication_factor,
-        configs: BTreeMap::new(),
-        internal: false,
-    };
-    ensure_topic(cluster, new).await.map(Some)
-}
-
-async fn ensure_topic(
-    cluster: &Arc<dyn JobCluster>,
-    new: NewJobTopic,
-) -> Result<TopicInfo, NotYet> {
-    let name = new.name.clone();
-    if let Some(there) = cluster.topic(&name) {
-        return Ok(there);
-    }
-    cluster
-        .create_topic(new)
-        .await
-        .map_err(|reason| NotYet::Retry(format!("topic '{name}' cannot be created: {reason}")))?;
-    cluster
-        .topic(&name)
-        .ok_or_else(|| NotYet::Retry(format!("topic '{name}' was created and is not there")))
-}
-
-/// Only checkpoints remove records. Segments are small, because only whole ones give their space
-/// back.
-fn internal_configs() -> BTreeMap<String, String> {
-    [
-        ("cleanup.policy", "delete"),
-        ("retention.ms", "-1"),
-        ("retention.bytes", "-1"),
-        ("segment.bytes", "67108864"),
-        ("compression.type", "producer"),
-        ("message.timestamp.type", "CreateTime"),
-    ]
-    .map(|(name, value)| (name.to_owned(), value.to_owned()))
-    .into()
 }

@@ -15,6 +15,8 @@ use crate::jobs::reader::PartitionReader;
 /// The most results of a partition that are searched for revisions after the end of a stretch of
 /// time.
 const REVISIONS_MAX: i64 = 100_000;
+/// The same for all partitions together, if a reset may have replaced results at any later time.
+const RECOMPUTED_MAX: i64 = 1_000_000;
 
 /// See the file's head.
 #[derive(Debug)]
@@ -53,7 +55,7 @@ pub enum Merge {
 
 impl ResultTopic {
     pub fn new(derived: DerivedTopic) -> Result<ResultTopic, ResultsError> {
-        let compiled = compile_over(&derived.name, &derived.declaration, |_| {
+        let compiled = compile_over(&derived.name, &derived.versions.front().declaration, |_| {
             SourceTopic::Missing
         });
         let plan = compiled.map_err(|failure| match failure {
@@ -151,6 +153,12 @@ impl ResultTopic {
         until: i64,
     ) -> Result<i64, LogError> {
         let first_later = log.offset_at(until).await?;
+        if self.derived.versions.has_recomputed {
+            let end = log.offset_at(i64::MAX).await?;
+            return Ok(end.min(
+                first_later.saturating_add(RECOMPUTED_MAX / i64::from(self.derived.partitions)),
+            ));
+        }
         let disorder_ms = self.plan.result_disorder_ms(0);
         let last_revision = log.offset_at(until.saturating_add(disorder_ms)).await?;
         Ok(last_revision.min(first_later.saturating_add(REVISIONS_MAX)))
@@ -182,6 +190,7 @@ fn merge_of(function: Option<AggregateFunction>, overlaps: bool) -> Merge {
 
 #[cfg(test)]
 pub(super) mod tests {
+    use streamgauge_aggregator::version::Versions;
     use uuid::Uuid;
 
     use super::*;
@@ -194,6 +203,7 @@ pub(super) mod tests {
             topic_id: Uuid::from_u128(1),
             partitions: 1,
             replication_factor: 1,
+            versions: Versions::first(declaration.clone(), 1).into(),
             declaration,
             producer_id: None,
         })

@@ -17,7 +17,6 @@ use super::batches::read_results;
 use super::table::{Span, Table};
 use super::topic::ResultTopic;
 use crate::jobs::cluster::JobCluster;
-use crate::jobs::internal_topic;
 use crate::jobs::log::LogError;
 use crate::jobs::reader::PartitionReader;
 
@@ -367,7 +366,7 @@ impl Contents {
 
 /// Asks the job that makes the results.
 pub(super) async fn progress(topic: &ResultTopic, cluster: &dyn JobCluster) -> Option<Progress> {
-    let internal = cluster.topic(&internal_topic(topic.name()))?;
+    let internal = cluster.topic(&topic.derived.internal_topic())?;
     let job = cluster.reader(internal.topic_id, 0);
     let partitions = 0..topic.derived.partitions;
     let times = join_all(partitions.map(|partition| job.derived_time(partition, i64::MIN)));

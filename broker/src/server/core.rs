@@ -388,6 +388,7 @@ pub fn jobs_config(broker: &Broker) -> JobsConfig {
     JobsConfig {
         broker_id: node.id(),
         flush_interval_ms: node.config.aggregation_combine_interval_ms,
+        delegated_records_min: 1_000,
         checkpoints: Default::default(),
         merger: Default::default(),
         registry: Arc::clone(&broker.schemas),

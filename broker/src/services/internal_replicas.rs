@@ -12,8 +12,8 @@ use crate::cluster::replica_count::replicas_at_most;
 use crate::controller::image::{Image, Topic};
 use crate::controller::reassign;
 use crate::topics::{
-    AGGREGATION_TOPIC_PREFIX, ALERT_STATE_TOPIC, AUDIT_TOPIC, GROUP_METADATA_TOPIC, SCHEMAS_TOPIC,
-    TRANSACTION_STATE_TOPIC, is_internal,
+    ALERT_STATE_TOPIC, AUDIT_TOPIC, GROUP_METADATA_TOPIC, SCHEMAS_TOPIC, TRANSACTION_STATE_TOPIC,
+    is_internal, job_of,
 };
 
 /// Brokers may come back without any change of the metadata, so the topics are looked at now and
@@ -87,7 +87,7 @@ impl Broker {
                 TRANSACTION_STATE_TOPIC => config.transaction_state_log_replication_factor,
                 name => {
                     // Between its two stages, an aggregation keeps as much as of its results.
-                    let derived = image.topic(name.strip_prefix(AGGREGATION_TOPIC_PREFIX)?)?;
+                    let derived = image.topic(job_of(name)?.0)?;
                     // While a partition moves, it has both its old replicas and the new ones.
                     let replicas = (0..)
                         .zip(&derived.partitions)

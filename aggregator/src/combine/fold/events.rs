@@ -44,6 +44,9 @@ impl<J: Job> Combiner<J> {
         if !is_table && !is_ahead {
             self.observe(fold, event_time);
         }
+        if waits && event_time <= watermark && self.leaves_over(record, fold.state.watermark) {
+            return;
+        }
         if record.offset < fold.covered_max && self.is_covered(fold, record, partition) {
             return;
         }

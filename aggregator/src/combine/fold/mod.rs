@@ -39,6 +39,10 @@ struct Fold<J> {
     /// Whether any record had a usable event time.
     is_active: bool,
     next_offset: i64,
+    /// See [`Combiner::end_offset`].
+    end_offset: i64,
+    /// The event times that windows of this version of the job hold. No pane crosses these bounds.
+    times: Range<i64>,
 }
 
 /// Windows of other event times could lie outside of what 64 bits hold.
@@ -98,6 +102,8 @@ impl<J: Job> Combiner<J> {
             state: source.state,
             is_active: false,
             next_offset: source.next_offset,
+            end_offset: self.end_offset(source_partition),
+            times: self.scope.times.start..self.scope.last_end_ms,
         };
         let mut group = Vec::new();
         let mut scratch = J::next_scratch(std::mem::take(&mut self.scratch));
@@ -111,10 +117,10 @@ impl<J: Job> Combiner<J> {
                     break;
                 }
             };
-            if record.offset < fold.next_offset {
+            if !(fold.next_offset..fold.end_offset).contains(&record.offset) {
                 continue;
             }
-            if self.pending_bytes() >= self.config.pending_bytes_max {
+            if self.is_full() {
                 outcome = Ok(false);
                 break;
             }
@@ -191,6 +197,9 @@ impl<J: Job> Combiner<J> {
         let pane = match fold.pane {
             _ if !wanted => None,
             Some(pane) if pane.span.contains(event_time) => Some(pane),
+            _ if !fold.times.contains(&event_time) => {
+                return self.add_of_another_version(fold, record, scratch, event_time, group);
+            }
             _ => fold.assigner.pane_at(event_time),
         };
         let Some(pane) = pane else {
@@ -217,6 +226,9 @@ impl<J: Job> Combiner<J> {
             self.unless_covered(fold, record, row)
                 .inspect(|row| self.pending.extend_session(*row, pane.span))
         } else if is_late || fold.always_whole {
+            if self.leaves_over(record, fold.state.watermark) {
+                return;
+            }
             match self.judge(fold, watermark, &pane, group) {
                 Judgement::Row(time) => self.row(fold, record, &pane, time, group),
                 Judgement::Candidate { judged_at } => {
@@ -234,6 +246,36 @@ impl<J: Job> Combiner<J> {
         self.pending.update(row, is_large(record), |row| {
             fold.job.add_to_row(scratch, row);
         });
+    }
+
+    /// A record for the windows of a version that has ended is late.
+    #[cold]
+    fn add_of_another_version(
+        &mut self,
+        fold: &Fold<J>,
+        record: &RecordRef<'_>,
+        scratch: &J::Scratch<'_>,
+        event_time: i64,
+        group: &[u8],
+    ) {
+        let is_late = self
+            .scope
+            .answers_for_late(event_time, fold.source_partition, record.offset);
+        let Some(pane) = is_late.then(|| fold.assigner.pane_at(event_time)).flatten() else {
+            self.counters.filtered += 1;
+            return;
+        };
+        if !self.leaves_over(record, fold.state.watermark) {
+            self.add_late_candidate(
+                fold,
+                record,
+                scratch,
+                self.watermark,
+                event_time,
+                &pane,
+                group,
+            );
+        }
     }
 
     /// Moves the watermarks by a record's event time.
@@ -404,7 +446,14 @@ impl<J: Job> Combiner<J> {
         partition: i32,
         reason: Cow<'static, str>,
     ) {
-        if self.job.keeps_dead_letters() {
+        if self.leaves_over(record, fold.state.watermark) {
+            return;
+        }
+        if self.job.keeps_dead_letters()
+            && self
+                .scope
+                .answers_for_unreadable(fold.source_partition, record.offset)
+        {
             let covered =
                 record.offset < fold.covered_max && self.is_covered(fold, record, partition);
             if let (false, Some(internal)) = (covered, self.internals.get_mut(partition as usize)) {

@@ -9,11 +9,11 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::memory_brokers::{BROKERS, MemoryBrokers};
-use super::{BASE_MS, DECLARATION, Random, World, has_read_everything};
+use super::{BASE_MS, DECLARATION, Random, World, has_read_everything, internal_topic};
+use crate::jobs::JobsConfig;
 use crate::jobs::log::JobLog;
-use crate::jobs::status::{JobState, StatusRegistry};
+use crate::jobs::status::{JobState, JobStatus, StatusRegistry};
 use crate::jobs::supervisor::supervise;
-use crate::jobs::{JobsConfig, internal_topic};
 
 /// A broker that runs, or is down.
 struct Life {
@@ -34,6 +34,7 @@ impl Lives {
         let config = JobsConfig {
             broker_id: 0,
             flush_interval_ms: 20,
+            delegated_records_min: 3,
             checkpoints: world.policy,
             merger: MergerConfig::default(),
             registry: Arc::new(super::schemas::MemoryRegistry::default()),
@@ -76,6 +77,14 @@ impl Lives {
         }
     }
 
+    /// The status of the job at its home, if it runs.
+    pub(super) fn running(&self) -> Option<JobStatus> {
+        let lives = self.lives.iter().filter(|life| life.running.is_some());
+        lives
+            .filter_map(|life| life.statuses.job("sums"))
+            .find(|job| job.state == JobState::Running)
+    }
+
     /// How many brokers report this state for the job.
     fn count(&self, state: JobState) -> usize {
         let jobs = self
@@ -108,6 +117,7 @@ impl Lives {
             return;
         }
         life.statuses = Arc::default();
+        self.brokers.connect(id, &life.statuses);
         let (stop, stopped) = watch::channel(false);
         let cluster = self.brokers.broker(id);
         let statuses = Arc::clone(&life.statuses);
@@ -281,6 +291,43 @@ fn a_job_goes_on_after_a_panic_behind_its_logs() {
         world.close();
         let watermark_ms = world.time_ms - 300 - 1;
         lives.wait_until_through("the end", watermark_ms, 1).await;
+    });
+    world.check();
+}
+
+#[test]
+fn every_broker_folds_and_merges_the_partitions_that_it_leads() {
+    let mut world = World::new(1, 3, 3);
+    (0..200).for_each(|_| world.produce());
+    world.close();
+    runtime().block_on(async {
+        let brokers = MemoryBrokers::new(Arc::clone(&world.cluster), 1, 1);
+        brokers.heal();
+        let mut lives = Lives::start_all(&brokers, &world);
+        lives
+            .wait_until_through("the end", world.time_ms - 300 - 1, 3)
+            .await;
+        let delegated = lives.running().unwrap().combine.delegated;
+        assert!(delegated[&2] > 100 && delegated[&3] > 100, "{delegated:?}");
+        let merge_on = |wanted: [i32; 3]| {
+            move |lives: &Lives| {
+                lives.running().is_some_and(|job| {
+                    job.merges
+                        .values()
+                        .flat_map(|merge| merge.broker)
+                        .eq(wanted)
+                })
+            }
+        };
+        assert!(merge_on([1, 2, 3])(&lives));
+        lives.stop(3, false).await;
+        lives
+            .wait_until("the home takes over", merge_on([1, 2, 1]))
+            .await;
+        lives.start(3);
+        lives
+            .wait_until("the task moves back", merge_on([1, 2, 3]))
+            .await;
     });
     world.check();
 }

@@ -8,9 +8,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use streamgauge_aggregator::check::compile;
+use streamgauge_aggregator::version::{Begin, Step, Version, Versions};
 use streamgauge_protocol::batch::validate::with_timestamps;
 use streamgauge_protocol::batch::{BatchHeader, BatchRecords, RecordView, TimestampType};
-use tokio::sync::{Notify, oneshot, watch};
+use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot, watch};
 use uuid::Uuid;
 
 use crate::jobs::Clock;
@@ -390,6 +392,15 @@ struct MemoryTopic {
     logs: Vec<MemoryLog>,
     declaration: Option<String>,
     producer_id: Option<i64>,
+    versions: Option<Versions>,
+    is_paused: bool,
+}
+
+impl MemoryTopic {
+    fn versions(&self) -> Option<Versions> {
+        let first = Versions::first(self.declaration.clone()?, self.logs.len() as i32);
+        Some(self.versions.clone().unwrap_or(first))
+    }
 }
 
 impl MemoryCluster {
@@ -430,6 +441,8 @@ impl MemoryCluster {
             logs: (0..partitions).map(|_| self.new_log()).collect(),
             declaration: declaration.map(str::to_owned),
             producer_id: None,
+            versions: None,
+            is_paused: false,
         };
         self.lock().entry(name.to_owned()).or_insert(topic);
         self.changed();
@@ -452,6 +465,45 @@ impl MemoryCluster {
         if let Some(topic) = self.lock().get_mut(name) {
             topic.declaration = Some(declaration.to_owned());
         }
+        self.changed();
+    }
+
+    /// Adds a version, unless there are too many.
+    pub fn add_version(
+        &self,
+        name: &str,
+        declaration: &str,
+        more_partitions: usize,
+        begin: Begin,
+    ) -> bool {
+        let mut topics = self.lock();
+        let topic = topics.get_mut(name).unwrap();
+        let (mut versions, partitions) = (
+            topic.versions().unwrap(),
+            topic.logs.len() + more_partitions,
+        );
+        let producer_id = self.next_id.fetch_add(100, Ordering::SeqCst);
+        let version = Version::new(
+            declaration.to_owned(),
+            partitions as i32,
+            Some(producer_id),
+            begin,
+        );
+        if versions
+            .add(version, compile(name, declaration).ok().as_ref())
+            .is_err()
+        {
+            return false;
+        }
+        topic.versions = Some(versions);
+        topic.declaration = Some(declaration.to_owned());
+        drop(topics);
+        self.grow(name, partitions);
+        true
+    }
+
+    pub fn set_paused(&self, name: &str, is_paused: bool) {
+        self.lock().get_mut(name).unwrap().is_paused = is_paused;
         self.changed();
     }
 
@@ -526,6 +578,7 @@ impl JobCluster for MemoryCluster {
                 replication_factor: 1,
                 declaration: topic.declaration.clone()?,
                 producer_id: topic.producer_id,
+                versions: Arc::new(topic.versions()?),
             })
         });
         derived.collect()
@@ -561,6 +614,39 @@ impl JobCluster for MemoryCluster {
 
     fn runs_here(&self, _: &str) -> bool {
         true
+    }
+
+    fn worker(&self, _: Uuid, _: i32) -> Option<i32> {
+        None
+    }
+
+    fn ask(&self, _: i32, _: Bytes, _: Duration) -> BoxFuture<'static, Result<Bytes, String>> {
+        Box::pin(std::future::ready(Err(
+            "there is no other broker".to_owned()
+        )))
+    }
+
+    fn hold_question(&self) -> Option<OwnedSemaphorePermit> {
+        None
+    }
+
+    fn step(
+        &self,
+        topic_id: Uuid,
+        version: &Version,
+        step: Step,
+    ) -> BoxFuture<'static, Result<(), String>> {
+        let mut topics = self.lock();
+        let topic = topics.values_mut().find(|topic| topic.topic_id == topic_id);
+        let versions = topic.and_then(|topic| topic.versions.as_mut());
+        if versions.is_some_and(|versions| versions.step(version.number, version.epoch, step)) {
+            self.changed();
+        }
+        Box::pin(std::future::ready(Ok(())))
+    }
+
+    fn is_paused(&self, topic: &str) -> bool {
+        self.lock().get(topic).is_some_and(|topic| topic.is_paused)
     }
 
     fn state_bytes_max(&self) -> usize {

@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use tokio::sync::{Notify, watch};
+use streamgauge_aggregator::version::{Step, Version};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -21,6 +22,7 @@ use crate::jobs::cluster_log::{ClusterLog, PartitionPlace};
 use crate::jobs::log::{Chunk, JobLog, LogError};
 use crate::jobs::partition_request::{self, Operation};
 use crate::jobs::reader::PartitionReader;
+use crate::jobs::status::StatusRegistry;
 use crate::shard::derived_times::{DerivedTime, DerivedTimes};
 use crate::shard::event::TimeBound;
 use crate::shard::view::PartitionKey;
@@ -46,6 +48,7 @@ struct State {
     /// A task that follows a leader's positions panics at its next question.
     followers_panic: bool,
     controller: i32,
+    jobs: BTreeMap<i32, Arc<StatusRegistry>>,
     leaders: BTreeMap<(Uuid, i32), Leadership>,
     /// The offset up to which each replica knows its partition to be committed.
     known_ends: HashMap<(i32, Uuid, i32), i64>,
@@ -78,6 +81,7 @@ impl MemoryBrokers {
                 is_faulty: true,
                 followers_panic: false,
                 controller: 1,
+                jobs: BTreeMap::new(),
                 leaders: BTreeMap::new(),
                 known_ends: HashMap::new(),
             }),
@@ -87,8 +91,14 @@ impl MemoryBrokers {
     pub fn broker(self: &Arc<Self>, id: i32) -> Arc<MemoryBroker> {
         Arc::new(MemoryBroker {
             id,
+            held: Arc::new(Semaphore::new(3)),
             brokers: Arc::clone(self),
         })
+    }
+
+    /// Lets other brokers reach the jobs of this one.
+    pub fn connect(&self, id: i32, jobs: &Arc<StatusRegistry>) {
+        self.lock().jobs.insert(id, Arc::clone(jobs));
     }
 
     /// Stops all faults: from now on nothing is lost.
@@ -377,8 +387,19 @@ impl PartitionPlace for MemoryPlace {
                 |key| -> Option<Arc<dyn JobLog>> { Some(Arc::new(brokers.replica(leader, key)?)) };
             partition_request::serve_from(replica, request).await
         };
+        self.brokers.send(serve, time_max)
+    }
+}
+
+impl MemoryBrokers {
+    /// Carries a request and its answer over the network.
+    fn send(
+        &self,
+        serve: impl Future<Output = Bytes> + Send + 'static,
+        time_max: Duration,
+    ) -> BoxFuture<'static, Result<Bytes, LogError>> {
         let (fate, delay) = {
-            let mut state = self.brokers.lock();
+            let mut state = self.lock();
             let fate = match state.is_faulty {
                 true => state.random.below(100),
                 false => 100,
@@ -414,6 +435,7 @@ impl PartitionPlace for MemoryPlace {
 /// The jobs' view of one of the brokers.
 pub struct MemoryBroker {
     id: i32,
+    held: Arc<Semaphore>,
     brokers: Arc<MemoryBrokers>,
 }
 
@@ -498,6 +520,48 @@ impl JobCluster for MemoryBroker {
             }
             None => self.brokers.lock().controller == self.id,
         }
+    }
+
+    fn worker(&self, topic_id: Uuid, index: i32) -> Option<i32> {
+        self.brokers
+            .known_leader(self.id, PartitionKey { topic_id, index })
+    }
+
+    fn ask(
+        &self,
+        broker: i32,
+        request: Bytes,
+        time_max: Duration,
+    ) -> BoxFuture<'static, Result<Bytes, String>> {
+        let jobs = self
+            .brokers
+            .lock()
+            .jobs
+            .get(&broker)
+            .cloned()
+            .unwrap_or_default();
+        let answer = self
+            .brokers
+            .send(async move { jobs.inbox.serve(request).await }, time_max);
+        Box::pin(async move { answer.await.map_err(|error| error.to_string()) })
+    }
+
+    fn hold_question(&self) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.held).try_acquire_owned().ok()
+    }
+
+    fn step(
+        &self,
+        topic_id: Uuid,
+        version: &Version,
+        step: Step,
+    ) -> BoxFuture<'static, Result<(), String>> {
+        let (cluster, version) = (Arc::clone(&self.brokers.cluster), version.clone());
+        self.command(async move { cluster.step(topic_id, &version, step).await })
+    }
+
+    fn is_paused(&self, topic: &str) -> bool {
+        self.brokers.cluster.is_paused(topic)
     }
 
     fn create_topic(&self, new: NewJobTopic) -> BoxFuture<'static, Result<(), String>> {

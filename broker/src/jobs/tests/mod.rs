@@ -10,6 +10,7 @@ mod schemas;
 mod state;
 mod status;
 mod times;
+mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -24,7 +25,7 @@ use tokio::sync::watch;
 
 use super::log::JobLog;
 use super::status::{JobState, JobStatus, StatusRegistry};
-use super::{CheckpointPolicy, JobsConfig, internal_topic, supervise};
+use super::{CheckpointPolicy, JobsConfig, supervise};
 use memory::MemoryCluster;
 
 pub(super) const BASE_MS: i64 = 1_760_000_000_000;
@@ -41,6 +42,10 @@ aggregate: { n: count(*), s: sum(v) }
 late: { topic: sums-late }
 dead_letter: { topic: sums-dead }
 ";
+
+fn internal_topic(derived_topic: &str) -> String {
+    crate::topics::aggregation_topic(derived_topic, 1)
+}
 
 /// A pseudo-random sequence (splitmix64).
 pub(crate) struct Random(pub(crate) u64);
@@ -146,6 +151,7 @@ impl World {
             let config = JobsConfig {
                 broker_id: 1,
                 flush_interval_ms: 20,
+                delegated_records_min: 3,
                 checkpoints: self.policy,
                 merger: MergerConfig::default(),
                 registry: self.registry.clone(),

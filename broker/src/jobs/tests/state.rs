@@ -8,9 +8,9 @@ use streamgauge_aggregator::merge::MergerConfig;
 use streamgauge_protocol::batch::BatchBuilder;
 use uuid::Uuid;
 
+use super::internal_topic;
 use super::memory::{MemoryCluster, MemoryLog};
 use super::{BASE_MS, DECLARATION, World, wait_until};
-use crate::jobs::internal_topic;
 use crate::jobs::status::{JobState, JobStatus, StatusRegistry};
 
 /// Waits until the job is in a state, and returns its status.

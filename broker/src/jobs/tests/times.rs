@@ -66,6 +66,7 @@ impl World {
             let config = JobsConfig {
                 broker_id: 1,
                 flush_interval_ms: 1_000,
+                delegated_records_min: 3,
                 checkpoints: self.policy,
                 merger: MergerConfig::default(),
                 registry: Arc::new(super::schemas::MemoryRegistry::default()),
