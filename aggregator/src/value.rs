@@ -180,7 +180,7 @@ impl<'a> Value<'a> {
                     out.extend_from_slice(&canonical.to_bits().to_le_bytes());
                 }
             },
-            Value::String(value) => encode_bytes(6, value.as_bytes(), out),
+            Value::String(value) => encode_text(value.as_bytes(), out),
             Value::Bytes(value) => encode_bytes(7, value, out),
         }
     }
@@ -337,6 +337,12 @@ fn encode_decimal(decimal: Decimal, out: &mut Vec<u8>) {
     out.extend_from_slice(&normalized.mantissa().to_le_bytes());
 }
 
+#[inline]
+pub(crate) fn encode_text(utf8: &[u8], out: &mut Vec<u8>) {
+    encode_bytes(6, utf8, out);
+}
+
+#[inline]
 fn encode_bytes(tag: u8, bytes: &[u8], out: &mut Vec<u8>) {
     out.push(tag);
     // Values come from records, which Kafka bounds below 2 GiB.

@@ -21,6 +21,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use streamgauge_aggregator::check;
 use streamgauge_aggregator::combine::{Combiner, CombinerConfig};
+use streamgauge_aggregator::decode::columns::ColumnDecoder;
 use streamgauge_aggregator::merge::operator::StateSize;
 use streamgauge_aggregator::merge::{Merger, MergerConfig};
 use streamgauge_aggregator::partial::PartialBatch;
@@ -31,6 +32,8 @@ use formats::Avro;
 
 const RECORDS: usize = 600_000;
 const RECORDS_COUNTED_BY_VALGRIND: usize = 120_000;
+/// A broker reads about so many at once.
+const RECORDS_PER_CHUNK: usize = 1_000;
 const PASSES: usize = 5;
 const MERGED_ROWS_MIN: usize = 500_000;
 const GROUPS_OF_STATE: usize = 1_000_000;
@@ -368,11 +371,16 @@ fn combine(plan: &Arc<Plan>, workload: &Workload, batches: &[Bytes]) -> Vec<Part
         .set_internal_state(0, [], i64::MIN, [])
         .expect("the partition exists");
     combiner.assign_source(0, 0, 0, TIME_ZERO_MS);
+    let wanted = Arc::new(plan.wanted().expect("the job reads columns"));
+    let places = wanted.columns_of(&wanted).expect("all are there");
+    let mut decoder = ColumnDecoder::new(&plan.source.format, wanted, &plan.schemas);
     let mut flushed = Vec::new();
     for batches in batches.chunks(workload.batches_per_flush) {
-        for batch in batches {
+        for chunk in batches.chunks(RECORDS_PER_CHUNK / workload.records_per_batch) {
+            let columns = decoder.decode(chunk);
+            assert!(columns.rest().is_empty());
             while !combiner
-                .add_batch(0, batch, TIME_ZERO_MS)
+                .add_columns(0, &columns, &places, TIME_ZERO_MS)
                 .expect("the batch is sound")
                 .complete
             {

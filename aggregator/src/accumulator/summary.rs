@@ -55,9 +55,18 @@ impl Summary {
             },
             _ => return false,
         };
-        let number = match scale == self.scale {
-            true => Some(number),
-            false => self.at_common_scale(number, scale),
+        self.add_number(number, scale)
+    }
+
+    /// Like [`Summary::add`], for `number / 10^scale`.
+    #[inline]
+    #[must_use]
+    pub fn add_number(&mut self, number: i64, scale: u32) -> bool {
+        // Scales often vary a little, and a branch on that would be guessed wrong.
+        const FACTORS: &[i64] = &[1, 10, 100, 1_000, 10_000];
+        let number = match FACTORS.get(self.scale.wrapping_sub(scale) as usize) {
+            Some(factor) => number.checked_mul(*factor),
+            None => self.at_common_scale(number, scale),
         };
         let Some(number) = number else { return false };
         let (Some(sum), Some(count)) = (self.sum.checked_add(number), self.count.checked_add(1))

@@ -82,6 +82,7 @@ use crate::version::Scope;
 use crate::watermark::{SourceWatermark, WATERMARK_MIN, job_watermark};
 use crate::window::{Window, WindowAssigner};
 
+use fold::known_rows::KnownRows;
 use open_panes::OpenPanes;
 use pending::PendingRows;
 
@@ -252,6 +253,7 @@ pub struct Combiner<J: Job> {
     sources: BTreeMap<i32, Source>,
     internals: Vec<Internal>,
     pending: PendingRows,
+    known_rows: KnownRows,
     encoded_bytes: usize,
     /// The watermark of the sources: the highest it has been since the last one was assigned.
     watermark: i64,
@@ -328,6 +330,7 @@ impl<J: Job> Combiner<J> {
             pending: PendingRows::new(job.functions(), &job.places()),
             internals: internals.collect(),
             job,
+            known_rows: KnownRows::default(),
             scratch: Default::default(),
             config,
             sources: BTreeMap::new(),
@@ -703,6 +706,7 @@ impl<J: Job> Combiner<J> {
                 counters.rows_out += 1;
             },
         );
+        self.known_rows.clear();
         self.encoded_bytes = 0;
     }
 

@@ -30,6 +30,8 @@ pub struct PendingRows {
     hasher: RandomState,
     table: HashTable<u32>,
     rows: Vec<PendingRow>,
+    /// The number of records in each row. Counting them touches little memory this way.
+    records: Vec<u64>,
     /// The groups' bytes, one after another.
     groups: Vec<u8>,
     /// The summaries of all rows, one after another; all rows have the same number.
@@ -51,14 +53,13 @@ struct PendingRow {
     time: RowTime,
     group: Range<usize>,
     internal_partition: i32,
-    records: u64,
     /// See [`RowState::beside`].
     beside: Option<Box<[Accumulator]>>,
 }
 
 /// The position of a (pane, group) among the pending rows.
 #[derive(Debug, Clone, Copy)]
-pub struct RowIndex(u32);
+pub struct RowIndex(pub(super) u32);
 
 impl PendingRows {
     pub fn new(functions: &[AggregateFunction], places: &[Place]) -> PendingRows {
@@ -69,12 +70,13 @@ impl PendingRows {
         let accumulators_bytes: usize = layout.own.iter().map(accumulator_bytes).sum();
         let summaries_bytes = layout.summaries * size_of::<Summary>();
         PendingRows {
-            row_bytes: size_of::<PendingRow>() + summaries_bytes + accumulators_bytes,
+            row_bytes: size_of::<(PendingRow, u64)>() + summaries_bytes + accumulators_bytes,
             grows: layout.grows(),
             layout,
             hasher: RandomState::default(),
             table: HashTable::new(),
             rows: Vec::new(),
+            records: Vec::new(),
             groups: Vec::new(),
             summaries: Vec::new(),
             accumulators: Vec::new(),
@@ -147,13 +149,13 @@ impl PendingRows {
         self.first_end = Some(self.first_end.map_or(end, |first| first.min(end)));
         let start = self.groups.len();
         self.groups.extend_from_slice(group);
+        self.records.push(0);
         self.rows.push(PendingRow {
             hash,
             pane: *pane,
             time,
             group: start..self.groups.len(),
             internal_partition,
-            records: 0,
             beside: None,
         });
         self.summaries
@@ -229,13 +231,38 @@ impl PendingRows {
     /// Adds a record to a row, by the function `add`.
     #[inline]
     pub fn update(&mut self, row: RowIndex, is_large: bool, add: impl FnOnce(&mut RowState<'_>)) {
+        self.records[row.0 as usize] += 1;
+        self.change(row, is_large, add);
+    }
+
+    /// Counts a record for each of these rows. Its values are added separately.
+    #[inline]
+    pub fn count(&mut self, rows: impl Iterator<Item = RowIndex>) {
+        let records = &mut self.records[..];
+        rows.for_each(|row| records[row.0 as usize] += 1);
+    }
+
+    /// Adds records to one summary of their rows. Returns the first record for which `add` fails.
+    #[inline]
+    pub fn summarise(
+        &mut self,
+        summary: usize,
+        records: &mut impl Iterator<Item = (usize, RowIndex)>,
+        add: impl Fn(usize, &mut Summary) -> bool,
+    ) -> Option<(usize, RowIndex)> {
+        let (summaries, width) = (&mut self.summaries[..], self.layout.summaries);
+        records.find(|(at, row)| !add(*at, &mut summaries[row.0 as usize * width + summary]))
+    }
+
+    /// Adds values of a record that is counted already.
+    #[inline]
+    pub fn change(&mut self, row: RowIndex, is_large: bool, add: impl FnOnce(&mut RowState<'_>)) {
         let index = row.0 as usize;
         let (summaries, own) = (self.layout.summaries, self.layout.own.len());
         let accumulators = &mut self.accumulators[index * own..(index + 1) * own];
         let is_weighed = is_large || self.grows;
         let before = if is_weighed { weigh(accumulators) } else { 0 };
         let row = &mut self.rows[index];
-        row.records += 1;
         add(&mut RowState {
             layout: &self.layout,
             summaries: &mut self.summaries[index * summaries..(index + 1) * summaries],
@@ -264,7 +291,7 @@ impl PendingRows {
         for (index, row) in self.rows.iter_mut().enumerate() {
             let summaries = self.layout.summaries;
             self.layout.accumulators(
-                row.records,
+                self.records[index],
                 &self.summaries[index * summaries..(index + 1) * summaries],
                 &mut own,
                 row.beside.take().into_iter().flatten(),
@@ -283,6 +310,7 @@ impl PendingRows {
         self.leaving.clear();
         self.table.clear();
         self.rows.clear();
+        self.records.clear();
         self.groups.clear();
         self.summaries.clear();
         self.heap_bytes = 0;

@@ -13,6 +13,8 @@ use crate::schema::{SchemaText, SchemaType};
 
 /// Expressions over an input whose schemas have the ids 1, 2 and so on.
 struct Probe {
+    format: Format,
+    schemas: Schemas,
     decoder: Decoder,
     expressions: Vec<Expression>,
 }
@@ -51,6 +53,8 @@ impl Probe {
             .collect();
         Probe {
             decoder: Decoder::new(&format, projection, &schemas),
+            format,
+            schemas,
             expressions,
         }
     }
@@ -68,6 +72,12 @@ impl Probe {
 
     /// Reads the values through one row. Each must give what its JSON gives.
     fn read_all(&self, values: &[&[u8]]) -> Vec<String> {
+        super::tests::check_columns(
+            &self.format,
+            self.decoder.projection(),
+            &self.schemas,
+            values,
+        );
         let mut row = Row::new();
         let mut found = Vec::new();
         for value in values {

@@ -15,11 +15,9 @@
 //!   records of a layout. This field is kept with the layout.
 //! - A layout in which a member that somebody reads comes twice is not learned.
 
-use std::borrow::Cow;
-
 use super::json::Scanner;
+use super::scalar::{Read, Scalar, ahead, scalar};
 use super::{Field, Node};
-use crate::decimal::Decimal;
 use crate::value::Value;
 
 /// The most layouts at one time.
@@ -140,13 +138,46 @@ impl Default for Layouts {
     }
 }
 
+/// Takes the fields of a record.
+pub(super) trait Sink {
+    /// Takes a scalar, which need not be put into `fields`.
+    fn put<'a>(&mut self, slot: usize, scalar: Scalar<'a>, fields: &mut [Field<'a>]);
+
+    /// Sees a field that was set in another way.
+    fn note(&mut self, slot: usize, field: &Field<'_>);
+
+    fn note_node(&mut self, node: &Node, fields: &[Field<'_>]) {
+        for slot in node.slot.iter().chain(&node.below) {
+            self.note(*slot, &fields[*slot]);
+        }
+    }
+}
+
+/// The sink that leaves everything in the fields.
+pub(super) struct Fields;
+
+impl Sink for Fields {
+    #[inline(always)]
+    fn put<'a>(&mut self, slot: usize, scalar: Scalar<'a>, fields: &mut [Field<'a>]) {
+        if let Some(place) = fields.get_mut(slot) {
+            *place = Field::Value(scalar.value());
+        }
+    }
+
+    fn note(&mut self, _: usize, _: &Field<'_>) {}
+}
+
 impl Layouts {
-    /// Decodes a record of a known layout. If this returns false, some fields may have been set.
+    /// Decodes a record of a known layout, which is the first `length` of the bytes. If this
+    /// returns false, some fields may have been set.
+    #[inline(never)]
     pub(super) fn decode<'a>(
         &mut self,
         bytes: &'a [u8],
+        length: usize,
         nodes: &[Node],
         fields: &mut [Field<'a>],
+        sink: &mut impl Sink,
     ) -> bool {
         let mut rest = bytes;
         let mut place = self.first;
@@ -157,18 +188,16 @@ impl Layouts {
                 continue;
             };
             let read = match part.then {
-                Then::Unread { .. } => scalar::<false>(value, |_, _| ()),
-                Then::Slot { slot, .. } => scalar::<true>(value, |field, _| {
-                    if let Some(place) = fields.get_mut(slot) {
-                        *place = field;
-                    }
-                }),
-                Then::Paths { node, .. } => scalar::<true>(value, |field, kind| {
-                    nodes[node].store_scalar(fields, field, kind);
-                }),
-                Then::End(_) if !value.is_empty() => Read::Object,
+                Then::Unread { .. } => scalar(value, |_| ()),
+                Then::Slot { slot, .. } => scalar(
+                    value,
+                    #[inline(always)]
+                    |scalar| sink.put(slot, scalar, fields),
+                ),
+                Then::Paths { node, .. } => read_above_paths(value, &nodes[node], fields, sink),
+                Then::End(_) if value.len() != bytes.len() - length => Read::Object,
                 Then::End(end) => {
-                    self.finish(end, fields);
+                    self.finish(end, fields, sink);
                     return true;
                 }
             };
@@ -178,8 +207,9 @@ impl Layouts {
                 Read::Unusual => {
                     let start = bytes.len() - value.len();
                     // The whole record is checked once, however many values need the scanner.
-                    let text = text.get_or_insert_with(|| std::str::from_utf8(bytes).ok());
-                    match text.and_then(|text| scan(text, start, part.then, nodes, fields)) {
+                    let text =
+                        text.get_or_insert_with(|| std::str::from_utf8(&bytes[..length]).ok());
+                    match text.and_then(|text| scan(text, start, part.then, nodes, fields, sink)) {
                         Some(end) => (&bytes[end..], part.next),
                         None => break,
                     }
@@ -201,7 +231,7 @@ impl Layouts {
     }
 
     #[inline]
-    fn finish(&mut self, end: usize, fields: &mut [Field<'_>]) {
+    fn finish(&mut self, end: usize, fields: &mut [Field<'_>], sink: &mut impl Sink) {
         self.recognised = self.recognised.saturating_add(1);
         if self.last == Some(end) {
             return;
@@ -209,6 +239,7 @@ impl Layouts {
         self.last = Some(end);
         for (slot, field) in &self.ends[end].constant {
             fields[*slot] = field.clone();
+            sink.note(*slot, field);
         }
     }
 
@@ -387,28 +418,7 @@ impl Between {
 /// The first sixteen bytes as a little-endian number; zeros take the place of missing ones.
 #[inline]
 fn sixteen(bytes: &[u8]) -> u128 {
-    match bytes.first_chunk::<16>() {
-        Some(chunk) => u128::from_le_bytes(*chunk),
-        None => {
-            let mut chunk = [0; 16];
-            chunk[..bytes.len()].copy_from_slice(bytes);
-            u128::from_le_bytes(chunk)
-        }
-    }
-}
-
-/// The eight bytes from `at` as a little-endian number; zeros take the place of missing ones.
-#[inline]
-fn eight(bytes: &[u8], at: usize) -> u64 {
-    let rest = bytes.get(at..).unwrap_or_default();
-    match rest.first_chunk::<8>() {
-        Some(chunk) => u64::from_le_bytes(*chunk),
-        None => {
-            let mut chunk = [0; 8];
-            chunk[..rest.len()].copy_from_slice(rest);
-            u64::from_le_bytes(chunk)
-        }
-    }
+    u128::from_le_bytes(*ahead(bytes, &mut None))
 }
 
 /// Lets the scanner read the value at `start`. Returns the position after it.
@@ -419,173 +429,32 @@ fn scan<'a>(
     then: Then,
     nodes: &[Node],
     fields: &mut [Field<'a>],
+    sink: &mut impl Sink,
 ) -> Option<usize> {
     let (node, depth) = match then {
         Then::Unread { depth } => (None, depth),
         Then::Slot { node, depth, .. } | Then::Paths { node, depth } => (Some(node), depth),
         Then::End(_) => return None,
     };
-    Scanner::new(text, nodes, fields).value_at(start, node, depth)
+    let end = Scanner::new(text, nodes, fields).value_at(start, node, depth)?;
+    if let Some(node) = node {
+        sink.note_node(&nodes[node], fields);
+    }
+    Some(end)
 }
 
-/// The outcome of reading a value.
-enum Read<'a> {
-    /// A simple scalar, with the bytes after it.
-    Value(&'a [u8]),
-    /// An object, whose members belong to the layout. So this must be another layout.
-    Object,
-    /// Something for the scanner.
-    Unusual,
-}
-
-/// Reads a scalar. If it is to be kept, `keep` gets it with the name of its type.
-#[inline(always)]
-fn scalar<'a, const IS_KEPT: bool>(
+/// Reads a value through which paths lead.
+#[inline(never)]
+fn read_above_paths<'a>(
     bytes: &'a [u8],
-    keep: impl FnOnce(Field<'a>, &'static str),
+    node: &Node,
+    fields: &mut [Field<'a>],
+    sink: &mut impl Sink,
 ) -> Read<'a> {
-    let first = bytes.first();
-    if first == Some(&b'"') {
-        return string::<IS_KEPT>(bytes, keep).into();
-    }
-    let (word, value) = match first {
-        Some(b'-' | b'0'..=b'9') => return number(bytes, keep).into(),
-        Some(b't') => (&b"true"[..], Value::Bool(true)),
-        Some(b'f') => (&b"false"[..], Value::Bool(false)),
-        Some(b'n') => (&b"null"[..], Value::Null),
-        Some(b'{') => return Read::Object,
-        _ => return Read::Unusual,
-    };
-    let rest = bytes.strip_prefix(word);
-    if rest.is_some() {
-        keep(Field::Value(value), "a boolean");
-    }
-    rest.into()
-}
-
-impl<'a> From<Option<&'a [u8]>> for Read<'a> {
-    #[inline(always)]
-    fn from(rest: Option<&'a [u8]>) -> Read<'a> {
-        rest.map_or(Read::Unusual, Read::Value)
-    }
-}
-
-/// Reads a string without escapes, from its opening quote. Returns what comes after it.
-#[inline(always)]
-fn string<'a, const IS_KEPT: bool>(
-    bytes: &'a [u8],
-    keep: impl FnOnce(Field<'a>, &'static str),
-) -> Option<&'a [u8]> {
-    const ONES: u64 = u64::from_ne_bytes([1; 8]);
-    const HIGHS: u64 = u64::from_ne_bytes([0x80; 8]);
-    let mut end = 1;
-    let mut seen = 0;
-    loop {
-        // The highest bits mark quotes, backslashes and control characters, which the zeros after
-        // the text's end are, too. The lowest mark is exact.
-        let word = eight(bytes, end);
-        seen |= word;
-        let quotes = (word ^ (ONES * u64::from(b'"'))).wrapping_sub(ONES);
-        let backslashes = (word ^ (ONES * u64::from(b'\\'))).wrapping_sub(ONES);
-        let controls = word.wrapping_sub(ONES * 0x20);
-        let special = (quotes | backslashes | controls) & !word & HIGHS;
-        if special != 0 {
-            end += (special.trailing_zeros() / 8) as usize;
-            break;
-        }
-        end += 8;
-    }
-    let rest = bytes.get(end..)?.strip_prefix(b"\"")?;
-    if IS_KEPT || seen & HIGHS != 0 {
-        let text = std::str::from_utf8(bytes.get(1..end)?).ok()?;
-        keep(Field::Value(Value::String(Cow::Borrowed(text))), "a string");
-    }
-    Some(rest)
-}
-
-/// Reads a number of at most 18 digits without an exponent. Returns what comes after it.
-#[inline(always)]
-fn number<'a>(bytes: &'a [u8], keep: impl FnOnce(Field<'a>, &'static str)) -> Option<&'a [u8]> {
-    let is_negative = bytes.first() == Some(&b'-');
-    let from = usize::from(is_negative);
-    let (mut mantissa, whole_digits) = digits(bytes, from)?;
-    let mut end = from + whole_digits;
-    if whole_digits > 1 && bytes.get(from) == Some(&b'0') {
-        return None;
-    }
-    let mut scale = 0;
-    if bytes.get(end) == Some(&b'.') {
-        let (fraction, fraction_digits) = digits(bytes, end + 1)?;
-        if whole_digits + fraction_digits > DIGITS_MAX {
-            return None;
-        }
-        scale = fraction_digits;
-        mantissa = mantissa * POWERS[fraction_digits] + fraction;
-        end += 1 + fraction_digits;
-    }
-    let rest = bytes.get(end..)?;
-    if let Some(b'e' | b'E') = rest.first() {
-        return None;
-    }
-    let mantissa = if is_negative { -mantissa } else { mantissa };
-    let value = match scale {
-        0 => Value::Int(mantissa),
-        _ => Value::Decimal(Decimal::new(mantissa.into(), scale as u32)?),
-    };
-    keep(Field::Value(value), "a number");
-    Some(rest)
-}
-
-/// With so many digits a mantissa fits an `i64`.
-const DIGITS_MAX: usize = 18;
-
-const POWERS: [i64; DIGITS_MAX + 1] = {
-    let mut powers = [1; DIGITS_MAX + 1];
-    let mut at = 1;
-    while at < powers.len() {
-        powers[at] = powers[at - 1] * 10;
-        at += 1;
-    }
-    powers
-};
-
-/// The number that the digits from `at` make, and how many there are: 1 to 18.
-#[inline(always)]
-fn digits(bytes: &[u8], at: usize) -> Option<(i64, usize)> {
-    let (mut number, mut count) = eight_digits(eight(bytes, at));
-    while count % 8 == 0 {
-        let (more, more_count) = match count {
-            0 => return None,
-            _ => eight_digits(eight(bytes, at + count)),
-        };
-        if count + more_count > DIGITS_MAX {
-            return None;
-        }
-        if more_count == 0 {
-            break;
-        }
-        number = number * POWERS[more_count] + more;
-        count += more_count;
-    }
-    Some((number, count))
-}
-
-/// The number that the first digits among eight bytes make, and how many there are.
-#[inline(always)]
-fn eight_digits(word: u64) -> (i64, usize) {
-    const LOW_BITS: u64 = u64::from_ne_bytes([0x7f; 8]);
-    const ABOVE_NINE: u64 = u64::from_ne_bytes([0x76; 8]);
-    // The highest bit of each byte says that it is no digit: 9 + 0x76 is just below it.
-    let values = word ^ u64::from_ne_bytes([b'0'; 8]);
-    let others = (((values & LOW_BITS) + ABOVE_NINE) | values) & !LOW_BITS;
-    let count = (others.trailing_zeros() / 8) as usize;
-    if count == 0 {
-        return (0, 0);
-    }
-    // Fills up with leading zeros, then adds up neighbours: two, four and eight digits.
-    let values = values << (64 - 8 * count);
-    let pairs = values.wrapping_mul(10).wrapping_add(values >> 8) & 0x00ff_00ff_00ff_00ff;
-    let fours = pairs.wrapping_mul(100).wrapping_add(pairs >> 16) & 0x0000_ffff_0000_ffff;
-    let eight = fours.wrapping_mul(10_000).wrapping_add(fours >> 32) & 0xffff_ffff;
-    (eight as i64, count)
+    scalar(bytes, |scalar| {
+        let value = scalar.value();
+        let kind = value.type_name();
+        node.store_scalar(fields, Field::Value(value), kind);
+        sink.note_node(node, fields);
+    })
 }

@@ -11,11 +11,14 @@
 
 pub(crate) mod avro;
 mod binary;
+pub(crate) mod cell;
+pub mod columns;
 mod csv;
 mod decoder;
 mod json;
 mod layouts;
 mod protobuf;
+mod scalar;
 mod schemas;
 
 use std::borrow::Cow;
@@ -27,7 +30,7 @@ use crate::expression::naming::Naming;
 use crate::plan::timestamp_text;
 use crate::value::Value;
 pub(crate) use json::text_at;
-use layouts::{Layouts, Notes};
+use layouts::{Fields, Layouts, Notes};
 
 pub use binary::split_schema_id;
 pub use decoder::Decoder;
@@ -397,15 +400,26 @@ impl Projection {
     ) -> Result<(), DecodeError> {
         row.record = record;
         if let Some(bytes) = record.value
-            && row.layouts.decode(bytes, &self.nodes, &mut row.fields)
+            && row.layouts.decode(
+                bytes,
+                bytes.len(),
+                &self.nodes,
+                &mut row.fields,
+                &mut Fields,
+            )
         {
             return Ok(());
         }
+        self.scan(record.value, row)
+    }
+
+    /// Decodes a value of no known layout.
+    fn scan<'a>(&self, value: Option<&'a [u8]>, row: &mut Row<'a>) -> Result<(), DecodeError> {
         row.layouts.note_clearing();
         row.fields.clear();
         row.fields
             .resize_with(self.paths.len(), || Field::Value(Value::Null));
-        let bytes = record.value.ok_or(DecodeError::NoValue)?;
+        let bytes = value.ok_or(DecodeError::NoValue)?;
         if split_schema_id(bytes).is_ok() {
             return Err(DecodeError::Unfit(
                 "the value is not JSON, and seems to begin with a schema id",

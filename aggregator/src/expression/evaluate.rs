@@ -339,7 +339,7 @@ fn compare_with(
     or_null(compared, None, row)
 }
 
-fn compare(
+pub(super) fn compare(
     comparison: Comparison,
     left: &Value<'_>,
     right: &Value<'_>,
@@ -362,14 +362,21 @@ fn compare(
             ),
         )
     })?;
-    Ok(Some(match comparison {
-        Comparison::Equal | Comparison::NotDistinctFrom => order == Ordering::Equal,
-        Comparison::NotEqual | Comparison::DistinctFrom => order != Ordering::Equal,
-        Comparison::Less => order == Ordering::Less,
-        Comparison::LessOrEqual => order != Ordering::Greater,
-        Comparison::Greater => order == Ordering::Greater,
-        Comparison::GreaterOrEqual => order != Ordering::Less,
-    }))
+    Ok(Some(comparison.holds(order)))
+}
+
+impl Comparison {
+    #[inline]
+    pub(super) fn holds(self, order: Ordering) -> bool {
+        match self {
+            Comparison::Equal | Comparison::NotDistinctFrom => order == Ordering::Equal,
+            Comparison::NotEqual | Comparison::DistinctFrom => order != Ordering::Equal,
+            Comparison::Less => order == Ordering::Less,
+            Comparison::LessOrEqual => order != Ordering::Greater,
+            Comparison::Greater => order == Ordering::Greater,
+            Comparison::GreaterOrEqual => order != Ordering::Less,
+        }
+    }
 }
 
 pub(super) fn arithmetic<'r>(

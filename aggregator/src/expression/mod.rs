@@ -15,11 +15,13 @@
 //! The same language serves for expressions over the columns of a result
 //! ([`compile_over_results`]).
 
+mod columns;
 mod compile;
 mod evaluate;
 mod function;
 pub(crate) mod naming;
 
+pub(crate) use columns::Column;
 pub(crate) use compile::conjuncts::{Conjunct, compile_conjuncts};
 pub(crate) use compile::matches::{MatchExpression, Register, RegisterKind, compile_over_match};
 pub use compile::{

@@ -9,8 +9,10 @@ use super::Aggregate;
 use crate::accumulator::row::{Place, RowState};
 use crate::accumulator::summary::Summary;
 use crate::accumulator::{Accumulator, AggregateFunction, Position};
+use crate::decode::cell::{Cell, Heaps};
+use crate::decode::columns::Block;
 use crate::decode::{Field, Row};
-use crate::expression::{EvaluationError, Expression, StaticType};
+use crate::expression::{Column, EvaluationError, Expression, StaticType};
 use crate::value::Value;
 
 /// See the top of this file.
@@ -168,6 +170,40 @@ impl Arguments {
         Ok(())
     }
 
+    /// Like [`Arguments::read`]. Records that it would find bad become undecided.
+    pub(super) fn read_block<'c>(&self, block: &mut Block<'c>) -> ArgumentColumns<'c> {
+        let mut computed = Vec::new();
+        for Step { action, .. } in &self.steps {
+            let cells = match action {
+                Action::CheckValue(argument) | Action::ComputeValue(argument) => {
+                    argument.values(block)
+                }
+                Action::CheckPresence(argument) | Action::ComputePresence(argument) => {
+                    argument.presences(block)
+                }
+                Action::CheckNumber(source) => {
+                    block.require(&source.column(block, &computed), |cell, heaps| {
+                        cell.number().is_some() || is_number_or_null(cell, heaps)
+                    });
+                    continue;
+                }
+            };
+            block.require(&cells, |cell, _| cell.is_value());
+            if action.computes() {
+                computed.push(cells);
+            }
+        }
+        let column = |source: &Source| source.column(block, &computed);
+        ArgumentColumns {
+            summarised: self.summarised.iter().map(column).collect(),
+            own: self
+                .own
+                .iter()
+                .map(|(value, by)| (column(value), column(by)))
+                .collect(),
+        }
+    }
+
     /// Adds the record to a row of combine.
     #[inline]
     pub(super) fn add_to_row(
@@ -206,7 +242,42 @@ impl Arguments {
     }
 }
 
+#[inline(never)]
+fn is_number_or_null(cell: &Cell, heaps: &Heaps<'_>) -> bool {
+    heaps
+        .value(cell)
+        .is_some_and(|value| value.is_null() || value.is_number())
+}
+
+/// The arguments of a block of records, in the order of those in [`Arguments`].
+pub(crate) struct ArgumentColumns<'c> {
+    pub summarised: Vec<Column<'c>>,
+    pub own: Vec<(Column<'c>, Column<'c>)>,
+}
+
+impl ArgumentColumns<'_> {
+    pub fn count(&self) -> usize {
+        self.summarised.len() + self.own.len()
+    }
+}
+
 impl Source {
+    fn column<'c>(self, block: &Block<'c>, computed: &[Column<'c>]) -> Column<'c> {
+        const ONE: Cell = Cell::of_number(1, 0);
+        match self {
+            Source::Always => vec![ONE; block.heads.len()].into(),
+            Source::Never => vec![Cell::NULL; block.heads.len()].into(),
+            Source::Field(slot) => block.fields[slot].into(),
+            Source::Presence(slot) => {
+                let cells = block.fields[slot].iter();
+                cells
+                    .map(|cell| if *cell == Cell::NULL { Cell::NULL } else { ONE })
+                    .collect()
+            }
+            Source::Computed(at) => computed[at].clone(),
+        }
+    }
+
     #[inline]
     fn find<'r>(self, row: &'r Row<'_>, computed: &'r [Value<'static>]) -> &'r Value<'r> {
         const ONE: &Value<'static> = &Value::Int(1);

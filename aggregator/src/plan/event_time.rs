@@ -4,6 +4,8 @@ use std::borrow::Cow;
 
 use super::timestamp::read_timestamp;
 use crate::declaration::{Clock, Time, Unit};
+use crate::decode::cell::{Cell, Heaps};
+use crate::decode::columns::{Block, Outcome};
 use crate::decode::{Field, Projection, Row};
 use crate::expression::{CompileError, Expression, compile};
 use crate::value::Value;
@@ -104,6 +106,46 @@ impl EventTime {
             .look(row, |value| time_of(value, *unit))
             .unwrap_or_else(|error| Err(Cow::Owned(format!("time: {error}"))))
     }
+
+    /// Like [`EventTime::read`] without an earliest time. Records without a time become undecided.
+    pub(super) fn read_block(&self, block: &mut Block<'_>) -> Vec<i64> {
+        let settle = |(time, outcome): (Option<i64>, &mut Outcome)| {
+            time.unwrap_or_else(|| {
+                *outcome = Outcome::Undecided;
+                0
+            })
+        };
+        match self {
+            EventTime::Processing => vec![i64::MIN; block.heads.len()],
+            EventTime::Record | EventTime::Append => {
+                let times = block
+                    .heads
+                    .iter()
+                    .map(|head| (head.timestamp >= 0).then_some(head.timestamp));
+                times.zip(&mut block.outcomes).map(settle).collect()
+            }
+            EventTime::Field { expression, unit } => {
+                let cells = expression.values(block);
+                // Mostly all times are of one simple kind, and then need no loop with branches.
+                let is_plausible = |cell: &Cell| matches!(cell.number(), Some((time, 0)) if PLAUSIBLE_MS.contains(&time));
+                if cells.iter().all(|cell| cell.instant().is_some())
+                    || *unit == Some(Unit::Ms) && cells.iter().all(is_plausible)
+                {
+                    return cells.iter().map(|cell| cell.bits() as i64).collect();
+                }
+                let times = cells.iter().map(|cell| {
+                    cell.instant()
+                        .or_else(|| time_of_cell(cell, &block.heaps, *unit))
+                });
+                times.zip(&mut block.outcomes).map(settle).collect()
+            }
+        }
+    }
+}
+
+#[inline(never)]
+fn time_of_cell(cell: &Cell, heaps: &Heaps<'_>, unit: Option<Unit>) -> Option<i64> {
+    time_of(&heaps.value(cell)?, unit).ok()
 }
 
 #[inline]

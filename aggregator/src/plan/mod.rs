@@ -11,6 +11,7 @@
 
 mod alerts;
 mod arguments;
+mod columns;
 mod event_time;
 mod formats;
 mod job;
@@ -37,6 +38,8 @@ use crate::job::Emission;
 use crate::window::WindowAssigner;
 
 pub(crate) use arguments::Arguments;
+pub(crate) use columns::Readings;
+pub(crate) use timestamp::TimestampReader;
 
 pub use event_time::EventTime;
 pub use reader::{ResultReader, StoredResult, group_text};

@@ -52,64 +52,82 @@ pub fn read_timestamp(text: &str) -> Option<i64> {
     read_usual(text.as_bytes()).or_else(|| read_any(text))
 }
 
+/// Like [`read_timestamp`], and faster for texts of the same minute as the one before.
+#[derive(Default)]
+pub(crate) struct TimestampReader {
+    /// The text up to the minute, and the minutes since the epoch.
+    last: Option<([u8; 16], i64)>,
+}
+
+impl TimestampReader {
+    #[inline]
+    pub fn read(&mut self, text: &[u8]) -> Option<i64> {
+        let usual = text.split_first_chunk().and_then(|(start, rest)| {
+            let minutes = match &self.last {
+                Some((last, minutes)) if last == start => *minutes,
+                _ => self.last.insert((*start, read_minutes(start)?)).1,
+            };
+            Some(minutes * 60_000 + read_after_minute(rest)?)
+        });
+        usual.or_else(|| read_any(std::str::from_utf8(text).ok()?))
+    }
+}
+
 /// Reads `2026-11-22T10:00:00.123Z`, also with a space for the `T`, with 0 to 9 digits after the
 /// second, and with an offset such as `+01:00` or no zone.
 fn read_usual(text: &[u8]) -> Option<i64> {
-    let (start, rest) = text.split_first_chunk::<19>()?;
-    let [
-        y1,
-        y2,
-        y3,
-        y4,
-        b'-',
-        m1,
-        m2,
-        b'-',
-        d1,
-        d2,
-        separator,
-        h1,
-        h2,
-        b':',
-        min1,
-        min2,
-        b':',
-        s1,
-        s2,
-    ] = *start
-    else {
+    let (start, rest) = text.split_first_chunk()?;
+    Some(read_minutes(start)? * 60_000 + read_after_minute(rest)?)
+}
+
+/// The minutes since the epoch, from `2026-11-22T10:00`.
+fn read_minutes(text: &[u8; 16]) -> Option<i64> {
+    let number = |at: usize, most| two_digits(text[at], text[at + 1], most);
+    let (year, month, day) = (
+        number(0, 99)? * 100 + number(2, 99)?,
+        number(5, 12)?,
+        number(8, 31)?,
+    );
+    let (hour, minute) = (number(11, 23)?, number(14, 59)?);
+    let is_right = matches!(
+        [text[4], text[7], text[10], text[13]],
+        [b'-', b'-', b'T' | b' ', b':']
+    ) && USUAL_YEARS.contains(&year)
+        && month > 0
+        && (1..=days_in_month(year, month)).contains(&day);
+    is_right.then(|| (days_since_epoch(year, month, day) * 24 + hour) * 60 + minute)
+}
+
+/// The milliseconds to add to the minute, from `:00.123+01:00`.
+#[inline]
+fn read_after_minute(text: &[u8]) -> Option<i64> {
+    let [b':', tens, ones, rest @ ..] = text else {
         return None;
     };
-    let mut is_wrong = !matches!(separator, b'T' | b' ');
-    let mut two = |tens: u8, ones: u8| {
-        let (tens, ones) = (tens.wrapping_sub(b'0'), ones.wrapping_sub(b'0'));
-        is_wrong |= tens > 9 || ones > 9;
-        i64::from(tens) * 10 + i64::from(ones)
-    };
-    let year = two(y1, y2) * 100 + two(y3, y4);
-    let (month, day) = (two(m1, m2), two(d1, d2));
-    let (hour, minute, second) = (two(h1, h2), two(min1, min2), two(s1, s2));
     let (fraction_ms, zone) = match rest {
+        [b'.', first, second, third, b'Z'] => (
+            two_digits(*first, *second, 99)? * 10 + two_digits(b'0', *third, 9)?,
+            &[][..],
+        ),
         [b'.', fraction @ ..] => read_fraction(fraction)?,
         _ => (0, rest),
     };
     let offset_minutes = match *zone {
         [] | [b'Z'] => 0,
         [sign @ (b'+' | b'-'), h1, h2, b':', min1, min2] => {
-            let (hours, minutes) = (two(h1, h2), two(min1, min2));
-            is_wrong |= hours > 23 || minutes > 59;
-            let offset = hours * 60 + minutes;
+            let offset = two_digits(h1, h2, 23)? * 60 + two_digits(min1, min2, 59)?;
             if sign == b'-' { -offset } else { offset }
         }
         _ => return None,
     };
-    is_wrong |= !USUAL_YEARS.contains(&year) || !(1..=12).contains(&month);
-    is_wrong |= hour > 23 || minute > 59 || second > 59;
-    if is_wrong || day < 1 || day > days_in_month(year, month) {
-        return None;
-    }
-    let minutes = (days_since_epoch(year, month, day) * 24 + hour) * 60 + minute - offset_minutes;
-    Some((minutes * 60 + second) * 1000 + fraction_ms)
+    Some((two_digits(*tens, *ones, 59)? - offset_minutes * 60) * 1000 + fraction_ms)
+}
+
+#[inline]
+fn two_digits(tens: u8, ones: u8, most: i64) -> Option<i64> {
+    let (tens, ones) = (tens.wrapping_sub(b'0'), ones.wrapping_sub(b'0'));
+    let number = i64::from(tens) * 10 + i64::from(ones);
+    (ones <= 9 && number <= most).then_some(number)
 }
 
 /// The milliseconds that 1 to 9 digits after the second make, and what comes after the digits.
@@ -238,6 +256,10 @@ mod tests {
                 text.replace_range(at..at + 1, &letter);
             }
             prop_assert_eq!(read_timestamp(&text), read_any(&text), "{}", text);
+            let mut reader = TimestampReader::default();
+            for text in [&text, &format!("{}:07Z", &text[..16]), &format!("{}7:07Z", &text[..15])] {
+                prop_assert_eq!(reader.read(text.as_bytes()), read_any(text), "{}", text);
+            }
         }
     }
 }

@@ -2,6 +2,7 @@
 
 mod aggregates;
 mod alerts;
+mod columns;
 mod digests;
 mod emission;
 mod exactly_once;

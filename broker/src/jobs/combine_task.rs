@@ -30,12 +30,11 @@ use super::log::{JobLog, LogError};
 use super::merge_links::{MergeHandle, MergeState, states};
 use super::pauses::Pauses;
 use super::schemas;
+use super::shared_reads::{self, JobColumns, SharedReader};
 use super::source_time::{Answer, SourceTimes};
 use super::status::{CombineStatus, JobState, RecordExample, SourceStatus, StatusCell};
 use crate::shard::derived_times::DerivedTimes;
 
-/// The most to read at once. Combining a chunk of this size takes less than a millisecond.
-pub const READ_BYTES_MAX: usize = 256 * 1024;
 /// Reading pauses while more bytes of partials than this are unanswered.
 const IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
 /// Reading pauses while a merge task is this many internal records behind.
@@ -61,6 +60,8 @@ pub struct CombineTask {
     pub start: Arc<StartMark>,
     /// The logs of all source topics, by [`streamgauge_aggregator::flow::source_id`].
     pub sources: BTreeMap<i32, Arc<dyn JobLog>>,
+    /// `None` if the job decodes its records itself.
+    pub reader: Option<SharedReader>,
     /// The internal topic's logs, by partition.
     pub internals: Vec<Arc<dyn JobLog>>,
     pub merges: Vec<MergeHandle>,
@@ -183,6 +184,7 @@ impl<'a> Running<'a> {
         let notify = Arc::new(Notify::new());
         let mut stop = self.task.stop.clone();
         let derived_times = Arc::clone(&self.task.derived_times);
+        let mut read_at_ms = i64::MIN;
         loop {
             if *stop.borrow_and_update() {
                 // Send what was read, so that the next start has little to read again.
@@ -207,6 +209,7 @@ impl<'a> Running<'a> {
                 self.publish(now_ms);
             }
             if progressed {
+                read_at_ms = now_ms;
                 // Let other tasks run between two chunks.
                 tokio::task::yield_now().await;
             }
@@ -233,7 +236,7 @@ impl<'a> Running<'a> {
                 Some(()) = self.delegation.next_answer() => {}
                 () = std::future::ready(()), if progressed => {}
                 Ok(()) = self.task.awaited.changed() => {}
-                () = notify.notified(), if !held_back => {}
+                () = shared_reads::more_records(&notify, read_at_ms, now_ms), if !held_back => {}
                 () = derived_times.wanted.notified(), if !held_back => {}
                 () = tokio::time::sleep(Duration::from_millis(wait_ms.unsigned_abs())) => {}
             }
@@ -449,8 +452,9 @@ impl<'a> Running<'a> {
             .begin_read(&mut self.combiner, partition, now_ms)
             .map_err(combine_error)?;
         let offset = self.combiner.next_offset(partition).unwrap_or(0);
-        let chunk = match source.read(offset, READ_BYTES_MAX).await {
-            Ok(chunk) => chunk,
+        let read = shared_reads::read(&mut self.task.reader, &*source, partition, offset, now_ms);
+        let (chunk, decoded) = match read.await {
+            Ok(read) => read,
             Err(LogError::OutOfRange { start_offset, .. }) if start_offset > offset => {
                 let (input, index) = split_source(partition);
                 let source = self.task.plan.source_topics().get(input).copied();
@@ -468,7 +472,21 @@ impl<'a> Running<'a> {
         };
         self.dirty = true;
         self.task.plan.schemas.forget_unknown();
-        for slice in &chunk.slices {
+        let mut slices = &chunk.slices[..];
+        if let Some(JobColumns { columns, places }) = &decoded {
+            while !self
+                .combiner
+                .add_columns(partition, columns, places, now_ms)
+                .map_err(combine_error)?
+                .complete
+            {
+                if !self.unblock(partition, &mut now_ms).await? {
+                    return Ok(());
+                }
+            }
+            slices = columns.rest();
+        }
+        for slice in slices {
             for batch in BatchIter::new(slice.clone()) {
                 let (_, batch) = batch.map_err(|error| {
                     JobError::Retry(format!(
@@ -482,15 +500,9 @@ impl<'a> Running<'a> {
                     .map_err(combine_error)?
                     .complete
                 {
-                    match self.combiner.missing_schema() {
-                        None if self.is_at_gate() => return Ok(()),
-                        None => self.flush_in_order(partition).await?,
-                        Some(id) if self.wait_for_schema(id, partition).await? => {
-                            now_ms = (self.task.clock)()
-                        }
-                        Some(_) => return Ok(()),
+                    if !self.unblock(partition, &mut now_ms).await? {
+                        return Ok(());
                     }
-                    self.dirty = true;
                 }
             }
         }
@@ -500,6 +512,18 @@ impl<'a> Running<'a> {
         self.combiner
             .skip_to(partition, chunk.read_to(offset))
             .map_err(combine_error)
+    }
+
+    /// Does what the combiner has stopped for. Returns false if the job is stopped first.
+    async fn unblock(&mut self, partition: i32, now_ms: &mut i64) -> Result<bool, JobError> {
+        match self.combiner.missing_schema() {
+            None if self.is_at_gate() => return Ok(false),
+            None => self.flush_in_order(partition).await?,
+            Some(id) if self.wait_for_schema(id, partition).await? => *now_ms = (self.task.clock)(),
+            Some(_) => return Ok(false),
+        }
+        self.dirty = true;
+        Ok(true)
     }
 
     /// Asks for a schema until the registry answers. Returns false if the job is stopped first. No
@@ -609,6 +633,9 @@ impl<'a> Running<'a> {
 
     fn publish(&mut self, now_ms: i64) {
         self.published_at_ms = now_ms;
+        if let Some(reader) = &self.task.reader {
+            reader.expire(now_ms);
+        }
         self.publish_bad_records();
         let counters = self.combiner.counters();
         let states: BTreeMap<_, _> = self.combiner.source_watermarks().collect();

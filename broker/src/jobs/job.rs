@@ -264,6 +264,10 @@ async fn start(
     };
     if spec.duty.reads() && spec.gate != Gate::Shut {
         let combine = CombineTask {
+            reader: spec
+                .inputs
+                .first()
+                .and_then(|input| config.reads.join(input.topic.topic_id, plan)),
             job: job.clone(),
             scope: fence.scope,
             watermark_max: steward.watermark_max.subscribe(),

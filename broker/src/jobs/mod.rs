@@ -46,6 +46,7 @@ pub mod reader;
 mod reminder;
 mod scan;
 pub mod schemas;
+mod shared_reads;
 mod source_time;
 mod start_mark;
 pub mod status;
@@ -66,6 +67,7 @@ use crate::fatal::Failures;
 pub use broker_cluster::BrokerCluster;
 pub use checkpoint::CheckpointPolicy;
 use cluster::JobCluster;
+pub use shared_reads::SharedReads;
 pub use status::StatusRegistry;
 pub use supervisor::supervise;
 
@@ -87,6 +89,7 @@ pub struct JobsConfig {
     pub merger: MergerConfig,
     pub clock: Clock,
     pub registry: Arc<dyn schemas::SchemaRegistry>,
+    pub reads: SharedReads,
 }
 
 /// A handle to the runtime while it runs.

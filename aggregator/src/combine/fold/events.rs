@@ -47,7 +47,7 @@ impl<J: Job> Combiner<J> {
         if waits && event_time <= watermark && self.leaves_over(record, fold.state.watermark) {
             return;
         }
-        if record.offset < fold.covered_max && self.is_covered(fold, record, partition) {
+        if record.offset < fold.covered_max && self.is_covered(fold, record.offset, partition) {
             return;
         }
         let Some(internal) = self.internals.get_mut(partition as usize) else {

@@ -1,6 +1,8 @@
 //! Folding: turns each record into a part of a row, a late candidate or a dead letter.
 
+mod columns;
 mod events;
+pub(super) mod known_rows;
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -13,6 +15,7 @@ use super::Combiner;
 use super::partitioner::partition_for_key;
 use super::pending::RowIndex;
 use crate::accumulator::{Accumulator, encode_all};
+use crate::decode::columns::is_large;
 use crate::job::{Job, Reading};
 use crate::partial::{RowTime, SourceRecord, encode_dead_letter, encode_late_candidate};
 use crate::watermark::{SourceWatermark, least_active};
@@ -68,13 +71,7 @@ enum Judgement {
 }
 
 impl<J: Job> Combiner<J> {
-    /// Folds the records of a batch. Returns false if the combiner had to stop before the end.
-    pub(super) fn add_records(
-        &mut self,
-        source_partition: i32,
-        records: &BatchRecords,
-        now_ms: i64,
-    ) -> Result<bool, RecordError> {
+    fn begin_fold(&mut self, source_partition: i32, now_ms: i64) -> Option<Fold<J>> {
         let others = self
             .sources
             .iter()
@@ -82,10 +79,9 @@ impl<J: Job> Combiner<J> {
             .map(|(_, source)| source.state);
         let others = least_active(others).unwrap_or(i64::MAX);
         let sole = self.is_sole();
-        let Some(source) = self.sources.get(&source_partition) else {
-            return Ok(true);
-        };
-        let mut fold = Fold {
+        let source = self.sources.get(&source_partition)?;
+        self.missing_schema = None;
+        Some(Fold {
             job: self.job.clone(),
             assigner: self.assigner.clone(),
             pane: None,
@@ -104,11 +100,22 @@ impl<J: Job> Combiner<J> {
             next_offset: source.next_offset,
             end_offset: self.end_offset(source_partition),
             times: self.scope.times.start..self.scope.last_end_ms,
+        })
+    }
+
+    /// Folds the records of a batch. Returns false if the combiner had to stop before the end.
+    pub(super) fn add_records(
+        &mut self,
+        source_partition: i32,
+        records: &BatchRecords,
+        now_ms: i64,
+    ) -> Result<bool, RecordError> {
+        let Some(mut fold) = self.begin_fold(source_partition, now_ms) else {
+            return Ok(true);
         };
         let mut group = Vec::new();
         let mut scratch = J::next_scratch(std::mem::take(&mut self.scratch));
         let mut outcome = Ok(true);
-        self.missing_schema = None;
         for record in records.iter() {
             let record = match record {
                 Ok(record) => record,
@@ -133,7 +140,12 @@ impl<J: Job> Combiner<J> {
             fold.next_offset = record.offset + 1;
         }
         self.scratch = J::next_scratch(scratch);
-        if let Some(source) = self.sources.get_mut(&source_partition) {
+        self.end_fold(&fold, now_ms);
+        outcome
+    }
+
+    fn end_fold(&mut self, fold: &Fold<J>, now_ms: i64) {
+        if let Some(source) = self.sources.get_mut(&fold.source_partition) {
             source.next_offset = fold.next_offset;
             if fold.is_active {
                 source.state = SourceWatermark {
@@ -144,7 +156,6 @@ impl<J: Job> Combiner<J> {
                 source.active_at_ms = now_ms;
             }
         }
-        outcome
     }
 
     #[inline]
@@ -223,14 +234,14 @@ impl<J: Job> Combiner<J> {
                     .session(&sessions, pane.span, group, late_at, is_late)
             });
         let row = if let Some(row) = session {
-            self.unless_covered(fold, record, row)
+            self.unless_covered(fold, record.offset, row)
                 .inspect(|row| self.pending.extend_session(*row, pane.span))
         } else if is_late || fold.always_whole {
             if self.leaves_over(record, fold.state.watermark) {
                 return;
             }
             match self.judge(fold, watermark, &pane, group) {
-                Judgement::Row(time) => self.row(fold, record, &pane, time, group),
+                Judgement::Row(time) => self.row(fold, record.offset, &pane, time, group),
                 Judgement::Candidate { judged_at } => {
                     return self.add_late_candidate(
                         fold, record, scratch, judged_at, event_time, &pane, group,
@@ -238,7 +249,7 @@ impl<J: Job> Combiner<J> {
                 }
             }
         } else {
-            self.row(fold, record, &pane, RowTime::First, group)
+            self.row(fold, record.offset, &pane, RowTime::First, group)
         };
         let Some(row) = row else {
             return;
@@ -291,7 +302,7 @@ impl<J: Job> Combiner<J> {
     fn row(
         &mut self,
         fold: &Fold<J>,
-        record: &RecordRef<'_>,
+        offset: i64,
         pane: &Pane,
         time: RowTime,
         group: &[u8],
@@ -304,10 +315,10 @@ impl<J: Job> Combiner<J> {
         if fold.sessions.is_none()
             && let Some(row) = self.pending.find(hash, pane, time, group)
         {
-            return self.unless_covered(fold, record, row);
+            return self.unless_covered(fold, offset, row);
         }
         let partition = self.partition_of_group(fold, group);
-        if record.offset < fold.covered_max && self.is_covered(fold, record, partition) {
+        if offset < fold.covered_max && self.is_covered(fold, offset, partition) {
             return None;
         }
         Some(match fold.sessions {
@@ -320,14 +331,9 @@ impl<J: Job> Combiner<J> {
 
     /// `None` if merge has the record already.
     #[inline]
-    fn unless_covered(
-        &self,
-        fold: &Fold<J>,
-        record: &RecordRef<'_>,
-        row: RowIndex,
-    ) -> Option<RowIndex> {
-        let is_covered = record.offset < fold.covered_max
-            && self.is_covered(fold, record, self.pending.internal_partition(row));
+    fn unless_covered(&self, fold: &Fold<J>, offset: i64, row: RowIndex) -> Option<RowIndex> {
+        let is_covered = offset < fold.covered_max
+            && self.is_covered(fold, offset, self.pending.internal_partition(row));
         (!is_covered).then_some(row)
     }
 
@@ -372,7 +378,7 @@ impl<J: Job> Combiner<J> {
         group: &[u8],
     ) {
         let partition = self.partition_of_group(fold, group);
-        if record.offset < fold.covered_max && self.is_covered(fold, record, partition) {
+        if record.offset < fold.covered_max && self.is_covered(fold, record.offset, partition) {
             return;
         }
         let Some(internal) = self.internals.get_mut(partition as usize) else {
@@ -455,7 +461,7 @@ impl<J: Job> Combiner<J> {
                 .answers_for_unreadable(fold.source_partition, record.offset)
         {
             let covered =
-                record.offset < fold.covered_max && self.is_covered(fold, record, partition);
+                record.offset < fold.covered_max && self.is_covered(fold, record.offset, partition);
             if let (false, Some(internal)) = (covered, self.internals.get_mut(partition as usize)) {
                 let encoded = encode_dead_letter(
                     &reason,
@@ -471,10 +477,10 @@ impl<J: Job> Combiner<J> {
     }
 
     #[cold]
-    fn is_covered(&self, fold: &Fold<J>, record: &RecordRef<'_>, internal_partition: i32) -> bool {
+    fn is_covered(&self, fold: &Fold<J>, offset: i64, internal_partition: i32) -> bool {
         let internal = self.internals.get(internal_partition as usize);
         let cover = internal.and_then(|internal| internal.sent.get(&fold.source_partition));
-        cover.is_some_and(|cover| record.offset < cover.to_offset)
+        cover.is_some_and(|cover| offset < cover.to_offset)
     }
 }
 
@@ -495,12 +501,4 @@ fn source_record(source_partition: i32, record: &RecordRef<'_>, whole: bool) -> 
             })
             .collect(),
     }
-}
-
-/// True if the record is so large that the memory which aggregates keep of it must be counted.
-fn is_large(record: &RecordRef<'_>) -> bool {
-    const SMALL_RECORD_BYTES: usize = 512;
-    let length = |part: Option<&[u8]>| part.map_or(0, <[u8]>::len);
-    length(record.key) + length(record.value) > SMALL_RECORD_BYTES
-        || record.headers.declared_count() > 0
 }

@@ -1,4 +1,4 @@
-//! Makes a digest of source partitions on this broker. Nothing is kept between requests.
+//! Makes a digest of source partitions on this broker. No request depends on an earlier one.
 //!
 //! ```text
 //! answer   more records wait u8 │ the digest
@@ -18,9 +18,9 @@ use tokio::time::Instant;
 
 use super::Host;
 use crate::jobs::cluster::TopicInfo;
-use crate::jobs::combine_task::READ_BYTES_MAX;
-use crate::jobs::log::JobLog;
+use crate::jobs::log::Chunk;
 use crate::jobs::schemas;
+use crate::jobs::shared_reads::{self, JobColumns};
 
 /// A digest of a backlog ends after so many bytes of the logs, or after this much time.
 const BYTES_MAX: usize = 32 << 20;
@@ -61,7 +61,11 @@ pub(super) async fn answer(host: &Host, request: FoldRequest) -> Result<Vec<u8>,
         .collect::<Option<_>>()
         .ok_or("another broker leads a partition")?;
     let (began, committed) = (Instant::now(), Arc::new(Notify::new()));
-    let mut bytes = 0;
+    let mut reader = request
+        .inputs
+        .first()
+        .and_then(|input| host.config.reads.join(input.topic_id, &plan));
+    let (mut bytes, mut read_at_ms) = (0, i64::MIN);
     let has_more = loop {
         logs.values().for_each(|log| log.wake(&committed));
         let unread = digester
@@ -78,7 +82,8 @@ pub(super) async fn answer(host: &Host, request: FoldRequest) -> Result<Vec<u8>,
             .is_some_and(|end| digester.watermark() >= end);
         let Some((source, offset, log)) = unread else {
             let revises = plan.allowed_lateness_ms > 0 && digester.has_leftovers();
-            let waiting = tokio::time::timeout_at(began + hold.time, committed.notified());
+            let more = shared_reads::more_records(&committed, read_at_ms, (host.config.clock)());
+            let waiting = tokio::time::timeout_at(began + hold.time, more);
             if ends_window || revises || began.elapsed() >= hold.time || waiting.await.is_err() {
                 break false;
             }
@@ -88,38 +93,48 @@ pub(super) async fn answer(host: &Host, request: FoldRequest) -> Result<Vec<u8>,
             break true;
         }
         let now_ms = now_ms.saturating_add(began.elapsed().as_millis() as i64);
-        match read(host, &plan, &mut digester, (source, offset), &**log, now_ms).await? {
+        read_at_ms = (host.config.clock)();
+        let read = shared_reads::read(&mut reader, &**log, source, offset, read_at_ms).await;
+        let read = read.map_err(|error| error.to_string())?;
+        match fold(host, &plan, &mut digester, (source, offset), read, now_ms).await? {
             Some(read) => bytes += read,
             None => break true,
         }
         tokio::task::yield_now().await;
     };
+    if let Some(reader) = reader {
+        reader.linger();
+    }
     let mut answer = vec![u8::from(has_more)];
     digester.finish().encode(&mut answer);
     Ok(answer)
 }
 
 /// Folds a chunk and returns its size, or `None` if the digest is full.
-async fn read(
+async fn fold(
     host: &Host,
     plan: &Plan,
     digester: &mut Digester<Plan>,
     (source, offset): (i32, i64),
-    log: &dyn JobLog,
+    (chunk, decoded): (Chunk, Option<JobColumns>),
     now_ms: i64,
 ) -> Result<Option<usize>, String> {
-    let chunk = log
-        .read(offset, READ_BYTES_MAX)
-        .await
-        .map_err(|error| error.to_string())?;
-    let batches = chunk
-        .slices
+    let batches = decoded
+        .as_ref()
+        .map_or(&chunk.slices[..], |decoded| decoded.columns.rest())
         .iter()
         .flat_map(|slice| BatchIter::new(slice.clone()));
     let batches: Vec<_> = batches
         .collect::<Result<_, _>>()
         .map_err(|error| error.to_string())?;
     let stopped = digester.read(source, |combiner| {
+        if let Some(JobColumns { columns, places }) = &decoded
+            && !combiner
+                .add_columns(source, columns, places, now_ms)?
+                .complete
+        {
+            return Ok(Some(combiner.missing_schema()));
+        }
         for (_, batch) in &batches {
             if !combiner.add_batch(source, batch, now_ms)?.complete {
                 return Ok(Some(combiner.missing_schema()));

@@ -32,6 +32,7 @@ impl Lives {
     pub(super) fn start_all(brokers: &Arc<MemoryBrokers>, world: &World) -> Lives {
         let began = tokio::time::Instant::now();
         let config = JobsConfig {
+            reads: Default::default(),
             broker_id: 0,
             flush_interval_ms: 20,
             delegated_records_min: 3,
@@ -109,6 +110,7 @@ impl Lives {
 
     pub(super) fn start(&mut self, id: i32) {
         let config = JobsConfig {
+            reads: Default::default(),
             broker_id: id,
             ..self.config.clone()
         };

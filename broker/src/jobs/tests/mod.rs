@@ -149,6 +149,7 @@ impl World {
             let began = tokio::time::Instant::now();
             let began_ms = self.time_ms;
             let config = JobsConfig {
+                reads: Default::default(),
                 broker_id: 1,
                 flush_interval_ms: 20,
                 delegated_records_min: 3,
@@ -163,6 +164,7 @@ impl World {
             let cluster = Arc::clone(&self.cluster);
             if self.has_rival {
                 let config = JobsConfig {
+                    reads: Default::default(),
                     broker_id: 2,
                     ..config.clone()
                 };

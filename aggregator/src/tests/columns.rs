@@ -1,0 +1,334 @@
+//! Jobs that share decoded columns must send what each would send from the batches, byte for byte.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use proptest::prelude::*;
+use proptest::sample::select;
+use streamgauge_protocol::batch::{BatchBuilder, BatchIter};
+use streamgauge_protocol::compression::Compression;
+
+use crate::check::compile;
+use crate::combine::{Combiner, CombinerConfig};
+use crate::decode::columns::{ColumnDecoder, Columns, Outcome, Wanted};
+use crate::plan::{Plan, timestamp_text};
+use crate::version::{Bounds, Scope};
+
+const START_MS: i64 = 1_760_000_000_000;
+
+#[rustfmt::skip]
+const NUMBERS: &[&str] = &[
+    "0", "1", "1.0", "2", "2.5", "2.50", "-3.125", "400", "1e2", "0.000000001", "null",
+    "9223372036854775807", "999999999999999999", "123456789012345678901234.5",
+];
+#[rustfmt::skip]
+const TEXTS: &[&str] = &[
+    r#""a""#, r#""b""#, r#""""#, r#""\u0061""#, r#""a\u0000""#, r#""é""#, r#""fifteen letters""#,
+    r#""sixteen letters!""#, r#""sixteen letters?""#, "null",
+];
+const TRUTHS: &[&str] = &["true", "false", "null"];
+const OTHERS: &[&str] = &[
+    r#"{"x":1}"#,
+    r#"{"x":"a"}"#,
+    "[2]",
+    "1e99",
+    "7",
+    r#""7""#,
+    "true",
+    "?",
+];
+#[rustfmt::skip]
+const CONDITIONS: &[&str] = &[
+    "b", "v > 1", "v <= 2.5", "v = w", "2 <> w", "v IS DISTINCT FROM 1", "k = 'a'", "k <> 'b'",
+    "k < 'b'", "k = 'sixteen letters!'", "k IN ('a', 'é')", "v NOT IN (1, w)", "o IS NULL",
+    "o.x IS NOT NULL", "v BETWEEN 1 AND w", "w NOT BETWEEN 0.5 AND 2", "k LIKE '%e%'",
+    "v / w > 1", "_key = 'a'", "b IS NOT TRUE", "t IS NOT NULL",
+];
+#[rustfmt::skip]
+const GROUPS: &[&str] = &[
+    "k", "k", "v", "b", "o.x", "o[1]", "_key", "upper(k)", "v > w", "cast(v as double)", "v / 3",
+    "k || _topic || _key", "_offset % 2 + _partition + _timestamp % 2",
+    "CASE WHEN b THEN k WHEN v > 1 THEN 'a rather long literal' END",
+];
+#[rustfmt::skip]
+const AGGREGATES: &[&str] = &[
+    "count(*)", "sum(v)", "avg(v)", "min(w)", "max(k)", "count(o)", "count(k)", "sum(v * w)",
+    "sum(cast(w as double))", "count(distinct k)", "last_value(k)", "max_by(_key, v)",
+    "count(v + w)", "stddev_pop(w)",
+];
+const WINDOWS: &[&str] = &[
+    "tumbling: 100ms",
+    "tumbling: 1m",
+    "hopping: 300ms, every: 100ms",
+    "session: 40ms",
+];
+const TIMES: &[&str] = &[
+    "{ field: t, unit: ms }",
+    "{ field: t, unit: ms, max_out_of_orderness: 50ms }\nallowed_lateness: 30ms",
+    "{ field: t, max_out_of_orderness: 1s }",
+    "{ field: t + 1, unit: ms }",
+    "record",
+    "append",
+    "processing",
+];
+
+fn any_condition() -> impl Strategy<Value = String> {
+    select(CONDITIONS)
+        .prop_map(String::from)
+        .prop_recursive(2, 4, 2, |inner| {
+            (
+                select(&["", "NOT "][..]),
+                inner.clone(),
+                select(&["AND", "OR"][..]),
+                inner,
+            )
+                .prop_map(|(not, left, junction, right)| {
+                    format!("{not}(({left}) {junction} ({right}))")
+                })
+        })
+}
+
+fn any_declaration() -> impl Strategy<Value = String> {
+    let aggregate = (
+        select(AGGREGATES),
+        prop::option::weighted(0.3, any_condition()),
+    );
+    let parts = (
+        (
+            select(TIMES),
+            select(WINDOWS),
+            prop::option::of(any_condition()),
+        ),
+        prop::collection::vec(select(GROUPS), 0..4),
+        prop::collection::vec(aggregate, 1..4),
+    );
+    parts.prop_map(|((time, window, condition), groups, aggregates)| {
+        let groups = groups
+            .iter()
+            .enumerate()
+            .map(|(at, text)| format!("{{ g{at}: \"{text}\" }}"));
+        let mut text = format!(
+            "topic: t\nfrom: {{ topic: s }}\ntime: {time}\nwindow: {{ {window} }}\n\
+             dead_letter: {{ topic: d }}\ngroup_by: [{}]\naggregate:\n",
+            groups.collect::<Vec<_>>().join(", ")
+        );
+        for (at, (call, filter)) in aggregates.into_iter().enumerate() {
+            let filter = filter.map(|filter| format!(" filter (where {filter})"));
+            text += &format!("  a{at}: {call}{}\n", filter.unwrap_or_default());
+        }
+        text.extend(condition.map(|condition| format!("where: {condition}\n")));
+        text
+    })
+}
+
+/// Makes records from a seed. Most of them are sound and on time.
+struct Records {
+    seed: u64,
+    time_ms: i64,
+    offsets: [i64; 2],
+}
+
+impl Records {
+    fn below(&mut self, bound: usize) -> usize {
+        self.seed = self
+            .seed
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1);
+        (self.seed >> 33) as usize % bound
+    }
+
+    fn value(&mut self, time_ms: i64) -> String {
+        let mut text = match self.below(4) {
+            0 => format!("{{\"t\":\"{}\"", timestamp_text(time_ms)),
+            _ => format!("{{\"t\":{time_ms}"),
+        };
+        let members = [
+            ("k", TEXTS),
+            ("v", NUMBERS),
+            ("o", &OTHERS[..5]),
+            ("b", TRUTHS),
+            ("w", NUMBERS),
+        ];
+        for (name, usual) in members {
+            let value = match self.below(100) {
+                0..3 => continue,
+                3..6 => OTHERS[self.below(OTHERS.len())],
+                6 => &format!("\"{}\"", "z".repeat(500 + self.below(1000))),
+                _ => usual[self.below(usual.len())],
+            };
+            text += &format!(",\"{name}\":{value}");
+        }
+        text + "}"
+    }
+
+    fn batch(&mut self, partition: usize) -> Bytes {
+        let compression = [Compression::None, Compression::Lz4][self.below(2)];
+        let base_offset = self.offsets[partition] + self.below(2) as i64;
+        let mut batch = BatchBuilder::new()
+            .base_offset(base_offset)
+            .compression(compression);
+        for _ in 0..=self.below(40) {
+            self.time_ms += self.below(8) as i64;
+            let time_ms = match self.below(60) {
+                0 => self.time_ms + 100_000_000_000,
+                1 => -1,
+                2..10 => self.time_ms - self.below(400) as i64,
+                _ => self.time_ms,
+            };
+            let key = [
+                None,
+                Some(&b"a"[..]),
+                Some(b"\xff"),
+                Some(b"a key of many bytes"),
+            ][self.below(4)];
+            let value = Some(self.value(time_ms)).filter(|_| self.below(50) > 0);
+            batch.push(time_ms, key, value.as_deref().map(str::as_bytes), &[]);
+        }
+        self.offsets[partition] = base_offset + batch.records_count() as i64;
+        batch.build().unwrap()
+    }
+}
+
+struct Chunk {
+    partition: i32,
+    slices: Vec<Bytes>,
+    columns: Columns,
+    is_flushed: bool,
+}
+
+/// Everything that a job sends and counts.
+fn combined(
+    plan: &Arc<Plan>,
+    chunks: &[Chunk],
+    pending_bytes_max: usize,
+    is_version: bool,
+    shares: bool,
+) -> Vec<String> {
+    let config = CombinerConfig {
+        pending_bytes_max,
+        ..CombinerConfig::new(2, 2)
+    };
+    let mut combiner = Combiner::new(Arc::clone(plan), config);
+    if is_version {
+        combiner.set_scope(Scope {
+            times: START_MS + 100..START_MS + 800,
+            last_end_ms: START_MS + 800,
+            reads_to: Bounds(vec![Some(vec![500, 90])]),
+            ..Scope::default()
+        });
+    }
+    for partition in 0..2 {
+        combiner.assign_source(partition, 0, 3, START_MS);
+        combiner
+            .advance_watermark(partition, START_MS - 200)
+            .unwrap();
+    }
+    let mut sent = Vec::new();
+    for Chunk {
+        partition,
+        slices,
+        columns,
+        is_flushed,
+    } in chunks
+    {
+        let places = columns
+            .wanted()
+            .columns_of(&plan.wanted().unwrap())
+            .unwrap();
+        while shares
+            && !combiner
+                .add_columns(*partition, columns, &places, START_MS)
+                .unwrap()
+                .complete
+        {
+            sent.extend(combiner.flush(START_MS));
+        }
+        let slices = if shares { columns.rest() } else { slices };
+        for (_, batch) in slices
+            .iter()
+            .cloned()
+            .flat_map(BatchIter::new)
+            .map(Result::unwrap)
+        {
+            while !combiner
+                .add_batch(*partition, &batch, START_MS)
+                .unwrap()
+                .complete
+            {
+                sent.extend(combiner.flush(START_MS));
+            }
+        }
+        if *is_flushed {
+            sent.extend(combiner.flush(START_MS));
+        }
+    }
+    sent.extend(combiner.flush(START_MS));
+    let sent = sent.iter().map(|batch| format!("{batch:?}"));
+    [format!("{:?}", combiner.counters())]
+        .into_iter()
+        .chain(sent)
+        .collect()
+}
+
+fn decoder_for(plans: &[Arc<Plan>]) -> ColumnDecoder {
+    let mut wanted = Wanted::default();
+    plans
+        .iter()
+        .for_each(|plan| wanted.add(&plan.wanted().unwrap()));
+    ColumnDecoder::new(&plans[0].source.format, Arc::new(wanted), &plans[0].schemas)
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(200))]
+
+    #[test]
+    fn shared_columns_give_the_partials_that_the_batches_give(
+        declarations in prop::collection::vec(any_declaration(), 1..4),
+        pending_bytes_max in select(&[3_000, 1 << 20][..]),
+        is_version in prop::bool::weighted(0.2),
+        seed in any::<u64>().no_shrink(),
+    ) {
+        let plans = declarations.iter().map(|text| Arc::new(compile("t", text).unwrap()));
+        let plans: Vec<_> = plans.collect();
+        let mut decoder = decoder_for(&plans);
+        let mut records = Records { seed, time_ms: START_MS, offsets: [0; 2] };
+        let chunks = [0, 1, 1, 0].map(|partition| {
+            let slices = (0..=records.below(3))
+                .map(|_| [records.batch(partition), records.batch(partition)].concat().into());
+            let slices: Vec<Bytes> = slices.collect();
+            let (columns, is_flushed) = (decoder.decode(&slices), records.below(2) == 0);
+            Chunk { partition: partition as i32, slices, columns, is_flushed }
+        });
+        for plan in &plans {
+            // No pane crosses the bounds of a version.
+            let is_version = is_version && plan.window.reach_ms() < 1_000;
+            let [shared, alone] = [true, false]
+                .map(|shares| combined(plan, &chunks, pending_bytes_max, is_version, shares));
+            prop_assert_eq!(shared, alone);
+        }
+    }
+}
+
+#[test]
+fn sound_records_are_not_read_twice() {
+    let value = br#"{"t":"2026-01-01T00:00:00Z","k":"a","v":2.5,"w":2,"b":true}"#;
+    let batch = BatchBuilder::new()
+        .record(0, Some(b"a"), Some(value))
+        .record(0, None, Some(value));
+    let slices = [batch.build().unwrap()];
+    let parts = CONDITIONS
+        .iter()
+        .zip(GROUPS.iter().cycle())
+        .zip(AGGREGATES.iter().cycle());
+    for ((condition, group), aggregate) in parts {
+        let text = format!(
+            "topic: t\nfrom: {{ topic: s }}\ntime: {{ field: t }}\nwindow: {{ tumbling: 1s }}\n\
+             where: ({condition}) OR b\ngroup_by: [{{ g: \"{group}\" }}]\naggregate:\n  a: {aggregate}"
+        );
+        let plans = [Arc::new(compile("t", &text).unwrap())];
+        let columns = decoder_for(&plans).decode(&slices);
+        let places = columns.wanted().columns_of(columns.wanted()).unwrap();
+        let readings = plans[0].read_block(columns.block("s", 0, &places, 0..2));
+        assert_eq!(readings.block.outcomes, [Outcome::Counts; 2], "{text}");
+    }
+}
