@@ -7,7 +7,8 @@
 //! and writing logs. If valgrind is installed, it counts the instructions, which vary far less than
 //! times do. The digest covers all results: two builds with equal digests gave equal results.
 //!
-//! The argument `state` measures instead how much memory merge needs for a million groups.
+//! The argument `state` measures instead how much memory merge needs for a million groups, and how
+//! long it takes to save and restore them.
 
 mod formats;
 
@@ -22,7 +23,7 @@ use bytes::Bytes;
 use streamgauge_aggregator::check;
 use streamgauge_aggregator::combine::{Combiner, CombinerConfig};
 use streamgauge_aggregator::decode::columns::ColumnDecoder;
-use streamgauge_aggregator::merge::operator::StateSize;
+use streamgauge_aggregator::merge::operator::Extent;
 use streamgauge_aggregator::merge::{Merger, MergerConfig};
 use streamgauge_aggregator::partial::PartialBatch;
 use streamgauge_aggregator::plan::Plan;
@@ -47,6 +48,7 @@ struct Workload {
     /// How dense the stream is, in event time.
     records_per_ms: usize,
     groups: u64,
+    records: usize,
     time: &'static str,
     /// More lines of the declaration.
     more: &'static str,
@@ -69,11 +71,14 @@ const EPOCH: &str = "{ field: ts, unit: ms, max_out_of_orderness: 1s }";
 const FIVE: &str =
     "n: count(*), total: sum(amount), least: min(amount), most: max(amount), mean: avg(amount)";
 
+const TWO: &str = "n: count(*), total: sum(amount)";
+
 const TUMBLING: Workload = Workload {
     name: "tumbling",
     window: "{ tumbling: 1m }",
     records_per_ms: 1,
     groups: 1_000,
+    records: RECORDS,
     time: EPOCH,
     more: "",
     aggregates: FIVE,
@@ -149,6 +154,15 @@ const WORKLOADS: &[Workload] = &[
         name: "many-groups",
         records_per_ms: 100,
         groups: 200_000,
+        ..TUMBLING
+    },
+    // Two windows end, each with a result for most groups.
+    Workload {
+        name: "million-groups",
+        records_per_ms: 25,
+        groups: 1_000_000,
+        records: 3_050_000,
+        aggregates: TWO,
         ..TUMBLING
     },
     Workload {
@@ -294,7 +308,7 @@ impl Workload {
     }
 
     fn measure(&self) {
-        let (plan, batches) = (self.plan(), self.batches(RECORDS));
+        let (plan, batches) = (self.plan(), self.batches(self.records));
         let mut merged = Merged::default();
         let of_job = sorted_times(|| merged = run_job(&plan, self, &batches));
         let partials = combine(&plan, self, &batches);
@@ -310,8 +324,8 @@ impl Workload {
         println!(
             "| {} | {:.0} | {:.0} | {:.0} | {:.0} | {} | {} | {:016x} |",
             self.name,
-            of_job[PASSES / 2] / RECORDS as f64,
-            of_job[0] / RECORDS as f64,
+            of_job[PASSES / 2] / self.records as f64,
+            of_job[0] / self.records as f64,
             of_merge[PASSES / 2] / rows,
             of_merge[0] / rows,
             instructions.map_or("-".to_string(), |count| count.to_string()),
@@ -362,7 +376,7 @@ fn cpu_time_ns() -> Option<u64> {
 /// Combines and merges all batches.
 #[inline(never)]
 fn run_job(plan: &Arc<Plan>, workload: &Workload, batches: &[Bytes]) -> Merged {
-    merge(plan, &combine(plan, workload, batches))
+    merge(plan, &combine(plan, workload, batches)).0
 }
 
 fn combine(plan: &Arc<Plan>, workload: &Workload, batches: &[Bytes]) -> Vec<PartialBatch> {
@@ -398,12 +412,9 @@ struct Merged {
     rows: usize,
     results: usize,
     digest: u64,
-    state: StateSize,
-    /// The memory that the merger took in the end.
-    bytes: isize,
 }
 
-fn merge(plan: &Arc<Plan>, partials: &[PartialBatch]) -> Merged {
+fn merge(plan: &Arc<Plan>, partials: &[PartialBatch]) -> (Merged, Merger<Plan>) {
     let mut merger = Merger::new(plan.clone(), 0, 1, MergerConfig::default());
     let mut results = 0;
     let mut digest = std::hash::DefaultHasher::new();
@@ -425,29 +436,29 @@ fn merge(plan: &Arc<Plan>, partials: &[PartialBatch]) -> Merged {
             outputs = merger.go_on().expect("the batch is sound");
         }
     }
-    let (rows, state) = (merger.counters().rows as usize, merger.state_size());
-    let before = ALLOCATED_BYTES.get();
-    drop(merger);
-    Merged {
-        rows,
+    let merged = Merged {
+        rows: merger.counters().rows as usize,
         results,
         digest: digest.finish(),
-        state,
-        bytes: before - ALLOCATED_BYTES.get(),
-    }
+    };
+    (merged, merger)
 }
 
 /// Measures the memory of groups that have three records each, and names of 13 bytes.
 fn measure_state() {
-    println!("| window | groups | bytes per group | as merge reports it |");
-    println!("|---|---|---|---|");
-    for window in [
-        TUMBLING.window,
-        "{ hopping: 1m, every: 1s }",
-        "{ session: 1m }",
+    println!(
+        "| window | aggregates | bytes per group | as merge reports it | saved | ms to save | ms to restore |"
+    );
+    println!("|---|---|---|---|---|---|---|");
+    for (window, aggregates) in [
+        (TUMBLING.window, TWO),
+        (TUMBLING.window, FIVE),
+        ("{ hopping: 1m, every: 1s }", FIVE),
+        ("{ session: 1m }", FIVE),
     ] {
         let workload = Workload {
             window,
+            aggregates,
             groups: GROUPS_OF_STATE as u64,
             ..TUMBLING
         };
@@ -462,12 +473,29 @@ fn measure_state() {
             })
         });
         let batches: Vec<Bytes> = batches.collect();
-        let merged = merge(&plan, &combine(&plan, &workload, &batches));
-        let groups = merged.state.groups.max(1);
+        let partials = combine(&plan, &workload, &batches);
+        let before = ALLOCATED_BYTES.get();
+        let (_, mut merger) = merge(&plan, &partials);
+        let (bytes, state) = (ALLOCATED_BYTES.get() - before, merger.state_size());
+        let mut chunks = Vec::new();
+        let to_save = sorted_times(|| {
+            merger.begin_snapshot(Extent::Everything);
+            chunks = std::iter::from_fn(|| Some(merger.next_chunk()?.bytes)).collect();
+        });
+        let to_restore = sorted_times(|| {
+            let restored =
+                Merger::restore(plan.clone(), 0, MergerConfig::default(), [chunks.clone()]);
+            // Combine waits for these.
+            restored.expect("the snapshot is sound").open_panes();
+        });
         println!(
-            "| {window} | {groups} | {} | {} |",
-            merged.bytes as usize / groups,
-            merged.state.bytes / groups
+            "| {window} | {} | {} | {} | {} | {:.0} | {:.0} |",
+            plan.aggregates.len(),
+            bytes as usize / state.groups,
+            state.bytes / state.groups,
+            chunks.iter().map(Bytes::len).sum::<usize>() / state.groups,
+            to_save[PASSES / 2] / 1e6,
+            to_restore[PASSES / 2] / 1e6
         );
     }
 }
