@@ -83,9 +83,27 @@ pub fn put_wide(out: &mut Vec<u8>, value: i128) {
     out.push(value as u8);
 }
 
+#[inline]
 pub fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     put_unsigned(out, bytes.len() as u64);
     out.extend_from_slice(bytes);
+}
+
+/// Like [`put_bytes`], for the bytes that `write` appends.
+#[inline]
+pub fn put_written(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
+    // The length nearly always takes one byte.
+    let start = out.len();
+    out.push(0);
+    write(out);
+    match u8::try_from(out.len() - start - 1) {
+        Ok(length @ 0..0x80) => out[start] = length,
+        _ => {
+            let bytes = out.split_off(start + 1);
+            out.truncate(start);
+            put_bytes(out, &bytes);
+        }
+    }
 }
 
 pub fn put_optional_bytes(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
@@ -111,6 +129,7 @@ pub struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     /// `what` names the bytes in errors.
+    #[inline]
     pub fn new(what: &'static str, bytes: &'a [u8]) -> Reader<'a> {
         Reader { what, rest: bytes }
     }
@@ -124,6 +143,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Returns an error unless everything has been read.
+    #[inline]
     pub fn finish(self) -> Result<(), CodecError> {
         match self.rest.len() {
             0 => Ok(()),
@@ -165,6 +185,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Takes a number of up to eight bytes, if eight bytes are there.
+    #[inline]
     fn short(&mut self) -> Option<u64> {
         let (bytes, _) = self.rest.split_first_chunk::<8>()?;
         let bytes = u64::from_le_bytes(*bytes);
@@ -207,6 +228,10 @@ impl<'a> Reader<'a> {
         if let Some(value) = self.short() {
             return Ok(((value >> 1) as i128) ^ -((value & 1) as i128));
         }
+        // The last number of a row has fewer than eight bytes behind its start.
+        if self.rest.len() < 8 {
+            return self.signed().map(i128::from);
+        }
         let mut value = 0u128;
         for shift in (0..128).step_by(7) {
             let byte = self.byte()?;
@@ -232,6 +257,7 @@ impl<'a> Reader<'a> {
         Ok(u64::from_le_bytes(*bytes))
     }
 
+    #[inline]
     pub fn unsigned32(&mut self) -> Result<u32, CodecError> {
         u32::try_from(self.unsigned()?).map_err(|_| CodecError::Overflow { what: self.what })
     }
@@ -242,6 +268,7 @@ impl<'a> Reader<'a> {
 
     /// Reads a count of items that take at least one byte each; a count greater than the number of
     /// bytes left is an error.
+    #[inline]
     pub fn count(&mut self) -> Result<usize, CodecError> {
         let count = self.unsigned()?;
         match usize::try_from(count) {
@@ -250,6 +277,7 @@ impl<'a> Reader<'a> {
         }
     }
 
+    #[inline]
     pub fn exact(&mut self, length: usize) -> Result<&'a [u8], CodecError> {
         if length > self.rest.len() {
             return Err(CodecError::Truncated { what: self.what });
@@ -259,6 +287,7 @@ impl<'a> Reader<'a> {
         Ok(taken)
     }
 
+    #[inline]
     pub fn bytes(&mut self) -> Result<&'a [u8], CodecError> {
         let length = self.count()?;
         self.exact(length)

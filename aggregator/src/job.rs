@@ -119,24 +119,70 @@ pub trait Job {
         self.add(scratch, row.own);
     }
 
-    /// The group as the key of its results has it. The hash of these bytes chooses the group's
-    /// internal partition, which has the same number as the derived topic's partition. So all
-    /// results of a group are in one partition.
-    fn group_key(&self, group: &[u8]) -> Vec<u8>;
+    /// Appends the group as the key of its results has it. The hash of these bytes chooses the
+    /// group's internal partition, which has the same number as the derived topic's partition. So
+    /// all results of a group are in one partition.
+    fn write_group_key(&self, group: &[u8], out: &mut String);
 
     /// The key of a group's result for a window, made from [`Job::group_key`]. A result replaces
     /// the one before it with the same key.
-    fn result_key(&self, group_key: Vec<u8>, window: Window) -> Vec<u8>;
+    fn write_result_key<'t>(
+        &self,
+        group_key: &[u8],
+        window: Window,
+        text: &'t mut ResultText,
+    ) -> &'t [u8];
 
     /// The value of a window's result; `None` if the job does not want it (`having`). `revision` is
     /// the number of results with the same key before this one.
+    fn write_result_value<'t>(
+        &self,
+        group: &[u8],
+        group_key: &[u8],
+        window: Window,
+        revision: u32,
+        accumulators: &[Accumulator],
+        text: &'t mut ResultText,
+    ) -> Option<&'t [u8]>;
+
+    /// [`Job::write_group_key`] for a single group.
+    fn group_key(&self, group: &[u8]) -> Vec<u8> {
+        let mut key = String::with_capacity(group.len() + 64);
+        self.write_group_key(group, &mut key);
+        key.into_bytes()
+    }
+
+    /// [`Job::write_result_key`] for a single result.
+    fn result_key(&self, group_key: Vec<u8>, window: Window) -> Vec<u8> {
+        self.write_result_key(&group_key, window, &mut ResultText::default())
+            .to_vec()
+    }
+
+    /// [`Job::write_result_value`] for a single result.
     fn result_value(
         &self,
         group: &[u8],
         window: Window,
         revision: u32,
         accumulators: &[Accumulator],
-    ) -> Option<Vec<u8>>;
+    ) -> Option<Vec<u8>> {
+        let (key, mut text) = (self.group_key(group), ResultText::default());
+        self.write_result_value(group, &key, window, revision, accumulators, &mut text)
+            .map(<[u8]>::to_vec)
+    }
+}
+
+/// Memory in which a job writes one result after another.
+#[derive(Debug, Default)]
+pub struct ResultText {
+    pub(crate) key: Vec<u8>,
+    pub(crate) value: String,
+    /// The window of the last result. The next one mostly has the same.
+    pub(crate) window: Option<Window>,
+    /// The start, the end and the last millisecond of that window.
+    pub(crate) times: [String; 3],
+    /// The start and the end as members of a JSON object.
+    pub(crate) bounds: String,
 }
 
 /// When a window is reported. Each result replaces the one before.

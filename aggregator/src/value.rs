@@ -217,9 +217,12 @@ impl<'a> Value<'a> {
         match self {
             Value::Null => out.push_str("null"),
             Value::Bool(value) => out.push_str(if *value { "true" } else { "false" }),
-            // Writing to a String cannot fail.
-            Value::Int(value) => _ = write!(out, "{value}"),
-            Value::Decimal(value) => _ = write!(out, "{value}"),
+            Value::Int(value) => write_number(*value, 0, out),
+            Value::Decimal(value) => match i64::try_from(value.mantissa()) {
+                Ok(mantissa) => write_number(mantissa, value.scale(), out),
+                // Writing to a String cannot fail.
+                Err(_) => _ = write!(out, "{value}"),
+            },
             Value::Double(value) if value.is_finite() => {
                 _ = write!(out, "{}", if *value == 0.0 { 0.0 } else { *value })
             }
@@ -250,6 +253,30 @@ impl PartialEq for Value<'_> {
 }
 
 impl Eq for Value<'_> {}
+
+/// Appends `mantissa / 10^scale` as [`Decimal`] shows it, in a fraction of the time.
+fn write_number(mantissa: i64, mut scale: u32, out: &mut String) {
+    let mut rest = mantissa.unsigned_abs();
+    while scale > 0 && rest.is_multiple_of(10) {
+        (rest, scale) = (rest / 10, scale - 1);
+    }
+    let mut digits = [0; crate::decimal::DECIMAL_DIGITS_MAX as usize + 1];
+    let mut count = 0;
+    while rest > 0 {
+        digits[count] = (rest % 10) as u8;
+        (rest, count) = (rest / 10, count + 1);
+    }
+    if mantissa < 0 {
+        out.push('-');
+    }
+    let scale = scale as usize;
+    for place in (0..count.max(scale + 1)).rev() {
+        if place + 1 == scale {
+            out.push('.');
+        }
+        out.push(char::from(b'0' | digits[place] & 0xf));
+    }
+}
 
 /// Appends `text` as a quoted JSON string.
 pub fn write_json_string(text: &str, out: &mut String) {
@@ -395,6 +422,16 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn numbers_are_written_as_decimals_show_themselves(
+            mantissa in prop_oneof![any::<i64>(), -200..200i64, Just(0), Just(i64::MIN)],
+            scale in 0..=38u32,
+        ) {
+            let decimal = Decimal::new(mantissa.into(), scale).unwrap();
+            prop_assert_eq!(Value::Decimal(decimal).to_json(), decimal.to_string());
+            prop_assert_eq!(Value::Int(mantissa).to_json(), mantissa.to_string());
+        }
+
         #[test]
         fn equal_values_and_only_they_have_equal_encodings(left in any_value(), right in any_value()) {
             prop_assert_eq!(left == right, encoded(&left) == encoded(&right));

@@ -11,8 +11,6 @@
 //! | accumulators beside the summaries: count (0, or one for each function), then each
 //! ```
 
-use std::borrow::Cow;
-
 use smallvec::SmallVec;
 
 use super::count::Count;
@@ -177,25 +175,9 @@ impl Aggregates {
     /// Writes what [`Aggregates::decode`] reads.
     pub fn encode(&self, layout: &RowLayout, out: &mut Vec<u8>) {
         let others = self.others.as_deref();
-        let mut own = others.map_or(&[][..], |others| &others.own).iter();
+        let own = others.map_or(&[][..], |others| &others.own);
         let beside = others.map_or(&[][..], |others| &others.beside);
-        for (at, (function, place)) in layout.places().iter().enumerate() {
-            let mut accumulator = match place {
-                Place::Records => Cow::Owned(Accumulator::Count(Count::of(self.records))),
-                Place::Summary(at) => Cow::Owned(match self.summaries.get(*at) {
-                    Some(summary) => summary.accumulator(*function),
-                    None => Accumulator::new(*function),
-                }),
-                Place::Accumulator => match own.next() {
-                    Some(accumulator) => Cow::Borrowed(accumulator),
-                    None => Cow::Owned(Accumulator::new(*function)),
-                },
-            };
-            if let (Place::Summary(_), Some(beside)) = (place, beside.get(at)) {
-                _ = accumulator.to_mut().merge(beside.clone());
-            }
-            accumulator.encode(out);
-        }
+        layout.encode(self.records, &self.summaries, own, beside, out);
     }
 
     /// Writes the form that the top of this file describes.
@@ -212,6 +194,7 @@ impl Aggregates {
     }
 
     /// Reads what [`Aggregates::pack`] wrote.
+    #[inline]
     pub fn unpack(layout: &RowLayout, reader: &mut Reader<'_>) -> Result<Aggregates, CodecError> {
         let mut aggregates = Aggregates {
             records: reader.unsigned()?,
@@ -235,6 +218,7 @@ impl Aggregates {
     }
 
     /// Approximate number of bytes on the heap. Takes the same short time however much there is.
+    #[inline]
     pub fn heap_bytes(&self) -> usize {
         let summaries = match self.summaries.spilled() {
             true => self.summaries.len() * size_of::<Summary>(),

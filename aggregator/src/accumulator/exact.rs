@@ -290,6 +290,7 @@ impl ExactSum {
         }
     }
 
+    #[inline]
     pub fn decode(reader: &mut Reader<'_>) -> Result<ExactSum, CodecError> {
         let head = reader.unsigned32()?;
         let scale = head / 2;

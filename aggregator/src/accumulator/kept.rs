@@ -2,7 +2,7 @@
 //! ([`Value::encode`]) is not enough for them: it turns a double into the decimal of equal value,
 //! which is written differently.
 
-use crate::codec::{CodecError, Reader, put_bytes};
+use crate::codec::{CodecError, Reader, put_written};
 use crate::value::{Value, json_string_bytes};
 
 /// Encoding: 0 none | 1 bytes of the encoded value | 2 a double, u64 LE of its bits.
@@ -15,18 +15,7 @@ pub(super) fn encode(value: Option<&Value<'_>>, out: &mut Vec<u8>) {
         }
         Some(value) => {
             out.push(1);
-            // The length precedes the value. For nearly all values it takes one byte.
-            let start = out.len();
-            out.push(0);
-            value.encode(out);
-            match u8::try_from(out.len() - start - 1) {
-                Ok(length @ 0..0x80) => out[start] = length,
-                _ => {
-                    let bytes = out.split_off(start + 1);
-                    out.truncate(start);
-                    put_bytes(out, &bytes);
-                }
-            }
+            put_written(out, |out| value.encode(out));
         }
     }
 }

@@ -68,6 +68,40 @@ impl RowLayout {
         new.collect()
     }
 
+    /// Encodes what [`RowLayout::accumulators`] would make.
+    pub fn encode(
+        &self,
+        records: u64,
+        summaries: &[Summary],
+        own: &[Accumulator],
+        beside: &[Accumulator],
+        out: &mut Vec<u8>,
+    ) {
+        let mut own = own.iter();
+        for (at, (function, place)) in self.places.iter().enumerate() {
+            match place {
+                Place::Records => {
+                    out.push(function.code());
+                    Count::of(records).encode(out);
+                }
+                Place::Summary(summary) => {
+                    let summary = summaries.get(*summary).unwrap_or(&Summary::EMPTY);
+                    let Some(beside) = beside.get(at) else {
+                        summary.encode(*function, out);
+                        continue;
+                    };
+                    let mut accumulator = summary.accumulator(*function);
+                    _ = accumulator.merge(beside.clone());
+                    accumulator.encode(out);
+                }
+                Place::Accumulator => match own.next() {
+                    Some(accumulator) => accumulator.encode(out),
+                    None => Accumulator::new(*function).encode(out),
+                },
+            }
+        }
+    }
+
     /// Turns the state of a row into one accumulator for each function. `own` gives the row's own
     /// accumulators in order, and `beside` those that [`RowLayout::empty_beside`] has made.
     pub fn accumulators(

@@ -7,7 +7,7 @@
 use num_bigint::BigInt;
 
 use super::exact::ExactSum;
-use crate::codec::{CodecError, Reader};
+use crate::codec::{CodecError, Reader, put_signed, put_unsigned};
 use crate::decimal::Decimal;
 use crate::value::Value;
 
@@ -136,6 +136,14 @@ impl Sum {
         self.total.encode(out);
     }
 
+    /// Encodes [`Sum::of`] `mantissa / 10^scale` without making it.
+    pub(super) fn encode_small(mantissa: i64, scale: u32, out: &mut Vec<u8>) {
+        out.push(SEEN);
+        put_unsigned(out, u64::from(scale) * 2);
+        put_signed(out, mantissa);
+    }
+
+    #[inline]
     pub fn decode(reader: &mut Reader<'_>) -> Result<Sum, CodecError> {
         Ok(Sum {
             flags: reader.byte()?,

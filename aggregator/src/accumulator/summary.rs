@@ -215,6 +215,7 @@ impl Summary {
 
     /// Writes `count unsigned`. If there are values, `scale unsigned | sum, minimum, maximum signed`
     /// follow.
+    #[inline]
     pub fn pack(&self, out: &mut Vec<u8>) {
         put_unsigned(out, self.count.into());
         if self.count > 0 {
@@ -226,6 +227,7 @@ impl Summary {
     }
 
     /// Reads what [`Summary::pack`] wrote.
+    #[inline]
     pub fn unpack(reader: &mut Reader<'_>) -> Result<Summary, CodecError> {
         let count = reader.unsigned32()?;
         if count == 0 {
@@ -238,6 +240,19 @@ impl Summary {
             minimum: reader.signed()?,
             maximum: reader.signed()?,
         })
+    }
+
+    /// Encodes [`Summary::accumulator`], mostly without making it.
+    pub fn encode(&self, function: AggregateFunction, out: &mut Vec<u8>) {
+        let is_mean = matches!(function, AggregateFunction::Avg);
+        if self.count == 0 || !is_mean && !matches!(function, AggregateFunction::Sum) {
+            return self.accumulator(function).encode(out);
+        }
+        out.push(function.code());
+        if is_mean {
+            put_unsigned(out, self.count.into());
+        }
+        Sum::encode_small(self.sum, self.scale, out);
     }
 
     /// The state that an accumulator of this function would have after the same values.

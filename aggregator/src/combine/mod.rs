@@ -75,7 +75,6 @@ use serde::{Deserialize, Serialize};
 use streamgauge_protocol::batch::{BatchError, BatchHeader, BatchRecords, RecordRef};
 use thiserror::Error;
 
-use crate::accumulator::encode_all;
 use crate::job::Job;
 use crate::partial::{PartialBatch, PartialBatchBuilder, RowTime, SourceRecord};
 use crate::version::Scope;
@@ -689,7 +688,7 @@ impl<J: Job> Combiner<J> {
                 internal
                     .builder
                     .add_row(time, order, pane.span, group, |out| {
-                        encode_all(accumulators, out)
+                        out.extend_from_slice(accumulators)
                     });
                 let watched = match assigner {
                     // There are too many sessions to watch each of them.

@@ -42,8 +42,6 @@ pub struct PendingRows {
     heap_bytes: usize,
     /// The end of the window that ends first.
     first_end: Option<i64>,
-    /// Memory for the accumulators of a row that leaves.
-    leaving: Vec<Accumulator>,
 }
 
 #[derive(Debug)]
@@ -82,7 +80,6 @@ impl PendingRows {
             accumulators: Vec::new(),
             heap_bytes: 0,
             first_end: None,
-            leaving: Vec::new(),
         }
     }
 
@@ -283,19 +280,17 @@ impl PendingRows {
     /// Passes every row (internal partition, pane, time, place in order, group, accumulators) to
     /// `each`, in the order of insertion. Then removes all rows but keeps the memory for the next
     /// ones.
-    pub fn drain(
-        &mut self,
-        mut each: impl FnMut(i32, &Pane, RowTime, usize, &[u8], &[Accumulator]),
-    ) {
-        let mut own = self.accumulators.drain(..);
-        for (index, row) in self.rows.iter_mut().enumerate() {
-            let summaries = self.layout.summaries;
-            self.layout.accumulators(
+    pub fn drain(&mut self, mut each: impl FnMut(i32, &Pane, RowTime, usize, &[u8], &[u8])) {
+        let (summaries, own) = (self.layout.summaries, self.layout.own.len());
+        let mut encoded = Vec::new();
+        for (index, row) in self.rows.iter().enumerate() {
+            encoded.clear();
+            self.layout.encode(
                 self.records[index],
                 &self.summaries[index * summaries..(index + 1) * summaries],
-                &mut own,
-                row.beside.take().into_iter().flatten(),
-                &mut self.leaving,
+                &self.accumulators[index * own..(index + 1) * own],
+                row.beside.as_deref().unwrap_or_default(),
+                &mut encoded,
             );
             each(
                 row.internal_partition,
@@ -303,11 +298,10 @@ impl PendingRows {
                 row.time,
                 index,
                 &self.groups[row.group.clone()],
-                &self.leaving,
+                &encoded,
             );
         }
-        drop(own);
-        self.leaving.clear();
+        self.accumulators.clear();
         self.table.clear();
         self.rows.clear();
         self.records.clear();
@@ -366,7 +360,7 @@ mod tests {
                 bytes
             };
             let mut left = Vec::new();
-            rows.drain(|_, _, _, _, _, accumulators| left = encoded(accumulators));
+            rows.drain(|_, _, _, _, _, accumulators| left = accumulators.to_vec());
             prop_assert_eq!(left, encoded(&expected));
             prop_assert_eq!(rows.bytes(), 0);
         }

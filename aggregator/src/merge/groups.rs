@@ -5,13 +5,19 @@
 //! memory. [`Groups::load`] unpacks a group and [`Groups::store`] packs it again, which together
 //! takes less time than a visit to memory that is not in the processor's cache. Large groups are
 //! *loose*: they stay as they are.
+//!
+//! Most of the time for a group among millions is spent waiting for memory: for the hash table, then
+//! the slot, then the bytes. A processor can wait for many places at once if a short loop asks for
+//! them. So callers *fetch* the groups that they need next, which only reads them into the cache.
 
 use std::hash::BuildHasher;
+use std::hint::black_box;
 
 use foldhash::fast::RandomState;
-use hashbrown::HashTable;
+use smallvec::SmallVec;
 
 use super::group::{GroupWindows, Shared};
+use super::index::{Hash, Index};
 use super::state::{StateReader, StateWriter, read_next};
 use crate::codec::{Reader, put_bytes};
 use crate::window::Window;
@@ -21,6 +27,14 @@ const PACKED_BYTES_MAX: usize = 320;
 
 /// The memory that an allocator needs for itself, each time.
 const ALLOCATION_BYTES: usize = 8;
+
+/// How many groups are fetched together.
+pub(super) const FETCHED_MAX: usize = if cfg!(test) { 3 } else { 64 };
+
+type Fetched<T> = SmallVec<[T; FETCHED_MAX]>;
+
+/// So many groups are in the processor's cache anyway.
+const CACHED_MAX: usize = if cfg!(test) { 1 } else { 8_192 };
 
 /// The number of a group. After the group is removed, another one may get it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,7 +56,7 @@ impl GroupId {
 pub(super) struct Groups<G> {
     // The hasher's seed affects only the place in memory; nothing that leaves merge depends on it.
     hasher: RandomState,
-    table: HashTable<GroupId>,
+    table: Index,
     slots: Vec<Slot<G>>,
     free: Vec<GroupId>,
     /// True if small groups are packed.
@@ -76,7 +90,7 @@ impl<G: GroupWindows> Groups<G> {
     pub fn new(packs: bool) -> Groups<G> {
         Groups {
             hasher: RandomState::default(),
-            table: HashTable::new(),
+            table: Index::new(),
             slots: Vec::new(),
             free: Vec::new(),
             packs,
@@ -96,10 +110,12 @@ impl<G: GroupWindows> Groups<G> {
     }
 
     pub fn find(&self, name: &[u8]) -> Option<GroupId> {
-        let is_named = |id: &GroupId| name_in(&self.slots, *id) == Some(name);
         self.table
-            .find(self.hasher.hash_one(name), is_named)
-            .copied()
+            .find(self.hash(name), |id| self.name(id) == Some(name))
+    }
+
+    fn hash(&self, name: &[u8]) -> Hash {
+        Hash::new(self.hasher.hash_one(name))
     }
 
     pub fn name(&self, id: GroupId) -> Option<&[u8]> {
@@ -108,7 +124,57 @@ impl<G: GroupWindows> Groups<G> {
 
     /// The numbers of all groups.
     pub fn ids(&self) -> Vec<GroupId> {
-        self.table.iter().copied().collect()
+        let all = (0..self.slots.len()).map(GroupId::from_index);
+        all.filter(|id| self.name(*id).is_some()).collect()
+    }
+
+    /// Fetches groups; see the top of this file.
+    pub fn fetch(&self, ids: impl Iterator<Item = GroupId> + Clone) {
+        if !self.are_many() {
+            return;
+        }
+        let slots = ids.filter_map(|id| self.slots.get(id.index()));
+        for slot in slots.clone() {
+            black_box(matches!(slot, Slot::Packed(_)));
+        }
+        for slot in slots {
+            match slot {
+                Slot::Packed(bytes) => touch(bytes),
+                Slot::Loose(loose) => touch(&loose.name),
+            }
+        }
+    }
+
+    /// Fetches up to [`FETCHED_MAX`] groups by their names, or the places where they would be.
+    /// Returns the groups that were fetched.
+    pub fn fetch_named<'n>(&self, names: impl Iterator<Item = &'n [u8]>) -> Fetched<GroupId> {
+        let hashes = self.fetch_places(names);
+        let ids: Fetched<_> = hashes
+            .iter()
+            .filter_map(|hash| self.table.find(*hash, |_| true))
+            .collect();
+        self.fetch(ids.iter().copied());
+        ids
+    }
+
+    /// Fetches groups with their keys, and what it takes to remove them.
+    pub fn fetch_to_report<'k>(&self, groups: impl Iterator<Item = (&'k [u8], GroupId)> + Clone) {
+        if self.are_many() {
+            groups.clone().for_each(|(key, _)| touch(key));
+            self.fetch(groups.clone().map(|(_, id)| id));
+            self.fetch_places(groups.filter_map(|(_, id)| self.name(id)));
+        }
+    }
+
+    fn fetch_places<'n>(&self, names: impl Iterator<Item = &'n [u8]>) -> Fetched<Hash> {
+        let hashes: Fetched<_> = names.map(|name| self.hash(name)).collect();
+        hashes.iter().for_each(|hash| self.table.fetch(*hash));
+        hashes
+    }
+
+    /// True if fetching is worth its time.
+    pub fn are_many(&self) -> bool {
+        self.slots.len() > CACHED_MAX
     }
 
     /// A group's name and state; `None` if it has been removed. Changes count only once the group
@@ -217,9 +283,7 @@ impl<G: GroupWindows> Groups<G> {
                 GroupId::from_index(slots.len() - 1)
             }
         };
-        let hasher = &self.hasher;
-        let hash_of = |id: &GroupId| hasher.hash_one(name_in(slots, *id).unwrap_or_default());
-        self.table.insert_unique(hasher.hash_one(name), id, hash_of);
+        self.table.insert(self.hash(name), id);
         id
     }
 
@@ -227,10 +291,7 @@ impl<G: GroupWindows> Groups<G> {
         let Some(name) = name_in(&self.slots, id) else {
             return;
         };
-        let hash = self.hasher.hash_one(name);
-        if let Ok(entry) = self.table.find_entry(hash, |other| *other == id) {
-            entry.remove();
-        }
+        self.table.remove(self.hash(name), id);
         let slot = std::mem::replace(&mut self.slots[id.index()], Slot::Packed(Box::default()));
         self.bytes = self.bytes.saturating_sub(slot.bytes());
         self.free.push(id);
@@ -242,7 +303,7 @@ impl<G> Slot<G> {
     fn bytes(&self) -> usize {
         // The group's number is in the hash table, in the list of its next window, and among the
         // changes for the next snapshot.
-        const NUMBERS_BYTES: usize = 20;
+        const NUMBERS_BYTES: usize = 26;
         let in_tables = size_of::<Slot<G>>() + NUMBERS_BYTES;
         match self {
             Slot::Packed(bytes) if bytes.is_empty() => 0,
@@ -262,6 +323,14 @@ impl<G: GroupWindows> Loose<G> {
             bytes: group.bytes(),
             group,
         }
+    }
+}
+
+/// Reads a few bytes into the cache. They may lie in two of its lines.
+#[inline]
+fn touch(bytes: &[u8]) {
+    if let [first, .., last] = bytes {
+        black_box(first ^ last);
     }
 }
 
@@ -305,6 +374,7 @@ fn padded(length: usize) -> usize {
 }
 
 /// The name in a packed group, and its state.
+#[inline]
 fn split(bytes: &[u8]) -> (&[u8], Reader<'_>) {
     let mut reader = Reader::new("packed group", bytes);
     let name = reader.bytes().expect("the name was written here");

@@ -43,7 +43,9 @@
 mod alerts;
 mod group;
 mod groups;
+mod index;
 pub mod operator;
+mod order;
 mod panes;
 mod results;
 mod sessions;
@@ -375,8 +377,9 @@ impl<J: Job> Merger<J> {
         for partial in partials {
             match partial {
                 Partial::Rows(rows) => {
-                    for row in rows.iter() {
-                        let row = row.map_err(corrupt)?;
+                    let rows: Vec<_> = rows.iter().collect::<Result<_, _>>().map_err(corrupt)?;
+                    self.operator.expect(&rows);
+                    for row in rows {
                         self.counters.rows += 1;
                         match row.time {
                             RowTime::First => self.add_row(&row).map_err(corrupt)?,

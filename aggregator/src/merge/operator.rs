@@ -19,6 +19,9 @@ pub trait Operator: Debug + Send {
     /// Adds a row to all its windows that are open at `late_at`.
     fn add(&mut self, row: &RowBytes<'_>, late_at: i64) -> Result<Added, CodecError>;
 
+    /// Announces the rows that are added next. This changes nothing but their speed.
+    fn expect(&self, _rows: &[RowBytes<'_>]) {}
+
     /// Adds an event of a flow, unless it is late at `late_at`.
     fn add_event(
         &mut self,
@@ -75,6 +78,9 @@ pub trait Operator: Debug + Send {
     /// snapshots with changes go over earlier ones.
     fn restore(&mut self, item: &[u8]) -> Result<(), CodecError>;
 
+    /// Like [`Operator::expect`], for the items that are restored next.
+    fn expect_items(&self, _items: &[&[u8]]) {}
+
     /// Call this after the last item, and before any other use.
     fn finish_restore(&mut self);
 }
@@ -106,8 +112,8 @@ pub enum Added {
 
 /// Takes the reports of an operator.
 pub trait Reporter {
-    /// The group as the key of its results has it.
-    fn group_key(&self, group: &[u8]) -> Vec<u8>;
+    /// Appends the group as the key of its results has it.
+    fn write_group_key(&self, group: &[u8], out: &mut String);
 
     /// True if the next reports must wait. So many were made in this call, with results or without.
     fn is_full(&self, reports: usize) -> bool;
@@ -135,7 +141,7 @@ pub trait Reporter {
 #[derive(Debug)]
 pub struct Report<'a> {
     pub group: &'a [u8],
-    /// From [`Reporter::group_key`].
+    /// From [`Reporter::write_group_key`].
     pub group_key: &'a [u8],
     pub window: Window,
     pub accumulators: &'a [Accumulator],

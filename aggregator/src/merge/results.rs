@@ -1,12 +1,12 @@
 //! Turns what an operator reports into numbered outputs.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
 use super::operator::{Operator, Report, Reported, Reporter};
 use super::{DeadLetterRecord, Merger, MergerCounters, Outputs, ResultRecord};
 use crate::combine::partitioner::partition_for_key;
 use crate::flow::Written;
-use crate::job::Job;
+use crate::job::{Job, ResultText};
 use crate::partial::{DeadLetter, SourceRecord};
 use crate::version::Scope;
 use crate::window::Window;
@@ -22,6 +22,8 @@ pub(super) struct Results<'a, J> {
     counters: &'a mut MergerCounters,
     sequences: &'a mut [u64],
     results_max: usize,
+    text: ResultText,
+    blocks: Blocks,
 }
 
 impl<J: Job> Merger<J> {
@@ -37,18 +39,21 @@ impl<J: Job> Merger<J> {
             counters: &mut self.counters,
             sequences: &mut self.sequences,
             results_max: self.config.results_max,
+            text: ResultText::default(),
+            blocks: Blocks::default(),
         };
         (&mut *self.operator, results)
     }
 }
 
 impl<J: Job> Results<'_, J> {
-    fn write(&mut self, group_key: &[u8], window: Window, value: Option<Vec<u8>>) {
+    fn write(&mut self, group_key: &[u8], window: Window, value: Option<Bytes>) {
         let (target, sequence) = self.number(Some(group_key));
-        self.outputs.bytes += value.as_ref().map_or(0, Vec::len);
+        self.outputs.bytes += value.as_ref().map_or(0, Bytes::len);
+        let key = self.job.write_result_key(group_key, window, &mut self.text);
         self.outputs.results.push(ResultRecord {
-            key: Some(self.job.result_key(group_key.to_vec(), window).into()),
-            value: value.map(Bytes::from),
+            key: Some(self.blocks.copy(key)),
+            value,
             headers: Vec::new(),
             timestamp: window.max_timestamp(),
             target,
@@ -70,8 +75,8 @@ impl<J: Job> Results<'_, J> {
 }
 
 impl<J: Job> Reporter for Results<'_, J> {
-    fn group_key(&self, group: &[u8]) -> Vec<u8> {
-        self.job.group_key(group)
+    fn write_group_key(&self, group: &[u8], out: &mut String) {
+        self.job.write_group_key(group, out);
     }
 
     fn is_full(&self, reports: usize) -> bool {
@@ -95,7 +100,15 @@ impl<J: Job> Reporter for Results<'_, J> {
         }
         let value = self
             .job
-            .result_value(group, window, before.results, accumulators);
+            .write_result_value(
+                group,
+                report.group_key,
+                window,
+                before.results,
+                accumulators,
+                &mut self.text,
+            )
+            .map(|value| self.blocks.copy(value));
         if value.is_none() && !before.is_shown {
             return before;
         }
@@ -150,5 +163,24 @@ impl<J: Job> Reporter for Results<'_, J> {
             sequence: self.counters.dead_letters,
         });
         self.counters.dead_letters += 1;
+    }
+}
+
+/// Memory that results share, so that they need no allocations of their own.
+#[derive(Default)]
+struct Blocks {
+    rest: BytesMut,
+    /// The size of the last block. Blocks grow, because many reports have only a few results.
+    block_bytes: usize,
+}
+
+impl Blocks {
+    fn copy(&mut self, bytes: &[u8]) -> Bytes {
+        if self.rest.capacity() < bytes.len() {
+            self.block_bytes = (2 * self.block_bytes).clamp(512, 32 << 10);
+            self.rest = BytesMut::with_capacity(self.block_bytes.max(bytes.len()));
+        }
+        self.rest.extend_from_slice(bytes);
+        self.rest.split().freeze()
     }
 }

@@ -8,7 +8,7 @@
 
 use crate::accumulator::aggregates::Aggregates;
 use crate::accumulator::row::RowLayout;
-use crate::codec::{CodecError, Reader, put_bytes, put_signed, put_unsigned};
+use crate::codec::{CodecError, Reader, put_bytes, put_signed, put_unsigned, put_written};
 use crate::merge::operator::Reported;
 use crate::window::Window;
 
@@ -52,6 +52,7 @@ impl<'w> StateWriter<'w> {
     }
 
     /// Writes the next window of a group, which the packed form begins with.
+    #[inline]
     pub fn pack(layout: &'w RowLayout, next: Option<Window>, out: &'w mut Vec<u8>) -> Self {
         put_unsigned(out, next.map_or(0, length));
         if let Some(next) = next {
@@ -59,6 +60,16 @@ impl<'w> StateWriter<'w> {
         }
         let form = Form::Packed { next };
         StateWriter { layout, out, form }
+    }
+
+    /// Says in the packed form whether a group has the shape that most have, so that it can leave out
+    /// what follows from that. Returns true if it may.
+    pub fn abridges(&mut self, is_usual: bool) -> bool {
+        let is_packed = matches!(self.form, Form::Packed { .. });
+        if is_packed {
+            self.flags(u8::from(is_usual));
+        }
+        is_packed && is_usual
     }
 
     /// Where parts with a form of their own are written. They must not be packed.
@@ -74,6 +85,7 @@ impl<'w> StateWriter<'w> {
         self.out.push(flags);
     }
 
+    #[inline]
     pub fn time(&mut self, time: i64) {
         put_signed(self.out, time.wrapping_sub(self.form.origin()));
     }
@@ -100,14 +112,11 @@ impl<'w> StateWriter<'w> {
         }
     }
 
+    #[inline]
     pub fn aggregates(&mut self, aggregates: &Aggregates) {
         match self.form {
             Form::Packed { .. } => aggregates.pack(self.out),
-            Form::Saved => {
-                let mut row = Vec::new();
-                aggregates.encode(self.layout, &mut row);
-                put_bytes(self.out, &row);
-            }
+            Form::Saved => put_written(self.out, |row| aggregates.encode(self.layout, row)),
         }
     }
 }
@@ -122,6 +131,7 @@ impl<'r, 'b> StateReader<'r, 'b> {
         }
     }
 
+    #[inline]
     pub fn packed(
         layout: &'r RowLayout,
         reader: &'r mut Reader<'b>,
@@ -147,6 +157,15 @@ impl<'r, 'b> StateReader<'r, 'b> {
         }
     }
 
+    /// The group's next window if [`StateWriter::abridges`] returned true.
+    #[inline]
+    pub fn abridged(&mut self) -> Result<Option<Window>, CodecError> {
+        Ok(match self.form {
+            Form::Packed { next } if self.reader.bool()? => next,
+            _ => None,
+        })
+    }
+
     /// Where parts with a form of their own are read.
     pub fn reader(&mut self) -> &mut Reader<'b> {
         self.reader
@@ -160,6 +179,7 @@ impl<'r, 'b> StateReader<'r, 'b> {
         self.reader.byte()
     }
 
+    #[inline]
     pub fn time(&mut self) -> Result<i64, CodecError> {
         Ok(self.reader.signed()?.wrapping_add(self.form.origin()))
     }
@@ -191,6 +211,7 @@ impl<'r, 'b> StateReader<'r, 'b> {
         aggregates.map(Some)
     }
 
+    #[inline]
     pub fn aggregates(&mut self) -> Result<Aggregates, CodecError> {
         match self.form {
             Form::Packed { .. } => Aggregates::unpack(self.layout, self.reader),
@@ -200,6 +221,7 @@ impl<'r, 'b> StateReader<'r, 'b> {
 }
 
 /// Reads the next window of a group off the front of its packed state.
+#[inline]
 pub(super) fn read_next(reader: &mut Reader<'_>) -> Result<Option<Window>, CodecError> {
     match reader.unsigned()? {
         0 => Ok(None),

@@ -6,7 +6,7 @@
 
 use super::groups::GroupId;
 use super::operator::Extent;
-use crate::codec::put_bytes;
+use crate::codec::{put_bytes, put_written};
 
 /// The group has changed since the present snapshot began, and is in `changed`.
 const CHANGED: u8 = 1;
@@ -24,15 +24,15 @@ pub(super) struct Unsaved {
     marks: Vec<u8>,
     /// Each number is in it once. A group may have got the number of another that has gone.
     changed: Vec<GroupId>,
-    /// The names of groups that a snapshot has and that are no longer there.
-    gone: Vec<Box<[u8]>>,
+    /// The items of groups that a snapshot has and that are no longer there.
+    gone: Vec<u8>,
     present: Present,
 }
 
 /// The rest of the snapshot that is being written.
 #[derive(Debug, Default)]
 struct Present {
-    gone: Vec<Box<[u8]>>,
+    gone: Vec<u8>,
     /// Items of groups that have changed since.
     early: Vec<u8>,
     due: Vec<GroupId>,
@@ -65,7 +65,7 @@ impl Unsaved {
         let was_saved = *mark & SAVED != 0;
         *mark &= CHANGED;
         if was_saved {
-            self.gone.push(name.into());
+            put_written(&mut self.gone, |item| put_bytes(item, name));
         }
     }
 
@@ -112,12 +112,8 @@ impl Unsaved {
     /// that is gone comes before a new group of this name.
     pub fn next(&mut self) -> Option<Next> {
         let present = &mut self.present;
-        if let Some(name) = present.gone.pop() {
-            let mut item = Vec::with_capacity(name.len() + 4);
-            put_bytes(&mut item, &name);
-            let mut items = Vec::with_capacity(item.len() + 2);
-            put_bytes(&mut items, &item);
-            return Some(Next::Items(items));
+        if !present.gone.is_empty() {
+            return Some(Next::Items(std::mem::take(&mut present.gone)));
         }
         if !present.early.is_empty() {
             return Some(Next::Items(std::mem::take(&mut present.early)));
@@ -130,6 +126,24 @@ impl Unsaved {
             }
         }
         None
+    }
+
+    /// The groups that are written next, once in `count` groups; otherwise none.
+    pub fn upcoming(&self, count: usize) -> impl Iterator<Item = GroupId> + Clone {
+        let due = &self.present.due;
+        let count = if due.len().is_multiple_of(count) {
+            count
+        } else {
+            0
+        };
+        due.iter().rev().take(count).copied()
+    }
+
+    /// Reads the marks of groups into the cache; see [`super::groups`].
+    pub fn fetch(&self, ids: impl Iterator<Item = GroupId>) {
+        for mark in ids.filter_map(|id| self.marks.get(id.index())) {
+            std::hint::black_box(*mark);
+        }
     }
 
     fn mark(&mut self, id: GroupId) -> &mut u8 {

@@ -8,8 +8,9 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use super::group::{GroupReporter, GroupWindows, Shared};
-use super::groups::{GroupId, Groups};
+use super::groups::{FETCHED_MAX, GroupId, Groups};
 use super::operator::{Added, Due, Extent, Operator, Reporter, StateSize};
+use super::order::KeyedGroups;
 use super::state::{StateReader, StateWriter};
 use super::unsaved::{Next, Unsaved};
 use crate::accumulator::Accumulator;
@@ -20,8 +21,8 @@ use crate::codec::{CodecError, Reader, put_bytes};
 use crate::partial::RowBytes;
 use crate::window::Window;
 
-/// A window that is being reported, with the keys of the groups that are left.
-type Reporting = (Window, std::vec::IntoIter<(Vec<u8>, GroupId)>);
+/// The groups of a window that is being reported, and how many of them are done.
+type Reporting = (KeyedGroups, usize);
 
 /// See the top of this file.
 #[derive(Debug)]
@@ -68,6 +69,16 @@ impl<G: GroupWindows> Windows<G> {
         }
     }
 
+    fn fetch_named<T>(&self, all: &[T], name: impl Fn(&T) -> &[u8]) {
+        if !self.groups.are_many() {
+            return;
+        }
+        for some in all.chunks(FETCHED_MAX) {
+            let ids = self.groups.fetch_named(some.iter().map(&name));
+            self.unsaved.fetch(ids.iter().copied());
+        }
+    }
+
     /// Call this before a group changes, and before it is loaded.
     fn note_change(&mut self, id: GroupId) {
         if self.unsaved.note_change(id) {
@@ -111,9 +122,9 @@ impl<G: GroupWindows> Windows<G> {
                 return false;
             };
             let mut ids = self.due.remove(&window).unwrap_or_default();
-            ids.retain(|id| self.groups.next(*id) == Some(window));
             if over.is_none() {
                 self.open_reported = Some(window);
+                ids.retain(|id| self.groups.next(*id) == Some(window));
                 let has_records = |id: &mut GroupId| {
                     let group = self.groups.load(*id, &self.shared);
                     group.is_some_and(|(_, group)| group.has_records_in_next())
@@ -125,22 +136,29 @@ impl<G: GroupWindows> Windows<G> {
                 }
             }
             if !ids.is_empty() {
-                self.reporting = Some((window, self.in_order(ids, reporter).into_iter()));
+                let is_due = |id| self.groups.next(id) == Some(window);
+                self.reporting = Some((self.in_order(&ids, is_due, reporter), 0));
                 return true;
             }
         }
     }
 
-    fn in_order(&self, ids: Vec<GroupId>, reporter: &dyn Reporter) -> Vec<(Vec<u8>, GroupId)> {
+    fn in_order(
+        &self,
+        ids: &[GroupId],
+        is_wanted: impl Fn(GroupId) -> bool,
+        reporter: &dyn Reporter,
+    ) -> KeyedGroups {
         let name = |id: GroupId| self.groups.name(id).unwrap_or_default();
-        let keyed = ids.into_iter().map(|id| (reporter.group_key(name(id)), id));
-        let mut keyed: Vec<_> = keyed.collect();
-        keyed.sort_unstable_by(|(left, left_id), (right, right_id)| {
-            left.cmp(right)
-                .then_with(|| name(*left_id).cmp(name(*right_id)))
-        });
+        let mut keyed = KeyedGroups::with_capacity(ids.len());
+        for ids in ids.chunks(FETCHED_MAX) {
+            self.groups.fetch(ids.iter().copied());
+            for id in ids.iter().filter(|id| is_wanted(**id)) {
+                keyed.push(*id, |key| reporter.write_group_key(name(*id), key));
+            }
+        }
         // A group is listed twice if an earlier window became due meanwhile.
-        keyed.dedup_by_key(|(_, id)| *id);
+        keyed.sort(name);
         keyed
     }
 
@@ -265,19 +283,36 @@ impl<G: GroupWindows> Operator for Windows<G> {
         Ok(Added::Counted)
     }
 
+    fn expect(&self, rows: &[RowBytes<'_>]) {
+        self.fetch_named(rows, |row| row.group);
+    }
+
+    fn expect_items(&self, items: &[&[u8]]) {
+        self.fetch_named(items, |item| {
+            Reader::new("item", item).bytes().unwrap_or_default()
+        });
+    }
+
     fn report(&mut self, due: Due, late_at: i64, reporter: &mut dyn Reporter) -> bool {
         let mut reports = 0;
         while self.reporting.is_some() || self.begin_next(due, reporter) {
-            while let Some((_, groups)) = &mut self.reporting
-                && let Some((key, id)) = groups.next()
-            {
-                self.report_group(id, &key, due.over_at, late_at, reporter);
-                reports += 1;
-                if reporter.is_full(reports) {
-                    return false;
+            let Some((groups, mut done)) = self.reporting.take() else {
+                break;
+            };
+            let is_full = groups.iter_from(done).any(|(key, id)| {
+                if done % FETCHED_MAX == 0 {
+                    let next = groups.iter_from(done).take(FETCHED_MAX);
+                    self.unsaved.fetch(next.clone().map(|(_, id)| id));
+                    self.groups.fetch_to_report(next);
                 }
+                self.report_group(id, key, due.over_at, late_at, reporter);
+                (done, reports) = (done + 1, reports + 1);
+                reporter.is_full(reports)
+            });
+            if is_full {
+                self.reporting = Some((groups, done));
+                return false;
             }
-            self.reporting = None;
         }
         self.open_reported = None;
         self.forget(late_at);
@@ -320,10 +355,10 @@ impl<G: GroupWindows> Operator for Windows<G> {
         let Some(later) = G::with_rules(rules) else {
             return;
         };
-        let groups = self.in_order(self.groups.ids(), reporter);
-        for (key, id) in &groups {
-            self.note_change(*id);
-            let Some((name, group)) = self.groups.load(*id, &self.shared) else {
+        let groups = self.in_order(&self.groups.ids(), |_| true, reporter);
+        for (key, id) in groups.iter_from(0) {
+            self.note_change(id);
+            let Some((name, group)) = self.groups.load(id, &self.shared) else {
                 continue;
             };
             let mut reporter = GroupReporter {
@@ -335,10 +370,10 @@ impl<G: GroupWindows> Operator for Windows<G> {
                 over_at: i64::MIN,
             };
             group.change_rules(&self.shared.assigner, &later, &mut reporter);
-            self.groups.store(*id, &self.shared);
+            self.groups.store(id, &self.shared);
         }
         self.shared.assigner = later;
-        for (_, id) in groups {
+        for (_, id) in groups.iter_from(0) {
             self.schedule_anew(id);
         }
     }
@@ -354,6 +389,7 @@ impl<G: GroupWindows> Operator for Windows<G> {
             match next {
                 Next::Items(mut items) => out.append(&mut items),
                 Next::Group(id) => {
+                    self.groups.fetch(self.unsaved.upcoming(FETCHED_MAX));
                     self.encode_group(id);
                     put_bytes(out, &self.item);
                 }
@@ -385,7 +421,10 @@ impl<G: GroupWindows> Operator for Windows<G> {
     fn finish_restore(&mut self) {
         self.unsaved.set_saved();
         for id in self.groups.ids() {
-            self.schedule_anew(id);
+            match self.groups.next(id) {
+                Some(window) => self.schedule(id, Task::Report(window)),
+                None => self.schedule_anew(id),
+            }
         }
     }
 }

@@ -39,6 +39,7 @@ use bytes::Bytes;
 
 use crate::codec::{
     CodecError, Reader, put_bool, put_bytes, put_optional_bytes, put_signed, put_unsigned,
+    put_written,
 };
 use crate::levels::{self, Format, Levels};
 use crate::window::Window;
@@ -308,22 +309,10 @@ pub(crate) fn read_cover(reader: &mut Reader<'_>) -> Result<Cover, CodecError> {
 fn put_row(out: &mut Vec<u8>, pane: Window, group: &[u8], accumulators: impl FnOnce(&mut Vec<u8>)) {
     put_window(out, pane);
     put_bytes(out, group);
-    // The length precedes the accumulators but is known only once they are written. They are short,
-    // so moving them costs little.
-    let start = out.len();
-    accumulators(out);
-    let mut length = out.len() - start;
-    let mut prefix = [0u8; 10];
-    let mut prefix_bytes = 1;
-    while length >= 0x80 {
-        prefix[prefix_bytes - 1] = (length as u8) | 0x80;
-        length >>= 7;
-        prefix_bytes += 1;
-    }
-    prefix[prefix_bytes - 1] = length as u8;
-    out.splice(start..start, prefix[..prefix_bytes].iter().copied());
+    put_written(out, accumulators);
 }
 
+#[inline]
 fn read_row<'a>(
     reader: &mut Reader<'a>,
     time: RowTime,
@@ -343,6 +332,7 @@ pub(crate) fn put_window(out: &mut Vec<u8>, window: Window) {
     put_unsigned(out, window.end().abs_diff(window.start()));
 }
 
+#[inline]
 pub(crate) fn read_window(reader: &mut Reader<'_>) -> Result<Window, CodecError> {
     let start = reader.signed()?;
     let length = reader.unsigned()?;

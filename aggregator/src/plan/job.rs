@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use streamgauge_protocol::batch::RecordRef;
 
-use super::timestamp::timestamp_text;
-use super::{Plan, ResultSource};
+use super::Plan;
 use crate::accumulator::row::{Place, RowState};
 use crate::accumulator::{Accumulator, AggregateFunction, Position};
 use crate::alert::Rules;
@@ -14,8 +13,8 @@ use crate::declaration::ResultKey;
 use crate::decode::{DecodeError, RecordInput, Row};
 use crate::expression::EvaluationError;
 use crate::flow::{self, Flow, Sink};
-use crate::job::{Emission, Job, Reading};
-use crate::value::{Value, write_json_string};
+use crate::job::{Emission, Job, Reading, ResultText};
+use crate::value::Value;
 use crate::window::{Window, WindowAssigner};
 
 /// The record that was read last, with the arguments of the aggregates.
@@ -133,80 +132,31 @@ impl Job for Plan {
             .add_to_row(&scratch.row, &scratch.computed, scratch.position, row);
     }
 
-    fn group_key(&self, group: &[u8]) -> Vec<u8> {
-        let mut json = String::from("{");
-        self.write_group(group, &mut json);
-        json.push('}');
-        json.into_bytes()
+    fn write_group_key(&self, group: &[u8], out: &mut String) {
+        out.push('{');
+        self.write_group(group, out);
+        out.push('}');
     }
 
-    fn result_key(&self, group_key: Vec<u8>, window: Window) -> Vec<u8> {
-        if self.key == ResultKey::Group {
-            return group_key;
-        }
-        let window = self.shown(window);
-        let mut json = group_key;
-        // The bounds become members of the group's object, after its columns.
-        json.pop();
-        let separator = if self.group_by.is_empty() { "" } else { "," };
-        let bounds = format!(
-            "{separator}\"window_start\":\"{}\",\"window_end\":\"{}\"}}",
-            timestamp_text(window.start()),
-            timestamp_text(window.end())
-        );
-        json.extend_from_slice(bounds.as_bytes());
-        json
+    fn write_result_key<'t>(
+        &self,
+        group_key: &[u8],
+        window: Window,
+        text: &'t mut ResultText,
+    ) -> &'t [u8] {
+        self.write_key(group_key, window, text)
     }
 
-    fn result_value(
+    fn write_result_value<'t>(
         &self,
         group: &[u8],
+        group_key: &[u8],
         window: Window,
         revision: u32,
         accumulators: &[Accumulator],
-    ) -> Option<Vec<u8>> {
-        let window = self.shown(window);
-        let window_start = timestamp_text(window.start());
-        let window_end = timestamp_text(window.end());
-        let computed = if self.results.is_plain() {
-            None
-        } else {
-            let mut leading = vec![
-                Value::String(Cow::Borrowed(&*window_start)),
-                Value::String(Cow::Borrowed(&*window_end)),
-                Value::String(Cow::Owned(timestamp_text(window.end().saturating_sub(1)))),
-            ];
-            leading.extend(self.group_values(group));
-            Some(self.results.evaluate(leading, accumulators)?)
-        };
-        let mut json = String::with_capacity(160);
-        json.push_str("{\"window_start\":");
-        write_json_string(&window_start, &mut json);
-        json.push_str(",\"window_end\":");
-        write_json_string(&window_end, &mut json);
-        if revision > 0 {
-            json.push_str(&format!(",\"revision\":{revision}"));
-        }
-        if !self.group_by.is_empty() {
-            json.push(',');
-            self.write_group(group, &mut json);
-        }
-        for (at, column) in self.results.columns.iter().enumerate() {
-            json.push(',');
-            write_json_string(&column.name, &mut json);
-            json.push(':');
-            let value = computed.as_ref().and_then(|computed| computed.value(at));
-            match (value, &column.source) {
-                (Some(value), _) => value.write_json(&mut json),
-                (None, ResultSource::Aggregate(index)) => match accumulators.get(*index) {
-                    Some(accumulator) => accumulator.write_json(&mut json),
-                    None => json.push_str("null"),
-                },
-                (None, ResultSource::Expression(_)) => json.push_str("null"),
-            }
-        }
-        json.push('}');
-        Some(json.into_bytes())
+        text: &'t mut ResultText,
+    ) -> Option<&'t [u8]> {
+        self.write_value(group, group_key, window, revision, accumulators, text)
     }
 }
 
@@ -270,41 +220,5 @@ impl Plan {
             offset: record.offset,
         };
         Ok(Reading::Row { event_time })
-    }
-
-    /// The declared window for one of [`Job::windows`], which are steps after some window joins.
-    fn shown(&self, window: Window) -> Window {
-        let joined = self
-            .flow
-            .as_ref()
-            .and_then(|flow| flow.join_windows.as_ref());
-        joined
-            .and_then(|windows| windows.next_ending_after(window.max_timestamp()))
-            .unwrap_or(window)
-    }
-
-    /// Writes the columns of a group as members of a JSON object.
-    pub(crate) fn write_group(&self, group: &[u8], json: &mut String) {
-        for (at, (column, value)) in self
-            .group_by
-            .iter()
-            .zip(self.group_values(group))
-            .enumerate()
-        {
-            if at > 0 {
-                json.push(',');
-            }
-            write_json_string(&column.name, json);
-            json.push(':');
-            value.write_json(json);
-        }
-    }
-
-    pub(crate) fn group_values<'g>(&self, mut group: &'g [u8]) -> impl Iterator<Item = Value<'g>> {
-        // These bytes are this plan's own encoding. A damaged log is noticed by its checksum before
-        // it gets here.
-        self.group_by
-            .iter()
-            .map(move |_| Value::decode(&mut group).unwrap_or(Value::Null))
     }
 }

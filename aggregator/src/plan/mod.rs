@@ -18,6 +18,7 @@ mod job;
 mod reader;
 mod result;
 mod timestamp;
+mod write;
 
 use std::sync::Arc;
 

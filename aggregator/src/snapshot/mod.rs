@@ -32,6 +32,9 @@ use crate::watermark::SourceWatermark;
 
 const CHUNK_HEADER_BYTES: usize = 10;
 
+/// So many items are restored together. Their groups fit the cache of a processor.
+const ITEMS_MAX: usize = 256;
+
 /// A chunk is at most this long. Tests have small states and want several chunks.
 pub const SNAPSHOT_CHUNK_BYTES_MAX: usize = if cfg!(test) { 160 } else { 256 * 1024 };
 
@@ -131,13 +134,15 @@ impl<J: Job> Merger<J> {
         let mut merger = Merger::new(job, internal_partition, 0, config);
         for chunks in snapshots {
             let mut has_head = false;
-            read_items(chunks, |item| {
-                if has_head {
-                    merger.operator.restore(item)?;
-                    return Ok(());
+            read_items(chunks, |mut items| {
+                if !has_head && let Some(head) = items.split_off_first() {
+                    has_head = true;
+                    merger.restore_head(head)?;
                 }
-                has_head = true;
-                merger.restore_head(item)
+                merger.operator.expect_items(items);
+                items
+                    .iter()
+                    .try_for_each(|item| Ok(merger.operator.restore(item)?))
             })?;
         }
         merger.operator.finish_restore();
@@ -267,7 +272,7 @@ fn open_chunk(chunk: &[u8], number: usize) -> Result<(&[u8], bool), SnapshotErro
 /// Checks the chunks, and passes the items of the stream to `take`.
 fn read_items(
     chunks: impl IntoIterator<Item = Bytes>,
-    mut take: impl FnMut(&[u8]) -> Result<(), SnapshotError>,
+    mut take: impl FnMut(&[&[u8]]) -> Result<(), SnapshotError>,
 ) -> Result<(), SnapshotError> {
     // The beginning of an item whose end is in a later chunk.
     let mut rest = Vec::new();
@@ -280,15 +285,17 @@ fn read_items(
         let (piece, is_last) = open_chunk(&chunk, number)?;
         rest.extend_from_slice(piece);
         let mut reader = Reader::new("snapshot", &rest);
+        let mut items = Vec::new();
         loop {
             let mut ahead = reader.clone();
             match ahead.bytes() {
-                Ok(item) => take(item)?,
+                Ok(item) => items.push(item),
                 Err(CodecError::Truncated { .. }) => break,
                 Err(error) => return Err(error.into()),
             }
             reader = ahead;
         }
+        items.chunks(ITEMS_MAX).try_for_each(&mut take)?;
         let taken = rest.len() - reader.remaining();
         rest.drain(..taken);
         is_complete = is_last;

@@ -37,8 +37,8 @@ pub fn snapshot<J: Job>(merger: &mut Merger<J>, extent: Extent) -> Vec<Bytes> {
 /// The items of a snapshot of everything. Equal states have equal ones.
 pub fn state<J: Job>(merger: &mut Merger<J>) -> BTreeSet<Vec<u8>> {
     let mut items = BTreeSet::new();
-    read_items(snapshot(merger, Extent::Everything), |item| {
-        assert!(items.insert(item.to_vec()), "twice");
+    read_items(snapshot(merger, Extent::Everything), |some| {
+        assert!(some.iter().all(|item| items.insert(item.to_vec())), "twice");
         Ok(())
     })
     .unwrap();

@@ -12,7 +12,7 @@ use streamgauge_protocol::batch::{BatchBuilder, RecordRef};
 use crate::accumulator::row::{Place, RowState};
 use crate::accumulator::{Accumulator, AggregateFunction};
 use crate::decimal::Decimal;
-use crate::job::{Emission, Job, Reading};
+use crate::job::{Emission, Job, Reading, ResultText};
 use crate::value::Value;
 use crate::window::{Window, WindowAssigner};
 
@@ -158,22 +158,29 @@ impl Job for TextJob {
         }
     }
 
-    fn group_key(&self, group: &[u8]) -> Vec<u8> {
-        group.to_vec()
+    fn write_group_key(&self, group: &[u8], out: &mut String) {
+        out.push_str(std::str::from_utf8(group).unwrap());
     }
 
-    fn result_key(&self, mut group_key: Vec<u8>, window: Window) -> Vec<u8> {
-        group_key.extend_from_slice(format!(" {}", window.start()).as_bytes());
-        group_key
+    fn write_result_key<'t>(
+        &self,
+        group_key: &[u8],
+        window: Window,
+        text: &'t mut ResultText,
+    ) -> &'t [u8] {
+        text.key = [group_key, format!(" {}", window.start()).as_bytes()].concat();
+        &text.key
     }
 
-    fn result_value(
+    fn write_result_value<'t>(
         &self,
         group: &[u8],
+        _: &[u8],
         window: Window,
         revision: u32,
         accumulators: &[Accumulator],
-    ) -> Option<Vec<u8>> {
+        text: &'t mut ResultText,
+    ) -> Option<&'t [u8]> {
         if accumulators[0].result() == Value::Int(self.unwanted_count) {
             return None;
         }
@@ -186,15 +193,13 @@ impl Job for TextJob {
             0 => String::new(),
             revision => format!(" revision {revision}"),
         };
-        Some(
-            format!(
-                "{}..{} {group}: {}{revision}",
-                window.start(),
-                window.end(),
-                results.join(" ")
-            )
-            .into_bytes(),
-        )
+        text.value = format!(
+            "{}..{} {group}: {}{revision}",
+            window.start(),
+            window.end(),
+            results.join(" ")
+        );
+        Some(text.value.as_bytes())
     }
 }
 

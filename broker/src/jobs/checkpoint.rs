@@ -2,7 +2,7 @@
 //!
 //! Most checkpoints hold only what has changed since the one before; see [`super::internal`]. A new
 //! base is due once the log has got twice as much since the last one as that took. So bases cost at
-//! most half as much as everything else in the log, and a restart reads at most three times the
+//! most half as much as everything else in the log, and a restart reads some three times the
 //! state.
 
 use std::sync::Arc;
@@ -22,9 +22,9 @@ const IN_FLIGHT_MAX: usize = 8;
 /// When checkpoints are made.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CheckpointPolicy {
-    /// A checkpoint is due after this many bytes of the internal log, or after as many as the last
-    /// one took if that is more. So writing checkpoints costs at most as much as the replay that
-    /// they save.
+    /// A checkpoint is due after this many bytes of the internal log, or after twice as many as the
+    /// last one took if that is more. A saved group takes as long to restore as a row to replay, so
+    /// more checkpoints would hardly shorten a restart.
     pub applied_bytes: usize,
     /// A checkpoint is also due this long after the last one, if anything was applied since.
     pub interval_ms: i64,
@@ -90,7 +90,7 @@ impl Checkpoints {
             policy,
             log,
             applied_bytes: 0,
-            last_bytes: 0,
+            last_bytes: chain.map_or(0, |chain| chain.latest().bytes),
             last_at_ms: now_ms,
             chain: chain.map(|chain| ChainInLog {
                 latest_id: chain.latest().meta.id,
@@ -116,7 +116,11 @@ impl Checkpoints {
     pub fn is_due(&self, now_ms: i64) -> bool {
         !self.is_writing()
             && self.applied_bytes > 0
-            && (self.applied_bytes >= self.policy.applied_bytes.max(self.last_bytes)
+            && (self.applied_bytes
+                >= self
+                    .policy
+                    .applied_bytes
+                    .max(self.last_bytes.saturating_mul(2))
                 || now_ms >= self.due_at_ms())
     }
 

@@ -429,6 +429,9 @@ impl<J: Job> Combiner<J> {
     }
 
     fn partition_of_group(&self, fold: &Fold<J>, group: &[u8]) -> i32 {
+        if self.config.internal_partition_count == 1 {
+            return 0;
+        }
         partition_for_key(
             &fold.job.group_key(group),
             self.config.internal_partition_count,

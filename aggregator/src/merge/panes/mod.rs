@@ -235,8 +235,11 @@ impl GroupWindows for PanesOfGroup {
         self.next = None;
         self.reported_to = i64::MIN;
         self.known.clear();
-        self.reported.clear();
-        self.changed.clear();
+        // Clearing a B-tree takes time even if it is empty.
+        if !self.reported.is_empty() || !self.changed.is_empty() {
+            self.reported.clear();
+            self.changed.clear();
+        }
         self.totals = None;
         self.bytes = 0;
     }
@@ -359,7 +362,20 @@ impl GroupWindows for PanesOfGroup {
     /// | changed windows: count, each: start signed, length unsigned
     /// ```
     fn save(&self, writer: &mut StateWriter<'_>) {
+        // A group of tumbling windows mostly has one pane, which is its next window.
+        let only = self.panes.front().filter(|row| {
+            self.panes.len() == 1
+                && self.next == Some(row.span)
+                && self.known.is_empty()
+                && self.reported.is_empty()
+                && self.changed.is_empty()
+        });
         writer.time(self.reported_to);
+        if writer.abridges(only.is_some())
+            && let Some(row) = only
+        {
+            return writer.aggregates(&row.aggregates);
+        }
         writer.count(self.known.len());
         for known in &self.known {
             writer.time(known.from);
@@ -386,6 +402,15 @@ impl GroupWindows for PanesOfGroup {
         reader: &mut StateReader<'_, '_>,
     ) -> Result<(), CodecError> {
         self.reported_to = reader.time()?;
+        if let Some(span) = reader.abridged()? {
+            let row = PaneRow {
+                span,
+                aggregates: reader.aggregates()?,
+            };
+            (self.next, self.bytes) = (Some(span), row.bytes());
+            self.panes.push_back(row);
+            return Ok(());
+        }
         for _ in 0..reader.count()? {
             self.known.push(Known {
                 from: reader.time()?,
