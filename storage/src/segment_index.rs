@@ -122,6 +122,12 @@ impl SparseIndex {
         self.times.hint(|entry| entry.timestamp < timestamp)
     }
 
+    /// The last entry of a batch that ends before an offset.
+    pub fn time_below(&self, relative_offset: u32) -> Option<TimeEntry> {
+        self.times
+            .hint(|entry| entry.relative_offset < relative_offset)
+    }
+
     pub fn offset_entries(&self) -> usize {
         self.offsets.len()
     }

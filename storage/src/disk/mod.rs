@@ -3,9 +3,11 @@
 //! There are two implementations: [`real::RealDisk`] and, for tests and the simulator,
 //! [`sim::SimDisk`], which keeps everything in memory, loses what was not synced when it "crashes",
 //! fills up and fails on demand. The traits hold what the log needs and nothing more.
+//! A broker uses the real disk through [`reclaiming::ReclaimingDisk`].
 
 mod mapping;
 pub mod real;
+pub mod reclaiming;
 pub mod sim;
 
 use std::io::{self, IoSlice};

@@ -104,8 +104,9 @@ pub struct HardStates {
     /// The file is rewritten only when it is at least this large. Raised when a rewrite has failed.
     rewrite_bytes_min: u64,
     dirty: bool,
-    /// Whether the file's name is not durable yet.
-    new_name: bool,
+    /// How much of the file was durable when it got its name. The name is durable once a ticket has
+    /// raised that; until then each ticket syncs it, since an earlier one may still be under way.
+    named_at: u64,
 }
 
 impl HardStates {
@@ -138,7 +139,7 @@ impl HardStates {
             durable_noted: 0,
             rewrite_bytes_min: REWRITE_BYTES_MIN,
             dirty: false,
-            new_name: !exists,
+            named_at: 0,
         };
         let mut rest = &bytes[..];
         while let Some(record) = decode(rest) {
@@ -164,6 +165,7 @@ impl HardStates {
             // After a crash of the process alone, the last records may be only in the page cache.
             opened.file.sync_data().map_err(failed)?;
             opened.durable = Arc::new(AtomicU64::new(opened.end));
+            opened.named_at = opened.end;
             opened.note_durable();
         }
         Ok(opened)
@@ -198,7 +200,7 @@ impl HardStates {
             self.note_durable();
             return None;
         }
-        let directories = match std::mem::take(&mut self.new_name) {
+        let directories = match self.durable_bytes() <= self.named_at {
             true => vec![self.directory.clone()],
             false => Vec::new(),
         };
@@ -300,7 +302,7 @@ impl HardStates {
         self.durable = Arc::new(AtomicU64::new(live_bytes));
         self.durable_noted = live_bytes;
         self.dirty = true;
-        self.new_name = true;
+        self.named_at = live_bytes;
         Ok(())
     }
 }

@@ -201,3 +201,29 @@ fn a_rewrite_without_room_leaves_the_old_file_in_force() {
     assert!(states.rewrite_bytes_min > REWRITE_BYTES_MIN);
     assert_eq!(open(&disk).states, states.states);
 }
+
+#[test]
+fn a_ticket_does_not_rely_on_an_earlier_one_for_the_files_name() {
+    let disk = SimDisk::new();
+    let open = || HardStates::open(Arc::new(disk.clone()), Path::new("/states")).unwrap();
+    let key = GroupKey {
+        topic_id: [1; 16],
+        partition: 0,
+    };
+    let mut states = open();
+    let [_under_way, later] = [1, 2].map(|term| {
+        states
+            .put(
+                key,
+                SavedState {
+                    term,
+                    ..SavedState::default()
+                },
+            )
+            .unwrap();
+        states.sync_ticket().unwrap()
+    });
+    later.run().unwrap();
+    disk.crash(&mut || 1);
+    assert_eq!(open().get(key).map(|state| state.term), Some(2));
+}

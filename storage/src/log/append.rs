@@ -12,8 +12,7 @@ use super::{Entry, Log, SyncedPoint};
 use crate::error::StorageError;
 use crate::ids::RaftIndex;
 use crate::raft_index::{FramePlace, SegmentSummary};
-use crate::segment::{AppendedFrame, NO_TIMESTAMP, Segment};
-use crate::segment_index::{OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES};
+use crate::segment::{AppendedFrame, Segment};
 
 const EPOCHS_FILE: &str = "leader-epoch-checkpoint";
 
@@ -63,7 +62,7 @@ impl Log {
                 header.base_offset, next_offset,
                 "offsets must follow each other"
             );
-            if self.must_roll(position, entry.batch.len() as u64, &header, now_ms) {
+            if self.must_roll(position, &header, now_ms) {
                 if !frames.is_empty() {
                     break;
                 }
@@ -111,58 +110,6 @@ impl Log {
         self.places.push(place);
         self.epochs
             .observe(entry.term, entry.index, entry.batch.header().base_offset);
-    }
-
-    /// Whether the next entry needs a new segment, by the rules of Kafka's `LogSegment.shouldRoll`.
-    fn must_roll(&self, position: u64, bytes: u64, header: &BatchHeader, now_ms: i64) -> bool {
-        // A segment is named by its base offset, so the next one needs another. A segment that
-        // holds only entries without records is therefore not rolled.
-        if header.base_offset == self.active.base_offset() {
-            return false;
-        }
-        let waited_ms = match self.first_timestamp {
-            Some(first) if first != NO_TIMESTAMP && header.max_timestamp != NO_TIMESTAMP => {
-                header.max_timestamp.saturating_sub(first)
-            }
-            _ => now_ms.saturating_sub(self.active_since_ms),
-        };
-        let index_full = self.active.with_index(|index| {
-            let bytes_max = self.config.segment_index_bytes as usize;
-            (index.offset_entries() + 1) * OFFSET_ENTRY_BYTES > bytes_max
-                || (index.time_entries() + 2) * TIME_ENTRY_BYTES > bytes_max
-        });
-        position + bytes > self.config.segment_bytes
-            || position + bytes > i32::MAX as u64
-            || waited_ms > self.config.segment_ms - self.jitter_ms()
-            || index_full
-            || header.next_offset() - self.active.base_offset() > RELATIVE_OFFSET_MAX
-            || self.active_entries() as u64 + u64::from(header.entry_count()) > ENTRIES_MAX
-    }
-
-    /// Seals the active segment if it has records and is older than `segment.ms` by the clock. Appends
-    /// go by the records' times, which stand still in a quiet log and in the results of a long window.
-    pub fn roll_if_old(&mut self, now_ms: i64) -> Result<(), StorageError> {
-        let is_old =
-            now_ms.saturating_sub(self.active_since_ms) > self.config.segment_ms - self.jitter_ms();
-        match is_old && !self.failed && self.next_offset() > self.active.base_offset() {
-            true => self.roll(now_ms),
-            false => Ok(()),
-        }
-    }
-
-    /// By how much `segment.ms` is shorter for the active segment. A hash instead of a random
-    /// number: partitions that were created together still roll apart, and a simulation can be
-    /// repeated.
-    fn jitter_ms(&self) -> i64 {
-        let jitter_max = self.config.segment_jitter_ms.min(self.config.segment_ms);
-        if jitter_max <= 0 {
-            return 0;
-        }
-        let mut hasher = crc32fast::Hasher::new();
-        hasher.update(self.directory.as_os_str().as_encoded_bytes());
-        hasher.update(&self.active.base_offset().to_be_bytes());
-        // Kafka's bound: less than the jitter itself.
-        i64::from(hasher.finalize()) % jitter_max
     }
 
     /// Seals the active segment and begins a new one at the log's end.
@@ -276,7 +223,7 @@ impl Log {
                 self.active.base_offset() + i64::from(place.relative_next_offset)
             });
         let (max_timestamp, max_timestamp_offset) =
-            super::recovery::max_timestamp(&self.active, position)
+            super::recovery::max_timestamp(&self.active, position, next_offset)
                 .map_err(|error| StorageError::io("read", &self.active.path("log"), error))?;
         self.active.truncate_to(&SegmentSummary {
             log_bytes: position,

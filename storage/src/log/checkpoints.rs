@@ -10,7 +10,8 @@
 //! ```
 //!
 //! Both files are lines of text. The checksum, in hexadecimal, covers the lines before it. The
-//! terms are there because a batch's epoch lies outside its checksum.
+//! terms are there because a batch's epoch lies outside its checksum. The recovery point may be
+//! followed by spaces.
 
 use std::io;
 use std::path::Path;
@@ -24,6 +25,9 @@ use crate::segment::{read_whole, replace_file};
 
 const START_FILE: &str = "log-start-checkpoint";
 pub(super) const RECOVERY_POINT_FILE: &str = "recovery-point-checkpoint";
+
+/// A disk writes this many bytes whole or not at all.
+const SECTOR_BYTES: usize = 512;
 
 impl Log {
     /// How far the last segment of a log is known to have been synced. The log need not be open.
@@ -71,16 +75,37 @@ impl Log {
             body += &format!("{term} {index} {}\n", epoch.start_offset);
         }
         let text = with_checksum(body);
+        let path = self.directory.join(RECOVERY_POINT_FILE);
+        let failed = |error| StorageError::io("write", &path, error);
         if sync {
-            let path = self.directory.join(RECOVERY_POINT_FILE);
-            replace_file(&*self.disk, &path, text.as_bytes())
-                .map_err(|error| StorageError::io("write", &path, error))?;
-        } else {
-            self.replace_unsynced(RECOVERY_POINT_FILE, text.as_bytes())?;
+            replace_file(&*self.disk, &path, text.as_bytes()).map_err(failed)?;
+            self.recovery_point = self.synced;
+            return Ok(());
         }
+        // Even a write that fails may leave the new point, which a truncation has to lower.
         self.recovery_point = self.synced;
-        Ok(())
+        overwrite(&*self.disk, &path, text.into_bytes()).map_err(failed)
     }
+}
+
+/// Writes over a text in place, which changes neither the directory nor, as a rule, the file's
+/// length. A loss of power can tear a text of several sectors; its checksum is wrong then.
+fn overwrite(disk: &dyn Disk, path: &Path, mut text: Vec<u8>) -> io::Result<()> {
+    let file = match disk.open(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => disk.create(path)?,
+        file => file?,
+    };
+    let old_bytes = usize::try_from(file.len()?).map_err(io::Error::other)?;
+    text.resize(
+        text.len().max(old_bytes).next_multiple_of(SECTOR_BYTES),
+        b' ',
+    );
+    let written = file.write_at(0, &[io::IoSlice::new(&text)]);
+    if written.is_err() {
+        // A garbled text would hide the one on the disk, which a loss of power brings back.
+        disk.remove_file(path)?;
+    }
+    written
 }
 
 pub(super) fn with_checksum(body: String) -> String {
@@ -211,4 +236,20 @@ fn parse_recovery_point(bytes: &[u8]) -> Option<RecoveryPoint> {
         },
         epochs,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::sim::SimDisk;
+
+    #[test]
+    fn a_text_is_read_back_whatever_it_was_written_over() {
+        let (disk, path) = (SimDisk::new(), Path::new("/point"));
+        for lines in [1, 400, 2] {
+            let body = "0\n".repeat(lines);
+            overwrite(&disk, path, with_checksum(body.clone()).into_bytes()).unwrap();
+            assert_eq!(checked(&read_whole(&disk, path).unwrap()), Some(&*body));
+        }
+    }
 }

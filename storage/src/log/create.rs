@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 
 use super::append::reserve_bytes;
 use super::checkpoints::StartCheckpoint;
+use super::roll::Postponement;
 use super::{Log, LogConfig, LogStart, Shared, SyncedPoint, compaction};
 use crate::disk::Disk;
 use crate::epochs::EpochTable;
@@ -75,6 +76,8 @@ impl Log {
             synced: SyncedPoint::default(),
             recovery_point: SyncedPoint::default(),
             truncations: 0,
+            postponement: Postponement::default(),
+            is_excerpt: false,
         })
     }
 

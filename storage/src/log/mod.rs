@@ -28,6 +28,7 @@ pub mod compaction;
 mod crash_tests;
 mod create;
 mod damage;
+mod excerpt;
 #[cfg(test)]
 mod index_tests;
 #[cfg(test)]
@@ -41,6 +42,7 @@ mod property_tests;
 mod read;
 mod recovery;
 mod retention;
+mod roll;
 mod sync;
 #[cfg(test)]
 mod tests;
@@ -65,9 +67,11 @@ use crate::paged::Paged;
 use crate::raft_index::FramePlace;
 use crate::segment::Segment;
 
+pub use excerpt::Excerpt;
 use places::{Found, Places};
 pub use read::{LogReader, ReadError, ReadSlices, TimestampOffset};
 pub use recovery::RecoveryReport;
+pub use roll::Roll;
 pub use sync::SyncTicket;
 
 /// The topic configs that a log follows, with Kafka's names and meanings.
@@ -224,6 +228,9 @@ pub struct Log {
     /// How often entries were cut off. A sync that was requested before a truncation does not cover
     /// the entries written since in place of the old ones.
     truncations: u64,
+    postponement: roll::Postponement,
+    /// This is the copy in an [`Excerpt`], which must not write.
+    is_excerpt: bool,
 }
 
 /// A point in the log up to which a sync has made it durable.
@@ -494,6 +501,14 @@ impl Log {
             },
             mark: None,
         })
+    }
+
+    /// The bytes of the active segment that are not known to be durable.
+    pub fn unsynced_bytes(&self) -> u64 {
+        match self.synced.base_offset == self.active.base_offset() {
+            true => self.active.end().saturating_sub(self.synced.position),
+            false => self.active.end(),
+        }
     }
 
     /// Tells the log that a ticket was run successfully, so that what it covers is durable.

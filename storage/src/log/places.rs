@@ -222,6 +222,7 @@ impl Log {
             .map_err(|error| StorageError::io("read", &segment.path("ridx"), error))?;
         match found {
             Some(found) => Ok(found),
+            None if self.is_excerpt => Err(corrupt(segment, 0, "its entry index is lost".into())),
             None => Ok((0, self.rebuild_places(segment)?)),
         }
     }

@@ -22,6 +22,7 @@ use super::checkpoints::{
     RECOVERY_POINT_FILE, RecoveryPoint, StartCheckpoint, read_recovery_point,
 };
 use super::create::{METADATA_FILE, remove_log};
+use super::roll::Postponement;
 use super::{Log, LogConfig, LogStart, Shared, SyncedPoint, compaction};
 use crate::disk::Disk;
 use crate::epochs::EpochTable;
@@ -29,9 +30,7 @@ use crate::error::{Corruption, StorageError};
 use crate::frames::Frames;
 use crate::ids::{RaftIndex, Term};
 use crate::raft_index::{self, FramePlace, SegmentSummary};
-use crate::segment::{
-    AppendedFrame, NO_TIMESTAMP, Segment, base_offset_of, file_name, read_whole, replace_file,
-};
+use crate::segment::{NO_TIMESTAMP, Segment, base_offset_of, file_name, read_whole, replace_file};
 use crate::segment_index::SparseIndex;
 
 /// Bytes that are read at once when checking whether a tail is nothing but zeros.
@@ -70,9 +69,25 @@ impl Log {
 }
 
 /// The largest timestamp of the batches before `end`, and the last offset of the first that has it.
-pub(super) fn max_timestamp(segment: &Segment, end: u64) -> io::Result<(i64, i64)> {
-    let mut largest = (NO_TIMESTAMP, -1);
-    let mut frames = Frames::new(segment, 0, usize::MAX);
+/// The batches from `end` on begin with `next_offset`.
+pub(super) fn max_timestamp(
+    segment: &Segment,
+    end: u64,
+    next_offset: i64,
+) -> io::Result<(i64, i64)> {
+    if segment.max_timestamp().1 < next_offset {
+        return Ok(segment.max_timestamp());
+    }
+    let base = segment.base_offset();
+    let relative = u32::try_from(next_offset - base).unwrap_or(0);
+    let (mut largest, from) = segment.with_index(|index| match index.time_below(relative) {
+        Some(entry) => (
+            (entry.timestamp, base + i64::from(entry.relative_offset)),
+            index.position_before(entry.relative_offset),
+        ),
+        None => ((NO_TIMESTAMP, -1), 0),
+    });
+    let mut frames = Frames::new(segment, u64::from(from), usize::MAX);
     while let Some(frame) = frames.next()? {
         if frame.position >= end {
             break;
@@ -179,6 +194,8 @@ impl Opening<'_> {
             synced: recovery_point.min(end),
             recovery_point,
             truncations: 0,
+            postponement: Postponement::default(),
+            is_excerpt: false,
         };
         log.note_compacted(compacted_to);
         // The log start is durable at once, but with a looser flush policy the records before it
@@ -458,7 +475,7 @@ impl Opening<'_> {
             first_timestamp: None,
             file_bytes,
         };
-        let mut frames: Vec<AppendedFrame> = Vec::new();
+        found.segment.set_index(SparseIndex::default());
         let mut next_offset = base;
         let synced = self.synced_in(base);
         let mut walk = Frames::new(&whole, 0, usize::MAX);
@@ -491,16 +508,14 @@ impl Opening<'_> {
             if !header.is_internal() {
                 found.first_timestamp.get_or_insert(appended.max_timestamp);
             }
-            frames.push(appended);
+            found.segment.publish(
+                &[appended],
+                self.config.index_interval_bytes,
+                &mut found.bytes_since_index,
+            );
             last_term = term;
             next_offset = header.next_offset();
         }
-        found.segment.set_index(SparseIndex::default());
-        found.segment.publish(
-            &frames,
-            self.config.index_interval_bytes,
-            &mut found.bytes_since_index,
-        );
         Ok(found)
     }
 

@@ -55,7 +55,7 @@ impl Log {
         Ok(committed)
     }
 
-    fn entry_count_of(&self, segment: &Arc<Segment>) -> usize {
+    pub(super) fn entry_count_of(&self, segment: &Arc<Segment>) -> usize {
         match Arc::ptr_eq(segment, &self.active) {
             true => self.active_entries(),
             false => segment.entry_count(),
@@ -81,6 +81,12 @@ impl Log {
             }
         }
         self.remove_first(count)
+    }
+
+    /// Whether [`Self::expire_committed`] has anything to do.
+    pub fn has_expired(&self, now_ms: i64, offset_limit: i64, committed: RaftIndex) -> bool {
+        (self.has_records() || self.shared.segments.load().len() > 1)
+            && self.expired_count(now_ms, offset_limit, committed) > 0
     }
 
     /// How many of the first segments [`Self::expire_committed`] would remove.

@@ -43,6 +43,21 @@ impl SyncTicket {
         self
     }
 
+    /// Takes over a later ticket of the same log, so that each file is synced once.
+    pub fn absorb(&mut self, later: Self) {
+        for file in later.files {
+            if !self.files.iter().any(|known| Arc::ptr_eq(known, &file)) {
+                self.files.push(file);
+            }
+        }
+        for directory in later.directories {
+            if !self.directories.contains(&directory) {
+                self.directories.push(directory);
+            }
+        }
+        self.cover = later.cover;
+    }
+
     /// The part of the log that is durable once the ticket has been run.
     pub fn cover(&self) -> SyncCover {
         self.cover

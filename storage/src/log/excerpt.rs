@@ -1,0 +1,71 @@
+//! Reads entries on another thread, while the owner goes on with the log.
+
+use std::sync::Arc;
+
+use super::places::Places;
+use super::{Entry, Log, Shared, compaction};
+use crate::error::StorageError;
+use crate::ids::RaftIndex;
+use crate::paged::Paged;
+use crate::segment::Segment;
+
+/// The entries of one segment from some entry on, as they were when the excerpt was taken.
+pub struct Excerpt {
+    /// A copy of the log that has only this segment.
+    log: Log,
+    segment: Arc<Segment>,
+    low: RaftIndex,
+}
+
+impl Excerpt {
+    /// Like [`Log::entries`]. An error proves no damage, since the owner may have changed the
+    /// files. The entries count only if [`Log::still_has`] them.
+    pub fn read(&self, bytes_max: u64) -> Result<Vec<Entry>, StorageError> {
+        let end = self.segment.first_index().0 + self.log.entry_count_of(&self.segment) as u64;
+        self.log.entries(self.low, RaftIndex(end), bytes_max)
+    }
+}
+
+impl Log {
+    /// Reads no file.
+    pub fn excerpt(&self, low: RaftIndex) -> Excerpt {
+        let segment = self.segment_of(low);
+        self.shared.touch(&segment);
+        let segments = vec![Arc::clone(&segment)];
+        let log = Self {
+            disk: Arc::clone(&self.disk),
+            directory: self.directory.clone(),
+            config: self.config.clone(),
+            shared: Arc::new(Shared::new(segments, self.log_start_offset())),
+            compactions: compaction::Gate::default(),
+            active: Arc::clone(&self.active),
+            places: match Arc::ptr_eq(&segment, &self.active) {
+                true => self.places.clone(),
+                false => Paged::default(),
+            },
+            epochs: self.epochs.clone(),
+            dirty_files: Vec::new(),
+            dirty_directories: Vec::new(),
+            is_excerpt: true,
+            ..*self
+        };
+        Excerpt { log, segment, low }
+    }
+
+    /// Whether the excerpt's segment has been neither cut, nor replaced, nor removed since.
+    pub fn still_has(&self, excerpt: &Excerpt) -> bool {
+        self.truncations == excerpt.log.truncations
+            && Arc::ptr_eq(&self.segment_of(excerpt.low), &excerpt.segment)
+    }
+
+    /// The bytes from an entry to the log's end, if the entry is in the active segment.
+    pub fn tail_bytes(&self, low: RaftIndex) -> Option<u64> {
+        if low < self.active.first_index() {
+            return None;
+        }
+        let (_, found) = self.frame_with(low, &mut Places::new(self)).ok()?;
+        self.active
+            .end()
+            .checked_sub(u64::from(found?.place.position))
+    }
+}
