@@ -73,6 +73,6 @@ impl Meters {
 pub struct ShardMeters {
     /// How long the shard took to handle what had arrived, without syncs.
     pub turns: Histogram,
-    /// How long rounds of syncs took. Acknowledged writes wait for one.
+    /// How long syncs took, with their time in the queue. Acknowledged writes wait for one.
     pub syncs: Histogram,
 }

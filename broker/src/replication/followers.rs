@@ -117,6 +117,12 @@ impl Followers {
         })
     }
 
+    /// Whether the follower has said anything lately.
+    pub fn is_heard(&self, raft_id: u64, tick: u64) -> bool {
+        self.ages(raft_id, tick)
+            .is_some_and(|(silent, _)| silent <= SILENCE_TICKS_MAX)
+    }
+
     /// Ticks since the follower was last heard from, and since it was last caught up.
     pub fn ages(&self, raft_id: u64, tick: u64) -> Option<(u64, Option<u64>)> {
         let follower = self.known.iter().find(|known| known.raft_id == raft_id)?;

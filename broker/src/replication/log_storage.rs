@@ -23,6 +23,7 @@ use streamgauge_storage::log::compaction::InternalFate;
 use streamgauge_storage::log::{Entry, EntryStub, Log};
 use streamgauge_storage::{RaftIndex, StorageError, Term};
 
+use super::backlog::{Backlog, Supply};
 use super::membership::Membership;
 
 /// The kinds of internal frames in the log. The byte is stored on disk.
@@ -66,11 +67,13 @@ pub struct LogStorage {
     /// The error with which a read of committed entries failed. Raft would panic at it, so it gets
     /// empty entries instead. The group finds the error here before it applies or sends anything.
     pub unapplied: RefCell<Option<StorageError>>,
+    pub backlog: RefCell<Backlog>,
 }
 
 impl LogStorage {
     pub fn new(log: Log, hard_state: HardState, membership: Membership) -> Self {
         Self {
+            backlog: RefCell::new(Backlog::new(&log)),
             log,
             hard_state,
             membership,
@@ -254,7 +257,7 @@ fn stub_to_raft(stub: EntryStub) -> RaftEntry {
 }
 
 /// Entries for a follower. The entries of one gap share their data.
-fn log_entries_to_raft(logged: Vec<Entry>) -> Vec<RaftEntry> {
+pub(super) fn log_entries_to_raft(logged: Vec<Entry>) -> Vec<RaftEntry> {
     let mut entries: Vec<RaftEntry> = Vec::with_capacity(logged.len());
     let mut gap: Option<StampedBatch> = None;
     for entry in logged {
@@ -357,6 +360,11 @@ impl Storage for LogStorage {
                     Ok((low.0..high.0).map(empty).collect())
                 }
             };
+        }
+        match self.backlog.borrow_mut().supply(&self.log, low.0, high.0) {
+            Supply::Read(entries) => return Ok(entries),
+            Supply::Later => return Err(RaftStorageError::LogTemporarilyUnavailable.into()),
+            Supply::FromLog => {}
         }
         let bytes_max = max_size.into().unwrap_or(u64::MAX);
         match self.log.entries(low, high, bytes_max) {

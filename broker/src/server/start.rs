@@ -10,7 +10,7 @@ use std::time::Duration;
 use streamgauge_storage::StorageError;
 use streamgauge_storage::checkpoint::{CheckpointError, MetaProperties};
 use streamgauge_storage::disk::Disk;
-use streamgauge_storage::disk::real::RealDisk;
+use streamgauge_storage::disk::reclaiming::ReclaimingDisk;
 use streamgauge_storage::lock::{DirectoryLock, LockError};
 use tokio::sync::{oneshot, watch};
 use uuid::Uuid;
@@ -38,7 +38,7 @@ use crate::services::lag_history::LagHistory;
 use crate::shard::core::ShardSettings;
 use crate::shard::event::Event;
 use crate::shard::handle::ShardHandle;
-use crate::shard::runner::{self, Outbound, SyncPool};
+use crate::shard::runner::{self, Outbound, Pools};
 use crate::tls::PeerTls;
 
 /// Why a broker did not start.
@@ -153,7 +153,7 @@ async fn start_guarded(
         tracing::warn!("{advice}");
     }
     let directory = data_directory(&config)?;
-    let disk: Arc<dyn Disk> = Arc::new(RealDisk);
+    let disk: Arc<dyn Disk> = Arc::new(ReclaimingDisk::start().map_err(ServeError::Threads)?);
     disk.create_dir_all(&directory)
         .map_err(|error| ServeError::Storage(StorageError::from(error)))?;
     let lock = DirectoryLock::acquire(&directory)?;
@@ -464,7 +464,7 @@ fn start_shards(
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let wanted = config.shards.unwrap_or(cores);
     let count = shards_count(&**disk, directory, wanted)?;
-    let syncs = SyncPool::start(failures).map_err(ServeError::Threads)?;
+    let pools = Pools::start(count, failures).map_err(ServeError::Threads)?;
     (0..count)
         .map(|number| {
             let settings = ShardSettings {
@@ -481,7 +481,7 @@ fn start_shards(
                 changes: Arc::clone(&cluster.changes),
             };
             let (disk, outbound) = (Arc::clone(disk), Arc::clone(outbound));
-            runner::start(settings, disk, &syncs, outbound, failures).map_err(ServeError::from)
+            runner::start(settings, disk, &pools, outbound, failures).map_err(ServeError::from)
         })
         .collect()
 }
@@ -563,6 +563,8 @@ fn resolve(listener: &Listener) -> io::Result<SocketAddr> {
 
 #[cfg(test)]
 mod tests {
+    use streamgauge_storage::disk::real::RealDisk;
+
     use super::*;
 
     #[test]

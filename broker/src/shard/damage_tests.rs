@@ -9,7 +9,7 @@ use streamgauge_storage::disk::sim::SimDisk;
 use tokio::sync::oneshot;
 
 use super::event::{Acks, Event, OpenPartition};
-use super::replica_tests::{Trio, open_shard};
+use super::replica_tests::{Trio, open_shard, work_off};
 
 const SEGMENT: &str = "00000000000000000000.log";
 
@@ -69,6 +69,7 @@ fn a_log_whose_topic_id_cannot_be_read_is_not_taken_for_a_leftover() {
         reply,
     };
     shard.handle(Event::Open(Box::new(open)), 0);
+    work_off(&mut shard, 0);
     assert!(matches!(
         opened.try_recv(),
         Ok(Err(StorageError::Corrupt(_)))

@@ -16,6 +16,7 @@ use streamgauge_storage::producer_state::{
 };
 use tokio::sync::oneshot;
 
+use super::core::{Chore, Sequel};
 use super::view::{PartitionKey, PartitionView};
 use crate::config::TopicConfig;
 use crate::replication::hibernation::Mark;
@@ -324,17 +325,56 @@ pub enum Event {
         partition: PartitionId,
         to: Option<i32>,
     },
-    /// A round of syncs has ended.
+    /// An [`Effect::Sync`] has ended.
     Synced {
-        round: u64,
-        result: Result<(), String>,
+        of: SyncOf,
+        result: Result<(), StorageError>,
     },
+    /// An [`Effect::Chore`] has ended.
+    Done(Sequel),
     /// Time has passed; retention, looser flushes and retries look at the clock.
     Tick,
-    /// Write checkpoints and mark the logs clean; answers when all is synced.
+    /// Write checkpoints and mark the logs clean; answers when all effects have ended. Later
+    /// requests are dropped.
     Close {
         reply: oneshot::Sender<()>,
     },
+}
+
+impl Event {
+    /// The partition that has to be on the shard's thread for this event.
+    pub(super) fn partition(&self) -> Option<PartitionId> {
+        match self {
+            Self::Append(partition, _)
+            | Self::BeginVerification { partition, .. }
+            | Self::Judge { partition, .. }
+            | Self::SaveCommit { partition, .. }
+            | Self::BeginCompaction { partition, .. }
+            | Self::SwapIn { partition, .. }
+            | Self::Compacted { partition, .. }
+            | Self::Damaged { partition, .. }
+            | Self::DeleteRecords { partition, .. }
+            | Self::BoundTime { partition, .. }
+            | Self::EpochEnd { partition, .. }
+            | Self::Producers { partition, .. }
+            | Self::Replicas { partition, .. }
+            | Self::Configure { partition, .. }
+            | Self::Assign { partition, .. }
+            | Self::Delete { partition, .. }
+            | Self::Transfer { partition, .. } => Some(*partition),
+            Self::Open(_)
+            | Self::Done(_)
+            | Self::Tick
+            | Self::RemoveLeftovers { .. }
+            | Self::RemoveStrays { .. }
+            | Self::Raft { .. }
+            | Self::Pulse { .. }
+            | Self::Unreachable { .. }
+            | Self::Disconnected { .. }
+            | Self::Synced { .. }
+            | Self::Close { .. } => None,
+        }
+    }
 }
 
 /// Why records were not deleted.
@@ -355,11 +395,29 @@ pub struct GroupMessage {
     pub message: Message,
 }
 
-/// An output of a shard.
+/// Work that waits for the disk. Effects may run on any thread, in any order and at once.
 pub enum Effect {
-    /// Sync these files, in any order or at once, then send [`Event::Synced`] with this number.
-    Sync {
-        round: u64,
-        tickets: Vec<SyncTicket>,
-    },
+    Sync { of: SyncOf, ticket: SyncTicket },
+    Chore(Chore),
+}
+
+/// The files that a sync makes durable. At most one sync of each is under way.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SyncOf {
+    Log(PartitionId),
+    /// The saved states of all groups.
+    States,
+}
+
+impl Effect {
+    /// Does the work. The shard must be given the event.
+    pub fn run(self) -> Event {
+        match self {
+            Self::Sync { of, ticket } => Event::Synced {
+                of,
+                result: ticket.run(),
+            },
+            Self::Chore(chore) => Event::Done(chore.run()),
+        }
+    }
 }

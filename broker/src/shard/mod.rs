@@ -1,15 +1,16 @@
 //! Shards, which own the partitions.
 //!
 //! A [`core::Shard`] is a state machine: it is given events and the time, and hands out effects
-//! (files to sync). [`runner`] carries them out on a thread of its own, with a pool for syncs; a
-//! simulator does the same with simulated time and disks. Everything that arrived while the last
-//! round was under way becomes one append, one write and one round of syncs for each partition.
+//! (syncs and other work that waits for the disk). [`runner`] gives it a thread, and has pools for
+//! the effects; a simulator does the same with simulated time and disks.
 //!
 //! Reads do not go through the shard: a partition publishes a [`view::PartitionView`].
 
 #[cfg(test)]
 mod append_time_tests;
 pub mod changes;
+#[cfg(test)]
+mod chore_tests;
 #[cfg(test)]
 mod compaction_tests;
 pub mod core;

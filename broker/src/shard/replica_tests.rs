@@ -106,12 +106,7 @@ impl Trio {
             let mut sent = Vec::new();
             let mut pulses = Vec::new();
             for (node, broker) in self.nodes.iter_mut().zip(0..) {
-                while let Some(Effect::Sync { round, .. }) = node.shard.flush(self.now_ms) {
-                    let result = Ok(());
-                    node.shard
-                        .handle(Event::Synced { round, result }, self.now_ms);
-                    is_quiet = false;
-                }
+                is_quiet &= !work_off(&mut node.shard, self.now_ms);
                 let outbox = node.shard.take_outbox();
                 let marks = node.shard.take_pulses();
                 if !node.is_cut_off {
@@ -235,6 +230,22 @@ impl Trio {
     }
 }
 
+/// Runs a shard's effects until there are no more, and returns whether there were any. Syncs are
+/// only pretended.
+pub(super) fn work_off(shard: &mut Shard, now_ms: i64) -> bool {
+    let mut effects = shard.flush(now_ms);
+    let has_any = !effects.is_empty();
+    while let Some(effect) = effects.pop() {
+        let ended = match effect {
+            Effect::Sync { of, .. } => Event::Synced { of, result: Ok(()) },
+            chore => chore.run(),
+        };
+        shard.handle(ended, now_ms);
+        effects.extend(shard.flush(now_ms));
+    }
+    has_any
+}
+
 fn start_node(
     disk: Arc<dyn Disk>,
     directory: &std::path::Path,
@@ -302,6 +313,7 @@ fn open_founded_by(
         reply,
     };
     shard.handle(Event::Open(Box::new(open)), now_ms);
+    work_off(shard, now_ms);
     opened.try_recv().unwrap().unwrap()
 }
 
@@ -509,7 +521,7 @@ fn a_group_in_which_nothing_happens_rests_and_says_nothing() {
         trio.now_ms += 100;
         for node in &mut trio.nodes {
             node.shard.handle(Event::Tick, trio.now_ms);
-            assert!(node.shard.flush(trio.now_ms).is_none());
+            assert!(node.shard.flush(trio.now_ms).is_empty());
             assert_eq!(node.shard.take_outbox(), []);
         }
         trio.settle();
@@ -598,7 +610,7 @@ fn a_term_that_nobody_has_won_is_no_leader_epoch() {
     leader
         .shard
         .handle(Event::Transfer { partition, to }, now_ms);
-    assert!(leader.shard.flush(now_ms).is_none(), "nothing is written");
+    assert!(leader.shard.flush(now_ms).is_empty(), "nothing is written");
     // Broker 1 is told to stand for election. The message that would wake broker 2 is lost.
     let sent = leader.shard.take_outbox();
     for (_, message) in sent.into_iter().filter(|(to, _)| *to == 1) {

@@ -1,17 +1,14 @@
-//! The thread of a shard and the pool that syncs for it.
+//! The thread of a shard and the pools that run its effects.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, unbounded};
 use streamgauge_storage::StorageError;
 use streamgauge_storage::disk::Disk;
-use streamgauge_storage::log::SyncTicket;
 
-use super::core::{Shard, ShardSettings};
+use super::core::{Lane, Shard, ShardSettings};
 use super::event::{Effect, Event, GroupMessage};
 use super::handle::ShardHandle;
 use crate::clock;
@@ -28,6 +25,9 @@ const EVENTS_PER_TURN_MAX: usize = 1024;
 /// beyond a few threads nothing is gained.
 const SYNC_THREADS: usize = 8;
 
+/// A lane of chores has a thread for each shard, and at least this many.
+const LANE_THREADS_MIN: usize = 4;
+
 /// Carries messages to other brokers. Must not block; what it cannot carry it drops and reports.
 pub trait Outbound: Send + Sync {
     fn send(&self, to: i32, messages: Vec<GroupMessage>);
@@ -40,7 +40,7 @@ pub trait Outbound: Send + Sync {
 pub fn start(
     settings: ShardSettings,
     disk: Arc<dyn Disk>,
-    syncs: &SyncPool,
+    pools: &Pools,
     outbound: Arc<dyn Outbound>,
     failures: &Failures,
 ) -> Result<(ShardHandle, JoinHandle<()>), StorageError> {
@@ -48,11 +48,11 @@ pub fn start(
     let shard = Shard::open(settings, disk, clock::now_ms())?;
     let (mailbox, events) = unbounded();
     let handle = ShardHandle::new(mailbox);
-    let (own, syncs, failures) = (handle.clone(), syncs.clone(), failures.clone());
+    let (own, pools, failures) = (handle.clone(), pools.clone(), failures.clone());
     let thread = std::thread::Builder::new()
         .name(name.clone())
         .spawn(move || {
-            failures.guard(&name, || run(shard, &events, &own, &syncs, &*outbound));
+            failures.guard(&name, || run(shard, &events, &own, &pools, &*outbound));
         })
         .map_err(StorageError::from)?;
     Ok((handle, thread))
@@ -62,11 +62,11 @@ fn run(
     mut shard: Shard,
     events: &Receiver<Event>,
     own: &ShardHandle,
-    syncs: &SyncPool,
+    pools: &Pools,
     outbound: &dyn Outbound,
 ) {
     let mut next_tick = Instant::now() + TICK;
-    loop {
+    while !shard.is_closed() {
         let first = match events.recv_deadline(next_tick) {
             Ok(event) => Some(event),
             Err(RecvTimeoutError::Timeout) => None,
@@ -75,49 +75,52 @@ fn run(
         let begun = Instant::now();
         let mut synced = Duration::ZERO;
         let now_ms = clock::now_ms();
-        let mut closing = false;
         for event in first
             .into_iter()
             .chain(events.try_iter().take(EVENTS_PER_TURN_MAX))
         {
-            closing |= matches!(event, Event::Close { .. });
             #[cfg(debug_assertions)]
             panic_if_told(&event);
             shard.handle(event, now_ms);
-        }
-        if closing {
-            return;
         }
         if begun >= next_tick {
             next_tick = begun + TICK;
             shard.handle(Event::Tick, now_ms);
         }
-        let mut effect = shard.flush(now_ms);
-        send_all(&mut shard, outbound);
-        while let Some(Effect::Sync { round, tickets }) = effect.take() {
-            // With other replicas about, a slow sync here would hold up heartbeats.
-            if tickets.len() > 1 || shard.has_peers() {
-                syncs.submit(round, tickets, own.clone());
-                break;
-            }
-            // Syncing a single file here saves two thread switches. What arrives meanwhile waits in
-            // the mailbox and becomes the next round, as it would anyhow.
+        while let Some(sync) = flush(&mut shard, own, pools, outbound) {
+            // Syncing a single file here saves two thread switches. Appends that arrive meanwhile
+            // wait in the mailbox and share the next sync, as they would anyhow.
             let sync_begun = Instant::now();
-            let result = tickets
-                .iter()
-                .try_for_each(SyncTicket::run)
-                .map_err(|error| error.to_string());
+            let ended = sync.run();
             let took = sync_begun.elapsed();
             own.meters().syncs.record(took);
             synced += took;
-            shard.handle(Event::Synced { round, result }, clock::now_ms());
-            effect = shard.flush(clock::now_ms());
-            send_all(&mut shard, outbound);
+            shard.handle(ended, clock::now_ms());
         }
         own.meters()
             .turns
             .record(begun.elapsed().saturating_sub(synced));
     }
+}
+
+/// Lets the shard write and send, and passes its effects on. Returns a sync that the shard may as
+/// well run itself.
+fn flush(
+    shard: &mut Shard,
+    own: &ShardHandle,
+    pools: &Pools,
+    outbound: &dyn Outbound,
+) -> Option<Effect> {
+    let effects = shard.flush(clock::now_ms());
+    send_all(shard, outbound);
+    let mut kept = None;
+    for effect in effects {
+        match shard.only_waits_for(&effect) {
+            true => kept = Some(effect),
+            false => pools.submit(effect, own.clone()),
+        }
+    }
+    kept
 }
 
 /// In debug builds, panics when a partition of the topic that `PANIC_ON_TOPIC` names is opened. A
@@ -149,75 +152,68 @@ fn send_all(shard: &mut Shard, outbound: &dyn Outbound) {
     }
 }
 
-/// Threads that sync files. The files of a round are shared out among them, and the last thread to
-/// finish tells the shard.
+/// The threads that wait for the disk, for all shards of a broker.
 #[derive(Clone)]
-pub struct SyncPool {
-    jobs: Sender<SyncJob>,
+pub struct Pools {
+    syncs: Sender<Job>,
+    lent: Sender<Job>,
+    files: Sender<Job>,
+    reads: Sender<Job>,
 }
 
-struct SyncJob {
-    ticket: SyncTicket,
-    round: Arc<RoundUnderWay>,
-}
-
-struct RoundUnderWay {
-    number: u64,
-    begun: Instant,
-    left: AtomicUsize,
-    error: Mutex<Option<String>>,
+struct Job {
+    effect: Effect,
+    submitted: Instant,
     shard: ShardHandle,
 }
 
-impl SyncPool {
+impl Pools {
     /// Starts the threads; they end when the last handle is dropped.
-    pub fn start(failures: &Failures) -> std::io::Result<Self> {
-        let (jobs, queue) = unbounded::<SyncJob>();
-        for number in 0..SYNC_THREADS {
-            let (queue, failures) = (queue.clone(), failures.clone());
-            let name = format!("sync-{number}");
-            std::thread::Builder::new()
-                .name(name.clone())
-                .spawn(move || failures.guard(&name, || queue.iter().for_each(run_sync)))?;
-        }
-        Ok(Self { jobs })
+    pub fn start(shards: usize, failures: &Failures) -> std::io::Result<Self> {
+        let threads = shards.max(LANE_THREADS_MIN);
+        Ok(Self {
+            syncs: start_pool("sync", SYNC_THREADS, failures)?,
+            lent: start_pool("upkeep", threads, failures)?,
+            files: start_pool("files", threads, failures)?,
+            reads: start_pool("catch-up", threads, failures)?,
+        })
     }
 
-    fn submit(&self, number: u64, tickets: Vec<SyncTicket>, shard: ShardHandle) {
-        let round = Arc::new(RoundUnderWay {
-            number,
-            begun: Instant::now(),
-            left: AtomicUsize::new(tickets.len()),
-            error: Mutex::new(None),
+    fn submit(&self, effect: Effect, shard: ShardHandle) {
+        let pool = match &effect {
+            Effect::Sync { .. } => &self.syncs,
+            Effect::Chore(chore) => match chore.lane {
+                Lane::Lent => &self.lent,
+                Lane::Files => &self.files,
+                Lane::Reads => &self.reads,
+            },
+        };
+        // The threads live as long as this sender does.
+        drop(pool.send(Job {
+            effect,
+            submitted: Instant::now(),
             shard,
-        });
-        for ticket in tickets {
-            let job = SyncJob {
-                ticket,
-                round: Arc::clone(&round),
-            };
-            // The threads live as long as this sender does.
-            drop(self.jobs.send(job));
-        }
+        }));
     }
 }
 
-fn run_sync(job: SyncJob) {
-    let SyncJob { ticket, round } = job;
-    if let Err(error) = ticket.run() {
-        *round.error.lock().unwrap_or_else(PoisonError::into_inner) = Some(error.to_string());
+/// The queue needs no bound: a replica has one job in it at most, or one for each follower.
+fn start_pool(name: &str, threads: usize, failures: &Failures) -> std::io::Result<Sender<Job>> {
+    let (jobs, queue) = unbounded();
+    for number in 0..threads {
+        let (queue, failures) = (queue.clone(), failures.clone());
+        let name = format!("{name}-{number}");
+        std::thread::Builder::new()
+            .name(name.clone())
+            .spawn(move || failures.guard(&name, || queue.iter().for_each(run_job)))?;
     }
-    if round.left.fetch_sub(1, Ordering::AcqRel) == 1 {
-        let error = round
-            .error
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
-        let event = Event::Synced {
-            round: round.number,
-            result: error.map_or(Ok(()), Err),
-        };
-        round.shard.meters().syncs.record(round.begun.elapsed());
-        round.shard.send(event);
+    Ok(jobs)
+}
+
+fn run_job(job: Job) {
+    let ended = job.effect.run();
+    if matches!(ended, Event::Synced { .. }) {
+        job.shard.meters().syncs.record(job.submitted.elapsed());
     }
+    job.shard.send(ended);
 }

@@ -24,7 +24,7 @@ use streamgauge::shard::handle::ShardHandle;
 use streamgauge_storage::StorageError;
 use streamgauge_storage::disk::Disk;
 use streamgauge_storage::disk::sim::{SECTOR_BYTES, SimDisk};
-use streamgauge_storage::log::{Log, SyncTicket};
+use streamgauge_storage::log::Log;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
@@ -68,7 +68,7 @@ struct Life {
     shard: Shard,
     events: Receiver<Event>,
     mailbox: Sender<Event>,
-    syncing: Option<(u64, Vec<SyncTicket>)>,
+    effects: Vec<Effect>,
     next_tick_ms: u64,
     start: Arc<Mutex<Start>>,
     failures: Failures,
@@ -238,7 +238,7 @@ impl Node {
             shard,
             events,
             mailbox,
-            syncing: None,
+            effects: Vec::new(),
             next_tick_ms: now_ms + TICK_MS,
             start,
             failures,
@@ -321,10 +321,7 @@ impl Node {
             life.next_tick_ms = now_ms + TICK_MS;
             life.shard.handle(Event::Tick, wall_ms);
         }
-        if let Some(Effect::Sync { round, tickets }) = life.shard.flush(wall_ms) {
-            assert!(life.syncing.is_none(), "two rounds of syncs at once");
-            life.syncing = Some((round, tickets));
-        }
+        life.effects.extend(life.shard.flush(wall_ms));
         let mut by_broker: Vec<(i32, Vec<GroupMessage>)> = Vec::new();
         for (to, message) in life.shard.take_outbox() {
             match by_broker.iter_mut().find(|(broker, _)| *broker == to) {
@@ -344,22 +341,12 @@ impl Node {
         }
     }
 
-    /// Syncs one file of the current round of syncs, or ends the round.
-    pub fn sync_step(&mut self) {
+    /// Runs one of the shard's syncs and chores.
+    pub fn run_effect(&mut self, choice: u64) {
         let Some(life) = &mut self.life else { return };
-        let Some((round, tickets)) = &mut life.syncing else {
-            return;
-        };
-        let result = match tickets.pop() {
-            Some(ticket) => match ticket.run() {
-                Ok(()) => return,
-                Err(error) => Err(error.to_string()),
-            },
-            None => Ok(()),
-        };
-        let round = *round;
-        life.syncing = None;
-        drop(life.mailbox.send(Event::Synced { round, result }));
+        if let Some(at) = choice.checked_rem(life.effects.len() as u64) {
+            drop(life.mailbox.send(life.effects.remove(at as usize).run()));
+        }
     }
 
     /// Handles a message that has arrived. Tasks for it run on this broker's runtime.

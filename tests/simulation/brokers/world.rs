@@ -456,7 +456,7 @@ impl World {
         }
         self.nodes[node].turn(self.now_ms);
         for _ in 0..self.random.below(4) {
-            self.nodes[node].sync_step();
+            self.nodes[node].run_effect(self.random.number());
         }
         self.check_shown(node);
         self.note_controller(node);

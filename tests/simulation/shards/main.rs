@@ -5,6 +5,7 @@
 //! `SIMULATION_FIRST`. `SIMULATION_SEED=17` repeats one run.
 
 mod aimed;
+mod effects;
 mod model;
 mod moves;
 mod table;

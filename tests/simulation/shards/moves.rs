@@ -215,16 +215,14 @@ impl World {
                 for producer in &mut topic.producers {
                     producer.must_retry |= producer.target == node;
                 }
-                let (reply, _deleted) = oneshot::channel();
+                let (reply, deleted) = oneshot::channel();
                 let lives_on = Some(topic.moves.known_to(node).settled(0));
-                self.handle(
-                    node,
-                    Event::Delete {
-                        partition,
-                        lives_on,
-                        reply,
-                    },
-                );
+                let event = Event::Delete {
+                    partition,
+                    lives_on,
+                    reply,
+                };
+                self.ask(node, event, deleted);
             }
             (None, true) => {
                 if let Err(error) = self.open(node, number) {

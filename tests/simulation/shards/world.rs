@@ -22,14 +22,15 @@ use streamgauge_protocol::batch::{BatchBuilder, Header, TransactionMarker, Trans
 use streamgauge_storage::StorageError;
 use streamgauge_storage::disk::Disk;
 use streamgauge_storage::disk::sim::{Faults, SimDisk};
+use streamgauge_storage::log::Log;
 use streamgauge_storage::log::compaction::{
     CleanedSegment, Compaction, CompactionSettings, Step, Swap,
 };
-use streamgauge_storage::log::{Log, SyncTicket};
 use streamgauge_storage::producer_state::{AppendOrigin, Verification};
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
+use crate::effects::UnderWay;
 use crate::model::{
     Batch, BatchKind, Deletion, OpenTransaction, Producer, Promise, Topic, is_deletion, key_of,
     marker_value,
@@ -66,7 +67,8 @@ pub struct Node {
     shard: Option<Shard>,
     /// Difference between the node's clock and the world's.
     skew_ms: i64,
-    syncing: Option<(u64, Vec<SyncTicket>)>,
+    syncs: UnderWay,
+    chores: UnderWay,
     sync_failed: bool,
     /// The compaction of a topic's log that is under way.
     compacting: Option<(PartitionId, Compaction)>,
@@ -112,7 +114,7 @@ pub struct World {
     down: Option<(usize, u64)>,
     /// A node that handles events, but does not write for this many more steps.
     busy: Option<(usize, u64)>,
-    /// A node whose rounds of syncs do not end for now.
+    /// A node whose syncs do not end for now.
     pub slow: Option<usize>,
     /// Whether messages are also lost, doubled and reordered.
     pub unreliable: bool,
@@ -138,7 +140,8 @@ impl World {
                 shard: None,
                 // Append times do not follow a clock that is more than an hour ahead of the others.
                 skew_ms: i64::try_from(random.below(3_000_000)).expect("small") - 1_500_000,
-                syncing: None,
+                syncs: UnderWay::default(),
+                chores: UnderWay::default(),
                 sync_failed: false,
                 compacting: None,
                 swapping: None,
@@ -189,6 +192,9 @@ impl World {
         config.segment_bytes = 700 + i32::try_from(self.random.below(600)).expect("small");
         config.index_interval_bytes = 100;
         config.retention_ms = -1;
+        if self.random.one_in(2) {
+            config.segment_ms = 3_000;
+        }
         if number.is_multiple_of(2) {
             config.leader_throttled = ThrottledReplicas::All;
         }
@@ -281,7 +287,7 @@ impl World {
 
     pub fn open(&mut self, node: usize, number: usize) -> Result<(), StorageError> {
         let topic = &self.topics[number];
-        let (reply, mut opened) = oneshot::channel();
+        let (reply, opened) = oneshot::channel();
         let event = Event::Open(Box::new(OpenPartition {
             key: topic.key,
             topic: format!("topic-{number}").into(),
@@ -292,8 +298,9 @@ impl World {
             may_be_removed: true,
             reply,
         }));
-        self.handle(node, event);
-        let opened = opened.try_recv().expect("opening is answered at once")?;
+        let opened = self
+            .ask(node, event, opened)
+            .expect("opening is answered")?;
         self.topics[number].opened(node, opened.id, opened.view);
         Ok(())
     }
@@ -362,7 +369,7 @@ impl World {
         state.shard = None;
         // A process that is killed removes no files.
         std::mem::forget((state.compacting.take(), state.swapping.take()));
-        state.syncing = None;
+        (state.syncs, state.chores) = Default::default();
         self.collect();
         if power_failure {
             let random = &mut self.random;
@@ -400,12 +407,40 @@ impl World {
         if self.busy.is_some_and(|(busy, _)| busy == node) {
             return;
         }
+        self.write(node);
+        self.collect();
+    }
+
+    /// Gives the node an event, and runs chores until it is answered.
+    pub fn ask<T>(
+        &mut self,
+        node: usize,
+        event: Event,
+        mut answer: oneshot::Receiver<T>,
+    ) -> Option<T> {
+        self.handle(node, event);
+        for _ in 0..1_000 {
+            match answer.try_recv() {
+                Err(oneshot::error::TryRecvError::Empty) => {}
+                answered => return answered.ok(),
+            }
+            if self.nodes[node].chores.is_empty() {
+                self.write(node);
+            }
+            self.chore_step(node);
+        }
+        panic!("node {node} does not answer");
+    }
+
+    fn write(&mut self, node: usize) {
         let now_ms = self.now_ms(node);
         let state = &mut self.nodes[node];
         if let Some(shard) = &mut state.shard {
-            if let Some(Effect::Sync { round, tickets }) = shard.flush(now_ms) {
-                assert!(state.syncing.is_none(), "two rounds of syncs at once");
-                state.syncing = Some((round, tickets));
+            for effect in shard.flush(now_ms) {
+                match effect {
+                    Effect::Sync { .. } => state.syncs.begin(effect),
+                    Effect::Chore(_) => state.chores.begin(effect),
+                }
             }
             let messages = shard.take_outbox().into_iter();
             let messages = messages.map(|(to, message)| (to, Content::Raft(message)));
@@ -415,7 +450,6 @@ impl World {
                 self.post(node, usize::try_from(to).expect("a node"), content);
             }
         }
-        self.collect();
     }
 
     fn post(&mut self, from: usize, to: usize, content: Content) {
@@ -472,26 +506,23 @@ impl World {
         }
     }
 
-    /// Syncs one file of the node's current round of syncs, or ends the round.
+    /// Goes on with one of the node's chores and one of its syncs.
     pub fn sync_step(&mut self, node: usize) {
+        self.chore_step(node);
         if self.slow == Some(node) {
             return;
         }
         let state = &mut self.nodes[node];
-        let Some((round, tickets)) = &mut state.syncing else {
-            return;
-        };
-        let round = *round;
-        let result = match tickets.pop() {
-            Some(ticket) => match ticket.run() {
-                Ok(()) => return,
-                Err(error) => Err(error.to_string()),
-            },
-            None => Ok(()),
-        };
-        state.sync_failed |= result.is_err();
-        state.syncing = None;
-        self.handle(node, Event::Synced { round, result });
+        if let Some(ended) = state.syncs.step(&mut self.random) {
+            state.sync_failed |= matches!(ended, Event::Synced { result: Err(_), .. });
+            self.handle(node, ended);
+        }
+    }
+
+    fn chore_step(&mut self, node: usize) {
+        if let Some(ended) = self.nodes[node].chores.step(&mut self.random) {
+            self.handle(node, ended);
+        }
     }
 
     pub fn tick(&mut self, node: usize, passed_ms: i64) {
@@ -525,9 +556,9 @@ impl World {
                 continue;
             };
             let (partition, serves) = (replica.id, replica.view.is_serving());
-            let (reply, mut replicas) = oneshot::channel();
-            self.handle(node, Event::Replicas { partition, reply });
-            let replicas = replicas.try_recv().expect("answered at once");
+            let (reply, replicas) = oneshot::channel();
+            let event = Event::Replicas { partition, reply };
+            let replicas = self.ask(node, event, replicas).expect("answered");
             let voters = replicas
                 .into_iter()
                 .flatten()
@@ -682,7 +713,7 @@ impl World {
             }
             // If a node says something before it is synced, it has done so by now, so a loss of
             // power would show it.
-            if self.nodes[node].syncing.is_some() && self.random.one_in(200) {
+            if !self.nodes[node].syncs.is_empty() && self.random.one_in(200) {
                 self.restart(node, true);
             }
             if self.random.one_in(2) {
@@ -923,14 +954,13 @@ impl World {
         match batch.kind {
             BatchKind::Plain => {}
             BatchKind::Transactional(wanted) => {
-                let (reply, mut answer) = oneshot::channel();
+                let (reply, answer) = oneshot::channel();
                 let event = Event::BeginVerification {
                     partition: id,
                     wanted,
                     reply,
                 };
-                self.handle(node, event);
-                guard = answer.try_recv().ok().flatten();
+                guard = self.ask(node, event, answer).flatten();
             }
             BatchKind::Marker => {
                 origin = AppendOrigin::Marker {
@@ -1038,7 +1068,7 @@ impl World {
             return;
         };
 
-        let (reply, mut begun) = oneshot::channel();
+        let (reply, begun) = oneshot::channel();
         let settings = CompactionSettings {
             delete_retention_ms: DELETE_RETENTION_MS,
             lag_ms_min: 0,
@@ -1051,8 +1081,7 @@ impl World {
             settings,
             reply,
         };
-        self.handle(node, event);
-        if let Ok(Ok(Some(compaction))) = begun.try_recv() {
+        if let Some(Ok(Some(compaction))) = self.ask(node, event, begun) {
             // The model has to know everything that there ever was.
             self.topics[COMPACTED].check_reads();
             self.nodes[node].compacting = Some((partition, compaction));
@@ -1066,17 +1095,16 @@ impl World {
         partition: PartitionId,
         cleaned: Box<CleanedSegment>,
     ) -> bool {
-        let (reply, mut swapped) = oneshot::channel();
+        let (reply, swapped) = oneshot::channel();
         let event = Event::SwapIn {
             partition,
             cleaned,
             reply,
         };
-        self.handle(node, event);
-        match swapped.try_recv() {
-            Ok((cleaned, Ok(Swap::Sync))) => self.nodes[node].swapping = Some(cleaned),
-            Ok((_, Ok(Swap::Done))) => self.compacted += 1,
-            Ok((_, Ok(Swap::Gone) | Err(_))) | Err(_) => return false,
+        match self.ask(node, event, swapped) {
+            Some((cleaned, Ok(Swap::Sync))) => self.nodes[node].swapping = Some(cleaned),
+            Some((_, Ok(Swap::Done))) => self.compacted += 1,
+            Some((_, Ok(Swap::Gone) | Err(_))) | None => return false,
         }
         true
     }
@@ -1116,11 +1144,14 @@ impl World {
         if self.nodes[node].trouble != Trouble::None || self.nodes[node].shard.is_none() {
             return;
         }
-        while self.nodes[node].syncing.is_some() {
-            self.sync_step(node);
-        }
-        let (reply, _closed) = oneshot::channel();
+        let (reply, mut closed) = oneshot::channel();
         self.handle(node, Event::Close { reply });
+        let is_closed = (0..1_000).any(|_| {
+            self.sync_step(node);
+            self.write(node);
+            closed.try_recv().is_ok()
+        });
+        assert!(is_closed, "node {node} does not close");
         self.restart(node, false);
     }
 
@@ -1201,13 +1232,15 @@ impl World {
     pub fn work_off(&mut self) {
         for _ in 0..60 {
             for node in 0..self.nodes.len() {
-                self.flush(node);
                 self.sync_step(node);
+                self.flush(node);
             }
             self.deliver(100);
             let mut nodes = self.nodes.iter().enumerate();
             let quiet = self.network.is_empty()
-                && nodes.all(|(node, state)| state.syncing.is_none() || self.slow == Some(node));
+                && nodes.all(|(node, state)| {
+                    state.chores.is_empty() && (state.syncs.is_empty() || self.slow == Some(node))
+                });
             if quiet && !self.is_alone() {
                 return;
             }

@@ -394,6 +394,8 @@ impl Applier {
         let Some(topic) = self.topics.remove(topic_id) else {
             return;
         };
+        // One at a time, so that the file system keeps serving others. Only the names are waited
+        // for; the disk frees large files later.
         for partition in topic.handles() {
             partition.delete(None).await;
         }

@@ -25,6 +25,7 @@ use super::raft_logger;
 use super::start_here::{StartHere, StartHereError};
 
 mod assignment;
+mod catch_up;
 mod compaction;
 mod election;
 mod kept_time;
@@ -33,9 +34,12 @@ mod pace;
 mod proposals;
 mod ready;
 mod rest;
+mod slow;
 
+pub use catch_up::{Fetched, Wanted};
 pub use members::Member;
 pub use pace::Throttle;
+pub use slow::Slow;
 
 /// A tick of Raft's clock, in milliseconds.
 pub const TICK_MS: i64 = 100;
@@ -170,6 +174,8 @@ pub struct RaftGroup {
     compacted_by_all: i64,
     rest: rest::Rest,
     pace: pace::Pace,
+    /// The entries that move the log's start and may not be applied yet; see [`slow`].
+    log_starts: Vec<u64>,
 }
 
 impl GroupError {
@@ -291,6 +297,7 @@ impl RaftGroup {
             compacted_by_all: 0,
             rest: rest::Rest::default(),
             pace: pace::Pace::default(),
+            log_starts: Vec::new(),
         };
         group.draw_election_timeout();
         Ok(group)
@@ -299,6 +306,7 @@ impl RaftGroup {
     /// Sets how many bytes of entries a message to a member may have.
     pub fn limit_messages(&mut self, bytes_max: u64) {
         self.raw.raft.max_msg_size = bytes_max;
+        self.raw.mut_store().backlog.get_mut().bytes_max = bytes_max;
     }
 
     /// Advances the group's clock by [`TICK_MS`].
@@ -315,6 +323,7 @@ impl RaftGroup {
         self.consider_rest();
         if self.ticks.is_multiple_of(ELECTION_TICKS as u64) {
             self.tell_again_where_to_begin();
+            self.age_backlog();
         }
     }
 

@@ -134,7 +134,7 @@ impl RaftGroup {
 
     /// Sends the next message with entries to that member, if it lacks any and its window has room.
     /// Returns the bytes of the entries.
-    fn send_one(&mut self, id: u64) -> u64 {
+    pub(super) fn send_one(&mut self, id: u64) -> u64 {
         if !self.is_leader() {
             return 0;
         }

@@ -65,6 +65,7 @@ impl RaftGroup {
             progress.started_anew = Some(Box::new(start));
         }
         let entries = ready.take_entries();
+        self.note_log_starts(&entries);
         if let Some(first) = entries.first() {
             progress.replicated = self.append(first.index, &entries, now_ms)?;
         }

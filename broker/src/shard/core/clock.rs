@@ -10,6 +10,10 @@ use super::{PartitionId, RECOVERY_POINT_INTERVAL_MS, Shard, group_key};
 use crate::replication::hibernation::{Mark, Reliance};
 use crate::replication::{broker_id, raft_id};
 
+/// A tick notes the progress of at most this many partitions. On a shard with more busy ones, each
+/// has its turn less often than once a second.
+const NOTES_PER_TICK_MAX: usize = 64;
+
 /// A set of partition ids.
 #[derive(Debug, Default)]
 pub(super) struct IdSet {
@@ -51,6 +55,10 @@ impl IdSet {
         }
     }
 
+    pub fn contains(&self, id: PartitionId) -> bool {
+        self.is_in.get(id.0 as usize) == Some(&true)
+    }
+
     pub fn len(&self) -> usize {
         self.ids.len()
     }
@@ -66,60 +74,62 @@ impl Shard {
         let pulses = self.watch.pulses().into_iter();
         self.pulses
             .extend(pulses.map(|partner| (broker_id(partner), own)));
-        // The round under way may include files of a suspended log, and could still fail.
-        let may_resume = self.under_way.is_none() && self.gathered_tickets.is_empty();
+        self.catch_up.tick();
+        self.tick_away();
         for id in self.awake.take() {
-            if self.tick_partition(id, may_resume, now_ms) {
+            if self.is_away(id) || self.tick_partition(id, now_ms) {
                 self.awake.insert(id);
             }
         }
         if self.has_damage.swap(false, Ordering::AcqRel) {
-            self.heed_readers();
+            self.heed_readers(now_ms);
         }
-        if now_ms >= self.next_recovery_points_ms {
+        if now_ms >= self.next_recovery_points_ms && self.to_note.is_empty() {
             self.next_recovery_points_ms = now_ms + RECOVERY_POINT_INTERVAL_MS;
-            self.note_progress();
+            self.to_note = self.touched.take().into();
         }
+        self.note_progress(now_ms);
         if now_ms >= self.next_producer_expiration_ms {
             self.next_producer_expiration_ms =
                 now_ms + self.settings.producer_expiration_check_interval_ms;
             let expiration_ms = self.settings.producer_expiration_ms;
-            for partition in self.partitions.iter_mut().flatten() {
-                partition.forget_producers(now_ms, expiration_ms);
-            }
+            self.for_all(now_ms, move |shard, id| {
+                if let Some(partition) = shard.partition(id) {
+                    partition.forget_producers(now_ms, expiration_ms);
+                }
+            });
         }
-        if now_ms >= self.next_maintenance_ms && self.has_saved_all() {
+        if now_ms >= self.next_maintenance_ms {
             self.next_maintenance_ms = now_ms + self.settings.retention_check_interval_ms;
-            for partition in self.partitions.iter_mut().flatten() {
-                partition.maintain(now_ms);
-            }
+            self.chores.to_maintain.extend(self.by_key.values());
         }
     }
 
-    /// Whether the saved states of all groups are durable; if not, they will be soon. After
-    /// segments have been removed, only the saved states tell of the membership changes in them.
-    fn has_saved_all(&mut self) -> bool {
-        if let Some(ticket) = self.hard_states.sync_ticket()
-            && let Err(error) = ticket.run()
-        {
-            self.fail_all(&error.to_string());
-            return false;
+    /// Acts on each partition, as soon as it is here.
+    fn for_all(
+        &mut self,
+        now_ms: i64,
+        act: impl Fn(&mut Self, PartitionId) + Copy + Send + 'static,
+    ) {
+        for id in (0..).map(PartitionId).take(self.partitions.len()) {
+            self.when_here(id, now_ms, move |shard, _| act(shard, id));
         }
-        self.hard_states.is_durable()
     }
 
     /// Takes replicas out of their groups in which readers have found damage.
-    fn heed_readers(&mut self) {
-        for id in (0..).map(PartitionId).take(self.partitions.len()) {
-            if let Some(partition) = self.partition(id) {
+    fn heed_readers(&mut self, now_ms: i64) {
+        self.for_all(now_ms, |shard, id| {
+            if let Some(partition) = shard.partition(id) {
                 partition.heed_readers();
             }
-            self.note_end(id);
-        }
+            shard.note_end(id);
+        });
     }
 
     /// Ticks one partition. Returns whether it stays awake.
-    fn tick_partition(&mut self, id: PartitionId, may_resume: bool, now_ms: i64) -> bool {
+    pub(super) fn tick_partition(&mut self, id: PartitionId, now_ms: i64) -> bool {
+        // A sync of a suspended log could still fail.
+        let may_resume = !self.syncs.has_any(id);
         let own = self.watch.own();
         let Some(partition) = self.partition(id) else {
             return false;
@@ -153,6 +163,7 @@ impl Shard {
         if has_ready {
             self.activate(id);
         }
+        self.note_wanted(id);
         self.note_end(id);
         true
     }
@@ -194,6 +205,7 @@ impl Shard {
 
     /// Wakes the partitions that rest and rely on a shard for which `relies` is true.
     pub(super) fn wake_those(&mut self, relies: impl Fn(&Reliance) -> bool) {
+        self.wake_away(&relies);
         for at in 0..self.partitions.len() {
             let id = PartitionId(u32::try_from(at).unwrap_or(u32::MAX));
             let relied = self
@@ -216,22 +228,21 @@ impl Shard {
     }
 
     /// The connection to that broker is lost.
-    pub(super) fn disconnected(&mut self, broker: i32) {
+    pub(super) fn disconnected(&mut self, broker: i32, now_ms: i64) {
         let lost = raft_id(broker);
         self.wake_those(|on| on.raft_id == lost);
         self.watch.lost(lost);
-        for at in 0..self.partitions.len() {
-            let id = PartitionId(u32::try_from(at).unwrap_or(u32::MAX));
-            let leader = self.partition(id).map(|partition| partition.view.leader());
+        self.for_all(now_ms, move |shard, id| {
+            let leader = shard.partition(id).map(|partition| partition.view.leader());
             if leader == Some(broker) {
                 // The partition's clock must run to bring the election.
-                self.wake(id);
+                shard.wake(id);
             }
-            if let Some(partition) = self.partition(id) {
+            if let Some(partition) = shard.partition(id) {
                 partition.lost(lost);
-                self.activate(id);
+                shard.activate(id);
             }
-        }
+        });
     }
 
     /// Pulses that are to be sent, with the brokers that they are for.
@@ -244,22 +255,30 @@ impl Shard {
         self.awake.len()
     }
 
-    /// Notes how far logs are durable and how far groups have committed. So a restart need not scan
-    /// the logs, nor learn from a leader what is committed.
-    fn note_progress(&mut self) {
-        while let Some(id) = self.touched.pop() {
-            let Some(partition) = self.partition(id) else {
-                continue;
-            };
-            partition.write_recovery_point();
-            let group = group_key(partition.view.key());
-            if let Some(state) = partition.saved_state()
-                && self.hard_states.get(group) != Some(&state)
-                && let Err(error) = self.hard_states.put(group, state)
-            {
-                tracing::warn!(%error, "commit indexes could not be noted");
-                self.touched.insert(id);
+    /// Notes how far logs are durable and how far groups have committed. So a restart can tell
+    /// damage from a torn tail, and need not learn from a leader what is committed.
+    fn note_progress(&mut self, now_ms: i64) {
+        for _ in 0..NOTES_PER_TICK_MAX {
+            let Some(id) = self.to_note.pop_front() else {
                 return;
+            };
+            self.when_here(id, now_ms, move |shard, _| shard.note_progress_of(id));
+        }
+    }
+
+    fn note_progress_of(&mut self, id: PartitionId) {
+        let Some(partition) = self.partition(id) else {
+            return;
+        };
+        partition.write_recovery_point();
+        let group = group_key(partition.view.key());
+        if let Some(state) = partition.saved_state()
+            && self.hard_states.get(group) != Some(&state)
+            && let Err(error) = self.hard_states.put(group, state)
+        {
+            tracing::warn!(%error, "commit indexes could not be noted");
+            for id in self.to_note.drain(..).chain([id]) {
+                self.touched.insert(id);
             }
         }
     }

@@ -250,7 +250,7 @@ impl Partition {
     }
 
     /// Stops serving. The caller removes the files.
-    pub fn delete(mut self, lives_on: bool) {
+    pub fn delete(&mut self, lives_on: bool) {
         match lives_on {
             true => self.refuse_pending(&AppendError::NotLeader),
             false => self.fail_pending("the topic was deleted"),

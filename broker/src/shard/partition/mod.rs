@@ -85,6 +85,8 @@ pub struct Partition {
     pub directory: PathBuf,
     pub view: Arc<PartitionView>,
     pub config: Arc<TopicConfig>,
+    /// The shard's number of the last write of term, vote or members of this group.
+    pub state_number: u64,
     raft_id: u64,
     seed: u64,
     /// The replica is the first of the founders. It stands for election at once if nobody has led
@@ -147,6 +149,7 @@ impl Partition {
             directory,
             view,
             config,
+            state_number: 0,
             raft_id,
             seed,
             is_preferred,
@@ -207,6 +210,14 @@ impl Partition {
                 leaders: self.config.leader_throttled.clone(),
                 followers: self.config.follower_throttled.clone(),
             });
+        }
+    }
+
+    /// The Raft group, if it runs.
+    pub(super) fn group(&mut self) -> Option<&mut RaftGroup> {
+        match &mut self.life {
+            Life::Running(group) => Some(group),
+            _ => None,
         }
     }
 

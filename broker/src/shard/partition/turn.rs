@@ -12,6 +12,10 @@ use crate::replication::group::{GroupError, Progress, RaftGroup, Replicated};
 use crate::replication::membership::Membership;
 use crate::shard::event::AppendError;
 
+/// A log with a looser flush policy is synced when this much of it is not, while appends go on. A
+/// roll has to sync the rest, and holds the partition up meanwhile.
+const UNSYNCED_BYTES_MAX: u64 = 64 * 1024 * 1024;
+
 impl Partition {
     /// Whether [`Self::take_turn`] has anything to do.
     pub fn has_ready(&self) -> bool {
@@ -161,12 +165,14 @@ impl Partition {
         self.suspend(&GroupError::State(error.to_string()), now_ms);
     }
 
-    /// Returns a sync if a looser flush policy has left something unsynced for its whole interval.
+    /// Returns a sync if a looser flush policy has left too much unsynced, or for too long.
     pub fn flush_overdue(&mut self, now_ms: i64) -> Option<SyncTicket> {
         let Flush::Relaxed { ms, .. } = self.config.flush else {
             return None;
         };
-        if self.unsynced_messages == 0 || now_ms.saturating_sub(self.last_flush_ms) < ms {
+        let is_due = now_ms.saturating_sub(self.last_flush_ms) >= ms
+            || self.log()?.unsynced_bytes() >= UNSYNCED_BYTES_MAX;
+        if self.unsynced_messages == 0 || !is_due {
             return None;
         }
         self.unsynced_messages = 0;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use streamgauge_storage::log::Log;
 use streamgauge_storage::{RaftIndex, StorageError};
 
 use super::append_times::last_time;
@@ -68,14 +69,37 @@ impl Partition {
         self.verifications.expire(now_ms, expiration_ms);
     }
 
-    /// Removes segments that retention lets go, and ends one that compaction waits for.
+    /// Whether [`Self::maintain`] has anything to do. Reads no file.
+    pub fn needs_maintenance(&self, now_ms: i64) -> bool {
+        let Life::Running(group) = &self.life else {
+            return false;
+        };
+        let (log, limit) = (group.log(), self.view.high_watermark());
+        log.has_postponed_roll()
+            || (self.config.cleanup_policy.compact && log.is_old(now_ms))
+            || self.snapshot_offset.max(0) < limit.min(log.active_base_offset())
+            || log.has_expired(now_ms, limit, group.committed())
+    }
+
+    /// Removes segments that retention lets go, and ends one that is overdue. Waits for the disk.
     pub fn maintain(&mut self, now_ms: i64) {
+        self.roll_and_expire(now_ms);
+        if self.log().is_some_and(Log::has_failed) {
+            // The kernel reports a failure once, so a sync that is under way may seem to succeed.
+            self.fail("a segment could not be synced");
+        }
+    }
+
+    fn roll_and_expire(&mut self, now_ms: i64) {
         let limit = self.view.high_watermark();
         let topic = Arc::clone(&self.topic);
         let expired = match &mut self.life {
             Life::Running(group) => {
                 let committed = group.committed();
                 let log = group.log_mut();
+                if let Err(error) = log.roll_if_postponed(now_ms) {
+                    tracing::warn!(%topic, %error, "an old segment could not be ended");
+                }
                 if self.config.cleanup_policy.compact
                     && let Err(error) = log.roll_if_old(now_ms)
                 {

@@ -1,0 +1,63 @@
+//! Foresees whether the next turn has to wait for the disk. A wrong guess costs only time: a turn
+//! does the same on any thread.
+
+use raft::eraftpb::Entry as RaftEntry;
+use streamgauge_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader};
+use streamgauge_storage::log::Roll;
+
+use super::super::log_storage::{InternalKind, internal_kind};
+use super::RaftGroup;
+
+/// More than the frame of an entry without records adds to its payload.
+const FRAME_BYTES: usize = 2 * BATCH_HEADER_BYTES;
+
+/// The reason why a turn waits for the disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Slow {
+    StartAnew,
+    Truncation,
+    LogStart,
+    Roll(Roll),
+}
+
+impl RaftGroup {
+    pub fn slow_ahead(&self, now_ms: i64) -> Option<Slow> {
+        if self.raw.snap().is_some() {
+            return Some(Slow::StartAnew);
+        }
+        let raft_log = &self.raw.raft.raft_log;
+        let to_apply = self.committed.0 + 1..=raft_log.committed.min(raft_log.persisted);
+        if self.log_starts.iter().any(|index| to_apply.contains(index)) {
+            return Some(Slow::LogStart);
+        }
+        let unwritten = raft_log.unstable_entries();
+        if unwritten
+            .first()
+            .is_some_and(|first| first.index <= self.log().last_index().0)
+        {
+            return Some(Slow::Truncation);
+        }
+        let frames = unwritten.iter().chain(&self.proposals).map(size_and_time);
+        let (bytes, timestamp) = frames.reduce(|all, next| (all.0 + next.0, all.1.max(next.1)))?;
+        self.log()
+            .roll_ahead(bytes as u64, timestamp, now_ms)
+            .map(Slow::Roll)
+    }
+
+    pub(super) fn note_log_starts(&mut self, appended: &[RaftEntry]) {
+        self.log_starts.retain(|index| *index > self.committed.0);
+        for entry in appended {
+            if internal_kind(entry) == Some(InternalKind::LogStart) {
+                self.log_starts.push(entry.index);
+            }
+        }
+    }
+}
+
+fn size_and_time(entry: &RaftEntry) -> (usize, i64) {
+    let prefix = entry.context.first_chunk();
+    match prefix.map(|prefix| BatchHeader::parse_parts(prefix, &entry.data)) {
+        Some(Ok(header)) => (header.size_in_bytes(), header.max_timestamp),
+        _ => (FRAME_BYTES + entry.data.len(), -1),
+    }
+}

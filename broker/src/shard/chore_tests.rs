@@ -1,0 +1,302 @@
+//! The shard leaves slow work to its effects, and other partitions go on meanwhile.
+//!
+//! The disk of these tests fails every sync that the shard tries itself.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use streamgauge_protocol::batch::BatchBuilder;
+use streamgauge_storage::StorageError;
+use streamgauge_storage::disk::Disk;
+use streamgauge_storage::disk::sim::{Faults, SimDisk};
+use streamgauge_storage::producer_state::AppendOrigin;
+use tokio::sync::oneshot;
+use uuid::Uuid;
+
+use super::core::{Lane, Shard};
+use super::event::{Acks, Append, Effect, Event, OpenPartition, PartitionId, SyncOf};
+use super::replica_tests::{Answer, open_shard};
+use super::view::{PartitionKey, PartitionView};
+use crate::config::ConfigLoader;
+use crate::replication::membership::Target;
+
+const SEGMENT_BYTES: usize = 1024 * 1024;
+const SEGMENT_MS: i64 = 100_000;
+const RETENTION_MS: i64 = 1_000_000;
+
+struct Rig {
+    disk: SimDisk,
+    shard: Shard,
+    views: Vec<Arc<PartitionView>>,
+    effects: Vec<Effect>,
+    now_ms: i64,
+}
+
+impl Rig {
+    fn alone(partitions: u32) -> Self {
+        Self::start(SimDisk::new(), 0, &[0], partitions)
+    }
+
+    fn start(disk: SimDisk, broker: i32, founders: &[i32], partitions: u32) -> Self {
+        let mut config = ConfigLoader::new().finish("test").unwrap().topic_defaults;
+        config.segment_bytes = SEGMENT_BYTES as i32;
+        (config.segment_ms, config.retention_ms) = (SEGMENT_MS, RETENTION_MS);
+        let mut rig = Self {
+            shard: open_shard(Arc::new(disk.clone()), Path::new("/"), broker),
+            disk,
+            views: Vec::new(),
+            effects: Vec::new(),
+            now_ms: 0,
+        };
+        for index in 0..partitions {
+            let (reply, mut opened) = oneshot::channel();
+            rig.give(Event::Open(Box::new(OpenPartition {
+                key: PartitionKey {
+                    topic_id: Uuid::from_u128(9),
+                    index: index as i32,
+                },
+                topic: Arc::from("t"),
+                directory: directory(index),
+                config: Arc::new(config.clone()),
+                founders: founders.to_vec(),
+                target: Target::default(),
+                may_be_removed: true,
+                reply,
+            })));
+            rig.run(|_| true);
+            rig.views.push(opened.try_recv().unwrap().unwrap().view);
+        }
+        rig
+    }
+
+    fn give(&mut self, event: Event) {
+        self.disk.set_faults(Faults {
+            fail_syncs: true,
+            ..Faults::default()
+        });
+        self.shard.handle(event, self.now_ms);
+        self.effects.extend(self.shard.flush(self.now_ms));
+        self.disk.set_faults(Faults::default());
+    }
+
+    /// Runs the chosen effects, also those that follow from them. Returns how many there were.
+    fn run(&mut self, is_chosen: impl Fn(&Effect) -> bool) -> usize {
+        let mut count = 0;
+        while let Some(at) = self.effects.iter().position(&is_chosen) {
+            let ended = self.effects.remove(at).run();
+            self.give(ended);
+            count += 1;
+        }
+        count
+    }
+
+    fn append(&mut self, partition: u32, bytes: usize) -> Answer {
+        let batch = BatchBuilder::new().record(self.now_ms, None, Some(&vec![7; bytes]));
+        let (reply, answer) = oneshot::channel();
+        let append = Append {
+            batch: batch.build().unwrap(),
+            acks: Acks::All,
+            origin: AppendOrigin::Client,
+            guard: None,
+            leader_epoch: None,
+            wait_ms_max: i64::MAX,
+            held: None,
+            reply,
+        };
+        self.give(Event::Append(PartitionId(partition), append));
+        answer
+    }
+
+    fn append_to_all(&mut self, bytes: usize) -> Vec<Answer> {
+        (0..self.views.len() as u32)
+            .map(|index| self.append(index, bytes))
+            .collect()
+    }
+
+    fn segments(&self, partition: u32) -> usize {
+        let names = self.disk.list(&directory(partition)).unwrap();
+        names.iter().filter(|name| name.ends_with(".log")).count()
+    }
+}
+
+fn directory(partition: u32) -> PathBuf {
+    format!("/t-{partition}").into()
+}
+
+fn is_sync(effect: &Effect) -> bool {
+    matches!(effect, Effect::Sync { .. })
+}
+
+fn sync_of(partition: u32) -> impl Fn(&Effect) -> bool {
+    move |effect| matches!(effect, Effect::Sync { of: SyncOf::Log(id), .. } if id.0 == partition)
+}
+
+fn offset(answer: &mut Answer) -> Option<i64> {
+    Some(answer.try_recv().ok()?.unwrap().base_offset)
+}
+
+#[test]
+fn a_partition_is_answered_after_its_own_sync_and_appends_share_the_next() {
+    let mut rig = Rig::alone(2);
+    let mut answers = [0, 1, 1, 1].map(|partition| rig.append(partition, 1));
+    assert_eq!(rig.run(sync_of(1)), 2);
+    assert_eq!(
+        answers.each_mut().map(offset),
+        [None, Some(0), Some(1), Some(2)]
+    );
+}
+
+#[test]
+fn a_roll_holds_up_only_its_own_partition_whose_appends_keep_their_order() {
+    let mut rig = Rig::alone(2);
+    drop(rig.append(0, SEGMENT_BYTES - 1_000));
+    let mut waiting = [2_000, 1, 1].map(|bytes| rig.append(0, bytes));
+    let mut other = rig.append(1, 1);
+    rig.run(is_sync);
+    assert_eq!((offset(&mut other), rig.segments(0)), (Some(0), 1));
+    rig.run(|_| true);
+    assert_eq!(waiting.each_mut().map(offset), [1, 2, 3].map(Some));
+    assert_eq!(rig.segments(0), 2);
+}
+
+#[test]
+fn partitions_that_grow_old_together_roll_in_turn_and_take_appends_meanwhile() {
+    let mut rig = Rig::alone(20);
+    rig.append_to_all(1);
+    rig.run(|_| true);
+    rig.now_ms += SEGMENT_MS + 1;
+    let mut answers = rig.append_to_all(1);
+    rig.run(is_sync);
+    assert_eq!(answers.iter_mut().filter_map(offset).count(), 17);
+    rig.run(|_| true);
+    assert!((0..20).all(|partition| rig.segments(partition) == 2));
+}
+
+#[test]
+fn retention_takes_one_partition_at_a_time() {
+    let mut rig = Rig::alone(5);
+    rig.append_to_all(1);
+    rig.run(|_| true);
+    rig.now_ms += 2 * RETENTION_MS;
+    rig.give(Event::Tick);
+    rig.run(is_sync);
+    assert_eq!(rig.effects.len(), 1);
+    assert_eq!(rig.run(|_| true), 5);
+    assert!(rig.views.iter().all(|view| view.log_start_offset() == 1));
+}
+
+#[test]
+fn records_are_deleted_and_logs_recovered_in_chores() {
+    let mut rig = Rig::alone(1);
+    drop([rig.append(0, 1), rig.append(0, 1)]);
+    rig.run(|_| true);
+    let (reply, mut deleted) = oneshot::channel();
+    rig.give(Event::DeleteRecords {
+        partition: PartitionId(0),
+        before_offset: 1,
+        reply,
+    });
+    rig.run(|_| true);
+    assert_eq!(deleted.try_recv(), Ok(Ok(1)));
+    let again = Rig::start(rig.disk, 0, &[0], 1);
+    assert_eq!(again.views[0].high_watermark(), 2);
+}
+
+#[test]
+fn a_sync_that_misses_a_deleted_directory_does_not_fail_the_shard() {
+    let mut rig = Rig::alone(2);
+    drop(rig.append(0, 1));
+    let (partition, (reply, _deleted)) = (PartitionId(0), oneshot::channel());
+    rig.give(Event::Delete {
+        partition,
+        lives_on: None,
+        reply,
+    });
+    assert_eq!(rig.segments(0), 1, "the shard removes no file");
+    rig.run(|effect| !is_sync(effect));
+    assert_eq!(rig.segments(0), 0);
+    let source = std::io::ErrorKind::NotFound.into();
+    let result = Err(StorageError::Io {
+        action: "sync",
+        path: directory(0),
+        source,
+    });
+    rig.give(Event::Synced {
+        of: SyncOf::Log(partition),
+        result,
+    });
+    assert!(!rig.views[1].has_failed());
+}
+
+#[test]
+fn a_shard_closes_when_its_effects_have_ended() {
+    let mut rig = Rig::alone(1);
+    let mut answers = [SEGMENT_BYTES - 1_000, 2_000].map(|bytes| rig.append(0, bytes));
+    let (reply, mut closed) = oneshot::channel();
+    rig.give(Event::Close { reply });
+    assert!(closed.try_recv().is_err());
+    rig.run(|_| true);
+    assert_eq!(closed.try_recv(), Ok(()));
+    assert_eq!(answers.each_mut().map(offset), [0, 1].map(Some));
+}
+
+/// Lets a tick pass for these brokers, with one exchange of messages. Returns the number of reads
+/// for followers, and the bytes of entries that broker 2 has got.
+fn exchange(rigs: &mut [Rig]) -> (usize, usize) {
+    let (mut reads, mut bytes) = (0, 0);
+    for from in 0..rigs.len() {
+        let rig = &mut rigs[from];
+        rig.give(Event::Tick);
+        reads += rig.run(|effect| matches!(effect, Effect::Chore(it) if it.lane == Lane::Reads));
+        rig.run(|_| true);
+        for (to, sent) in rig.shard.take_outbox() {
+            let Some(rig) = rigs.get_mut(to as usize) else {
+                continue;
+            };
+            let entries = sent.message.entries.iter().filter(|_| to == 2);
+            bytes += entries.map(|entry| entry.data.len()).sum::<usize>();
+            rig.give(Event::Raft {
+                messages: vec![sent],
+            });
+        }
+    }
+    (reads, bytes)
+}
+
+#[test]
+fn a_broker_that_returns_gets_its_backlog_from_chores_and_a_little_at_a_time() {
+    let mut rigs = [0, 1, 2].map(|broker| Rig::start(SimDisk::new(), broker, &[0, 1, 2], 8));
+    for tick in 0..40 {
+        exchange(&mut rigs[..2]);
+        if tick == 8 || tick == 9 {
+            rigs[0].append_to_all(SEGMENT_BYTES * 9 / 10);
+        }
+    }
+    let (reads, bytes): (Vec<_>, Vec<_>) = (0..20).map(|_| exchange(&mut rigs)).unzip();
+    assert!(rigs[2].views.iter().all(|view| view.high_watermark() == 2));
+    assert!(reads.iter().sum::<usize>() >= 16, "{reads:?}");
+    assert!(
+        bytes.iter().all(|bytes| *bytes <= 4 * SEGMENT_BYTES),
+        "{bytes:?}"
+    );
+}
+
+#[test]
+fn a_vote_waits_for_the_sync_of_the_saved_states() {
+    let mut rigs = [0, 1].map(|broker| Rig::start(SimDisk::new(), broker, &[0, 1], 1));
+    // This is the pre-vote.
+    exchange(&mut rigs);
+    let [candidate, voter] = &mut rigs;
+    candidate.run(|_| true);
+    let messages = candidate
+        .shard
+        .take_outbox()
+        .into_iter()
+        .map(|(_, sent)| sent)
+        .collect();
+    voter.give(Event::Raft { messages });
+    voter.run(sync_of(0));
+    assert_eq!(voter.shard.take_outbox(), []);
+    voter.run(|_| true);
+    assert_eq!(voter.shard.take_outbox().len(), 1);
+}

@@ -1,0 +1,263 @@
+//! Chores: work that waits for the disk, and so runs on other threads.
+//!
+//! For a roll, a truncation or retention, the shard lends the whole partition to a chore. The log
+//! thus has one writer at any time, and its files change in the same order as on the shard's
+//! thread. Everything that comes for a partition while it is *away* waits, and happens in order
+//! when it is back. Readers and other partitions go on.
+//!
+//! A partition that is away sends no heartbeats, so it should not stand in a queue. Work that can
+//! wait is therefore lent out for one partition at a time.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::path::PathBuf;
+
+use streamgauge_storage::log::Roll;
+
+use super::Shard;
+use crate::replication::group::{ELECTION_TICKS, Slow};
+use crate::replication::hibernation::Reliance;
+use crate::shard::event::{Effect, Event, PartitionId};
+use crate::shard::partition::Partition;
+
+/// While this many partitions are lent, rolls by age are left to maintenance. Partitions that were
+/// created together reach `segment.ms` together.
+const LENT_FOR_AGE_MAX: usize = 2;
+
+/// One flush asks at most this many partitions whether they need maintenance.
+const LOOKS_PER_FLUSH_MAX: usize = 256;
+
+/// A partition makes up for at most this many ticks that it has missed.
+const MISSED_TICKS_MAX: usize = 4 * ELECTION_TICKS;
+
+/// The rest of a chore, which the shard does itself. The second argument is the time.
+pub type Sequel = Box<dyn FnOnce(&mut Shard, i64) + Send>;
+
+pub struct Chore {
+    pub lane: Lane,
+    work: Box<dyn FnOnce() -> Sequel + Send>,
+}
+
+/// Chores of one lane must not have to wait for those of another.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Lane {
+    /// A partition stands still until the chore ends.
+    Lent,
+    /// Opens or removes a replica.
+    Files,
+    /// Reads entries for a follower.
+    Reads,
+}
+
+impl Chore {
+    pub fn run(self) -> Sequel {
+        (self.work)()
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Chores {
+    /// Partitions that are lent, or being opened or removed.
+    away: BTreeMap<PartitionId, Away>,
+    by_directory: HashMap<PathBuf, PartitionId>,
+    lent: usize,
+    pub to_maintain: BTreeSet<PartitionId>,
+    /// Maintenance goes round by id, from this one on.
+    next_to_maintain: u32,
+    is_maintaining: bool,
+}
+
+#[derive(Default)]
+struct Away {
+    directory: PathBuf,
+    /// The shards that the partition relies on, if it rests.
+    relies_on: Vec<Reliance>,
+    missed_ticks: usize,
+    /// Bounded like the mailbox, by the memory of requests and by Raft's window.
+    waiting: Vec<Sequel>,
+}
+
+impl Shard {
+    /// Has `work` run elsewhere, and then its result on the shard.
+    pub(super) fn chore<S>(&mut self, lane: Lane, work: impl FnOnce() -> S + Send + 'static)
+    where
+        S: FnOnce(&mut Self, i64) + Send + 'static,
+    {
+        let work = Box::new(move || Box::new(work()) as Sequel);
+        self.effects.push(Effect::Chore(Chore { lane, work }));
+    }
+
+    /// Takes an event as soon as no chore has its partition or its directory.
+    pub(super) fn admit(&mut self, event: Event, now_ms: i64) {
+        let by_directory = &self.chores.by_directory;
+        let id = match &event {
+            Event::Open(open) => by_directory.get(&open.directory).copied(),
+            Event::RemoveLeftovers { directory, .. } => by_directory.get(directory).copied(),
+            other => other.partition(),
+        };
+        match id.and_then(|id| self.chores.away.get_mut(&id)) {
+            Some(away) => away
+                .waiting
+                .push(Box::new(|shard, now_ms| shard.admit(event, now_ms))),
+            None => self.take(event, now_ms),
+        }
+    }
+
+    /// Acts now, or when the partition is back.
+    pub(super) fn when_here(
+        &mut self,
+        id: PartitionId,
+        now_ms: i64,
+        act: impl FnOnce(&mut Self, i64) + Send + 'static,
+    ) {
+        match self.chores.away.get_mut(&id) {
+            Some(away) => away.waiting.push(Box::new(act)),
+            None => act(self, now_ms),
+        }
+    }
+
+    pub(super) fn is_away(&self, id: PartitionId) -> bool {
+        self.chores.away.contains_key(&id)
+    }
+
+    /// Lends the partition for its next turn, if that turn has to wait for the disk.
+    pub(super) fn lend_for_slow_turn(&mut self, id: PartitionId, now_ms: i64) {
+        let is_busy = self.chores.lent >= LENT_FOR_AGE_MAX;
+        let Some(group) = self.partition(id).and_then(Partition::group) else {
+            return;
+        };
+        match group.slow_ahead(now_ms) {
+            None => {}
+            Some(Slow::Roll(Roll::Old)) if is_busy => {
+                group.log_mut().postpone_roll();
+                self.chores.to_maintain.insert(id);
+            }
+            Some(_) => self.lend(id, move |partition| {
+                let turn = partition.take_turn(now_ms);
+                move |shard: &mut Self, now_ms| shard.end_turn(id, turn, now_ms)
+            }),
+        }
+    }
+
+    /// Lends the next partition that needs maintenance, unless one is away for that.
+    pub(super) fn begin_maintenance(&mut self, now_ms: i64) {
+        for _ in 0..self.chores.to_maintain.len().min(LOOKS_PER_FLUSH_MAX) {
+            let chores = &mut self.chores;
+            let mut later = chores
+                .to_maintain
+                .range(PartitionId(chores.next_to_maintain)..);
+            let next = later.next().or(chores.to_maintain.first());
+            let Some(id) = next.copied().filter(|_| !chores.is_maintaining) else {
+                return;
+            };
+            chores.next_to_maintain = id.0.wrapping_add(1);
+            // After segments have been removed, only the saved state tells of the membership
+            // changes in them.
+            let durable = self.syncs.states_durable;
+            let is_unsaved = self
+                .partition(id)
+                .is_some_and(|partition| partition.state_number > durable);
+            if is_unsaved || self.is_away(id) {
+                continue;
+            }
+            self.chores.to_maintain.remove(&id);
+            if self
+                .partition(id)
+                .is_some_and(|partition| partition.needs_maintenance(now_ms))
+            {
+                self.chores.is_maintaining = true;
+                self.lend(id, move |partition| {
+                    partition.maintain(now_ms);
+                    |shard: &mut Self, _| shard.chores.is_maintaining = false
+                });
+            }
+        }
+    }
+
+    fn lend<S>(&mut self, id: PartitionId, work: impl FnOnce(&mut Partition) -> S + Send + 'static)
+    where
+        S: FnOnce(&mut Self, i64) + Send + 'static,
+    {
+        let Some(mut partition) = self.take_out(id) else {
+            return;
+        };
+        self.chores.lent += 1;
+        self.chore(Lane::Lent, move || {
+            let sequel = work(&mut partition);
+            move |shard: &mut Self, now_ms| {
+                shard.chores.lent -= 1;
+                if shard.has_failed {
+                    partition.fail("a sync of its shard has failed");
+                }
+                shard.put_in(id, partition);
+                if !shard.has_failed {
+                    sequel(shard, now_ms);
+                }
+                shard.mark_back(id, now_ms);
+            }
+        });
+    }
+
+    /// Takes a partition for a chore, which must end with [`Self::mark_back`].
+    pub(super) fn take_out(&mut self, id: PartitionId) -> Option<Box<Partition>> {
+        let partition = self.partitions.get_mut(id.0 as usize)?.take()?;
+        self.mark_away(id, partition.directory.clone());
+        self.chores.away.get_mut(&id)?.relies_on =
+            partition.relies_on().unwrap_or_default().to_vec();
+        Some(partition)
+    }
+
+    pub(super) fn put_in(&mut self, id: PartitionId, partition: Box<Partition>) {
+        if let Some(slot) = self.partitions.get_mut(id.0 as usize) {
+            *slot = Some(partition);
+        }
+        self.activate(id);
+    }
+
+    pub(super) fn mark_away(&mut self, id: PartitionId, directory: PathBuf) {
+        self.chores.by_directory.insert(directory.clone(), id);
+        self.chores.away.insert(
+            id,
+            Away {
+                directory,
+                ..Away::default()
+            },
+        );
+    }
+
+    /// Lets everything happen that has waited for the chore.
+    pub(super) fn mark_back(&mut self, id: PartitionId, now_ms: i64) {
+        let Some(away) = self.chores.away.remove(&id) else {
+            return;
+        };
+        self.chores.by_directory.remove(&away.directory);
+        for act in away.waiting {
+            act(self, now_ms);
+        }
+    }
+
+    /// Keeps a tick for each partition that is away.
+    pub(super) fn tick_away(&mut self) {
+        for (&id, away) in &mut self.chores.away {
+            away.missed_ticks += 1;
+            if away.missed_ticks == ELECTION_TICKS && !away.relies_on.is_empty() {
+                // The disk may hang. Members that rest with this replica must get to notice that.
+                self.watch.disavow();
+            }
+            if away.missed_ticks <= MISSED_TICKS_MAX && self.awake.contains(id) {
+                away.waiting.push(Box::new(move |shard, now_ms| {
+                    shard.tick_partition(id, now_ms);
+                }));
+            }
+        }
+    }
+
+    /// Like [`Self::wake_those`], for partitions that are away.
+    pub(super) fn wake_away(&mut self, relies: impl Fn(&Reliance) -> bool) {
+        for (&id, away) in &mut self.chores.away {
+            if away.relies_on.iter().any(&relies) {
+                away.waiting.push(Box::new(move |shard, _| shard.wake(id)));
+                self.awake.insert(id);
+            }
+        }
+    }
+}

@@ -1,0 +1,251 @@
+//! Makes writes durable. Each partition goes on after its own sync.
+//!
+//! At most one sync of a log is under way. Appends that come meanwhile share the next one, so
+//! batching grows with load and an idle partition answers at once. The saved states of all groups
+//! are in one file, which is synced in the same way. A partition waits for that file only if its
+//! own term, vote or members have changed.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+
+use streamgauge_storage::StorageError;
+use streamgauge_storage::hard_state::SavedState;
+use streamgauge_storage::log::{SyncCover, SyncTicket};
+
+use super::{IdSet, Shard, group_key};
+use crate::shard::event::{Effect, PartitionId, SyncOf};
+use crate::shard::partition::ReadyToken;
+use crate::shard::view::PartitionKey;
+
+#[derive(Default)]
+pub(super) struct Syncs {
+    /// The next sync of each partition that needs one.
+    gathered: BTreeMap<PartitionId, (Option<SyncTicket>, Owed)>,
+    /// Partitions whose next sync may be free to begin.
+    due: IdSet,
+    under_way: BTreeMap<PartitionId, Owed>,
+    /// Partitions in `under_way` whose logs are synced, but not their states.
+    awaiting_states: Vec<PartitionId>,
+    /// Writes of states are numbered: the last one, the last durable one, and the last one that the
+    /// sync under way covers.
+    states_written: u64,
+    pub states_durable: u64,
+    states_syncing: Option<u64>,
+}
+
+/// The news for a partition at the end of a sync.
+#[derive(Default)]
+struct Owed {
+    /// The last `Ready`, which stands for the earlier ones.
+    ready: Option<ReadyToken>,
+    cover: Option<SyncCover>,
+    /// The write of the group's state that must be durable, too.
+    state_number: u64,
+    is_deleted: bool,
+}
+
+impl Syncs {
+    /// Whether a sync of the partition has yet to end.
+    pub fn has_any(&self, id: PartitionId) -> bool {
+        self.under_way.contains_key(&id) || self.gathered.contains_key(&id)
+    }
+
+    /// The partition's files are about to be removed.
+    pub fn abandon(&mut self, id: PartitionId) {
+        self.gathered.remove(&id);
+        if let Some(owed) = self.under_way.get_mut(&id) {
+            owed.is_deleted = true;
+        }
+    }
+}
+
+impl Shard {
+    pub(super) fn gather(
+        &mut self,
+        id: PartitionId,
+        ready: Option<ReadyToken>,
+        sync: Option<SyncTicket>,
+    ) {
+        if ready.is_none() && sync.is_none() {
+            return;
+        }
+        let Some(state_number) = self.partition(id).map(|partition| partition.state_number) else {
+            return;
+        };
+        let (ticket, owed) = self.syncs.gathered.entry(id).or_default();
+        match (ticket.as_mut(), sync) {
+            (Some(earlier), Some(later)) => earlier.absorb(later),
+            (Some(_), None) => {}
+            (None, sync) => *ticket = sync,
+        }
+        owed.ready = ready.or(owed.ready);
+        owed.cover = ticket.as_ref().map(SyncTicket::cover);
+        owed.state_number = state_number;
+        self.syncs.due.insert(id);
+    }
+
+    pub(super) fn begin_syncs(&mut self, now_ms: i64) {
+        if self.has_failed {
+            return;
+        }
+        if self.syncs.states_syncing.is_none() {
+            self.syncs.states_syncing = Some(self.syncs.states_written);
+            let of = SyncOf::States;
+            match self.hard_states.sync_ticket() {
+                Some(ticket) => self.effects.push(Effect::Sync { of, ticket }),
+                // Nothing was written, or `save_now` has synced it.
+                None => self.synced(of, Ok(()), now_ms),
+            }
+        }
+        while let Some(id) = self.syncs.due.pop() {
+            if self.syncs.under_way.contains_key(&id) {
+                continue;
+            }
+            let Some((ticket, owed)) = self.syncs.gathered.remove(&id) else {
+                continue;
+            };
+            self.syncs.under_way.insert(id, owed);
+            let of = SyncOf::Log(id);
+            match ticket {
+                Some(ticket) => self.effects.push(Effect::Sync { of, ticket }),
+                None => self.settle(id, now_ms),
+            }
+        }
+    }
+
+    /// Whether the shard has nothing better to do than to wait for this effect: a client waits for
+    /// it, it is the only sync of a log, and no other broker waits for heartbeats.
+    pub fn only_waits_for(&self, effect: &Effect) -> bool {
+        let Effect::Sync {
+            of: SyncOf::Log(id),
+            ..
+        } = effect
+        else {
+            return false;
+        };
+        let under_way = &self.syncs.under_way;
+        !self.has_peers
+            && under_way.len() == 1
+            && under_way.get(id).is_some_and(|owed| owed.ready.is_some())
+    }
+
+    pub(super) fn synced(&mut self, of: SyncOf, result: Result<(), StorageError>, now_ms: i64) {
+        if let Err(error) = result
+            && !self.has_failed
+            && !self.comes_of_deletion(of, &error)
+        {
+            self.fail_all(&error.to_string());
+        }
+        match of {
+            _ if self.has_failed => {}
+            SyncOf::Log(id) => self.settle(id, now_ms),
+            SyncOf::States => {
+                if let Some(number) = self.syncs.states_syncing.take() {
+                    self.syncs.states_durable = number;
+                }
+                for id in std::mem::take(&mut self.syncs.awaiting_states) {
+                    self.settle(id, now_ms);
+                }
+            }
+        }
+    }
+
+    /// Whether a sync has only missed the directory of a partition that was deleted meanwhile.
+    fn comes_of_deletion(&self, of: SyncOf, error: &StorageError) -> bool {
+        let (SyncOf::Log(id), StorageError::Io { source, .. }) = (of, error) else {
+            return false;
+        };
+        let owed = self.syncs.under_way.get(&id);
+        source.kind() == ErrorKind::NotFound && owed.is_some_and(|owed| owed.is_deleted)
+    }
+
+    /// Lets a partition whose log is synced go on, once its state is durable, too.
+    fn settle(&mut self, id: PartitionId, now_ms: i64) {
+        let syncs = &mut self.syncs;
+        let Some(owed) = syncs.under_way.remove(&id) else {
+            return;
+        };
+        if owed.state_number > syncs.states_durable {
+            syncs.under_way.insert(id, owed);
+            syncs.awaiting_states.push(id);
+            return;
+        }
+        syncs.due.insert(id);
+        self.when_here(id, now_ms, move |shard, _| {
+            let Some(partition) = shard.partition(id) else {
+                return;
+            };
+            if let Some(cover) = owed.cover {
+                partition.durable(cover);
+            }
+            if let Some(token) = owed.ready {
+                let key = partition.view.key();
+                let messages = partition.synced(token);
+                shard.post(key, messages);
+            }
+            shard.activate(id);
+        });
+    }
+
+    /// Writes a group's state. The group's later syncs end only when the state is durable.
+    pub(super) fn save_soon(
+        &mut self,
+        id: PartitionId,
+        key: PartitionKey,
+        state: SavedState,
+    ) -> Result<(), StorageError> {
+        self.hard_states.put(group_key(key), state)?;
+        self.syncs.states_written += 1;
+        let number = self.syncs.states_written;
+        if let Some(partition) = self.partition(id) {
+            partition.state_number = number;
+        }
+        Ok(())
+    }
+
+    /// Makes a group's state durable before anything else happens.
+    pub(super) fn save_now(
+        &mut self,
+        key: PartitionKey,
+        state: SavedState,
+    ) -> Result<(), StorageError> {
+        self.hard_states.put(group_key(key), state)?;
+        let synced = match self.hard_states.sync_ticket() {
+            Some(ticket) => ticket.run(),
+            None => Ok(()),
+        };
+        if let Err(error) = &synced {
+            self.fail_all(&error.to_string());
+        }
+        synced
+    }
+
+    pub(super) fn save_commit(&mut self, id: PartitionId) -> Result<(), StorageError> {
+        if self.has_failed {
+            return Err(StorageError::Failed);
+        }
+        let partition = self.partition(id).ok_or(StorageError::Failed)?;
+        let (ticket, state) = partition.commit_to_save().ok_or(StorageError::Failed)?;
+        let key = partition.view.key();
+        if let Some(ticket) = ticket {
+            if let Err(error) = ticket.run() {
+                self.fail_all(&error.to_string());
+                return Err(error);
+            }
+            if let Some(partition) = self.partition(id) {
+                partition.durable(ticket.cover());
+            }
+        }
+        self.save_now(key, state)
+    }
+
+    /// A sync failed. Which pages reached the disk is unknown, and the kernel may have marked them
+    /// clean: a second sync that succeeds would prove nothing.
+    fn fail_all(&mut self, reason: &str) {
+        self.has_failed = true;
+        for partition in self.partitions.iter_mut().flatten() {
+            partition.fail(reason);
+        }
+        self.watch.disavow();
+    }
+}
