@@ -15,6 +15,7 @@ use streamgauge_protocol::messages::alter_partition_reassignments_request::{
 };
 use streamgauge_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use streamgauge_protocol::messages::metadata_request::MetadataRequestTopic;
+use streamgauge_protocol::messages::metadata_response::MetadataResponsePartition;
 use streamgauge_protocol::messages::{
     AlterPartitionReassignmentsRequest, BrokerId, CreateTopicsRequest,
     ListPartitionReassignmentsRequest, MetadataRequest, TopicName,
@@ -76,7 +77,7 @@ impl Cluster {
         Some(cluster)
     }
 
-    fn directory_of(&self, id: usize) -> PathBuf {
+    pub fn directory_of(&self, id: usize) -> PathBuf {
         self.directory.join(id.to_string())
     }
 
@@ -214,6 +215,13 @@ impl Cluster {
 
     /// The partitions of a topic, each with its leader.
     pub fn leaders(&self, topic: &str) -> Vec<(i32, i32)> {
+        let partitions = self.partitions(topic).into_iter();
+        partitions
+            .map(|known| (known.partition_index, known.leader_id.0))
+            .collect()
+    }
+
+    pub fn partitions(&self, topic: &str) -> Vec<MetadataResponsePartition> {
         let request = MetadataRequest::default()
             .with_topics(Some(vec![
                 MetadataRequestTopic::default().with_name(Some(name(topic))),
@@ -222,9 +230,7 @@ impl Cluster {
         let told = (1..=NODES).find_map(|id| self.ask(id, 9, &request));
         let topics = told.map_or_else(Vec::new, |told| told.topics);
         let partitions = topics.into_iter().flat_map(|topic| topic.partitions);
-        partitions
-            .map(|known| (known.partition_index, known.leader_id.0))
-            .collect()
+        partitions.collect()
     }
 
     /// Moves a partition, and returns how long that took.

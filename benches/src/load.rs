@@ -46,6 +46,21 @@ pub fn produce_request(topic: &str, partition: i32, batch: &[u8]) -> Vec<u8> {
     frame(PRODUCE.0, PRODUCE.1, 0, &body)
 }
 
+/// A produce request with acks=all and the same batch for each of the first partitions.
+pub fn produce_to_all(topic: &str, partitions: i32, batch: &[u8]) -> Vec<u8> {
+    let mut body = [-1_i16, -1].map(i16::to_be_bytes).concat();
+    body.extend([30_000_i32, 1].map(i32::to_be_bytes).concat());
+    body.extend((topic.len() as i16).to_be_bytes());
+    body.extend(topic.as_bytes());
+    body.extend(partitions.to_be_bytes());
+    for partition in 0..partitions {
+        body.extend(partition.to_be_bytes());
+        body.extend((batch.len() as i32).to_be_bytes());
+        body.extend(batch);
+    }
+    frame(PRODUCE.0, PRODUCE.1, 0, &body)
+}
+
 fn put_partition(body: &mut Vec<u8>, topic: &str, partition: i32) {
     body.extend(1_i32.to_be_bytes());
     body.extend((topic.len() as i16).to_be_bytes());
@@ -133,9 +148,11 @@ impl Connection {
     }
 
     fn check_produced(&mut self, topic: &str) {
-        let at = 4 + 4 + 2 + topic.len() + 4 + 4;
-        let error = i16_at(self.read_answer(), at);
-        assert_eq!(error, 0, "a produce request failed");
+        let at = 4 + 4 + 2 + topic.len() + 4;
+        // Each partition has index, error, offset, append time and log start.
+        for partition in self.read_answer()[at..].chunks_exact(4 + 2 + 3 * 8) {
+            assert_eq!(i16_at(partition, 4), 0, "a produce request failed");
+        }
     }
 
     /// Reads a partition from `offset` until `end`, and returns the number of bytes in the batches

@@ -194,6 +194,10 @@ impl Server {
         (Ipv4Addr::LOCALHOST, self.port).into()
     }
 
+    pub fn data_dir(&self) -> PathBuf {
+        self.directory.join("data")
+    }
+
     pub fn process_id(&self) -> u32 {
         self.child.id()
     }
@@ -210,33 +214,44 @@ impl Server {
 
     /// Maximum of the resident memory so far, in MiB.
     pub fn resident_mib_max(&self) -> f64 {
-        self.memory_mib("VmHWM:")
+        memory_mib(self.child.id(), "VmHWM:")
     }
 
     /// The resident memory, in MiB.
     pub fn resident_mib(&self) -> f64 {
-        self.memory_mib("VmRSS:")
+        memory_mib(self.child.id(), "VmRSS:")
     }
 
     /// The resident memory without mapped files, in MiB.
     pub fn anonymous_mib(&self) -> f64 {
-        self.memory_mib("RssAnon:")
+        memory_mib(self.child.id(), "RssAnon:")
     }
+}
 
-    fn memory_mib(&self, field: &str) -> f64 {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.child.id()))
-            .expect("the broker is running");
-        let line = status
-            .lines()
-            .find(|line| line.starts_with(field))
-            .expect("the system tells the memory of a process");
-        let kibibytes: f64 = line
-            .split_whitespace()
-            .nth(1)
-            .and_then(|text| text.parse().ok())
-            .expect("a number of kB");
-        kibibytes / 1024.0
-    }
+/// A figure in the file `status` of a process, in MiB.
+pub fn memory_mib(process_id: u32, field: &str) -> f64 {
+    let status =
+        fs::read_to_string(format!("/proc/{process_id}/status")).expect("the broker is running");
+    let line = status
+        .lines()
+        .find(|line| line.starts_with(field))
+        .expect("the system tells the memory of a process");
+    let kibibytes: f64 = line
+        .split_whitespace()
+        .nth(1)
+        .and_then(|text| text.parse().ok())
+        .expect("a number of kB");
+    kibibytes / 1024.0
+}
+
+/// All files below a directory. Those that are removed meanwhile may be missing.
+pub fn files_below(directory: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    let files = entries.flat_map(|entry| match entry.path() {
+        path if path.is_dir() => files_below(&path),
+        path => vec![path],
+    });
+    files.collect()
 }
 
 fn launch(mut command: Command, directory: &Path) -> Child {

@@ -170,6 +170,14 @@ impl Cluster {
         (Ipv4Addr::LOCALHOST, self.nodes[&id].client_port).into()
     }
 
+    pub fn process_id(&self, id: i32) -> u32 {
+        self.nodes[&id]
+            .child
+            .as_ref()
+            .expect("the broker runs")
+            .id()
+    }
+
     /// The address of a broker's HTTP port.
     pub fn http_address(&self, id: i32) -> SocketAddr {
         http::address(&self.directory.join(format!("broker-{id}/broker.log")))
