@@ -242,3 +242,95 @@ fn only_what_jobs_make_is_pruned_or_deleted() {
     on(&broker, "job delete counts", "").expect_success("delete");
     assert_eq!(on(&broker, "topic list", "").stdout, "orders\n");
 }
+
+/// Waits for so many results, and returns the minute and the total of each.
+fn totals(broker: &Broker, count: usize) -> Vec<String> {
+    let line = format!("consume counts --from-beginning --max-messages {count}");
+    let total = |line: &str| {
+        let result: serde_json::Value = serde_json::from_str(line).unwrap();
+        format!(
+            "{}={}",
+            &result["window_start"].as_str().unwrap()[15..16],
+            result["total"]
+        )
+    };
+    on(broker, &line, "").stdout.lines().map(total).collect()
+}
+
+/// Waits until this version runs alone and has an open window.
+fn runs_alone(broker: &Broker, version: u32) {
+    let described = || on(broker, "job describe counts --format json", "").stdout;
+    let found = poll(TIME_MAX, || {
+        let job: serde_json::Value = serde_json::from_str(&described()).ok()?;
+        let has_window = job["merges"]
+            .as_object()?
+            .values()
+            .any(|merge| merge["groups"] == 1);
+        (job["version"] == version
+            && job["handover"].is_null()
+            && job["other_versions"][0].is_null()
+            && has_window)
+            .then_some(())
+    });
+    assert!(found.is_some(), "version {version}: {}", described());
+}
+
+#[test]
+fn a_new_version_takes_over_with_the_next_window_and_a_reset_replaces_history() {
+    let Some(mut broker) = start("job-versions") else {
+        return;
+    };
+    let counts = COUNTS.replace("field: t", "field: t, idle_timeout: 1h") + "partitions: 1\n";
+    let times = |factor: u32| counts.replace("sum(n)", &format!("sum(n * {factor})"));
+    on(&broker, "apply -f -", &counts).expect_success("apply");
+    produce(&broker, &[(0, "1"), (1, "2")]);
+    runs_alone(&broker, 1);
+    let said = on(&broker, "apply -f -", &counts.replace("1h", "2h")).stderr;
+    assert!(said.contains("the job continues"), "{said}");
+    let said = on(&broker, "apply --dry-run -f -", &times(7)).stderr;
+    assert!(
+        said.contains("first window that begins after the change (differs in aggregate)"),
+        "{said}"
+    );
+    let said = on(&broker, "apply -f -", &times(10)).stderr;
+    assert!(
+        said.contains("version 2 takes over with what begins at 2026-01-01T12:02"),
+        "{said}"
+    );
+    broker.kill_and_restart();
+    produce(&broker, &[(1, "3"), (2, "4"), (2, "5"), (3, "6")]);
+    assert_eq!(totals(&broker, 3), ["0=1", "1=5", "2=90"]);
+    runs_alone(&broker, 2);
+
+    on(&broker, "apply --from earliest -f -", &times(100)).expect_success("apply --from");
+    assert_eq!(totals(&broker, 6)[3..], ["0=100", "1=500", "2=900"]);
+    runs_alone(&broker, 3);
+    on(
+        &broker,
+        "job backfill counts --from 2026-01-01T12:01:30Z",
+        "",
+    )
+    .expect_success("backfill");
+    assert_eq!(totals(&broker, 8)[6..], ["1=500", "2=900"]);
+    runs_alone(&broker, 4);
+    assert!(
+        on(&broker, "job reset counts --to 1:4", "")
+            .stderr
+            .contains("no partition 1")
+    );
+    on(&broker, "job reset counts --to 0:4", "").expect_success("reset");
+    assert_eq!(totals(&broker, 9)[8..], ["2=500"]);
+    runs_alone(&broker, 5);
+
+    on(
+        &broker,
+        "apply -f -",
+        &counts.replace("partitions: 1", "partitions: 3"),
+    )
+    .expect_success("growth");
+    produce(&broker, &[(4, "7"), (5, "8")]);
+    runs_alone(&broker, 6);
+    let mut all = totals(&broker, 11);
+    all.sort();
+    assert_eq!(all[9..], ["3=600", "4=7"]);
+}

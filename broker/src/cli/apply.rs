@@ -203,27 +203,31 @@ pub(super) async fn apply(
     }
     let topic = &declaration.topic;
     client.alter_topic_configs(topic, &changes, true).await?;
+    let mut before = None;
     if let Some(old) = in_force
         .get(AGGREGATION)
         .filter(|old| !old.trim().is_empty())
     {
-        eprintln!(
-            "{topic}: {}",
-            consequence(old, declaration, partitions, from)
-        );
+        let parts = parts_for_new_version(topic, old, &declaration.text, partitions);
+        eprintln!("{topic}: {}", consequence(old, declaration, &parts, from));
+        if !parts.is_empty() && from.is_none() {
+            before = life::newest_version(client, topic).await;
+        }
     }
     if !dry_run {
         client.alter_topic_configs(topic, &changes, false).await?;
+        if let Some(before) = before {
+            life::tell_of_handover(client, topic, &before).await;
+        }
     }
     Ok(Applied::Changed)
 }
 
 /// Says what will happen to a running job.
-fn consequence(old: &str, new: &Declaration, partitions: i32, from: Option<&Position>) -> String {
+fn consequence(old: &str, new: &Declaration, parts: &[String], from: Option<&Position>) -> String {
     if let Some(from) = from {
         return life::reset_text(from);
     }
-    let parts = parts_for_new_version(&new.topic, old, &new.text, partitions);
     if parts.is_empty() {
         let has_other_start = parse(old).is_ok_and(|old| old.from.start != new.from.start);
         let hint = if has_other_start {

@@ -1,6 +1,8 @@
 //! `job pause`, `job resume`, `job reset`, `job delete`, and `apply --prune`. All of them are
 //! changes of topics, which any Kafka admin client could make too.
 
+use std::time::Duration;
+
 use clap::Args;
 use serde_json::Value;
 use streamgauge_aggregator::declaration::{Dashboard, Declaration};
@@ -11,6 +13,7 @@ use super::terminal::print;
 use super::{ConnectArgs, ask};
 use crate::client::Client;
 use crate::config::{AGGREGATION, AGGREGATION_PAUSED, AGGREGATION_RESET};
+use crate::jobs::status::{JobState, JobStatus};
 use crate::monitoring::Listed;
 
 #[derive(Debug, Args)]
@@ -42,6 +45,50 @@ pub(super) fn position(text: &str) -> Result<Position, String> {
             crate::clock::now_ms().saturating_sub(ago_ms).max(0),
         ))
     })
+}
+
+/// The status of a job's newest version.
+pub(super) async fn newest_version(client: &mut Client, topic: &str) -> Option<JobStatus> {
+    let answer = ask::call_with(
+        client,
+        "GET",
+        &format!("/api/jobs/{}", ask::encoded(topic)),
+        None,
+    )
+    .await;
+    let mut job: JobStatus = ask::parse(&answer.ok()?).ok()?;
+    let others = std::mem::take(&mut job.other_versions);
+    others
+        .into_iter()
+        .chain([job])
+        .max_by_key(|version| version.version)
+}
+
+/// Waits a moment until a version after `before` runs, and says when it takes over. Records that
+/// are sent afterwards certainly come after the change.
+pub(super) async fn tell_of_handover(client: &mut Client, topic: &str, before: &JobStatus) {
+    const LOOKS_MAX: usize = 100;
+    let mut newest = None;
+    for _ in 0..LOOKS_MAX {
+        newest = newest_version(client, topic)
+            .await
+            .filter(|newest| newest.version > before.version);
+        let is_to_start = |newest: &JobStatus| {
+            newest.state == JobState::Waiting && before.state == JobState::Running
+        };
+        if !newest.as_ref().is_none_or(is_to_start) {
+            break;
+        }
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    if let Some(JobStatus {
+        version,
+        handover: Some(handover),
+        ..
+    }) = newest
+    {
+        eprintln!("{topic}: version {version} {handover}");
+    }
 }
 
 /// Says what a reset does.

@@ -4,6 +4,7 @@
 //! Each seed is one run. `SIMULATION_SEEDS=1000` runs more of them, starting at `SIMULATION_FIRST`.
 //! `SIMULATION_SEED=17` repeats one run.
 
+mod changes;
 mod client;
 mod flows;
 mod groups;

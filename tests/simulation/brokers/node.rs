@@ -14,7 +14,7 @@ use streamgauge::config::{BrokerConfig, ConfigLoader};
 use streamgauge::controller::image::Endpoint;
 use streamgauge::fatal::Failures;
 use streamgauge::jobs::status::JobStatus;
-use streamgauge::jobs::{BrokerCluster, supervise};
+use streamgauge::jobs::{BrokerCluster, JobsConfig, supervise};
 use streamgauge::peers::{GroupMessage, Inbox};
 use streamgauge::server::core::{self, Ground, jobs_config, shard_directory};
 use streamgauge::services::Broker;
@@ -440,7 +440,11 @@ async fn run(
             let (stop_jobs, stopped) = watch::channel(false);
             let jobs = supervise(
                 Arc::new(BrokerCluster::new(Arc::clone(&broker.node))),
-                jobs_config(&broker),
+                // Simulated clients send few records.
+                JobsConfig {
+                    delegated_records_min: 3,
+                    ..jobs_config(&broker)
+                },
                 Arc::clone(&broker.jobs),
                 stopped,
             );

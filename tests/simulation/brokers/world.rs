@@ -15,6 +15,7 @@ use streamgauge_storage::disk::sim::Faults;
 use tokio::runtime::Runtime;
 use uuid::Uuid;
 
+use crate::changes;
 use crate::client::{Client, Everybody};
 use crate::flows;
 use crate::groups::{self, Groups};
@@ -79,6 +80,7 @@ pub struct World {
     groups: Arc<Groups>,
     orders: Arc<Orders>,
     windows: windows::Kind,
+    changes: Option<changes::Kind>,
     flow: Option<flows::Kind>,
     transfers: Arc<Transfers>,
     tally: Tally,
@@ -120,6 +122,7 @@ impl World {
             groups: Arc::default(),
             orders: Arc::default(),
             windows: windows::Kind::of(seed),
+            changes: changes::Kind::of(seed),
             flow: flows::Kind::of(seed),
             transfers: Arc::default(),
             tally: Tally::default(),
@@ -146,6 +149,7 @@ impl World {
         let mut client = self.client();
         let mut declarations = self.windows.declarations().to_vec();
         declarations.extend(self.flow.map(|flow| (flows::DERIVED, flow.declaration())));
+        let jobs = declarations.clone();
         let setup = self.clients.spawn(async move {
             let mut new = vec![
                 (groups::TOPIC, groups::PARTITIONS, vec![]),
@@ -179,6 +183,10 @@ impl World {
             }
         });
         self.until("the topics are made", |_| setup.is_finished());
+        if let Some(kind) = self.changes {
+            let client = self.client();
+            drop(self.clients.spawn(changes::operate(client, kind, jobs)));
+        }
         for _ in 0..2 {
             let (client, topics) = (self.client(), Arc::clone(&self.topics));
             drop(self.clients.spawn(topics::administer(client, topics)));
@@ -348,7 +356,7 @@ impl World {
             let as_stored = world.results(windows::STORED).into_iter().collect();
             let expected_as_stored =
                 windows::expected_as_stored(world.windows, &stored, &as_stored);
-            world.results(windows::DERIVED).len() >= expected.len()
+            BTreeMap::from_iter(world.results(windows::DERIVED)).len() >= expected.len()
                 && world.read_all(flows::DERIVED).len() >= of_flow.len()
                 && as_stored.len() >= expected_as_stored.len()
         });
@@ -364,9 +372,12 @@ impl World {
             (windows::DERIVED, &expected),
             (windows::STORED, &expected_as_stored),
         ] {
+            let is_reset = topic == windows::DERIVED && self.changes == Some(changes::Kind::Resets);
             let mut results = BTreeMap::new();
             for (window, sums) in self.results(topic) {
-                if let Some(before) = results.insert(window.clone(), sums) {
+                if let Some(before) = results.insert(window.clone(), sums)
+                    && !(is_reset && before == sums)
+                {
                     panic!("{topic}: {window:?} has two results: {before:?} and {sums:?}");
                 }
             }

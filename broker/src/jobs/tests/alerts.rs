@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use streamgauge_aggregator::alert::Usual;
+use streamgauge_aggregator::version::Begin;
 use streamgauge_protocol::batch::BatchBuilder;
 use tokio::time::{Instant, sleep};
 
@@ -244,4 +245,85 @@ fn rules_without_results_wait_and_wrong_columns_are_named() {
         wait_until_running(&statuses, &["alerts"]).await;
         waits_for("wrong", JobState::Failed, "no column 'm'").await;
     });
+}
+
+#[test]
+fn alerts_and_later_jobs_follow_the_versions_of_their_source() {
+    for time in [
+        "append",
+        "{ max_out_of_orderness: 300ms, idle_timeout: 1s }",
+    ] {
+        let mut world = World::new();
+        let totals = "topic: totals\nfrom: { topic: counts }\ntime: record\nwindow: { tumbling: 4s }\naggregate: { n: sum(n) }";
+        world.cluster.create("events", 1, None);
+        world.cluster.create("counts", 1, Some(&counts(time)));
+        world.cluster.create("totals", 1, Some(totals));
+        world.cluster.create("alerts", 1, Some(RULES));
+        world.live(|cluster, statuses| async move {
+            wait_until_running(&statuses, &["counts", "alerts", "totals"]).await;
+            let began = Instant::now();
+            let send = async |key: &str, records: usize| {
+                for _ in 0..records {
+                    produce(
+                        &cluster,
+                        0,
+                        BASE_MS + began.elapsed().as_millis() as i64,
+                        key,
+                    );
+                    sleep(Duration::from_millis(200)).await;
+                }
+            };
+            send("a", 1).await;
+            send("b", 40).await;
+            cluster.add_version(
+                "counts",
+                &counts(time).replace("(*)", "(k), m: max(k)"),
+                1,
+                Begin::Pending,
+            );
+            send("b", 40).await;
+            assert_eq!(
+                states(&cluster, "a"),
+                ["pending", "firing"],
+                "{time}: other columns keep alerts"
+            );
+            cluster.add_version(
+                "counts",
+                &counts(time).replace("tumbling: 1s", "tumbling: 2s"),
+                0,
+                Begin::Pending,
+            );
+            send("b", 40).await;
+            assert_eq!(
+                states(&cluster, "a")[2..],
+                ["resolved"],
+                "{time}: other windows end them"
+            );
+            assert!(
+                states(&cluster, "b").is_empty(),
+                "{time}: no window seemed empty"
+            );
+            sleep(Duration::from_secs(15)).await;
+            assert_eq!(states(&cluster, "b").last().unwrap(), "firing");
+            cluster.add_version("alerts", RULES, 1, Begin::Pending);
+            wait_until(
+                || states(&cluster, "b").last().unwrap() == "resolved",
+                &statuses,
+            )
+            .await;
+            let totals = cluster
+                .partition("totals", 0)
+                .records()
+                .into_iter()
+                .map(|record| {
+                    let value: Value = serde_json::from_slice(&record.value.unwrap()).unwrap();
+                    (record.key, value["n"].as_i64().unwrap())
+                });
+            assert_eq!(
+                BTreeMap::from_iter(totals).values().sum::<i64>(),
+                121,
+                "{time}"
+            );
+        });
+    }
 }
