@@ -8,7 +8,6 @@
 //!   records read from then on; the watermark never goes back.
 //! - `topic`: refused, because it names another derived topic.
 //! - `partitions`, downwards: refused, because Kafka's topics do not shrink.
-//! - From results to alerts or back: refused, because receivers of alerts read the whole topic.
 //! - `from.start`: counts only for a job that has not begun.
 //! - Everything else needs a new version ([`crate::version`]), because the state would mean
 //!   something else, or would lie in other partitions.
@@ -35,11 +34,6 @@ pub fn check_change(old: &Plan, new: &Plan) -> Change {
             "topic: '{}' cannot become '{}'; declare a new topic",
             old.topic, new.topic
         ));
-    }
-    if old.rules.is_some() != new.rules.is_some() {
-        return Change::Refused(
-            "rules: a topic holds either alerts or results; declare a new topic".to_owned(),
-        );
     }
     let mut fresh = Vec::new();
     // If a declaration gives no number of partitions, the topic keeps the one it has.

@@ -75,6 +75,17 @@ pub fn check_aggregation(
     if old.as_deref() == Some(new.as_str()) {
         return Ok(());
     }
+    let has_rules = |text: &str| parse(text).ok().map(|declared| !declared.rules.is_empty());
+    if old
+        .as_deref()
+        .and_then(has_rules)
+        .zip(has_rules(&new))
+        .is_some_and(|(old, new)| old != new)
+    {
+        return Err(
+            "rules: a topic holds either alerts or results; declare a new topic".to_owned(),
+        );
+    }
     let check_partitions = |declared: Option<i32>| match declared {
         Some(declared) if declared > partitions && old.is_some() => Ok(()),
         Some(declared) if declared != partitions => Err(format!(

@@ -334,3 +334,25 @@ fn a_new_version_takes_over_with_the_next_window_and_a_reset_replaces_history() 
     all.sort();
     assert_eq!(all[9..], ["3=600", "4=7"]);
 }
+
+#[test]
+fn a_reset_that_would_do_harm_is_refused() {
+    let Some(broker) = start("job-reset-refused") else {
+        return;
+    };
+    let later = COUNTS
+        .replace("counts", "later")
+        .replace("orders", "counts")
+        .replace("{ field: t }", "processing");
+    on(&broker, "apply -f -", &format!("{COUNTS}---\n{later}")).expect_success("apply");
+    for (line, reason) in [
+        ("counts --from earliest", "'later' reads these results"),
+        ("counts --from 2199-01-01T00:00:00Z", "in the future"),
+        ("later --from earliest", "time: processing"),
+        ("orders --from earliest", "no job makes"),
+    ] {
+        let said = on(&broker, &format!("job reset {line}"), "").stderr;
+        assert!(said.contains(reason), "{line}: {said}");
+    }
+    on(&broker, "job reset counts --from earliest --force", "").expect_success("forced");
+}

@@ -249,7 +249,9 @@ pub struct SideTopic {
 }
 
 /// Bounds of the state of each partition of a job.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, JsonSchema)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, JsonSchema, serde::Serialize, serde::Deserialize,
+)]
 #[schemars(deny_unknown_fields)]
 pub struct Limits {
     /// Memory, e.g. 256MiB. The broker's streamgauge.aggregation.state.max.bytes holds as well.
@@ -264,6 +266,15 @@ impl Limits {
     /// The fields, as messages name them.
     pub const STATE: &str = "limits.state_per_partition";
     pub const GROUPS: &str = "limits.groups_per_partition";
+
+    /// The higher of each two limits.
+    pub fn max(self, other: Limits) -> Limits {
+        let higher = |one: Option<usize>, other: Option<usize>| Some(one?.max(other?));
+        Limits {
+            state_bytes: higher(self.state_bytes, other.state_bytes),
+            groups: higher(self.groups, other.groups),
+        }
+    }
 }
 
 /// A named expression.

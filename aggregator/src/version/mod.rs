@@ -215,9 +215,11 @@ impl Version {
                 Stage::Finishing(offsets) => ends(offsets),
                 _ => Bounds::default(),
             },
+            // Records that only the next version can read are in no result before the cut.
             answers_to: self
                 .end
                 .as_ref()
+                .filter(|cut| !cut.is_new_stream || self.stage != Stage::Running)
                 .map(|cut| cut.offsets.of_inputs(topic_ids, None))
                 .unwrap_or_default(),
             history_to,

@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::plan::{read_timestamp, timestamp_text};
 
+/// A greater number is far more likely to be meant as milliseconds since the epoch.
+const OFFSET_MAX: i64 = 1_000_000_000_000;
+
 /// See the top of this file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -25,7 +28,12 @@ impl FromStr for Position {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Position, String> {
-        let offset = |text: &str| text.trim().parse().ok().filter(|offset: &i64| *offset >= 0);
+        let offset = |text: &str| {
+            text.trim()
+                .parse()
+                .ok()
+                .filter(|offset: &i64| (0..OFFSET_MAX).contains(offset))
+        };
         let pair = |text: &str| {
             let (partition, at) = text.split_once(':')?;
             Some((i32::try_from(offset(partition)?).ok()?, offset(at)?))

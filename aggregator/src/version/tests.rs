@@ -131,7 +131,7 @@ fn positions_read_back_as_they_are_written() {
         assert_eq!(text.parse::<Position>().unwrap().to_string(), text);
     }
     assert!(
-        ["", "-1", "0:", "soon"]
+        ["", "-1", "0:", "soon", "1732269600000"]
             .iter()
             .all(|text| text.parse::<Position>().is_err())
     );

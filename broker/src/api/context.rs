@@ -9,7 +9,7 @@ use streamgauge_protocol::versions::{API_VERSIONS, Api};
 
 use super::Peer;
 use super::account::Account;
-use crate::config::AGGREGATION;
+use crate::config::{AGGREGATION, AGGREGATION_RESET};
 use crate::controller::decide::Refusal;
 use crate::controller::image::Image;
 use crate::controller::record::MetadataRecord;
@@ -117,15 +117,15 @@ impl Context {
         value: Option<&str>,
     ) -> Result<(), Refusal> {
         let node = &self.broker.node;
-        let Some(text) = value.filter(|_| name == AGGREGATION) else {
-            return Ok(());
-        };
         let before = node
             .controller
-            .read(|image| image.topic(topic)?.configs.get(name).cloned());
-        if before.as_deref() == Some(text) {
-            return Ok(());
-        }
+            .read(|image| image.topic(topic)?.configs.get(AGGREGATION).cloned());
+        let text = match (name, value, before.as_deref()) {
+            (AGGREGATION, Some(new), before) if before != Some(new) => new,
+            // A reset may bring records into the results that the owner has left out.
+            (AGGREGATION_RESET, Some(position), Some(before)) if !position.is_empty() => before,
+            _ => return Ok(()),
+        };
         // The controller refuses a declaration with mistakes.
         for declared in Declaration::parse_all(text, name).unwrap_or_default() {
             let side_topics = declared.late.iter().chain(&declared.dead_letter);

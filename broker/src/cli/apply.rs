@@ -44,6 +44,9 @@ pub(super) struct ApplyArgs {
     /// offset, or offsets such as 0:120,1:90. Alerts are left as they are.
     #[arg(long, value_name = "POSITION", value_parser = life::position)]
     from: Option<Position>,
+    /// Compute anew even if other jobs read the results, and so get them twice.
+    #[arg(long, requires = "from")]
+    force: bool,
     /// Also delete all derived topics, with their results, and all dashboards that the files do not
     /// declare.
     #[arg(long, conflicts_with = "statement")]
@@ -85,7 +88,15 @@ pub(super) async fn run(args: &ApplyArgs) -> Result<(), CommandError> {
     let mut refused = false;
     let mut taken = Vec::new();
     for declaration in &declarations {
-        match apply(&mut client, declaration, args.from.as_ref(), args.dry_run).await {
+        match apply(
+            &mut client,
+            declaration,
+            args.from.as_ref(),
+            args.force,
+            args.dry_run,
+        )
+        .await
+        {
             Ok(applied) => {
                 taken.push(declaration);
                 let dry = if args.dry_run { " (dry run)" } else { "" };
@@ -170,10 +181,11 @@ pub(super) async fn apply(
     client: &mut Client,
     declaration: &Declaration,
     from: Option<&Position>,
+    force: bool,
     dry_run: bool,
 ) -> Result<Applied, ClientError> {
     let from = from.filter(|_| declaration.rules.is_empty());
-    let reset = from.map(|from| (AGGREGATION_RESET.to_owned(), from.to_string()));
+    let reset = from.map(|from| (AGGREGATION_RESET.to_owned(), life::reset_value(from, force)));
     let partitions = match client.describe_topic(&declaration.topic).await {
         Ok(topic) => i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
         Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
@@ -237,6 +249,11 @@ fn consequence(old: &str, new: &Declaration, parts: &[String], from: Option<&Pos
         };
         return format!("the job continues with its state{hint}");
     }
+    let zeros = if new.reports_empty {
+        "; without it, groups that are silent now get no more zeros"
+    } else {
+        ""
+    };
     let when = match [old, &new.text].map(|text| compile(&new.topic, text)) {
         [Ok(old), Ok(new)] if is_cut_by_time(&old, &new) => match new.writes_records() {
             true => "once it has read all that its first result needs",
@@ -246,7 +263,7 @@ fn consequence(old: &str, new: &Declaration, parts: &[String], from: Option<&Pos
         _ => "with the next record, and the old one ends all that is open",
     };
     format!(
-        "a new version takes over {when} (differs in {})",
+        "a new version takes over {when} (differs in {}); to cover earlier records too, add --from{zeros}",
         parts.join(", ")
     )
 }

@@ -12,6 +12,7 @@ use super::error::CommandError;
 use super::terminal::print;
 use super::{ConnectArgs, ask};
 use crate::client::Client;
+use crate::cluster::job_versions::FORCE;
 use crate::config::{AGGREGATION, AGGREGATION_PAUSED, AGGREGATION_RESET};
 use crate::jobs::status::{JobState, JobStatus};
 use crate::monitoring::Listed;
@@ -31,6 +32,9 @@ pub(super) struct ResetArgs {
     /// earliest, latest, a time, a duration such as 2h, an offset, or offsets such as 0:120,1:90.
     #[arg(long, visible_alias = "to", value_name = "POSITION", value_parser = position)]
     from: Position,
+    /// Compute anew even if other jobs read the results, and so get them twice.
+    #[arg(long, requires = "from")]
+    force: bool,
     /// Let the broker check everything and change nothing.
     #[arg(long)]
     dry_run: bool,
@@ -91,16 +95,26 @@ pub(super) async fn tell_of_handover(client: &mut Client, topic: &str, before: &
     }
 }
 
+/// The value of the config that causes a reset.
+pub(super) fn reset_value(from: &Position, is_forced: bool) -> String {
+    format!("{}{from}", if is_forced { FORCE } else { "" })
+}
+
 /// Says what a reset does.
 pub(super) fn reset_text(from: &Position) -> String {
     format!(
-        "a new version computes from {from} and replaces results by key; live results go on until it has caught up"
+        "a new version computes from {from} and writes all results again, with the same keys; live \
+         results go on until it has caught up. Records before that place, or deleted ones, are in \
+         none of its results"
     )
 }
 
 pub(super) async fn reset(args: &ResetArgs) -> Result<(), CommandError> {
     let mut client = args.job.connect.connect_briefly().await?;
-    let change = (AGGREGATION_RESET.to_owned(), Some(args.from.to_string()));
+    let change = (
+        AGGREGATION_RESET.to_owned(),
+        Some(reset_value(&args.from, args.force)),
+    );
     client
         .alter_topic_configs(&args.job.topic, &[change], args.dry_run)
         .await?;

@@ -1,13 +1,18 @@
 //! Decides what a change of a derived topic's configs means for the versions of its job.
 
 use streamgauge_aggregator::check::{compile, parse, parts_for_new_version};
+use streamgauge_aggregator::declaration::{Clock, Declaration};
 use streamgauge_aggregator::version::{Begin, Position, Version, Versions};
 
+use crate::clock;
 use crate::config::{AGGREGATION, AGGREGATION_RESET};
 use crate::controller::decide::{Placement, create_partitions};
 use crate::controller::image::{Image, Topic};
 use crate::controller::levels::{Format, METADATA_VERSION};
 use crate::controller::record::MetadataRecord;
+
+/// Precedes the position of a reset that is wanted although other jobs read the results.
+pub const FORCE: &str = "force ";
 
 /// The number of kinds of output: results, late records and dead letters.
 pub const OUTPUT_KINDS: usize = 3;
@@ -51,7 +56,10 @@ pub fn with_versions(
     let reset = configs
         .remove(AGGREGATION_RESET)
         .filter(|text| !text.trim().is_empty());
-    let reset = reset.map(|text| text.parse::<Position>()).transpose()?;
+    let is_forced = reset.as_ref().is_some_and(|text| text.starts_with(FORCE));
+    let reset = reset
+        .map(|text| text.trim_start_matches(FORCE).parse::<Position>())
+        .transpose()?;
     let Some(new) = configs
         .get(AGGREGATION)
         .filter(|text| !text.trim().is_empty())
@@ -85,19 +93,11 @@ pub fn with_versions(
         ));
     }
     let declared = parse(new).map_err(|mistakes| mistakes.to_string())?;
-    if reset.is_some() && !declared.rules.is_empty() {
-        return Err("alerts cannot be computed anew, because people would be told of the past; to try rules on it: streamgauge alert test".to_owned());
-    }
-    if let (Some(Position::Offsets(offsets)), Some(source)) =
-        (&reset, image.topic(&declared.from.topic))
-        && let Some((partition, _)) = offsets
-            .iter()
-            .find(|(partition, _)| partition.unsigned_abs() as usize >= source.partitions.len())
-    {
-        return Err(format!(
-            "topic '{}' has no partition {partition}",
-            source.name
-        ));
+    if let Some(position) = &reset {
+        check_position(image, &declared, position)?;
+        if !is_forced && topic.is_some() && *position != Position::Latest {
+            check_readers(image, name)?;
+        }
     }
     let wanted = declared.partitions.unwrap_or(partitions);
     let growth = topic
@@ -123,4 +123,54 @@ pub fn with_versions(
         MetadataRecord::JobVersions { topic_id, versions },
     ];
     Ok(first.into_iter().chain(growth).chain([record]).collect())
+}
+
+fn check_position(
+    image: &Image,
+    declared: &Declaration,
+    position: &Position,
+) -> Result<(), String> {
+    let source = &declared.from.topic;
+    let count = image
+        .topic(source)
+        .map_or(usize::MAX, |source| source.partitions.len());
+    Err(match position {
+        _ if !declared.rules.is_empty() => {
+            "people would be told of past alerts; to try rules on the past, use alert test"
+                .to_owned()
+        }
+        Position::Latest => return Ok(()),
+        _ if declared.time.clock == Some(Clock::Processing) => {
+            "with time: processing, all earlier records would count as arriving now".to_owned()
+        }
+        Position::Time(time_ms) if *time_ms > clock::now_ms() => {
+            format!("{position} is in the future")
+        }
+        Position::Offsets(offsets) => match offsets
+            .iter()
+            .map(|(partition, _)| partition.unsigned_abs() as usize)
+            .max()
+        {
+            Some(last) if last >= count => format!("topic '{source}' has no partition {last}"),
+            _ => return Ok(()),
+        },
+        _ => return Ok(()),
+    })
+}
+
+/// Alert rules take the latest result of each window. Other jobs would count it once more.
+fn check_readers(image: &Image, topic: &str) -> Result<(), String> {
+    let texts = image
+        .topics()
+        .filter_map(|other| other.configs.get(AGGREGATION))
+        .filter(|text| text.contains(topic));
+    let mut jobs = texts.filter_map(|text| parse(text).ok());
+    match jobs.find(|job| job.rules.is_empty() && job.sources().any(|source| source.topic == topic))
+    {
+        Some(job) => Err(format!(
+            "the job of '{}' reads these results and would count them twice; if that does no harm, add --force",
+            job.topic
+        )),
+        None => Ok(()),
+    }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
+use streamgauge_aggregator::declaration::Limits;
 use streamgauge_aggregator::flow::source_id;
 use streamgauge_aggregator::plan::Plan;
 use streamgauge_aggregator::version::{Duty, Gate, Version};
@@ -53,6 +54,8 @@ pub struct JobSpec {
     pub version: Version,
     pub duty: Duty,
     pub gate: Gate,
+    /// Higher limits of the newest version count, because only that one can be changed.
+    pub limits: Limits,
     /// The declaration of the source topic, if that has results on which alert rules are judged.
     pub source_declaration: Option<String>,
     /// See [`super::internal::StartMark::allowed_lateness_ms`].

@@ -125,6 +125,7 @@ impl MergeSetup {
             cluster: Arc::clone(&job.cluster),
             policy: job.config.checkpoints,
             clock: Arc::clone(&job.config.clock),
+            limits: spec.limits,
             broker_id: job.config.broker_id,
             later_partitions: match self.partition {
                 0 => spec.version.partitions..spec.derived.partitions,

@@ -12,6 +12,7 @@ use futures_util::future::BoxFuture;
 use streamgauge_aggregator::alert::Usual;
 use streamgauge_aggregator::check::{SourceTopic, compile_over};
 use streamgauge_aggregator::combine::BadRecord;
+use streamgauge_aggregator::declaration::Limits;
 use streamgauge_aggregator::job::Job;
 use streamgauge_aggregator::merge::operator::Extent;
 use streamgauge_aggregator::merge::{MergeError, Merger, MergerConfig, Outputs};
@@ -72,6 +73,7 @@ pub struct MergeTask {
     /// From people who look at charts.
     pub questions: mpsc::Receiver<UsualQuestion>,
     pub links: MergeLinks,
+    pub limits: Limits,
     pub broker_id: i32,
     /// The task also tells the time of these derived partitions, which only later versions write.
     pub later_partitions: Range<i32>,
@@ -328,7 +330,7 @@ impl Running {
             }
             if matches!(entry, Entry::Partials { epoch } if epoch >= self.fence.epoch) {
                 // The merger's own plan may be that of earlier alert rules.
-                self.merger.set_limits(self.task.plan.limits);
+                self.merger.set_limits(self.task.limits);
                 let is_relieved = header.base_offset < self.relief_at;
                 self.merger.set_state_bytes_max(match is_relieved {
                     true => usize::MAX,
@@ -378,12 +380,7 @@ impl Running {
         if next_offset >= end {
             let partition = self.task.internal_partition;
             let size = self.merger.state_size();
-            let reason = full_state(
-                partition,
-                size,
-                self.task.plan.limits,
-                pause.state_bytes_max,
-            );
+            let reason = full_state(partition, size, self.task.limits, pause.state_bytes_max);
             self.task.links.pauses.set(partition, Some(reason));
         }
         Ok(true)
@@ -654,7 +651,7 @@ impl Running {
             windows_open: size.windows,
             groups: size.groups,
             state_bytes: size.bytes,
-            limits: LimitStatus::new(self.task.plan.limits, self.task.cluster.state_bytes_max()),
+            limits: LimitStatus::new(self.task.limits, self.task.cluster.state_bytes_max()),
             results: counters.results,
             late: counters.late,
             dead_letters: counters.dead_letters,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use streamgauge_aggregator::check::{
-    CompileFailure, SourceTopic, compile_over, parts_for_new_version,
+    CompileFailure, SourceTopic, compile_over, parse, parts_for_new_version,
 };
 use streamgauge_aggregator::plan::Plan;
 use streamgauge_aggregator::version::{Begin, Version};
@@ -171,6 +171,11 @@ pub async fn prepare(
         late,
         dead_letter,
         version: version.clone(),
+        limits: match (version.declaration != topic.declaration).then(|| parse(&topic.declaration))
+        {
+            Some(Ok(newest)) => plan.limits.max(newest.limits),
+            _ => plan.limits,
+        },
         duty: topic.versions.duty(version.number),
         gate: topic.versions.gate(version.number),
         source_declaration,

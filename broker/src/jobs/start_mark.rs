@@ -104,8 +104,9 @@ async fn first_offset(
     let (input, partition) = split_source(source);
     let (declared, time) = plan.inputs()[input];
     let position = match (&spec.version.begin, declared.start) {
-        // A table has no time. It is always read as declared.
-        (Begin::Reset(position), _) if time.is_some() => {
+        // A table has no time. A later version needs all rows that the one before had.
+        (begin, _) if time.is_none() && *begin != Begin::Declared => &Position::Earliest,
+        (Begin::Reset(position), _) => {
             log.catch_up().await?;
             position
         }

@@ -4,11 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::try_join_all;
 use streamgauge_aggregator::check::compile;
 use streamgauge_aggregator::flow::{source_id, split_source};
 use streamgauge_aggregator::job::Job;
-use streamgauge_aggregator::version::{Cut, Duty, Gate, Offsets, Scope, Standing, Step, cut};
+use streamgauge_aggregator::version::{
+    Begin, Cut, Duty, Gate, Offsets, Position, Scope, Standing, Step, cut,
+};
 use streamgauge_aggregator::watermark::{UNORDERED, WATERMARK_MIN};
 use streamgauge_aggregator::window::WindowAssigner;
 use tokio::sync::watch;
@@ -18,6 +20,7 @@ use super::error::JobError;
 use super::internal::StartMark;
 use super::job::{JobContext, JobSpec, TimeSpec};
 use super::merge_links::{MergeHandle, MergeLinks, MergeState, states};
+use super::status::JobState;
 use crate::topics::aggregation_topic;
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
@@ -78,7 +81,9 @@ impl Steward {
                 return Ok(Step::Offsets(self.offsets(&self.states(|_| true).await?)));
             }
             Duty::Pass => {
-                let time_ms = end.map_or(last_result_ms, |cut| {
+                // If all results of a group have one key, none may follow the next version's.
+                let next = end.filter(|_| !self.job.plan.keeps_latest_only());
+                let time_ms = next.map_or(last_result_ms, |cut| {
                     cut.first_result_ms.min(last_result_ms)
                 });
                 self.reach(time_ms, |_| true).await?;
@@ -214,27 +219,21 @@ impl Steward {
     /// The latest event time that a merge task knows of.
     fn latest_ms(&self, state: &MergeState) -> Option<i64> {
         let plan = &self.job.plan;
-        let covers = state
-            .covers
-            .iter()
-            .filter(|(_, cover)| cover.state.watermark > WATERMARK_MIN);
-        let of_watermarks = covers.map(|(source, cover)| {
-            let disorder_ms = match self
-                .spec
-                .inputs
-                .get(split_source(*source).0)
-                .map(|input| input.time)
-            {
-                Some(TimeSpec::Results { disorder_ms, .. }) if disorder_ms != UNORDERED => {
-                    disorder_ms
-                }
-                _ => 0,
+        let now_ms = (self.job.config.clock)();
+        let of_watermarks = state.covers.iter().filter_map(|(source, cover)| {
+            let watermark =
+                Some(cover.state.watermark).filter(|watermark| *watermark > WATERMARK_MIN);
+            let after = |bound_ms: i64| Some(watermark?.saturating_add(bound_ms).saturating_add(1));
+            // Another job's promises raise the watermark too, so its disorder is only a bound.
+            let of_results = match self.spec.inputs.get(split_source(*source).0)?.time {
+                TimeSpec::Results {
+                    disorder_ms: UNORDERED,
+                    ..
+                } => Some(now_ms),
+                TimeSpec::Results { disorder_ms, .. } => after(disorder_ms).min(Some(now_ms)),
+                _ => None,
             };
-            cover
-                .state
-                .watermark
-                .saturating_add(disorder_ms.max(plan.max_out_of_orderness_ms))
-                .saturating_add(1)
+            after(plan.max_out_of_orderness_ms).max(of_results)
         });
         // The bound on out-of-orderness may have been greater when these records were read.
         let of_panes = state.open_panes.iter().map(|pane| match plan.window {
@@ -246,20 +245,34 @@ impl Steward {
 
     /// Lets combine follow the earlier versions, until it has reached them or the sources' ends.
     async fn catch_up(&self) {
+        // The windows that end before the time of a reset are left to the earlier versions.
+        let theirs_to_ms = match self.spec.version.begin {
+            Begin::Reset(Position::Time(time_ms)) => {
+                self.job
+                    .plan
+                    .window
+                    .pane_at(time_ms)
+                    .map_or(time_ms, |pane| pane.span.start())
+                    - 1
+            }
+            _ => i64::MIN,
+        };
         let mut heard_at = Instant::now();
         while heard_at.elapsed() < EARLIER_PATIENCE {
             let status = self.links.status.read();
-            if let Some(complete_ms) = self.earlier_complete_ms().await {
+            if let Some(earlier) = self.earlier(theirs_to_ms).await {
                 heard_at = Instant::now();
                 self.watermark_max
-                    .send_modify(|max| *max = complete_ms.max(*max));
+                    .send_modify(|max| *max = earlier.complete_ms.max(*max));
                 let is_at_end = status
                     .sources
                     .values()
                     .all(|source| source.lag == 0 || source.awaits_transaction);
-                if !status.sources.is_empty()
-                    && (is_at_end || status.combine.watermark_ms > complete_ms)
-                {
+                let has_read = !status.sources.is_empty()
+                    && (is_at_end || status.combine.watermark_ms > earlier.complete_ms);
+                let has_merged = status.state == JobState::Running
+                    && status.merges.values().all(|merge| merge.lag == 0);
+                if has_read && has_merged && earlier.reported_ms >= theirs_to_ms {
                     return;
                 }
             }
@@ -267,12 +280,15 @@ impl Steward {
         }
     }
 
-    /// The earlier versions write no more results up to this time.
-    async fn earlier_complete_ms(&self) -> Option<i64> {
+    async fn earlier(&self, wanted_ms: i64) -> Option<Earlier> {
         let Gate::Behind(numbers) = &self.spec.gate else {
             return None;
         };
-        let mut complete_ms = i64::MAX;
+        let versions = self.job.cluster.derived_topic(&self.spec.name)?.versions;
+        let mut earlier = Earlier {
+            complete_ms: i64::MAX,
+            reported_ms: i64::MIN,
+        };
         for number in numbers {
             let internal = self
                 .job
@@ -280,11 +296,27 @@ impl Steward {
                 .topic(&aggregation_topic(&self.spec.name, *number))?;
             let job = self.job.cluster.reader(internal.topic_id, 0);
             let times =
-                (0..internal.partitions).map(|partition| job.derived_time(partition, i64::MIN));
-            for time in join_all(times).await {
-                complete_ms = complete_ms.min(time.ok()?.time_ms);
-            }
+                (0..internal.partitions).map(|partition| job.derived_time(partition, wanted_ms));
+            let times = try_join_all(times).await.ok()?;
+            let before_own_ms = versions.get(*number)?.times().start.saturating_sub(1);
+            let complete_ms = times
+                .iter()
+                .map(|time| time.time_ms)
+                .min()?
+                .max(before_own_ms);
+            earlier.complete_ms = earlier.complete_ms.min(complete_ms);
+            earlier.reported_ms = earlier
+                .reported_ms
+                .max(times.iter().map(|time| time.reported_ms).min()?);
         }
-        Some(complete_ms)
+        Some(earlier)
     }
+}
+
+/// Says how far the versions before a reset are.
+struct Earlier {
+    /// No more results come up to this time.
+    complete_ms: i64,
+    /// All windows up to this time have been reported.
+    reported_ms: i64,
 }

@@ -266,7 +266,13 @@ impl Supervisor {
                 .any(|source| self.cluster.topic(source).is_none()),
             Err(_) => true,
         };
-        if cannot_run
+        // Without its cut, the next version would write everything again. Only a reset may do that.
+        let owes_cut = matches!(topic.versions.duty(version.number), Duty::NameCut(_))
+            && self
+                .cluster
+                .topic(&aggregation_topic(&topic.name, version.number))
+                .is_some();
+        if cannot_run && !owes_cut
             || job
                 .stuck_since
                 .is_some_and(|since| since.elapsed() >= ENDING_PATIENCE)

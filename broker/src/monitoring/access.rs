@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use hyper::{Method, StatusCode};
+use streamgauge_aggregator::check::parse;
 
 use super::{Problem, Question};
 use crate::security::Operation::{Alter, Describe, Read};
@@ -77,6 +78,18 @@ pub fn authorize(
         // These show records of the source.
         ["api", "topics", topic, "window"] | ["api", "jobs", topic, ..] => {
             need(Describe, Resource::Topic(topic))?;
+            let versions = broker
+                .node
+                .controller
+                .read(|image| image.versions_of(image.topic(topic)?.topic_id).cloned());
+            let earlier = versions
+                .iter()
+                .flat_map(|versions| versions.all().iter().rev().skip(1));
+            for declared in earlier.filter_map(|version| parse(&version.declaration).ok()) {
+                declared
+                    .sources()
+                    .try_for_each(|source| need(Read, Resource::Topic(&source.topic)))?;
+            }
             match broker.declaration(topic) {
                 Some(declared) => declared
                     .sources()

@@ -540,6 +540,13 @@ impl Reader<'_> {
                     "is the declaration itself and cannot be set here",
                     None,
                 );
+            } else if key.text == "aggregation.reset" {
+                self.mistake(
+                    key,
+                    &path,
+                    "would reset the job at every apply; use apply --from",
+                    None,
+                );
             } else if !matches!(value.kind, Kind::Scalar) {
                 self.mistake(&value.place, &path, "must be a single value", None);
             } else if configs

@@ -188,7 +188,7 @@ async fn show_all(args: &DemoArgs, address: &str, place: &str) -> Result<(), Com
             create_if_missing(&mut client, &side.topic, 1).await?;
             shown.push(side.topic.clone());
         }
-        if apply(&mut client, declaration, None, false).await? == Applied::Created {
+        if apply(&mut client, declaration, None, false, false).await? == Applied::Created {
             new += 1;
         }
         shown.push(declaration.topic.clone());

@@ -281,3 +281,29 @@ fn a_reset_has_the_last_word_on_each_key() {
     });
     assert!(replaced.max() != Some(0));
 }
+
+#[test]
+fn a_job_at_its_limit_hands_over_to_a_version_with_a_higher_one() {
+    let mut world = World::new(1, 1, 1);
+    let cluster = Arc::clone(&world.cluster);
+    cluster.alter(
+        "sums",
+        &(counts(1, "tumbling: 1s") + "limits: { groups_per_partition: 1 }"),
+    );
+    runtime().block_on(async {
+        let brokers = MemoryBrokers::new(Arc::clone(&cluster), 1, 1);
+        brokers.heal();
+        let lives = Lives::start_all(&brokers, &world);
+        for _ in 0..10 {
+            world.produce();
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        assert!(lives.running().is_none(), "the limit is reached");
+        cluster.add_version("sums", &counts(2, "tumbling: 1s"), 0, Begin::Pending);
+        lives
+            .wait_until("the handover", |lives| {
+                lives.running().is_some_and(|job| job.version == 2)
+            })
+            .await;
+    });
+}

@@ -69,6 +69,8 @@ function job(node) {
     keyed(examples, unused(job), (e) => e.reason, example);
     // The first sentences are about what the picture shows.
     const rest = data.advice.filter((line) => !/watermark waits|no leader/i.test(line));
+    for (const { version, handover, reason } of [data, ...(data.other_versions ?? [])])
+      if (handover) rest.push(`Version ${version} ${handover}.${sentence(reason)}`);
     keyed(advice, rest, (line) => line, (line) => h('li', {}, line));
   };
 }
