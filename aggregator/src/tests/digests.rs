@@ -12,6 +12,7 @@ use crate::combine::{Combiner, CombinerConfig};
 use crate::merge::{Merger, MergerConfig};
 use crate::plan::Plan;
 
+const NOW_MS: i64 = 1_760_000_000_000;
 const SOURCES: [i32; 3] = [0, 1, 2];
 const COUNTS: &str =
     "group_by: [k]\naggregate: { n: count(*), l: last_value(t) }\nlate: { topic: l }";
@@ -46,7 +47,9 @@ fn digest(plan: &Arc<Plan>, start: &DigestStart, batches: &[(i32, Bytes)]) -> Di
     let mut digester = Digester::new(Arc::clone(plan), start.clone());
     for (source, batch) in batches {
         digester
-            .read(*source, |combiner| combiner.add_batch(*source, batch, 0))
+            .read(*source, |combiner| {
+                combiner.add_batch(*source, batch, NOW_MS)
+            })
             .unwrap();
     }
     let mut bytes = Vec::new();
@@ -63,12 +66,12 @@ fn outputs(plan: &Arc<Plan>, batches: &[(i32, Bytes)], by_digests: bool) -> Vec<
     for round in batches.chunks(4) {
         let (direct, others) = round.split_at(if by_digests { 1 } else { round.len() });
         for (source, batch) in direct {
-            combiner.add_batch(*source, batch, 0).unwrap();
+            combiner.add_batch(*source, batch, NOW_MS).unwrap();
         }
         let start = combiner.digest_start(&SOURCES);
         assert!(
             combiner
-                .add_digest(&start, digest(plan, &start, others), 0)
+                .add_digest(&start, digest(plan, &start, others), NOW_MS)
                 .unwrap()
         );
         said.push(format!(
@@ -86,6 +89,13 @@ fn outputs(plan: &Arc<Plan>, batches: &[(i32, Bytes)], by_digests: bool) -> Vec<
             said.push(format!("{outputs:?}"));
         }
     }
+    assert!(
+        combiner
+            .counters()
+            .bad
+            .keys()
+            .all(|reason| !reason.contains("time"))
+    );
     said
 }
 
@@ -95,7 +105,7 @@ proptest! {
         kind in 0..4usize,
         batches in prop::collection::vec((0..3usize, prop::collection::vec((0..8i64, 0..5u8), 1..6)), 1..40),
     ) {
-        let (mut offsets, mut time) = ([0; 3], 1000);
+        let (mut offsets, mut time) = ([0; 3], NOW_MS);
         let batches = Vec::from_iter(batches.into_iter().map(|(source, records)| {
             let mut builder = BatchBuilder::new().base_offset(offsets[source]);
             for (back, key) in records {
@@ -116,7 +126,7 @@ proptest! {
 fn a_digest_is_refused_once_the_combiner_has_gone_on() {
     let plan = plan(0);
     let batch = BatchBuilder::new()
-        .record(0, None, Some(br#"{"t":5,"k":1}"#))
+        .record(0, None, Some(br#"{"t":1760000000000,"k":1}"#))
         .build()
         .unwrap();
     let is_taken_after = |meanwhile: fn(&mut Combiner<Plan>)| {
