@@ -37,9 +37,21 @@ fn flip_a_bit(directory: &Path) {
 
 #[test]
 fn a_damaged_replica_is_replaced_by_a_new_one() {
+    damage_one_of(3);
+}
+
+#[test]
+fn the_witness_helps_to_replace_one_of_two_replicas() {
+    damage_one_of(2);
+}
+
+fn damage_one_of(replicas: u8) {
     let mut cluster = Cluster::start("cluster-damage");
+    cluster.replication_factor = replicas;
     cluster.create_topic(TOPIC, 1);
     produce(&cluster, 0);
+    cluster.wait_until_in_sync(TOPIC, TIME_MAX);
+    let holders = cluster.partitions(TOPIC).remove(0).replica_nodes;
     let directory = format!("{TOPIC}-0");
     let victim = cluster.leader(TOPIC, 0);
     let damaged = cluster.data_dir(victim).join(&directory);
@@ -64,7 +76,7 @@ fn a_damaged_replica_is_replaced_by_a_new_one() {
         cluster.stop(id);
     }
     let expected: Vec<String> = (0..1_500).map(|n| format!("value-{n}")).collect();
-    for id in NODES {
+    for id in holders.into_iter().map(|id| id.0) {
         let held = replica::records(&cluster.data_dir(id).join(&directory));
         let held: Vec<String> = held.into_iter().map(|record| record.value).collect();
         assert!(held == expected, "broker {id} holds {} records", held.len());

@@ -20,6 +20,7 @@ mod racks;
 mod recovery;
 mod sectors;
 mod upgrade;
+mod witnesses;
 mod workload;
 
 use std::fs;

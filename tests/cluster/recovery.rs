@@ -19,10 +19,13 @@ fn each_partition_goes_on_from_its_best_copy() {
     let mut cluster = Cluster::start("cluster-recovery");
     cluster.join(4);
     cluster.wait_until_whole();
-    let topics: [(&str, &[i32]); 5] = [
+    let topics: [(&str, &[i32]); 7] = [
         ("wide", &[1, 2, 3, 4]),
         ("behind", &[2, 3, 4]),
-        ("pair", &[4, 2]),
+        // The witness is the next broker after the second replica: 4, 1 and 3.
+        ("pair", &[1, 3]),
+        ("pair-behind", &[2, 4]),
+        ("pair-unwitnessed", &[4, 2]),
         ("gone", &[2, 3]),
         ("untouched", &[1, 4]),
     ];
@@ -40,7 +43,7 @@ fn each_partition_goes_on_from_its_best_copy() {
     cluster.create_topic("late", 1);
     cluster.reassign("late", 0, Some(&[1, 2, 3]));
     cluster.wait_until_moved(TIME_MAX);
-    for topic in ["wide", "behind", "late"] {
+    for topic in ["wide", "behind", "late", "pair-behind"] {
         produce(&cluster, topic, "second");
     }
     wait_for(&cluster, 1, "late", "second");
@@ -57,7 +60,9 @@ fn each_partition_goes_on_from_its_best_copy() {
         let said = recover(&cluster, &[4, 1], options).expect_success("recover");
         let words = said.split_whitespace().collect::<Vec<_>>().join(" ");
         let expected = "behind-0 4 1 the newest may be lost gone-0 - 0 all lost; begins empty \
-                        late-0 1 1 the newest may be lost pair-0 4 1 complete wide-0 1 2 complete";
+                        late-0 1 1 the newest may be lost pair-0 1 1 complete \
+                        pair-behind-0 4 1 the newest may be lost \
+                        pair-unwitnessed-0 4 1 the newest may be lost wide-0 1 2 complete";
         assert!(words.contains(expected), "{said}");
     }
     recover(&cluster, &[1, 4], &["--execute"]).expect_success("a second run");
@@ -81,10 +86,12 @@ fn each_partition_goes_on_from_its_best_copy() {
         cluster.log_tail(5)
     );
     wait_for(&cluster, 4, "wide", "second");
-    let restored: [(&str, &[&str]); 6] = [
+    let restored: [(&str, &[&str]); 8] = [
         ("wide", &["first", "second", "third"]),
         ("behind", &["first", "third"]),
         ("pair", &["first", "third"]),
+        ("pair-behind", &["first", "third"]),
+        ("pair-unwitnessed", &["first", "third"]),
         ("gone", &["third"]),
         ("untouched", &["first", "third"]),
         ("late", &["second", "third"]),

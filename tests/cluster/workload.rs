@@ -274,11 +274,12 @@ fn same_logs(cluster: &Cluster) -> (BTreeMap<i32, PartitionLog>, i16) {
     let mut last_epoch = 0;
     let mut logs = BTreeMap::new();
     for partition in 0..PARTITIONS {
-        let mut replicas = cluster
-            .ids()
-            .into_iter()
-            .map(|id| replica::records(&cluster.data_dir(id).join(format!("{TOPIC}-{partition}"))));
-        let one = replicas.next().expect("three brokers");
+        let directory = |id| cluster.data_dir(id).join(format!("{TOPIC}-{partition}"));
+        let mut directories: Vec<_> = cluster.ids().into_iter().map(directory).collect();
+        directories.retain(|directory| directory.join("partition.metadata").exists());
+        assert_eq!(directories.len(), usize::from(cluster.replication_factor));
+        let mut replicas = directories.iter().map(|it| replica::records(it));
+        let one = replicas.next().expect("a replica");
         assert!(
             replicas.all(|other| other == one),
             "the replicas of partition {partition} differ"

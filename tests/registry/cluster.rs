@@ -64,6 +64,26 @@ fn ids_are_unique_and_known_everywhere_while_the_leader_dies() {
 }
 
 #[test]
+fn one_of_two_replicas_answers_with_the_help_of_the_witness() {
+    if only_streamgauge("the schema registry") {
+        return;
+    }
+    let settings = [SETTINGS, &["offsets.topic.replication.factor=2"]].concat();
+    let mut cluster = Cluster::start_prepared("registry-witness", &settings, |_, _| ());
+    cluster.replication_factor = 2;
+    let register = |address, number| {
+        poll(TIME_MAX, || {
+            ask(address, REGISTER, &numbered(number))?["id"].as_i64()
+        })
+    };
+    assert_eq!(register(cluster.http_address(1), 1), Some(1));
+    cluster.wait_until_in_sync("_schemas", TIME_MAX);
+    let old = cluster.leader("_schemas", 0);
+    cluster.kill(old);
+    assert_eq!(register(cluster.http_address(old % 3 + 1), 2), Some(2));
+}
+
+#[test]
 fn a_leader_that_is_cut_off_neither_denies_nor_gives_out_ids() {
     if only_streamgauge("the schema registry") {
         return;

@@ -37,6 +37,8 @@ for bug in "${bugs[@]}"; do
     cat "$copy/build" >&2
     exit 2
   fi
+  unset SIMULATION_PAIRS
+  [ "${bug#witness-}" = "$bug" ] || export SIMULATION_PAIRS=1
   code=0
   RUST_BACKTRACE=0 SIMULATION_SEEDS=$seeds timeout "${SECONDS_MAX:-240}" \
     cargo test --quiet -p streamgauge-tests --test "$target" -- --nocapture whatever_fails \

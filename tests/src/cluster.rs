@@ -78,6 +78,8 @@ struct Node {
 ///
 /// Only one cluster runs at a time: three brokers and their clients keep a small machine busy.
 pub struct Cluster {
+    /// The number of replicas with which topics are created and are in sync; 3 at first.
+    pub replication_factor: u8,
     directory: PathBuf,
     settings: Vec<String>,
     nodes: BTreeMap<i32, Node>,
@@ -104,12 +106,34 @@ impl Cluster {
         Cluster::start_all(name, settings, None, prepare)
     }
 
+    /// Like [`Cluster::start`], but one broker is unknown to the others until it is launched.
+    pub fn start_without(name: &str, late: i32) -> Cluster {
+        let mut cluster = Cluster::new(name, &[], None);
+        for id in NODES.into_iter().filter(|id| *id != late) {
+            cluster.launch(id);
+        }
+        let node = cluster.nodes.remove_entry(&late);
+        cluster.wait_until_whole();
+        cluster.nodes.extend(node);
+        cluster
+    }
+
     fn start_all(
         name: &str,
         settings: &[&str],
         program: Option<&Path>,
         prepare: impl Fn(i32, &Path),
     ) -> Cluster {
+        let mut cluster = Cluster::new(name, settings, program);
+        for id in NODES {
+            prepare(id, &cluster.data_dir(id));
+            cluster.launch(id);
+        }
+        cluster.wait_until_whole();
+        cluster
+    }
+
+    fn new(name: &str, settings: &[&str], program: Option<&Path>) -> Cluster {
         static TURN: Mutex<()> = Mutex::new(());
         // A failed test drops its cluster before it releases the lock.
         let turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
@@ -137,7 +161,8 @@ impl Cluster {
                 links.insert((from, to), Link::open(free_port(), nodes[&to].peer_port));
             }
         }
-        let mut cluster = Cluster {
+        Cluster {
+            replication_factor: 3,
             directory,
             settings: SETTINGS
                 .iter()
@@ -147,13 +172,7 @@ impl Cluster {
             nodes,
             links,
             _turn: turn,
-        };
-        for id in NODES {
-            prepare(id, &cluster.data_dir(id));
-            cluster.launch(id);
         }
-        cluster.wait_until_whole();
-        cluster
     }
 
     /// Hosts and ports for a client.
@@ -451,7 +470,9 @@ impl Cluster {
         let mut last = Vec::new();
         let in_sync = poll(time_max, || {
             last = self.partitions(topic);
-            let whole = last.iter().all(|partition| partition.isr_nodes.len() == 3);
+            let whole = last
+                .iter()
+                .all(|partition| partition.isr_nodes.len() == usize::from(self.replication_factor));
             (!last.is_empty() && whole).then_some(())
         });
         assert!(
@@ -500,14 +521,14 @@ impl Cluster {
         Some(partition.error_code.err().map_or(Ok(()), Err))
     }
 
-    /// Creates a topic with three replicas. Trying again does no harm.
+    /// Creates a topic. Trying again does no harm.
     pub fn create_topic(&self, topic: &str, partitions: i32) {
         let request = CreateTopicsRequest::default()
             .with_topics(vec![
                 CreatableTopic::default()
                     .with_name(name(topic))
                     .with_num_partitions(partitions)
-                    .with_replication_factor(3),
+                    .with_replication_factor(self.replication_factor.into()),
             ])
             .with_timeout_ms(2_000);
         let made = poll(START_TIME_MAX, || {

@@ -92,7 +92,13 @@ fn decide(
             .map(|assignment| assignment.broker_ids.iter().map(|id| id.0).collect())
             .collect()
     });
-    let record = create_partitions(topic, placement, wanted.count, assignments.as_deref())?;
+    let record = create_partitions(
+        image,
+        topic,
+        placement,
+        wanted.count,
+        assignments.as_deref(),
+    )?;
     let added = (wanted.count.unsigned_abs() as usize).saturating_sub(topic.partitions.len());
     context
         .account

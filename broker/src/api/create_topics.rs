@@ -207,6 +207,7 @@ mod tests {
             topic_id: Uuid::nil(),
             partitions: Vec::new(),
             configs: BTreeMap::from([("retention.ms".to_owned(), "5".to_owned())]),
+            founding_witnesses: Vec::new(),
             aggregation_producer_id: None,
             moved: BTreeMap::new(),
         };

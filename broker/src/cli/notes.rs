@@ -32,7 +32,7 @@ pub(super) async fn tell_of(
     configs: &[ConfigEntry],
 ) -> Result<(), ClientError> {
     let name = &topic.name;
-    for note in advice_on(topic, configs) {
+    for note in advice_on(topic, configs, &client.broker_ids()) {
         eprintln!("{name}: {note}");
     }
     let declared = configs.iter().find(|config| config.name == AGGREGATION);
@@ -89,7 +89,7 @@ pub(super) async fn tell_of_source(
     Ok(())
 }
 
-fn advice_on(topic: &TopicMetadata, configs: &[ConfigEntry]) -> Vec<String> {
+fn advice_on(topic: &TopicMetadata, configs: &[ConfigEntry], brokers: &[i32]) -> Vec<String> {
     // Apache Kafka, which these commands work with too, does not have this setting. The advice is
     // about this version of Streamgauge.
     if topic.is_internal || !configs.iter().any(|config| config.name == AGGREGATION) {
@@ -99,7 +99,11 @@ fn advice_on(topic: &TopicMetadata, configs: &[ConfigEntry]) -> Vec<String> {
     let own: ConfigMap = own
         .filter_map(|config| Some((config.name.clone(), config.value.clone()?)))
         .collect();
-    let replicas = topic.partitions.values();
-    let replicas = replicas.map(|partition| partition.replicas.len()).min();
-    advice::on_topic(&own, replicas.unwrap_or(0))
+    // Clients are not told of witnesses, but any third broker can be one.
+    let voters = topic.partitions.values().map(|partition| {
+        let replicas = &partition.replicas;
+        let has_third = brokers.iter().any(|id| !replicas.contains(id));
+        replicas.len() + usize::from(replicas.len() == 2 && has_third)
+    });
+    advice::on_topic(&own, voters.min().unwrap_or(0))
 }

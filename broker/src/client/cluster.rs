@@ -362,7 +362,7 @@ impl Client {
     }
 
     /// The ids of all brokers, in order.
-    pub(super) fn broker_ids(&self) -> Vec<i32> {
+    pub fn broker_ids(&self) -> Vec<i32> {
         let mut ids: Vec<i32> = self.brokers.keys().copied().collect();
         ids.sort_unstable();
         ids

@@ -43,6 +43,7 @@ pub fn with_versions(
             topic_id,
             partitions,
             configs,
+            ..
         } => (&*name, *topic_id, partitions.len(), configs),
         MetadataRecord::TopicConfigs { topic_id, configs } => {
             let topic = image
@@ -102,7 +103,7 @@ pub fn with_versions(
     let wanted = declared.partitions.unwrap_or(partitions);
     let growth = topic
         .filter(|_| wanted > partitions)
-        .map(|topic| create_partitions(topic, placement, wanted, None));
+        .map(|topic| create_partitions(image, topic, placement, wanted, None));
     let growth = growth.transpose().map_err(|refusal| refusal.message)?;
     let version = Version::new(
         new.clone(),

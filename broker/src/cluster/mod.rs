@@ -19,6 +19,7 @@ mod relay;
 pub mod replica_count;
 mod request;
 pub mod throttle;
+pub mod witnesses;
 
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 use std::time::Duration;

@@ -235,8 +235,10 @@ impl Node {
         if is_internal(&topic.name) {
             return;
         }
-        let replicas = topic.partitions.iter().map(Vec::len).min();
-        for advice in advice::on_topic(&topic.configs, replicas.unwrap_or(0)) {
+        let voters = (0..)
+            .zip(&topic.partitions)
+            .map(|(index, replicas)| replicas.len() + usize::from(topic.witness(index).is_some()));
+        for advice in advice::on_topic(&topic.configs, voters.min().unwrap_or(0)) {
             tracing::warn!(topic = topic.name, "{advice}");
         }
     }

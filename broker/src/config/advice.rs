@@ -13,8 +13,9 @@ use crate::security::sasl::Mechanism;
 
 const NO_CLEANER: &str = "log.cleaner.enable is false or log.cleaner.threads is 0, so this broker \
      compacts nothing: compacted topics, and the offsets of consumer groups, grow without bound here";
-const TWO_REPLICAS: &str =
-    "a topic with 2 replicas stops when either of its brokers does, since a write needs a majority";
+const TWO_REPLICAS: &str = "a topic with 2 replicas stops when either of its brokers does, until a \
+     third broker is its witness; that happens by itself once the cluster has three brokers and \
+     metadata.version 30";
 
 /// Advice about the settings that a broker is started with.
 pub fn on_broker(config: &BrokerConfig) -> Vec<String> {
@@ -41,8 +42,8 @@ pub fn on_broker(config: &BrokerConfig) -> Vec<String> {
             config.transaction_state_log_replication_factor,
         ),
     ] {
-        if replicas == 2 {
-            advice.push(format!("{name} is 2, but {TWO_REPLICAS}; set 1 or 3"));
+        if replicas == 2 && config.voters().len() < 3 {
+            advice.push(format!("{name} is 2, but {TWO_REPLICAS}"));
         }
     }
     advice
@@ -107,15 +108,16 @@ fn on_security(config: &BrokerConfig) -> Vec<String> {
     advice
 }
 
-/// Advice about a topic: the settings made on the topic itself, and the number of replicas.
-pub fn on_topic(own: &ConfigMap, replicas: usize) -> Vec<String> {
+/// Advice about a topic: the settings made on the topic itself, and the number of voters, which are
+/// its replicas and its witness.
+pub fn on_topic(own: &ConfigMap, voters: usize) -> Vec<String> {
     let said = own
         .iter()
         .map(|(name, text)| (name.as_str(), text.as_str()));
     let definition = |name: &str| topic_definition(name).map(|topic| &topic.definition);
     let mut advice = Vec::new();
-    if replicas == 2 {
-        advice.push(format!("{TWO_REPLICAS}; use 1 or 3"));
+    if voters == 2 {
+        advice.push(TWO_REPLICAS.to_owned());
     }
     advice.extend(without_effect(said, definition));
     advice
@@ -208,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn two_replicas_are_advised_against_and_other_numbers_are_not() {
+    fn two_voters_are_advised_against_and_other_numbers_are_not() {
         let advised = |replicas| !topic(&[], replicas).is_empty();
         assert_eq!([1, 2, 3, 4].map(advised), [false, true, false, false]);
         let advice = broker("default.replication.factor: 2");
@@ -216,6 +218,6 @@ mod tests {
             advice[0].starts_with("default.replication.factor is 2"),
             "{advice:?}"
         );
-        assert!(advice[0].ends_with("set 1 or 3"), "{advice:?}");
+        assert!(advice[0].contains("a third broker"), "{advice:?}");
     }
 }

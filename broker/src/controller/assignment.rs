@@ -19,6 +19,9 @@ pub struct Moved {
     /// had before the current move.
     pub settled: u64,
     pub reassignment: Option<Reassignment>,
+    /// The witness of the last reassignment.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub witness: Option<i32>,
 }
 
 /// A move that is under way.
@@ -54,6 +57,21 @@ impl Topic {
         match self.moved.get(&partition) {
             Some(moved) => &moved.founders,
             None => self.replicas(partition).map_or(&[], Vec::as_slice),
+        }
+    }
+
+    /// The witness that the partition was created with.
+    pub fn founding_witness(&self, partition: i32) -> Option<i32> {
+        *self
+            .founding_witnesses
+            .get(usize::try_from(partition).ok()?)?
+    }
+
+    /// The witness that goes with [`Self::target`].
+    pub fn witness(&self, partition: i32) -> Option<i32> {
+        match self.moved.get(&partition) {
+            Some(moved) => moved.witness,
+            None => self.founding_witness(partition),
         }
     }
 
@@ -102,7 +120,13 @@ impl Topic {
     }
 
     /// Begins a move, or gives the current one another target.
-    pub fn reassign(&mut self, partition: i32, target: Vec<i32>, then: Option<Vec<i32>>) {
+    pub fn reassign(
+        &mut self,
+        partition: i32,
+        target: Vec<i32>,
+        witness: Option<i32>,
+        then: Option<Vec<i32>>,
+    ) {
         let is_told = self.is_reassigning(partition);
         let Some(replicas) = usize::try_from(partition)
             .ok()
@@ -115,6 +139,7 @@ impl Topic {
             epoch: 0,
             settled: 0,
             reassignment: None,
+            witness: None,
         });
         let previous = match moved.reassignment.take() {
             Some(reassignment) if is_told => reassignment.previous,
@@ -123,6 +148,7 @@ impl Topic {
             None => replicas.clone(),
         };
         moved.epoch += 1;
+        moved.witness = witness;
         // Brokers that may be members stay listed until the group has reported its members.
         let leaving = without(replicas, &target);
         *replicas = [target.clone(), leaving].concat();
@@ -166,6 +192,7 @@ mod tests {
             topic_id: Uuid::from_u128(1),
             partitions: vec![vec![9], vec![1, 2, 3]],
             configs: Default::default(),
+            founding_witnesses: Vec::new(),
             aggregation_producer_id: None,
             moved: Default::default(),
         }
@@ -175,7 +202,7 @@ mod tests {
     fn a_move_has_all_replicas_until_it_is_done() {
         let mut topic = topic();
         assert_eq!(topic.target(1), (0, &[1, 2, 3][..]));
-        topic.reassign(1, vec![4, 3, 1], None);
+        topic.reassign(1, vec![4, 3, 1], None, None);
         assert_eq!(topic.partitions[1], [4, 3, 1, 2]);
         assert_eq!((topic.adding(1), topic.removing(1)), (vec![4], vec![2]));
         assert_eq!(topic.target(1), (1, &[4, 3, 1][..]));
@@ -189,8 +216,8 @@ mod tests {
     #[test]
     fn a_move_that_is_given_another_end_forgets_nobody_who_may_take_part() {
         let mut topic = topic();
-        topic.reassign(1, vec![1, 2, 4], None);
-        topic.reassign(1, vec![1, 2, 5], None);
+        topic.reassign(1, vec![1, 2, 4], None, None);
+        topic.reassign(1, vec![1, 2, 5], None, None);
         assert_eq!(topic.partitions[1], [1, 2, 5, 4, 3]);
         assert_eq!((topic.adding(1), topic.removing(1)), (vec![5], vec![3]));
         assert_eq!(topic.replicas_told(1), [1, 2, 5, 3]);
@@ -207,17 +234,17 @@ mod tests {
     fn a_move_that_is_taken_back_is_over_for_clients() {
         let mut topic = topic();
         assert!(!topic.is_reassigning(1));
-        topic.reassign(1, vec![4, 3, 1], None);
+        topic.reassign(1, vec![4, 3, 1], None, None);
         assert!(topic.is_reassigning(1));
         assert_eq!(topic.replicas_told(1), [4, 3, 1, 2]);
-        topic.reassign(1, vec![1, 2, 3], None);
+        topic.reassign(1, vec![1, 2, 3], None, None);
         assert!(!topic.is_reassigning(1));
         assert_eq!(topic.replicas_told(1), [1, 2, 3]);
         assert_eq!(topic.partitions[1], [1, 2, 3, 4], "4 may be a member");
-        topic.reassign(1, vec![3, 2, 1], None);
+        topic.reassign(1, vec![3, 2, 1], None, None);
         assert!(!topic.is_reassigning(1), "the same ones in another order");
         assert_eq!(topic.replicas_told(1), [3, 2, 1]);
-        topic.reassign(1, vec![4], None);
+        topic.reassign(1, vec![4], None, None);
         assert_eq!(topic.replicas_told(1), [4, 3, 2, 1]);
         assert_eq!(topic.reassignment(1).unwrap().previous, [3, 2, 1]);
     }

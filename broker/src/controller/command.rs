@@ -313,6 +313,7 @@ mod tests {
             name: "t".into(),
             topic_id: Uuid::from_u128(4),
             partitions: vec![vec![1, 3], vec![3, 2]],
+            witnesses: Vec::new(),
             configs: Default::default(),
         });
         let refusal = unregister_broker(&image, 2, false).unwrap_err();

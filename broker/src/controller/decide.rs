@@ -11,6 +11,7 @@ use uuid::Uuid;
 
 use super::image::{Image, Topic};
 use super::record::MetadataRecord;
+use super::witnesses;
 use crate::topics::{TOPIC_NAME_BYTES_MAX, is_internal};
 
 /// Maximum number of partitions that a topic may be created with or grown to.
@@ -165,6 +166,7 @@ pub fn create_topic(
     Ok(MetadataRecord::Topic {
         name: new.name.clone(),
         topic_id,
+        witnesses: witnesses::choose_all(image, &placement.fenced, &partitions),
         partitions,
         configs: new.configs.clone(),
     })
@@ -326,6 +328,7 @@ pub(super) fn check_replicas(placement: &Placement, replicas: &[i32]) -> Result<
 
 /// Decides about growing a topic to `count` partitions.
 pub fn create_partitions(
+    image: &Image,
     topic: &Topic,
     placement: &Placement,
     count: i32,
@@ -374,6 +377,7 @@ pub fn create_partitions(
     };
     Ok(MetadataRecord::PartitionsAdded {
         topic_id: topic.topic_id,
+        witnesses: witnesses::choose_all(image, &placement.fenced, &partitions),
         partitions,
     })
 }
@@ -473,14 +477,14 @@ mod tests {
         let topic = image.topic("a").unwrap();
         for count in [3, 2, 0, -1] {
             assert_eq!(
-                create_partitions(topic, &placement(), count, None)
+                create_partitions(&image, topic, &placement(), count, None)
                     .unwrap_err()
                     .code,
                 ErrorCode::InvalidPartitions
             );
         }
         let MetadataRecord::PartitionsAdded { partitions, .. } =
-            create_partitions(topic, &placement(), 5, None).unwrap()
+            create_partitions(&image, topic, &placement(), 5, None).unwrap()
         else {
             panic!("not an addition");
         };

@@ -25,6 +25,9 @@ pub struct Topic {
     pub topic_id: Uuid,
     /// The replicas (broker ids) of each partition; the index is the partition's number.
     pub partitions: Vec<Vec<i32>>,
+    /// The witnesses that the partitions were created with. The list may end early.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub founding_witnesses: Vec<Option<i32>>,
     /// The configs set on this topic; what is absent follows the broker's default.
     pub configs: BTreeMap<String, String>,
     /// The producer id of the merge stage, if the topic is derived.
@@ -222,6 +225,7 @@ impl Image {
                 name,
                 topic_id,
                 partitions,
+                witnesses,
                 configs,
             } => {
                 self.names.insert(topic_id, name.clone());
@@ -229,6 +233,7 @@ impl Image {
                     name: name.clone(),
                     topic_id,
                     partitions,
+                    founding_witnesses: witnesses,
                     configs,
                     aggregation_producer_id: None,
                     moved: BTreeMap::new(),
@@ -238,8 +243,15 @@ impl Image {
             MetadataRecord::PartitionsAdded {
                 topic_id,
                 partitions,
+                witnesses,
             } => {
                 if let Some(topic) = self.topic_mut(topic_id) {
+                    if !witnesses.is_empty() {
+                        topic
+                            .founding_witnesses
+                            .resize(topic.partitions.len(), None);
+                        topic.founding_witnesses.extend(witnesses);
+                    }
                     topic.partitions.extend(partitions);
                 }
             }
@@ -247,10 +259,11 @@ impl Image {
                 topic_id,
                 partition,
                 target,
+                witness,
                 then,
             } => {
                 if let Some(topic) = self.topic_mut(topic_id) {
-                    topic.reassign(partition, target, then);
+                    topic.reassign(partition, target, witness, then);
                 }
             }
             MetadataRecord::PartitionReassigned {
@@ -564,6 +577,7 @@ mod tests {
             name: name.into(),
             topic_id: Uuid::from_u128(id),
             partitions: vec![vec![1]],
+            witnesses: Vec::new(),
             configs: BTreeMap::new(),
         }
     }

@@ -10,7 +10,7 @@
 //! | level | Kafka's name | new in it |
 //! |---|---|---|
 //! | 29 | 4.2-IV1 | everything before there were levels |
-//! | 30 | 4.3-IV0 | snapshots of the metadata, compacted logs, client metrics, security |
+//! | 30 | 4.3-IV0 | metadata snapshots, compacted logs, client metrics, security, witnesses |
 
 use std::collections::BTreeMap;
 
@@ -50,6 +50,8 @@ pub enum Format {
     JobVersions,
     /// Jobs with joins, patterns, single records, limits or other formats than JSON; paused jobs.
     NewerJobs,
+    /// Witnesses in assignments, in the memberships of groups, and among the hard states.
+    Witness,
 }
 
 impl Format {
@@ -61,7 +63,8 @@ impl Format {
             | Self::Gap
             | Self::ClientMetrics
             | Self::Security
-            | Self::NewerJobs => 30,
+            | Self::NewerJobs
+            | Self::Witness => 30,
         }
     }
 }

@@ -21,6 +21,7 @@ pub mod record;
 mod reopen;
 mod shared_image;
 pub(crate) mod snapshot;
+pub mod witnesses;
 mod writer;
 
 use std::sync::Arc;
@@ -34,7 +35,9 @@ use image::Image;
 use record::MetadataRecord;
 use shared_image::SharedImage;
 
+use crate::shard::event::{Event, WitnessEvent};
 use crate::shard::handle::PartitionHandle;
+use crate::shard::view::PartitionKey;
 
 pub use applier::Applier;
 pub use opening::Placed;
@@ -67,6 +70,7 @@ pub struct Controller {
     /// The offset after the last record in the image.
     applied: watch::Receiver<i64>,
     tidying: Arc<Notify>,
+    placed: Arc<Placed>,
 }
 
 impl Controller {
@@ -98,6 +102,14 @@ impl Controller {
     /// not older than the files, or those of a new topic could be taken for strays.
     pub fn remove_strays(&self) {
         self.tidying.notify_one();
+    }
+
+    /// The latest leader epoch that this broker has heard of as a partition's witness.
+    pub async fn witnessed_epoch(&self, group: PartitionKey) -> Option<i32> {
+        let (reply, answer) = oneshot::channel();
+        let question = WitnessEvent::LeaderEpoch { group, reply };
+        self.placed.shard(group)?.send(Event::Witnesses(question));
+        answer.await.ok()
     }
 
     /// Waits until the image holds all records below that offset.

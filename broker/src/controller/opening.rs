@@ -9,8 +9,8 @@ use tokio::sync::oneshot;
 use super::image::Topic;
 use crate::config::{BrokerConfig, TopicConfig};
 use crate::replication::membership::Target;
-use crate::replication::raft_id;
-use crate::shard::event::{Event, OpenPartition, OpenedPartition};
+use crate::replication::voter_ids;
+use crate::shard::event::{Event, OpenPartition, OpenedPartition, WitnessEvent};
 use crate::shard::handle::{PartitionHandle, ShardHandle};
 use crate::shard::view::PartitionKey;
 use crate::topics::Slot;
@@ -32,6 +32,13 @@ impl Placed {
 
     pub(super) fn shard(&self, key: PartitionKey) -> Option<&ShardHandle> {
         self.shards.get(self.shard_number(key))
+    }
+
+    /// Sends an event to the witnesses of all shards.
+    pub(super) fn tell_witnesses(&self, event: impl Fn() -> WitnessEvent) {
+        for shard in &self.shards {
+            shard.send(Event::Witnesses(event()));
+        }
     }
 
     pub(super) fn directory(&self, topic: &str, index: i32) -> PathBuf {
@@ -63,6 +70,7 @@ impl Placed {
             directory: self.directory(topic, key.index),
             config,
             founders: members.founders,
+            founding_witness: members.founding_witness,
             target: members.target,
             may_be_removed: members.may_be_removed,
             reply,
@@ -81,15 +89,17 @@ impl Placed {
 pub(super) struct Members {
     /// The brokers that the group was founded with.
     pub founders: Vec<i32>,
+    founding_witness: Option<i32>,
     pub target: Target,
     may_be_removed: bool,
 }
 
 impl Members {
     /// The members of a partition that has never moved.
-    pub(super) fn of_founders(founders: Vec<i32>) -> Self {
+    pub(super) fn of_founders(founders: Vec<i32>, founding_witness: Option<i32>) -> Self {
         Self {
             founders,
+            founding_witness,
             target: Target::default(),
             may_be_removed: true,
         }
@@ -100,14 +110,17 @@ impl Members {
     pub fn of_the_metadata(founders: Vec<i32>) -> Self {
         Self {
             may_be_removed: false,
-            ..Self::of_founders(founders)
+            ..Self::of_founders(founders, None)
         }
     }
 
     pub(super) fn of(topic: &Topic, index: i32) -> Self {
         Self {
             target: target_of(topic, index),
-            ..Self::of_founders(topic.founders(index).to_vec())
+            ..Self::of_founders(
+                topic.founders(index).to_vec(),
+                topic.founding_witness(index),
+            )
         }
     }
 
@@ -121,7 +134,7 @@ pub(super) fn target_of(topic: &Topic, index: i32) -> Target {
     let (epoch, brokers) = topic.target(index);
     Target {
         epoch,
-        voters: brokers.iter().map(|broker| raft_id(*broker)).collect(),
+        voters: voter_ids(brokers, topic.witness(index)),
         learners: Vec::new(),
     }
 }

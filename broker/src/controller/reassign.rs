@@ -8,6 +8,7 @@ use super::assignment::Moved;
 use super::decide::{Placement, Refusal, check_replicas};
 use super::image::{Image, Topic};
 use super::record::MetadataRecord;
+use super::witnesses;
 
 /// The change that is requested for one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,9 +42,10 @@ pub fn alter(
     })?;
     let moving = topic.reassignment(wish.partition);
     let (topic_id, partition) = (topic.topic_id, wish.partition);
-    let begin = |target| MetadataRecord::PartitionReassigning {
+    let begin = |target: Vec<i32>| MetadataRecord::PartitionReassigning {
         topic_id,
         partition,
+        witness: witnesses::choose(image, &placement.fenced, &target),
         target,
         then: None,
     };
@@ -94,6 +96,7 @@ pub fn settled(image: &Image, topic_id: Uuid, partition: i32, epoch: u64) -> Vec
         .map(|target| MetadataRecord::PartitionReassigning {
             topic_id,
             partition,
+            witness: witnesses::choose(image, &[], &target),
             target,
             then: None,
         });
@@ -125,6 +128,7 @@ pub fn replace(image: &Image, topic_id: Uuid, partition: i32, broker: i32) -> Ve
         topic_id,
         partition,
         target: others,
+        witness: None,
         then: Some(end.unwrap_or_else(|| wanted.to_vec())),
     }]
 }
@@ -133,13 +137,15 @@ pub fn replace(image: &Image, topic_id: Uuid, partition: i32, broker: i32) -> Ve
 const GROWING_MAX: usize = 10;
 
 /// The partitions of an internal topic that have fewer replicas than they are to have, and that
-/// nobody has moved. To have added replicas and taken none away is no move.
+/// nobody has moved. To have added replicas and taken none away is no move, and neither is a new
+/// witness.
 pub fn lacking(topic: &Topic, factor: usize) -> impl Iterator<Item = (i32, &Vec<i32>)> {
     let partitions = (0..).zip(&topic.partitions);
     partitions.filter(move |(index, replicas)| {
         let has_grown = |moved: &Moved| {
+            let has_new_witness = moved.witness != topic.founding_witness(*index);
             moved.reassignment.is_none()
-                && replicas.len() > moved.founders.len()
+                && (replicas.len() > moved.founders.len() || has_new_witness)
                 && moved
                     .founders
                     .iter()
@@ -155,6 +161,7 @@ pub fn lacking(topic: &Topic, factor: usize) -> impl Iterator<Item = (i32, &Vec<
 /// The preferred leaders are spread over the replicas, because all partitions may have been created
 /// on one broker.
 pub fn grow(
+    image: &Image,
     topic: &Topic,
     placement: &Placement,
     factor: usize,
@@ -176,6 +183,7 @@ pub fn grow(
         Some(MetadataRecord::PartitionReassigning {
             topic_id: topic.topic_id,
             partition,
+            witness: witnesses::choose(image, &placement.fenced, &target),
             target,
             then: None,
         })
@@ -193,6 +201,7 @@ mod tests {
             name: "t".into(),
             topic_id: Uuid::from_u128(4),
             partitions: vec![vec![1, 2, 3]],
+            witnesses: Vec::new(),
             configs: Default::default(),
         });
         image
@@ -297,6 +306,7 @@ mod tests {
             name: "__consumer_offsets".into(),
             topic_id: Uuid::from_u128(4),
             partitions: vec![vec![1]; 12],
+            witnesses: Vec::new(),
             configs: Default::default(),
         });
         let placement = |brokers: &[i32]| Placement {
@@ -307,7 +317,7 @@ mod tests {
         };
         let grown = |image: &Image, brokers: &[i32], is_growing| {
             let topic = image.topics().next().unwrap();
-            grow(topic, &placement(brokers), 3, is_growing)
+            grow(image, topic, &placement(brokers), 3, is_growing)
         };
         assert_eq!(grown(&image, &[1, 2], 0), [], "one is not there yet");
         let first = grown(&image, &[1, 2, 3], 0);
@@ -332,6 +342,7 @@ mod tests {
             topic_id: Uuid::from_u128(4),
             partition: 0,
             target: vec![2],
+            witness: None,
             then: None,
         });
         let records = settled(&image, Uuid::from_u128(4), 0, 2);

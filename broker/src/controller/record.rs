@@ -41,6 +41,9 @@ pub enum MetadataRecord {
         topic_id: Uuid,
         /// The replicas (broker ids) of each partition, in partition order.
         partitions: Vec<Vec<i32>>,
+        /// The witness of each of these partitions; empty if none has one.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        witnesses: Vec<Option<i32>>,
         #[serde(default)]
         configs: BTreeMap<String, String>,
     },
@@ -49,6 +52,9 @@ pub enum MetadataRecord {
         #[serde(with = "base64")]
         topic_id: Uuid,
         partitions: Vec<Vec<i32>>,
+        /// The witness of each of these partitions; empty if none has one.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        witnesses: Vec<Option<i32>>,
     },
     /// A partition is to get other replicas (KIP-455). Until it has them, it keeps its old ones.
     PartitionReassigning {
@@ -56,6 +62,9 @@ pub enum MetadataRecord {
         topic_id: Uuid,
         partition: i32,
         target: Vec<i32>,
+        /// The witness that goes with `target`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        witness: Option<i32>,
         /// The replicas that the partition is to get next, as soon as it has those of `target`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         then: Option<Vec<i32>>,
@@ -141,6 +150,7 @@ mod tests {
             name: "orders".into(),
             topic_id: Uuid::from_u128(7),
             partitions: vec![vec![1], vec![1]],
+            witnesses: vec![None, Some(3)],
             configs: BTreeMap::from([("retention.ms".into(), "1000".into())]),
         };
         assert_eq!(MetadataRecord::decode(&record.encode()).unwrap(), record);

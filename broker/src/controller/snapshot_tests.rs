@@ -85,6 +85,10 @@ fn broker() -> impl Strategy<Value = BrokerInfo> {
         })
 }
 
+fn witness(replicas: &[i32]) -> Option<i32> {
+    (replicas.len() == 2).then_some(9)
+}
+
 /// Any change of the metadata, about few things, so that later changes meet earlier ones.
 fn change() -> impl Strategy<Value = MetadataRecord> {
     use MetadataRecord as Record;
@@ -99,6 +103,7 @@ fn change() -> impl Strategy<Value = MetadataRecord> {
                 Record::Topic {
                     name: format!("topic-{}", topic_id.as_u128()),
                     topic_id,
+                    witnesses: partitions.iter().map(|it| witness(it)).collect(),
                     partitions,
                     configs,
                 }
@@ -107,6 +112,7 @@ fn change() -> impl Strategy<Value = MetadataRecord> {
         (topic_id(), vec(replicas(), 1..3)).prop_map(|(topic_id, partitions)| {
             Record::PartitionsAdded {
                 topic_id,
+                witnesses: partitions.iter().map(|it| witness(it)).collect(),
                 partitions,
             }
         }),
@@ -120,6 +126,7 @@ fn change() -> impl Strategy<Value = MetadataRecord> {
                 |(topic_id, partition, target, then)| Record::PartitionReassigning {
                     topic_id,
                     partition,
+                    witness: witness(&target),
                     target,
                     then,
                 }

@@ -71,7 +71,7 @@ pub async fn open(
         log.clone(),
         image.clone(),
         topics,
-        placed,
+        placed.clone(),
         version,
         applied_tx,
         contents_tx,
@@ -83,6 +83,7 @@ pub async fn open(
         log: log.clone(),
         applied: applied.clone(),
         tidying: Arc::clone(&applier.tidying),
+        placed: Arc::new(placed),
     };
     let writer = Writer {
         log,

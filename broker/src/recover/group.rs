@@ -21,7 +21,8 @@ use uuid::Uuid;
 use super::survivor::Survivor;
 use super::{Fate, RecoverError, refused};
 use crate::replication::log_storage::InternalKind;
-use crate::replication::{broker_id, membership, raft_id};
+use crate::replication::witness::Testimony;
+use crate::replication::{broker_id, membership, raft_id, witness_id};
 use crate::shard::view::PartitionKey;
 
 /// The lost brokers may have had later terms. Clients ignore a leader whose epoch is below one that
@@ -35,6 +36,8 @@ pub struct Group {
     key: PartitionKey,
     /// The usable copies, the best one first.
     copies: Vec<Replica>,
+    /// The Raft id that each remaining broker has as a witness, and its promises.
+    testimonies: Vec<(u64, Testimony)>,
     has_unusable: bool,
     now_ms: i64,
 }
@@ -59,10 +62,13 @@ impl Group {
             name: format!("{topic}-{index}"),
             key: PartitionKey { topic_id, index },
             copies: Vec::new(),
+            testimonies: Vec::new(),
             has_unusable: false,
             now_ms,
         };
         for survivor in survivors {
+            let testimony = survivor.testimony(group.key);
+            group.testimonies.push((witness_id(survivor.id), testimony));
             match group.open_copy(survivor) {
                 Ok(copy) => group.copies.extend(copy),
                 Err(
@@ -107,7 +113,8 @@ impl Group {
         self.copies.first().ok_or_else(none)
     }
 
-    pub fn fate(&self, assigned: &[i32]) -> Fate {
+    /// `assigned` has the Raft ids of the voters according to the metadata.
+    pub fn fate(&self, assigned: &[u64]) -> Fate {
         let Some(best) = self.copies.first() else {
             return if self.has_unusable {
                 Fate::Unusable
@@ -115,18 +122,24 @@ impl Group {
                 Fate::Emptied
             };
         };
-        let voters = best.voters();
+        let voters = &best.state.voters;
         let is_steady = best.changes.is_empty()
             && best.state.voters_outgoing.is_empty()
             && voters.len() == assigned.len();
         let left = self.copies.iter().filter(|copy| {
-            voters.contains(&copy.broker) && copy.state.settled >= copy.state.joins_after
+            voters.contains(&raft_id(copy.broker)) && copy.state.settled >= copy.state.joins_after
         });
+        // A witness vouches for a copy that it would elect.
+        let (index, term) = best.last();
+        let vouching = self
+            .testimonies
+            .iter()
+            .filter(|(id, testimony)| voters.contains(id) && testimony.last <= (term, index));
         Fate::Restored {
             from: best.broker,
             end_offset: best.log.next_offset(),
             // Half of the voters have a member in every majority.
-            is_complete: is_steady && 2 * left.count() >= voters.len(),
+            is_complete: is_steady && 2 * (left.count() + vouching.count()) >= voters.len(),
         }
     }
 
@@ -161,7 +174,7 @@ impl Group {
     pub fn force(
         &mut self,
         survivors: &mut [Survivor],
-        founders: &[i32],
+        founders: &[u64],
         members: &[i32],
         epoch: u64,
         batches: Vec<Bytes>,
@@ -172,6 +185,9 @@ impl Group {
         for state in states {
             term = term.max(state.term);
             epoch = epoch.max(state.settled).max(state.joins_after);
+        }
+        for (_, testimony) in &self.testimonies {
+            term = term.max(testimony.term);
         }
         let (term, chosen) = (Term(term + SKIPPED_TERMS), best.broker);
         let entries = best.last_entries(founders, term, epoch, batches)?;
@@ -276,7 +292,7 @@ impl Replica {
     /// The entries that a recovery appends to this copy.
     fn last_entries(
         &self,
-        founders: &[i32],
+        founders: &[u64],
         term: Term,
         epoch: u64,
         batches: Vec<Bytes>,
@@ -305,9 +321,9 @@ impl Replica {
 
     /// The changes that lead from the membership at the log's end to this replica alone. Raft
     /// passes over the removal of a replica that is no member.
-    fn changes_to_be_alone(&self, founders: &[i32]) -> Vec<ConfChangeV2> {
+    fn changes_to_be_alone(&self, founders: &[u64]) -> Vec<ConfChangeV2> {
         let (own, state) = (raft_id(self.broker), &self.state);
-        let mut others: BTreeSet<u64> = founders.iter().copied().map(raft_id).collect();
+        let mut others: BTreeSet<u64> = founders.iter().copied().collect();
         others.extend(
             [&state.voters, &state.voters_outgoing, &state.learners]
                 .into_iter()
@@ -399,7 +415,7 @@ mod tests {
                 conf = later.apply_conf_change(&change).unwrap();
                 copy.changes.push(change);
             }
-            for change in copy.changes_to_be_alone(&[0, 1, 2]) {
+            for change in copy.changes_to_be_alone(&[1, 2, 3]) {
                 conf = later.apply_conf_change(&change).unwrap();
             }
             assert_eq!(conf, ConfState::from((vec![raft_id(broker)], vec![])));

@@ -20,6 +20,7 @@ use streamgauge_storage::lock::LockError;
 use crate::controller::image::{Image, Topic};
 use crate::controller::record::MetadataRecord;
 use crate::controller::{METADATA_TOPIC, METADATA_TOPIC_ID};
+use crate::replication::voter_ids;
 use group::Group;
 use survivor::Survivor;
 
@@ -74,7 +75,7 @@ pub fn run(
     let (controller, image) = (best.broker, metadata::image(&best.log)?);
     check_brokers(&image, &survivors, lost)?;
     let voters = image.voters().cloned().unwrap_or_else(|| best.voters());
-    let mut fates = vec![(quorum.name.clone(), quorum.fate(&voters))];
+    let mut fates = vec![(quorum.name.clone(), quorum.fate(&voter_ids(&voters, None)))];
     let mut records = Vec::new();
     for topic in image.topics() {
         for (index, replicas) in (0..).zip(&topic.partitions) {
@@ -82,7 +83,7 @@ pub fn run(
                 continue;
             }
             let mut group = Group::open(&survivors, &topic.name, topic.topic_id, index, now_ms)?;
-            let fate = group.fate(replicas);
+            let fate = group.fate(&voter_ids(replicas, topic.witness(index)));
             if mode == Mode::Execute && fate != Fate::Unusable {
                 if fate == Fate::Emptied {
                     // The controller alone is certain to know of the topic when it starts.
@@ -102,7 +103,7 @@ pub fn run(
         let members = image.broker_ids();
         quorum.force(
             &mut survivors,
-            &voters,
+            &voter_ids(&voters, None),
             &members,
             image.quorum_epoch(),
             batches,
@@ -159,7 +160,7 @@ fn restore(
         .map_or(wanted, Vec::as_slice);
     let reached = group.force(
         survivors,
-        topic.founders(partition),
+        &voter_ids(topic.founders(partition), topic.founding_witness(partition)),
         members,
         epoch,
         Vec::new(),
@@ -168,6 +169,8 @@ fn restore(
         topic_id: topic.topic_id,
         partition,
         target: remaining(wanted, group.best()?.broker, survivors),
+        // The running cluster chooses a witness if one is needed.
+        witness: None,
         then: None,
     };
     // Each record raises the epoch by one. The group may have reached assignments that only the

@@ -10,6 +10,7 @@ use streamgauge_storage::lock::DirectoryLock;
 use uuid::Uuid;
 
 use super::{RecoverError, refused};
+use crate::replication::witness::Testimony;
 use crate::server::core::shard_directory;
 use crate::shard::core::group_key;
 use crate::shard::view::PartitionKey;
@@ -68,6 +69,12 @@ impl Survivor {
 
     pub fn state(&self, key: PartitionKey) -> Option<&SavedState> {
         self.states[key.shard(self.states.len())].get(group_key(key))
+    }
+
+    /// The promises that this broker has made as a partition's witness, if it ever was that.
+    pub fn testimony(&self, key: PartitionKey) -> Testimony {
+        let states = &self.states[key.shard(self.states.len())];
+        Testimony::from_saved(states.get(Testimony::key(group_key(key))))
     }
 
     /// The state is durable after [`Self::sync`].

@@ -36,6 +36,8 @@ use crate::cluster::{ClusterAnswer, ClusterRequest};
 use crate::controller::command::Command;
 use crate::controller::decide::NewTopic;
 use crate::peers::PeerError;
+use crate::replication::{broker_id, is_witness, voter_ids};
+use crate::shard::view::PartitionKey;
 use crate::topics::SCHEMAS_TOPIC;
 pub use error::{Code, Error};
 use leader::{Leader, Outcome};
@@ -61,6 +63,7 @@ pub struct Registry {
 enum Question {
     Request(Request),
     LeaderEpoch,
+    WitnessedEpoch,
 }
 
 impl Registry {
@@ -123,6 +126,7 @@ impl Registry {
         let answer = match serde_json::from_slice(question) {
             Ok(Question::Request(request)) => json!(self.attempt_here(request).await),
             Ok(Question::LeaderEpoch) => json!(self.epoch_here()),
+            Ok(Question::WitnessedEpoch) => json!(self.witnessed_epoch().await),
             Err(_) => return ClusterAnswer::not_done(),
         };
         ClusterAnswer::done(
@@ -209,25 +213,27 @@ impl Registry {
         }
     }
 
-    /// Whether a majority of the replicas knows no later epoch. A leader that was paused or cut off
+    /// Whether a majority of the voters knows no later epoch. A leader that was paused or cut off
     /// would otherwise deny ids that its successor has given out, and readers would drop records.
     async fn is_newest(&self, epoch: i32) -> bool {
         let groups = self.node.controller.read(|image| {
             let topic = image.topic(SCHEMAS_TOPIC)?;
+            let target = voter_ids(topic.target(0).1, topic.witness(0));
             Some(match topic.reassignment(0) {
-                Some(moving) => vec![moving.previous.clone(), moving.target.clone()],
-                None => vec![topic.partitions.first()?.clone()],
+                Some(moving) => vec![voter_ids(&moving.previous, None), target],
+                None => vec![target],
             })
         });
         for replicas in groups.unwrap_or_default() {
-            let known_to = |replica: i32| async move {
-                match replica == self.node.id() {
-                    true => Some(epoch),
-                    false => self
-                        .ask(replica, Question::LeaderEpoch, EPOCH_PATIENCE)
-                        .await
-                        .ok()?,
-                }
+            let known_to = |voter: u64| async move {
+                let broker = broker_id(voter);
+                let question = match (broker == self.node.id(), is_witness(voter)) {
+                    (true, false) => return Some(epoch),
+                    (true, true) => return self.witnessed_epoch().await,
+                    (false, false) => Question::LeaderEpoch,
+                    (false, true) => Question::WitnessedEpoch,
+                };
+                self.ask(broker, question, EPOCH_PATIENCE).await.ok()?
             };
             let mut missing = replicas.len() / 2 + 1;
             let mut answers: FuturesUnordered<_> = replicas.into_iter().map(known_to).collect();
@@ -239,6 +245,12 @@ impl Registry {
             }
         }
         false
+    }
+
+    async fn witnessed_epoch(&self) -> Option<i32> {
+        let topic_id = self.node.topics.by_name(SCHEMAS_TOPIC)?.topic_id;
+        let group = PartitionKey { topic_id, index: 0 };
+        self.node.controller.witnessed_epoch(group).await
     }
 
     fn epoch_here(&self) -> Option<i32> {

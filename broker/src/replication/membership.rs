@@ -14,6 +14,8 @@ use raft::eraftpb::{
     ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, ConfState,
 };
 
+use super::is_witness;
+
 /// The members of a group, as far as the log has been applied.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Membership {
@@ -92,9 +94,10 @@ pub fn next_step(
     is_caught_up: impl Fn(u64) -> bool,
 ) -> Option<Step> {
     let caught_up = |id: u64| id == own_id || is_caught_up(id);
+    let may_lead = |id: u64| !is_witness(id) && caught_up(id);
     if !voters(conf).contains(&own_id) {
         // This replica came to lead before it knew that it has lost its vote by a committed change.
-        let successor = conf.voters.iter().find(|id| caught_up(**id));
+        let successor = conf.voters.iter().find(|id| may_lead(**id));
         return successor.map(|id| Step::HandOver(*id));
     }
     if target.epoch <= settled || target.voters.is_empty() {
@@ -104,7 +107,7 @@ pub fn next_step(
         if conf.voters.contains(&own_id) {
             return Some(Step::Change(ConfChangeV2::default()));
         }
-        let successor = conf.voters.iter().find(|id| caught_up(**id));
+        let successor = conf.voters.iter().find(|id| may_lead(**id));
         return successor.map(|id| Step::HandOver(*id));
     }
     let is_wanted = |id: &u64| target.voters.contains(id) || target.learners.contains(id);
@@ -121,13 +124,18 @@ pub fn next_step(
     if added.is_empty() && removed.is_empty() {
         return Some(Step::Settle);
     }
-    let ready = target.voters.iter().filter(|id| caught_up(**id)).count();
-    if !added.iter().all(|id| caught_up(*id)) || ready <= target.voters.len() / 2 {
+    // A witness is no substitute for a good copy that is about to be removed.
+    let loses_copy = removed.iter().any(|id| may_lead(*id));
+    let is_ready = |id: u64| may_lead(id) || (caught_up(id) && !loses_copy);
+    let ready = target.voters.iter().filter(|id| is_ready(**id)).count();
+    // A witness that is down does not hold up a move, since whoever waits for it sees no witness.
+    if !added.iter().all(|id| is_witness(*id) || caught_up(*id)) || ready <= target.voters.len() / 2
+    {
         return None;
     }
     if removed.contains(&own_id) {
         let mut staying = target.voters.iter().filter(|id| conf.voters.contains(id));
-        if let Some(successor) = staying.find(|id| caught_up(**id)) {
+        if let Some(successor) = staying.find(|id| may_lead(**id)) {
             return Some(Step::HandOver(*successor));
         }
     }
@@ -163,11 +171,11 @@ fn change(singles: &[(ConfChangeType, u64)]) -> Step {
     Step::Change(change)
 }
 
-/// At least this many members hold every committed entry.
+/// At least this many replicas hold every committed entry: a majority, less its witness.
 pub fn majority(conf: &ConfState) -> usize {
     let of = |voters: &[u64]| match voters.len() {
         0 => 0,
-        count => count / 2 + 1,
+        count => count / 2 + usize::from(!voters.iter().any(|id| is_witness(*id))),
     };
     of(&conf.voters).max(of(&conf.voters_outgoing))
 }
@@ -293,6 +301,31 @@ mod tests {
             next_step(1, &joint, 0, &target(&[4, 5], &[]), |id| id == 5),
             Some(Step::HandOver(5))
         );
+    }
+
+    #[test]
+    fn a_witness_neither_takes_over_nor_holds_up_a_move() {
+        let witness = super::super::witness_id(7);
+        let goal = target(&[witness, 3, 4], &[]);
+        let joint = conf(&goal.voters, &[1, 2, witness], &[]);
+        assert_eq!(
+            next_step(1, &joint, 0, &goal, |_| true),
+            Some(Step::HandOver(3))
+        );
+        assert_eq!(majority(&joint), 1);
+        let now = conf(&[3, 4], &[], &[witness]);
+        assert!(next_step(3, &now, 0, &goal, |id| id != witness).is_some());
+    }
+
+    #[test]
+    fn a_good_copy_stays_until_both_replicas_beside_a_witness_keep_up() {
+        let witness = super::super::witness_id(7);
+        let (now, goal) = (
+            conf(&[1, 2, 3], &[], &[witness]),
+            target(&[1, 2, witness], &[]),
+        );
+        assert_eq!(next_step(1, &now, 0, &goal, |id| id != 2), None);
+        assert!(next_step(1, &now, 0, &goal, |_| true).is_some());
     }
 
     #[test]

@@ -311,6 +311,10 @@ pub async fn start(
             cluster::reassignments::report(Arc::clone(&node)),
         ),
         failures.spawn(
+            "the keeper of witnesses",
+            cluster::witnesses::keep(Arc::clone(&node)),
+        ),
+        failures.spawn(
             "the tidying of the data directory",
             Arc::clone(&node).remove_strays(),
         ),

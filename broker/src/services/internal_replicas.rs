@@ -37,7 +37,7 @@ impl Broker {
                         .map(|topic| topic.reassignments().count())
                         .sum();
                     for (topic, factor) in broker.wanted_replicas(image) {
-                        let grown = reassign::grow(topic, &placement, factor, growing);
+                        let grown = reassign::grow(image, topic, &placement, factor, growing);
                         growing += grown.len();
                         records.extend(grown);
                     }

@@ -60,6 +60,7 @@ impl Rig {
                 config: Arc::new(config.clone()),
                 founders: founders.to_vec(),
                 target: Target::default(),
+                founding_witness: None,
                 may_be_removed: true,
                 reply,
             })));

@@ -15,6 +15,7 @@ use streamgauge_storage::producer_state::{
     AppendOrigin, ProducerBatch, ProducerEntry, Verification, VerificationGuard,
 };
 use tokio::sync::oneshot;
+use uuid::Uuid;
 
 use super::core::{Chore, Sequel};
 use super::view::{PartitionKey, PartitionView};
@@ -134,11 +135,28 @@ pub struct OpenPartition {
     /// Broker ids of the replicas that the partition was created with. They alone are enough to
     /// elect its first leader.
     pub founders: Vec<i32>,
+    /// The witness that the partition was created with.
+    pub founding_witness: Option<i32>,
     /// The members that the group is to have now.
     pub target: Target,
     /// Whether assignments that leave this broker out remove the replica.
     pub may_be_removed: bool,
     pub reply: oneshot::Sender<Result<OpenedPartition, StorageError>>,
+}
+
+/// An event for the witnesses that a shard keeps.
+pub enum WitnessEvent {
+    /// The topic exists, so its partitions may ask for votes here.
+    Admit { topic_id: Uuid },
+    /// The topic has been deleted.
+    Forget { topic_id: Uuid, partitions: i32 },
+    /// All topics that have not been admitted are gone.
+    ForgetStrays,
+    /// Asks for the latest leader epoch that a partition's witness has heard of.
+    LeaderEpoch {
+        group: PartitionKey,
+        reply: oneshot::Sender<i32>,
+    },
 }
 
 /// A partition that its shard has taken in.
@@ -302,6 +320,7 @@ pub enum Event {
         topics: HashSet<String>,
         reply: oneshot::Sender<()>,
     },
+    Witnesses(WitnessEvent),
     /// Raft messages from another broker.
     Raft {
         messages: Vec<GroupMessage>,
@@ -367,6 +386,7 @@ impl Event {
             | Self::Tick
             | Self::RemoveLeftovers { .. }
             | Self::RemoveStrays { .. }
+            | Self::Witnesses(_)
             | Self::Raft { .. }
             | Self::Pulse { .. }
             | Self::Unreachable { .. }

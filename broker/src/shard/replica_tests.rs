@@ -309,6 +309,7 @@ fn open_founded_by(
         config: Arc::clone(config),
         founders,
         target,
+        founding_witness: None,
         may_be_removed: true,
         reply,
     };

@@ -175,6 +175,10 @@ impl HardStates {
         self.states.get(&key)
     }
 
+    pub fn keys(&self) -> impl Iterator<Item = GroupKey> {
+        self.states.keys().copied()
+    }
+
     /// Writes a group's state; durable after the next ticket.
     pub fn put(&mut self, key: GroupKey, state: SavedState) -> Result<(), StorageError> {
         self.write(&encode(self.durable_bytes(), Some(key), Some(&state)))?;

@@ -8,6 +8,7 @@ mod aimed;
 mod effects;
 mod model;
 mod moves;
+mod pairs;
 mod table;
 mod world;
 
@@ -27,6 +28,11 @@ fn number_from_environment(name: &str) -> Option<u64> {
 /// Whether seeds leave out their random history, which takes most of their time.
 fn is_aimed_only() -> bool {
     std::env::var_os("SIMULATION_AIMED").is_some()
+}
+
+/// Whether all seeds run a history of two replicas with a witness, and no other.
+fn is_pairs_only() -> bool {
+    std::env::var_os("SIMULATION_PAIRS").is_some()
 }
 
 /// Runs `run`, and prints `name` if it fails.
@@ -75,6 +81,12 @@ struct Tally {
 fn run(seed: u64) -> Tally {
     if is_aimed_only() {
         aimed::run(seed);
+        return Tally::default();
+    }
+    if is_pairs_only() || seed.is_multiple_of(16) {
+        pairs::run(seed);
+    }
+    if is_pairs_only() {
         return Tally::default();
     }
     let nodes = match seed % 8 {
@@ -145,7 +157,7 @@ fn whatever_fails_promises_are_kept() {
     let sum = sum.into_inner().expect("adding does not fail");
     println!("{seeds} seeds: {sum:?}");
     assert!(
-        seeds < 50 || is_aimed_only() || sum.compacted > seeds,
+        seeds < 50 || is_aimed_only() || is_pairs_only() || sum.compacted > seeds,
         "compaction hardly ran"
     );
 }

@@ -159,7 +159,7 @@ impl Topic {
         config: Arc<TopicConfig>,
         producers: Vec<Producer>,
         nodes: usize,
-        founders: Vec<i32>,
+        moves: Moves,
     ) -> Self {
         Self {
             number,
@@ -167,7 +167,7 @@ impl Topic {
             config,
             producers,
             replicas: (0..nodes).map(|_| None).collect(),
-            moves: Moves::new(founders, nodes),
+            moves,
             promises: VecDeque::new(),
             deletions: Vec::new(),
             bounding: Vec::new(),

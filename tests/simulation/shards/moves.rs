@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use streamgauge::controller::image::Topic as Declared;
 use streamgauge::replication::membership::Target;
-use streamgauge::replication::raft_id;
+use streamgauge::replication::voter_ids;
 use streamgauge::shard::event::Event;
 use tokio::sync::oneshot;
 use uuid::Uuid;
@@ -15,22 +15,25 @@ use crate::world::World;
 use streamgauge_tests::random::Random;
 
 enum Record {
-    Reassigning(Vec<i32>),
+    /// The replicas and the witness.
+    Reassigning(Vec<i32>, Option<i32>),
     Reassigned(u64),
 }
 
 /// The assignments of one topic's partition.
 pub struct Moves {
     founders: Vec<i32>,
+    pub founding_witness: Option<i32>,
     records: Vec<Record>,
     /// For each node: how many of the records it has applied.
     applied: Vec<usize>,
 }
 
 impl Moves {
-    pub fn new(founders: Vec<i32>, nodes: usize) -> Self {
+    pub fn new(founders: Vec<i32>, founding_witness: Option<i32>, nodes: usize) -> Self {
         Self {
             founders,
+            founding_witness,
             records: Vec::new(),
             applied: vec![0; nodes],
         }
@@ -47,8 +50,13 @@ impl Moves {
 
     /// Asks for replicas on these brokers.
     pub fn assign(&mut self, wanted: Vec<i32>) {
-        if self.now().target(0).1 != wanted {
-            self.records.push(Record::Reassigning(wanted));
+        self.assign_with(wanted, None);
+    }
+
+    pub fn assign_with(&mut self, wanted: Vec<i32>, witness: Option<i32>) {
+        let now = self.now();
+        if now.target(0).1 != wanted || now.witness(0) != witness {
+            self.records.push(Record::Reassigning(wanted, witness));
         }
     }
 
@@ -57,13 +65,16 @@ impl Moves {
             name: "moving".into(),
             topic_id: Uuid::nil(),
             partitions: vec![self.founders.clone()],
+            founding_witnesses: vec![self.founding_witness],
             configs: Default::default(),
             aggregation_producer_id: None,
             moved: Default::default(),
         };
         for record in &self.records[..count] {
             match record {
-                Record::Reassigning(target) => topic.reassign(0, target.clone(), None),
+                Record::Reassigning(target, witness) => {
+                    topic.reassign(0, target.clone(), *witness, None)
+                }
                 Record::Reassigned(epoch) => topic.reassigned(0, *epoch),
             }
         }
@@ -112,19 +123,29 @@ fn target(topic: &Declared) -> Target {
     let (epoch, brokers) = topic.target(0);
     Target {
         epoch,
-        voters: brokers.iter().map(|broker| raft_id(*broker)).collect(),
+        voters: voter_ids(brokers, topic.witness(0)),
         learners: Vec::new(),
     }
 }
 
 /// Some of the nodes, at least one, in any order.
 pub fn some_nodes(random: &mut Random, nodes: usize) -> Vec<i32> {
+    let mut all = shuffled(random, nodes);
+    all.truncate(1 + random.below(nodes as u64) as usize);
+    all
+}
+
+pub fn pair_and_witness(random: &mut Random, nodes: usize) -> (Vec<i32>, Option<i32>) {
+    let all = shuffled(random, nodes);
+    (all[..2].to_vec(), Some(all[2]))
+}
+
+fn shuffled(random: &mut Random, nodes: usize) -> Vec<i32> {
     let mut all: Vec<i32> = (0..nodes).map(broker).collect();
     for at in 0..all.len() {
         let other = at + random.below((all.len() - at) as u64) as usize;
         all.swap(at, other);
     }
-    all.truncate(1 + random.below(nodes as u64) as usize);
     all
 }
 
@@ -133,6 +154,10 @@ impl World {
     pub fn reassign(&mut self, number: usize) {
         let nodes = self.nodes.len();
         let moves = &mut self.topics[number].moves;
+        if self.has_pairs && !self.random.one_in(3) {
+            let (pair, witness) = pair_and_witness(&mut self.random, nodes);
+            return moves.assign_with(pair, witness);
+        }
         let wanted = match moves.now().reassignment(0) {
             Some(moving) if self.random.one_in(2) => moving.previous.clone(),
             _ => some_nodes(&mut self.random, nodes),

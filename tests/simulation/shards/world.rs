@@ -11,11 +11,13 @@ use std::sync::Arc;
 
 use streamgauge::config::{ConfigLoader, Flush, ThrottledReplicas, TimestampType, TopicConfig};
 use streamgauge::replication::hibernation::Mark;
+use streamgauge::replication::is_witness;
 use streamgauge::replication::log_storage::fate_of_internal;
 use streamgauge::replication::throttle::{Rates, ReplicationQuotas};
 use streamgauge::shard::core::{Shard, ShardSettings};
 use streamgauge::shard::event::{
     Acks, Append, AppendError, Effect, Event, GroupMessage, OpenPartition, PartitionId,
+    WitnessEvent,
 };
 use streamgauge::shard::view::PartitionKey;
 use streamgauge_protocol::batch::{BatchBuilder, Header, TransactionMarker, TransactionResult};
@@ -35,7 +37,7 @@ use crate::model::{
     Batch, BatchKind, Deletion, OpenTransaction, Producer, Promise, Topic, is_deletion, key_of,
     marker_value,
 };
-use crate::moves::some_nodes;
+use crate::moves::{Moves, pair_and_witness, some_nodes};
 use streamgauge_tests::random::Random;
 
 /// Maximum number of batches of one producer that wait for an answer; a broker remembers five.
@@ -128,10 +130,20 @@ pub struct World {
     next_producer_id: i64,
     /// Throttle for replicas of some topics that catch up.
     rates: Rates,
+    /// Whether topics begin with two replicas and a witness, and mostly move to such.
+    pub has_pairs: bool,
 }
 
 impl World {
     pub fn new(seed: u64, nodes: usize) -> Self {
+        Self::build(seed, nodes, false)
+    }
+
+    pub fn of_pairs(seed: u64, nodes: usize) -> Self {
+        Self::build(seed, nodes, true)
+    }
+
+    fn build(seed: u64, nodes: usize, has_pairs: bool) -> Self {
         let mut random = Random::new(seed);
         let nodes: Vec<Node> = (0..nodes)
             .map(|_| Node {
@@ -172,6 +184,7 @@ impl World {
             now_ms: 10_000_000,
             next_producer_id: 1,
             rates,
+            has_pairs,
         };
         for number in 0..=COMPACTED {
             let topic = world.new_topic(number);
@@ -236,11 +249,13 @@ impl World {
             .collect();
         let nodes = self.nodes.len();
         // Some topics begin on only a part of the nodes.
-        let founders = match number > 0 && self.random.one_in(3) {
-            true => some_nodes(&mut self.random, nodes),
-            false => (0..nodes as i32).collect(),
+        let (founders, witness) = match number > 0 && self.random.one_in(3) {
+            _ if self.has_pairs => pair_and_witness(&mut self.random, nodes),
+            true => (some_nodes(&mut self.random, nodes), None),
+            false => ((0..nodes as i32).collect(), None),
         };
-        Topic::new(number, key, Arc::new(config), producers, nodes, founders)
+        let moves = Moves::new(founders, witness, nodes);
+        Topic::new(number, key, Arc::new(config), producers, nodes, moves)
     }
 
     /// Starts all nodes.
@@ -269,12 +284,19 @@ impl World {
         self.nodes[node].shard = Some(Shard::open(settings, disk, now_ms)?);
         self.restarts += 1;
         for number in 0..self.topics.len() {
+            self.admit(node, number);
             match self.topics[number].moves.is_wanted(node) {
                 true => self.open(node, number)?,
                 false => self.remove_leftovers(node, number),
             }
         }
+        self.handle(node, Event::Witnesses(WitnessEvent::ForgetStrays));
         Ok(())
+    }
+
+    fn admit(&mut self, node: usize, number: usize) {
+        let topic_id = self.topics[number].key.topic_id;
+        self.handle(node, Event::Witnesses(WitnessEvent::Admit { topic_id }));
     }
 
     fn now_ms(&self, node: usize) -> i64 {
@@ -294,6 +316,7 @@ impl World {
             directory: PathBuf::from(format!("/data/topic-{number}-0")),
             config: Arc::clone(&topic.config),
             founders: topic.moves.founders().to_vec(),
+            founding_witness: topic.moves.founding_witness,
             target: topic.moves.target_known_to(node),
             may_be_removed: true,
             reply,
@@ -364,7 +387,7 @@ impl World {
         disk.flip_bit(&path, bit);
     }
 
-    fn stop(&mut self, node: usize, power_failure: bool) {
+    pub fn stop(&mut self, node: usize, power_failure: bool) {
         let state = &mut self.nodes[node];
         state.shard = None;
         // A process that is killed removes no files.
@@ -453,6 +476,11 @@ impl World {
     }
 
     fn post(&mut self, from: usize, to: usize, content: Content) {
+        if let Content::Raft(GroupMessage { message, .. }) = &content
+            && is_witness(message.to)
+        {
+            assert!(message.entries.is_empty(), "a witness is sent entries");
+        }
         let lost = self.cut.contains(&(from, to))
             || self.network.len() >= NETWORK_MAX
             || (self.unreliable && self.random.one_in(50));
@@ -1129,8 +1157,15 @@ impl World {
             };
             self.handle(node, event);
         }
+        let topic_id = self.topics[number].key.topic_id;
         self.topics[number] = self.new_topic(number);
         for node in 0..self.nodes.len() {
+            let forget = WitnessEvent::Forget {
+                topic_id,
+                partitions: 1,
+            };
+            self.handle(node, Event::Witnesses(forget));
+            self.admit(node, number);
             if !self.topics[number].moves.is_wanted(node) {
                 continue;
             }

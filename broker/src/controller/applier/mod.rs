@@ -21,7 +21,7 @@ use super::shared_image::SharedImage;
 use super::snapshot::{Contents, Step};
 use super::writer::ControllerError;
 use crate::config::{BrokerLayers, TopicConfig};
-use crate::shard::event::Event;
+use crate::shard::event::{Event, WitnessEvent};
 use crate::shard::handle::PartitionHandle;
 use crate::shard::view::PartitionKey;
 use crate::topics::{Slot, TopicHandle, TopicRegistry};
@@ -200,12 +200,14 @@ impl Applier {
                 name,
                 topic_id,
                 partitions,
+                witnesses,
                 configs,
             } => {
                 let topic = Topic {
                     name: name.clone(),
                     topic_id: *topic_id,
                     partitions: partitions.clone(),
+                    founding_witnesses: witnesses.clone(),
                     configs: configs.clone(),
                     aggregation_producer_id: None,
                     moved: BTreeMap::new(),
@@ -216,17 +218,19 @@ impl Applier {
             MetadataRecord::PartitionsAdded {
                 topic_id,
                 partitions,
+                witnesses,
             } => {
-                self.grow_topic(*topic_id, partitions).await;
+                self.grow_topic(*topic_id, partitions, witnesses).await;
                 None
             }
             MetadataRecord::PartitionReassigning {
                 topic_id,
                 partition,
                 target,
+                witness,
                 ..
             } => {
-                self.take_up(*topic_id, *partition, target).await;
+                self.take_up(*topic_id, *partition, target, *witness).await;
                 None
             }
             MetadataRecord::TopicRemoved { topic_id } => Some(*topic_id),
@@ -274,6 +278,10 @@ impl Applier {
     /// partitions at a time: enough for the shards to work side by side, and few enough that they
     /// also get to the messages of other brokers.
     async fn open_topics(&self, topics: &[Arc<Topic>]) {
+        for topic_id in topics.iter().map(|topic| topic.topic_id) {
+            self.placed
+                .tell_witnesses(|| WitnessEvent::Admit { topic_id });
+        }
         let at_once = OPENINGS_PER_SHARD_MAX * self.placed.shards.len().max(1);
         let mut under_way = VecDeque::new();
         let mut finishing = topics.iter();
@@ -341,6 +349,7 @@ impl Applier {
     /// topic's partitions before the image shows the topic. It waits, because the files of a topic
     /// that is opened meanwhile would be taken for strays.
     async fn remove_strays(&self) {
+        self.placed.tell_witnesses(|| WitnessEvent::ForgetStrays);
         let names = |image: &Image| image.topics().map(|topic| topic.name.clone()).collect();
         let mut topics: HashSet<String> = self.image.read(names);
         topics.insert(METADATA_TOPIC.to_owned());
@@ -366,14 +375,14 @@ impl Applier {
         }
     }
 
-    async fn grow_topic(&self, topic_id: Uuid, added: &[Vec<i32>]) {
+    async fn grow_topic(&self, topic_id: Uuid, added: &[Vec<i32>], witnesses: &[Option<i32>]) {
         let Some(topic) = self.topics.by_id(topic_id) else {
             return;
         };
         let first = topic.partition_count();
         let openings = (first..)
-            .zip(added)
-            .map(|(index, replicas)| {
+            .zip(added.iter().enumerate())
+            .map(|(index, (at, replicas))| {
                 if !replicas.contains(&self.placed.config.node_id) {
                     return None;
                 }
@@ -382,7 +391,7 @@ impl Applier {
                     &topic.name,
                     key,
                     topic.config(),
-                    Members::of_founders(replicas.clone()),
+                    Members::of_founders(replicas.clone(), witnesses.get(at).copied().flatten()),
                 ))
             })
             .collect();
@@ -394,6 +403,10 @@ impl Applier {
         let Some(topic) = self.topics.remove(topic_id) else {
             return;
         };
+        self.placed.tell_witnesses(|| WitnessEvent::Forget {
+            topic_id,
+            partitions: topic.partition_count(),
+        });
         // One at a time, so that the file system keeps serving others. Only the names are waited
         // for; the disk frees large files later.
         for partition in topic.handles() {
@@ -403,13 +416,13 @@ impl Applier {
 
     /// A partition is to get other replicas. An open replica here is told so. If there is none and
     /// this broker is among the new replicas, one is opened.
-    async fn take_up(&self, topic_id: Uuid, index: i32, target: &[i32]) {
+    async fn take_up(&self, topic_id: Uuid, index: i32, target: &[i32], witness: Option<i32>) {
         let (Some(mut topic), Some(handle)) =
             (self.declared(topic_id), self.topics.by_id(topic_id))
         else {
             return;
         };
-        topic.reassign(index, target.to_vec(), None);
+        topic.reassign(index, target.to_vec(), witness, None);
         if let Some(partition) = handle.partition(index) {
             partition.assign(target_of(&topic, index));
             return;

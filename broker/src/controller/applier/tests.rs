@@ -84,6 +84,7 @@ fn a_setting_of_another_version_does_not_take_the_others_away() {
         configs: configs
             .map(|(name, value)| (name.to_owned(), value.to_owned()))
             .into(),
+        founding_witnesses: Vec::new(),
         aggregation_producer_id: None,
         moved: BTreeMap::new(),
     };

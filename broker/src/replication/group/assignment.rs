@@ -17,6 +17,7 @@
 
 use raft::eraftpb::{Message, MessageType};
 
+use super::super::is_witness;
 use super::super::membership::Target;
 use super::RaftGroup;
 
@@ -55,6 +56,10 @@ impl RaftGroup {
     /// Whether the message may be meant for a successor of this replica, or may come from a replica
     /// that has been removed. Also takes off the epoch that [`Self::stamp_messages`] has added.
     pub(super) fn is_of_another_replica(&self, message: &mut Message) -> bool {
+        if is_witness(message.from) {
+            // No assignment makes a witness forget anything.
+            return false;
+        }
         let Some(lasts_through) = self.lasts_through else {
             return false;
         };

@@ -6,6 +6,7 @@ use raft::eraftpb::Entry as RaftEntry;
 use streamgauge_storage::RaftIndex;
 use streamgauge_storage::log::Excerpt;
 
+use super::super::is_witness;
 use super::super::log_storage::log_entries_to_raft;
 use super::RaftGroup;
 
@@ -53,7 +54,7 @@ impl RaftGroup {
     /// The next entry to send to a member that answers, if this replica leads.
     fn next_for(&self, member: u64) -> Option<u64> {
         let progress = self.raw.raft.prs().get(member)?;
-        (self.is_leader() && self.followers.is_heard(member, self.ticks))
+        (self.is_leader() && !is_witness(member) && self.followers.is_heard(member, self.ticks))
             .then_some(progress.next_idx)
     }
 

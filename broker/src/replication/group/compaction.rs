@@ -13,6 +13,7 @@
 
 use raft::eraftpb::{Message, MessageType};
 
+use super::super::is_witness;
 use super::RaftGroup;
 
 impl RaftGroup {
@@ -29,7 +30,8 @@ impl RaftGroup {
             return None;
         }
         let raft = &self.raw.raft;
-        let members = raft.prs().iter().map(|(id, _)| match *id == raft.id {
+        let replicas = raft.prs().iter().filter(|(id, _)| !is_witness(**id));
+        let members = replicas.map(|(id, _)| match *id == raft.id {
             true => self.log().compacted_to(),
             false => self.followers.compacted_to(*id),
         });

@@ -2,6 +2,7 @@
 
 use raft::{INVALID_ID, StateRole};
 
+use super::super::{broker_id, witness_id};
 use super::{ELECTION_SOON_TICKS, ELECTION_TICKS, RaftGroup};
 
 impl RaftGroup {
@@ -21,6 +22,7 @@ impl RaftGroup {
         let raft = &self.raw.raft;
         if self.drawn_for != (raft.term, raft.state) {
             self.followers.clear();
+            self.relief.begin_term();
             self.draw_election_timeout();
         }
     }
@@ -53,6 +55,8 @@ impl RaftGroup {
     /// from it, pre-vote protects it: they do not answer.)
     pub fn lost(&mut self, raft_id: u64) {
         self.followers.lost(raft_id);
+        self.followers.lost(witness_id(broker_id(raft_id)));
+        self.relief.lost(raft_id);
         if self.raw.raft.leader_id != raft_id {
             return;
         }

@@ -5,6 +5,7 @@ use raft::eraftpb::{Entry as RaftEntry, EntryType};
 use streamgauge_storage::RaftIndex;
 
 use super::super::followers::Positions;
+use super::super::is_witness;
 use super::super::log_storage::{InternalKind, LogStorage};
 use super::super::membership::{self, Step, Target};
 use super::{GroupError, RaftGroup, TICK_MS};
@@ -91,12 +92,17 @@ impl RaftGroup {
         self.raw.raft.become_follower(term, INVALID_ID);
     }
 
-    /// Whether that member, voter or learner, is heard from and keeps up with the log.
+    /// Whether that member, voter or learner, is heard from and keeps up with the log. A witness
+    /// has nothing to catch up on.
     pub(super) fn keeps_up(&self, raft_id: u64) -> bool {
+        if is_witness(raft_id) {
+            return self.followers.is_heard(raft_id, self.ticks);
+        }
         let raft = &self.raw.raft;
         raft.prs().get(raft_id).is_some_and(|progress| {
             let positions = positions(raft, progress);
             self.followers.is_in_sync(raft_id, positions, self.ticks)
+                && self.relief.is_electable(raft_id, progress.matched)
         })
     }
 
@@ -125,7 +131,7 @@ impl RaftGroup {
     fn in_sync_progress(&self) -> impl Iterator<Item = (u64, &raft::Progress)> {
         let raft = &self.raw.raft;
         let voters = raft.prs().conf().voters();
-        let members = raft.prs().iter();
+        let members = raft.prs().iter().filter(|(id, _)| !is_witness(**id));
         members
             .filter(|(id, _)| voters.contains(**id) && (**id == raft.id || self.keeps_up(**id)))
             .map(|(id, progress)| (*id, progress))
@@ -140,10 +146,11 @@ impl RaftGroup {
             .map(|(id, _)| id)
     }
 
-    /// On a leader: what it knows of the members, itself included.
+    /// On a leader: what it knows of the members with records, itself included.
     pub fn members(&self) -> Vec<Member> {
         let raft = &self.raw.raft;
-        let members = raft.prs().iter().map(|(id, progress)| {
+        let replicas = raft.prs().iter().filter(|(id, _)| !is_witness(**id));
+        let members = replicas.map(|(id, progress)| {
             let ages = match *id == raft.id {
                 true => Some((0, Some(0))),
                 false => self.followers.ages(*id, self.ticks),
@@ -168,6 +175,7 @@ impl RaftGroup {
         let voters = members.conf().voters();
         members
             .iter()
+            .filter(|(id, _)| !is_witness(**id))
             .filter(|(id, progress)| voters.contains(**id) && progress.matched >= index.0)
             .count()
     }
@@ -179,7 +187,20 @@ impl RaftGroup {
 
     /// How many replicas vote.
     pub fn voters_count(&self) -> usize {
-        membership::voters(&self.membership().conf).len()
+        let voters = membership::voters(&self.membership().conf);
+        voters.iter().filter(|id| !is_witness(**id)).count()
+    }
+
+    /// Whether the group can go on without this replica, as far as is known here.
+    pub fn is_dispensable(&self) -> bool {
+        if !self.is_leader() {
+            // Beside a witness, this replica may be the only one that can be elected.
+            return self.voters_count() > self.majority()
+                && (self.leader().is_some() || !self.has_witness());
+        }
+        let mut members = self.raw.raft.prs().iter();
+        self.in_sync_count() > self.majority()
+            && members.all(|(id, _)| !is_witness(*id) || self.keeps_up(*id))
     }
 }
 

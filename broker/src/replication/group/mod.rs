@@ -21,8 +21,9 @@ use streamgauge_storage::{RaftIndex, StorageError, Term};
 use super::followers::Followers;
 use super::log_storage::{InternalKind, LogStorage, NotABatch};
 use super::membership::{Membership, Target};
-use super::raft_logger;
+use super::relief::Relief;
 use super::start_here::{StartHere, StartHereError};
+use super::{is_witness, raft_logger};
 
 mod assignment;
 mod catch_up;
@@ -34,7 +35,9 @@ mod pace;
 mod proposals;
 mod ready;
 mod rest;
+mod restart;
 mod slow;
+mod witnesses;
 
 pub use catch_up::{Fetched, Wanted};
 pub use members::Member;
@@ -157,6 +160,7 @@ pub struct RaftGroup {
     started_in: Option<(u64, u64)>,
     /// While leading: when each follower was last heard from, and how well it keeps up.
     followers: Followers,
+    relief: Relief,
     ticks: u64,
     /// State of the generator for election timeouts. It starts from a seed, so that a simulated run
     /// can be repeated.
@@ -244,7 +248,7 @@ impl RaftGroup {
         } = parts;
         let sole_voter = membership.is_sole_voter(raft_id);
         let committed = Self::recovered_commit(raft_id, &log, &hard_state, &membership)?;
-        hard_state.commit = committed.0;
+        hard_state.commit = restart::proven_commit(&log, committed)?.0;
         // The log knows the later term if it was written before the hard state was saved.
         let last_term = log.term(log.last_index()).map_or(0, |term| term.0);
         if hard_state.term < last_term {
@@ -255,7 +259,7 @@ impl RaftGroup {
             id: raft_id,
             election_tick: ELECTION_TICKS,
             heartbeat_tick: HEARTBEAT_TICKS,
-            applied: hard_state.commit,
+            applied: committed.0,
             max_size_per_msg: MESSAGE_BYTES_MAX,
             max_inflight_msgs: INFLIGHT_MESSAGES_MAX,
             check_quorum: true,
@@ -288,6 +292,7 @@ impl RaftGroup {
             held_back: VecDeque::new(),
             started_in: None,
             followers: Followers::default(),
+            relief: Relief::default(),
             ticks: 0,
             random: (seed ^ raft_id.rotate_left(32)) | 1,
             drawn_for: (0, StateRole::Follower),
@@ -320,6 +325,7 @@ impl RaftGroup {
         }
         self.ticks += 1;
         self.observe_followers();
+        self.judge_replicas();
         self.consider_rest();
         if self.ticks.is_multiple_of(ELECTION_TICKS as u64) {
             self.tell_again_where_to_begin();
@@ -336,7 +342,7 @@ impl RaftGroup {
             .raft
             .prs()
             .iter()
-            .filter(|(_, progress)| progress.state == ProgressState::Snapshot)
+            .filter(|(id, progress)| progress.state == ProgressState::Snapshot && !is_witness(**id))
             .map(|(id, _)| *id)
             .collect();
         for id in waiting {
@@ -395,6 +401,7 @@ impl RaftGroup {
                         self.followers.compacted(from, offset);
                     }
                 }
+                self.heard_for_relief(from);
                 self.heard_of_rest(from, term, mark);
                 Ok(())
             }

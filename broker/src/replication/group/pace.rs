@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use raft::eraftpb::{Message, MessageType};
 
-use super::super::broker_id;
 use super::super::log_storage::{InternalKind, internal_kind};
 use super::super::throttle::{ReplicationQuotas, Sides};
+use super::super::{broker_id, is_witness};
 use super::{INFLIGHT_MESSAGES_MAX, RaftGroup};
 use crate::config::ThrottledReplicas;
 
@@ -113,7 +113,7 @@ impl RaftGroup {
             .leaders
             .contains(throttle.partition, broker_id(own));
         let members = self.raw.raft.prs().iter().map(|(id, _)| *id);
-        let throttled = members.filter_map(|id| {
+        let throttled = members.filter(|id| !is_witness(*id)).filter_map(|id| {
             let follower = throttle
                 .followers
                 .contains(throttle.partition, broker_id(id));

@@ -55,6 +55,8 @@ impl RaftGroup {
         self.tell_compacted(&mut after_sync);
         self.tell_kept_time(&mut progress.messages);
         self.tell_kept_time(&mut after_sync);
+        self.address_witnesses(&mut progress.messages);
+        self.address_witnesses(&mut after_sync);
         if let Some(error) = self.raw.store().unapplied.take() {
             return Err(GroupError::Unreadable(error));
         }
@@ -267,6 +269,7 @@ impl RaftGroup {
         if let Some((_, index)) = self.started_in.take_if(|(number, _)| *number <= through) {
             self.raw.advance_apply_to(index);
         }
+        self.ask_witnesses();
         self.release()
     }
 }

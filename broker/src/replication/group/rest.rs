@@ -1,9 +1,12 @@
 //! How a group comes to rest and wakes; see [`super::super::hibernation`] for why it may.
+//!
+//! A witness has no clock to stop, so it is not asked and nobody relies on it.
 
 use raft::eraftpb::{Message, MessageType};
 use raft::{ProgressState, StateRole};
 
 use super::super::hibernation::{Mark, Reliance};
+use super::super::is_witness;
 use super::RaftGroup;
 
 /// Ticks for which nothing must have happened before a leader offers rest.
@@ -44,6 +47,10 @@ impl RaftGroup {
 
     /// Whether the message only confirms that the group rests, and so does not wake this replica.
     pub fn is_of_rest(&self, message: &Message) -> bool {
+        if is_witness(message.from) {
+            return message.get_msg_type() == MessageType::MsgHeartbeatResponse
+                && message.term == self.raw.raft.term;
+        }
         let Some((mark, relied)) = Mark::of(message).zip(self.rest.relies_on.as_ref()) else {
             return false;
         };
@@ -132,6 +139,7 @@ impl RaftGroup {
             && self.has_done_all()
             && raft.prs().iter().all(|(id, progress)| {
                 *id == raft.id
+                    || is_witness(*id)
                     || (progress.matched == raft.raft_log.committed
                         && progress.committed_index == raft.raft_log.committed
                         // A member in `Probe` may rest: after a lost message, Raft probes it until
@@ -142,8 +150,13 @@ impl RaftGroup {
     }
 
     fn is_at_rest_with(&self, answers: &[Reliance]) -> bool {
-        let members = self.raw.raft.prs();
-        let mut others = members.iter().filter(|(id, _)| **id != self.raw.raft.id);
+        let members = self
+            .raw
+            .raft
+            .prs()
+            .iter()
+            .filter(|(id, _)| !is_witness(**id));
+        let mut others = members.filter(|(id, _)| **id != self.raw.raft.id);
         self.may_offer_rest()
             && others.all(|(id, _)| answers.iter().any(|answer| answer.raft_id == *id))
     }

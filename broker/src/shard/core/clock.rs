@@ -74,6 +74,7 @@ impl Shard {
         let pulses = self.watch.pulses().into_iter();
         self.pulses
             .extend(pulses.map(|partner| (broker_id(partner), own)));
+        self.witnesses.tick();
         self.catch_up.tick();
         self.tick_away();
         for id in self.awake.take() {
@@ -232,6 +233,7 @@ impl Shard {
         let lost = raft_id(broker);
         self.wake_those(|on| on.raft_id == lost);
         self.watch.lost(lost);
+        self.witnesses.lost(lost);
         self.for_all(now_ms, move |shard, id| {
             let leader = shard.partition(id).map(|partition| partition.view.leader());
             if leader == Some(broker) {

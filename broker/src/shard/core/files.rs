@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 use super::{Lane, Shard, ShardSettings, group_key};
 use crate::replication::group::{Parts, RaftGroup};
 use crate::replication::membership::Membership;
-use crate::replication::raft_id;
+use crate::replication::{raft_id, voter_ids};
 use crate::shard::event::{OpenPartition, OpenedPartition, PartitionId};
 use crate::shard::partition::{Partition, log_config};
 use crate::shard::view::{PartitionKey, PartitionView};
@@ -35,11 +35,7 @@ impl Shard {
             // A replica that joins later learns who has come and gone since, itself included, from
             // the log or from where it is told to begin. Until then it stands for no election; at
             // most it votes for others that ask.
-            saved.voters = open
-                .founders
-                .iter()
-                .map(|broker| raft_id(*broker))
-                .collect();
+            saved.voters = voter_ids(&open.founders, open.founding_witness);
         }
         let id = PartitionId(u32::try_from(self.partitions.len()).unwrap_or(u32::MAX));
         self.partitions.push(None);

@@ -21,6 +21,7 @@ mod chores;
 mod clock;
 mod files;
 mod syncs;
+mod witnesses;
 
 use super::changes::Changes;
 use super::event::{
@@ -30,7 +31,7 @@ use super::partition::{Partition, Turn};
 use super::view::PartitionKey;
 use crate::replication::hibernation::{Mark, Watch};
 use crate::replication::throttle::ReplicationQuotas;
-use crate::replication::{broker_id, raft_id};
+use crate::replication::{broker_id, raft_id, witness_id};
 pub use chores::{Chore, Lane, Sequel};
 use clock::IdSet;
 
@@ -86,6 +87,7 @@ pub struct Shard {
     /// Partitions whose progress the next ticks note.
     to_note: VecDeque<PartitionId>,
     watch: Watch,
+    witnesses: witnesses::Witnesses,
     /// Pulses for other brokers.
     pulses: Vec<(i32, Mark)>,
     hard_states: HardStates,
@@ -131,6 +133,7 @@ impl Shard {
             awake: IdSet::default(),
             touched: IdSet::default(),
             to_note: VecDeque::new(),
+            witnesses: witnesses::Witnesses::default(),
             pulses: Vec::new(),
             hard_states,
             syncs: syncs::Syncs::default(),
@@ -310,6 +313,7 @@ impl Shard {
                 self.remove_strays(&directory, &topics);
                 let _ = reply.send(());
             }
+            Event::Witnesses(event) => self.handle_witnesses(event),
             Event::Raft { messages } => self.step(messages, now_ms),
             Event::Unreachable { broker, groups } => {
                 for group in groups {
@@ -356,6 +360,7 @@ impl Shard {
                 break;
             }
         }
+        self.release_testimonies();
         if matches!(self.phase, Phase::Open) {
             self.begin_reads();
             self.begin_maintenance(now_ms);
@@ -426,6 +431,10 @@ impl Shard {
 
     fn step(&mut self, messages: Vec<GroupMessage>, now_ms: i64) {
         for GroupMessage { group, message } in messages {
+            if message.to == witness_id(self.settings.broker_id) {
+                self.step_witness(group, &message);
+                continue;
+            }
             // The partition is not here yet, or no longer: the sender tries again.
             let Some(id) = self.by_key.get(&group).copied() else {
                 continue;

@@ -50,6 +50,12 @@ impl Syncs {
         self.under_way.contains_key(&id) || self.gathered.contains_key(&id)
     }
 
+    /// Numbers a write of a state. It is durable once `states_durable` has reached that number.
+    pub fn count_state(&mut self) -> u64 {
+        self.states_written += 1;
+        self.states_written
+    }
+
     /// The partition's files are about to be removed.
     pub fn abandon(&mut self, id: PartitionId) {
         self.gathered.remove(&id);
@@ -195,8 +201,7 @@ impl Shard {
         state: SavedState,
     ) -> Result<(), StorageError> {
         self.hard_states.put(group_key(key), state)?;
-        self.syncs.states_written += 1;
-        let number = self.syncs.states_written;
+        let number = self.syncs.count_state();
         if let Some(partition) = self.partition(id) {
             partition.state_number = number;
         }

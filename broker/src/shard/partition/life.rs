@@ -215,11 +215,7 @@ impl Partition {
         let Some(damage) = group.log().take_damage() else {
             return;
         };
-        let able = match group.is_leader() {
-            true => group.in_sync_count(),
-            false => group.voters_count(),
-        };
-        if able > group.majority() {
+        if group.is_dispensable() {
             self.fail_damaged(&GroupError::Unreadable(StorageError::Corrupt(damage)));
         }
     }

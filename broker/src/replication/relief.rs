@@ -1,0 +1,297 @@
+//! When a leader lets the witness stand in for a replica (Lamport and Massa, "Cheap Paxos").
+//!
+//! A witness refuses its vote to a replica that lacks an entry which the witness has acknowledged,
+//! and cannot supply that entry. If the leader died then, nobody could be elected. So the witness
+//! hears only of entries that all replicas have on disk, the leader included, except replicas that
+//! are *away*. A replica counts as in sync only if the witness would elect it.
+//!
+//! While nobody is away, the witness hears of one entry in each term. So it does not elect a replica
+//! whose directory somebody has removed.
+//!
+//! These rules keep a partition available. Raft is safe whatever the witness is told, and when.
+
+/// A replica is overdue after so many ticks without a message.
+const SILENCE_TICKS_MAX: u64 = 20;
+
+/// A replica is overdue after so many ticks in which it takes no entry, as on a full disk.
+const STALL_TICKS_MAX: u64 = 30;
+
+/// A replica is overdue if it is so many ticks behind: Kafka's `replica.lag.time.max.ms`.
+const LAG_TICKS_MAX: u64 = 300;
+
+/// A new leader waits for so many ticks until a replica has caught up. So does a leader for a
+/// replica that returns.
+const TRIAL_TICKS_MAX: u64 = 20;
+
+/// A replica returns once it is at most so many ticks behind. Commits wait for it from then on.
+/// Under steady writes, it might otherwise never draw level with the witness.
+const NEAR_TICKS_MAX: u64 = 5;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Standing {
+    /// Commits wait for the replica, which has yet to catch up.
+    OnTrial,
+    Steady,
+    /// The leader may be the one that is cut off. It has to hear from the witness first.
+    Overdue {
+        is_confirmed: bool,
+    },
+    Away,
+}
+
+/// Another voter that holds records.
+#[derive(Debug)]
+struct Replica {
+    raft_id: u64,
+    standing: Standing,
+    silent_ticks: u64,
+    /// The last entry that the replica holds, and for how long it has not taken the next one.
+    matched: u64,
+    stalled_ticks: u64,
+    /// The entry that was the leader's last one `goal_ticks` ago; `None` when a term begins.
+    goal: Option<u64>,
+    goal_ticks: u64,
+}
+
+/// A replica's knowledge of the other replicas, in a group with a witness.
+#[derive(Debug, Default)]
+pub struct Relief {
+    replicas: Vec<Replica>,
+    /// The last entry that this leader has asked the witness to acknowledge; 0 if there is none.
+    asked: u64,
+}
+
+impl Relief {
+    /// Called when term or role change. A new leader remembers only who has fallen silent.
+    pub fn begin_term(&mut self) {
+        self.asked = 0;
+        for replica in &mut self.replicas {
+            *replica = Replica {
+                silent_ticks: replica.silent_ticks,
+                ..Replica::new(replica.raft_id)
+            };
+        }
+    }
+
+    /// Advances the clock. `others` are the other voters that hold records.
+    pub fn tick(&mut self, others: &[u64]) {
+        self.replicas
+            .retain(|known| others.contains(&known.raft_id));
+        for id in others {
+            match self.find(*id) {
+                Some(known) => known.silent_ticks = known.silent_ticks.saturating_add(1),
+                None => self.replicas.push(Replica::new(*id)),
+            }
+        }
+    }
+
+    /// Called once a tick on a leader whose log ends at `last`.
+    pub fn judge(&mut self, last: u64, matched: impl Fn(u64) -> u64) {
+        for replica in &mut self.replicas {
+            replica.judge(matched(replica.raft_id), last);
+        }
+    }
+
+    pub fn heard(&mut self, raft_id: u64) {
+        if let Some(replica) = self.find(raft_id) {
+            replica.silent_ticks = 0;
+        }
+    }
+
+    pub fn heard_witness(&mut self) {
+        for replica in &mut self.replicas {
+            if let Standing::Overdue { is_confirmed } = &mut replica.standing {
+                *is_confirmed = true;
+            }
+        }
+    }
+
+    /// The connection to that replica is lost.
+    pub fn lost(&mut self, raft_id: u64) {
+        if let Some(replica) = self.find(raft_id) {
+            replica.silent_ticks = u64::MAX;
+        }
+    }
+
+    /// Whether a sign of life from the witness is awaited.
+    pub fn is_in_doubt(&self) -> bool {
+        let is_overdue = |replica: &Replica| matches!(replica.standing, Standing::Overdue { .. });
+        self.replicas.iter().any(is_overdue)
+    }
+
+    /// Moves [`Self::asked`] as far as the rules allow, and returns whether it has moved. `held`
+    /// has the last durable entry of each voter with records, and `term_start` is the leader's
+    /// first entry.
+    pub fn advance(&mut self, held: impl Iterator<Item = (u64, u64)>, term_start: u64) -> bool {
+        let is_first = self.asked == 0 && !self.replicas.is_empty();
+        if !is_first && !self.replicas.iter().any(Replica::is_away) {
+            return false;
+        }
+        let present = held.filter(|(id, _)| !self.is_away(*id));
+        let by_all = present.map(|(_, matched)| matched).min().unwrap_or(0);
+        let moves = by_all >= term_start && by_all > self.asked;
+        if moves {
+            self.asked = by_all;
+        }
+        moves
+    }
+
+    pub fn asked(&self) -> u64 {
+        self.asked
+    }
+
+    /// Whether a witness does not stand in the way if that replica has to take over. Only
+    /// [`Self::judge`] ends this.
+    pub fn is_electable(&self, raft_id: u64, matched: u64) -> bool {
+        let mut known = self.replicas.iter().filter(|it| it.raft_id == raft_id);
+        known.all(|replica| !replica.is_away() && matched >= self.asked)
+    }
+
+    fn is_away(&self, raft_id: u64) -> bool {
+        let mut replicas = self.replicas.iter();
+        replicas.any(|replica| replica.raft_id == raft_id && replica.is_away())
+    }
+
+    fn find(&mut self, raft_id: u64) -> Option<&mut Replica> {
+        self.replicas.iter_mut().find(|it| it.raft_id == raft_id)
+    }
+}
+
+impl Replica {
+    fn new(raft_id: u64) -> Self {
+        Self {
+            raft_id,
+            standing: Standing::OnTrial,
+            silent_ticks: 0,
+            matched: 0,
+            stalled_ticks: 0,
+            goal: None,
+            goal_ticks: 0,
+        }
+    }
+
+    fn is_away(&self) -> bool {
+        self.standing == Standing::Away
+    }
+
+    fn judge(&mut self, matched: u64, last: u64) {
+        self.stalled_ticks = match matched > self.matched || matched >= last {
+            true => 0,
+            false => self.stalled_ticks + 1,
+        };
+        self.matched = matched;
+        self.goal_ticks += 1;
+        let works = self.silent_ticks <= SILENCE_TICKS_MAX && self.stalled_ticks <= STALL_TICKS_MAX;
+        let has_caught_up = matched >= *self.goal.get_or_insert(last) && works;
+        self.standing = match self.standing {
+            Standing::Away if has_caught_up => Standing::OnTrial,
+            _ if has_caught_up => Standing::Steady,
+            Standing::OnTrial if works && self.goal_ticks <= TRIAL_TICKS_MAX => Standing::OnTrial,
+            Standing::Steady if works && self.goal_ticks <= LAG_TICKS_MAX => Standing::Steady,
+            Standing::Away | Standing::Overdue { is_confirmed: true } => Standing::Away,
+            _ => Standing::Overdue {
+                is_confirmed: false,
+            },
+        };
+        if has_caught_up || (self.is_away() && self.goal_ticks >= NEAR_TICKS_MAX) {
+            (self.goal, self.goal_ticks) = (Some(last), 0);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OTHER: u64 = 2;
+    /// The witness hears of this entry when the term begins.
+    const FIRST_ASKED: u64 = 10;
+
+    /// A leader that writes ten entries in each tick, and has synced all but the last.
+    #[derive(Default)]
+    struct Leader {
+        relief: Relief,
+        last: u64,
+        matched: u64,
+    }
+
+    impl Leader {
+        /// Lets ticks pass in which the witness and the other replica are heard.
+        fn run(&mut self, ticks: u64, holds: impl Fn(&Self) -> u64) {
+            for _ in 0..ticks {
+                self.matched = holds(self);
+                self.relief.heard(OTHER);
+                self.relief.heard_witness();
+                self.tick();
+            }
+        }
+
+        fn tick(&mut self) {
+            self.last += 10;
+            self.relief.tick(&[OTHER]);
+            self.relief.judge(self.last, |_| self.matched);
+            let held = [(1, self.last - 1), (OTHER, self.matched)];
+            self.relief.advance(held.into_iter(), 1);
+        }
+
+        fn has_successor(&self) -> bool {
+            self.relief.is_electable(OTHER, self.matched)
+        }
+    }
+
+    fn healthy() -> Leader {
+        let mut leader = Leader::default();
+        leader.run(50, |leader| leader.last);
+        leader
+    }
+
+    #[test]
+    fn the_witness_is_not_asked_while_the_replica_is_a_little_behind() {
+        let mut leader = healthy();
+        leader.run(2 * LAG_TICKS_MAX, |it| it.matched.max(it.last - 250));
+        assert_eq!(leader.relief.asked(), FIRST_ASKED);
+        assert!(leader.has_successor());
+    }
+
+    #[test]
+    fn a_replica_that_answers_but_stalls_or_crawls_is_left_behind() {
+        for (ticks, pace) in [(STALL_TICKS_MAX + 3, 0), (3 * LAG_TICKS_MAX, 1)] {
+            let mut leader = healthy();
+            leader.run(ticks, |leader| leader.matched + pace);
+            assert_eq!(leader.relief.asked(), leader.last - 1);
+            assert!(!leader.has_successor());
+        }
+    }
+
+    #[test]
+    fn a_leader_that_hears_nobody_asks_for_nothing() {
+        let mut leader = healthy();
+        leader.relief.lost(OTHER);
+        (0..100).for_each(|_| leader.tick());
+        assert_eq!(leader.relief.asked(), FIRST_ASKED);
+        leader.relief.heard_witness();
+        leader.tick();
+        assert_eq!(leader.relief.asked(), leader.last - 1);
+    }
+
+    #[test]
+    fn a_new_leader_does_not_wait_for_a_replica_that_is_far_behind() {
+        let mut leader = healthy();
+        (leader.last, leader.matched) = (1_000_000, 0);
+        leader.relief.begin_term();
+        leader.run(TRIAL_TICKS_MAX + 2, |leader| leader.matched + 100);
+        assert_eq!(leader.relief.asked(), leader.last - 1);
+    }
+
+    #[test]
+    fn a_replica_returns_under_steady_writes_and_counts_once_it_is_level_with_the_witness() {
+        let mut leader = healthy();
+        leader.run(100, |leader| leader.matched);
+        for _ in 0..4 * NEAR_TICKS_MAX {
+            leader.run(1, |leader| leader.last - 30);
+            let is_level = leader.matched >= leader.relief.asked();
+            assert_eq!(leader.has_successor(), is_level);
+        }
+        assert!(leader.has_successor());
+    }
+}
