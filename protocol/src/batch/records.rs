@@ -203,7 +203,7 @@ impl<'a> RecordIter<'a> {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn read(&mut self) -> Result<RecordRef<'a>, RecordError> {
         let length = self.reader.varint()?;
         let mut record = Reader {
@@ -255,7 +255,7 @@ impl<'a> RecordIter<'a> {
 impl<'a> Iterator for RecordIter<'a> {
     type Item = Result<RecordRef<'a>, RecordError>;
 
-    #[inline]
+    #[inline(always)]
     fn next(&mut self) -> Option<Self::Item> {
         if self.found >= self.declared {
             if self.reader.rest.is_empty() {
@@ -287,7 +287,7 @@ struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    #[inline]
+    #[inline(always)]
     fn take(&mut self, length: i32) -> Result<&'a [u8], RecordError> {
         let length = usize::try_from(length).map_err(|_| RecordError::Length)?;
         let (taken, rest) = self
@@ -298,7 +298,7 @@ impl<'a> Reader<'a> {
         Ok(taken)
     }
 
-    #[inline]
+    #[inline(always)]
     fn nullable(&mut self) -> Result<Option<&'a [u8]>, RecordError> {
         match self.varint()? {
             -1 => Ok(None),
@@ -315,7 +315,7 @@ impl<'a> Reader<'a> {
         })
     }
 
-    #[inline]
+    #[inline(always)]
     fn varint(&mut self) -> Result<i32, RecordError> {
         // Lengths and deltas are mostly one byte.
         if let [byte, rest @ ..] = self.rest
@@ -328,14 +328,18 @@ impl<'a> Reader<'a> {
         Ok((raw >> 1) as i32 ^ -((raw & 1) as i32))
     }
 
-    #[inline]
+    #[inline(always)]
     fn varlong(&mut self) -> Result<i64, RecordError> {
         let raw = self.unsigned(10)?;
         Ok((raw >> 1) as i64 ^ -((raw & 1) as i64))
     }
 
-    #[inline]
+    #[inline(always)]
     fn unsigned(&mut self, bytes_max: usize) -> Result<u64, RecordError> {
+        if let [byte @ ..0x80, rest @ ..] = self.rest {
+            self.rest = rest;
+            return Ok(u64::from(*byte));
+        }
         // The lengths of records and values are mostly two bytes.
         if let [first, second, rest @ ..] = self.rest
             && *first >= 0x80
@@ -344,7 +348,11 @@ impl<'a> Reader<'a> {
             self.rest = rest;
             return Ok(u64::from(first & 0x7f) | u64::from(*second) << 7);
         }
-        self.unsigned_of_any_length(bytes_max)
+        // The call gets a copy, so that this reader can stay in registers.
+        let mut copy = *self;
+        let value = copy.unsigned_of_any_length(bytes_max);
+        *self = copy;
+        value
     }
 
     fn unsigned_of_any_length(&mut self, bytes_max: usize) -> Result<u64, RecordError> {
