@@ -230,6 +230,16 @@ fn a_sync_that_misses_a_deleted_directory_does_not_fail_the_shard() {
 }
 
 #[test]
+fn a_failed_sync_also_ends_a_partition_that_is_away() {
+    let mut rig = Rig::alone(1);
+    drop([SEGMENT_BYTES - 1_000, 2_000].map(|bytes| rig.append(0, bytes)));
+    let (of, result) = (SyncOf::Log(PartitionId(0)), Err(StorageError::Failed));
+    rig.give(Event::Synced { of, result });
+    assert_eq!(rig.run(|effect| !is_sync(effect)), 1);
+    assert!(rig.views[0].has_failed());
+}
+
+#[test]
 fn a_shard_closes_when_its_effects_have_ended() {
     let mut rig = Rig::alone(1);
     let mut answers = [SEGMENT_BYTES - 1_000, 2_000].map(|bytes| rig.append(0, bytes));

@@ -102,8 +102,13 @@ impl RaftGroup {
         }
     }
 
-    /// Whether the member has neither acknowledged nor refused these entries.
+    /// Whether the member has neither acknowledged nor refused these entries. Entries that a
+    /// throttle holds back do not count, or they would hold up partitions without a throttle.
     pub fn awaits(&self, member: u64, indexes: &RangeInclusive<u64>) -> bool {
+        let backlog = self.raw.store().backlog.borrow();
+        if backlog.read.iter().any(|(low, _)| low == indexes.start()) {
+            return false;
+        }
         let progress = self.raw.raft.prs().get(member);
         self.next_for(member)
             .is_some_and(|next| next >= *indexes.start())
