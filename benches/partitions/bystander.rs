@@ -55,8 +55,15 @@ pub fn watch(leaders: &[(i32, SocketAddr)], event: impl FnOnce() + Send) -> Figu
 fn write_until(targets: &mut [(Connection, Vec<u8>)], is_over: impl Fn() -> bool) -> Vec<Duration> {
     let begun = Instant::now();
     let mut times = Vec::new();
-    while begun.elapsed() < TIME_MIN || !is_over() {
+    let mut end = None;
+    loop {
+        if begun.elapsed() >= TIME_MIN && is_over() {
+            end.get_or_insert_with(Instant::now);
+        }
         let mut due = begun + INTERVAL * times.len() as u32;
+        if end.is_some_and(|end| due > end) {
+            break;
+        }
         if let Some(early) = due.checked_duration_since(Instant::now()) {
             thread::sleep(early);
             due = Instant::now();
