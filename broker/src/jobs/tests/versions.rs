@@ -36,7 +36,7 @@ fn history(
                 1 | 2 => {
                     let (begin, more) = (
                         begin(&mut world),
-                        usize::from(version == 2 && seed % 5 == 0),
+                        usize::from(version == 2 && seed.is_multiple_of(5)),
                     );
                     version +=
                         u64::from(cluster.add_version("sums", &declare(version + 1), more, begin));
