@@ -187,6 +187,21 @@ fn retention_takes_one_partition_at_a_time() {
 }
 
 #[test]
+fn retention_does_not_wait_for_the_commit_index_of_a_busy_partition() {
+    let mut rig = Rig::alone(1);
+    drop(rig.append(0, 1));
+    // The commit and the next entry come in one turn.
+    let synced = rig.effects.remove(0).run();
+    rig.shard.handle(synced, rig.now_ms);
+    drop(rig.append(0, 1));
+    rig.run(sync_of(0));
+    assert!(rig.effects.iter().any(is_sync), "the state is not durable");
+    rig.now_ms += 2 * RETENTION_MS;
+    rig.give(Event::Tick);
+    assert_eq!(rig.run(|effect| !is_sync(effect)), 1);
+}
+
+#[test]
 fn records_are_deleted_and_logs_recovered_in_chores() {
     let mut rig = Rig::alone(1);
     drop([rig.append(0, 1), rig.append(0, 1)]);

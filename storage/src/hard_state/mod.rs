@@ -217,11 +217,6 @@ impl HardStates {
         Some(ticket.marking(Arc::clone(&self.durable), self.end))
     }
 
-    /// Whether all changes so far are durable.
-    pub fn is_durable(&self) -> bool {
-        !self.dirty && self.durable_bytes() >= self.written
-    }
-
     fn durable_bytes(&self) -> u64 {
         self.durable.load(Ordering::Acquire)
     }

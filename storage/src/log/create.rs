@@ -98,7 +98,7 @@ impl Log {
         }
         // If the log was created only now, not even the topic's id may be durable.
         if let Some(ticket) = self.sync_ticket() {
-            ticket.run()?;
+            ticket.run().inspect_err(|_| self.failed = true)?;
             self.synced(ticket.cover());
         }
         let mut checkpoint = StartCheckpoint {

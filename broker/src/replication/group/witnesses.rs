@@ -8,7 +8,7 @@ use super::super::{is_witness, membership};
 use super::RaftGroup;
 
 impl RaftGroup {
-    pub(super) fn has_witness(&self) -> bool {
+    pub fn has_witness(&self) -> bool {
         let conf = &self.membership().conf;
         let mut voters = conf.voters.iter().chain(&conf.voters_outgoing);
         voters.any(|id| is_witness(*id))

@@ -155,7 +155,7 @@ impl Shard {
             let durable = self.syncs.states_durable;
             let is_unsaved = self
                 .partition(id)
-                .is_some_and(|partition| partition.state_number > durable);
+                .is_some_and(|partition| partition.members_number > durable);
             if is_unsaved || self.is_away(id) {
                 continue;
             }

@@ -403,7 +403,7 @@ impl Shard {
         let key = partition.view.key();
         self.has_peers |= partition.has_peers();
         if let Some(state) = turn.state
-            && let Err(error) = self.save_soon(id, key, state)
+            && let Err(error) = self.save_soon(id, key, state, turn.has_new_members)
         {
             // A vote that could not be written must not be given. So the group is suspended, and
             // with it the messages that wait for the sync.

@@ -199,11 +199,15 @@ impl Shard {
         id: PartitionId,
         key: PartitionKey,
         state: SavedState,
+        has_new_members: bool,
     ) -> Result<(), StorageError> {
         self.hard_states.put(group_key(key), state)?;
         let number = self.syncs.count_state();
         if let Some(partition) = self.partition(id) {
             partition.state_number = number;
+            if has_new_members {
+                partition.members_number = number;
+            }
         }
         Ok(())
     }

@@ -54,6 +54,7 @@ pub struct Turn {
     pub ready: Option<ReadyToken>,
     /// The state to make durable with the log, if term, vote or membership changed.
     pub state: Option<SavedState>,
+    pub has_new_members: bool,
     pub sync: Option<SyncTicket>,
     /// Messages for other replicas, to be sent once `state` has been written.
     pub messages: Vec<Message>,
@@ -87,6 +88,8 @@ pub struct Partition {
     pub config: Arc<TopicConfig>,
     /// The shard's number of the last write of term, vote or members of this group.
     pub state_number: u64,
+    /// The same for its members alone. A busy group also writes its commit index in most turns.
+    pub members_number: u64,
     raft_id: u64,
     seed: u64,
     /// The replica is the first of the founders. It stands for election at once if nobody has led
@@ -150,6 +153,7 @@ impl Partition {
             view,
             config,
             state_number: 0,
+            members_number: 0,
             raft_id,
             seed,
             is_preferred,

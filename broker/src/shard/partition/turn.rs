@@ -50,11 +50,14 @@ impl Partition {
             }
             self.view.publish_change();
         }
+        turn.has_new_members = progress.membership_changed;
         let save = progress.hard_state.is_some() || progress.membership_changed;
         turn.state = save.then(|| saved_state(group));
         if let Some(number) = progress.ready_number {
             let relaxed = match self.config.flush {
                 Flush::BeforeAcknowledge => false,
+                // A witness would vouch for entries that a loss of power can take away.
+                Flush::Relaxed { .. } if group.has_witness() => false,
                 Flush::Relaxed { messages, ms } => {
                     self.unsynced_messages < messages.unsigned_abs()
                         && now_ms.saturating_sub(self.last_flush_ms) < ms
