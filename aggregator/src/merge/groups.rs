@@ -6,9 +6,10 @@
 //! takes less time than a visit to memory that is not in the processor's cache. Large groups are
 //! *loose*: they stay as they are.
 //!
-//! Most of the time for a group among millions is spent waiting for memory: for the hash table, then
-//! the slot, then the bytes. A processor can wait for many places at once if a short loop asks for
-//! them. So callers *fetch* the groups that they need next, which only reads them into the cache.
+//! Most of the time for a group among millions is spent waiting for memory: for the hash table,
+//! then the slot, then the bytes. A processor can wait for many places at once if a short loop asks
+//! for them. So callers *fetch* the groups that they need next, which only reads them into the
+//! cache.
 
 use std::hash::BuildHasher;
 use std::hint::black_box;

@@ -1,7 +1,7 @@
 //! The groups of a window in the order of their keys.
 //!
-//! There may be millions, and to compare two keys is to wait for memory twice. So the list is sorted
-//! by eight bytes of each key that lie in the list itself: the first in which keys differ.
+//! There may be millions, and to compare two keys is to wait for memory twice. So the list is
+//! sorted by eight bytes of each key that lie in the list itself: the first in which keys differ.
 
 use super::groups::GroupId;
 

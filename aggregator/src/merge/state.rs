@@ -62,8 +62,8 @@ impl<'w> StateWriter<'w> {
         StateWriter { layout, out, form }
     }
 
-    /// Says in the packed form whether a group has the shape that most have, so that it can leave out
-    /// what follows from that. Returns true if it may.
+    /// Says in the packed form whether a group has the shape that most have, so that it can leave
+    /// out what follows from that. Returns true if it may.
     pub fn abridges(&mut self, is_usual: bool) -> bool {
         let is_packed = matches!(self.form, Form::Packed { .. });
         if is_packed {

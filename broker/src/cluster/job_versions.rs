@@ -116,7 +116,8 @@ pub fn with_versions(
         versions.forget_earlier();
     }
     *next_producer_id = next_producer_id.saturating_add(producer_ids(wanted));
-    // The versions come first: without them, the old state would be taken for the new declaration's.
+    // The versions come first: without them, the old state would be taken for the new
+    // declaration's.
     let first = [
         MetadataRecord::ProducerIds {
             next_producer_id: *next_producer_id,

@@ -49,8 +49,8 @@ pub trait JobCluster: Send + Sync + 'static {
     /// True if this broker is to run the job with this internal topic.
     fn runs_here(&self, internal_topic: &str) -> bool;
 
-    /// The broker that leads a partition, and so is to do the work of jobs on it. `None` if there is
-    /// none, or if brokers cannot share the work yet.
+    /// The broker that leads a partition, and so is to do the work of jobs on it. `None` if there
+    /// is none, or if brokers cannot share the work yet.
     fn worker(&self, topic_id: Uuid, partition: i32) -> Option<i32>;
 
     /// Sends a request of [`super::guest`] to another broker.

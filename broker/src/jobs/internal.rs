@@ -11,8 +11,8 @@
 //!                    value a chunk of the merger's snapshot
 //! ```
 //!
-//! The first record of combine's batch has the epoch of its version as a header, u64 BE, unless that
-//! is 0. After a fence, batches of earlier epochs are skipped.
+//! The first record of combine's batch has the epoch of its version as a header, u64 BE, unless
+//! that is 0. After a fence, batches of earlier epochs are skipped.
 //!
 //! Alert rules may change while their job runs. From a "rules" on, the partition is judged by those
 //! of the declaration in it. So a restart judges each window by the rules of then, and says nothing

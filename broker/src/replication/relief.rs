@@ -5,8 +5,8 @@
 //! hears only of entries that all replicas have on disk, the leader included, except replicas that
 //! are *away*. A replica counts as in sync only if the witness would elect it.
 //!
-//! While nobody is away, the witness hears of one entry in each term. So it does not elect a replica
-//! whose directory somebody has removed.
+//! While nobody is away, the witness hears of one entry in each term. So it does not elect a
+//! replica whose directory somebody has removed.
 //!
 //! These rules keep a partition available. Raft is safe whatever the witness is told, and when.
 

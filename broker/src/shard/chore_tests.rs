@@ -189,6 +189,8 @@ fn retention_takes_one_partition_at_a_time() {
 #[test]
 fn retention_does_not_wait_for_the_commit_index_of_a_busy_partition() {
     let mut rig = Rig::alone(1);
+    drop([SEGMENT_BYTES - 1_000, 2_000].map(|bytes| rig.append(0, bytes)));
+    rig.run(|_| true);
     drop(rig.append(0, 1));
     // The commit and the next entry come in one turn.
     let synced = rig.effects.remove(0).run();

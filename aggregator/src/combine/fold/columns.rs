@@ -26,7 +26,8 @@ const BLOCK_RECORDS: usize = if cfg!(test) { 16 } else { 512 };
 /// The records of a run that count. Each step of folding is a short loop over all of them.
 #[derive(Default)]
 struct Run {
-    /// For each record: its position in the block, and a node of the known rows, in the end its row.
+    /// For each record: its position in the block, and a node of the known rows, in the end its
+    /// row.
     records: Vec<(u32, u32)>,
     group: Vec<u8>,
 }

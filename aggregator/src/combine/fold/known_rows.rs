@@ -1,7 +1,7 @@
 //! Finds pending rows by the cells of their groups, which saves encoding them.
 //!
-//! This is a tree in hash tables. A pane leads to a node, and each group column leads on from a node
-//! to the next. The last step gives the row. So any number of columns is looked up by the same
+//! This is a tree in hash tables. A pane leads to a node, and each group column leads on from a
+//! node to the next. The last step gives the row. So any number of columns is looked up by the same
 //! short loop, one column after the other.
 
 use std::collections::HashMap;
