@@ -69,7 +69,7 @@ impl Wanted {
 pub struct Columns {
     wanted: Arc<Wanted>,
     pub(crate) heads: Vec<Head>,
-    /// One column after the other, each with room for `capacity` records. The keys come last.
+    /// The columns in a row, each with room for `capacity` records. The keys come last.
     cells: Vec<Cell>,
     capacity: usize,
     heap: Heap,

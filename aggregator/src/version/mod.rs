@@ -85,11 +85,11 @@ enum Stage {
     Running,
     /// The version only revises its results.
     Passed,
-    /// Its windows take no more records.
+    /// The version's windows take no more records.
     Closed,
-    /// It stands at these offsets, and waits for those of its heir.
+    /// The version stands at these offsets, and waits for those of its heir.
     Standing(Offsets),
-    /// It reads up to these offsets.
+    /// The version reads up to these offsets.
     Finishing(Offsets),
     Ending,
 }
@@ -141,9 +141,9 @@ pub enum Gate {
     Open,
     /// The version reads nothing.
     Shut,
-    /// Its watermark must stay before this time.
+    /// The version's watermark must stay before this time.
     Before(i64),
-    /// It may write only what the versions with these numbers will not write again.
+    /// The version may write only what the versions with these numbers will not write again.
     Behind(Vec<u32>),
 }
 
