@@ -139,6 +139,16 @@ impl<'a> Frames<'a> {
         })
     }
 
+    /// Reads at most about so many bytes at once from here on.
+    pub fn limit_reads(&mut self, bytes: usize) {
+        self.read_bytes = self.read_bytes.min(bytes.max(GUESSED_BYTES));
+    }
+
+    /// The position of the next frame.
+    pub fn position(&self) -> u64 {
+        self.position
+    }
+
     fn load(&mut self, bytes_max: usize) -> io::Result<()> {
         (self.chunk_position, self.chunk) = self.segment.read(self.position, bytes_max)?;
         Ok(())

@@ -8,6 +8,7 @@ mod error;
 mod frames;
 pub mod hard_state;
 mod ids;
+pub mod journal;
 pub mod lock;
 pub mod log;
 mod paged;

@@ -177,6 +177,19 @@ impl Segment {
         self.directory.join(file_name(self.base_offset, suffix))
     }
 
+    /// The error for committed bytes that are not those that were written.
+    pub fn damage(&self, position: u64, reason: impl ToString) -> io::Error {
+        let (file, reason) = (self.path("log"), reason.to_string());
+        io::Error::new(
+            io::ErrorKind::InvalidData,
+            Corruption {
+                file,
+                position,
+                reason,
+            },
+        )
+    }
+
     pub fn end(&self) -> u64 {
         self.end.load(Ordering::Acquire)
     }

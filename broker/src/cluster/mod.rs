@@ -21,6 +21,7 @@ mod request;
 pub mod throttle;
 pub mod witnesses;
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 
@@ -110,6 +111,8 @@ pub struct Cluster {
     pub changes: Arc<Changes>,
     /// The bounds on what the shards send to lagging replicas.
     pub quotas: Arc<ReplicationQuotas>,
+    /// Tells the shards that the cluster's level allows their journals.
+    pub may_journal: Arc<AtomicBool>,
     /// The reason for which the other brokers refuse this one for good.
     disowned: watch::Sender<Option<String>>,
 }
@@ -123,6 +126,7 @@ impl Cluster {
             copies: RwLock::default(),
             changes: Arc::default(),
             quotas: Arc::default(),
+            may_journal: Arc::default(),
             disowned: watch::Sender::new(None),
         }
     }

@@ -1,13 +1,15 @@
 //! Gives the shards their quotas for lagging replicas (KIP-73), from the brokers' dynamic settings
-//! and the current leaders.
+//! and the current leaders. Also tells them when the cluster's level allows a journal.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::node::Node;
 use crate::clock;
 use crate::config::{FOLLOWER_THROTTLED_RATE, LEADER_THROTTLED_RATE, TopicConfig, dynamic_long};
+use crate::controller::levels::Format;
 use crate::replication::throttle::Rates;
 
 /// How often the leaders are looked at while any replica is throttled.
@@ -18,6 +20,12 @@ pub async fn follow(node: Arc<Node>) {
     let mut metadata = node.controller.changes();
     loop {
         metadata.borrow_and_update();
+        let may_journal = node
+            .controller
+            .read(|image| image.may_write(Format::Journal));
+        node.cluster
+            .may_journal
+            .store(may_journal, Ordering::Relaxed);
         let rates = rates(&node);
         node.cluster.quotas.set_rates(&rates, clock::now_ms());
         let shares = !rates.followers.is_empty();

@@ -10,7 +10,7 @@
 //! | level | Kafka's name | new in it |
 //! |---|---|---|
 //! | 29 | 4.2-IV1 | everything before there were levels |
-//! | 30 | 4.3-IV0 | metadata snapshots, compacted logs, client metrics, security, witnesses |
+//! | 30 | 4.3-IV0 | metadata snapshots, compaction, client metrics, security, witnesses, journals |
 
 use std::collections::BTreeMap;
 
@@ -52,6 +52,8 @@ pub enum Format {
     NewerJobs,
     /// Witnesses in assignments, in the memberships of groups, and among the hard states.
     Witness,
+    /// Records that only a shard's journal has made durable.
+    Journal,
 }
 
 impl Format {
@@ -64,6 +66,7 @@ impl Format {
             | Self::ClientMetrics
             | Self::Security
             | Self::NewerJobs
+            | Self::Journal
             | Self::Witness => 30,
         }
     }

@@ -102,17 +102,23 @@ impl CoordinatorLog for PartitionLog {
             }
             let high_watermark = view.high_watermark();
             let from = offset.max(view.log_start_offset());
-            let read = read::read(&view, from, READ_BYTES_MAX, high_watermark, true)
-                .await
-                .map_err(|error| {
-                    tracing::error!(%error, "a coordinator's partition could not be read");
-                    match error {
-                        ReadError::Io(error) if error.kind() == std::io::ErrorKind::InvalidData => {
-                            ErrorCode::CorruptMessage
-                        }
-                        _ => ErrorCode::KafkaStorageError,
+            let read = read::read(
+                &view.reader().checking(),
+                from,
+                READ_BYTES_MAX,
+                high_watermark,
+                true,
+            )
+            .await
+            .map_err(|error| {
+                tracing::error!(%error, "a coordinator's partition could not be read");
+                match error {
+                    ReadError::Io(error) if error.kind() == std::io::ErrorKind::InvalidData => {
+                        ErrorCode::CorruptMessage
                     }
-                })?;
+                    _ => ErrorCode::KafkaStorageError,
+                }
+            })?;
             let mut batches = BytesMut::with_capacity(read.bytes);
             for slice in &read.slices {
                 batches.extend_from_slice(slice);

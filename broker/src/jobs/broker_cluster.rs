@@ -52,7 +52,8 @@ impl JobLog for PartitionHandle {
         Box::pin(async move {
             let view = partition.view();
             let stable_offset = view.last_stable_offset();
-            match read::read_committed(view, offset, bytes_max, stable_offset, true).await {
+            let reader = view.reader().checking();
+            match read::read_committed(&reader, offset, bytes_max, stable_offset, true).await {
                 Ok(committed) => Ok(Chunk {
                     next_offset: committed.read.next_offset,
                     slices: committed.into_slices(),

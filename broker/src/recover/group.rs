@@ -92,6 +92,9 @@ impl Group {
         if state.is_some_and(was_removed) || Log::topic_id(&RealDisk, &path)? != Some(topic_id) {
             return Ok(None);
         }
+        for unrestored in &survivor.unrestored {
+            unrestored.restore(&RealDisk, &path)?;
+        }
         let (log, report) =
             Log::open(Arc::new(RealDisk), &path, LogConfig::default(), self.now_ms)?;
         if let Some(damage) = report.corruption {

@@ -27,7 +27,10 @@ fn replay(log: &Log) -> Result<Image, Box<dyn std::error::Error>> {
         replay.miss();
     }
     while next < end {
-        let read = log.reader().read(next, READ_BYTES_MAX, end, true)?;
+        let read = log
+            .reader()
+            .checking()
+            .read(next, READ_BYTES_MAX, end, true)?;
         if read.next_offset <= next {
             return Err(format!("offset {next} is missing").into());
         }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use streamgauge_storage::checkpoint::MetaProperties;
 use streamgauge_storage::disk::real::RealDisk;
 use streamgauge_storage::hard_state::{HardStates, SavedState};
+use streamgauge_storage::journal;
 use streamgauge_storage::lock::DirectoryLock;
 use uuid::Uuid;
 
@@ -21,6 +22,8 @@ pub struct Survivor {
     cluster_id: String,
     /// By shard; never empty.
     states: Vec<HardStates>,
+    /// By shard.
+    pub unrestored: Vec<journal::Unrestored>,
     lock: DirectoryLock,
 }
 
@@ -50,15 +53,19 @@ impl Survivor {
             .filter(|_| shard_directory(directory, 0).exists())
             .ok_or_else(|| refused(format!("{} is no data directory", directory.display())))?;
         let lock = DirectoryLock::acquire(directory)?;
-        let states = (0..)
+        let shards = (0..)
             .map(|number| shard_directory(directory, number))
-            .take_while(|shard| shard.exists())
-            .map(|shard| HardStates::open(Arc::new(RealDisk), &shard));
+            .take_while(|shard| shard.exists());
+        let unrestored = shards
+            .clone()
+            .map(|shard| journal::replay(&RealDisk, &shard));
+        let states = shards.map(|shard| HardStates::open(Arc::new(RealDisk), &shard));
         Ok(Self {
             id: properties.node_id,
             directory_id: crate::ids::from_base64(&properties.directory_id),
             cluster_id: properties.cluster_id,
             states: states.collect::<Result<_, _>>()?,
+            unrestored: unrestored.collect::<Result<_, _>>()?,
             lock,
         })
     }

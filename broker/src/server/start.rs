@@ -479,6 +479,8 @@ fn start_shards(
                 message_bytes_max: MESSAGE_BYTES_MAX,
                 quotas: Arc::clone(&cluster.quotas),
                 changes: Arc::clone(&cluster.changes),
+                may_journal: Arc::clone(&cluster.may_journal),
+                journal_file_bytes: streamgauge_storage::journal::FILE_BYTES,
             };
             let (disk, outbound) = (Arc::clone(disk), Arc::clone(outbound));
             runner::start(settings, disk, &pools, outbound, failures).map_err(ServeError::from)

@@ -21,6 +21,8 @@ use crate::config::ConfigLoader;
 use crate::replication::membership::Target;
 
 const SEGMENT_BYTES: usize = 1024 * 1024;
+/// An append of this size does not go through the journal.
+const LARGE: usize = 40_000;
 const SEGMENT_MS: i64 = 100_000;
 const RETENTION_MS: i64 = 1_000_000;
 
@@ -139,12 +141,34 @@ fn offset(answer: &mut Answer) -> Option<i64> {
 #[test]
 fn a_partition_is_answered_after_its_own_sync_and_appends_share_the_next() {
     let mut rig = Rig::alone(2);
-    let mut answers = [0, 1, 1, 1].map(|partition| rig.append(partition, 1));
+    let mut answers = [0, 1, 1, 1].map(|partition| rig.append(partition, LARGE));
     assert_eq!(rig.run(sync_of(1)), 2);
     assert_eq!(
         answers.each_mut().map(offset),
         [None, Some(0), Some(1), Some(2)]
     );
+}
+
+#[test]
+fn small_appends_of_all_partitions_share_a_sync_and_survive_a_loss_of_power() {
+    let mut rig = Rig::alone(20);
+    let mut answers = rig.append_to_all(1);
+    assert_eq!(answers.iter_mut().filter_map(offset).count(), 0);
+    assert_eq!(rig.run(|_| true), 2, "the first goes alone");
+    assert_eq!(answers.iter_mut().filter_map(offset).count(), 20);
+    rig.disk.crash(&mut || 0);
+    let again = Rig::start(rig.disk, 0, &[0], 20);
+    assert!(again.views.iter().all(|view| view.high_watermark() == 1));
+}
+
+#[test]
+fn a_commit_in_the_turn_of_the_next_append_costs_no_sync() {
+    let mut rig = Rig::alone(1);
+    drop(rig.append(0, 1));
+    let synced = rig.effects.remove(0).run();
+    rig.shard.handle(synced, rig.now_ms);
+    drop(rig.append(0, 1));
+    assert_eq!(rig.run(|_| true), 1);
 }
 
 #[test]
@@ -191,12 +215,8 @@ fn retention_does_not_wait_for_the_commit_index_of_a_busy_partition() {
     let mut rig = Rig::alone(1);
     drop([SEGMENT_BYTES - 1_000, 2_000].map(|bytes| rig.append(0, bytes)));
     rig.run(|_| true);
-    drop(rig.append(0, 1));
-    // The commit and the next entry come in one turn.
-    let synced = rig.effects.remove(0).run();
-    rig.shard.handle(synced, rig.now_ms);
-    drop(rig.append(0, 1));
-    rig.run(sync_of(0));
+    rig.now_ms += 1_000;
+    rig.give(Event::Tick);
     assert!(rig.effects.iter().any(is_sync), "the state is not durable");
     rig.now_ms += 2 * RETENTION_MS;
     rig.give(Event::Tick);
@@ -223,7 +243,7 @@ fn records_are_deleted_and_logs_recovered_in_chores() {
 #[test]
 fn a_sync_that_misses_a_deleted_directory_does_not_fail_the_shard() {
     let mut rig = Rig::alone(2);
-    drop(rig.append(0, 1));
+    drop(rig.append(0, LARGE));
     let (partition, (reply, _deleted)) = (PartitionId(0), oneshot::channel());
     rig.give(Event::Delete {
         partition,

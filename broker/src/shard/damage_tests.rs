@@ -37,6 +37,22 @@ fn a_replica_that_a_consumer_cannot_read_leaves_once_the_others_are_a_majority()
 }
 
 #[test]
+fn a_flipped_bit_reaches_no_reader_in_the_broker_and_has_the_replica_replaced() {
+    // The last byte belongs to a record, and the eighth to the offset of the first frame.
+    for place in [|bytes| bytes - 1, |_| 7] {
+        let (mut trio, disk, directory) = start();
+        let reader = trio.nodes[0].view.reader().checking();
+        disk.flip_bit(
+            &directory.join(SEGMENT),
+            8 * place(reader.size_in_bytes() as usize) + 4,
+        );
+        assert!(reader.read(0, 100, 1, true).is_err());
+        trio.run(5_000);
+        assert!(trio.nodes[0].view.is_damaged());
+    }
+}
+
+#[test]
 fn a_committed_entry_that_cannot_be_read_ends_the_replica_and_not_the_shard() {
     let (mut trio, disk, directory) = start();
     disk.lose_sector(&directory.join(SEGMENT), 0);

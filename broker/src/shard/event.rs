@@ -427,6 +427,10 @@ pub enum SyncOf {
     Log(PartitionId),
     /// The saved states of all groups.
     States,
+    /// A block of the journal, with the small appends of several logs.
+    Journal,
+    /// The segments that the journal has stood in for.
+    Checkpoint,
 }
 
 impl Effect {

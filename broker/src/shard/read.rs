@@ -12,13 +12,13 @@ use super::view::PartitionView;
 
 /// Reads batches below `offset_limit`; see [`LogReader::read`].
 pub async fn read(
-    view: &PartitionView,
+    reader: &LogReader,
     offset: i64,
     bytes_max: usize,
     offset_limit: i64,
     at_least_one: bool,
 ) -> Result<ReadSlices, ReadError> {
-    off_thread(view, offset, move |reader| {
+    off_thread(reader, offset, move |reader| {
         reader.read(offset, bytes_max, offset_limit, at_least_one)
     })
     .await
@@ -49,13 +49,13 @@ pub struct Committed {
 
 /// Reads batches below a last stable offset that the view has shown.
 pub async fn read_committed(
-    view: &PartitionView,
+    reader: &LogReader,
     offset: i64,
     bytes_max: usize,
     last_stable_offset: i64,
     at_least_one: bool,
 ) -> Result<Committed, ReadError> {
-    off_thread(view, offset, move |reader| {
+    off_thread(reader, offset, move |reader| {
         let read = reader.read(offset, bytes_max, last_stable_offset, at_least_one)?;
         let aborted = match read.slices.is_empty() {
             true => Vec::new(),
@@ -67,11 +67,10 @@ pub async fn read_committed(
 }
 
 async fn off_thread<T: Send + 'static>(
-    view: &PartitionView,
+    reader: &LogReader,
     offset: i64,
     look: impl FnOnce(&LogReader) -> Result<T, ReadError> + Send + 'static,
 ) -> Result<T, ReadError> {
-    let reader = view.reader();
     if !reader.is_cold(offset) {
         return look(reader);
     }

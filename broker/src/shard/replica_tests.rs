@@ -275,6 +275,8 @@ pub(super) fn open_shard(disk: Arc<dyn Disk>, directory: &std::path::Path, node:
         message_bytes_max: 2_000,
         quotas: Arc::default(),
         changes: Arc::default(),
+        may_journal: Arc::new(true.into()),
+        journal_file_bytes: 1 << 20,
     };
     Shard::open(settings, disk, 0).unwrap()
 }
@@ -518,6 +520,8 @@ fn replicas_stay_in_sync_while_nothing_is_written() {
 fn a_group_in_which_nothing_happens_rests_and_says_nothing() {
     let mut trio = Trio::start(3);
     trio.rest();
+    // The journal's checkpoint still belongs to the writes before.
+    trio.run(10_000);
     for _ in 0..100 {
         trio.now_ms += 100;
         for node in &mut trio.nodes {

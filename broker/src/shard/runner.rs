@@ -9,7 +9,7 @@ use streamgauge_storage::StorageError;
 use streamgauge_storage::disk::Disk;
 
 use super::core::{Lane, Shard, ShardSettings};
-use super::event::{Effect, Event, GroupMessage};
+use super::event::{Effect, Event, GroupMessage, SyncOf};
 use super::handle::ShardHandle;
 use crate::clock;
 use crate::fatal::Failures;
@@ -181,6 +181,10 @@ impl Pools {
 
     fn submit(&self, effect: Effect, shard: ShardHandle) {
         let pool = match &effect {
+            Effect::Sync {
+                of: SyncOf::Checkpoint,
+                ..
+            } => &self.files,
             Effect::Sync { .. } => &self.syncs,
             Effect::Chore(chore) => match chore.lane {
                 Lane::Lent => &self.lent,
@@ -212,7 +216,7 @@ fn start_pool(name: &str, threads: usize, failures: &Failures) -> std::io::Resul
 
 fn run_job(job: Job) {
     let ended = job.effect.run();
-    if matches!(ended, Event::Synced { .. }) {
+    if matches!(ended, Event::Synced { of, .. } if of != SyncOf::Checkpoint) {
         job.shard.meters().syncs.record(job.submitted.elapsed());
     }
     job.shard.send(ended);

@@ -4,7 +4,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use memmap2::MmapOptions;
 
@@ -16,18 +16,11 @@ pub struct RealDisk;
 
 impl Disk for RealDisk {
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        let file = OpenOptions::new().read(true).write(true).open(path)?;
-        Ok(Arc::new(RealFile(file)))
+        Ok(Arc::new(RealFile::open(path, false)?))
     }
 
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        let file = OpenOptions::new()
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .open(path)?;
-        Ok(Arc::new(RealFile(file)))
+        Ok(Arc::new(RealFile::open(path, true)?))
     }
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
@@ -68,15 +61,35 @@ impl Disk for RealDisk {
     }
 }
 
-struct RealFile(File);
+pub(super) struct RealFile {
+    pub file: File,
+    /// Held during a sync. The kernel reports a lost write to one sync only, but a log and a
+    /// journal's checkpoint must both hear of it.
+    sync_has_failed: Mutex<bool>,
+}
+
+impl RealFile {
+    pub fn open(path: &Path, anew: bool) -> io::Result<Self> {
+        let file = OpenOptions::new()
+            .read(true)
+            .write(true)
+            .create(anew)
+            .truncate(anew)
+            .open(path)?;
+        Ok(Self {
+            file,
+            sync_has_failed: Mutex::new(false),
+        })
+    }
+}
 
 impl DiskFile for RealFile {
     fn len(&self) -> io::Result<u64> {
-        self.0.metadata().map(|metadata| metadata.len())
+        self.file.metadata().map(|metadata| metadata.len())
     }
 
     fn read_at(&self, position: u64, buffer: &mut [u8]) -> io::Result<()> {
-        self.0.read_exact_at(buffer, position)
+        self.file.read_exact_at(buffer, position)
     }
 
     fn write_at(&self, position: u64, slices: &[IoSlice<'_>]) -> io::Result<()> {
@@ -86,7 +99,7 @@ impl DiskFile for RealFile {
         // Skip empty slices: a write of nothing returns 0, which would look like a failed write.
         IoSlice::advance_slices(&mut left, 0);
         while !left.is_empty() {
-            let written = match rustix::io::pwritev(&self.0, left, position) {
+            let written = match rustix::io::pwritev(&self.file, left, position) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(written) => written,
                 Err(rustix::io::Errno::INTR) => continue,
@@ -99,11 +112,18 @@ impl DiskFile for RealFile {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0.set_len(len)
+        self.file.set_len(len)
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.0.sync_data()
+        let mut has_failed = self
+            .sync_has_failed
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        if *has_failed {
+            return Err(io::Error::other("an earlier sync of the file has failed"));
+        }
+        self.file.sync_data().inspect_err(|_| *has_failed = true)
     }
 
     fn map(&self, len: u64) -> io::Result<Option<Mapping>> {
@@ -114,7 +134,7 @@ impl DiskFile for RealFile {
         // file is mapped, it never shrinks below the published end, and readers touch no byte past
         // that. Below it, only a truncation writes again: it zeros uncommitted entries, which
         // readers do not look at.
-        let mapping = unsafe { MmapOptions::new().len(len).map(&self.0) };
+        let mapping = unsafe { MmapOptions::new().len(len).map(&self.file) };
         match mapping {
             Ok(mapping) => Ok(Some(Mapping::new(mapping))),
             // Out of mappings or address space: reading still works.

@@ -4,15 +4,20 @@
 //! which takes tenths of a second for a gigabyte. So a large file is opened before it is removed,
 //! and the thread closes that handle later. The name goes at once. Nothing is left to tidy up after
 //! a crash, and a new file of the same name is never in danger.
+//!
+//! Freeing a file at once also holds up the syncs of other files. So the thread shortens it step by
+//! step, if nobody has it any more. It knows that from a shared lock that every handle takes, and
+//! that lasts as long as the handle's mappings do.
 
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
-use super::real::RealDisk;
+use super::real::{RealDisk, RealFile};
 use super::{Disk, DiskFile};
 
 /// Smaller files are freed by whoever removes them.
@@ -23,6 +28,12 @@ const WAITING_FILES_MAX: usize = 512;
 
 /// Time for readers to drop their handles and mappings, so that none of them holds the last one.
 const GRACE: Duration = Duration::from_secs(1);
+
+/// A step holds up the disk about as long as a sync does.
+const STEP_BYTES: u64 = 512 * 1024;
+
+/// A file that has waited this long is freed at once, since the disk may fill up otherwise.
+const WAIT_MAX: Duration = Duration::from_secs(600);
 
 pub struct ReclaimingDisk {
     removed: SyncSender<(File, Instant)>,
@@ -42,17 +53,50 @@ impl ReclaimingDisk {
 fn reclaim(waiting: &Receiver<(File, Instant)>) {
     for (file, removed_at) in waiting {
         std::thread::sleep(GRACE.saturating_sub(removed_at.elapsed()));
-        let begun = Instant::now();
-        drop(file);
-        // Writers have the file system to themselves for half of the time.
-        std::thread::sleep(begun.elapsed());
+        if removed_at.elapsed() < WAIT_MAX {
+            // Closing frees whatever is left.
+            drop(shorten(&file));
+        }
+        gently(|| drop(file));
+    }
+}
+
+fn shorten(file: &File) -> io::Result<()> {
+    file.try_lock()?;
+    let metadata = file.metadata()?;
+    // A backup may have given the file another name.
+    if metadata.nlink() == 0 {
+        let steps = metadata.blocks() * 512 / STEP_BYTES;
+        for step in (0..steps).rev() {
+            gently(|| file.set_len(metadata.len() / steps * step))?;
+        }
+    }
+    Ok(())
+}
+
+/// Leaves the file system to writers for three quarters of the time.
+fn gently<T>(work: impl FnOnce() -> T) -> T {
+    let begun = Instant::now();
+    let outcome = work();
+    std::thread::sleep(3 * begun.elapsed());
+    outcome
+}
+
+fn open_locked(path: &Path, anew: bool) -> io::Result<Arc<dyn DiskFile>> {
+    let opened = RealFile::open(path, anew)?;
+    // On a file system without locks, the thread gets none either.
+    drop(opened.file.try_lock_shared());
+    match opened.file.metadata()?.nlink() {
+        // The file was removed just now, and the lock may have come too late.
+        0 if !path.try_exists()? => Err(io::ErrorKind::NotFound.into()),
+        _ => Ok(Arc::new(opened)),
     }
 }
 
 impl Disk for ReclaimingDisk {
     fn remove_file(&self, path: &Path) -> io::Result<()> {
         let is_large = fs::symlink_metadata(path).is_ok_and(|file| file.len() >= LARGE_BYTES);
-        let handle = is_large.then(|| File::open(path));
+        let handle = is_large.then(|| File::options().write(true).open(path));
         RealDisk.remove_file(path)?;
         if let Some(Ok(file)) = handle {
             drop(self.removed.try_send((file, Instant::now())));
@@ -71,11 +115,11 @@ impl Disk for ReclaimingDisk {
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        RealDisk.open(path)
+        open_locked(path, false)
     }
 
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        RealDisk.create(path)
+        open_locked(path, true)
     }
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
@@ -102,6 +146,30 @@ impl Disk for ReclaimingDisk {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn a_file_is_shortened_only_without_mappings_and_other_names() {
+        let (removed, waiting) = sync_channel(1);
+        let disk = ReclaimingDisk { removed };
+        let directory = tempfile::tempdir().unwrap();
+        for user in ["mapping", "link", "nobody"] {
+            let path = directory.path().join(user);
+            fs::write(&path, vec![7; LARGE_BYTES as usize]).unwrap();
+            let _mapping = (user == "mapping").then(|| disk.open(&path).unwrap().map(LARGE_BYTES));
+            if user == "link" {
+                fs::hard_link(&path, path.with_extension("backup")).unwrap();
+            }
+            disk.remove_file(&path).unwrap();
+            let (file, _) = waiting.try_recv().unwrap();
+            drop(shorten(&file));
+            assert_eq!(
+                file.metadata().unwrap().len() == 0,
+                user == "nobody",
+                "{user}"
+            );
+        }
+    }
 
     #[test]
     fn names_go_at_once_and_a_bounded_number_of_large_files_is_left_to_the_thread() {

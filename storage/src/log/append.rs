@@ -80,6 +80,7 @@ impl Log {
             let path = self.active.path("log");
             return Err(StorageError::io("append to", &path, failure.error));
         }
+        self.note_tail(&slices);
         for (entry, frame) in entries.iter().zip(&frames) {
             self.note(entry, frame);
         }
@@ -117,17 +118,7 @@ impl Log {
     /// A sealed segment is durable before the next one exists, because recovery scans only the last
     /// segment and takes damage in any other for corruption.
     pub(super) fn roll(&mut self, now_ms: i64) -> Result<(), StorageError> {
-        let synced = self
-            .active
-            .file()
-            .and_then(|file| file.sync_data())
-            // The segment's name must be durable, too. A ticket that covers it may have been handed
-            // out and not been run yet, so nothing here says whether it is.
-            .and_then(|()| self.disk.sync_dir(&self.directory));
-        synced.map_err(|error| {
-            self.failed = true;
-            StorageError::io("sync", &self.active.path("log"), error)
-        })?;
+        self.secure_active()?;
         self.write_index_files()?;
         self.write_epochs()?;
         let base_offset = self.next_offset();
@@ -189,6 +180,7 @@ impl Log {
             index > self.start.index,
             "the log's start cannot be cut off"
         );
+        self.secure_active()?;
         while self.active.first_index() > index {
             self.drop_active()?;
         }
@@ -334,6 +326,10 @@ impl Log {
             ticket.run().inspect_err(|_| self.failed = true)?;
             self.synced(ticket.cover());
         }
+        self.leave_journal().map_err(|error| {
+            self.failed = true;
+            self.io_error("sync", error)
+        })?;
         self.write_recovery_point()?;
         self.write_epochs()?;
         self.write_index_files()

@@ -75,6 +75,8 @@ impl Log {
             failed: false,
             synced: SyncedPoint::default(),
             recovery_point: SyncedPoint::default(),
+            journal_key: None,
+            tail: None,
             truncations: 0,
             postponement: Postponement::default(),
             is_excerpt: false,
@@ -101,6 +103,7 @@ impl Log {
             ticket.run().inspect_err(|_| self.failed = true)?;
             self.synced(ticket.cover());
         }
+        self.secure_active()?;
         let mut checkpoint = StartCheckpoint {
             kept_time_ms: self.kept_time_ms,
             start,

@@ -46,6 +46,7 @@ impl Log {
             epochs: self.epochs.clone(),
             dirty_files: Vec::new(),
             dirty_directories: Vec::new(),
+            tail: None,
             is_excerpt: true,
             ..*self
         };

@@ -17,6 +17,7 @@
 //!   00000000000000000042.snapshot   producers at offset 42
 //!   00000000000000000000.txnindex   aborted transactions that end in the segment, if there are any
 //!   places.tmp                      where the active segment's older entries lie
+//!   journal-<key>.tmp               empty; see [`crate::journal`]
 //!   leader-epoch-checkpoint, log-start-checkpoint, partition.metadata
 //! ```
 
@@ -31,6 +32,7 @@ mod damage;
 mod excerpt;
 #[cfg(test)]
 mod index_tests;
+mod journaled;
 #[cfg(test)]
 mod kafka_tool_tests;
 #[cfg(test)]
@@ -63,6 +65,7 @@ use crate::disk::{Disk, DiskFile};
 use crate::epochs::EpochTable;
 use crate::error::StorageError;
 use crate::ids::{RaftIndex, Term};
+use crate::journal::Tail;
 use crate::paged::Paged;
 use crate::raft_index::FramePlace;
 use crate::segment::Segment;
@@ -221,6 +224,10 @@ pub struct Log {
     epochs: EpochTable,
     dirty_files: Vec<Arc<dyn DiskFile>>,
     dirty_directories: Vec<PathBuf>,
+    /// See [`crate::journal`].
+    journal_key: Option<journaled::JournalKey>,
+    /// All appends that no ticket covers, if the journal can take them.
+    tail: Option<Tail>,
     failed: bool,
     synced: SyncedPoint,
     /// The point that the recovery point file holds.
@@ -243,10 +250,10 @@ pub struct SyncedPoint {
 }
 
 /// How much of a log a sync covers, as of the moment when the sync was requested.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SyncCover {
-    point: SyncedPoint,
     truncations: u64,
+    point: SyncedPoint,
 }
 
 impl Log {
@@ -487,19 +494,26 @@ impl Log {
         if self.dirty_files.is_empty() && self.dirty_directories.is_empty() {
             return None;
         }
+        let point = match self.dirty_files.is_empty() {
+            // A ticket for the last appends may not have been run yet.
+            true => self.synced,
+            false => SyncedPoint {
+                base_offset: self.active.base_offset(),
+                position: self.active.end(),
+            },
+        };
         Some(SyncTicket {
             disk: Arc::clone(&self.disk),
             files: std::mem::take(&mut self.dirty_files),
             directories: std::mem::take(&mut self.dirty_directories),
             name: self.directory.clone(),
             cover: SyncCover {
-                point: SyncedPoint {
-                    base_offset: self.active.base_offset(),
-                    position: self.active.end(),
-                },
+                point,
                 truncations: self.truncations,
             },
             mark: None,
+            tail: self.tail.take(),
+            step: None,
         })
     }
 

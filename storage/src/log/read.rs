@@ -9,6 +9,7 @@ use streamgauge_protocol::batch::validate::UNPACK_BYTES_MAX;
 use streamgauge_protocol::batch::{BATCH_PREFIX_BYTES, BatchRecords};
 
 use super::Shared;
+use super::recovery::is_torn;
 use crate::error::Corruption;
 use crate::frames::{Frame, Frames, Run};
 use crate::segment::{NO_TIMESTAMP, Segment};
@@ -23,6 +24,7 @@ const READ_BYTES_MIN: usize = 8 * 1024;
 #[derive(Clone)]
 pub struct LogReader {
     pub(super) shared: Arc<Shared>,
+    checks: bool,
 }
 
 /// The result of a read: whole batches, one after another.
@@ -64,7 +66,19 @@ pub struct TimestampOffset {
 
 impl LogReader {
     pub(super) fn new(shared: Arc<Shared>) -> Self {
-        Self { shared }
+        Self {
+            shared,
+            checks: false,
+        }
+    }
+
+    /// A reader that checks each batch against its checksum, and tells the log's owner of damage.
+    /// Consumers do this for themselves; code that acts on records in the broker must use this.
+    pub fn checking(&self) -> Self {
+        Self {
+            checks: true,
+            ..self.clone()
+        }
     }
 
     pub fn log_start_offset(&self) -> i64 {
@@ -142,6 +156,7 @@ impl LogReader {
                 bytes_max,
                 offset_limit,
                 at_least_one,
+                self.checks,
                 &mut found,
             )
             .map_err(|error| self.failed(error))?;
@@ -231,6 +246,7 @@ fn read_segment(
     bytes_max: usize,
     offset_limit: i64,
     at_least_one: bool,
+    checks: bool,
     found: &mut ReadSlices,
 ) -> io::Result<()> {
     if segment.base_offset() >= offset_limit {
@@ -253,11 +269,7 @@ fn read_segment(
                     .zip(next_offset)
                     .is_some_and(|(end, next)| end != next) =>
             {
-                let reason = format!(
-                    "the last batch of {} has a wrong offset",
-                    segment.path("log").display()
-                );
-                return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
+                return Err(segment.damage(segment.end(), "the last batch has a wrong offset"));
             }
             Ok(None) => break,
             // The reader gets the batches before a lost sector now, and the error next time.
@@ -265,6 +277,7 @@ fn read_segment(
                 found.limited = true;
                 break;
             }
+            Err(error) if is_torn(&error) => return Err(segment.damage(frames.position(), error)),
             Err(error) => return Err(error),
         };
         // Consumers rely on the base offset, and the batch's own checksum does not cover it.
@@ -273,18 +286,15 @@ fn read_segment(
             || base_offset < segment.base_offset()
             || frame.header.next_offset() > segment.next_offset()
         {
-            let (path, position) = (segment.path("log"), frame.position);
-            return Err(io::Error::new(
-                io::ErrorKind::InvalidData,
-                format!(
-                    "offset {base_offset} at position {position} of {} does not follow",
-                    path.display()
-                ),
+            return Err(segment.damage(
+                frame.position,
+                format!("offset {base_offset} does not follow"),
             ));
         }
         next_offset = Some(frame.header.next_offset());
         if frame.header.is_internal() {
-            check_unserved(segment, &frame)?;
+            // No consumer gets to check this. One flipped bit makes a batch look like a gap.
+            check(segment, &frame)?;
             found.slices.extend(run.take());
             // A gap may reach up to the limit. Readers must get past it all the same.
             let passed = frame.header.next_offset().min(offset_limit);
@@ -302,7 +312,11 @@ fn read_segment(
             found.limited = true;
             break;
         }
+        if checks {
+            check(segment, &frame)?;
+        }
         found.bytes += frame.size();
+        frames.limit_reads(bytes_max.saturating_sub(found.bytes));
         found.next_offset = frame.header.next_offset();
         found.slices.extend(run.add(frame));
     }
@@ -310,15 +324,13 @@ fn read_segment(
     Ok(())
 }
 
-/// Checks a frame that no consumer gets to check. One flipped bit makes a batch look like a gap.
-fn check_unserved(segment: &Segment, frame: &Frame) -> io::Result<()> {
+fn check(segment: &Segment, frame: &Frame) -> io::Result<()> {
     let bytes = frame.bytes();
     let body = bytes.get(BATCH_PREFIX_BYTES..).unwrap_or_default();
-    frame.header.verify_crc(body).map_err(|error| {
-        let (path, position) = (segment.path("log"), frame.position);
-        let reason = format!("position {position} of {}: {error}", path.display());
-        io::Error::new(io::ErrorKind::InvalidData, reason)
-    })
+    frame
+        .header
+        .verify_crc(body)
+        .map_err(|error| segment.damage(frame.position, error))
 }
 
 fn record_where(

@@ -193,6 +193,8 @@ impl Opening<'_> {
             failed: self.report.corruption.is_some(),
             synced: recovery_point.min(end),
             recovery_point,
+            journal_key: None,
+            tail: None,
             truncations: 0,
             postponement: Postponement::default(),
             is_excerpt: false,
@@ -389,7 +391,10 @@ impl Opening<'_> {
         let file_bytes = file
             .len()
             .map_err(|error| StorageError::io("open", &path, error))?;
-        let trusted = self.trusted(base, next, file_bytes, epochs);
+        let synced = self.synced_in(base);
+        let trusted = self
+            .trusted(base, next, file_bytes, epochs)
+            .filter(|segment| segment.end() >= synced);
         if let Some((segment, places)) = trusted.and_then(with_places) {
             segment.keep_file(file);
             segment.with_index(|_| ());
@@ -408,17 +413,14 @@ impl Opening<'_> {
         found.segment.keep_file(file);
         let end = found.segment.end();
         self.report.scanned_entries += found.places.len() as u64;
-        if end < file_bytes {
-            let synced = self.synced_in(base);
-            if end < synced {
-                self.report.corruption = Some(Corruption {
-                    file: path,
-                    position: end,
-                    reason: format!("bytes up to position {synced} were synced"),
-                });
-            } else {
-                self.report.truncated_bytes = file_bytes - end;
-            }
+        if end < synced {
+            self.report.corruption = Some(Corruption {
+                file: path,
+                position: end,
+                reason: format!("bytes up to position {synced} were synced"),
+            });
+        } else {
+            self.report.truncated_bytes = file_bytes - end;
         }
         Ok(found)
     }
@@ -605,12 +607,13 @@ pub(super) fn first_timestamp(segment: &Segment) -> io::Result<Option<i64>> {
     Ok(None)
 }
 
-fn is_torn(error: &io::Error) -> bool {
+pub(super) fn is_torn(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof
     )
 }
+
 /// Makes the recovery point file durable, which may not be synced yet. Recovery needs it to tell
 /// damage from a torn tail.
 fn keep_recovery_point(disk: &dyn Disk, directory: &Path) -> std::io::Result<()> {

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use super::SyncCover;
 use crate::disk::{Disk, DiskFile};
 use crate::error::StorageError;
+use crate::journal::{Step, Tail};
 
 /// Files and directories to sync. Running it may take as long as the device takes.
 pub struct SyncTicket {
@@ -17,6 +18,10 @@ pub struct SyncTicket {
     pub(super) cover: SyncCover,
     /// Where a successful run notes how much of a file is durable.
     pub(super) mark: Option<(Arc<AtomicU64>, u64)>,
+    /// The bytes that the ticket of a log is to make durable, if they are few.
+    pub(super) tail: Option<Tail>,
+    /// Only a journal's tickets have this.
+    pub(super) step: Option<Step>,
 }
 
 impl SyncTicket {
@@ -34,6 +39,8 @@ impl SyncTicket {
             name,
             cover: SyncCover::default(),
             mark: None,
+            tail: None,
+            step: None,
         }
     }
 
@@ -41,6 +48,24 @@ impl SyncTicket {
     pub(crate) fn marking(mut self, durable: Arc<AtomicU64>, bytes: u64) -> Self {
         self.mark = Some((durable, bytes));
         self
+    }
+
+    pub(crate) fn with_step(mut self, step: Step) -> Self {
+        self.step = Some(step);
+        self
+    }
+
+    /// Whether [`crate::journal::Journal::write`] takes this ticket.
+    pub fn fits_journal(&self) -> bool {
+        self.for_journal().is_some()
+    }
+
+    /// The name of the log, its new bytes and their segment.
+    pub(crate) fn for_journal(&self) -> Option<(&str, &Tail, &Arc<dyn DiskFile>)> {
+        match (&self.tail, &self.files[..], &self.directories[..]) {
+            (Some(tail), [file], []) => Some((self.name.file_name()?.to_str()?, tail, file)),
+            _ => None,
+        }
     }
 
     /// Takes over a later ticket of the same log, so that each file is synced once.
@@ -55,7 +80,8 @@ impl SyncTicket {
                 self.directories.push(directory);
             }
         }
-        self.cover = later.cover;
+        self.cover = self.cover.max(later.cover);
+        self.tail = self.tail.take().and_then(|tail| tail.joined(&later.tail?));
     }
 
     /// The part of the log that is durable once the ticket has been run.
@@ -67,8 +93,10 @@ impl SyncTicket {
     /// proves nothing.
     pub fn run(&self) -> Result<(), StorageError> {
         let failed = |error| StorageError::io("sync", &self.name, error);
-        for file in &self.files {
-            file.sync_data().map_err(failed)?;
+        let sync_files = || self.files.iter().try_for_each(|file| file.sync_data());
+        match &self.step {
+            Some(step) => step.run(sync_files).map_err(failed)?,
+            None => sync_files().map_err(failed)?,
         }
         for directory in &self.directories {
             self.disk.sync_dir(directory).map_err(failed)?;

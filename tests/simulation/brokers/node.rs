@@ -198,6 +198,8 @@ impl Node {
             message_bytes_max: 20_000,
             quotas: Arc::clone(&cluster.quotas),
             changes: Arc::clone(&cluster.changes),
+            may_journal: Arc::clone(&cluster.may_journal),
+            journal_file_bytes: 20_000,
         };
         let shard = Shard::open(settings, Arc::clone(&disk), wall_ms)?;
         let (mailbox, events) = unbounded();

@@ -6,7 +6,7 @@
 //! loses power, and what it keeps.
 
 use std::collections::VecDeque;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use streamgauge::config::{ConfigLoader, Flush, ThrottledReplicas, TimestampType, TopicConfig};
@@ -24,6 +24,7 @@ use streamgauge_protocol::batch::{BatchBuilder, Header, TransactionMarker, Trans
 use streamgauge_storage::StorageError;
 use streamgauge_storage::disk::Disk;
 use streamgauge_storage::disk::sim::{Faults, SimDisk};
+use streamgauge_storage::journal::{self, Journal};
 use streamgauge_storage::log::Log;
 use streamgauge_storage::log::compaction::{
     CleanedSegment, Compaction, CompactionSettings, Step, Swap,
@@ -39,6 +40,8 @@ use crate::model::{
 };
 use crate::moves::{Moves, pair_and_witness, some_nodes};
 use streamgauge_tests::random::Random;
+
+const SHARD_DIRECTORY: &str = "/data/raft-state-0";
 
 /// Maximum number of batches of one producer that wait for an answer; a broker remembers five.
 const IN_FLIGHT_MAX: usize = 3;
@@ -271,7 +274,7 @@ impl World {
         let settings = ShardSettings {
             broker_id: i32::try_from(node).expect("few nodes"),
             number: 0,
-            directory: PathBuf::from("/data/raft-state-0"),
+            directory: PathBuf::from(SHARD_DIRECTORY),
             retention_check_interval_ms: 500,
             producer_expiration_ms: i64::MAX / 4,
             producer_expiration_check_interval_ms: 500,
@@ -279,6 +282,9 @@ impl World {
             message_bytes_max: MESSAGE_BYTES_MAX,
             quotas: Arc::new(quotas),
             changes: Arc::default(),
+            // The appends here are all small, and syncs of segments must be tried, too.
+            may_journal: Arc::new(self.random.one_in(2).into()),
+            journal_file_bytes: 4_000,
         };
         let disk = Arc::new(self.nodes[node].disk.clone());
         self.nodes[node].shard = Some(Shard::open(settings, disk, now_ms)?);
@@ -375,6 +381,10 @@ impl World {
         if synced.position == 0 || last.as_ref() != Some(&name) {
             return;
         }
+        // The journal would put the bit right.
+        let shard = Path::new(SHARD_DIRECTORY);
+        assert!(journal::replay(&disk, shard).is_ok_and(|unrestored| unrestored.is_empty()));
+        Journal::create(Arc::new(disk.clone()), shard, 0).expect("a sound disk");
         let path = directory.join(name);
         let bit = self.random.below(synced.position * 8) as usize;
         disk.flip_bit(&path, bit);

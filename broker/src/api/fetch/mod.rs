@@ -356,7 +356,7 @@ async fn read_part(
     let bytes_max = partition_max.min(bytes_left);
     let read = match limits.read_committed {
         true => read_committed(
-            view,
+            view.reader(),
             wanted.fetch_offset,
             bytes_max,
             last_stable_offset,
@@ -365,7 +365,7 @@ async fn read_part(
         .await
         .map(|committed| (committed.read, Some(committed.aborted))),
         false => read(
-            view,
+            view.reader(),
             wanted.fetch_offset,
             bytes_max,
             high_watermark,

@@ -63,6 +63,7 @@ impl MetadataReader {
         };
         let read = view
             .reader()
+            .checking()
             .read(first, READ_BYTES_MAX, end, true)
             .map_err(|error| failed(error.to_string()))?;
         let mut steps = Vec::new();

@@ -72,8 +72,10 @@ impl RaftGroup {
             progress.replicated = self.append(first.index, &entries, now_ms)?;
         }
         if let Some(hard_state) = ready.hs() {
-            self.raw.mut_store().hard_state = hard_state.clone();
-            if ready.must_sync() {
+            let before =
+                std::mem::replace(&mut self.raw.mut_store().hard_state, hard_state.clone());
+            // The commit index alone is worth no sync. The shard notes it from time to time.
+            if (before.term, before.vote) != (hard_state.term, hard_state.vote) {
                 progress.hard_state = Some(hard_state.clone());
             }
         }

@@ -10,6 +10,7 @@ use raft::eraftpb::{ConfState, HardState};
 use streamgauge_storage::StorageError;
 use streamgauge_storage::disk::Disk;
 use streamgauge_storage::hard_state::SavedState;
+use streamgauge_storage::journal::Unrestored;
 use streamgauge_storage::log::{Log, LogStart};
 use tokio::sync::oneshot;
 
@@ -48,6 +49,8 @@ impl Shard {
             has_damage: Arc::clone(&self.has_damage),
             saved,
             was_removed,
+            unrestored: Arc::clone(&self.unrestored),
+            journal_key: self.settings.seed.wrapping_add(u64::from(id.0) << 32),
         };
         self.chore(Lane::Files, move || {
             let started = opening.start(&open, now_ms);
@@ -103,6 +106,9 @@ impl Shard {
         }
         self.by_key.remove(&key);
         self.syncs.abandon(id);
+        if let Some(journal) = &mut self.journal {
+            journal.release_segments();
+        }
         let directory = partition.directory.clone();
         partition.delete(lives_on.is_some());
         let is_forgotten = self.forget(key, &directory, lives_on);
@@ -215,6 +221,8 @@ struct Opening {
     saved: SavedState,
     /// An earlier replica of the partition was moved away from this broker.
     was_removed: bool,
+    unrestored: Arc<Unrestored>,
+    journal_key: u64,
 }
 
 impl Opening {
@@ -246,6 +254,7 @@ impl Opening {
         }
         let exists = self.disk.exists(directory)?;
         let log = if exists {
+            self.unrestored.restore(&*self.disk, directory)?;
             let (mut log, report) =
                 Log::open(Arc::clone(&self.disk), directory, log_config, now_ms)?;
             if report.truncated_bytes > 0 {
@@ -259,6 +268,7 @@ impl Opening {
             if let Some(corruption) = report.corruption {
                 return Err(StorageError::Corrupt(corruption));
             }
+            log.use_journal(self.journal_key);
             // The records found here are served at once, and after a crash of the process alone
             // they may be in the page cache only.
             if let Some(ticket) = log.sync_ticket() {
@@ -267,14 +277,16 @@ impl Opening {
             }
             log
         } else {
-            Log::create(
+            let mut log = Log::create(
                 Arc::clone(&self.disk),
                 directory,
                 log_config,
                 LogStart::of_new_partition(),
                 &topic_id,
                 now_ms,
-            )?
+            )?;
+            log.use_journal(self.journal_key);
+            log
         };
         Ok(log)
     }

@@ -13,6 +13,7 @@ use raft::eraftpb::Message;
 use streamgauge_storage::StorageError;
 use streamgauge_storage::disk::Disk;
 use streamgauge_storage::hard_state::{GroupKey, HardStates};
+use streamgauge_storage::journal::{self, Journal, Unrestored};
 use streamgauge_storage::log::compaction::Swap;
 use tokio::sync::oneshot;
 
@@ -44,7 +45,8 @@ pub struct ShardSettings {
     pub broker_id: i32,
     /// The shard's number on its broker.
     pub number: u32,
-    /// Where the shard keeps the hard states of its groups.
+    /// Where the shard keeps the hard states of its groups, and its journal. The directories of
+    /// its partitions lie beside this one.
     pub directory: PathBuf,
     /// Milliseconds between two checks for segments that retention lets go.
     pub retention_check_interval_ms: i64,
@@ -60,6 +62,10 @@ pub struct ShardSettings {
     pub quotas: Arc<ReplicationQuotas>,
     /// One for all shards of the broker.
     pub changes: Arc<Changes>,
+    /// Set once the cluster's level allows a journal.
+    pub may_journal: Arc<AtomicBool>,
+    /// See [`journal::FILE_BYTES`].
+    pub journal_file_bytes: u64,
 }
 
 enum Phase {
@@ -91,6 +97,9 @@ pub struct Shard {
     /// Pulses for other brokers.
     pulses: Vec<(i32, Mark)>,
     hard_states: HardStates,
+    /// `None` if the disk had trouble at the start. Each log is synced on its own then.
+    journal: Option<Journal>,
+    unrestored: Arc<Unrestored>,
     syncs: syncs::Syncs,
     chores: chores::Chores,
     catch_up: catch_up::CatchUp,
@@ -112,14 +121,33 @@ pub struct Shard {
 }
 
 impl Shard {
-    /// Reads the hard states of the shard's groups; partitions are opened by events.
+    /// Reads the hard states of the shard's groups, and restores their logs from the journal.
+    /// Partitions are opened by events.
     pub fn open(
         settings: ShardSettings,
         disk: Arc<dyn Disk>,
         now_ms: i64,
     ) -> Result<Self, StorageError> {
         let hard_states = HardStates::open(Arc::clone(&disk), &settings.directory)?;
+        let unrestored = journal::replay(&*disk, &settings.directory)?;
+        let journal = match unrestored.is_empty() {
+            false => Err("some logs still need the last one".to_owned()),
+            true => Journal::create(
+                Arc::clone(&disk),
+                &settings.directory,
+                settings.journal_file_bytes,
+            )
+            .map_err(|error| error.to_string()),
+        };
+        if let Err(error) = &journal {
+            tracing::warn!(
+                error,
+                "no journal until the next start; each log is synced on its own"
+            );
+        }
         Ok(Self {
+            journal: journal.ok(),
+            unrestored: Arc::new(unrestored),
             next_maintenance_ms: now_ms + settings.retention_check_interval_ms,
             next_producer_expiration_ms: now_ms + settings.producer_expiration_check_interval_ms,
             next_recovery_points_ms: now_ms + RECOVERY_POINT_INTERVAL_MS,

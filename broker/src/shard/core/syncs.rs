@@ -4,12 +4,17 @@
 //! batching grows with load and an idle partition answers at once. The saved states of all groups
 //! are in one file, which is synced in the same way. A partition waits for that file only if its
 //! own term, vote or members have changed.
+//!
+//! Small appends go through the shard's [journal](streamgauge_storage::journal), which has one sync
+//! for all partitions. Large ones sync their own segment.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
+use std::sync::atomic::Ordering;
 
 use streamgauge_storage::StorageError;
 use streamgauge_storage::hard_state::SavedState;
+use streamgauge_storage::journal::Journal;
 use streamgauge_storage::log::{SyncCover, SyncTicket};
 
 use super::{IdSet, Shard, group_key};
@@ -24,6 +29,10 @@ pub(super) struct Syncs {
     /// Partitions whose next sync may be free to begin.
     due: IdSet,
     under_way: BTreeMap<PartitionId, Owed>,
+    /// Partitions in `under_way` whose appends the journal is writing.
+    in_journal: Vec<PartitionId>,
+    /// Partitions in `gathered` that wait for the journal's next block.
+    awaiting_journal: IdSet,
     /// Partitions in `under_way` whose logs are synced, but not their states.
     awaiting_states: Vec<PartitionId>,
     /// Writes of states are numbered: the last one, the last durable one, and the last one that the
@@ -103,6 +112,26 @@ impl Shard {
                 None => self.synced(of, Ok(()), now_ms),
             }
         }
+        if let Some(ticket) = self
+            .journal
+            .as_mut()
+            .and_then(|journal| journal.checkpoint(now_ms))
+        {
+            self.effects.push(Effect::Sync {
+                of: SyncOf::Checkpoint,
+                ticket,
+            });
+        }
+        self.begin_syncs_of_logs(now_ms);
+    }
+
+    fn begin_syncs_of_logs(&mut self, now_ms: i64) {
+        let may_journal = self.settings.may_journal.load(Ordering::Relaxed);
+        let journal = self.journal.as_ref().filter(|_| may_journal);
+        let (is_writing, has_room) = journal.map_or((false, false), |journal| {
+            (journal.is_writing(), journal.has_room())
+        });
+        let mut small = Vec::new();
         while let Some(id) = self.syncs.due.pop() {
             if self.syncs.under_way.contains_key(&id) {
                 continue;
@@ -110,29 +139,46 @@ impl Shard {
             let Some((ticket, owed)) = self.syncs.gathered.remove(&id) else {
                 continue;
             };
+            let is_small = ticket.as_ref().is_some_and(SyncTicket::fits_journal);
+            if is_small && is_writing {
+                self.syncs.gathered.insert(id, (ticket, owed));
+                self.syncs.awaiting_journal.insert(id);
+                continue;
+            }
             self.syncs.under_way.insert(id, owed);
             let of = SyncOf::Log(id);
             match ticket {
+                Some(ticket) if is_small && has_room => {
+                    self.syncs.in_journal.push(id);
+                    small.push(ticket);
+                }
                 Some(ticket) => self.effects.push(Effect::Sync { of, ticket }),
                 None => self.settle(id, now_ms),
             }
         }
+        if let Some(journal) = self.journal.as_mut().filter(|_| !small.is_empty()) {
+            let (of, ticket) = (SyncOf::Journal, journal.write(small, now_ms));
+            self.effects.push(Effect::Sync { of, ticket });
+        }
     }
 
     /// Whether the shard has nothing better to do than to wait for this effect: a client waits for
-    /// it, it is the only sync of a log, and no other broker waits for heartbeats.
+    /// it, no other sync of a log is under way, and no other broker waits for heartbeats.
     pub fn only_waits_for(&self, effect: &Effect) -> bool {
-        let Effect::Sync {
-            of: SyncOf::Log(id),
-            ..
-        } = effect
-        else {
-            return false;
+        let logs = match effect {
+            Effect::Sync {
+                of: SyncOf::Log(_), ..
+            } => 1,
+            Effect::Sync {
+                of: SyncOf::Journal,
+                ..
+            } => self.syncs.in_journal.len(),
+            _ => return false,
         };
         let under_way = &self.syncs.under_way;
         !self.has_peers
-            && under_way.len() == 1
-            && under_way.get(id).is_some_and(|owed| owed.ready.is_some())
+            && under_way.len() == logs
+            && under_way.values().any(|owed| owed.ready.is_some())
     }
 
     pub(super) fn synced(&mut self, of: SyncOf, result: Result<(), StorageError>, now_ms: i64) {
@@ -145,6 +191,16 @@ impl Shard {
         match of {
             _ if self.has_failed => {}
             SyncOf::Log(id) => self.settle(id, now_ms),
+            SyncOf::Journal => {
+                self.journal.iter_mut().for_each(Journal::written);
+                for id in std::mem::take(&mut self.syncs.in_journal) {
+                    self.settle(id, now_ms);
+                }
+                while let Some(id) = self.syncs.awaiting_journal.pop() {
+                    self.syncs.due.insert(id);
+                }
+            }
+            SyncOf::Checkpoint => self.journal.iter_mut().for_each(Journal::checkpointed),
             SyncOf::States => {
                 if let Some(number) = self.syncs.states_syncing.take() {
                     self.syncs.states_durable = number;

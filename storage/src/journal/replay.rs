@@ -1,0 +1,165 @@
+//! Writes a journal's copies into their segments, after a crash.
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind, IoSlice};
+use std::path::{Path, PathBuf};
+
+use streamgauge_protocol::batch::{BATCH_HEADER_BYTES, BATCH_PREFIX_BYTES, BatchHeader};
+
+use super::{FILE_NAMES, Tail, block, key_file};
+use crate::disk::{Disk, DiskFile};
+use crate::error::{Corruption, StorageError, is_loss};
+use crate::log::Log;
+use crate::segment::file_name;
+
+/// The copies that [`replay`] could not write. While there are any, the journal must be kept.
+#[derive(Debug, Default)]
+pub struct Unrestored(BTreeMap<PathBuf, Copies>);
+
+/// The copies of one log, by key and base offset.
+type Copies = BTreeMap<(u64, i64), Vec<Tail>>;
+
+impl Unrestored {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Tries again for one log. No log may be opened unless this has succeeded.
+    pub fn restore(&self, disk: &dyn Disk, log: &Path) -> Result<(), StorageError> {
+        self.0
+            .get(log)
+            .map_or(Ok(()), |copies| restore_log(disk, log, copies))
+    }
+}
+
+/// Makes everything in the journal of `directory` durable in the logs, none of which may be open.
+pub fn replay(disk: &dyn Disk, directory: &Path) -> Result<Unrestored, StorageError> {
+    let mut logs: BTreeMap<PathBuf, Copies> = BTreeMap::new();
+    for name in FILE_NAMES {
+        let path = directory.join(name);
+        let file =
+            read_file(disk, &path).map_err(|error| StorageError::io("read", &path, error))?;
+        for (log, tail) in block::read_all(&file) {
+            if is_name_of_log(log) {
+                let copies = logs.entry(directory.with_file_name(log)).or_default();
+                copies
+                    .entry((tail.key, tail.base_offset))
+                    .or_default()
+                    .push(tail);
+            }
+        }
+    }
+    logs.retain(|log, copies| {
+        restore_log(disk, log, copies)
+            .inspect_err(|error| tracing::error!(%error, "a log lacks records of the journal"))
+            .is_err()
+    });
+    Ok(Unrestored(logs))
+}
+
+/// A producer's bytes in an old block may look like a block. They cannot have a log's key, but they
+/// could have a name that the file system refuses.
+fn is_name_of_log(name: &str) -> bool {
+    let has_number = name
+        .rsplit_once('-')
+        .is_some_and(|(_, number)| number.parse::<u32>().is_ok());
+    has_number && name.len() <= 255 && !name.contains(['/', '\0'])
+}
+
+/// Lost sectors are read as zeros. A later copy or its recovery point shows that a log needed them.
+fn read_file(disk: &dyn Disk, path: &Path) -> io::Result<Vec<u8>> {
+    let file = match disk.open(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+        file => file?,
+    };
+    let mut bytes = vec![0; usize::try_from(file.len()?).map_err(io::Error::other)?];
+    if file.read_at(0, &mut bytes).is_ok() {
+        return Ok(bytes);
+    }
+    let positions = (0..).step_by(block::SECTOR_BYTES);
+    for (position, sector) in positions.zip(bytes.chunks_mut(block::SECTOR_BYTES)) {
+        match file.read_at(position, sector) {
+            Err(error) if is_loss(&error) => {
+                tracing::warn!(path = %path.display(), position, %error, "a sector is lost");
+                sector.fill(0);
+            }
+            read => read?,
+        }
+    }
+    Ok(bytes)
+}
+
+fn restore_log(disk: &dyn Disk, log: &Path, copies: &Copies) -> Result<(), StorageError> {
+    for (&(key, base_offset), tails) in copies {
+        let segment = log.join(file_name(base_offset, "log"));
+        let restore = || {
+            if !disk.exists(&key_file(log, key))? {
+                return Ok(());
+            }
+            let point = Log::recovery_point(disk, log);
+            let synced = if point.base_offset == base_offset {
+                point.position
+            } else {
+                0
+            };
+            restore_segment(&*disk.open(&segment)?, &segment, tails, synced)
+        };
+        match restore() {
+            // The log's removal had begun.
+            Err(error)
+                if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {}
+            restored => restored.map_err(|error| StorageError::io("restore", &segment, error))?,
+        }
+    }
+    Ok(())
+}
+
+/// Writes even bytes that the segment seems to have. After a failed sync, only the page cache may
+/// have them.
+fn restore_segment(
+    file: &dyn DiskFile,
+    path: &Path,
+    tails: &[Tail],
+    synced: u64,
+) -> io::Result<()> {
+    for tail in tails {
+        file.write_at(tail.position, &[IoSlice::new(&tail.bytes)])
+            .map_err(|error| Corruption::mark(error, path, tail.position))?;
+    }
+    file.sync_data()?;
+    // All that lies before a copy had been durable. Opening the log knows that only up to its
+    // recovery point, and would take a later hole for a torn tail.
+    let end = tails.iter().map(|tail| tail.position).max().unwrap_or(0);
+    let mut position = synced;
+    while position < end {
+        let size = sound_frame(file, position, end)
+            .map_err(|error| Corruption::mark(error, path, position))?;
+        position += size.ok_or_else(|| {
+            let reason = format!("bytes up to position {end} were synced");
+            io::Error::other(Corruption {
+                file: path.to_owned(),
+                position,
+                reason,
+            })
+        })?;
+    }
+    Ok(())
+}
+
+/// The size of the frame at a position; `None` if it is damaged, or goes on past `end`.
+fn sound_frame(file: &dyn DiskFile, position: u64, end: u64) -> io::Result<Option<u64>> {
+    let mut frame = vec![0; BATCH_HEADER_BYTES];
+    file.read_at(position, &mut frame)?;
+    let header = BatchHeader::parse(&frame).ok();
+    let Some(header) = header.filter(|header| header.size_in_bytes() as u64 <= end - position)
+    else {
+        return Ok(None);
+    };
+    frame.resize(header.size_in_bytes(), 0);
+    file.read_at(position, &mut frame)?;
+    let body = frame.get(BATCH_PREFIX_BYTES..).unwrap_or_default();
+    Ok(header
+        .verify_crc(body)
+        .is_ok()
+        .then_some(frame.len() as u64))
+}
