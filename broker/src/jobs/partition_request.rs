@@ -169,7 +169,8 @@ pub fn encode(key: PartitionKey, operation: &Operation) -> Bytes {
     bytes.freeze()
 }
 
-fn decode(mut bytes: Bytes) -> Option<(PartitionKey, Operation)> {
+/// Reads what [`encode`] wrote.
+pub fn decode(mut bytes: Bytes) -> Option<(PartitionKey, Operation)> {
     let topic_id = Uuid::from_slice(bytes.get(..16)?).ok()?;
     bytes.advance(16);
     let key = PartitionKey {

@@ -4,6 +4,7 @@
 //! Each seed is one run. `SIMULATION_SEEDS=1000` runs more of them, starting at `SIMULATION_FIRST`.
 //! `SIMULATION_SEED=17` repeats one run.
 
+mod aimed;
 mod changes;
 mod client;
 mod flows;
@@ -48,6 +49,9 @@ fn run_here(seed: u64, trouble_ms: u64) -> Ended {
         host::begin(seed);
         let mut world = World::new(seed, nodes);
         world.begin();
+        if aimed::is_aimed(seed) {
+            world.aim();
+        }
         world.trouble(trouble_ms);
         world.settle();
         Ended {

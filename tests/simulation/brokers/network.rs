@@ -16,6 +16,7 @@ use streamgauge::peers::{GroupMessage, PeerError};
 use streamgauge::replication::hibernation::Mark;
 use tokio::sync::oneshot;
 
+use crate::aimed::{Aims, Delivery};
 use streamgauge_tests::random::Random;
 
 /// A sender or receiver: a broker by its index, or a client.
@@ -101,6 +102,7 @@ struct Net {
     /// Cut links, each in one direction, and the times at which their connections are lost.
     cut: BTreeMap<(usize, usize), u64>,
     unreliable: bool,
+    aims: Option<Aims>,
     connections_lost: u64,
     news: Vec<News>,
 }
@@ -129,6 +131,7 @@ impl Network {
             connected: BTreeSet::new(),
             cut: BTreeMap::new(),
             unreliable: false,
+            aims: None,
             connections_lost: 0,
             news: Vec::new(),
         })))
@@ -141,6 +144,10 @@ impl Network {
     /// Whether messages are lost, doubled and delayed, and connections of clients close.
     pub fn set_unreliable(&self, unreliable: bool) {
         self.net().unreliable = unreliable;
+    }
+
+    pub fn set_aims(&self, aims: Option<Aims>) {
+        self.net().aims = aims;
     }
 
     pub fn cut(&self, from: usize, to: usize) {
@@ -247,8 +254,11 @@ impl Network {
     }
 
     /// Sends Raft messages from one broker to another.
-    pub fn send_raft(&self, from: usize, to: usize, messages: Vec<GroupMessage>) {
+    pub fn send_raft(&self, from: usize, to: usize, mut messages: Vec<GroupMessage>) {
         let mut net = self.net();
+        if let Some(aims) = &net.aims {
+            messages.retain(|message| !aims.loses(from, message, net.now_ms));
+        }
         let lost =
             !net.connected.contains(&(from, to)) || (net.unreliable && net.random.one_in(100));
         if lost {
@@ -276,7 +286,10 @@ impl Network {
             return None;
         }
         let (waiting, answer) = oneshot::channel();
-        let from = Place::Client(client);
+        let (from, now_ms) = (Place::Client(client), net.now_ms);
+        if let Some(aims) = &mut net.aims {
+            aims.note_client_request(broker, &frame, now_ms);
+        }
         let call = net.begin_call(from, broker, Waiting::Client(waiting));
         net.post(
             from,
@@ -470,6 +483,22 @@ impl Transport for Wire {
         }
         let (waiting, answer) = oneshot::channel();
         let from = Place::Broker(self.broker);
+        match net.aims.as_mut().map(|aims| aims.delivery(&payload)) {
+            None | Some(Delivery::Usual) => {}
+            Some(Delivery::Strays) => {
+                return Box::pin(std::future::ready(Err(PeerError::Disconnected {
+                    peer: to,
+                })));
+            }
+            // No call has the number 0, so nobody gets the answer.
+            Some(Delivery::After(payload)) => {
+                net.post(
+                    from,
+                    Place::Broker(peer),
+                    Content::Request { call: 0, payload },
+                );
+            }
+        }
         let call = net.begin_call(from, peer, Waiting::Peer(waiting));
         net.post(
             from,

@@ -288,12 +288,18 @@ impl Producer {
             }
         }
         let commits = !self.client.random.one_in(ABORT_ONE_IN);
-        let ended = self.end(commits).await;
-        match (ended, commits) {
-            (Ok(()), true) => Outcome::Committed,
-            (Ok(()), false) => Outcome::Aborted,
-            (Err(_), true) => Outcome::Unknown,
-            (Err(_), false) => {
+        match self.end(commits).await {
+            Ok(Outcome::Aborted) if !self.bumps => {
+                // A late batch must not become part of the next transaction (KIP-890).
+                self.client.pause(300).await;
+                if self.produce(0, number).await.is_err() {
+                    self.id = -1;
+                }
+                Outcome::Aborted
+            }
+            Ok(outcome) => outcome,
+            Err(_) if commits => Outcome::Unknown,
+            Err(_) => {
                 self.id = -1;
                 Outcome::Aborted
             }
@@ -443,7 +449,9 @@ impl Producer {
         }
     }
 
-    async fn end(&mut self, commits: bool) -> Result<(), ErrorCode> {
+    /// A producer whose commit has failed may try to abort. This must be refused if the commit was
+    /// decided.
+    async fn end(&mut self, mut commits: bool) -> Result<Outcome, ErrorCode> {
         let version = if self.bumps { 5 } else { 3 };
         loop {
             let request = EndTxnRequest::default()
@@ -454,6 +462,7 @@ impl Producer {
             let answer = self.client.call(self.coordinator, version, &request).await;
             let code = answer.as_ref().map(|answer| answer.error_code);
             if !self.goes_on(code).await? {
+                commits &= !self.client.random.one_in(2);
                 continue;
             }
             if let Some(answer) = answer.filter(|_| self.bumps) {
@@ -461,7 +470,11 @@ impl Producer {
                 self.last_id = self.id;
                 self.sequences = vec![0; PARTITIONS as usize];
             }
-            return Ok(());
+            return Ok(if commits {
+                Outcome::Committed
+            } else {
+                Outcome::Aborted
+            });
         }
     }
 

@@ -15,6 +15,7 @@ use streamgauge_storage::disk::sim::Faults;
 use tokio::runtime::Runtime;
 use uuid::Uuid;
 
+use crate::aimed::Aims;
 use crate::changes;
 use crate::client::{Client, Everybody};
 use crate::flows;
@@ -228,6 +229,19 @@ impl World {
         )
     }
 
+    /// Adds the faults of [`Aims`] to those of the next trouble.
+    pub fn aim(&mut self) {
+        let states = |world: &Self| {
+            let mut brokers = world.brokers();
+            brokers.find_map(|broker| broker.node.topics.by_name(TRANSACTION_STATE_TOPIC))
+        };
+        self.until("transactions have their topic", |world| {
+            states(world).is_some()
+        });
+        let aims = states(self).map(|topic| Aims::new(self.random.number(), topic.topic_id));
+        self.network.set_aims(aims);
+    }
+
     /// Lets this much time pass, with faults.
     pub fn trouble(&mut self, duration_ms: u64) {
         let end = self.now_ms + duration_ms;
@@ -240,6 +254,7 @@ impl World {
             }
         }
         self.network.set_unreliable(false);
+        self.network.set_aims(None);
     }
 
     /// Ends all faults, and waits until all brokers serve.
