@@ -354,5 +354,47 @@ fn a_reset_that_would_do_harm_is_refused() {
         let said = on(&broker, &format!("job reset {line}"), "").stderr;
         assert!(said.contains(reason), "{line}: {said}");
     }
+    let said = on(
+        &broker,
+        "apply --dry-run -f -",
+        &later.replace("sum", "max"),
+    )
+    .stderr;
+    assert!(
+        said.contains("twice or never") && !said.contains("--from"),
+        "{said}"
+    );
+
+    // The pause keeps the reset from catching up.
+    on(&broker, "job pause counts", "").expect_success("pause");
     on(&broker, "job reset counts --from earliest --force", "").expect_success("forced");
+    let said = on(&broker, "apply -f -", &COUNTS.replace("sum", "max")).stderr;
+    assert!(
+        said.contains("a reset from earliest is under way"),
+        "{said}"
+    );
+}
+
+#[test]
+fn a_job_changes_to_another_topic_in_another_format() {
+    let Some(broker) = start("job-other-source") else {
+        return;
+    };
+    let counts = COUNTS.replace("field: t", "field: t, idle_timeout: 1h") + "partitions: 1\n";
+    on(&broker, "topic create sales --partitions 1", "").expect_success("sales");
+    on(&broker, "apply -f -", &counts).expect_success("apply");
+    produce(&broker, &[(0, "1"), (1, "2")]);
+    runs_alone(&broker, 1);
+    let changed = counts.replace(
+        "topic: orders",
+        "topic: sales, format: { csv: [t, n: number] }",
+    );
+    let said = on(&broker, "apply -f -", &changed).stderr;
+    assert!(said.contains("begins at 2026-01-01T12:02"), "{said}");
+    // For a while, senders write to both topics.
+    produce(&broker, &[(1, "3"), (2, "4"), (3, "5")]);
+    let sales = [1, 2, 3].map(|minute| format!("2026-01-01T12:0{minute}:00Z,{minute}0\n"));
+    on(&broker, "produce sales", &sales.concat()).expect_success("produce");
+    assert_eq!(totals(&broker, 3), ["0=1", "1=5", "2=20"]);
+    runs_alone(&broker, 2);
 }

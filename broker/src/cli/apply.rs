@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use clap::Args;
 use serde_json::{Value, json};
 use streamgauge_aggregator::check::{compile, parse, parts_for_new_version};
-use streamgauge_aggregator::declaration::{Dashboard, Declaration, Documents};
+use streamgauge_aggregator::declaration::{Clock, Dashboard, Declaration, Documents};
 use streamgauge_aggregator::version::{Position, is_cut_by_time};
 use streamgauge_protocol::error::ErrorCode;
 
@@ -249,21 +249,29 @@ fn consequence(old: &str, new: &Declaration, parts: &[String], from: Option<&Pos
         };
         return format!("the job continues with its state{hint}");
     }
-    let zeros = if new.reports_empty {
-        "; without it, groups that are silent now get no more zeros"
-    } else {
-        ""
+    let is_by_clock = |job: &Declaration| job.time.clock == Some(Clock::Processing);
+    let hint = match (is_by_clock(new), new.reports_empty) {
+        (true, _) => "",
+        (false, false) => "; to cover earlier records too, add --from",
+        (false, true) => {
+            "; to cover earlier records too, add --from; without it, groups get zeros only after their next record"
+        }
     };
+    let reads_clock = is_by_clock(new) || parse(old).is_ok_and(|old| is_by_clock(&old));
     let when = match [old, &new.text].map(|text| compile(&new.topic, text)) {
         [Ok(old), Ok(new)] if is_cut_by_time(&old, &new) => match new.writes_records() {
             true => "once it has read all that its first result needs",
+            false if reads_clock => {
+                "with the first window that begins after the change. With time: processing, \
+                 records that only one version has read by then count twice or never"
+            }
             false => "with the first window that begins after the change",
         },
         [Ok(old), _] if old.is_stateless() => "with the next record",
         _ => "with the next record, and the old one ends all that is open",
     };
     format!(
-        "a new version takes over {when} (differs in {}); to cover earlier records too, add --from{zeros}",
+        "a new version takes over {when} (differs in {}){hint}",
         parts.join(", ")
     )
 }

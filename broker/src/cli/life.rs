@@ -105,7 +105,7 @@ pub(super) fn reset_text(from: &Position) -> String {
     format!(
         "a new version computes from {from} and writes all results again, with the same keys; live \
          results go on until it has caught up. Records before that place, or deleted ones, are in \
-         none of its results"
+         none of its results, so windows and sessions that had some get partial results"
     )
 }
 

@@ -94,6 +94,14 @@ pub fn with_versions(
         ));
     }
     let declared = parse(new).map_err(|mistakes| mistakes.to_string())?;
+    // The change would begin the reset again, which nobody has asked for.
+    if let (None, [_, .., newest]) = (&reset, versions.all())
+        && let Begin::Reset(from) = &newest.begin
+    {
+        return Err(format!(
+            "a reset from {from} is under way; wait until it has caught up, or add --from"
+        ));
+    }
     if let Some(position) = &reset {
         check_position(image, &declared, position)?;
         if !is_forced && topic.is_some() && *position != Position::Latest {
