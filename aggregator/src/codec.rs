@@ -34,10 +34,17 @@ pub enum CodecError {
     Level(#[from] LevelError),
 }
 
-#[inline]
+#[inline(always)]
 pub fn put_unsigned(out: &mut Vec<u8>, value: u64) {
     if value < 0x80 {
         out.push(value as u8);
+    } else if value < 1 << 21 {
+        // Two or three bytes, without a branch that the processor would have to guess.
+        let (value, has_third) = (value as u32, value >= 1 << 14);
+        let bytes = value & 0x7f | (value << 1) & 0x7f00 | (value << 2) & 0x7f_0000;
+        let end = out.len() + 2 + usize::from(has_third);
+        out.extend_from_slice(&(bytes | 0x80 | u32::from(has_third) << 15).to_le_bytes());
+        out.truncate(end);
     } else {
         put_long(out, value);
     }
@@ -69,7 +76,7 @@ const MORE: u64 = 0x8080_8080_8080_8080;
 /// The lower seven bits of every second byte.
 const LOW_SEVENS: u64 = 0x007f_007f_007f_007f;
 
-#[inline]
+#[inline(always)]
 pub fn put_signed(out: &mut Vec<u8>, value: i64) {
     put_unsigned(out, ((value << 1) ^ (value >> 63)) as u64);
 }
@@ -129,7 +136,7 @@ pub struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     /// `what` names the bytes in errors.
-    #[inline]
+    #[inline(always)]
     pub fn new(what: &'static str, bytes: &'a [u8]) -> Reader<'a> {
         Reader { what, rest: bytes }
     }
@@ -143,7 +150,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Returns an error unless everything has been read.
-    #[inline]
+    #[inline(always)]
     pub fn finish(self) -> Result<(), CodecError> {
         match self.rest.len() {
             0 => Ok(()),
@@ -154,16 +161,16 @@ impl<'a> Reader<'a> {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn byte(&mut self) -> Result<u8, CodecError> {
-        let (first, rest) = self
-            .rest
-            .split_first()
-            .ok_or(CodecError::Truncated { what: self.what })?;
+        let [first, rest @ ..] = self.rest else {
+            return Err(CodecError::Truncated { what: self.what });
+        };
         self.rest = rest;
         Ok(*first)
     }
 
+    #[inline(always)]
     pub fn bool(&mut self) -> Result<bool, CodecError> {
         match self.byte()? {
             0 => Ok(false),
@@ -172,65 +179,34 @@ impl<'a> Reader<'a> {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn unsigned(&mut self) -> Result<u64, CodecError> {
         if let [value @ 0..0x80, rest @ ..] = self.rest {
             self.rest = rest;
             return Ok(u64::from(*value));
         }
-        match self.short() {
-            Some(value) => Ok(value),
-            None => self.long_unsigned(),
-        }
-    }
-
-    /// Takes a number of up to eight bytes, if eight bytes are there.
-    #[inline]
-    fn short(&mut self) -> Option<u64> {
-        let (bytes, _) = self.rest.split_first_chunk::<8>()?;
-        let bytes = u64::from_le_bytes(*bytes);
-        let ends = !bytes & MORE;
-        if ends == 0 {
-            return None;
-        }
-        let length = ends.trailing_zeros() as usize / 8 + 1;
-        self.rest = self.rest.get(length..)?;
-        // The reverse of `put_long`, without the bytes behind the number.
-        let bytes = bytes & (ends ^ (ends - 1)) & !MORE;
-        let quarters = bytes & LOW_SEVENS | (bytes >> 1) & LOW_SEVENS << 7;
-        let halves = quarters & 0x3fff_0000_3fff | (quarters >> 2) & 0x3fff_0000_3fff << 14;
-        Some(halves & 0x0fff_ffff | (halves >> 4) & 0x0fff_ffff << 28)
-    }
-
-    fn long_unsigned(&mut self) -> Result<u64, CodecError> {
-        let mut value = 0u64;
-        for shift in (0..64).step_by(7) {
-            let byte = self.byte()?;
-            let bits = u64::from(byte & 0x7f);
-            if shift == 63 && bits > 1 {
-                return Err(CodecError::Overflow { what: self.what });
+        let (value, length) = long_unsigned(self.rest);
+        match self.rest.get(length..) {
+            Some(rest) => {
+                self.rest = rest;
+                Ok(value)
             }
-            value |= bits << shift;
-            if byte & 0x80 == 0 {
-                return Ok(value);
+            None if self.rest.len() < UNSIGNED_BYTES_MAX => {
+                Err(CodecError::Truncated { what: self.what })
             }
+            None => Err(CodecError::Overflow { what: self.what }),
         }
-        Err(CodecError::Overflow { what: self.what })
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn signed(&mut self) -> Result<i64, CodecError> {
         let value = self.unsigned()?;
         Ok(((value >> 1) as i64) ^ -((value & 1) as i64))
     }
 
     pub fn wide(&mut self) -> Result<i128, CodecError> {
-        if let Some(value) = self.short() {
-            return Ok(((value >> 1) as i128) ^ -((value & 1) as i128));
-        }
-        // The last number of a row has fewer than eight bytes behind its start.
-        if self.rest.len() < 8 {
-            return self.signed().map(i128::from);
+        if let Ok(value) = self.signed() {
+            return Ok(value.into());
         }
         let mut value = 0u128;
         for shift in (0..128).step_by(7) {
@@ -257,7 +233,7 @@ impl<'a> Reader<'a> {
         Ok(u64::from_le_bytes(*bytes))
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn unsigned32(&mut self) -> Result<u32, CodecError> {
         u32::try_from(self.unsigned()?).map_err(|_| CodecError::Overflow { what: self.what })
     }
@@ -268,7 +244,7 @@ impl<'a> Reader<'a> {
 
     /// Reads a count of items that take at least one byte each; a count greater than the number of
     /// bytes left is an error.
-    #[inline]
+    #[inline(always)]
     pub fn count(&mut self) -> Result<usize, CodecError> {
         let count = self.unsigned()?;
         match usize::try_from(count) {
@@ -277,7 +253,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn exact(&mut self, length: usize) -> Result<&'a [u8], CodecError> {
         if length > self.rest.len() {
             return Err(CodecError::Truncated { what: self.what });
@@ -287,7 +263,7 @@ impl<'a> Reader<'a> {
         Ok(taken)
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn bytes(&mut self) -> Result<&'a [u8], CodecError> {
         let length = self.count()?;
         self.exact(length)
@@ -322,6 +298,32 @@ impl<'a> Reader<'a> {
             detail: detail.into(),
         }
     }
+}
+
+const UNSIGNED_BYTES_MAX: usize = 10;
+
+/// A number and its length, which is `usize::MAX` if there is no number. Two words come back in
+/// registers, and the reader can stay in them too.
+fn long_unsigned(bytes: &[u8]) -> (u64, usize) {
+    if let Some(word) = bytes.first_chunk().copied().map(u64::from_le_bytes)
+        && let ends @ 1.. = !word & MORE
+    {
+        // The reverse of `put_long`, without the bytes behind the number.
+        let bytes = word & (ends ^ (ends - 1)) & !MORE;
+        let quarters = bytes & LOW_SEVENS | (bytes >> 1) & LOW_SEVENS << 7;
+        let halves = quarters & 0x3fff_0000_3fff | (quarters >> 2) & 0x3fff_0000_3fff << 14;
+        let value = halves & 0x0fff_ffff | (halves >> 4) & 0x0fff_ffff << 28;
+        return (value, ends.trailing_zeros() as usize / 8 + 1);
+    }
+    let mut value = 0;
+    for (at, &byte) in bytes.iter().enumerate().take(UNSIGNED_BYTES_MAX) {
+        value |= u64::from(byte & 0x7f) << (7 * at);
+        // The tenth byte has room for one bit.
+        if byte < 0x80 && (at + 1 < UNSIGNED_BYTES_MAX || byte <= 1) {
+            return (value, at + 1);
+        }
+    }
+    (0, usize::MAX)
 }
 
 #[cfg(test)]

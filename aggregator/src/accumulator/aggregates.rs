@@ -40,33 +40,41 @@ struct Others {
 impl Aggregates {
     /// Reads a row: one accumulator for each function of the job, in order.
     pub fn decode(layout: &RowLayout, bytes: &[u8]) -> Result<Aggregates, CodecError> {
+        let mut aggregates = Aggregates::default();
+        aggregates.decode_from(layout, bytes)?;
+        Ok(aggregates)
+    }
+
+    /// Like [`Aggregates::decode`], in the memory of earlier aggregates.
+    #[inline(always)]
+    pub fn decode_from(&mut self, layout: &RowLayout, bytes: &[u8]) -> Result<(), CodecError> {
         let mut reader = Reader::new("accumulators", bytes);
-        let mut aggregates = Aggregates {
-            records: 0,
-            summaries: SmallVec::from_elem(Summary::EMPTY, layout.summaries),
-            others: None,
-        };
+        (self.records, self.others) = (0, None);
+        self.summaries.fill(Summary::EMPTY);
+        while self.summaries.len() < layout.summaries {
+            self.summaries.push(Summary::EMPTY);
+        }
         let mut all_fit = true;
         for (function, place) in layout.places() {
             match place {
                 Place::Records => {
                     function.read_code(&mut reader)?;
-                    aggregates.records = Count::decode(&mut reader)?.count();
+                    self.records = Count::decode(&mut reader)?.count();
                 }
                 Place::Summary(at) => {
-                    all_fit &= aggregates.summaries[*at].read(*function, &mut reader)?;
+                    all_fit &= self.summaries[*at].read(*function, &mut reader)?;
                 }
                 Place::Accumulator => {
                     let accumulator = Accumulator::decode(*function, &mut reader)?;
-                    aggregates.others_mut().own.push(accumulator);
+                    self.others_mut().own.push(accumulator);
                 }
             }
         }
         reader.finish()?;
         if !all_fit {
-            aggregates.decode_beside(layout, bytes)?;
+            self.decode_beside(layout, bytes)?;
         }
-        Ok(aggregates)
+        Ok(())
     }
 
     /// Reads a row again whose numbers do not fit summaries.
@@ -193,28 +201,56 @@ impl Aggregates {
         encode_all(&others.beside, out);
     }
 
-    /// Reads what [`Aggregates::pack`] wrote.
-    #[inline]
-    pub fn unpack(layout: &RowLayout, reader: &mut Reader<'_>) -> Result<Aggregates, CodecError> {
-        let mut aggregates = Aggregates {
-            records: reader.unsigned()?,
-            ..Aggregates::default()
+    /// Packs the sum of these aggregates and of packed ones. `None` if that takes accumulators.
+    #[inline(always)]
+    pub fn pack_with(&self, packed: Option<Reader<'_>>, out: &mut Vec<u8>) -> Option<()> {
+        if self.others.is_some() {
+            return None;
+        }
+        let Some(mut packed) = packed else {
+            self.pack(out);
+            return Some(());
         };
+        put_unsigned(out, self.records.saturating_add(packed.unsigned().ok()?));
+        for summary in &self.summaries {
+            let mut sum = Summary::unpack(&mut packed).ok()?;
+            sum.merge(summary).then(|| sum.pack(out))?;
+        }
+        (packed.unsigned().ok()? == 0).then(|| out.push(0))
+    }
+
+    /// Reads what [`Aggregates::pack`] wrote.
+    #[inline(always)]
+    pub fn unpack(layout: &RowLayout, reader: &mut Reader<'_>) -> Result<Aggregates, CodecError> {
+        let mut aggregates = Aggregates::default();
+        aggregates.unpack_from(layout, reader)?;
+        Ok(aggregates)
+    }
+
+    /// Like [`Aggregates::unpack`], in the memory of earlier aggregates.
+    #[inline(always)]
+    pub fn unpack_from(
+        &mut self,
+        layout: &RowLayout,
+        reader: &mut Reader<'_>,
+    ) -> Result<(), CodecError> {
+        (self.records, self.others) = (reader.unsigned()?, None);
+        self.summaries.clear();
         for _ in 0..layout.summaries {
-            aggregates.summaries.push(Summary::unpack(reader)?);
+            self.summaries.push(Summary::unpack(reader)?);
         }
         for function in &layout.own {
             let accumulator = Accumulator::decode(*function, reader)?;
-            aggregates.others_mut().own.push(accumulator);
+            self.others_mut().own.push(accumulator);
         }
         if reader.unsigned()? > 0 {
             let mut beside = layout.empty_beside();
             for accumulator in &mut beside {
                 *accumulator = Accumulator::decode(accumulator.function(), reader)?;
             }
-            aggregates.others_mut().beside = beside;
+            self.others_mut().beside = beside;
         }
-        Ok(aggregates)
+        Ok(())
     }
 
     /// Approximate number of bytes on the heap. Takes the same short time however much there is.

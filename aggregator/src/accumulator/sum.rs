@@ -137,13 +137,25 @@ impl Sum {
     }
 
     /// Encodes [`Sum::of`] `mantissa / 10^scale` without making it.
+    #[inline]
     pub(super) fn encode_small(mantissa: i64, scale: u32, out: &mut Vec<u8>) {
         out.push(SEEN);
         put_unsigned(out, u64::from(scale) * 2);
         put_signed(out, mantissa);
     }
 
-    #[inline]
+    /// Reads what [`Sum::encode_small`] wrote. Reads nothing of any other sum.
+    #[inline(always)]
+    pub(super) fn decode_small(reader: &mut Reader<'_>) -> Option<(i64, u32)> {
+        let mut rest = reader.clone();
+        let &[SEEN, head @ ..=36] = rest.exact(2).ok()? else {
+            return None;
+        };
+        let mantissa = rest.signed().ok().filter(|_| head % 2 == 0)?;
+        *reader = rest;
+        Some((mantissa, u32::from(head / 2)))
+    }
+
     pub fn decode(reader: &mut Reader<'_>) -> Result<Sum, CodecError> {
         Ok(Sum {
             flags: reader.byte()?,

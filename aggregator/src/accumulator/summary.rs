@@ -100,7 +100,30 @@ impl Summary {
     /// Reads the encoded accumulator of a function. If the summary stands for several functions,
     /// read their accumulators one after the other, all of the same values. Returns false if one of
     /// them does not fit; the summary is useless then.
+    #[inline(always)]
     pub fn read(
+        &mut self,
+        function: AggregateFunction,
+        reader: &mut Reader<'_>,
+    ) -> Result<bool, CodecError> {
+        function.read_code(reader)?;
+        if matches!(function, AggregateFunction::Sum)
+            && self.count == 0
+            && let Some((sum, scale)) = Sum::decode_small(reader)
+        {
+            *self = Summary {
+                sum,
+                minimum: 0,
+                maximum: 0,
+                count: 1,
+                scale,
+            };
+            return Ok(true);
+        }
+        self.read_any(function, reader)
+    }
+
+    fn read_any(
         &mut self,
         function: AggregateFunction,
         reader: &mut Reader<'_>,
@@ -115,7 +138,6 @@ impl Summary {
             0 => Some((0, None)),
             _ => sum.exact().map(|exact| (count, Some(exact))),
         };
-        function.read_code(reader)?;
         let read = match function {
             AggregateFunction::Count => Some((Count::decode(reader)?.count(), None)),
             AggregateFunction::Min => of_value(Minimum::decode(reader)?.result()),
@@ -167,6 +189,7 @@ impl Summary {
 
     /// Adds the values of another summary. Returns false, and adds nothing, if the result does not
     /// fit.
+    #[inline]
     #[must_use]
     pub fn merge(&mut self, other: &Summary) -> bool {
         if other.count == 0 {
@@ -215,7 +238,7 @@ impl Summary {
 
     /// Writes `count unsigned`. If there are values, `scale unsigned | sum, minimum, maximum signed`
     /// follow.
-    #[inline]
+    #[inline(always)]
     pub fn pack(&self, out: &mut Vec<u8>) {
         put_unsigned(out, self.count.into());
         if self.count > 0 {
@@ -227,7 +250,7 @@ impl Summary {
     }
 
     /// Reads what [`Summary::pack`] wrote.
-    #[inline]
+    #[inline(always)]
     pub fn unpack(reader: &mut Reader<'_>) -> Result<Summary, CodecError> {
         let count = reader.unsigned32()?;
         if count == 0 {

@@ -680,6 +680,7 @@ impl<J: Job> Combiner<J> {
         let internals = &mut self.internals;
         let counters = &mut self.counters;
         let assigner = &self.assigner;
+        let mut last_watched = vec![None; internals.len()];
         self.pending.drain(
             |internal_partition, pane, time, order, group, accumulators| {
                 let Some(internal) = internals.get_mut(internal_partition as usize) else {
@@ -687,15 +688,16 @@ impl<J: Job> Combiner<J> {
                 };
                 internal
                     .builder
-                    .add_row(time, order, pane.span, group, |out| {
-                        out.extend_from_slice(accumulators)
-                    });
+                    .add_row(time, order, pane.span, group, accumulators);
                 let watched = match assigner {
                     // There are too many sessions to watch each of them.
                     WindowAssigner::Session(sessions) => sessions.watched(pane.span),
                     _ => Some(*pane),
                 };
-                if let Some(pane) = watched {
+                if let Some(pane) = watched
+                    && last_watched[internal_partition as usize].replace(pane.span)
+                        != Some(pane.span)
+                {
                     internal.open_panes.add(pane);
                 }
                 if let RowTime::At(time) = time {

@@ -119,6 +119,7 @@ impl PendingRows {
     }
 
     /// Adds a row that [`PendingRows::find`] has not found.
+    #[inline]
     pub fn insert(
         &mut self,
         hash: u64,
@@ -133,6 +134,7 @@ impl PendingRows {
         row
     }
 
+    #[inline]
     fn push(
         &mut self,
         hash: u64,
@@ -277,28 +279,31 @@ impl PendingRows {
         self.rows.len()
     }
 
-    /// Passes every row (internal partition, pane, time, place in order, group, accumulators) to
-    /// `each`, in the order of insertion. Then removes all rows but keeps the memory for the next
-    /// ones.
-    pub fn drain(&mut self, mut each: impl FnMut(i32, &Pane, RowTime, usize, &[u8], &[u8])) {
+    /// Passes every row (internal partition, pane, time, place in order, group, and a function that
+    /// writes its accumulators) to `each`, in the order of insertion. Then removes all rows but keeps
+    /// the memory for the next ones.
+    pub fn drain(
+        &mut self,
+        mut each: impl FnMut(i32, &Pane, RowTime, usize, &[u8], &dyn Fn(&mut Vec<u8>)),
+    ) {
         let (summaries, own) = (self.layout.summaries, self.layout.own.len());
-        let mut encoded = Vec::new();
         for (index, row) in self.rows.iter().enumerate() {
-            encoded.clear();
-            self.layout.encode(
-                self.records[index],
-                &self.summaries[index * summaries..(index + 1) * summaries],
-                &self.accumulators[index * own..(index + 1) * own],
-                row.beside.as_deref().unwrap_or_default(),
-                &mut encoded,
-            );
+            let encode = |out: &mut Vec<u8>| {
+                self.layout.encode(
+                    self.records[index],
+                    &self.summaries[index * summaries..(index + 1) * summaries],
+                    &self.accumulators[index * own..(index + 1) * own],
+                    row.beside.as_deref().unwrap_or_default(),
+                    out,
+                )
+            };
             each(
                 row.internal_partition,
                 &row.pane,
                 row.time,
                 index,
                 &self.groups[row.group.clone()],
-                &encoded,
+                &encode,
             );
         }
         self.accumulators.clear();
@@ -360,7 +365,7 @@ mod tests {
                 bytes
             };
             let mut left = Vec::new();
-            rows.drain(|_, _, _, _, _, accumulators| left = accumulators.to_vec());
+            rows.drain(|_, _, _, _, _, accumulators| accumulators(&mut left));
             prop_assert_eq!(left, encoded(&expected));
             prop_assert_eq!(rows.bytes(), 0);
         }

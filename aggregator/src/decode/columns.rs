@@ -12,8 +12,8 @@ use streamgauge_protocol::batch::{BatchHeader, BatchIter, BatchRecords, RecordRe
 use streamgauge_protocol::compression::Compression;
 
 use super::cell::{Cell, Heap, Heaps};
-use super::layouts::Sink;
-use super::scalar::{LOOKAHEAD_BYTES, Scalar};
+use super::layouts::{LOOKAHEAD_BYTES, Sink};
+use super::scalar::Scalar;
 use super::{Decoder, Field, Node, PathStep, Projection, RecordInput, Row, Schemas, text_or_bytes};
 use crate::declaration::Format;
 use crate::plan::TimestampReader;

@@ -15,10 +15,17 @@
 //!   records of a layout. This field is kept with the layout.
 //! - A layout in which a member that somebody reads comes twice is not learned.
 
+use wide::i8x16;
+
 use super::json::Scanner;
-use super::scalar::{Read, Scalar, ahead, scalar};
+use super::scalar::{Ahead, Read, Scalar, ahead, scalar, short_scalar};
 use super::{Field, Node};
 use crate::value::Value;
+
+/// Decoding is fastest if so many bytes follow a record, whatever they are.
+pub(super) const LOOKAHEAD_BYTES: usize = BETWEEN_BYTES_MAX + size_of::<Ahead>();
+/// Longer stretches between two values take several parts.
+const BETWEEN_BYTES_MAX: usize = 31;
 
 /// The most layouts at one time.
 const LAYOUTS_MAX: usize = 16;
@@ -71,6 +78,8 @@ enum Then {
     },
     /// A value with paths that lead through it.
     Paths { node: usize, depth: usize },
+    /// The next part, without a value in between.
+    More,
     /// The record's end: a position in [`Layouts::ends`].
     End(usize),
 }
@@ -170,7 +179,7 @@ impl Sink for Fields {
 impl Layouts {
     /// Decodes a record of a known layout, which is the first `length` of the bytes. If this
     /// returns false, some fields may have been set.
-    #[inline(never)]
+    #[inline(always)]
     pub(super) fn decode<'a>(
         &mut self,
         bytes: &'a [u8],
@@ -179,42 +188,64 @@ impl Layouts {
         fields: &mut [Field<'a>],
         sink: &mut impl Sink,
     ) -> bool {
-        let mut rest = bytes;
-        let mut place = self.first;
+        let (at, place) = read_short(&self.parts, bytes, (0, self.first), fields, sink);
+        if let Some(part) = self.parts.get(place)
+            && let Then::End(end) = part.then
+            && at + part.between.length == length
+            && part.between.begins(ahead(&bytes[at..], &mut None))
+        {
+            self.finish(end, fields, sink);
+            return true;
+        }
+        self.decode_rest(bytes, length, (at, place), nodes, fields, sink)
+    }
+
+    /// Goes on where [`read_short`] has stopped.
+    #[inline(never)]
+    fn decode_rest<'a>(
+        &mut self,
+        bytes: &'a [u8],
+        length: usize,
+        (mut at, mut place): (usize, usize),
+        nodes: &[Node],
+        fields: &mut [Field<'a>],
+        sink: &mut impl Sink,
+    ) -> bool {
         let mut text = None;
         while let Some(part) = self.parts.get(place) {
-            let Some(value) = part.between.strip_from(rest) else {
+            let start = at + part.between.length;
+            let Some(value) = bytes
+                .get(start..)
+                .filter(|_| part.between.begins(ahead(&bytes[at..], &mut None)))
+            else {
                 place = part.other;
                 continue;
             };
             let read = match part.then {
                 Then::Unread { .. } => scalar(value, |_| ()),
-                Then::Slot { slot, .. } => scalar(
-                    value,
-                    #[inline(always)]
-                    |scalar| sink.put(slot, scalar, fields),
-                ),
+                Then::Slot { slot, .. } => scalar(value, |scalar| sink.put(slot, scalar, fields)),
                 Then::Paths { node, .. } => read_above_paths(value, &nodes[node], fields, sink),
-                Then::End(_) if value.len() != bytes.len() - length => Read::Object,
+                Then::More => Read::Value(value),
+                Then::End(_) if start != length => Read::Other,
                 Then::End(end) => {
                     self.finish(end, fields, sink);
                     return true;
                 }
             };
-            (rest, place) = match read {
-                Read::Value(after) => (after, part.next),
-                Read::Object => (rest, part.other),
+            let next = match read {
+                Read::Value(after) => (bytes.len() - after.len(), part.next),
+                Read::Other => (at, part.other),
                 Read::Unusual => {
-                    let start = bytes.len() - value.len();
                     // The whole record is checked once, however many values need the scanner.
                     let text =
                         text.get_or_insert_with(|| std::str::from_utf8(&bytes[..length]).ok());
                     match text.and_then(|text| scan(text, start, part.then, nodes, fields, sink)) {
-                        Some(end) => (&bytes[end..], part.next),
+                        Some(end) => (end, part.next),
                         None => break,
                     }
                 }
             };
+            (at, place) = read_short(&self.parts, bytes, next, fields, sink);
         }
         self.last = None;
         false
@@ -230,7 +261,7 @@ impl Layouts {
         Layouts { last: None, ..self }
     }
 
-    #[inline]
+    #[inline(always)]
     fn finish(&mut self, end: usize, fields: &mut [Field<'_>], sink: &mut impl Sink) {
         self.recognised = self.recognised.saturating_add(1);
         if self.last == Some(end) {
@@ -296,21 +327,26 @@ impl Layouts {
     }
 
     /// The part with these bytes after `parent`. It is added unless it is there.
-    fn part_after(&mut self, parent: Option<usize>, between: &[u8], then: Then) -> usize {
+    fn part_after(&mut self, mut parent: Option<usize>, mut between: &[u8], then: Then) -> usize {
+        while between.len() > BETWEEN_BYTES_MAX {
+            let (first, rest) = between.split_at(BETWEEN_BYTES_MAX);
+            (parent, between) = (Some(self.part_after(parent, first, Then::More)), rest);
+        }
+        let between = Between::new(between);
         let first = match parent {
             None => self.first,
             Some(parent) => self.parts[parent].next,
         };
         let mut place = first;
         while let Some(part) = self.parts.get(place) {
-            if part.then == then && part.between.is(between) {
+            if part.then == then && part.between == between {
                 return place;
             }
             place = part.other;
         }
         let added = self.parts.len();
         self.parts.push(Part {
-            between: Between::new(between),
+            between,
             then,
             next: NONE,
             other: first,
@@ -337,6 +373,42 @@ impl Layouts {
         self.last = None;
         self.recognised = 0;
     }
+}
+
+/// Reads parts for as long as their values are short scalars. Takes and returns a position in the
+/// bytes, and the part that may be there. Jobs spend most of their time in this loop. It leaves all
+/// else to its caller, so that its variables fit the processor's registers.
+#[inline(never)]
+fn read_short<'a>(
+    parts: &[Part],
+    bytes: &'a [u8],
+    (mut at, mut place): (usize, usize),
+    fields: &mut [Field<'a>],
+    sink: &mut impl Sink,
+) -> (usize, usize) {
+    while let Some(part) = parts.get(place)
+        && let Some(window) = bytes.get(at..).and_then(<[u8]>::first_chunk::<LOOKAHEAD_BYTES>)
+        // The mask changes nothing, but lets the compiler leave out checks of bounds.
+        && let between = part.between.length & BETWEEN_BYTES_MAX
+        && let Some((start, value)) = window.first_chunk().zip(window[between..].first_chunk())
+    {
+        if !part.between.begins(start) {
+            place = part.other;
+            continue;
+        }
+        let length = match part.then {
+            Then::Unread { .. } => short_scalar(value, |_| ()),
+            Then::Slot { slot, .. } => short_scalar(
+                value,
+                #[inline(always)]
+                |scalar| sink.put(slot, scalar, fields),
+            ),
+            _ => None,
+        };
+        let Some(length) = length else { break };
+        (at, place) = (at + between + length, part.next);
+    }
+    (at, place)
 }
 
 /// The fields that no value of the layout sets. `None` if one of them depends on the record.
@@ -366,59 +438,36 @@ fn constant_fields(
     constant.collect()
 }
 
-/// Bytes that are compared sixteen at a time where there are up to 32.
-#[derive(Debug)]
+/// Up to [`BETWEEN_BYTES_MAX`] bytes, which are compared at once.
+#[derive(Debug, PartialEq)]
 struct Between {
-    first: u128,
-    /// Has the bits of the bytes that count in `first`.
-    mask: u128,
-    /// The last sixteen, if there are so many.
-    last: u128,
-    bytes: Box<[u8]>,
+    halves: [i8x16; 2],
+    /// Has the bits of the bytes that count.
+    masks: [i8x16; 2],
+    length: usize,
 }
 
 impl Between {
     fn new(bytes: &[u8]) -> Between {
-        let mask = match bytes.len() {
-            0 => 0,
-            length => u128::MAX >> (128 - 8 * length.min(16)),
-        };
         Between {
-            first: sixteen(bytes) & mask,
-            mask,
-            last: bytes
-                .last_chunk()
-                .map_or(0, |last| u128::from_le_bytes(*last)),
-            bytes: bytes.into(),
+            halves: halves(ahead(bytes, &mut None)),
+            masks: halves(ahead(&[0xff; BETWEEN_BYTES_MAX][..bytes.len()], &mut None)),
+            length: bytes.len(),
         }
     }
 
-    fn is(&self, bytes: &[u8]) -> bool {
-        *self.bytes == *bytes
-    }
-
-    /// The rest of `text` if it begins with these bytes.
-    #[inline]
-    fn strip_from<'a>(&self, text: &'a [u8]) -> Option<&'a [u8]> {
-        if sixteen(text) & self.mask != self.first {
-            return None;
-        }
-        let length = self.bytes.len();
-        let (start, rest) = text.split_at_checked(length)?;
-        if let Some(last) = start.last_chunk::<16>()
-            && (u128::from_le_bytes(*last) != self.last
-                || length > 32 && start[16..] != self.bytes[16..])
-        {
-            return None;
-        }
-        Some(rest)
+    #[inline(always)]
+    fn begins(&self, text: &[u8; 32]) -> bool {
+        let [low, high] = halves(text);
+        ((low & self.masks[0]).simd_eq(self.halves[0])
+            & (high & self.masks[1]).simd_eq(self.halves[1]))
+        .all()
     }
 }
 
-/// The first sixteen bytes as a little-endian number; zeros take the place of missing ones.
-#[inline]
-fn sixteen(bytes: &[u8]) -> u128 {
-    u128::from_le_bytes(*ahead(bytes, &mut None))
+#[inline(always)]
+fn halves(bytes: &[u8; 32]) -> [i8x16; 2] {
+    wide::bytemuck::cast(*bytes)
 }
 
 /// Lets the scanner read the value at `start`. Returns the position after it.
@@ -434,7 +483,7 @@ fn scan<'a>(
     let (node, depth) = match then {
         Then::Unread { depth } => (None, depth),
         Then::Slot { node, depth, .. } | Then::Paths { node, depth } => (Some(node), depth),
-        Then::End(_) => return None,
+        Then::More | Then::End(_) => return None,
     };
     let end = Scanner::new(text, nodes, fields).value_at(start, node, depth)?;
     if let Some(node) = node {

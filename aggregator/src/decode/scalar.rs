@@ -1,15 +1,14 @@
-//! Reads the simple scalars of JSON, eight bytes at a time, for `layouts.rs`.
+//! Reads the simple scalars of JSON, many bytes at a time, for `layouts.rs`.
 
 use std::borrow::Cow;
+
+use wide::i8x16;
 
 use crate::decimal::Decimal;
 use crate::value::Value;
 
-/// Reading is fastest if so many bytes follow a record, whatever they are.
-pub(super) const LOOKAHEAD_BYTES: usize = size_of::<Ahead>();
-
 /// The first bytes of a value and what follows it. Their fixed number saves checks of bounds.
-type Ahead = [u8; 40];
+pub(super) type Ahead = [u8; 50];
 
 /// The first bytes of a text, or a copy in `spare` that is filled up with zeros.
 #[inline(always)]
@@ -65,8 +64,8 @@ impl<'a> Scalar<'a> {
 pub(super) enum Read<'a> {
     /// A simple scalar, with the bytes after it.
     Value(&'a [u8]),
-    /// An object, whose members belong to the layout. So this must be another layout.
-    Object,
+    /// An object or white space, which belong to the layout. So this must be another layout.
+    Other,
     /// Something for the scanner.
     Unusual,
 }
@@ -74,47 +73,53 @@ pub(super) enum Read<'a> {
 /// Reads a scalar, and passes it to `keep`.
 #[inline(always)]
 pub(super) fn scalar<'a>(bytes: &'a [u8], keep: impl FnOnce(Scalar<'a>)) -> Read<'a> {
-    let mut spare = None;
-    let start: &Ahead = ahead(bytes, &mut spare);
-    if start[0] == b'"' {
-        return string(bytes, start, keep).into();
-    }
-    if start[0].is_ascii_digit() || start[0] == b'-' {
-        return number(start, keep).and_then(|end| bytes.get(end..)).into();
-    }
-    let (value, rest) = match bytes {
-        [b't', b'r', b'u', b'e', rest @ ..] => (Scalar::Bool(true), rest),
-        [b'f', b'a', b'l', b's', b'e', rest @ ..] => (Scalar::Bool(false), rest),
-        [b'n', b'u', b'l', b'l', rest @ ..] => (Scalar::Null, rest),
-        [b'{', ..] => return Read::Object,
-        _ => return Read::Unusual,
+    let length = match bytes {
+        [b'{' | b' ' | b'\t' | b'\n' | b'\r', ..] => return Read::Other,
+        [b'"', from @ ..] => length_of_any_string(from).map(|length| {
+            keep(Scalar::Text { from, length });
+            length + 2
+        }),
+        _ => unquoted(ahead(bytes, &mut None), keep),
     };
-    keep(value);
-    Read::Value(rest)
+    length
+        .and_then(|length| bytes.get(length..))
+        .map_or(Read::Unusual, Read::Value)
 }
 
-impl<'a> From<Option<&'a [u8]>> for Read<'a> {
-    #[inline(always)]
-    fn from(rest: Option<&'a [u8]>) -> Read<'a> {
-        rest.map_or(Read::Unusual, Read::Value)
-    }
-}
-
-/// Reads a string without escapes, from its opening quote. Returns what comes after it.
+/// Like [`scalar`], but reads only strings of up to 48 bytes of ASCII. Returns the scalar's length.
 #[inline(always)]
-fn string<'a>(bytes: &'a [u8], start: &Ahead, keep: impl FnOnce(Scalar<'a>)) -> Option<&'a [u8]> {
-    let mut length = plain_bytes(start[1..].first_chunk()?);
-    let from = bytes.get(1..)?;
-    if start[1 + length] != b'"' {
-        length = length_of_any_string(from, length)?;
+pub(super) fn short_scalar<'a>(bytes: &'a Ahead, keep: impl FnOnce(Scalar<'a>)) -> Option<usize> {
+    let [b'"', from @ ..] = bytes else {
+        return unquoted(bytes, keep);
+    };
+    let length = plain_bytes(from.first_chunk()?);
+    if from[length] != b'"' {
+        return None;
     }
     keep(Scalar::Text { from, length });
-    from.get(length + 1..)
+    Some(length + 2)
 }
 
-/// Goes on in a string that is long, or not ASCII.
+#[inline(always)]
+fn unquoted<'a>(bytes: &Ahead, keep: impl FnOnce(Scalar<'a>)) -> Option<usize> {
+    if bytes[0].is_ascii_digit() {
+        return number(bytes, false, keep);
+    }
+    let (value, length) = match bytes {
+        [b'-', ..] => return number(bytes, true, keep),
+        _ if bytes.starts_with(b"true") => (Scalar::Bool(true), 4),
+        _ if bytes.starts_with(b"false") => (Scalar::Bool(false), 5),
+        _ if bytes.starts_with(b"null") => (Scalar::Null, 4),
+        _ => return None,
+    };
+    keep(value);
+    Some(length)
+}
+
+/// The length of a string without escapes, from behind its opening quote.
 #[inline(never)]
-fn length_of_any_string(bytes: &[u8], mut length: usize) -> Option<usize> {
+fn length_of_any_string(bytes: &[u8]) -> Option<usize> {
+    let mut length = plain_bytes(ahead(bytes, &mut None));
     let (checked, mut is_ascii) = (length, true);
     loop {
         match *bytes.get(length)? {
@@ -129,26 +134,27 @@ fn length_of_any_string(bytes: &[u8], mut length: usize) -> Option<usize> {
 
 /// Counts the bytes before the first quote, backslash, control character or byte beyond ASCII.
 #[inline(always)]
-fn plain_bytes(bytes: &[u8; 32]) -> usize {
-    const ONES: u64 = u64::from_ne_bytes([1; 8]);
-    for (at, word) in bytes.as_chunks().0.iter().enumerate() {
-        // The highest bits mark these bytes. The lowest mark is exact. With its second bit flipped,
-        // a quote comes right after the control characters.
-        let word = u64::from_le_bytes(*word);
-        let low = (word ^ (ONES * 2)).wrapping_sub(ONES * 0x21);
-        let backslashes = (word ^ (ONES * u64::from(b'\\'))).wrapping_sub(ONES);
-        let marks = (low | backslashes | word) & (ONES * 0x80);
-        if marks != 0 {
-            return 8 * at + (marks.trailing_zeros() / 8) as usize;
-        }
+fn plain_bytes(bytes: &[u8; 48]) -> usize {
+    #[inline(always)]
+    fn marks(bytes: i8x16) -> u64 {
+        // Bytes beyond ASCII are negative. With its second bit flipped, a quote comes right after
+        // the control characters.
+        let low = (bytes ^ i8x16::splat(2)).simd_lt(i8x16::splat(0x21));
+        (low | bytes.simd_eq(i8x16::splat(b'\\' as i8)))
+            .to_bitmask()
+            .into()
     }
-    bytes.len()
+    let [first, second, third]: [i8x16; 3] = wide::bytemuck::cast(*bytes);
+    let marks = match marks(first) {
+        0 => marks(second) << 16 | marks(third) << 32 | 1 << 48,
+        marks => marks,
+    };
+    marks.trailing_zeros() as usize
 }
 
 /// Reads a number of at most 18 digits without an exponent. Returns its length.
 #[inline(always)]
-fn number<'a>(bytes: &Ahead, keep: impl FnOnce(Scalar<'a>)) -> Option<usize> {
-    let is_negative = bytes.first() == Some(&b'-');
+fn number<'a>(bytes: &Ahead, is_negative: bool, keep: impl FnOnce(Scalar<'a>)) -> Option<usize> {
     let from = usize::from(is_negative);
     let (mut mantissa, whole_digits) = digits(bytes, from)?;
     let mut end = from + whole_digits;
@@ -192,47 +198,57 @@ const POWERS: [i64; DIGITS_MAX + 1] = {
 /// The number that the digits from `at` make, and how many there are: 1 to 18.
 #[inline(always)]
 fn digits(bytes: &Ahead, at: usize) -> Option<(i64, usize)> {
-    let eight = |at: usize| {
-        Some(eight_digits(u64::from_le_bytes(
-            *bytes.get(at..)?.first_chunk()?,
-        )))
-    };
-    let (number, count) = eight(at)?;
+    let (number, count) = eight_digits(bytes, at)?;
     if count < 8 {
         return (count > 0).then_some((number, count));
     }
-    let (more, count) = eight(at + 8)?;
+    let (more, count) = eight_digits(bytes, at + 8)?;
     let number = number * POWERS[count] + more;
     if count < 8 {
         return Some((number, 8 + count));
     }
-    let (more, count) = eight(at + 16)?;
+    let (more, count) = eight_digits(bytes, at + 16)?;
     (16 + count <= DIGITS_MAX).then(|| (number * POWERS[count] + more, 16 + count))
 }
 
 /// The number that the first digits among eight bytes make, and how many there are.
 #[inline(always)]
-fn eight_digits(word: u64) -> (i64, usize) {
+fn eight_digits(bytes: &Ahead, at: usize) -> Option<(i64, usize)> {
     const LOW_BITS: u64 = u64::from_ne_bytes([0x7f; 8]);
     const ABOVE_NINE: u64 = u64::from_ne_bytes([0x76; 8]);
+    let word = u64::from_le_bytes(*bytes.get(at..)?.first_chunk()?);
     // The highest bit of each byte says that it is no digit: 9 + 0x76 is just below it.
     let values = word ^ u64::from_ne_bytes([b'0'; 8]);
     let others = (((values & LOW_BITS) + ABOVE_NINE) | values) & !LOW_BITS;
     let count = (others.trailing_zeros() / 8) as usize;
     if count == 0 {
-        return (0, 0);
+        return Some((0, 0));
     }
     // Fills up with leading zeros, then adds up neighbours: two, four and eight digits.
     let values = values << (64 - 8 * count);
-    let pairs = values.wrapping_mul(10).wrapping_add(values >> 8) & 0x00ff_00ff_00ff_00ff;
-    let fours = pairs.wrapping_mul(100).wrapping_add(pairs >> 16) & 0x0000_ffff_0000_ffff;
-    let eight = fours.wrapping_mul(10_000).wrapping_add(fours >> 32) & 0xffff_ffff;
-    (eight as i64, count)
+    let pairs = values.wrapping_mul(10 << 8 | 1) >> 8 & 0x00ff_00ff_00ff_00ff;
+    let fours = pairs.wrapping_mul(100 << 16 | 1) >> 16 & 0x0000_ffff_0000_ffff;
+    let eight = fours.wrapping_mul(10_000 << 32 | 1) >> 32;
+    Some((eight as i64, count))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_short_string_is_read_unless_it_has_a_byte_that_needs_care() {
+        for (at, byte) in (1..=48).flat_map(|at| (0..=255).map(move |byte| (at, byte))) {
+            let mut text: Ahead = [b'x'; _];
+            (text[0], text[49], text[at]) = (b'"', b'"', byte);
+            let length = match byte {
+                b'"' => Some(at + 1),
+                b'\\' | ..0x20 | 0x80.. => None,
+                _ => Some(50),
+            };
+            assert_eq!(short_scalar(&text, |_| ()), length, "{byte} at {at}");
+        }
+    }
 
     #[test]
     fn any_byte_anywhere_in_a_string_is_judged_as_serde_json_does() {

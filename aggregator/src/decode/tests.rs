@@ -461,6 +461,10 @@ fn records_are_recognised_by_their_layout() {
         (r#"{"id":[],"shop":"b","customer":5}"#, 2),
         (r#"{"id":"","shop":"b","customer":{"country":"é"}}"#, 3),
         (r#"{"id":1,"shop":"b","customer":{"country":"DE"}} "#, 3),
+        (r#"{"a name that is longer than one part": 1}"#, 3),
+        (r#"{"a name that is longer than one part":2}"#, 3),
+        (r#"{"a name that is longer than one part": 3}"#, 4),
+        (r#"{"id":1,"shop":"b","customer":{"country":"DE"}}"#, 5),
     ];
     for (text, recognised) in records {
         let input = RecordInput {

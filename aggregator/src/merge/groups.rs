@@ -24,7 +24,7 @@ use crate::codec::{Reader, put_bytes};
 use crate::window::Window;
 
 /// Groups with more memory than this are loose.
-const PACKED_BYTES_MAX: usize = 320;
+pub(super) const PACKED_BYTES_MAX: usize = 320;
 
 /// The memory that an allocator needs for itself, each time.
 const ALLOCATION_BYTES: usize = 8;
@@ -241,14 +241,7 @@ impl<G: GroupWindows> Groups<G> {
         match slot {
             Slot::Packed(bytes) if self.packs && is_small(&self.loaded) => {
                 pack(&self.loaded, rules, &mut self.state);
-                let (name, _) = split(bytes);
-                let start = name_bytes(name);
-                let end = start + self.state.len();
-                if padded(end) == bytes.len() {
-                    bytes[start..end].copy_from_slice(&self.state);
-                } else {
-                    *bytes = packed(name, &self.state);
-                }
+                replace_state(bytes, &self.state);
             }
             Slot::Packed(bytes) => {
                 let group = std::mem::replace(&mut self.loaded, G::new());
@@ -272,6 +265,45 @@ impl<G: GroupWindows> Groups<G> {
             let group = std::mem::replace(&mut self.loaded, G::new());
             Slot::Loose(Box::new(Loose::new(name, group)))
         };
+        self.insert_slot(name, slot)
+    }
+
+    /// Like [`Groups::insert`], for a state that is packed already.
+    pub fn insert_packed(&mut self, name: &[u8], state: &[u8]) -> GroupId {
+        self.insert_slot(name, Slot::Packed(packed(name, state)))
+    }
+
+    /// The name and the state of a group that is packed.
+    #[inline]
+    pub fn packed(&self, id: GroupId) -> Option<(&[u8], &[u8])> {
+        match self.slots.get(id.index())? {
+            Slot::Packed(bytes) if !bytes.is_empty() => {
+                let (name, state) = split(bytes);
+                Some((name, &bytes[bytes.len() - state.remaining()..]))
+            }
+            _ => None,
+        }
+    }
+
+    /// Replaces the state of a packed group. `None` if the group is loose, or `change` declines.
+    #[inline]
+    pub fn change_packed<'s>(
+        &mut self,
+        id: GroupId,
+        change: impl FnOnce(&[u8]) -> Option<&'s [u8]>,
+    ) -> Option<()> {
+        let Slot::Packed(bytes) = self.slots.get_mut(id.index())? else {
+            return None;
+        };
+        let before = bytes.len();
+        let state = change(&bytes[before - split(bytes).1.remaining()..])?;
+        replace_state(bytes, state);
+        self.bytes = self.bytes + bytes.len() - before;
+        Some(())
+    }
+
+    #[inline]
+    fn insert_slot(&mut self, name: &[u8], slot: Slot<G>) -> GroupId {
         self.bytes += slot.bytes();
         let slots = &mut self.slots;
         let id = match self.free.pop() {
@@ -351,6 +383,18 @@ fn unpack<G: GroupWindows>(mut state: Reader<'_>, rules: &Shared<G::Assigner>, i
         .expect("the state was written here");
 }
 
+#[inline]
+fn replace_state(bytes: &mut Box<[u8]>, state: &[u8]) {
+    let (name, old) = split(bytes);
+    let start = bytes.len() - old.remaining();
+    let end = start + state.len();
+    if padded(end) == bytes.len() {
+        bytes[start..end].copy_from_slice(state);
+    } else {
+        *bytes = packed(name, state);
+    }
+}
+
 fn packed(name: &[u8], state: &[u8]) -> Box<[u8]> {
     let length = padded(name_bytes(name) + state.len());
     let mut bytes = Vec::with_capacity(length);
@@ -375,13 +419,14 @@ fn padded(length: usize) -> usize {
 }
 
 /// The name in a packed group, and its state.
-#[inline]
+#[inline(always)]
 fn split(bytes: &[u8]) -> (&[u8], Reader<'_>) {
     let mut reader = Reader::new("packed group", bytes);
     let name = reader.bytes().expect("the name was written here");
     (name, reader)
 }
 
+#[inline]
 fn name_in<G>(slots: &[Slot<G>], id: GroupId) -> Option<&[u8]> {
     match slots.get(id.index())? {
         Slot::Packed(bytes) if bytes.is_empty() => None,

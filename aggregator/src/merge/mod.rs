@@ -49,6 +49,7 @@ mod order;
 mod panes;
 mod results;
 mod sessions;
+mod shortcut;
 mod state;
 mod steps;
 mod timeline;
@@ -78,6 +79,7 @@ use crate::watermark::{SourceWatermark, WATERMARK_MIN, job_watermark, least_acti
 use crate::window::{Window, WindowAssigner};
 
 use alerts::AlertsOfGroup;
+use groups::FETCHED_MAX;
 use operator::{Added, Due, Operator, StateSize};
 use panes::{PaneRules, PanesOfGroup};
 use sessions::SessionsOfGroup;
@@ -102,12 +104,12 @@ pub struct MergerConfig {
 }
 
 impl Default for MergerConfig {
-    /// 1 GiB of state, 256 MiB for a batch, 10,000 results at once.
+    /// 1 GiB of state, 256 MiB for a batch, 2,000 results at once.
     fn default() -> MergerConfig {
         MergerConfig {
             state_bytes_max: 1 << 30,
             decompressed_bytes_max: 256 << 20,
-            results_max: 10_000,
+            results_max: 2_000,
             targets: 1,
         }
     }
@@ -374,12 +376,19 @@ impl<J: Job> Merger<J> {
         let mut outputs = Outputs::default();
         let others = self.least_of_other_combiners(header.combiner_id);
         let mut timed = Vec::new();
+        let mut decoded = Vec::new();
         for partial in partials {
             match partial {
                 Partial::Rows(rows) => {
-                    let rows: Vec<_> = rows.iter().collect::<Result<_, _>>().map_err(corrupt)?;
-                    self.operator.expect(&rows);
-                    for row in rows {
+                    decoded.clear();
+                    for row in rows.iter() {
+                        decoded.push(row.map_err(corrupt)?);
+                    }
+                    for (at, &row) in decoded.iter().enumerate() {
+                        if at % FETCHED_MAX == 0 {
+                            self.operator
+                                .expect(&decoded[at..decoded.len().min(at + FETCHED_MAX)]);
+                        }
                         self.counters.rows += 1;
                         match row.time {
                             RowTime::First => self.add_row(&row).map_err(corrupt)?,

@@ -112,7 +112,7 @@ impl<'w> StateWriter<'w> {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn aggregates(&mut self, aggregates: &Aggregates) {
         match self.form {
             Form::Packed { .. } => aggregates.pack(self.out),
@@ -131,7 +131,7 @@ impl<'r, 'b> StateReader<'r, 'b> {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn packed(
         layout: &'r RowLayout,
         reader: &'r mut Reader<'b>,
@@ -211,7 +211,7 @@ impl<'r, 'b> StateReader<'r, 'b> {
         aggregates.map(Some)
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn aggregates(&mut self) -> Result<Aggregates, CodecError> {
         match self.form {
             Form::Packed { .. } => Aggregates::unpack(self.layout, self.reader),
@@ -221,7 +221,7 @@ impl<'r, 'b> StateReader<'r, 'b> {
 }
 
 /// Reads the next window of a group off the front of its packed state.
-#[inline]
+#[inline(always)]
 pub(super) fn read_next(reader: &mut Reader<'_>) -> Result<Option<Window>, CodecError> {
     match reader.unsigned()? {
         0 => Ok(None),

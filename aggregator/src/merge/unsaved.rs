@@ -48,6 +48,7 @@ pub(super) enum Next {
 impl Unsaved {
     /// Notes that a group is about to change, or is new. Returns true if it must be written first;
     /// see [`Unsaved::write_early`].
+    #[inline]
     pub fn note_change(&mut self, id: GroupId) -> bool {
         let mark = self.mark(id);
         let was_due = *mark & DUE != 0;
@@ -146,6 +147,7 @@ impl Unsaved {
         }
     }
 
+    #[inline]
     fn mark(&mut self, id: GroupId) -> &mut u8 {
         let at = id.index();
         if at >= self.marks.len() {

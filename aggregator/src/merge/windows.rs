@@ -9,8 +9,9 @@ use std::sync::Arc;
 
 use super::group::{GroupReporter, GroupWindows, Shared};
 use super::groups::{FETCHED_MAX, GroupId, Groups};
-use super::operator::{Added, Due, Extent, Operator, Reporter, StateSize};
+use super::operator::{Added, Due, Extent, Operator, Reported, Reporter, StateSize};
 use super::order::KeyedGroups;
+use super::shortcut::Shortcut;
 use super::state::{StateReader, StateWriter};
 use super::unsaved::{Next, Unsaved};
 use crate::accumulator::Accumulator;
@@ -21,8 +22,8 @@ use crate::codec::{CodecError, Reader, put_bytes};
 use crate::partial::RowBytes;
 use crate::window::Window;
 
-/// The groups of a window that is being reported, and how many of them are done.
-type Reporting = (KeyedGroups, usize);
+/// A window that is being reported, its groups, and how many of them are done.
+type Reporting = (Window, KeyedGroups, usize);
 
 /// See the top of this file.
 #[derive(Debug)]
@@ -39,6 +40,7 @@ pub(super) struct Windows<G: GroupWindows> {
     /// Open windows up to this one have been reported in the current report.
     open_reported: Option<Window>,
     unsaved: Unsaved,
+    shortcut: Shortcut,
     /// Memory for an item of a snapshot.
     item: Vec<u8>,
     /// Memory for the accumulators that are reported.
@@ -64,6 +66,7 @@ impl<G: GroupWindows> Windows<G> {
             reporting: None,
             open_reported: None,
             unsaved: Unsaved::default(),
+            shortcut: Shortcut::default(),
             item: Vec::new(),
             accumulators: Vec::new(),
         }
@@ -77,6 +80,22 @@ impl<G: GroupWindows> Windows<G> {
             let ids = self.groups.fetch_named(some.iter().map(&name));
             self.unsaved.fetch(ids.iter().copied());
         }
+    }
+
+    /// Adds a row by the [`Shortcut`], if that is possible.
+    #[inline]
+    fn add_packed(&mut self, row: &RowBytes<'_>, id: Option<GroupId>) -> Option<()> {
+        let Some(id) = id else {
+            let state = self.shortcut.add(&self.shared, row, None)?;
+            let id = self.groups.insert_packed(row.group, state);
+            self.unsaved.note_change(id);
+            self.schedule(id, Task::Report(row.pane));
+            return Some(());
+        };
+        self.note_change(id);
+        self.groups.change_packed(id, |state| {
+            self.shortcut.add(&self.shared, row, Some(state))
+        })
     }
 
     /// Call this before a group changes, and before it is loaded.
@@ -137,7 +156,7 @@ impl<G: GroupWindows> Windows<G> {
             }
             if !ids.is_empty() {
                 let is_due = |id| self.groups.next(id) == Some(window);
-                self.reporting = Some((self.in_order(&ids, is_due, reporter), 0));
+                self.reporting = Some((window, self.in_order(&ids, is_due, reporter), 0));
                 return true;
             }
         }
@@ -160,6 +179,33 @@ impl<G: GroupWindows> Windows<G> {
         // A group is listed twice if an earlier window became due meanwhile.
         keyed.sort(name);
         keyed
+    }
+
+    /// Reports a closed window by the [`Shortcut`] and drops the group, if that is possible.
+    #[inline]
+    fn report_packed(
+        &mut self,
+        id: GroupId,
+        group_key: &[u8],
+        window: Window,
+        over_at: i64,
+        reporter: &mut dyn Reporter,
+    ) -> Option<()> {
+        let (name, state) = self.groups.packed(id)?;
+        let aggregates = self
+            .shortcut
+            .only_aggregates::<G>(&self.shared, window, state)?;
+        let mut reporter = GroupReporter {
+            reporter,
+            layout: &self.shared.layout,
+            group: name,
+            group_key,
+            accumulators: &mut self.accumulators,
+            over_at,
+        };
+        reporter.report(window, aggregates, Reported::default());
+        self.remove(id);
+        Some(())
     }
 
     fn report_group(
@@ -245,8 +291,14 @@ impl Task {
 
 impl<G: GroupWindows> Operator for Windows<G> {
     fn add(&mut self, row: &RowBytes<'_>, late_at: i64) -> Result<Added, CodecError> {
+        let id = self.groups.find(row.group);
+        if self.shortcut.serves::<G>(&self.shared, row.pane, late_at)
+            && self.add_packed(row, id).is_some()
+        {
+            return Ok(Added::Counted);
+        }
         let assigner = &self.shared.assigner;
-        let Some(id) = self.groups.find(row.group) else {
+        let Some(id) = id else {
             let group = self.groups.load_new();
             if let Some(window) = group.late_window(assigner, row.pane, late_at)? {
                 return Ok(Added::Late(window));
@@ -296,7 +348,7 @@ impl<G: GroupWindows> Operator for Windows<G> {
     fn report(&mut self, due: Due, late_at: i64, reporter: &mut dyn Reporter) -> bool {
         let mut reports = 0;
         while self.reporting.is_some() || self.begin_next(due, reporter) {
-            let Some((groups, mut done)) = self.reporting.take() else {
+            let Some((window, groups, mut done)) = self.reporting.take() else {
                 break;
             };
             let is_full = groups.iter_from(done).any(|(key, id)| {
@@ -305,12 +357,19 @@ impl<G: GroupWindows> Operator for Windows<G> {
                     self.unsaved.fetch(next.clone().map(|(_, id)| id));
                     self.groups.fetch_to_report(next);
                 }
-                self.report_group(id, key, due.over_at, late_at, reporter);
+                let is_last = window.is_closed_at(late_at);
+                if !is_last
+                    || self
+                        .report_packed(id, key, window, due.over_at, reporter)
+                        .is_none()
+                {
+                    self.report_group(id, key, due.over_at, late_at, reporter);
+                }
                 (done, reports) = (done + 1, reports + 1);
                 reporter.is_full(reports)
             });
             if is_full {
-                self.reporting = Some((groups, done));
+                self.reporting = Some((window, groups, done));
                 return false;
             }
         }

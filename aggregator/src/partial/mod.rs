@@ -185,6 +185,8 @@ pub struct PartialBatchBuilder {
     rows: Vec<u8>,
     timed_rows: Vec<u8>,
     events: Vec<u8>,
+    /// The pane of the last row, which is mostly that of the next one, and its bytes.
+    pane: (Option<Window>, Vec<u8>),
 }
 
 impl PartialBatchBuilder {
@@ -208,9 +210,18 @@ impl PartialBatchBuilder {
             put_signed(rows, watermark);
             put_unsigned(rows, order as u64);
         }
-        put_row(rows, pane, group, accumulators);
+        if self.pane.0.replace(pane) != Some(pane) {
+            self.pane.1.clear();
+            put_window(&mut self.pane.1, pane);
+        }
+        rows.extend_from_slice(&self.pane.1);
+        put_bytes(rows, group);
+        put_written(rows, accumulators);
         if rows.len() >= ROWS_RECORD_BYTES {
-            self.records.push(Bytes::from(std::mem::take(rows)));
+            // Another full record is likely to follow.
+            let next = Vec::with_capacity(ROWS_RECORD_BYTES + 256);
+            self.records
+                .push(Bytes::from(std::mem::replace(rows, next)));
         }
     }
 
@@ -312,7 +323,7 @@ fn put_row(out: &mut Vec<u8>, pane: Window, group: &[u8], accumulators: impl FnO
     put_written(out, accumulators);
 }
 
-#[inline]
+#[inline(always)]
 fn read_row<'a>(
     reader: &mut Reader<'a>,
     time: RowTime,
@@ -332,7 +343,7 @@ pub(crate) fn put_window(out: &mut Vec<u8>, window: Window) {
     put_unsigned(out, window.end().abs_diff(window.start()));
 }
 
-#[inline]
+#[inline(always)]
 pub(crate) fn read_window(reader: &mut Reader<'_>) -> Result<Window, CodecError> {
     let start = reader.signed()?;
     let length = reader.unsigned()?;

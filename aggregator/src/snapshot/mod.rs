@@ -33,7 +33,7 @@ use crate::watermark::SourceWatermark;
 const CHUNK_HEADER_BYTES: usize = 10;
 
 /// So many items are restored together. Their groups fit the cache of a processor.
-const ITEMS_MAX: usize = 256;
+const ITEMS_MAX: usize = 64;
 
 /// A chunk is at most this long. Tests have small states and want several chunks.
 pub const SNAPSHOT_CHUNK_BYTES_MAX: usize = if cfg!(test) { 160 } else { 256 * 1024 };

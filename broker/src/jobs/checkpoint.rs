@@ -28,14 +28,18 @@ pub struct CheckpointPolicy {
     pub applied_bytes: usize,
     /// A checkpoint is also due this long after the last one, if anything was applied since.
     pub interval_ms: i64,
+    /// Up to this size, a state also waits for as many bytes of the log as it takes in memory.
+    /// While a state grows, the last checkpoint says too little about the cost of the next one.
+    pub state_bytes_max: usize,
 }
 
 impl Default for CheckpointPolicy {
-    /// 16 MiB, a minute.
+    /// 16 MiB, a minute, 128 MiB.
     fn default() -> CheckpointPolicy {
         CheckpointPolicy {
             applied_bytes: 16 << 20,
             interval_ms: 60_000,
+            state_bytes_max: 128 << 20,
         }
     }
 }
@@ -113,15 +117,15 @@ impl Checkpoints {
         self.writing.is_some()
     }
 
-    pub fn is_due(&self, now_ms: i64) -> bool {
+    pub fn is_due(&self, state_bytes: usize, now_ms: i64) -> bool {
+        let bytes = self
+            .policy
+            .applied_bytes
+            .max(self.last_bytes.saturating_mul(2))
+            .max(state_bytes.min(self.policy.state_bytes_max));
         !self.is_writing()
-            && self.applied_bytes > 0
-            && (self.applied_bytes
-                >= self
-                    .policy
-                    .applied_bytes
-                    .max(self.last_bytes.saturating_mul(2))
-                || now_ms >= self.due_at_ms())
+            && self.is_wanted()
+            && (self.applied_bytes >= bytes || now_ms >= self.due_at_ms())
     }
 
     /// True if anything was applied since the last checkpoint.

@@ -159,6 +159,8 @@ pub fn partials_batch(records: &[Bytes], epoch: u64, now_ms: i64) -> Result<Byte
         value: Some(&bytes),
     });
     let mut builder = BatchBuilder::new();
+    // A record's own head takes a few bytes, and so does the epoch.
+    builder.reserve(records.iter().map(|record| record.len() + 64).sum());
     for record in records {
         builder.push(now_ms, None, Some(record), header.take().as_slice());
     }

@@ -253,7 +253,8 @@ impl Running {
             }
             self.answer_requests();
             self.publish();
-            if self.merger.is_done() && self.checkpoints.is_due((self.task.clock)()) {
+            let state_bytes = self.merger.state_size().bytes;
+            if self.merger.is_done() && self.checkpoints.is_due(state_bytes, (self.task.clock)()) {
                 self.begin_checkpoint().await?;
             }
             self.write_chunks()?;

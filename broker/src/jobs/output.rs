@@ -235,6 +235,16 @@ impl OutputWriter {
     /// Sends the outputs that the logs do not have.
     pub fn send(&mut self, outputs: Outputs) -> Result<(), JobError> {
         let mut row = Row::new();
+        // A batch that grows step by step is copied each time.
+        if let [Some(only), _, _] = &mut self.targets[..] {
+            let length = |part: &Option<Bytes>| part.as_ref().map_or(0, Bytes::len);
+            let sizes = outputs
+                .results
+                .iter()
+                .map(|result| length(&result.key) + length(&result.value) + 16);
+            only.builder
+                .reserve(sizes.sum::<usize>().min(2 * BATCH_BYTES_MAX));
+        }
         for result in &outputs.results {
             let encoded = self.schema.as_ref().zip(result.value.as_deref());
             let encoded =

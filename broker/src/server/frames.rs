@@ -3,8 +3,7 @@
 //! Buffers grow in proportion to the bytes that have arrived, never to the size that a client
 //! announces. Small frames, and the beginning of a large frame, lie in one common buffer. A large
 //! frame then gets a buffer of its own, which grows in steps up to exactly the frame's size. All
-//! steps together copy little more than the frame once, and the allocator moves very large buffers
-//! without copying.
+//! steps together copy little more than the frame once.
 
 use std::io;
 

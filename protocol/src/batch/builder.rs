@@ -25,7 +25,8 @@ pub struct BatchBuilder {
     base_timestamp: i64,
     max_timestamp: i64,
     count: i32,
-    records: BytesMut,
+    /// Room for the header, and then the records. Empty until there is one.
+    bytes: Vec<u8>,
 }
 
 impl Default for BatchBuilder {
@@ -48,7 +49,7 @@ impl BatchBuilder {
             base_timestamp: NO_TIMESTAMP,
             max_timestamp: NO_TIMESTAMP,
             count: 0,
-            records: BytesMut::new(),
+            bytes: Vec::new(),
         }
     }
 
@@ -140,8 +141,8 @@ impl BatchBuilder {
             length += nullable_bytes(Some(header.key.as_bytes())) + nullable_bytes(header.value);
         }
 
-        let out = &mut self.records;
-        out.reserve(length + 5);
+        self.reserve(length + 5);
+        let out = &mut self.bytes;
         put_varint(out, length as i64);
         out.put_i8(0);
         put_varint(out, timestamp_delta);
@@ -156,6 +157,14 @@ impl BatchBuilder {
         self.count += 1;
     }
 
+    /// Makes room for so many more bytes of records.
+    #[inline]
+    pub fn reserve(&mut self, bytes: usize) {
+        let size = self.size_in_bytes();
+        self.bytes.reserve(size - self.bytes.len() + bytes);
+        self.bytes.resize(size, 0);
+    }
+
     /// How many records have been added.
     pub fn records_count(&self) -> usize {
         self.count as usize
@@ -163,12 +172,13 @@ impl BatchBuilder {
 
     /// Size that the batch would have if it were built now without compression.
     pub fn size_in_bytes(&self) -> usize {
-        BATCH_HEADER_BYTES + self.records.len()
+        self.bytes.len().max(BATCH_HEADER_BYTES)
     }
 
     /// Writes the batch. Errors: the codec failed, or the batch does not fit its length field.
-    pub fn build(self) -> Result<Bytes, BatchError> {
-        let header = BatchHeader {
+    pub fn build(mut self) -> Result<Bytes, BatchError> {
+        self.reserve(0);
+        let mut header = BatchHeader {
             base_offset: self.base_offset,
             batch_length: 0,
             partition_leader_epoch: self.leader_epoch,
@@ -183,7 +193,14 @@ impl BatchBuilder {
             base_sequence: self.base_sequence,
             records_count: self.count,
         };
-        assemble(header, self.compression, None, &self.records)
+        let mut batch = self.bytes;
+        if self.compression != Compression::None {
+            return assemble(header, self.compression, None, &batch[BATCH_HEADER_BYTES..]);
+        }
+        header.batch_length = batch_length(batch.len())?;
+        batch[..BATCH_HEADER_BYTES].copy_from_slice(&header.to_bytes());
+        write_crc(&mut batch);
+        Ok(batch.into())
     }
 }
 
@@ -206,13 +223,16 @@ pub(crate) fn assemble(
     let size = BATCH_HEADER_BYTES + block.len();
     header.attributes =
         header.attributes & !super::header::ATTRIBUTE_COMPRESSION_MASK | codec.code();
-    header.batch_length =
-        i32::try_from(size - LOG_OVERHEAD_BYTES).map_err(|_| BatchError::TooLarge(size))?;
+    header.batch_length = batch_length(size)?;
     let mut out = BytesMut::with_capacity(size);
     out.put_slice(&header.to_bytes());
     out.put_slice(block);
     write_crc(&mut out);
     Ok(out.freeze())
+}
+
+fn batch_length(size: usize) -> Result<i32, BatchError> {
+    i32::try_from(size - LOG_OVERHEAD_BYTES).map_err(|_| BatchError::TooLarge(size))
 }
 
 /// Computes the checksum of a whole batch and writes it in its place.
@@ -221,7 +241,7 @@ pub(crate) fn write_crc(batch: &mut [u8]) {
     batch[BATCH_PREFIX_BYTES - 4..BATCH_PREFIX_BYTES].copy_from_slice(&crc.to_be_bytes());
 }
 
-pub(super) fn put_varint(out: &mut BytesMut, value: i64) {
+pub(super) fn put_varint(out: &mut impl BufMut, value: i64) {
     let mut raw = zigzag(value);
     while raw >= 0x80 {
         out.put_u8(raw as u8 | 0x80);
@@ -238,7 +258,7 @@ fn zigzag(value: i64) -> u64 {
     ((value << 1) ^ (value >> 63)) as u64
 }
 
-pub(super) fn put_nullable(out: &mut BytesMut, bytes: Option<&[u8]>) {
+pub(super) fn put_nullable(out: &mut impl BufMut, bytes: Option<&[u8]>) {
     match bytes {
         None => put_varint(out, -1),
         Some(bytes) => {

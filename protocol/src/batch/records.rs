@@ -26,7 +26,8 @@ pub struct BatchRecords {
 impl BatchRecords {
     /// Parses the header of one whole batch and decompresses its records to at most
     /// `decompressed_bytes_max` bytes. An uncompressed batch is not copied. The checksum is not
-    /// verified: storage and validation do that. An internal frame has no records.
+    /// verified: validation does that, and so do the readers of logs.
+    /// An internal frame has no records.
     pub fn open(batch: &Bytes, decompressed_bytes_max: usize) -> Result<BatchRecords, BatchError> {
         let header = BatchHeader::parse(batch)?;
         if batch.len() < header.size_in_bytes() {

@@ -6,10 +6,12 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::group::{GroupReporter, GroupWindows, Shared};
+use super::groups::PACKED_BYTES_MAX;
 use super::operator::Reported;
 use super::state::{StateReader, StateWriter};
 use crate::accumulator::aggregates::Aggregates;
 use crate::accumulator::row::RowLayout;
+use crate::accumulator::summary::Summary;
 use crate::accumulator::{Accumulator, AggregateFunction, empty_row};
 use crate::codec::CodecError;
 use crate::window::{Pane, Window, WindowAssigner};
@@ -261,6 +263,16 @@ impl GroupWindows for PanesOfGroup {
             self.add_row(&rules.layout, pane.span, row);
             self.note_change(&rules.assigner, &pane, late_at);
         }
+    }
+
+    fn abridged_time(rules: &Shared<PaneRules>, span: Window, late_at: i64) -> Option<i64> {
+        let pane = rules.assigner.pane_at(span.start())?;
+        let is_open_window =
+            [pane.span, pane.first, pane.last] == [span; 3] && !span.is_closed_at(late_at);
+        let bytes = size_of::<PaneRow>() + rules.layout.summaries * size_of::<Summary>();
+        let is_packed = rules.layout.own.is_empty() && bytes <= PACKED_BYTES_MAX;
+        (is_open_window && is_packed && rules.assigner.forget_after_ms.is_none())
+            .then(|| late_at.saturating_add(1))
     }
 
     fn next(&self) -> Option<Window> {

@@ -87,6 +87,7 @@ impl World {
             time_ms: BASE_MS,
             policy: CheckpointPolicy {
                 applied_bytes: 600,
+                state_bytes_max: 0,
                 interval_ms: 5000,
             },
             has_rival: false,

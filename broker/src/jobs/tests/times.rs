@@ -40,6 +40,7 @@ impl World {
             began_ms: BASE_MS,
             policy: CheckpointPolicy {
                 applied_bytes: 600,
+                state_bytes_max: 0,
                 interval_ms: 5_000,
             },
         }
