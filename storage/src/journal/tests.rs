@@ -98,6 +98,10 @@ impl Rig {
         };
         let expected = self.logs.each_ref().map(|log| (entries(log), None));
         self.disk.crash(&mut random);
+        // Power fails again right after the start has emptied the journal.
+        self.replay();
+        self.disk.remove_dir_all(SHARD.as_ref()).unwrap();
+        self.disk.crash(&mut random);
         assert_eq!(
             self.reopen()
                 .map(|(log, report)| (entries(&log), report.corruption)),

@@ -326,10 +326,7 @@ impl Log {
             ticket.run().inspect_err(|_| self.failed = true)?;
             self.synced(ticket.cover());
         }
-        self.leave_journal().map_err(|error| {
-            self.failed = true;
-            self.io_error("sync", error)
-        })?;
+        self.leave_journal()?;
         self.write_recovery_point()?;
         self.write_epochs()?;
         self.write_index_files()

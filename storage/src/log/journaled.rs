@@ -26,32 +26,55 @@ impl Log {
         self.journal_key = Some(JournalKey { number, has_file });
     }
 
-    /// Syncs the active segment, and makes the journal's copies of this log void. That is durable
-    /// once the directory is synced. After an error, the log must take no more writes.
-    pub(super) fn leave_journal(&mut self) -> io::Result<()> {
-        self.active.file()?.sync_data()?;
-        self.tail = None;
-        let key = self.journal_key.take().filter(|key| key.has_file);
-        key.map_or(Ok(()), |key| {
-            self.disk
-                .remove_file(&key_file(&self.directory, key.number))
+    /// Makes the active segment and its name durable, and voids the journal's copies of this log.
+    /// This must come before a segment is sealed, cut or replaced.
+    pub(super) fn secure_active(&mut self) -> Result<(), StorageError> {
+        self.after_sync(|log| {
+            log.change_key()?;
+            log.disk.sync_dir(&log.directory)
         })
     }
 
-    /// Makes the active segment and its name durable, and goes on with a new key. This must come
-    /// before a segment is sealed, cut or replaced.
-    pub(super) fn secure_active(&mut self) -> Result<(), StorageError> {
-        let key = self.journal_key;
-        let secured = self.leave_journal().and_then(|()| {
-            if let Some(key) = key {
-                self.take_key(key.number.wrapping_add(1));
-            }
-            self.disk.sync_dir(&self.directory)
-        });
-        secured.map_err(|error| {
+    /// Makes a log that is closed independent of the journal.
+    pub(super) fn leave_journal(&mut self) -> Result<(), StorageError> {
+        self.after_sync(Self::drop_key)
+    }
+
+    fn after_sync(
+        &mut self,
+        then: impl FnOnce(&mut Self) -> io::Result<()>,
+    ) -> Result<(), StorageError> {
+        self.tail = None;
+        let synced = self.active.file().and_then(|file| file.sync_data());
+        synced.and_then(|()| then(self)).map_err(|error| {
             self.failed = true;
             StorageError::io("sync", &self.active.path("log"), error)
         })
+    }
+
+    fn change_key(&mut self) -> io::Result<()> {
+        let Some(key) = &mut self.journal_key else {
+            return Ok(());
+        };
+        let next = key.number.wrapping_add(1);
+        let [from, to] = [key.number, next].map(|number| key_file(&self.directory, number));
+        // A rename costs less than a new file, but a full disk may refuse it.
+        if key.has_file && self.disk.rename(&from, &to).is_ok() {
+            key.number = next;
+        } else {
+            self.drop_key()?;
+            self.take_key(next);
+        }
+        Ok(())
+    }
+
+    fn drop_key(&mut self) -> io::Result<()> {
+        match self.journal_key.take() {
+            Some(key) if key.has_file => self
+                .disk
+                .remove_file(&key_file(&self.directory, key.number)),
+            _ => Ok(()),
+        }
     }
 
     /// Keeps bytes that have just been written behind the active segment's published end.
