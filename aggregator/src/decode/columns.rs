@@ -292,74 +292,58 @@ impl ColumnDecoder {
         Some(())
     }
 
+    #[inline(never)]
     fn add_records<'a>(
         &self,
         records: &'a BatchRecords,
         row: &mut Row<'a>,
         columns: &mut Columns,
     ) -> Option<()> {
+        let (batch, nodes) = (&records.as_bytes()[..], &self.decoder.projection().nodes);
         for record in records.iter() {
             let record = record.ok().filter(|_| columns.heap.bytes() <= BYTES_MAX)?;
+            let at = columns.heads.len();
+            columns.heads.push(Head {
+                offset: record.offset,
+                timestamp: record.timestamp,
+                is_decoded: true,
+                is_large: is_large(&record),
+            });
             let mut cells = Cells {
-                cells: columns
-                    .cells
-                    .get_mut(columns.heads.len()..)
-                    .unwrap_or_default(),
+                cells: columns.cells.get_mut(at..).unwrap_or_default(),
                 stride: columns.capacity,
                 heap: &mut columns.heap,
             };
-            let is_decoded = self.add_value(&record, records.as_bytes(), row, &mut cells);
             if self.wanted.has_key {
                 cells.note(
                     self.wanted.paths.len(),
                     &Field::Value(text_or_bytes(record.key)),
                 );
             }
-            columns.heads.push(Head {
-                offset: record.offset,
-                timestamp: record.timestamp,
-                is_decoded,
-                is_large: is_large(&record),
-            });
+            let decoded = match record.value {
+                Some(value) if self.is_json => {
+                    let start = value.as_ptr().addr() - batch.as_ptr().addr();
+                    let padded = batch
+                        .get(start..start + value.len() + LOOKAHEAD_BYTES)
+                        .unwrap_or(value);
+                    // Unlike a row, the cells have nothing of the record before.
+                    row.layouts.note_clearing();
+                    if row
+                        .layouts
+                        .decode(padded, value.len(), nodes, &mut row.fields, &mut cells)
+                    {
+                        continue;
+                    }
+                    self.decoder.projection().scan(Some(value), row)
+                }
+                _ => self.decoder.decode(RecordInput::of(0, &record), row),
+            };
+            for (slot, field) in row.fields.iter().enumerate() {
+                cells.note(slot, field);
+            }
+            columns.heads[at].is_decoded = decoded.is_ok();
         }
         Some(())
-    }
-
-    /// Returns false if the value cannot be decoded. The record lies in `batch`.
-    #[inline]
-    fn add_value<'a>(
-        &self,
-        record: &RecordRef<'a>,
-        batch: &'a [u8],
-        row: &mut Row<'a>,
-        cells: &mut Cells<'_>,
-    ) -> bool {
-        let projection = self.decoder.projection();
-        let decoded = match record.value {
-            Some(value) if self.is_json => {
-                let start = value.as_ptr().addr() - batch.as_ptr().addr();
-                let padded = batch
-                    .get(start..start + value.len() + LOOKAHEAD_BYTES)
-                    .unwrap_or(value);
-                // Unlike a row, the cells have nothing of the record before.
-                row.layouts.note_clearing();
-                if row.layouts.decode(
-                    padded,
-                    value.len(),
-                    &projection.nodes,
-                    &mut row.fields,
-                    cells,
-                ) {
-                    return true;
-                }
-                projection.scan(Some(value), row)
-            }
-            _ => self.decoder.decode(RecordInput::of(0, record), row),
-        };
-        for (slot, field) in row.fields.iter().enumerate() {
-            cells.note(slot, field);
-        }
-        decoded.is_ok()
     }
 }
 
@@ -381,6 +365,7 @@ impl Sink for Cells<'_> {
         };
     }
 
+    #[inline(never)]
     fn note(&mut self, slot: usize, field: &Field<'_>) {
         self.cells[slot * self.stride] = self.heap.put_field(field);
     }

@@ -158,12 +158,18 @@ impl<G: GroupWindows> Groups<G> {
         ids
     }
 
-    /// Fetches groups with their keys, and what it takes to remove them.
+    /// Fetches groups with their keys.
     pub fn fetch_to_report<'k>(&self, groups: impl Iterator<Item = (&'k [u8], GroupId)> + Clone) {
         if self.are_many() {
             groups.clone().for_each(|(key, _)| touch(key));
-            self.fetch(groups.clone().map(|(_, id)| id));
-            self.fetch_places(groups.filter_map(|(_, id)| self.name(id)));
+            self.fetch(groups.map(|(_, id)| id));
+        }
+    }
+
+    pub fn fetch_to_remove(&self, ids: &[GroupId]) {
+        if self.are_many() {
+            self.fetch(ids.iter().copied());
+            self.fetch_places(ids.iter().filter_map(|id| self.name(*id)));
         }
     }
 

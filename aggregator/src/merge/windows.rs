@@ -37,6 +37,8 @@ pub(super) struct Windows<G: GroupWindows> {
     idle: BTreeMap<i64, Vec<GroupId>>,
     /// Set while [`Operator::report`] is to go on.
     reporting: Option<Reporting>,
+    /// The groups of `reporting` that are to be removed once the window is done.
+    ended: Vec<GroupId>,
     /// Open windows up to this one have been reported in the current report.
     open_reported: Option<Window>,
     unsaved: Unsaved,
@@ -64,6 +66,7 @@ impl<G: GroupWindows> Windows<G> {
             due: BTreeMap::new(),
             idle: BTreeMap::new(),
             reporting: None,
+            ended: Vec::new(),
             open_reported: None,
             unsaved: Unsaved::default(),
             shortcut: Shortcut::default(),
@@ -124,6 +127,17 @@ impl<G: GroupWindows> Windows<G> {
         }
     }
 
+    /// Groups are reported in the order of their keys. In the order of their numbers they lie side
+    /// by side in memory.
+    fn remove_ended(&mut self) {
+        let mut ended = std::mem::take(&mut self.ended);
+        ended.sort_unstable();
+        for ids in ended.chunks(FETCHED_MAX) {
+            self.groups.fetch_to_remove(ids);
+            ids.iter().for_each(|id| self.remove(*id));
+        }
+    }
+
     /// Takes the next window that is due, with its groups in the order of their keys.
     fn begin_next(&mut self, due: Due, reporter: &dyn Reporter) -> bool {
         loop {
@@ -181,7 +195,7 @@ impl<G: GroupWindows> Windows<G> {
         keyed
     }
 
-    /// Reports a closed window by the [`Shortcut`] and drops the group, if that is possible.
+    /// Reports a closed window by the [`Shortcut`], and so ends the group, if that is possible.
     #[inline]
     fn report_packed(
         &mut self,
@@ -204,7 +218,7 @@ impl<G: GroupWindows> Windows<G> {
             over_at,
         };
         reporter.report(window, aggregates, Reported::default());
-        self.remove(id);
+        self.ended.push(id);
         Some(())
     }
 
@@ -372,6 +386,7 @@ impl<G: GroupWindows> Operator for Windows<G> {
                 self.reporting = Some((window, groups, done));
                 return false;
             }
+            self.remove_ended();
         }
         self.open_reported = None;
         self.forget(late_at);

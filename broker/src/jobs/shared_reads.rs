@@ -2,8 +2,8 @@
 //!
 //! The first job that needs a chunk decodes the fields that any of the topic's jobs reads. The
 //! chunk is kept until the others have passed it, within bounds of memory and time. No job waits
-//! for another, except for the very read that it would do itself. A job that is too far behind
-//! finds nothing here, and reads for itself.
+//! for another, except for the very read that it would do itself, and for a moment before it begins
+//! a backlog. A job that is too far behind finds nothing here, and reads for itself.
 //!
 //! Only committed and decided records are read, so a kept chunk cannot become wrong.
 
@@ -31,6 +31,10 @@ const LINGER_TIME: Duration = Duration::from_secs(2);
 const KEPT_BYTES_MAX: usize = 128 << 20;
 /// A kept chunk also keeps its file on the disk, after retention has deleted it.
 const KEPT_MS_MAX: u64 = 10_000;
+/// See [`SharedReader::await_company`].
+const BACKLOG_RECORDS_MIN: i64 = if cfg!(test) { 1_000 } else { 100_000 };
+const COMPANY_INTERVAL: Duration = Duration::from_millis(100);
+const COMPANY_INTERVALS_MAX: usize = 10;
 const ENTRY_BYTES: usize = 512;
 
 /// Reads the next chunk for a job. The chunk may begin with earlier batches.
@@ -148,6 +152,7 @@ impl SharedReads {
         let (_, positions) = last
             .and_then(|(last, _)| joined.readers.remove(&last))
             .unwrap_or_default();
+        let is_new = positions.is_empty();
         joined.readers.insert(number, (wanted.clone(), positions));
         joined.unite();
         Some(SharedReader {
@@ -157,6 +162,7 @@ impl SharedReads {
             plan: Arc::clone(plan),
             wanted,
             decoder: None,
+            is_new,
         })
     }
 
@@ -173,6 +179,8 @@ pub struct SharedReader {
     plan: Arc<Plan>,
     wanted: Wanted,
     decoder: Option<ColumnDecoder>,
+    /// True until the job has read for the first time.
+    is_new: bool,
 }
 
 impl SharedReader {
@@ -184,6 +192,10 @@ impl SharedReader {
         bytes_max: usize,
         now_ms: i64,
     ) -> Result<(Chunk, Option<JobColumns>), LogError> {
+        if std::mem::take(&mut self.is_new) && log.stable_offset() - offset >= BACKLOG_RECORDS_MIN {
+            self.shared.lock().note_position(self, partition, offset);
+            self.await_company().await;
+        }
         let found = match offset < log.start_offset() {
             // Deleted records must not come back.
             true => None,
@@ -220,6 +232,26 @@ impl SharedReader {
             _ => kept.remove(entry.number),
         }
         read.map(|(chunk, columns)| (chunk, Some(JobColumns { columns, places })))
+    }
+
+    /// Waits while more jobs join. Jobs that are applied together start one after the other, and
+    /// each would otherwise decode again what the earlier ones have read by then.
+    async fn await_company(&mut self) {
+        let (shared, source) = (&self.shared, self.source);
+        let readers = || {
+            shared
+                .lock()
+                .sources
+                .get(&source)
+                .map(|source| source.readers.len())
+        };
+        for _ in 0..COMPANY_INTERVALS_MAX {
+            let before = readers();
+            tokio::time::sleep(COMPANY_INTERVAL).await;
+            if readers() <= before {
+                return;
+            }
+        }
     }
 
     /// Ends the reader a little later, unless its job joins again. So the others go on decoding for
@@ -447,6 +479,18 @@ mod tests {
         assert_eq!(shared.lock().bytes, 0);
         drop(fast);
         assert!(shared.lock().sources.is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn jobs_that_start_one_after_the_other_share_a_backlog_from_its_beginning() {
+        let (shared, log) = (SharedReads::default(), log_of(500));
+        let start = async |after_ms, field| {
+            tokio::time::sleep(Duration::from_millis(after_ms)).await;
+            let mut reader = join(&shared, 1, "json", field);
+            (read(&mut reader, &log, 0).await, reader)
+        };
+        let (first, _, last) = tokio::join!(start(0, "a"), start(80, "b"), start(160, "c"));
+        assert!(Arc::ptr_eq(&first.0, &last.0));
     }
 
     #[tokio::test(start_paused = true)]
