@@ -24,6 +24,12 @@ fn produce(cluster: &Cluster, from: usize) {
 
 /// Flips a bit in the middle of the part that is known to be synced.
 fn flip_a_bit(directory: &Path) {
+    // With the log's key, the journal would put the bit right.
+    for file in std::fs::read_dir(directory).expect("a replica").flatten() {
+        if file.file_name().to_string_lossy().starts_with("journal-") {
+            std::fs::remove_file(file.path()).expect("removed");
+        }
+    }
     let synced = Log::recovery_point(&RealDisk, directory);
     let path = directory.join(format!("{:020}.log", synced.base_offset));
     let file = File::options().read(true).write(true).open(path);

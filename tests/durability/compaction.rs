@@ -17,9 +17,6 @@ const KEYS: u64 = 200;
 const VALUE_BYTES: usize = 1_000;
 const SEGMENT_BYTES: usize = 1_048_576;
 
-/// What compaction must leave: each key once, and the segment that is written to.
-const RECORDS_LEFT_MAX: usize = KEYS as usize + SEGMENT_BYTES / VALUE_BYTES;
-
 const TOPIC: &str = "latest";
 
 type Table = BTreeMap<String, String>;
@@ -52,7 +49,8 @@ fn a_reader_from_the_beginning_finds_the_same_table_as_in_kafka() {
             let found = read(kcat, &broker);
             assert_eq!(found.0, table, "{peer:?}");
             count = found.1;
-            (count <= RECORDS_LEFT_MAX).then_some(())
+            // Compaction leaves each key once, and the segment that is written to.
+            (count <= KEYS as usize + active_records(&broker)).then_some(())
         });
         println!("{peer:?} keeps {count} records");
         assert!(compacted.is_some(), "{peer:?} keeps {count} records");
@@ -82,6 +80,22 @@ fn with_both_policies_a_key_expires_while_others_are_compacted() {
         (table.keys().eq(["often"]) && count <= 21).then_some(())
     });
     assert!(expired.is_some(), "{:?}", read(kcat, &broker));
+}
+
+/// The number of records in the last segment, after all rounds.
+fn active_records(broker: &Broker) -> usize {
+    let files = std::fs::read_dir(broker.data_dir().join(format!("{TOPIC}-0"))).expect("a log");
+    let bases = files.filter_map(|file| {
+        file.ok()?
+            .file_name()
+            .to_str()?
+            .strip_suffix(".log")?
+            .parse::<usize>()
+            .ok()
+    });
+    let records = ROUNDS as usize * RECORDS_A_ROUND - bases.max().expect("a segment");
+    assert!(records < RECORDS_A_ROUND, "segments do not roll");
+    records
 }
 
 fn create_topic(broker: &Broker, configs: &[&str]) {
