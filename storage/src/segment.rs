@@ -282,10 +282,11 @@ impl Segment {
     }
 
     fn release_file(&self) {
-        if self.is_pinned() {
-            return;
+        // The lock comes first. Otherwise this could close the file that `pin` has just opened.
+        let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
+        if !self.is_pinned() {
+            *file = None;
         }
-        *self.file.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 
     /// Frees what a sealed segment can load again when it is next read. Readers that hold its bytes

@@ -19,7 +19,7 @@ use crate::declaration::Format;
 use crate::plan::TimestampReader;
 
 /// Bounds each of: the cells, the heap and the decompressed batches of one piece.
-const BYTES_MAX: usize = if cfg!(test) { 16 << 10 } else { 8 << 20 };
+const BYTES_MAX: usize = if cfg!(test) { 16 << 10 } else { 32 << 20 };
 
 /// The parts of records that one job reads, or several.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

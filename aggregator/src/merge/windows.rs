@@ -205,6 +205,7 @@ impl<G: GroupWindows> Windows<G> {
         over_at: i64,
         reporter: &mut dyn Reporter,
     ) -> Option<()> {
+        self.note_change(id);
         let (name, state) = self.groups.packed(id)?;
         let aggregates = self
             .shortcut

@@ -32,7 +32,7 @@ const KEPT_BYTES_MAX: usize = 128 << 20;
 /// A kept chunk also keeps its file on the disk, after retention has deleted it.
 const KEPT_MS_MAX: u64 = 10_000;
 /// See [`SharedReader::await_company`].
-const BACKLOG_RECORDS_MIN: i64 = if cfg!(test) { 1_000 } else { 100_000 };
+const BACKLOG_RECORDS_MIN: i64 = 100_000;
 const COMPANY_INTERVAL: Duration = Duration::from_millis(100);
 const COMPANY_INTERVALS_MAX: usize = 10;
 const ENTRY_BYTES: usize = 512;
@@ -483,7 +483,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn jobs_that_start_one_after_the_other_share_a_backlog_from_its_beginning() {
-        let (shared, log) = (SharedReads::default(), log_of(500));
+        let (shared, log) = (SharedReads::default(), log_of(1));
+        let backlog = (0..BACKLOG_RECORDS_MIN)
+            .fold(BatchBuilder::new(), |batch, _| batch.record(0, None, None));
+        log.append_committed(backlog.build().unwrap());
         let start = async |after_ms, field| {
             tokio::time::sleep(Duration::from_millis(after_ms)).await;
             let mut reader = join(&shared, 1, "json", field);

@@ -32,8 +32,10 @@ const GRACE: Duration = Duration::from_secs(1);
 /// A step holds up the disk about as long as a sync does.
 const STEP_BYTES: u64 = 512 * 1024;
 
-/// A file that has waited this long is freed at once, since the disk may fill up otherwise.
+/// Files are freed at once if they have waited this long, or if less than one such part of the
+/// disk is free.
 const WAIT_MAX: Duration = Duration::from_secs(600);
+const FREE_ONE_IN: u64 = 10;
 
 pub struct ReclaimingDisk {
     removed: SyncSender<(File, Instant)>,
@@ -53,21 +55,26 @@ impl ReclaimingDisk {
 fn reclaim(waiting: &Receiver<(File, Instant)>) {
     for (file, removed_at) in waiting {
         std::thread::sleep(GRACE.saturating_sub(removed_at.elapsed()));
-        if removed_at.elapsed() < WAIT_MAX {
-            // Closing frees whatever is left.
-            drop(shorten(&file));
+        let is_urgent = || {
+            let space = rustix::fs::fstatvfs(&file);
+            removed_at.elapsed() >= WAIT_MAX
+                || space.is_ok_and(|space| space.f_bavail < space.f_blocks / FREE_ONE_IN)
+        };
+        // Closing frees whatever is left.
+        drop(shorten(&file, is_urgent));
+        if !is_urgent() {
+            gently(|| drop(file));
         }
-        gently(|| drop(file));
     }
 }
 
-fn shorten(file: &File) -> io::Result<()> {
+fn shorten(file: &File, is_urgent: impl Fn() -> bool) -> io::Result<()> {
     file.try_lock()?;
     let metadata = file.metadata()?;
     // A backup may have given the file another name.
     if metadata.nlink() == 0 {
         let steps = metadata.blocks() * 512 / STEP_BYTES;
-        for step in (0..steps).rev() {
+        for step in (0..steps).rev().take_while(|_| !is_urgent()) {
             gently(|| file.set_len(metadata.len() / steps * step))?;
         }
     }
@@ -162,7 +169,7 @@ mod tests {
             }
             disk.remove_file(&path).unwrap();
             let (file, _) = waiting.try_recv().unwrap();
-            drop(shorten(&file));
+            drop(shorten(&file, || false));
             assert_eq!(
                 file.metadata().unwrap().len() == 0,
                 user == "nobody",
