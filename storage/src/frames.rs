@@ -103,7 +103,7 @@ impl<'a> Frames<'a> {
     }
 
     /// The next frame, `None` at the end. The bytes were checked when they were written and when
-    /// the log was opened, so a frame that cannot be parsed is an error.
+    /// the log was opened, so a frame that cannot be parsed is damage.
     pub fn next(&mut self) -> io::Result<Option<Frame>> {
         if self.position >= self.segment.end() {
             return Ok(None);
@@ -119,34 +119,16 @@ impl<'a> Frames<'a> {
         if let Some(frame) = self.in_chunk() {
             return Ok(Some(frame));
         }
-        let unreadable = || {
-            io::Error::new(
-                io::ErrorKind::InvalidData,
-                format!(
-                    "no whole batch at position {} of {}",
-                    self.position,
-                    self.segment.path("log").display()
-                ),
-            )
-        };
+        let (segment, position) = (self.segment, self.position);
+        let unreadable = || segment.damage(position, "no whole batch begins here");
         let size = self.rest().and_then(frame_size).ok_or_else(unreadable)?;
         self.load(size)?;
-        self.in_chunk().map(Some).ok_or_else(|| {
-            io::Error::new(
-                io::ErrorKind::UnexpectedEof,
-                format!("batch cut off in {}", self.segment.path("log").display()),
-            )
-        })
+        self.in_chunk().map(Some).ok_or_else(unreadable)
     }
 
     /// Reads at most about so many bytes at once from here on.
     pub fn limit_reads(&mut self, bytes: usize) {
         self.read_bytes = self.read_bytes.min(bytes.max(GUESSED_BYTES));
-    }
-
-    /// The position of the next frame.
-    pub fn position(&self) -> u64 {
-        self.position
     }
 
     fn load(&mut self, bytes_max: usize) -> io::Result<()> {

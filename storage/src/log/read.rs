@@ -9,7 +9,6 @@ use streamgauge_protocol::batch::validate::UNPACK_BYTES_MAX;
 use streamgauge_protocol::batch::{BATCH_PREFIX_BYTES, BatchRecords};
 
 use super::Shared;
-use super::recovery::is_torn;
 use crate::error::Corruption;
 use crate::frames::{Frame, Frames, Run};
 use crate::segment::{NO_TIMESTAMP, Segment};
@@ -277,7 +276,6 @@ fn read_segment(
                 found.limited = true;
                 break;
             }
-            Err(error) if is_torn(&error) => return Err(segment.damage(frames.position(), error)),
             Err(error) => return Err(error),
         };
         // Consumers rely on the base offset, and the batch's own checksum does not cover it.

@@ -607,7 +607,7 @@ pub(super) fn first_timestamp(segment: &Segment) -> io::Result<Option<i64>> {
     Ok(None)
 }
 
-pub(super) fn is_torn(error: &io::Error) -> bool {
+fn is_torn(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof

@@ -96,6 +96,17 @@ fn read_offsets(log: &Log, offset: i64, bytes_max: usize, limit: i64) -> Vec<(i6
 }
 
 #[test]
+fn a_sealed_frame_that_cannot_be_parsed_is_damage_when_producers_are_recovered() {
+    let (sim, disk) = sim();
+    let mut log = create(&disk, &directory());
+    (0..20).for_each(|_| drop(append(&mut log, 1, 2)));
+    // The ninth byte begins the length.
+    sim.flip_bit(&directory().join("00000000000000000000.log"), 8 * 8);
+    let recovered = log.recover_producers(log.next_offset(), 0);
+    assert!(matches!(recovered, Err(StorageError::Corrupt(_))));
+}
+
+#[test]
 fn entries_read_back_across_segments_and_reopening() {
     let directory_on_disk = tempfile::tempdir().unwrap();
     let directory = directory_on_disk.path().join("orders-0");
