@@ -280,8 +280,8 @@ impl PendingRows {
     }
 
     /// Passes every row (internal partition, pane, time, place in order, group, and a function that
-    /// writes its accumulators) to `each`, in the order of insertion. Then removes all rows but keeps
-    /// the memory for the next ones.
+    /// writes its accumulators) to `each`, in the order of insertion. Then removes all rows but
+    /// keeps the memory for the next ones.
     pub fn drain(
         &mut self,
         mut each: impl FnMut(i32, &Pane, RowTime, usize, &[u8], &dyn Fn(&mut Vec<u8>)),

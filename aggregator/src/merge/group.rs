@@ -39,8 +39,8 @@ pub(super) trait GroupWindows: Debug + Send {
     /// Adds a row that is not late. It counts in all windows that are open at `late_at`.
     fn add(&mut self, rules: &Shared<Self::Assigner>, pane: Window, row: Aggregates, late_at: i64);
 
-    /// The time in the abridged state of a group that has only this pane, once a row is added. `None`
-    /// if such a row may do more than change the aggregates. See [`super::shortcut`].
+    /// The time in the abridged state of a group that has only this pane, once a row is added.
+    /// `None` if such a row may do more than change the aggregates. See [`super::shortcut`].
     fn abridged_time(_rules: &Shared<Self::Assigner>, _pane: Window, _late_at: i64) -> Option<i64> {
         None
     }

@@ -19,8 +19,8 @@ use uuid::Uuid;
 
 use super::log::{Chunk, JobLog, LogError};
 
-/// The most to read at once. Combining a chunk of this size takes about a millisecond, which is much
-/// more than the switches to the thread that reads a backlog.
+/// The most to read at once. Combining a chunk of this size takes about a millisecond, which is
+/// much more than the switches to the thread that reads a backlog.
 const READ_BYTES_MAX: usize = 1 << 20;
 /// A busy stream is read once in this time. Waking a job for each small batch would cost more than
 /// the records do.

@@ -1,7 +1,7 @@
 //! The format of a journal's files.
 //!
 //! ```text
-//! block   "SGJ1" | crc32 of the copies u32 | their length u64 | copies | zeros up to a sector's end
+//! block   "SGJ1" | crc32 of the copies u32 | their length u64 | copies | zeros to a sector's end
 //! copy    key u64 | base offset i64 | position u64 | length u32, name of the log's directory |
 //!         length u32, bytes
 //! ```

@@ -1,4 +1,4 @@
-//! Readers tell the log's owner of sectors that the disk cannot read, and of bytes that have changed.
+//! Readers tell the log's owner of sectors that the disk cannot read, and of changed bytes.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
