@@ -150,8 +150,8 @@ impl Journal {
         self.end < self.file_bytes && !self.current.is_spoiled.load(Ordering::Acquire)
     }
 
-    /// One ticket in the place of several that [fit](SyncTicket::fits_journal). All earlier tickets
-    /// of their logs must have been run. Call [`Self::written`] once the new one has been.
+    /// Joins tickets that [fit](SyncTicket::fits_journal) into one. All earlier tickets of their
+    /// logs must have been run. Call [`Self::written`] after running the new one.
     pub fn write(&mut self, tickets: Vec<SyncTicket>, now_ms: i64) -> SyncTicket {
         assert!(!self.is_writing && self.has_room());
         let (mut block, mut files) = (block::Builder::new(), Vec::with_capacity(tickets.len()));
