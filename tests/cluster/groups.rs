@@ -70,7 +70,7 @@ fn all_coordinators_forget_the_offsets_of_a_deleted_topic() {
         .collect();
     for group in &groups {
         commit(&cluster, group, 7);
-        assert_eq!(committed(&cluster, group), Some(7));
+        assert_eq!(poll(TIME_MAX, || committed(&cluster, group)), Some(7));
     }
     let coordinators = groups.iter().map(|group| coordinator(&cluster, group));
     let mut coordinators: Vec<i32> = coordinators.collect();

@@ -52,7 +52,8 @@ fn kafka_reassign_partitions_moves_shrinks_and_cancels() {
         said.contains("Replicas: 3,2,1") && said.contains("Replicas: 1\t"),
         "{said}"
     );
-    assert!(!cluster.data_dir(2).join("moved-1").exists());
+    let left = cluster.data_dir(2).join("moved-1");
+    poll(TIME_MAX, || (!left.exists()).then_some(())).expect("the old replica is removed");
     // A move that cannot be completed is cancelled. It is over for clients, although the partition
     // has no leader that could take it back.
     cluster.kill(1);

@@ -183,7 +183,12 @@ async function learning(page) {
     const answer = await fetch('api/topics/orders-per-minute/chart?column=orders');
     return (await answer.json()).learning?.alert === 'UnusualOrders';
   };
-  await until(page, isSaid);
+  // `until` would take the promise for a yes.
+  const deadline = Date.now() + 60_000;
+  while (!(await page.evaluate(isSaid))) {
+    if (Date.now() > deadline) throw new Error('the chart does not say that its rule learns');
+    await page.waitForTimeout(200);
+  }
 }
 
 /** The dashboard of the examples, and one that is made of what is on screen. */

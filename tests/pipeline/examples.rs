@@ -62,7 +62,7 @@ fn each_example_gives_the_results_that_its_data_calls_for() {
             .map(|line| serde_json::from_str(line).expect("JSON"))
             .collect()
     };
-    let expect = |topic: &str, columns: &[&str], expected: &[Value]| {
+    let expect = |topic: &str, columns: &[&str], expected: &[Value], count: Option<usize>| {
         let expected: BTreeSet<String> = expected.iter().map(Value::to_string).collect();
         let mut found = BTreeSet::new();
         let complete = poll(RESULTS_TIME_MAX, || {
@@ -71,13 +71,13 @@ fn each_example_gives_the_results_that_its_data_calls_for() {
                 Value::Array(values.collect()).to_string()
             };
             found = results(topic).iter().map(picked).collect();
-            expected.is_subset(&found).then_some(())
+            let has_all = count.is_none_or(|count| found.len() == count);
+            (has_all && expected.is_subset(&found)).then_some(())
         });
         assert!(
             complete.is_some(),
-            "{topic}\nexpected {expected:#?}\nfound {found:#?}"
+            "{topic}\nexpected {count:?} with {expected:#?}\nfound {found:#?}"
         );
-        found.len()
     };
 
     let columns = ["window_end", "shop", "country", "orders", "revenue"];
@@ -87,7 +87,7 @@ fn each_example_gives_the_results_that_its_data_calls_for() {
         json!(["2026-01-01T12:03:00.000Z", "birch", "DE", 3, 168.89]),
         json!(["2026-01-01T12:03:00.000Z", "cedar", "SE", 1, 60.71]),
     ];
-    assert_eq!(expect("orders-per-minute", &columns, &rows), 16);
+    expect("orders-per-minute", &columns, &rows, Some(16));
     let window = ["--start", "2026-01-01T12:00:00Z"];
     let group = ["--group", "shop=amber", "--group", "country=NL"];
     let mut behind = on_broker(&["topic", "window", "orders-per-minute"]);
@@ -131,7 +131,7 @@ fn each_example_gives_the_results_that_its_data_calls_for() {
         ]),
         json!(["2026-01-01T12:01:35.000Z", "v17", 2, "/", "/cart", 0, null]),
     ];
-    assert_eq!(expect("visitor-sessions", &columns, &rows), 4);
+    expect("visitor-sessions", &columns, &rows, Some(4));
 
     // The event times of these are those of the records, so the windows follow from the test's run.
     let columns = ["service", "requests", "failed", "slowest_ms"];
@@ -139,21 +139,21 @@ fn each_example_gives_the_results_that_its_data_calls_for() {
         json!(["catalog", 29, 0, 78.5]),
         json!(["checkout", 11, 3, 1896]),
     ];
-    expect("request-health", &columns, &rows);
+    expect("request-health", &columns, &rows, None);
 
     let columns = ["window_start", "address", "failed", "users"];
     let rows = [
         json!(["2026-01-01T11:57:00.000Z", "203.0.113.9", 11, 3]),
         json!(["2026-01-01T12:00:00.000Z", "203.0.113.9", 14, 3]),
     ];
-    assert_eq!(expect("failed-logins", &columns, &rows), 4);
+    expect("failed-logins", &columns, &rows, Some(4));
 
     let columns = ["window_start", "card", "payments", "countries", "declined"];
     let rows = [
         json!(["2026-01-01T12:00:00.000Z", "c-340", 3, 2, 0]),
         json!(["2026-01-01T12:00:00.000Z", "c-881", 8, 1, 6]),
     ];
-    expect("payment-fraud", &columns, &rows);
+    expect("payment-fraud", &columns, &rows, None);
 
     let columns = ["window_start", "sensor", "measurements", "warmest", "last"];
     let rows = [
@@ -162,5 +162,5 @@ fn each_example_gives_the_results_that_its_data_calls_for() {
         json!(["2026-01-01T12:02:00.000Z", "hall-4", 0, null, null]),
         json!(["2026-01-01T12:11:00.000Z", "hall-4", 0, null, null]),
     ];
-    expect("sensors", &columns, &rows);
+    expect("sensors", &columns, &rows, None);
 }

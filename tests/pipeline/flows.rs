@@ -77,10 +77,12 @@ fn each_join_and_pattern_among_the_examples_finds_what_its_data_holds() {
     for (name, expected) in expected() {
         let found = poll(TIME_MAX, || {
             let said = run(&format!("consume {name} --from-beginning --timeout 500ms"));
-            let found: Vec<Value> = said
+            let mut found: Vec<Value> = said
                 .lines()
                 .map(|line| serde_json::from_str(line).expect("JSON"))
                 .collect();
+            // The campaigns are in different partitions, and those have no order.
+            found.sort_by_key(Value::to_string);
             (found.len() >= expected.len()).then_some(found)
         });
         assert_eq!(found, Some(expected), "{name}");

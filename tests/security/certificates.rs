@@ -130,7 +130,7 @@ fn a_client_or_another_broker_cannot_pass_for_a_broker() {
     for (file, said) in [
         ("client-alice.pem", refused),
         ("broker-3.pem", refused),
-        ("real.pem", "listening"),
+        ("real.pem", "connected to"),
     ] {
         assert!(!first.log_tail().contains("connected to"));
         fs::copy(dir.join(file), dir.join("broker-2.pem")).unwrap();
