@@ -509,6 +509,12 @@ impl Alert {
         if now == Phase::Inactive || now == Phase::Pending {
             self.end(sight, rule, None, said);
         }
+        // A revised result can show an alert that has fired and is recovering already.
+        if now == Phase::Recovering && !told.is_up() {
+            let mut fired = self.now;
+            fired.phase = Phase::Firing;
+            self.say(sight, rule, fired, said);
+        }
         if now != Phase::Inactive {
             self.say(sight, rule, self.now, said);
         }

@@ -248,6 +248,16 @@ fn an_alert_of_the_past_is_told_once() {
 }
 
 #[test]
+fn an_alert_of_the_past_fires_before_it_recovers() {
+    let mut shop = Shop::new("- { alert: High, expr: revenue > 100, keep_firing_for: 5m }\n");
+    for minute in 0..3 {
+        assert_eq!(shop.takes(minute, 50), [""; 0]);
+    }
+    let expected = ["firing after inactive", "recovering after firing"];
+    assert_eq!(shop.takes(1, 500), expected);
+}
+
+#[test]
 fn an_alert_that_stays_up_is_said_again_every_hour() {
     let mut shop = Shop::new("- { alert: Low, expr: revenue < 100 }\n");
     assert_eq!(shop.takes(0, 50), ["firing after inactive"]);
