@@ -127,6 +127,27 @@ pub fn put_bool(out: &mut Vec<u8>, value: bool) {
     out.push(u8::from(value));
 }
 
+/// Up to 16 bytes that many items begin with, in a form that is compared in one step.
+#[derive(Debug, Clone, Copy)]
+pub struct Prefix {
+    bits: u128,
+    mask: u128,
+    length: usize,
+}
+
+impl Prefix {
+    pub fn new(bytes: &[u8]) -> Option<Prefix> {
+        let (mut bits, length) = ([0; 16], bytes.len());
+        bits.get_mut(..length)?.copy_from_slice(bytes);
+        let mask = !u128::MAX.unbounded_shl(8 * length as u32);
+        Some(Prefix {
+            bits: u128::from_le_bytes(bits),
+            mask,
+            length,
+        })
+    }
+}
+
 /// Reads what the `put_…` functions wrote, front to back.
 #[derive(Debug, Clone)]
 pub struct Reader<'a> {
@@ -147,6 +168,21 @@ impl<'a> Reader<'a> {
 
     pub fn remaining(&self) -> usize {
         self.rest.len()
+    }
+
+    /// Skips the prefix and returns true if the bytes begin with it.
+    #[inline(always)]
+    pub fn skip(&mut self, prefix: &Prefix) -> bool {
+        let is_there = match self.rest.first_chunk() {
+            Some(first) => u128::from_le_bytes(*first) & prefix.mask == prefix.bits,
+            None => self
+                .rest
+                .starts_with(&prefix.bits.to_le_bytes()[..prefix.length]),
+        };
+        if is_there {
+            self.rest = &self.rest[prefix.length..];
+        }
+        is_there
     }
 
     /// Returns an error unless everything has been read.
@@ -333,6 +369,22 @@ mod tests {
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
+
+        #[test]
+        fn a_prefix_is_skipped_only_if_all_its_bytes_are_there(
+            bytes in prop::collection::vec(0..2u8, 16..20), length in 0..=16usize,
+        ) {
+            let prefix = Prefix::new(&bytes[..length]).unwrap();
+            for at in 0..bytes.len() {
+                let mut changed = bytes.clone();
+                changed[at] ^= 0x80;
+                for other in [&changed[..], &bytes[..at]] {
+                    let mut reader = Reader::new("test", other);
+                    let rest = reader.skip(&prefix).then_some(reader.rest);
+                    prop_assert_eq!(rest, other.strip_prefix(&bytes[..length]));
+                }
+            }
+        }
 
         #[test]
         fn everything_written_is_read_back(a: u64, b: i64, c: i128, d: Vec<u8>, e: Option<Vec<u8>>, f: bool) {

@@ -128,7 +128,7 @@ pub trait Job {
     /// the one before it with the same key.
     fn write_result_key<'t>(
         &self,
-        group_key: &[u8],
+        group_key: &str,
         window: Window,
         text: &'t mut ResultText,
     ) -> &'t [u8];
@@ -138,7 +138,7 @@ pub trait Job {
     fn write_result_value<'t>(
         &self,
         group: &[u8],
-        group_key: &[u8],
+        group_key: &str,
         window: Window,
         revision: u32,
         accumulators: &[Accumulator],
@@ -146,14 +146,14 @@ pub trait Job {
     ) -> Option<&'t [u8]>;
 
     /// [`Job::write_group_key`] for a single group.
-    fn group_key(&self, group: &[u8]) -> Vec<u8> {
+    fn group_key(&self, group: &[u8]) -> String {
         let mut key = String::with_capacity(group.len() + 64);
         self.write_group_key(group, &mut key);
-        key.into_bytes()
+        key
     }
 
     /// [`Job::write_result_key`] for a single result.
-    fn result_key(&self, group_key: Vec<u8>, window: Window) -> Vec<u8> {
+    fn result_key(&self, group_key: String, window: Window) -> Vec<u8> {
         self.write_result_key(&group_key, window, &mut ResultText::default())
             .to_vec()
     }

@@ -35,6 +35,18 @@ impl Summary {
         scale: 0,
     };
 
+    /// The summary of a single `number / 10^scale`.
+    #[inline]
+    pub fn of(number: i64, scale: u32) -> Summary {
+        Summary {
+            sum: number,
+            minimum: number,
+            maximum: number,
+            count: 1,
+            scale,
+        }
+    }
+
     /// True if a summary can stand for the function.
     pub fn serves(function: AggregateFunction) -> bool {
         use AggregateFunction::*;
@@ -266,6 +278,7 @@ impl Summary {
     }
 
     /// Encodes [`Summary::accumulator`], mostly without making it.
+    #[inline]
     pub fn encode(&self, function: AggregateFunction, out: &mut Vec<u8>) {
         let is_mean = matches!(function, AggregateFunction::Avg);
         if self.count == 0 || !is_mean && !matches!(function, AggregateFunction::Sum) {

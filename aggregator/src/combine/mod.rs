@@ -253,6 +253,8 @@ pub struct Combiner<J: Job> {
     internals: Vec<Internal>,
     pending: PendingRows,
     known_rows: KnownRows,
+    /// So many more records bypass the pending rows.
+    pub(crate) bypass_left: usize,
     encoded_bytes: usize,
     /// The watermark of the sources: the highest it has been since the last one was assigned.
     watermark: i64,
@@ -330,6 +332,7 @@ impl<J: Job> Combiner<J> {
             internals: internals.collect(),
             job,
             known_rows: KnownRows::default(),
+            bypass_left: 0,
             scratch: Default::default(),
             config,
             sources: BTreeMap::new(),
@@ -677,6 +680,10 @@ impl<J: Job> Combiner<J> {
 
     /// Moves the pending rows into the batches of their internal partitions.
     fn encode_rows(&mut self) {
+        if self.bypass_left == 0 {
+            let (rows, records) = (self.pending.len(), self.pending.records());
+            self.bypass_left = fold::bypass::records_to_bypass(rows, records);
+        }
         let internals = &mut self.internals;
         let counters = &mut self.counters;
         let assigner = &self.assigner;

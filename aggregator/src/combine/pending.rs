@@ -40,6 +40,8 @@ pub struct PendingRows {
     accumulators: Vec<Accumulator>,
     /// Heap memory that records have added to the accumulators, as far as it is weighed.
     heap_bytes: usize,
+    /// The memory that rows would take here which have bypassed the table.
+    bypassed_bytes: usize,
     /// The end of the window that ends first.
     first_end: Option<i64>,
 }
@@ -79,12 +81,35 @@ impl PendingRows {
             summaries: Vec::new(),
             accumulators: Vec::new(),
             heap_bytes: 0,
+            bypassed_bytes: 0,
             first_end: None,
         }
     }
 
     pub fn is_empty(&self) -> bool {
-        self.rows.is_empty()
+        self.first_end.is_none()
+    }
+
+    pub fn layout(&self) -> &RowLayout {
+        &self.layout
+    }
+
+    /// The number of records in all rows.
+    pub fn records(&self) -> u64 {
+        self.records.iter().sum()
+    }
+
+    /// Counts a row that went straight into its batch, so that flushes come as if it were here.
+    #[inline]
+    pub fn note_bypassed(&mut self, pane: &Pane, group: &[u8]) {
+        self.note_pane(pane);
+        self.bypassed_bytes += self.row_bytes + group.len();
+    }
+
+    #[inline]
+    fn note_pane(&mut self, pane: &Pane) {
+        let end = pane.first.end();
+        self.first_end = Some(self.first_end.map_or(end, |first| first.min(end)));
     }
 
     /// The end of the window that ends first; `None` if there are no rows.
@@ -94,7 +119,7 @@ impl PendingRows {
 
     /// Approximate size of the rows in memory. Their encoded size is of the same order.
     pub fn bytes(&self) -> usize {
-        self.groups.len() + self.heap_bytes + self.rows.len() * self.row_bytes
+        self.groups.len() + self.heap_bytes + self.bypassed_bytes + self.rows.len() * self.row_bytes
     }
 
     #[inline]
@@ -144,8 +169,7 @@ impl PendingRows {
         internal_partition: i32,
     ) -> RowIndex {
         let index = self.rows.len() as u32;
-        let end = pane.first.end();
-        self.first_end = Some(self.first_end.map_or(end, |first| first.min(end)));
+        self.note_pane(pane);
         let start = self.groups.len();
         self.groups.extend_from_slice(group);
         self.records.push(0);
@@ -313,6 +337,7 @@ impl PendingRows {
         self.groups.clear();
         self.summaries.clear();
         self.heap_bytes = 0;
+        self.bypassed_bytes = 0;
         self.first_end = None;
     }
 }

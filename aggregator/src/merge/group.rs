@@ -123,7 +123,7 @@ pub(super) struct GroupReporter<'a> {
     pub reporter: &'a mut dyn Reporter,
     pub layout: &'a RowLayout,
     pub group: &'a [u8],
-    pub group_key: &'a [u8],
+    pub group_key: &'a str,
     /// Memory for the accumulators that are reported.
     pub accumulators: &'a mut Vec<Accumulator>,
     /// The time up to which windows are over; see [`Due::over_at`](super::operator::Due::over_at).

@@ -7,9 +7,9 @@
 //! *loose*: they stay as they are.
 //!
 //! Most of the time for a group among millions is spent waiting for memory: for the hash table,
-//! then the slot, then the bytes. A processor can wait for many places at once if a short loop asks
-//! for them. So callers *fetch* the groups that they need next, which only reads them into the
-//! cache.
+//! then for the slot, which has room for most packed groups. A processor can wait for many places
+//! at once if a short loop asks for them. So callers *fetch* the groups that they need next, which
+//! only reads them into the cache.
 
 use std::hash::BuildHasher;
 use std::hint::black_box;
@@ -19,20 +19,19 @@ use smallvec::SmallVec;
 
 use super::group::{GroupWindows, Shared};
 use super::index::{Hash, Index};
+use super::packed::{ALLOCATION_BYTES, Packed};
+use super::slots::Slots;
 use super::state::{StateReader, StateWriter, read_next};
-use crate::codec::{Reader, put_bytes};
+use crate::codec::Reader;
 use crate::window::Window;
 
 /// Groups with more memory than this are loose.
 pub(super) const PACKED_BYTES_MAX: usize = 320;
 
-/// The memory that an allocator needs for itself, each time.
-const ALLOCATION_BYTES: usize = 8;
-
 /// How many groups are fetched together.
 pub(super) const FETCHED_MAX: usize = if cfg!(test) { 3 } else { 64 };
 
-type Fetched<T> = SmallVec<[T; FETCHED_MAX]>;
+pub(super) type Fetched<T> = SmallVec<[T; FETCHED_MAX]>;
 
 /// So many groups are in the processor's cache anyway.
 const CACHED_MAX: usize = if cfg!(test) { 1 } else { 8_192 };
@@ -58,8 +57,7 @@ pub(super) struct Groups<G> {
     // The hasher's seed affects only the place in memory; nothing that leaves merge depends on it.
     hasher: RandomState,
     table: Index,
-    slots: Vec<Slot<G>>,
-    free: Vec<GroupId>,
+    slots: Slots<Slot<G>>,
     /// True if small groups are packed.
     packs: bool,
     /// The packed group that was loaded last.
@@ -71,9 +69,8 @@ pub(super) struct Groups<G> {
 
 #[derive(Debug)]
 enum Slot<G> {
-    /// The name as length-prefixed bytes, the group's next window, what [`GroupWindows::save`]
-    /// writes, and up to 15 bytes of no meaning. Nothing at all if the slot is free.
-    Packed(Box<[u8]>),
+    /// The state is the group's next window, then what [`GroupWindows::save`] writes.
+    Packed(Packed),
     Loose(Box<Loose<G>>),
 }
 
@@ -92,8 +89,7 @@ impl<G: GroupWindows> Groups<G> {
         Groups {
             hasher: RandomState::default(),
             table: Index::new(),
-            slots: Vec::new(),
-            free: Vec::new(),
+            slots: Slots::new(),
             packs,
             loaded: G::new(),
             state: Vec::new(),
@@ -111,22 +107,27 @@ impl<G: GroupWindows> Groups<G> {
     }
 
     pub fn find(&self, name: &[u8]) -> Option<GroupId> {
-        self.table
-            .find(self.hash(name), |id| self.name(id) == Some(name))
+        self.find_hashed(self.hash(name), name)
     }
 
-    fn hash(&self, name: &[u8]) -> Hash {
+    #[inline(always)]
+    pub fn find_hashed(&self, hash: Hash, name: &[u8]) -> Option<GroupId> {
+        self.table.find(hash, |id| self.name(id) == Some(name))
+    }
+
+    #[inline]
+    pub fn hash(&self, name: &[u8]) -> Hash {
         Hash::new(self.hasher.hash_one(name))
     }
 
+    #[inline(always)]
     pub fn name(&self, id: GroupId) -> Option<&[u8]> {
-        name_in(&self.slots, id)
+        self.slots.get(id).map(Slot::name)
     }
 
     /// The numbers of all groups.
     pub fn ids(&self) -> Vec<GroupId> {
-        let all = (0..self.slots.len()).map(GroupId::from_index);
-        all.filter(|id| self.name(*id).is_some()).collect()
+        self.slots.iter().map(|(id, _)| id).collect()
     }
 
     /// Fetches groups; see the top of this file.
@@ -134,22 +135,23 @@ impl<G: GroupWindows> Groups<G> {
         if !self.are_many() {
             return;
         }
-        let slots = ids.filter_map(|id| self.slots.get(id.index()));
-        for slot in slots.clone() {
-            black_box(matches!(slot, Slot::Packed(_)));
-        }
-        for slot in slots {
+        ids.clone().for_each(|id| self.slots.fetch(id));
+        for slot in ids.filter_map(|id| self.slots.get(id)) {
             match slot {
-                Slot::Packed(bytes) => touch(bytes),
+                Slot::Packed(Packed::Short(_)) => {}
+                Slot::Packed(Packed::Long(bytes)) => touch(bytes),
                 Slot::Loose(loose) => touch(&loose.name),
             }
         }
     }
 
-    /// Fetches up to [`FETCHED_MAX`] groups by their names, or the places where they would be.
+    /// Fetches up to [`FETCHED_MAX`] groups by their hashes, or the places where they would be.
     /// Returns the groups that were fetched.
-    pub fn fetch_named<'n>(&self, names: impl Iterator<Item = &'n [u8]>) -> Fetched<GroupId> {
-        let hashes = self.fetch_places(names);
+    pub fn fetch_hashed(&self, hashes: &[Hash]) -> Fetched<GroupId> {
+        if !self.are_many() {
+            return Fetched::new();
+        }
+        hashes.iter().for_each(|hash| self.table.fetch(*hash));
         let ids: Fetched<_> = hashes
             .iter()
             .filter_map(|hash| self.table.find(*hash, |_| true))
@@ -158,41 +160,18 @@ impl<G: GroupWindows> Groups<G> {
         ids
     }
 
-    /// Fetches groups with their keys.
-    pub fn fetch_to_report<'k>(&self, groups: impl Iterator<Item = (&'k [u8], GroupId)> + Clone) {
-        if self.are_many() {
-            groups.clone().for_each(|(key, _)| touch(key));
-            self.fetch(groups.map(|(_, id)| id));
-        }
-    }
-
-    pub fn fetch_to_remove(&self, ids: &[GroupId]) {
-        if self.are_many() {
-            self.fetch(ids.iter().copied());
-            self.fetch_places(ids.iter().filter_map(|id| self.name(*id)));
-        }
-    }
-
-    fn fetch_places<'n>(&self, names: impl Iterator<Item = &'n [u8]>) -> Fetched<Hash> {
-        let hashes: Fetched<_> = names.map(|name| self.hash(name)).collect();
-        hashes.iter().for_each(|hash| self.table.fetch(*hash));
-        hashes
-    }
-
     /// True if fetching is worth its time.
-    pub fn are_many(&self) -> bool {
-        self.slots.len() > CACHED_MAX
+    fn are_many(&self) -> bool {
+        self.len() > CACHED_MAX
     }
 
     /// A group's name and state; `None` if it has been removed. Changes count only once the group
     /// is stored, which must happen before another one is loaded.
     pub fn load(&mut self, id: GroupId, rules: &Shared<G::Assigner>) -> Option<(&[u8], &mut G)> {
-        match self.slots.get_mut(id.index())? {
-            Slot::Packed(bytes) if bytes.is_empty() => None,
-            Slot::Packed(bytes) => {
-                let (name, state) = split(bytes);
-                unpack(state, rules, &mut self.loaded);
-                Some((name, &mut self.loaded))
+        match self.slots.get_mut(id)? {
+            Slot::Packed(packed) => {
+                unpack(packed.state(), rules, &mut self.loaded);
+                Some((packed.split().0, &mut self.loaded))
             }
             Slot::Loose(loose) => Some((&loose.name, &mut loose.group)),
         }
@@ -201,11 +180,10 @@ impl<G: GroupWindows> Groups<G> {
     /// Passes all groups to `visit`, in no particular order.
     pub fn visit(&self, rules: &Shared<G::Assigner>, mut visit: impl FnMut(&G)) {
         let mut unpacked = G::new();
-        for slot in &self.slots {
+        for (_, slot) in self.slots.iter() {
             match slot {
-                Slot::Packed(bytes) if bytes.is_empty() => {}
-                Slot::Packed(bytes) => {
-                    unpack(split(bytes).1, rules, &mut unpacked);
+                Slot::Packed(packed) => {
+                    unpack(packed.state(), rules, &mut unpacked);
                     visit(&unpacked);
                 }
                 Slot::Loose(loose) => visit(&loose.group),
@@ -215,7 +193,7 @@ impl<G: GroupWindows> Groups<G> {
 
     /// The state of a loose group. Groups of a kind that is never packed are all loose.
     pub fn loose(&self, id: GroupId) -> Option<&G> {
-        match self.slots.get(id.index())? {
+        match self.slots.get(id)? {
             Slot::Packed(_) => None,
             Slot::Loose(loose) => Some(&loose.group),
         }
@@ -229,10 +207,9 @@ impl<G: GroupWindows> Groups<G> {
 
     /// The next window of a group, without loading it.
     pub fn next(&self, id: GroupId) -> Option<Window> {
-        match self.slots.get(id.index())? {
-            Slot::Packed(bytes) if bytes.is_empty() => None,
-            Slot::Packed(bytes) => {
-                read_next(&mut split(bytes).1).expect("the state was written here")
+        match self.slots.get(id)? {
+            Slot::Packed(packed) => {
+                read_next(&mut packed.state()).expect("the state was written here")
             }
             Slot::Loose(loose) => loose.group.next(),
         }
@@ -240,22 +217,22 @@ impl<G: GroupWindows> Groups<G> {
 
     /// Takes the changes of the group that was loaded last.
     pub fn store(&mut self, id: GroupId, rules: &Shared<G::Assigner>) {
-        let Some(slot) = self.slots.get_mut(id.index()) else {
+        let Some(slot) = self.slots.get_mut(id) else {
             return;
         };
         let before = slot.bytes();
         match slot {
-            Slot::Packed(bytes) if self.packs && is_small(&self.loaded) => {
+            Slot::Packed(packed) if self.packs && is_small(&self.loaded) => {
                 pack(&self.loaded, rules, &mut self.state);
-                replace_state(bytes, &self.state);
+                packed.set_state(&self.state);
             }
-            Slot::Packed(bytes) => {
+            Slot::Packed(packed) => {
                 let group = std::mem::replace(&mut self.loaded, G::new());
-                *slot = Slot::Loose(Box::new(Loose::new(split(bytes).0, group)));
+                *slot = Slot::Loose(Box::new(Loose::new(packed.split().0, group)));
             }
             Slot::Loose(loose) if self.packs && is_small(&loose.group) => {
                 pack(&loose.group, rules, &mut self.state);
-                *slot = Slot::Packed(packed(&loose.name, &self.state));
+                *slot = Slot::Packed(Packed::new(&loose.name, &self.state));
             }
             Slot::Loose(loose) => loose.bytes = loose.group.bytes(),
         }
@@ -266,28 +243,25 @@ impl<G: GroupWindows> Groups<G> {
     pub fn insert(&mut self, name: &[u8], rules: &Shared<G::Assigner>) -> GroupId {
         let slot = if self.packs && is_small(&self.loaded) {
             pack(&self.loaded, rules, &mut self.state);
-            Slot::Packed(packed(name, &self.state))
+            Slot::Packed(Packed::new(name, &self.state))
         } else {
             let group = std::mem::replace(&mut self.loaded, G::new());
             Slot::Loose(Box::new(Loose::new(name, group)))
         };
-        self.insert_slot(name, slot)
+        self.insert_slot(self.hash(name), slot)
     }
 
     /// Like [`Groups::insert`], for a state that is packed already.
-    pub fn insert_packed(&mut self, name: &[u8], state: &[u8]) -> GroupId {
-        self.insert_slot(name, Slot::Packed(packed(name, state)))
+    pub fn insert_packed(&mut self, hash: Hash, name: &[u8], state: &[u8]) -> GroupId {
+        self.insert_slot(hash, Slot::Packed(Packed::new(name, state)))
     }
 
     /// The name and the state of a group that is packed.
     #[inline]
     pub fn packed(&self, id: GroupId) -> Option<(&[u8], &[u8])> {
-        match self.slots.get(id.index())? {
-            Slot::Packed(bytes) if !bytes.is_empty() => {
-                let (name, state) = split(bytes);
-                Some((name, &bytes[bytes.len() - state.remaining()..]))
-            }
-            _ => None,
+        match self.slots.get(id)? {
+            Slot::Packed(packed) => Some(packed.split()),
+            Slot::Loose(_) => None,
         }
     }
 
@@ -298,55 +272,71 @@ impl<G: GroupWindows> Groups<G> {
         id: GroupId,
         change: impl FnOnce(&[u8]) -> Option<&'s [u8]>,
     ) -> Option<()> {
-        let Slot::Packed(bytes) = self.slots.get_mut(id.index())? else {
+        let Slot::Packed(packed) = self.slots.get_mut(id)? else {
             return None;
         };
-        let before = bytes.len();
-        let state = change(&bytes[before - split(bytes).1.remaining()..])?;
-        replace_state(bytes, state);
-        self.bytes = self.bytes + bytes.len() - before;
+        let before = packed.heap_bytes();
+        packed.set_state(change(packed.split().1)?);
+        self.bytes = self.bytes + packed.heap_bytes() - before;
         Some(())
     }
 
     #[inline]
-    fn insert_slot(&mut self, name: &[u8], slot: Slot<G>) -> GroupId {
+    fn insert_slot(&mut self, hash: Hash, slot: Slot<G>) -> GroupId {
         self.bytes += slot.bytes();
-        let slots = &mut self.slots;
-        let id = match self.free.pop() {
-            Some(id) => {
-                slots[id.index()] = slot;
-                id
-            }
-            None => {
-                slots.push(slot);
-                GroupId::from_index(slots.len() - 1)
-            }
-        };
-        self.table.insert(self.hash(name), id);
+        let id = self.slots.insert(slot);
+        self.table.insert(hash, id);
         id
     }
 
-    pub fn remove(&mut self, id: GroupId) {
-        let Some(name) = name_in(&self.slots, id) else {
-            return;
-        };
-        self.table.remove(self.hash(name), id);
-        let slot = std::mem::replace(&mut self.slots[id.index()], Slot::Packed(Box::default()));
-        self.bytes = self.bytes.saturating_sub(slot.bytes());
-        self.free.push(id);
+    /// Removes groups, and passes each to `removed` with its name.
+    pub fn remove(&mut self, ids: &[GroupId], mut removed: impl FnMut(GroupId, &[u8])) {
+        // When most groups go, it is less work to list the others anew.
+        let lists_anew = ids.len() > CACHED_MAX && ids.len() > self.len() / 3 * 2;
+        for ids in ids.chunks(FETCHED_MAX) {
+            self.fetch(ids.iter().copied());
+            let mut listed = Fetched::new();
+            for &id in ids {
+                let Some(slot) = self.slots.remove(id) else {
+                    continue;
+                };
+                self.bytes = self.bytes.saturating_sub(slot.bytes());
+                removed(id, slot.name());
+                if !lists_anew {
+                    listed.push((self.hash(slot.name()), id));
+                }
+            }
+            listed.iter().for_each(|(hash, _)| self.table.fetch(*hash));
+            listed
+                .iter()
+                .for_each(|(hash, id)| self.table.remove(*hash, *id));
+        }
+        if lists_anew {
+            self.table.clear();
+            for (id, slot) in self.slots.iter() {
+                self.table.insert(self.hash(slot.name()), id);
+            }
+        }
     }
 }
 
 impl<G> Slot<G> {
-    /// The memory of the group, if there is one.
+    #[inline(always)]
+    fn name(&self) -> &[u8] {
+        match self {
+            Slot::Packed(packed) => packed.split().0,
+            Slot::Loose(loose) => &loose.name,
+        }
+    }
+
+    /// The memory of the group.
     fn bytes(&self) -> usize {
         // The group's number is in the hash table, in the list of its next window, and among the
         // changes for the next snapshot.
         const NUMBERS_BYTES: usize = 26;
         let in_tables = size_of::<Slot<G>>() + NUMBERS_BYTES;
         match self {
-            Slot::Packed(bytes) if bytes.is_empty() => 0,
-            Slot::Packed(bytes) => in_tables + bytes.len() + ALLOCATION_BYTES,
+            Slot::Packed(packed) => in_tables + packed.heap_bytes(),
             Slot::Loose(loose) => {
                 let name = loose.name.len() + ALLOCATION_BYTES;
                 in_tables + size_of::<Loose<G>>() + ALLOCATION_BYTES + name + loose.bytes
@@ -367,7 +357,7 @@ impl<G: GroupWindows> Loose<G> {
 
 /// Reads a few bytes into the cache. They may lie in two of its lines.
 #[inline]
-fn touch(bytes: &[u8]) {
+pub(super) fn touch(bytes: &[u8]) {
     if let [first, .., last] = bytes {
         black_box(first ^ last);
     }
@@ -389,83 +379,12 @@ fn unpack<G: GroupWindows>(mut state: Reader<'_>, rules: &Shared<G::Assigner>, i
         .expect("the state was written here");
 }
 
-#[inline]
-fn replace_state(bytes: &mut Box<[u8]>, state: &[u8]) {
-    let (name, old) = split(bytes);
-    let start = bytes.len() - old.remaining();
-    let end = start + state.len();
-    if padded(end) == bytes.len() {
-        bytes[start..end].copy_from_slice(state);
-    } else {
-        *bytes = packed(name, state);
-    }
-}
-
-fn packed(name: &[u8], state: &[u8]) -> Box<[u8]> {
-    let length = padded(name_bytes(name) + state.len());
-    let mut bytes = Vec::with_capacity(length);
-    put_bytes(&mut bytes, name);
-    bytes.extend_from_slice(state);
-    bytes.resize(length, 0);
-    bytes.into()
-}
-
-/// The length of a name with its prefix.
-fn name_bytes(name: &[u8]) -> usize {
-    let prefix = (usize::BITS - name.len().leading_zeros())
-        .div_ceil(7)
-        .max(1);
-    prefix as usize + name.len()
-}
-
-/// Allocators give out memory in steps of 16 bytes, of which they need some themselves. If packed
-/// groups use the whole of it, most can grow in place.
-fn padded(length: usize) -> usize {
-    (length + ALLOCATION_BYTES).next_multiple_of(16).max(32) - ALLOCATION_BYTES
-}
-
-/// The name in a packed group, and its state.
-#[inline(always)]
-fn split(bytes: &[u8]) -> (&[u8], Reader<'_>) {
-    let mut reader = Reader::new("packed group", bytes);
-    let name = reader.bytes().expect("the name was written here");
-    (name, reader)
-}
-
-#[inline]
-fn name_in<G>(slots: &[Slot<G>], id: GroupId) -> Option<&[u8]> {
-    match slots.get(id.index())? {
-        Slot::Packed(bytes) if bytes.is_empty() => None,
-        Slot::Packed(bytes) => Some(split(bytes).0),
-        Slot::Loose(loose) => Some(&loose.name),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_slot_takes_no_more_memory_than_its_bytes_need() {
-        assert_eq!(size_of::<Slot<[u64; 20]>>(), 16);
-    }
-
-    #[test]
-    fn packed_groups_fill_what_allocators_give_out() {
-        for (length, whole) in [(1, 24), (24, 24), (25, 40), (40, 40), (41, 56)] {
-            assert_eq!(padded(length), whole);
-        }
-    }
-
-    #[test]
-    fn names_of_any_length_are_found_again() {
-        for length in [0, 1, 127, 128, 16_383, 16_384] {
-            let name = vec![7; length];
-            let bytes = packed(&name, &[1, 2, 3]);
-            let (found, mut state) = split(&bytes);
-            assert_eq!(found, name);
-            assert_eq!(state.exact(3).unwrap(), [1, 2, 3]);
-            assert_eq!(bytes.len(), padded(name_bytes(&name) + 3));
-        }
+    fn a_slot_is_one_line_of_the_cache() {
+        assert_eq!(size_of::<Option<Slot<[u64; 20]>>>(), 64);
     }
 }

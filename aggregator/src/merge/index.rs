@@ -84,6 +84,15 @@ impl Index {
         }
     }
 
+    /// Removes all groups, and keeps room for as many.
+    pub fn clear(&mut self) {
+        self.places
+            .truncate((2 * self.len).next_power_of_two().max(4));
+        self.places.shrink_to_fit();
+        self.places.fill(None);
+        self.len = 0;
+    }
+
     fn put(&mut self, hash: Hash, id: GroupId) {
         let free = self.search(hash, |_| false);
         self.places[free] = Some((hash, id));

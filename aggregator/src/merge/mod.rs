@@ -46,10 +46,12 @@ mod groups;
 mod index;
 pub mod operator;
 mod order;
+mod packed;
 mod panes;
 mod results;
 mod sessions;
 mod shortcut;
+mod slots;
 mod state;
 mod steps;
 mod timeline;
@@ -380,18 +382,15 @@ impl<J: Job> Merger<J> {
         for partial in partials {
             match partial {
                 Partial::Rows(rows) => {
-                    decoded.clear();
                     for row in rows.iter() {
-                        decoded.push(row.map_err(corrupt)?);
-                    }
-                    for (at, &row) in decoded.iter().enumerate() {
-                        if at % FETCHED_MAX == 0 {
-                            self.operator
-                                .expect(&decoded[at..decoded.len().min(at + FETCHED_MAX)]);
+                        let row = row.map_err(corrupt)?;
+                        if decoded.len() == FETCHED_MAX {
+                            self.add_rows(&decoded).map_err(corrupt)?;
+                            decoded.clear();
                         }
                         self.counters.rows += 1;
                         match row.time {
-                            RowTime::First => self.add_row(&row).map_err(corrupt)?,
+                            RowTime::First => decoded.push(row),
                             // A candidate came before the row with its number.
                             RowTime::At(time) => {
                                 let step = Step::Row(Row::new(&row));
@@ -429,6 +428,7 @@ impl<J: Job> Merger<J> {
                 }
             }
         }
+        self.add_rows(&decoded).map_err(corrupt)?;
         timed.sort_by_key(|(order, _)| *order);
         for ((time, ..), step) in timed {
             self.steps.extend([Step::Advance(time), step]);

@@ -19,8 +19,12 @@ pub trait Operator: Debug + Send {
     /// Adds a row to all its windows that are open at `late_at`.
     fn add(&mut self, row: &RowBytes<'_>, late_at: i64) -> Result<Added, CodecError>;
 
-    /// Announces the rows that are added next. This changes nothing but their speed.
-    fn expect(&self, _rows: &[RowBytes<'_>]) {}
+    /// Adds a few dozen rows, which is faster than one by one. Returns how many were late.
+    fn add_all(&mut self, rows: &[RowBytes<'_>], late_at: i64) -> Result<u64, CodecError> {
+        rows.iter()
+            .map(|row| Ok(u64::from(self.add(row, late_at)? != Added::Counted)))
+            .sum()
+    }
 
     /// Adds an event of a flow, unless it is late at `late_at`.
     fn add_event(
@@ -78,7 +82,7 @@ pub trait Operator: Debug + Send {
     /// snapshots with changes go over earlier ones.
     fn restore(&mut self, item: &[u8]) -> Result<(), CodecError>;
 
-    /// Like [`Operator::expect`], for the items that are restored next.
+    /// Announces the items that are restored next. This changes nothing but their speed.
     fn expect_items(&self, _items: &[&[u8]]) {}
 
     /// Call this after the last item, and before any other use.
@@ -125,7 +129,7 @@ pub trait Reporter {
     fn report(&mut self, report: Report<'_>) -> Reported;
 
     /// Takes back the result of a window that there is no longer.
-    fn retract(&mut self, group_key: &[u8], window: Window);
+    fn retract(&mut self, group_key: &str, window: Window);
 
     /// Writes a record that is no result of a window, but was caused by one.
     fn write_record(&mut self, key: Vec<u8>, window: Window, value: Vec<u8>);
@@ -142,7 +146,7 @@ pub trait Reporter {
 pub struct Report<'a> {
     pub group: &'a [u8],
     /// From [`Reporter::write_group_key`].
-    pub group_key: &'a [u8],
+    pub group_key: &'a str,
     pub window: Window,
     pub accumulators: &'a [Accumulator],
     pub before: Reported,

@@ -3,7 +3,7 @@
 //! There may be millions, and to compare two keys is to wait for memory twice. So the list is
 //! sorted by eight bytes of each key that lie in the list itself: the first in which keys differ.
 
-use super::groups::GroupId;
+use super::groups::{FETCHED_MAX, GroupId, touch};
 
 /// Keys that are still equal after so many rounds of eight bytes are compared as a whole.
 const ROUNDS_MAX: usize = 4;
@@ -56,10 +56,20 @@ impl KeyedGroups {
     }
 
     /// The keys and the groups from a place in the list on.
-    pub fn iter_from(&self, place: usize) -> impl Iterator<Item = (&[u8], GroupId)> + Clone {
-        self.entries[place..]
-            .iter()
-            .map(|entry| (entry.key(&self.keys), entry.id))
+    pub fn iter_from(&self, place: usize) -> impl Iterator<Item = (&str, GroupId)> {
+        self.entries[place..].iter().map(|entry| {
+            (
+                &self.keys[entry.start..entry.start + entry.length],
+                entry.id,
+            )
+        })
+    }
+
+    /// Reads the next keys into the processor's cache, and returns their groups.
+    pub fn fetch_from(&self, place: usize) -> impl Iterator<Item = GroupId> + Clone {
+        let next = self.entries[place..].iter().take(FETCHED_MAX);
+        next.clone().for_each(|entry| touch(entry.key(&self.keys)));
+        next.map(|entry| entry.id)
     }
 }
 
@@ -113,7 +123,7 @@ mod tests {
                 list.push(id, |out| out.push_str(key));
             }
             list.sort(Reverse);
-            let mut expected: Vec<_> = groups.map(|(key, id)| (key.as_bytes(), id)).collect();
+            let mut expected: Vec<_> = groups.map(|(key, id)| (key.as_str(), id)).collect();
             expected.sort_by_key(|(key, id)| (*key, Reverse(*id)));
             prop_assert_eq!(list.iter_from(0).collect::<Vec<_>>(), expected);
         }

@@ -47,8 +47,8 @@ impl<J: Job> Merger<J> {
 }
 
 impl<J: Job> Results<'_, J> {
-    fn write(&mut self, group_key: &[u8], window: Window, value: Option<Bytes>) {
-        let (target, sequence) = self.number(Some(group_key));
+    fn write(&mut self, group_key: &str, window: Window, value: Option<Bytes>) {
+        let (target, sequence) = self.number(Some(group_key.as_bytes()));
         self.outputs.bytes += value.as_ref().map_or(0, Bytes::len);
         let key = self.job.write_result_key(group_key, window, &mut self.text);
         self.outputs.results.push(ResultRecord {
@@ -120,7 +120,7 @@ impl<J: Job> Reporter for Results<'_, J> {
         reported
     }
 
-    fn retract(&mut self, group_key: &[u8], window: Window) {
+    fn retract(&mut self, group_key: &str, window: Window) {
         self.write(group_key, window, None);
     }
 

@@ -7,7 +7,7 @@
 use super::group::{GroupWindows, Shared};
 use super::state::StateWriter;
 use crate::accumulator::aggregates::Aggregates;
-use crate::codec::Reader;
+use crate::codec::{Prefix, Reader};
 use crate::partial::RowBytes;
 use crate::window::Window;
 
@@ -24,7 +24,7 @@ pub(super) struct Shortcut {
 /// The part of an abridged state before its aggregates: a window, a time and a flag.
 #[derive(Debug, Clone, Copy)]
 struct Head {
-    window_bytes: usize,
+    window: Prefix,
     time: i64,
     bytes: usize,
 }
@@ -40,17 +40,17 @@ impl Shortcut {
     ) -> bool {
         if self.made_for != Some((pane, late_at)) {
             self.made_for = Some((pane, late_at));
-            self.head = G::abridged_time(rules, pane, late_at).map(|time| {
+            self.head = G::abridged_time(rules, pane, late_at).and_then(|time| {
                 self.state.clear();
                 let mut writer = StateWriter::pack(&rules.layout, Some(pane), &mut self.state);
-                let window_bytes = writer.out().len();
+                let window = Prefix::new(writer.out())?;
                 writer.time(time);
                 writer.abridges(true);
-                Head {
-                    window_bytes,
+                Some(Head {
+                    window,
                     time,
                     bytes: self.state.len(),
-                }
+                })
             });
         }
         self.head.is_some()
@@ -65,7 +65,7 @@ impl Shortcut {
         row: &RowBytes<'_>,
         before: Option<&[u8]>,
     ) -> Option<&[u8]> {
-        let head = self.head?;
+        let head = self.head.as_ref()?;
         self.row.decode_from(&rules.layout, row.accumulators).ok()?;
         self.state.truncate(head.bytes);
         let before = match before {
@@ -98,8 +98,10 @@ impl Shortcut {
     /// The time and the aggregates of a state, if it is abridged and has the head's window.
     #[inline(always)]
     fn behind_head<'s>(&self, state: &'s [u8], window: Window) -> Option<(i64, Reader<'s>)> {
-        let rest = state.strip_prefix(&self.state[..self.head?.window_bytes])?;
-        let mut reader = Reader::new("packed group", rest);
+        let mut reader = Reader::new("packed group", state);
+        if !reader.skip(&self.head.as_ref()?.window) {
+            return None;
+        }
         let time = reader.signed().ok()?.wrapping_add(window.start());
         reader.bool().ok()?.then_some((time, reader))
     }

@@ -102,7 +102,7 @@ impl<J: Job> Merger<J> {
                     }
                     Ok(())
                 }
-                Step::Row(row) => self.add_row(&row.bytes()),
+                Step::Row(row) => self.add_rows(&[row.bytes()]),
                 Step::Candidate {
                     row,
                     event_time,
@@ -130,10 +130,8 @@ impl<J: Job> Merger<J> {
         Ok(())
     }
 
-    pub(super) fn add_row(&mut self, row: &RowBytes<'_>) -> Result<(), CodecError> {
-        if let Added::Late(_) = self.operator.add(row, self.late_at())? {
-            self.counters.rows_for_closed_windows += 1;
-        }
+    pub(super) fn add_rows(&mut self, rows: &[RowBytes<'_>]) -> Result<(), CodecError> {
+        self.counters.rows_for_closed_windows += self.operator.add_all(rows, self.late_at())?;
         Ok(())
     }
 

@@ -8,7 +8,8 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use super::group::{GroupReporter, GroupWindows, Shared};
-use super::groups::{FETCHED_MAX, GroupId, Groups};
+use super::groups::{FETCHED_MAX, Fetched, GroupId, Groups};
+use super::index::Hash;
 use super::operator::{Added, Due, Extent, Operator, Reported, Reporter, StateSize};
 use super::order::KeyedGroups;
 use super::shortcut::Shortcut;
@@ -75,22 +76,80 @@ impl<G: GroupWindows> Windows<G> {
         }
     }
 
-    fn fetch_named<T>(&self, all: &[T], name: impl Fn(&T) -> &[u8]) {
-        if !self.groups.are_many() {
-            return;
+    /// Fetches groups, and returns the hashes of their names.
+    fn fetch_named<'n>(&self, names: impl Iterator<Item = &'n [u8]>) -> Fetched<Hash> {
+        let hashes: Fetched<_> = names.map(|name| self.groups.hash(name)).collect();
+        self.unsaved
+            .fetch(self.groups.fetch_hashed(&hashes).iter().copied());
+        hashes
+    }
+
+    #[inline(always)]
+    fn add_hashed(
+        &mut self,
+        row: &RowBytes<'_>,
+        hash: Hash,
+        late_at: i64,
+    ) -> Result<Added, CodecError> {
+        let id = self.groups.find_hashed(hash, row.group);
+        if self.shortcut.serves::<G>(&self.shared, row.pane, late_at)
+            && self.add_packed(row, hash, id).is_some()
+        {
+            return Ok(Added::Counted);
         }
-        for some in all.chunks(FETCHED_MAX) {
-            let ids = self.groups.fetch_named(some.iter().map(&name));
-            self.unsaved.fetch(ids.iter().copied());
+        self.add_unpacked(row, id, late_at)
+    }
+
+    fn add_unpacked(
+        &mut self,
+        row: &RowBytes<'_>,
+        id: Option<GroupId>,
+        late_at: i64,
+    ) -> Result<Added, CodecError> {
+        let assigner = &self.shared.assigner;
+        let Some(id) = id else {
+            let group = self.groups.load_new();
+            if let Some(window) = group.late_window(assigner, row.pane, late_at)? {
+                return Ok(Added::Late(window));
+            }
+            let aggregates = Aggregates::decode(&self.shared.layout, row.accumulators)?;
+            group.add(&self.shared, row.pane, aggregates, late_at);
+            let next = group.next();
+            let id = self.groups.insert(row.group, &self.shared);
+            self.unsaved.note_change(id);
+            if let Some(window) = next {
+                self.schedule(id, Task::Report(window));
+            }
+            return Ok(Added::Counted);
+        };
+        self.note_change(id);
+        let Some((_, group)) = self.groups.load(id, &self.shared) else {
+            return Ok(Added::Counted);
+        };
+        let assigner = &self.shared.assigner;
+        // The row must not meet what was closed before it came.
+        group.forget(assigner, late_at);
+        if let Some(window) = group.late_window(assigner, row.pane, late_at)? {
+            self.groups.store(id, &self.shared);
+            return Ok(Added::Late(window));
         }
+        let aggregates = Aggregates::decode(&self.shared.layout, row.accumulators)?;
+        let before = group.next();
+        group.add(&self.shared, row.pane, aggregates, late_at);
+        let next = group.next();
+        self.groups.store(id, &self.shared);
+        if let Some(window) = next.filter(|next| before != Some(*next)) {
+            self.schedule(id, Task::Report(window));
+        }
+        Ok(Added::Counted)
     }
 
     /// Adds a row by the [`Shortcut`], if that is possible.
-    #[inline]
-    fn add_packed(&mut self, row: &RowBytes<'_>, id: Option<GroupId>) -> Option<()> {
+    #[inline(always)]
+    fn add_packed(&mut self, row: &RowBytes<'_>, hash: Hash, id: Option<GroupId>) -> Option<()> {
         let Some(id) = id else {
             let state = self.shortcut.add(&self.shared, row, None)?;
-            let id = self.groups.insert_packed(row.group, state);
+            let id = self.groups.insert_packed(hash, row.group, state);
             self.unsaved.note_change(id);
             self.schedule(id, Task::Report(row.pane));
             return Some(());
@@ -102,6 +161,7 @@ impl<G: GroupWindows> Windows<G> {
     }
 
     /// Call this before a group changes, and before it is loaded.
+    #[inline(always)]
     fn note_change(&mut self, id: GroupId) {
         if self.unsaved.note_change(id) {
             self.encode_group(id);
@@ -121,10 +181,8 @@ impl<G: GroupWindows> Windows<G> {
 
     fn remove(&mut self, id: GroupId) {
         self.note_change(id);
-        if let Some(name) = self.groups.name(id) {
-            self.unsaved.note_removal(id, name);
-            self.groups.remove(id);
-        }
+        self.groups
+            .remove(&[id], |id, name| self.unsaved.note_removal(id, name));
     }
 
     /// Groups are reported in the order of their keys. In the order of their numbers they lie side
@@ -132,10 +190,8 @@ impl<G: GroupWindows> Windows<G> {
     fn remove_ended(&mut self) {
         let mut ended = std::mem::take(&mut self.ended);
         ended.sort_unstable();
-        for ids in ended.chunks(FETCHED_MAX) {
-            self.groups.fetch_to_remove(ids);
-            ids.iter().for_each(|id| self.remove(*id));
-        }
+        self.groups
+            .remove(&ended, |id, name| self.unsaved.note_removal(id, name));
     }
 
     /// Takes the next window that is due, with its groups in the order of their keys.
@@ -200,7 +256,7 @@ impl<G: GroupWindows> Windows<G> {
     fn report_packed(
         &mut self,
         id: GroupId,
-        group_key: &[u8],
+        group_key: &str,
         window: Window,
         over_at: i64,
         reporter: &mut dyn Reporter,
@@ -226,7 +282,7 @@ impl<G: GroupWindows> Windows<G> {
     fn report_group(
         &mut self,
         id: GroupId,
-        group_key: &[u8],
+        group_key: &str,
         over_at: i64,
         late_at: i64,
         reporter: &mut dyn Reporter,
@@ -306,58 +362,28 @@ impl Task {
 
 impl<G: GroupWindows> Operator for Windows<G> {
     fn add(&mut self, row: &RowBytes<'_>, late_at: i64) -> Result<Added, CodecError> {
-        let id = self.groups.find(row.group);
-        if self.shortcut.serves::<G>(&self.shared, row.pane, late_at)
-            && self.add_packed(row, id).is_some()
-        {
-            return Ok(Added::Counted);
-        }
-        let assigner = &self.shared.assigner;
-        let Some(id) = id else {
-            let group = self.groups.load_new();
-            if let Some(window) = group.late_window(assigner, row.pane, late_at)? {
-                return Ok(Added::Late(window));
-            }
-            let aggregates = Aggregates::decode(&self.shared.layout, row.accumulators)?;
-            group.add(&self.shared, row.pane, aggregates, late_at);
-            let next = group.next();
-            let id = self.groups.insert(row.group, &self.shared);
-            self.unsaved.note_change(id);
-            if let Some(window) = next {
-                self.schedule(id, Task::Report(window));
-            }
-            return Ok(Added::Counted);
-        };
-        self.note_change(id);
-        let Some((_, group)) = self.groups.load(id, &self.shared) else {
-            return Ok(Added::Counted);
-        };
-        let assigner = &self.shared.assigner;
-        // The row must not meet what was closed before it came.
-        group.forget(assigner, late_at);
-        if let Some(window) = group.late_window(assigner, row.pane, late_at)? {
-            self.groups.store(id, &self.shared);
-            return Ok(Added::Late(window));
-        }
-        let aggregates = Aggregates::decode(&self.shared.layout, row.accumulators)?;
-        let before = group.next();
-        group.add(&self.shared, row.pane, aggregates, late_at);
-        let next = group.next();
-        self.groups.store(id, &self.shared);
-        if let Some(window) = next.filter(|next| before != Some(*next)) {
-            self.schedule(id, Task::Report(window));
-        }
-        Ok(Added::Counted)
+        self.add_hashed(row, self.groups.hash(row.group), late_at)
     }
 
-    fn expect(&self, rows: &[RowBytes<'_>]) {
-        self.fetch_named(rows, |row| row.group);
+    fn add_all(&mut self, rows: &[RowBytes<'_>], late_at: i64) -> Result<u64, CodecError> {
+        let mut late = 0;
+        for (row, hash) in rows
+            .iter()
+            .zip(self.fetch_named(rows.iter().map(|row| row.group)))
+        {
+            late += u64::from(self.add_hashed(row, hash, late_at)? != Added::Counted);
+        }
+        Ok(late)
     }
 
     fn expect_items(&self, items: &[&[u8]]) {
-        self.fetch_named(items, |item| {
-            Reader::new("item", item).bytes().unwrap_or_default()
-        });
+        for items in items.chunks(FETCHED_MAX) {
+            self.fetch_named(
+                items
+                    .iter()
+                    .filter_map(|item| Reader::new("item", item).bytes().ok()),
+            );
+        }
     }
 
     fn report(&mut self, due: Due, late_at: i64, reporter: &mut dyn Reporter) -> bool {
@@ -368,9 +394,9 @@ impl<G: GroupWindows> Operator for Windows<G> {
             };
             let is_full = groups.iter_from(done).any(|(key, id)| {
                 if done % FETCHED_MAX == 0 {
-                    let next = groups.iter_from(done).take(FETCHED_MAX);
-                    self.unsaved.fetch(next.clone().map(|(_, id)| id));
-                    self.groups.fetch_to_report(next);
+                    let next = groups.fetch_from(done);
+                    self.unsaved.fetch(next.clone());
+                    self.groups.fetch(next);
                 }
                 let is_last = window.is_closed_at(late_at);
                 if !is_last

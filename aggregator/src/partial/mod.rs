@@ -38,7 +38,7 @@ mod event;
 use bytes::Bytes;
 
 use crate::codec::{
-    CodecError, Reader, put_bool, put_bytes, put_optional_bytes, put_signed, put_unsigned,
+    CodecError, Prefix, Reader, put_bool, put_bytes, put_optional_bytes, put_signed, put_unsigned,
     put_written,
 };
 use crate::levels::{self, Format, Levels};
@@ -191,6 +191,7 @@ pub struct PartialBatchBuilder {
 
 impl PartialBatchBuilder {
     /// Adds a row. The function `accumulators` appends the bytes of its accumulators.
+    #[inline]
     pub fn add_row(
         &mut self,
         time: RowTime,
@@ -323,7 +324,6 @@ fn put_row(out: &mut Vec<u8>, pane: Window, group: &[u8], accumulators: impl FnO
     put_written(out, accumulators);
 }
 
-#[inline(always)]
 fn read_row<'a>(
     reader: &mut Reader<'a>,
     time: RowTime,
@@ -478,23 +478,61 @@ pub fn decode_partial(bytes: &[u8]) -> Result<Partial<'_>, CodecError> {
 
 impl<'a> Rows<'a> {
     pub fn iter(&self) -> impl Iterator<Item = Result<RowBytes<'a>, CodecError>> + use<'a> {
-        let mut reader = Reader::new("partial row", self.bytes);
-        let are_timed = self.are_timed;
-        let mut failed = false;
-        std::iter::from_fn(move || {
-            if failed || reader.is_empty() {
-                return None;
+        RowReader {
+            rest: self.bytes,
+            are_timed: self.are_timed,
+            last_pane: None,
+        }
+    }
+}
+
+struct RowReader<'a> {
+    rest: &'a [u8],
+    are_timed: bool,
+    /// The pane of the last row, which is mostly that of the next one.
+    last_pane: Option<(Prefix, Window)>,
+}
+
+impl<'a> Iterator for RowReader<'a> {
+    type Item = Result<RowBytes<'a>, CodecError>;
+
+    #[inline(always)]
+    fn next(&mut self) -> Option<Self::Item> {
+        // Nothing follows an error.
+        let bytes = std::mem::take(&mut self.rest);
+        if bytes.is_empty() {
+            return None;
+        }
+        Some(self.read(bytes))
+    }
+}
+
+impl<'a> RowReader<'a> {
+    #[inline(always)]
+    fn read(&mut self, bytes: &'a [u8]) -> Result<RowBytes<'a>, CodecError> {
+        let mut reader = Reader::new("partial row", bytes);
+        let (time, order) = match self.are_timed {
+            true => (RowTime::At(reader.signed()?), reader.unsigned()?),
+            false => (RowTime::First, 0),
+        };
+        let pane = match &self.last_pane {
+            Some((prefix, pane)) if reader.skip(prefix) => *pane,
+            _ => {
+                let from = bytes.len() - reader.remaining();
+                let pane = read_window(&mut reader)?;
+                self.last_pane =
+                    Prefix::new(&bytes[from..bytes.len() - reader.remaining()]).zip(Some(pane));
+                pane
             }
-            let row = match are_timed {
-                false => read_row(&mut reader, RowTime::First, 0),
-                true => (|| {
-                    let time = RowTime::At(reader.signed()?);
-                    let order = reader.unsigned()?;
-                    read_row(&mut reader, time, order)
-                })(),
-            };
-            failed = row.is_err();
-            Some(row)
+        };
+        let (group, accumulators) = (reader.bytes()?, reader.bytes()?);
+        self.rest = reader.exact(reader.remaining())?;
+        Ok(RowBytes {
+            time,
+            order,
+            pane,
+            group,
+            accumulators,
         })
     }
 }

@@ -140,7 +140,7 @@ impl Job for Plan {
 
     fn write_result_key<'t>(
         &self,
-        group_key: &[u8],
+        group_key: &str,
         window: Window,
         text: &'t mut ResultText,
     ) -> &'t [u8] {
@@ -150,7 +150,7 @@ impl Job for Plan {
     fn write_result_value<'t>(
         &self,
         group: &[u8],
-        group_key: &[u8],
+        group_key: &str,
         window: Window,
         revision: u32,
         accumulators: &[Accumulator],

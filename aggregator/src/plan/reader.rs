@@ -198,7 +198,7 @@ mod tests {
             .record(time, Some(&key), Some(&value))
             .record(time, Some(b"k"), Some(b"written by a client"))
             .record(time, Some(&key), None)
-            .record(time, Some(&plan.group_key(&group)), None);
+            .record(time, Some(plan.group_key(&group).as_bytes()), None);
         let batch = BatchRecords::open(&batch.build().unwrap(), 1 << 20).unwrap();
         let mut reader = ResultReader::new(&plan);
         let mut found = Vec::new();

@@ -100,7 +100,7 @@ fn results_are_json_with_window_group_and_aggregates() {
     Value::String("a\"b".into()).encode(&mut group);
     let window = Window::new(60_000, 120_000).unwrap();
     let group_key = plan.group_key(&group);
-    assert_eq!(group_key, br#"{"shop":"a\"b"}"#);
+    assert_eq!(group_key, r#"{"shop":"a\"b"}"#);
     assert_eq!(
         String::from_utf8(plan.result_key(group_key, window)).unwrap(),
         r#"{"shop":"a\"b","window_start":"1970-01-01T00:01:00.000Z","window_end":"1970-01-01T00:02:00.000Z"}"#

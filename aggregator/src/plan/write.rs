@@ -14,14 +14,14 @@ impl Plan {
     /// See [`crate::job::Job::write_result_key`].
     pub(super) fn write_key<'t>(
         &self,
-        group_key: &[u8],
+        group_key: &str,
         window: Window,
         text: &'t mut ResultText,
     ) -> &'t [u8] {
         self.turn_to(window, text);
         let json = &mut text.key;
         json.clear();
-        json.extend_from_slice(group_key);
+        json.extend_from_slice(group_key.as_bytes());
         if self.key == ResultKey::Window {
             // The bounds become members of the group's object, after its columns.
             json.pop();
@@ -38,7 +38,7 @@ impl Plan {
     pub(super) fn write_value<'t>(
         &self,
         group: &[u8],
-        group_key: &[u8],
+        group_key: &str,
         window: Window,
         revision: u32,
         accumulators: &[Accumulator],
@@ -63,12 +63,13 @@ impl Plan {
             json.push_str(",\"revision\":");
             Value::Int(revision.into()).write_json(json);
         }
-        if let [b'{', columns @ .., b'}'] = group_key
+        if let Some(columns) = group_key
+            .strip_prefix('{')
+            .and_then(|rest| rest.strip_suffix('}'))
             && !columns.is_empty()
         {
             json.push(',');
-            // The key was written as text.
-            json.push_str(std::str::from_utf8(columns).unwrap_or_default());
+            json.push_str(columns);
         }
         for (at, column) in self.results.columns.iter().enumerate() {
             json.push(',');

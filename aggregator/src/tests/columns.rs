@@ -11,6 +11,8 @@ use streamgauge_protocol::compression::Compression;
 use crate::check::compile;
 use crate::combine::{Combiner, CombinerConfig};
 use crate::decode::columns::{ColumnDecoder, Columns, Outcome, Wanted};
+use crate::merge::{Merger, MergerConfig, Outputs};
+use crate::partial::{PartialBatch, PartialBatchBuilder, PartialHeader};
 use crate::plan::{Plan, timestamp_text};
 use crate::version::{Bounds, Scope};
 
@@ -200,15 +202,10 @@ struct Chunk {
 fn combined(
     plan: &Arc<Plan>,
     chunks: &[Chunk],
-    pending_bytes_max: usize,
+    mut combiner: Combiner<Plan>,
     is_version: bool,
     shares: bool,
-) -> Vec<String> {
-    let config = CombinerConfig {
-        pending_bytes_max,
-        ..CombinerConfig::new(2, 2)
-    };
-    let mut combiner = Combiner::new(Arc::clone(plan), config);
+) -> (String, Vec<PartialBatch>) {
     if is_version {
         combiner.set_scope(Scope {
             times: START_MS + 100..START_MS + 800,
@@ -263,11 +260,35 @@ fn combined(
         }
     }
     sent.extend(combiner.flush(START_MS));
-    let sent = sent.iter().map(|batch| format!("{batch:?}"));
-    [format!("{:?}", combiner.counters())]
-        .into_iter()
-        .chain(sent)
-        .collect()
+    (format!("{:?}", combiner.counters()), sent)
+}
+
+/// The outputs of each internal partition, when the clock has ended all windows.
+fn merged(plan: &Arc<Plan>, sent: &[PartialBatch]) -> Vec<Outputs> {
+    let config = MergerConfig {
+        results_max: usize::MAX,
+        ..MergerConfig::default()
+    };
+    let mut mergers = [0, 1].map(|partition| Merger::new(Arc::clone(plan), partition, 2, config));
+    let ends = [0, 1].map(|partition| {
+        let header = PartialHeader {
+            combiner_id: 0,
+            source_partition_count: 2,
+            watermark_limit: i64::MAX,
+            report_to: START_MS + 86_400_000,
+            reports_open: false,
+            records: 0,
+            covers: Vec::new(),
+        };
+        PartialBatchBuilder::default().finish(partition, header)
+    });
+    let outputs = sent.iter().chain(&ends).zip(0..).map(|(batch, offset)| {
+        let values: Vec<&[u8]> = batch.records.iter().map(Bytes::as_ref).collect();
+        mergers[batch.internal_partition as usize]
+            .apply(offset, offset + 1, &values)
+            .unwrap()
+    });
+    outputs.collect()
 }
 
 fn decoder_for(plans: &[Arc<Plan>]) -> ColumnDecoder {
@@ -302,9 +323,19 @@ proptest! {
         for plan in &plans {
             // No pane crosses the bounds of a version.
             let is_version = is_version && plan.window.reach_ms() < 1_000;
-            let [shared, alone] = [true, false]
-                .map(|shares| combined(plan, &chunks, pending_bytes_max, is_version, shares));
+            let config = CombinerConfig { pending_bytes_max, ..CombinerConfig::new(2, 2) };
+            let [shared, alone] = [true, false].map(|shares| {
+                combined(plan, &chunks, Combiner::new(Arc::clone(plan), config), is_version, shares)
+            });
             prop_assert_eq!(shared, alone);
+
+            // A bypass makes other rows, but the same outputs.
+            let [bypassed, folded] = [usize::MAX, 0].map(|bypass_left| {
+                let mut combiner = Combiner::new(Arc::clone(plan), CombinerConfig::new(2, 2));
+                combiner.bypass_left = bypass_left;
+                merged(plan, &combined(plan, &chunks, combiner, is_version, true).1)
+            });
+            prop_assert_eq!(bypassed, folded);
         }
     }
 }

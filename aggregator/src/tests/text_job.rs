@@ -164,18 +164,18 @@ impl Job for TextJob {
 
     fn write_result_key<'t>(
         &self,
-        group_key: &[u8],
+        group_key: &str,
         window: Window,
         text: &'t mut ResultText,
     ) -> &'t [u8] {
-        text.key = [group_key, format!(" {}", window.start()).as_bytes()].concat();
+        text.key = format!("{group_key} {}", window.start()).into_bytes();
         &text.key
     }
 
     fn write_result_value<'t>(
         &self,
         group: &[u8],
-        _: &[u8],
+        _: &str,
         window: Window,
         revision: u32,
         accumulators: &[Accumulator],

@@ -654,7 +654,7 @@ impl World {
             }
         }
         let results = groups.into_iter().map(|((window, group), accumulators)| {
-            let key = self.job.result_key(group.as_bytes().to_vec(), window);
+            let key = self.job.result_key(group.to_string(), window);
             let value = self
                 .job
                 .result_value(group.as_bytes(), window, 0, &accumulators);
@@ -695,7 +695,7 @@ impl World {
         }
         let mut found = self.last_results();
         for ((window, group), (records, accumulators)) in expected {
-            let key = self.job.result_key(group.clone().into_bytes(), window);
+            let key = self.job.result_key(group.clone(), window);
             let value = self
                 .job
                 .result_value(group.as_bytes(), window, 0, &accumulators);

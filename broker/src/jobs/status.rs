@@ -526,7 +526,7 @@ impl StatusRegistry {
         };
         let group = askable.plan.group_of_columns(group)?;
         let count = i32::try_from(askable.merges.len()).ok()?;
-        let partition = partition_for_key(&askable.plan.group_key(&group), count);
+        let partition = partition_for_key(askable.plan.group_key(&group).as_bytes(), count);
         let merge = askable.merges.get(usize::try_from(partition).ok()?)?;
         let (reply, answer) = oneshot::channel();
         let question = UsualQuestion {

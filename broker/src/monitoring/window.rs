@@ -305,7 +305,7 @@ impl Searched {
             return known == group;
         }
         let plan = &self.wanted.derived.plan;
-        let key: Value = serde_json::from_slice(&plan.group_key(group)).unwrap_or_default();
+        let key: Value = serde_json::from_str(&plan.group_key(group)).unwrap_or_default();
         let mut columns = plan.group_by.iter();
         let is_wanted = columns.all(|column| {
             let (own, wanted) = (key.get(&column.name), self.wanted.group.get(&column.name));

@@ -150,6 +150,7 @@ impl Headers<'_> {
 impl<'a> Iterator for Headers<'a> {
     type Item = Result<Header<'a>, RecordError>;
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         if self.left <= 0 {
             return None;

@@ -1,7 +1,8 @@
 //! Folds records that are [decoded already](crate::decode::columns).
 //!
 //! This takes only records that are on time and in order in every respect. All others go through
-//! `add_record`, in their turn. So the partials are the same as from the batches.
+//! `add_record`, in their turn. So the partials are the same as from the batches, except during a
+//! [bypass](super::bypass).
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -141,15 +142,17 @@ impl Combiner<Plan> {
             Some(sessions) => self.find_sessions(fold, &sessions, readings, records, run),
             None => {
                 self.known_rows.keep_bounds();
-                let end = self.find_panes(fold, readings, records, run);
-                self.find_rows(fold, readings, run);
-                end
+                self.find_panes(fold, readings, records, run)
             }
         };
+        self.counters.records_in += (end - from) as u64;
+        self.counters.filtered += (end - from - run.records.len()) as u64;
+        if fold.sessions.is_none() {
+            self.bypass(fold, readings, &mut run.records, &mut run.group);
+            self.find_rows(fold, readings, run);
+        }
         self.add_values(fold.source_partition, readings, &run.records);
         if let Some(last) = heads[from..end].last() {
-            self.counters.records_in += (end - from) as u64;
-            self.counters.filtered += (end - from - run.records.len()) as u64;
             fold.next_offset = last.offset + 1;
         }
         end - from
@@ -369,7 +372,7 @@ impl Fold<Plan> {
     }
 
     #[inline]
-    fn pane_at(&mut self, time: i64) -> Option<Pane> {
+    pub(super) fn pane_at(&mut self, time: i64) -> Option<Pane> {
         if !self.pane.is_some_and(|pane| pane.span.contains(time)) {
             self.pane = self.assigner.pane_at(time);
         }

@@ -1,5 +1,6 @@
 //! Folding: turns each record into a part of a row, a late candidate or a dead letter.
 
+pub(super) mod bypass;
 mod columns;
 mod events;
 pub(super) mod known_rows;
@@ -433,7 +434,7 @@ impl<J: Job> Combiner<J> {
             return 0;
         }
         partition_for_key(
-            &fold.job.group_key(group),
+            fold.job.group_key(group).as_bytes(),
             self.config.internal_partition_count,
         )
     }
