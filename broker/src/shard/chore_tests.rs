@@ -193,8 +193,16 @@ fn partitions_that_grow_old_together_roll_in_turn_and_take_appends_meanwhile() {
     let mut answers = rig.append_to_all(1);
     rig.run(is_sync);
     assert_eq!(answers.iter_mut().filter_map(offset).count(), 17);
-    rig.run(|_| true);
-    assert!((0..20).all(|partition| rig.segments(partition) == 2));
+    for rolled in [4, 8, 12, 16, 20] {
+        rig.run(|_| true);
+        assert_eq!(
+            (0..20)
+                .filter(|partition| rig.segments(*partition) == 2)
+                .count(),
+            rolled
+        );
+        rig.give(Event::Tick);
+    }
 }
 
 #[test]

@@ -12,7 +12,7 @@ use super::{Entry, Log, SyncedPoint};
 use crate::error::StorageError;
 use crate::ids::RaftIndex;
 use crate::raft_index::{FramePlace, SegmentSummary};
-use crate::segment::{AppendedFrame, Segment};
+use crate::segment::{AppendedFrame, Segment, read_whole};
 
 const EPOCHS_FILE: &str = "leader-epoch-checkpoint";
 
@@ -159,8 +159,15 @@ impl Log {
     }
 
     fn write_epochs(&self) -> Result<(), StorageError> {
-        // Not synced, since nothing is read back from this file.
-        self.replace_unsynced(EPOCHS_FILE, self.epochs.encode_offsets().as_bytes())
+        let text = self.epochs.encode_offsets();
+        // To replace a file frees a block, which holds up the syncs of other files.
+        if read_whole(&*self.disk, &self.directory.join(EPOCHS_FILE))
+            .is_ok_and(|old| old == text.as_bytes())
+        {
+            return Ok(());
+        }
+        // Not synced, since nothing depends on this file.
+        self.replace_unsynced(EPOCHS_FILE, text.as_bytes())
     }
 
     /// Removes all entries from `index` on. They were never committed, so no reader has them.

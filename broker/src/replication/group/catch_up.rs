@@ -59,11 +59,16 @@ impl RaftGroup {
     }
 
     /// The read of the member's next message, for any thread.
-    pub fn read_for(&self, member: u64) -> Option<impl FnOnce() -> Fetched + Send + use<>> {
+    pub fn read_for(
+        &self,
+        member: u64,
+        bytes_max: u64,
+    ) -> Option<impl FnOnce() -> Fetched + Send + use<>> {
         let log = self.log();
         let logged = log.first_index().0..=log.last_index().0;
         let low = self.next_for(member).filter(|low| logged.contains(low))?;
-        let (excerpt, bytes_max) = (log.excerpt(RaftIndex(low)), self.raw.raft.max_msg_size);
+        let excerpt = log.excerpt(RaftIndex(low));
+        let bytes_max = bytes_max.min(self.raw.raft.max_msg_size);
         Some(move || {
             let entries = log_entries_to_raft(excerpt.read(bytes_max).unwrap_or_default());
             let sizes = entries

@@ -2,31 +2,29 @@
 //!
 //! A broker that returns lacks entries of all its partitions. They take turns, one message each,
 //! and together have only a few messages under way to that broker. So the backlog fills neither the
-//! queue that live partitions use, too, nor the other broker's memory.
+//! queue that live partitions use, too, nor the other broker's memory. [`Pace`] says how many.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
 
+use super::pace::{Load, Pace};
 use super::{Lane, Shard};
 use crate::replication::group::{Fetched, Wanted};
 use crate::shard::event::PartitionId;
 use crate::shard::partition::Partition;
 
-/// The bytes of this many full messages may be read or unacknowledged, for each other broker.
-const WINDOW_MESSAGES: u64 = 4;
-
-/// A small message counts as this part of a full one, since it costs the follower a sync.
-const SMALL_MESSAGES_PER_FULL: u64 = 8;
-
 /// A message that is not acknowledged within this many ticks may be lost, and no longer counts.
 const PATIENCE_TICKS: u32 = 10;
 
-/// By the Raft id of the other broker.
 #[derive(Default)]
-pub(super) struct CatchUp(BTreeMap<u64, Window>);
+pub(super) struct CatchUp {
+    /// By the Raft id of the other broker.
+    windows: BTreeMap<u64, Window>,
+    pub load: Load,
+}
 
-#[derive(Default)]
 struct Window {
+    pace: Pace,
     queue: VecDeque<PartitionId>,
     /// The partitions that are in the queue or being read.
     wanted: BTreeSet<PartitionId>,
@@ -43,7 +41,9 @@ struct Sent {
 
 impl CatchUp {
     pub fn tick(&mut self) {
-        for window in self.0.values_mut() {
+        self.load.tick();
+        for window in self.windows.values_mut() {
+            window.pace.tick(&self.load, !window.wanted.is_empty());
             window.sent.retain_mut(|sent| {
                 sent.ticks += 1;
                 sent.ticks < PATIENCE_TICKS
@@ -53,11 +53,12 @@ impl CatchUp {
 }
 
 impl Window {
-    fn next(&mut self, message_bytes: u64) -> Option<PartitionId> {
-        let least = message_bytes / SMALL_MESSAGES_PER_FULL;
-        let sent: u64 = self.sent.iter().map(|sent| sent.bytes.max(least)).sum();
-        let has_room = sent.div_ceil(message_bytes.max(1)) + self.reading < WINDOW_MESSAGES;
-        self.queue.pop_front_if(|_| has_room)
+    /// The next partition, and the size of its message.
+    fn next(&mut self) -> Option<(PartitionId, u64)> {
+        let bytes = self
+            .pace
+            .room(self.reading, self.sent.iter().map(|sent| sent.bytes))?;
+        Some((self.queue.pop_front()?, bytes))
     }
 }
 
@@ -68,13 +69,16 @@ impl Shard {
         let Some(group) = partition.and_then(|slot| slot.as_mut()?.group()) else {
             return;
         };
-        for (member, window) in &mut self.catch_up.0 {
+        for (member, window) in &mut self.catch_up.windows {
             window
                 .sent
                 .retain(|sent| sent.partition != id || group.awaits(*member, &sent.indexes));
         }
         for Wanted { member, is_urgent } in group.take_wanted() {
-            let window = self.catch_up.0.entry(member).or_default();
+            let window = self.window_of(member);
+            if is_urgent {
+                window.pace.hurry();
+            }
             match (window.wanted.insert(id), is_urgent) {
                 (true, true) => window.queue.push_front(id),
                 (true, false) => window.queue.push_back(id),
@@ -84,11 +88,11 @@ impl Shard {
     }
 
     pub(super) fn begin_reads(&mut self) {
-        let mut windows = std::mem::take(&mut self.catch_up.0);
+        let mut windows = std::mem::take(&mut self.catch_up.windows);
         for (&member, window) in &mut windows {
-            while let Some(id) = window.next(self.settings.message_bytes_max) {
+            while let Some((id, bytes_max)) = window.next() {
                 let group = self.partition(id).and_then(Partition::group);
-                let Some(read) = group.and_then(|group| group.read_for(member)) else {
+                let Some(read) = group.and_then(|group| group.read_for(member, bytes_max)) else {
                     // If the partition is only away, Raft asks again at its next heartbeat.
                     window.wanted.remove(&id);
                     continue;
@@ -100,11 +104,24 @@ impl Shard {
                 });
             }
         }
-        self.catch_up.0 = windows;
+        self.catch_up.windows = windows;
+    }
+
+    fn window_of(&mut self, member: u64) -> &mut Window {
+        self.catch_up
+            .windows
+            .entry(member)
+            .or_insert_with(|| Window {
+                pace: Pace::new(self.settings.message_bytes_max),
+                queue: VecDeque::new(),
+                wanted: BTreeSet::new(),
+                reading: 0,
+                sent: Vec::new(),
+            })
     }
 
     fn fetched(&mut self, id: PartitionId, member: u64, fetched: Fetched, now_ms: i64) {
-        let window = self.catch_up.0.entry(member).or_default();
+        let window = self.window_of(member);
         window.reading -= 1;
         window.wanted.remove(&id);
         window.sent.push(Sent {
@@ -113,6 +130,7 @@ impl Shard {
             bytes: fetched.bytes,
             ticks: 0,
         });
+        window.pace.note_sent(fetched.bytes);
         self.when_here(id, now_ms, move |shard, now_ms| {
             if let Some(group) = shard.partition(id).and_then(Partition::group) {
                 group.send_fetched(member, fetched, now_ms);

@@ -23,6 +23,9 @@ use crate::shard::partition::Partition;
 /// created together reach `segment.ms` together.
 const LENT_FOR_AGE_MAX: usize = 2;
 
+/// So many partitions roll by age in one tick. More would keep the disk from the writes of others.
+const ROLLED_PER_TICK_MAX: usize = 4;
+
 /// One flush asks at most this many partitions whether they need maintenance.
 const LOOKS_PER_FLUSH_MAX: usize = 256;
 
@@ -64,6 +67,14 @@ pub(super) struct Chores {
     /// Maintenance goes round by id, from this one on.
     next_to_maintain: u32,
     is_maintaining: bool,
+    /// The partitions that have rolled by age since the last tick.
+    pub rolled: BTreeSet<PartitionId>,
+}
+
+impl Chores {
+    fn may_roll(&self, id: PartitionId) -> bool {
+        self.rolled.len() < ROLLED_PER_TICK_MAX || self.rolled.contains(&id)
+    }
 }
 
 #[derive(Default)]
@@ -121,7 +132,7 @@ impl Shard {
 
     /// Lends the partition for its next turn, if that turn has to wait for the disk.
     pub(super) fn lend_for_slow_turn(&mut self, id: PartitionId, now_ms: i64) {
-        let is_busy = self.chores.lent >= LENT_FOR_AGE_MAX;
+        let is_busy = self.chores.lent >= LENT_FOR_AGE_MAX || !self.chores.may_roll(id);
         let Some(group) = self.partition(id).and_then(Partition::group) else {
             return;
         };
@@ -131,10 +142,15 @@ impl Shard {
                 group.log_mut().postpone_roll();
                 self.chores.to_maintain.insert(id);
             }
-            Some(_) => self.lend(id, move |partition| {
-                let turn = partition.take_turn(now_ms);
-                move |shard: &mut Self, now_ms| shard.end_turn(id, turn, now_ms)
-            }),
+            Some(slow) => {
+                if matches!(slow, Slow::Roll(Roll::Old)) {
+                    self.chores.rolled.insert(id);
+                }
+                self.lend(id, move |partition| {
+                    let turn = partition.take_turn(now_ms);
+                    move |shard: &mut Self, now_ms| shard.end_turn(id, turn, now_ms)
+                });
+            }
         }
     }
 
@@ -158,6 +174,13 @@ impl Shard {
                 .is_some_and(|partition| partition.members_number > durable);
             if is_unsaved || self.is_away(id) {
                 continue;
+            }
+            let group = self.partition(id).and_then(Partition::group);
+            if group.is_some_and(|group| group.log().has_postponed_roll()) {
+                if !self.chores.may_roll(id) {
+                    return;
+                }
+                self.chores.rolled.insert(id);
             }
             self.chores.to_maintain.remove(&id);
             if self

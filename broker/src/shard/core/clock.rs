@@ -76,6 +76,7 @@ impl Shard {
             .extend(pulses.map(|partner| (broker_id(partner), own)));
         self.witnesses.tick();
         self.catch_up.tick();
+        self.chores.rolled.clear();
         self.tick_away();
         for id in self.awake.take() {
             if self.is_away(id) || self.tick_partition(id, now_ms) {

@@ -21,6 +21,7 @@ mod catch_up;
 mod chores;
 mod clock;
 mod files;
+mod pace;
 mod syncs;
 mod witnesses;
 
@@ -191,6 +192,7 @@ impl Shard {
         match event {
             Event::Open(open) => self.open_partition(*open, now_ms),
             Event::Append(id, append) => {
+                self.catch_up.load.note_append(append.batch.len());
                 self.wake(id);
                 match self.partition(id) {
                     Some(partition) => {
