@@ -2,7 +2,7 @@
 //!
 //! The table is kept in memory, with one entry for each term. A sealed segment's `.ridx` holds the
 //! terms that wrote to it; those of the active segment are found again by scanning it. For Kafka's
-//! tools there is also `leader-epoch-checkpoint` in Kafka's format; nothing is read back from it.
+//! tools there is also `leader-epoch-checkpoint` in Kafka's format; the table is never made from it.
 
 use crate::ids::{RaftIndex, Term};
 
@@ -62,6 +62,11 @@ impl EpochTable {
         self.entries.retain(|entry| entry.first_index < index);
     }
 
+    /// Drops the terms whose entries all lie before `index`.
+    pub fn truncate_before(&mut self, index: RaftIndex) {
+        self.entries = self.since(index).to_vec();
+    }
+
     /// Where an epoch ends, as in Kafka's `LeaderEpochFileCache.endOffsetFor`. Returns the largest
     /// known epoch at or below the one asked for, and the start offset of the next epoch, or the
     /// log's end for the latest. `None` if the epoch is newer than all known epochs, or none is
@@ -92,7 +97,7 @@ impl EpochTable {
     pub fn encode_offsets(&self) -> String {
         let mut kept: Vec<EpochEntry> = Vec::with_capacity(self.entries.len());
         for entry in &self.entries {
-            kept.retain(|other| other.start_offset < entry.start_offset);
+            kept.truncate(kept.partition_point(|other| other.start_offset < entry.start_offset));
             kept.push(*entry);
         }
         let lines: String = kept
@@ -137,6 +142,15 @@ mod tests {
         table.observe(Term(3), RaftIndex(20), 10);
         table.observe(Term(5), RaftIndex(30), 25);
         table
+    }
+
+    #[test]
+    fn a_term_is_kept_until_its_last_entry_has_gone() {
+        let mut table = table();
+        table.truncate_before(RaftIndex(19));
+        assert_eq!(table.term_of(RaftIndex(19)), Some(Term(1)));
+        table.truncate_before(RaftIndex(20));
+        assert_eq!(table.encode_offsets(), "0\n2\n2 10\n4 25\n");
     }
 
     #[test]

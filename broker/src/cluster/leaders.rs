@@ -19,9 +19,9 @@ use crate::shard::view::PartitionKey;
 /// The most partitions in one page. Each takes about 100 bytes.
 const PAGE_LENGTH_MAX: usize = if cfg!(test) { 3 } else { 4_096 };
 
-/// The most withdrawn rows that a table keeps for copies that have not heard of them. A copy that
-/// is further behind begins anew.
-const WITHDRAWN_MAX: usize = if cfg!(test) { 2 } else { 10_000 };
+/// A table keeps as many withdrawn rows as others, and at least so many, for copies that have not
+/// heard of them. A copy that is further behind begins anew, which costs no more.
+const WITHDRAWN_KEPT_MIN: usize = if cfg!(test) { 2 } else { 256 };
 
 /// The leadership of one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -143,7 +143,7 @@ impl Table {
         };
         self.versions.insert(partition, self.version);
         self.rows.insert(self.version, row);
-        if self.withdrawn.len() > WITHDRAWN_MAX {
+        while self.withdrawn.len() > WITHDRAWN_KEPT_MIN.max(self.rows.len() / 2) {
             self.forget_oldest();
         }
         true
@@ -438,7 +438,8 @@ mod tests {
             }
             for by in 0..2 {
                 let table = &tables[1 - by];
-                prop_assert!(table.rows.len() <= truth[1 - by].len() + WITHDRAWN_MAX);
+                let live = truth[1 - by].len();
+                prop_assert!(table.rows.len() <= live + live.max(WITHDRAWN_KEPT_MIN));
                 prop_assert_eq!(table.rows.len(), table.versions.len());
                 let mut asked = 0;
                 while table.is_newer_than(copies[by].position(0)) {

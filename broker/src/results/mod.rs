@@ -130,7 +130,11 @@ impl Results {
             derived,
             topic: topic.clone(),
         };
-        lock(&self.topics).insert(name.to_owned(), compiled);
+        let mut topics = lock(&self.topics);
+        if topics.len() == topics.capacity() {
+            topics.retain(|name, _| self.cluster.derived_topic(name).is_some());
+        }
+        topics.insert(name.to_owned(), compiled);
         topic
     }
 

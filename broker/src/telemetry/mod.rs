@@ -132,6 +132,8 @@ struct State {
     /// Counts the changes of the subscriptions.
     version: u64,
     instances: HashMap<Uuid, Instance>,
+    /// With so many clients, those that have gone are looked for.
+    look_at_length: usize,
     /// About the memory of all reports.
     bytes: usize,
     left_out: u64,
@@ -289,7 +291,7 @@ impl State {
                 report,
                 report_until_ms,
             };
-            if is_new && self.instances.len() >= CLIENTS_MAX {
+            if is_new && self.instances.len() >= self.look_at_length {
                 self.make_room(now_ms);
             }
             self.instances.insert(instance_id, instance);
@@ -303,6 +305,7 @@ impl State {
 
     fn make_room(&mut self, now_ms: i64) {
         self.forget(|instance| instance.expires_at_ms <= now_ms);
+        self.look_at_length = (self.instances.len() * 9 / 8 + 1).min(CLIENTS_MAX);
         if self.instances.len() < CLIENTS_MAX {
             return;
         }
@@ -420,6 +423,18 @@ mod tests {
         let nothing = Telemetry::default().ask(ONE, client("a"), &Subscriptions::default(), 0);
         // The clock begins with the interval, as in Kafka.
         assert_eq!(nothing, Err(ErrorCode::ThrottlingQuotaExceeded));
+    }
+
+    #[test]
+    fn clients_that_have_gone_are_forgotten_although_nobody_reads_metrics() {
+        let (telemetry, all) = (Telemetry::default(), Subscriptions::default());
+        for hour in 1..=3_u8 {
+            let now_ms = START_MS + i64::from(hour) * 3_600_000;
+            telemetry
+                .ask(Uuid::from_u128(hour.into()), client("c"), &all, now_ms)
+                .unwrap();
+        }
+        assert_eq!(telemetry.state().instances.len(), 1);
     }
 
     #[test]

@@ -20,8 +20,6 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// Maximum number of markers of one transaction that are written at the same time.
 const MARKERS_AT_A_TIME_MAX: usize = 256;
-/// Once there are this many tasks, those that have ended are removed.
-const ENDED_TASKS_MAX: usize = 1_024;
 
 /// A marker that ends a producer's transaction in a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -120,8 +118,10 @@ impl Endings {
                 (id, task)
             }
         };
-        if self.running.len() >= ENDED_TASKS_MAX {
+        // A handle keeps the memory of its task, so the table must not grow for tasks that are over.
+        if self.running.len() == self.running.capacity() {
             self.running.retain(|_, task| !task.is_finished());
+            self.running.reserve(self.running.len());
         }
         // A coordinator that has read its log again decides the same once more. The earlier task
         // must not go on: a marker that it writes late would end the producer's next transaction.

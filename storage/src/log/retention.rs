@@ -154,6 +154,7 @@ impl Log {
         let log_start_offset = self.log_start_offset().max(start.offset);
         self.write_start(start, log_start_offset)?;
         self.start = start;
+        self.epochs.truncate_before(start.index);
         self.shared
             .log_start_offset
             .store(log_start_offset, Ordering::Release);
