@@ -21,8 +21,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use futures_util::StreamExt;
-use futures_util::stream::FuturesOrdered;
 use streamgauge_protocol::frame::{self, FRAME_SIZE_BYTES};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -30,10 +28,11 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
 use super::frames::{FrameBuffer, SMALL_FRAME_BYTES};
+use super::in_flight::InFlight;
 use super::memory::{MemoryBudget, MemoryShare};
 use super::pace::{self, Fault, Memory, Pace};
 use crate::admission::Place;
-use crate::api::{self, Handling, Peer, RequestFuture};
+use crate::api::{self, Handling, Peer};
 use crate::login::{Gate, LOGIN_TIME_MAX, Outcome, Session};
 use crate::security::Caller;
 use crate::services::Broker;
@@ -114,8 +113,7 @@ pub async fn serve(
         share: None,
         large_in_flight: Arc::new(()),
         pace: None,
-        in_flight: FuturesOrdered::new(),
-        begun: VecDeque::new(),
+        in_flight: InFlight::default(),
         only_produce_in_flight: true,
         held: None,
         idle_max,
@@ -150,9 +148,7 @@ struct Connection {
     large_in_flight: Arc<()>,
     /// The pace of the next request, once it has begun.
     pace: Option<Pace>,
-    in_flight: FuturesOrdered<RequestFuture>,
-    /// The APIs of the requests in flight, and when each began.
-    begun: VecDeque<(i16, Instant)>,
+    in_flight: InFlight,
     only_produce_in_flight: bool,
     /// A small request that must wait until all before it have been answered.
     held: Option<(Bytes, Held)>,
@@ -187,12 +183,8 @@ impl Connection {
                 () = until(self.login_by), if self.login_by.is_some() => {
                     return Err(ConnectionError::NoLogin);
                 }
-                Some(answer) = self.in_flight.next(), if !idle => {
+                answer = self.in_flight.next(&self.broker.meters.requests), if !idle => {
                     let answer = answer?;
-                    if let Some((api_key, begun)) = self.begun.pop_front() {
-                        let requests = &self.broker.meters.requests;
-                        requests.record(api_key, begun.elapsed(), answer.waited);
-                    }
                     if !answer.pause.is_zero() {
                         let end = Instant::now() + answer.pause.min(self.idle_max);
                         self.muted_until = self.muted_until.max(Some(end));
@@ -382,8 +374,7 @@ impl Connection {
         let api_key = frame::peek_api(&frame).map_or(-1, |(api_key, _)| api_key);
         let begun = Instant::now();
         let Handling { answer } = api::handle(&self.broker, &self.peer, frame, memory)?;
-        self.in_flight.push_back(answer);
-        self.begun.push_back((api_key, begun));
+        self.in_flight.push(api_key, begun, answer);
         Ok(())
     }
 

@@ -6,6 +6,7 @@ pub mod connection;
 pub mod core;
 mod declared;
 pub mod frames;
+mod in_flight;
 pub mod inbox;
 pub mod memory;
 pub mod pace;
