@@ -7,11 +7,40 @@ use streamgauge_tests::cluster::Cluster;
 use streamgauge_tests::process::{Finished, poll, run, run_with_input};
 use streamgauge_tests::replica;
 
+use crate::workload::{Clients, TOPIC, Workload};
+
 const TIME_MAX: Duration = Duration::from_secs(60);
 
 #[test]
 fn every_step_of_the_guide_works() {
     streamgauge_tests::guide::follow("recovery.md");
+}
+
+/// Broker 3 is lost first. So broker 1 has all that is acknowledged, and nothing may be missing.
+#[test]
+fn a_history_through_the_loss_of_a_majority_is_true() {
+    let mut cluster = Cluster::start("cluster-majority");
+    let Some(mut workload) = Workload::start(&cluster, Clients::Librdkafka) else {
+        return;
+    };
+    cluster.wait_until_in_sync("__consumer_offsets", TIME_MAX);
+    cluster.lose(3);
+    workload.wait_until_written("the loss of a broker");
+    cluster.lose(2);
+    cluster.kill(1);
+    recover(&cluster, &[1], &["--execute"]).expect_success("recover");
+    cluster.launch(1);
+    workload.wait_until_written("the recovery");
+
+    cluster.join(4);
+    cluster.wait_until_whole();
+    cluster.replication_factor = 2;
+    for partition in cluster.partitions(TOPIC) {
+        cluster.reassign(TOPIC, partition.partition_index, Some(&[4, 1]));
+    }
+    cluster.wait_until_moved(TIME_MAX);
+    workload.wait_until_written("the moves to a new broker");
+    workload.finish(&mut cluster);
 }
 
 #[test]

@@ -14,6 +14,8 @@ use streamgauge_tests::fetch::debian;
 use streamgauge_tests::process::{poll, run, run_with_input};
 use streamgauge_tests::{replica, small_disk};
 
+use crate::workload::{Clients, TOPIC, Workload};
+
 const TIME_MAX: Duration = Duration::from_secs(90);
 const VICTIM: i32 = 1;
 const DISK_BYTES: u64 = 64 << 20;
@@ -23,6 +25,22 @@ const PART_RECORDS: usize = 200;
 
 #[test]
 fn replicas_with_unreadable_sectors_are_replaced_while_their_broker_goes_on() {
+    on_btrfs(
+        "sectors::replicas_with_unreadable_sectors_are_replaced_while_their_broker_goes_on",
+        lose_sectors,
+    );
+}
+
+#[test]
+fn a_history_through_unreadable_sectors_is_true() {
+    on_btrfs(
+        "sectors::a_history_through_unreadable_sectors_is_true",
+        lose_sectors_under_load,
+    );
+}
+
+/// Runs a test with a cluster whose victim has its data in an image of btrfs.
+fn on_btrfs(name: &str, test: fn(Cluster, &Path)) {
     let has_btrfs = fs::read_to_string("/proc/filesystems").is_ok_and(|all| all.contains("btrfs"));
     if !has_btrfs || File::open("/dev/loop-control").is_err() {
         eprintln!("\n!!! SKIPPED: unreadable sectors need root, loop devices and btrfs !!!\n");
@@ -31,17 +49,14 @@ fn replicas_with_unreadable_sectors_are_replaced_while_their_broker_goes_on() {
     let Some(tools) = debian("btrfs-progs") else {
         return;
     };
-    small_disk::where_disks_can_be_mounted(
-        "sectors::replicas_with_unreadable_sectors_are_replaced_while_their_broker_goes_on",
-        4 * TIME_MAX,
-        || lose_sectors(&tools),
-    );
+    small_disk::where_disks_can_be_mounted(name, 4 * TIME_MAX, || {
+        let image = tempfile::NamedTempFile::new().expect("a file for the disk");
+        image.as_file().set_len(DISK_BYTES).expect("room for it");
+        test(start(&tools, image.path()), image.path());
+    });
 }
 
-fn lose_sectors(tools: &Path) {
-    let image = tempfile::NamedTempFile::new().expect("a file for the disk");
-    image.as_file().set_len(DISK_BYTES).expect("room for it");
-    let image = image.path();
+fn start(tools: &Path, image: &Path) -> Cluster {
     let places = ["sbin", "usr/sbin"].map(|place| tools.join(place).join("mkfs.btrfs"));
     let mut format = Command::new(places.iter().find(|it| it.exists()).expect("mkfs.btrfs"));
     format
@@ -51,12 +66,53 @@ fn lose_sectors(tools: &Path) {
     let settings = [
         "log.segment.bytes=1048576",
         "leader.imbalance.check.interval.seconds=1",
+        "offsets.topic.num.partitions=4",
     ];
-    let mut cluster = Cluster::start_prepared("cluster-sectors", &settings, |id, directory| {
+    Cluster::start_prepared("cluster-sectors", &settings, |id, directory| {
         if id == VICTIM {
             mount(image, directory);
         }
-    });
+    })
+}
+
+/// The broker dies, and finds sectors of its logs and its journals unreadable when it starts.
+fn lose_sectors_under_load(mut cluster: Cluster, image: &Path) {
+    let Some(mut workload) = Workload::start(&cluster, Clients::Librdkafka) else {
+        return;
+    };
+    let directory = cluster.data_dir(VICTIM);
+    // Values are producer, partition and number.
+    let lost = [(0, "1:0:0"), (3, "2:3:1"), (5, "1:5:20")];
+    let can_read = |(partition, value): &(i32, &str)| {
+        let segment = directory.join(format!("{TOPIC}-{partition}/{:020}.log", 0));
+        fs::read(segment).is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains(value))
+    };
+    let can_read_all = || lost.iter().all(can_read).then_some(());
+    poll(TIME_MAX, can_read_all).expect("the broker gets the records");
+    cluster.kill(VICTIM);
+    small_disk::unmount(&directory);
+    for (_, value) in lost {
+        spoil(image, value.as_bytes());
+    }
+    mount(image, &directory);
+    assert!(!lost.iter().any(can_read));
+    workload.wait_until_written("kill -9");
+
+    cluster.launch(VICTIM);
+    let replaced = poll(TIME_MAX, can_read_all);
+    assert!(replaced.is_some(), "{}", cluster.log_tail(VICTIM));
+    cluster.wait_until_moved(TIME_MAX);
+    cluster.wait_until_in_sync(TOPIC, TIME_MAX);
+    // Now each commit needs the new replicas.
+    cluster.kill(2);
+    workload.wait_until_written("kill -9 of another broker");
+    cluster.launch(2);
+    cluster.wait_until_whole();
+    workload.finish(&mut cluster);
+    small_disk::unmount(&directory);
+}
+
+fn lose_sectors(mut cluster: Cluster, image: &Path) {
     let directory = cluster.data_dir(VICTIM);
     let cases = [("sealed", 500), ("active", 1_300), ("at-start", 1_300)];
     for (topic, _) in cases {
@@ -143,7 +199,8 @@ fn values(topic: &str) -> Vec<String> {
 fn mount(image: &Path, at: &Path) {
     fs::create_dir_all(at).expect("a mount point can be made");
     let mut mount = Command::new("mount");
-    mount.args(["-o", "loop"]).arg(image).arg(at);
+    // Small files would otherwise lie among the file system's own data.
+    mount.args(["-o", "loop,max_inline=0"]).arg(image).arg(at);
     run(mount, TIME_MAX).expect_success("mounting btrfs");
 }
 
