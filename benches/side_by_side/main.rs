@@ -4,6 +4,8 @@
 //! See `benches/README.md`. Environment: `BENCH_REPEATS` (3), `BENCH_JSON` (a file for the figures
 //! of every repeat), `BENCH_ONLY=streamgauge` or `kafka`.
 
+mod bare;
+
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -12,14 +14,16 @@ use streamgauge::client::admin::NewTopic;
 use streamgauge::client::{Client, ClientOptions, Consumer, ConsumerOptions, StartOffset};
 use streamgauge_benches::load::{Connection, batch, latencies, produce_request};
 use streamgauge_benches::server::{Column, Peer, Server, settle};
-use streamgauge_benches::table::Table;
+use streamgauge_benches::table::{Table, cell, spread};
 use streamgauge_tests::process::poll;
 
 const IN_FLIGHT: usize = 5;
 const BATCH_BYTES: usize = 64 * 1024;
 const PAYLOAD_BYTES: usize = 256 << 20;
 const FETCH_PASSES: usize = 3;
-const LATENCY_COUNT: usize = 1_000;
+const LATENCY_COUNT: usize = 5_000;
+/// Java's compilers need so many requests before they rest.
+const LATENCY_WARM_UP: usize = 30_000;
 const EVENTS: usize = 1_000_000;
 const EVENTS_PER_BATCH: usize = 300;
 const RESULTS_TIME_MAX: Duration = Duration::from_secs(60);
@@ -99,7 +103,9 @@ fn main() {
         .filter(|peer| only.as_ref().is_none_or(|only| only == peer.name()))
         .filter_map(Server::start)
         .collect();
+    let wanted = |name: &str| part.as_ref().is_none_or(|part| part == name);
     let mut table = Table::default();
+    let mut bare_costs = Vec::new();
     // The first round warms up the JVM and the page cache, and its figures are dropped.
     for round in 0..=repeats {
         let mut warm_up = Table::default();
@@ -119,7 +125,6 @@ fn main() {
                 column,
                 runtime: &runtime,
             };
-            let wanted = |name: &str| part.as_ref().is_none_or(|part| part == name);
             if wanted("log") {
                 for (size, name) in [(1024, "1 KiB"), (100, "100 B")] {
                     for partitions in [1, 4] {
@@ -136,6 +141,9 @@ fn main() {
                 }
             }
         }
+        if round > 0 && wanted("log") {
+            bare_costs.push(bare::costs());
+        }
     }
     for server in &servers {
         table.add(
@@ -145,6 +153,11 @@ fn main() {
         );
     }
     println!("{}", table.markdown());
+    for (at, load) in ["produce", "fetch"].into_iter().enumerate() {
+        let costs: Vec<f64> = bare_costs.iter().map(|costs| costs[at]).collect();
+        let costs = cell(spread(&costs));
+        println!("bare system calls, {load}: CPU s/GB {costs}");
+    }
     if let Ok(path) = std::env::var("BENCH_JSON") {
         std::fs::write(path, table.json().to_string()).expect("the file can be written");
     }
@@ -278,6 +291,9 @@ impl Measure<'_> {
         self.create(topic, 1, Vec::new());
         let bytes = batch(1, TIME_ZERO_MS, |_| vec![7; 100]);
         let request = produce_request(topic, 0, &bytes);
+        if round == 0 {
+            latencies(self.server.address(), topic, &request, LATENCY_WARM_UP, 0);
+        }
         settle();
         let cpu = self.server.cpu_seconds();
         let times = latencies(self.server.address(), topic, &request, 0, LATENCY_COUNT);
