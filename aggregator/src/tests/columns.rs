@@ -330,12 +330,13 @@ proptest! {
             prop_assert_eq!(shared, alone);
 
             // A bypass makes other rows, but the same outputs.
-            let [bypassed, folded] = [usize::MAX, 0].map(|bypass_left| {
+            let [bypassed, in_part, folded] = [usize::MAX, 30, 0].map(|bypass_left| {
                 let mut combiner = Combiner::new(Arc::clone(plan), CombinerConfig::new(2, 2));
                 combiner.bypass_left = bypass_left;
                 merged(plan, &combined(plan, &chunks, combiner, is_version, true).1)
             });
-            prop_assert_eq!(bypassed, folded);
+            prop_assert_eq!(&bypassed, &folded);
+            prop_assert_eq!(in_part, folded);
         }
     }
 }

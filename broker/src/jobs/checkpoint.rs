@@ -242,3 +242,25 @@ impl Checkpoints {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::jobs::tests::memory::MemoryLog;
+
+    #[test]
+    fn a_large_state_waits_for_more_of_the_log_but_not_beyond_its_bound_or_the_interval() {
+        let policy = CheckpointPolicy {
+            applied_bytes: 10,
+            interval_ms: 1_000,
+            state_bytes_max: 100,
+        };
+        let mut checkpoints = Checkpoints::new(policy, Arc::new(MemoryLog::default()), None, 0);
+        checkpoints.note_applied(50);
+        assert!(checkpoints.is_due(50, 0));
+        assert!(!checkpoints.is_due(51, 0));
+        assert!(checkpoints.is_due(51, 1_000));
+        checkpoints.note_applied(50);
+        assert!(checkpoints.is_due(usize::MAX, 0));
+    }
+}

@@ -13,7 +13,7 @@ use super::brokers::{Lives, runtime, seeds};
 use super::memory_brokers::{BROKERS, MemoryBrokers};
 use super::{BASE_MS, DECLARATION, World, has_read_everything};
 use crate::jobs::cluster::JobCluster;
-use crate::topics::job_of;
+use crate::topics::{aggregation_topic, job_of};
 
 /// Runs a history. `declare` gives the declaration of a version, and `begin` its beginning.
 fn history(
@@ -303,6 +303,50 @@ fn a_job_at_its_limit_hands_over_to_a_version_with_a_higher_one() {
         lives
             .wait_until("the handover", |lives| {
                 lives.running().is_some_and(|job| job.version == 2)
+            })
+            .await;
+    });
+}
+
+#[test]
+fn live_results_go_on_while_a_reset_is_behind() {
+    let mut world = World::new(1, 1, 1);
+    let cluster = Arc::clone(&world.cluster);
+    cluster.alter("sums", &counts(1, "tumbling: 1s"));
+    runtime().block_on(async {
+        let brokers = MemoryBrokers::new(Arc::clone(&cluster), 1, 1);
+        brokers.heal();
+        let lives = Lives::start_all(&brokers, &world);
+        (0..50).for_each(|_| world.produce());
+        lives
+            .wait_until("the first results", |_| !results(&world).is_empty())
+            .await;
+        let reset = Begin::Reset(Position::Earliest);
+        assert!(cluster.add_version("sums", &counts(2, "tumbling: 1s"), 0, reset));
+        // Without its internal partition, the reset cannot catch up.
+        let internal = aggregation_topic("sums", 2);
+        for _ in (0..1_000).take_while(|_| cluster.topic(&internal).is_none()) {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        cluster.partitions(&internal)[0].set_leaderless(true);
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        let reset_at_ms = world.time_ms;
+        while world.time_ms < reset_at_ms + 5_000 {
+            world.produce();
+        }
+        let is_live = |result: &Value| {
+            number(result, "window_start") > reset_at_ms && number(result, "version") == 1
+        };
+        lives
+            .wait_until("live results", |_| {
+                results(&world).concat().iter().any(is_live)
+            })
+            .await;
+        cluster.partitions(&internal)[0].set_leaderless(false);
+        let is_replaced = |results: &Vec<Value>| number(results.last().unwrap(), "version") == 2;
+        lives
+            .wait_until("the reset catches up", |_| {
+                results(&world).iter().all(is_replaced)
             })
             .await;
     });
