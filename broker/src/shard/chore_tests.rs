@@ -195,12 +195,8 @@ fn partitions_that_grow_old_together_roll_in_turn_and_take_appends_meanwhile() {
     assert_eq!(answers.iter_mut().filter_map(offset).count(), 17);
     for rolled in [4, 8, 12, 16, 20] {
         rig.run(|_| true);
-        assert_eq!(
-            (0..20)
-                .filter(|partition| rig.segments(*partition) == 2)
-                .count(),
-            rolled
-        );
+        let found = (0..20).filter(|partition| rig.segments(*partition) == 2);
+        assert_eq!(Vec::from_iter(found), Vec::from_iter(0..rolled));
         rig.give(Event::Tick);
     }
 }

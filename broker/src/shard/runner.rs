@@ -156,6 +156,8 @@ fn send_all(shard: &mut Shard, outbound: &dyn Outbound) {
 #[derive(Clone)]
 pub struct Pools {
     syncs: Sender<Job>,
+    /// A journal's checkpoint may sync thousands of files.
+    checkpoints: Sender<Job>,
     lent: Sender<Job>,
     files: Sender<Job>,
     reads: Sender<Job>,
@@ -173,6 +175,7 @@ impl Pools {
         let threads = shards.max(LANE_THREADS_MIN);
         Ok(Self {
             syncs: start_pool("sync", SYNC_THREADS, failures)?,
+            checkpoints: start_pool("checkpoint", shards, failures)?,
             lent: start_pool("upkeep", threads, failures)?,
             files: start_pool("files", threads, failures)?,
             reads: start_pool("catch-up", threads, failures)?,
@@ -184,7 +187,7 @@ impl Pools {
             Effect::Sync {
                 of: SyncOf::Checkpoint,
                 ..
-            } => &self.files,
+            } => &self.checkpoints,
             Effect::Sync { .. } => &self.syncs,
             Effect::Chore(chore) => match chore.lane {
                 Lane::Lent => &self.lent,

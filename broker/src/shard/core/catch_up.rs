@@ -65,8 +65,8 @@ impl Window {
 impl Shard {
     /// Queues the reads that a partition's group waits for, and forgets its acknowledged messages.
     pub(super) fn note_wanted(&mut self, id: PartitionId) {
-        let partition = self.partitions.get_mut(id.0 as usize);
-        let Some(group) = partition.and_then(|slot| slot.as_mut()?.group()) else {
+        let partition = self.partitions.get_mut(&id);
+        let Some(group) = partition.and_then(|partition| partition.group()) else {
             return;
         };
         for (member, window) in &mut self.catch_up.windows {

@@ -19,8 +19,8 @@ use crate::replication::hibernation::Reliance;
 use crate::shard::event::{Effect, Event, PartitionId};
 use crate::shard::partition::Partition;
 
-/// While this many partitions are lent, rolls by age are left to maintenance. Partitions that were
-/// created together reach `segment.ms` together.
+/// While this many partitions are lent, or have rolled in this tick, rolls by age are left to
+/// maintenance. Partitions that were created together reach `segment.ms` together.
 const LENT_FOR_AGE_MAX: usize = 2;
 
 /// So many partitions roll by age in one tick. More would keep the disk from the writes of others.
@@ -67,13 +67,13 @@ pub(super) struct Chores {
     /// Maintenance goes round by id, from this one on.
     next_to_maintain: u32,
     is_maintaining: bool,
-    /// The partitions that have rolled by age since the last tick.
-    pub rolled: BTreeSet<PartitionId>,
+    /// The number of rolls by age since the last tick.
+    pub rolls_in_tick: usize,
 }
 
 impl Chores {
-    fn may_roll(&self, id: PartitionId) -> bool {
-        self.rolled.len() < ROLLED_PER_TICK_MAX || self.rolled.contains(&id)
+    pub fn away_ids(&self) -> impl Iterator<Item = PartitionId> {
+        self.away.keys().copied()
     }
 }
 
@@ -132,7 +132,7 @@ impl Shard {
 
     /// Lends the partition for its next turn, if that turn has to wait for the disk.
     pub(super) fn lend_for_slow_turn(&mut self, id: PartitionId, now_ms: i64) {
-        let is_busy = self.chores.lent >= LENT_FOR_AGE_MAX || !self.chores.may_roll(id);
+        let is_busy = self.chores.lent.max(self.chores.rolls_in_tick) >= LENT_FOR_AGE_MAX;
         let Some(group) = self.partition(id).and_then(Partition::group) else {
             return;
         };
@@ -143,9 +143,7 @@ impl Shard {
                 self.chores.to_maintain.insert(id);
             }
             Some(slow) => {
-                if matches!(slow, Slow::Roll(Roll::Old)) {
-                    self.chores.rolled.insert(id);
-                }
+                self.chores.rolls_in_tick += usize::from(matches!(slow, Slow::Roll(Roll::Old)));
                 self.lend(id, move |partition| {
                     let turn = partition.take_turn(now_ms);
                     move |shard: &mut Self, now_ms| shard.end_turn(id, turn, now_ms)
@@ -177,10 +175,12 @@ impl Shard {
             }
             let group = self.partition(id).and_then(Partition::group);
             if group.is_some_and(|group| group.log().has_postponed_roll()) {
-                if !self.chores.may_roll(id) {
+                if self.chores.rolls_in_tick >= ROLLED_PER_TICK_MAX {
+                    // The partition keeps its turn.
+                    self.chores.next_to_maintain = id.0;
                     return;
                 }
-                self.chores.rolled.insert(id);
+                self.chores.rolls_in_tick += 1;
             }
             self.chores.to_maintain.remove(&id);
             if self
@@ -222,7 +222,7 @@ impl Shard {
 
     /// Takes a partition for a chore, which must end with [`Self::mark_back`].
     pub(super) fn take_out(&mut self, id: PartitionId) -> Option<Box<Partition>> {
-        let partition = self.partitions.get_mut(id.0 as usize)?.take()?;
+        let partition = self.partitions.remove(&id)?;
         self.mark_away(id, partition.directory.clone());
         self.chores.away.get_mut(&id)?.relies_on =
             partition.relies_on().unwrap_or_default().to_vec();
@@ -230,9 +230,7 @@ impl Shard {
     }
 
     pub(super) fn put_in(&mut self, id: PartitionId, partition: Box<Partition>) {
-        if let Some(slot) = self.partitions.get_mut(id.0 as usize) {
-            *slot = Some(partition);
-        }
+        self.partitions.insert(id, partition);
         self.activate(id);
     }
 

@@ -14,49 +14,34 @@ use crate::replication::{broker_id, raft_id};
 /// has its turn less often than once a second.
 const NOTES_PER_TICK_MAX: usize = 64;
 
-/// A set of partition ids.
+/// A set of partition ids, in the order in which they came.
 #[derive(Debug, Default)]
 pub(super) struct IdSet {
     ids: Vec<PartitionId>,
-    is_in: Vec<bool>,
+    members: foldhash::HashSet<PartitionId>,
 }
 
 impl IdSet {
     pub fn insert(&mut self, id: PartitionId) {
-        let at = id.0 as usize;
-        if at >= self.is_in.len() {
-            self.is_in.resize(at + 1, false);
-        }
-        if let Some(is_in) = self.is_in.get_mut(at)
-            && !std::mem::replace(is_in, true)
-        {
+        if self.members.insert(id) {
             self.ids.push(id);
         }
     }
 
     pub fn pop(&mut self) -> Option<PartitionId> {
         let id = self.ids.pop()?;
-        self.leave(id);
+        self.members.remove(&id);
         Some(id)
     }
 
     /// Takes all out.
     pub fn take(&mut self) -> Vec<PartitionId> {
-        let ids = std::mem::take(&mut self.ids);
-        for id in &ids {
-            self.leave(*id);
-        }
-        ids
-    }
-
-    fn leave(&mut self, id: PartitionId) {
-        if let Some(is_in) = self.is_in.get_mut(id.0 as usize) {
-            *is_in = false;
-        }
+        self.members.clear();
+        std::mem::take(&mut self.ids)
     }
 
     pub fn contains(&self, id: PartitionId) -> bool {
-        self.is_in.get(id.0 as usize) == Some(&true)
+        self.members.contains(&id)
     }
 
     pub fn len(&self) -> usize {
@@ -76,7 +61,7 @@ impl Shard {
             .extend(pulses.map(|partner| (broker_id(partner), own)));
         self.witnesses.tick();
         self.catch_up.tick();
-        self.chores.rolled.clear();
+        self.chores.rolls_in_tick = 0;
         self.tick_away();
         for id in self.awake.take() {
             if self.is_away(id) || self.tick_partition(id, now_ms) {
@@ -113,7 +98,7 @@ impl Shard {
         now_ms: i64,
         act: impl Fn(&mut Self, PartitionId) + Copy + Send + 'static,
     ) {
-        for id in (0..).map(PartitionId).take(self.partitions.len()) {
+        for id in self.ids() {
             self.when_here(id, now_ms, move |shard, _| act(shard, id));
         }
     }
@@ -195,7 +180,7 @@ impl Shard {
     }
 
     fn rouse(&mut self, id: PartitionId, tell_leader: bool) {
-        let Some(Some(partition)) = self.partitions.get_mut(id.0 as usize) else {
+        let Some(partition) = self.partitions.get_mut(&id) else {
             return;
         };
         if partition.relies_on().is_some() {
@@ -208,8 +193,7 @@ impl Shard {
     /// Wakes the partitions that rest and rely on a shard for which `relies` is true.
     pub(super) fn wake_those(&mut self, relies: impl Fn(&Reliance) -> bool) {
         self.wake_away(&relies);
-        for at in 0..self.partitions.len() {
-            let id = PartitionId(u32::try_from(at).unwrap_or(u32::MAX));
+        for id in self.ids() {
             let relied = self
                 .partition(id)
                 .and_then(|partition| partition.relies_on());

@@ -38,8 +38,8 @@ impl Shard {
             // most it votes for others that ask.
             saved.voters = voter_ids(&open.founders, open.founding_witness);
         }
-        let id = PartitionId(u32::try_from(self.partitions.len()).unwrap_or(u32::MAX));
-        self.partitions.push(None);
+        let id = PartitionId(self.next_id);
+        self.next_id += 1;
         // Messages of the other replicas wait from here on, instead of being lost.
         self.by_key.insert(key, id);
         self.mark_away(id, open.directory.clone());

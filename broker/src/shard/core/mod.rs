@@ -79,9 +79,11 @@ enum Phase {
 pub struct Shard {
     settings: ShardSettings,
     disk: Arc<dyn Disk>,
-    /// By id; the id of a deleted partition is not given out again. A partition that is away for a
-    /// chore is missing here, too.
-    partitions: Vec<Option<Box<Partition>>>,
+    /// A partition that is away for a chore is missing here. Use [`Self::ids`] to go through them,
+    /// or a simulation could not be repeated.
+    partitions: foldhash::HashMap<PartitionId, Box<Partition>>,
+    /// The id of a deleted partition is not given out again.
+    next_id: u32,
     by_key: HashMap<PartitionKey, PartitionId>,
     /// Messages for other brokers, in order.
     outbox: Vec<(i32, GroupMessage)>,
@@ -155,7 +157,8 @@ impl Shard {
             watch: Watch::new(settings.number, settings.seed),
             settings,
             disk,
-            partitions: Vec::new(),
+            partitions: foldhash::HashMap::default(),
+            next_id: 0,
             by_key: HashMap::new(),
             outbox: Vec::new(),
             active: IdSet::default(),
@@ -503,11 +506,8 @@ impl Shard {
 
     /// The Raft ids of the voters as a replica knows them; none if the replica does not run.
     pub fn voters(&self, id: PartitionId) -> Vec<u64> {
-        let partition = self
-            .partitions
-            .get(id.0 as usize)
-            .and_then(Option::as_deref);
-        let state = partition.and_then(Partition::saved_state);
+        let partition = self.partitions.get(&id);
+        let state = partition.and_then(|partition| partition.saved_state());
         state.map_or_else(Vec::new, |state| {
             [state.voters, state.voters_outgoing].concat()
         })
@@ -515,8 +515,10 @@ impl Shard {
 
     /// Marks the logs clean.
     fn close(&mut self) {
-        for partition in self.partitions.iter_mut().flatten() {
-            if let Err(error) = partition.close() {
+        for id in self.ids() {
+            if let Some(partition) = self.partition(id)
+                && let Err(error) = partition.close()
+            {
                 tracing::warn!(topic = %partition.topic, %error, "log could not be closed cleanly");
             }
         }
@@ -530,7 +532,20 @@ impl Shard {
     }
 
     fn partition(&mut self, id: PartitionId) -> Option<&mut Partition> {
-        self.partitions.get_mut(id.0 as usize)?.as_deref_mut()
+        self.partitions.get_mut(&id).map(Box::as_mut)
+    }
+
+    /// The ids of all partitions in order, also of those that are away.
+    fn ids(&self) -> Vec<PartitionId> {
+        let mut ids: Vec<_> = self
+            .partitions
+            .keys()
+            .copied()
+            .chain(self.chores.away_ids())
+            .collect();
+        ids.sort_unstable();
+        ids.dedup();
+        ids
     }
 
     fn activate(&mut self, id: PartitionId) {

@@ -308,8 +308,10 @@ impl Shard {
     /// clean: a second sync that succeeds would prove nothing.
     fn fail_all(&mut self, reason: &str) {
         self.has_failed = true;
-        for partition in self.partitions.iter_mut().flatten() {
-            partition.fail(reason);
+        for id in self.ids() {
+            if let Some(partition) = self.partition(id) {
+                partition.fail(reason);
+            }
         }
         self.watch.disavow();
     }
