@@ -2,7 +2,7 @@
 //!
 //! The table is kept in memory, with one entry for each term. A sealed segment's `.ridx` holds the
 //! terms that wrote to it; those of the active segment are found again by scanning it. For Kafka's
-//! tools there is also `leader-epoch-checkpoint` in Kafka's format; the table is never made from it.
+//! tools there is also `leader-epoch-checkpoint` in Kafka's format; no table is made from it.
 
 use crate::ids::{RaftIndex, Term};
 

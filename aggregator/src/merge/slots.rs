@@ -1,7 +1,7 @@
 //! Values by the numbers of their groups.
 //!
-//! They lie in pages. So nothing is copied when there are more, and memory goes back when a window
-//! with many groups has ended.
+//! The values lie in pages. So nothing is copied when there are more, and memory goes back when a
+//! window with many groups has ended.
 
 use super::groups::GroupId;
 

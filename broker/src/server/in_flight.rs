@@ -40,8 +40,8 @@ impl InFlight {
         });
     }
 
-    /// Waits for the first request's answer. Answers that are ready behind it are joined with it, so
-    /// that one write sends them all. Safe to cancel.
+    /// Waits for the first request's answer. Answers that are ready behind it are joined with it,
+    /// so that one write sends them all. Safe to cancel.
     pub async fn next(&mut self, meters: &Requests) -> Result<Answer, RequestError> {
         poll_fn(|context| {
             for request in &mut self.0 {

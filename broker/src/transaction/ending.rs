@@ -118,7 +118,7 @@ impl Endings {
                 (id, task)
             }
         };
-        // A handle keeps the memory of its task, so the table must not grow for tasks that are over.
+        // A handle keeps the memory of its task, so tasks that are over must go.
         if self.running.len() == self.running.capacity() {
             self.running.retain(|_, task| !task.is_finished());
             self.running.reserve(self.running.len());

@@ -19,7 +19,7 @@ const LEAD: u64 = 4;
 /// Producers count as gone after so many ticks without an append.
 const QUIET_TICKS: u32 = 10;
 
-/// What producers write to a shard.
+/// The rate at which producers write to a shard.
 #[derive(Default)]
 pub(super) struct Load {
     bytes_in_tick: u64,
