@@ -1,5 +1,6 @@
 //! Coordinators of consumer groups on several brokers.
 
+use std::process::Command;
 use std::time::Duration;
 
 use streamgauge_protocol::codec::StrBytes;
@@ -12,7 +13,8 @@ use streamgauge_protocol::messages::{
     TopicName,
 };
 use streamgauge_tests::cluster::{Cluster, NODES};
-use streamgauge_tests::process::poll;
+use streamgauge_tests::fetch::python;
+use streamgauge_tests::process::{poll, run};
 
 const TIME_MAX: Duration = Duration::from_secs(60);
 const TOPIC: &str = "read";
@@ -91,4 +93,34 @@ fn all_coordinators_forget_the_offsets_of_a_deleted_topic() {
             "{group} has an offset of a topic that is gone"
         );
     }
+}
+
+#[test]
+fn librdkafka_sends_offsets_to_a_transaction_after_the_loss_of_their_coordinator() {
+    let Some(python) = python() else {
+        return;
+    };
+    // The grace must outlast the test, however slow the machine is.
+    let grace = ["streamgauge.lost.broker.grace.ms=600000"];
+    let mut cluster = Cluster::start_prepared("cluster-lost-coordinator", &grace, |_, _| ());
+    cluster.create_topic(TOPIC, 1);
+    let mut groups = (0..GROUPS).map(|number| format!("group-{number}"));
+    let group = groups.find(|group| coordinator(&cluster, group) == 2);
+    let group = group.expect("every broker has groups");
+    let mut client = Command::new(python);
+    client
+        .arg("-B")
+        .arg(concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/cluster/lost_coordinator.py"
+        ))
+        .args([&cluster.bootstrap(), TOPIC, &group, "2"])
+        .arg(cluster.process_id(2).to_string());
+    run(client, TIME_MAX).expect_success("the producer");
+    cluster
+        .wait_for_end(2, TIME_MAX)
+        .expect("the broker is killed");
+    assert_eq!(poll(TIME_MAX, || committed(&cluster, &group)), Some(2));
+    let is_left_out = || (cluster.metadata(1, None)?.brokers.len() == 2).then_some(());
+    poll(TIME_MAX, is_left_out).expect("other clients are not sent to the lost broker");
 }

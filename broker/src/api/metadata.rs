@@ -4,6 +4,11 @@
 //! topics; in version 0 an empty list means the same. Topics that do not exist are created if both
 //! the client and `auto.create.topics.enable` want it, see [`crate::services::auto_creation`]. The
 //! metadata log's topic is not shown.
+//!
+//! A broker that is gone is left out at once, except for librdkafka. From 2.10 on, that client stops
+//! trying a broker which the metadata lacks, but `send_offsets_to_transaction` goes on waiting for
+//! it if it was the group's coordinator (librdkafka's issue 5511). While the broker is still named,
+//! the client fails to reach it and asks for the new coordinator.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -11,11 +16,11 @@ use std::sync::Arc;
 use streamgauge_protocol::error::ErrorCode;
 use uuid::Uuid;
 
-use super::Context;
 use super::kafka::metadata_response::{
     MetadataResponse, MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 use super::kafka::{BrokerId, MetadataRequest, TopicName};
+use super::{Context, Peer};
 use crate::controller::decide::check_topic_name;
 use crate::controller::image::Topic;
 use crate::security::{Operation, Resource};
@@ -84,7 +89,7 @@ pub async fn handle(context: Context, request: MetadataRequest) -> MetadataRespo
         .controller
         .read(|image| image.cluster_id().to_owned());
     MetadataResponse::default()
-        .with_brokers(brokers(broker, &context.peer.listener))
+        .with_brokers(brokers(broker, &context.peer))
         .with_cluster_id(Some(StrBytes::from_string(cluster_id)))
         .with_controller_id(BrokerId(broker.node.controller.leader()))
         .with_topics(topics)
@@ -95,9 +100,15 @@ pub async fn handle(context: Context, request: MetadataRequest) -> MetadataRespo
         })
 }
 
-fn brokers(broker: &Broker, listener: &str) -> Vec<MetadataResponseBroker> {
-    let alive = broker.node.brokers_alive();
-    let addresses = alive.iter().filter_map(|known| known.address_for(listener));
+fn brokers(broker: &Broker, peer: &Peer) -> Vec<MetadataResponseBroker> {
+    let grace_ms = match peer.is_librdkafka() {
+        true => broker.node.config.lost_broker_grace_ms,
+        false => 0,
+    };
+    let alive = broker.node.brokers_alive_within(grace_ms);
+    let addresses = alive
+        .iter()
+        .filter_map(|known| known.address_for(&peer.listener));
     let brokers = addresses.map(|known| {
         MetadataResponseBroker::default()
             .with_node_id(BrokerId(known.node_id))

@@ -45,4 +45,13 @@ impl Peer {
             software: Arc::default(),
         }
     }
+
+    /// Whether the client is librdkafka, or one of the libraries around it.
+    pub fn is_librdkafka(&self) -> bool {
+        self.software.get().is_some_and(|(name, version)| {
+            name.starts_with("confluent-kafka-")
+                || name.contains("rdkafka")
+                || version.contains("rdkafka")
+        })
+    }
 }

@@ -10,6 +10,7 @@ pub mod damage;
 pub mod job_level;
 pub mod job_versions;
 pub mod leaders;
+mod losses;
 pub mod news;
 pub mod node;
 pub mod producer_ids;
@@ -22,7 +23,7 @@ pub mod throttle;
 pub mod witnesses;
 
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
@@ -32,12 +33,14 @@ use uuid::Uuid;
 
 pub use request::{ClusterAnswer, ClusterRequest, HandOver, UnreadableRequest};
 
+use crate::clock;
 use crate::peers::{GroupMessage, PeerError, Peers};
 use crate::replication::hibernation::Mark;
 use crate::replication::throttle::ReplicationQuotas;
 use crate::shard::changes::Changes;
 use crate::shard::view::PartitionKey;
 use leaders::{Copies, Leadership, Table};
+use losses::Losses;
 use streamgauge_protocol::error::{ErrorCode, NO_ERROR};
 
 /// Carries messages to the other brokers: [`Peers`] over sockets, the simulator in memory. Messages
@@ -107,6 +110,7 @@ pub struct Cluster {
     table: watch::Sender<Table>,
     /// Copies of the other brokers' tables.
     copies: RwLock<Copies>,
+    losses: Mutex<Losses>,
     /// The changes of partitions on this broker, from which the table is kept up to date.
     pub changes: Arc<Changes>,
     /// The bounds on what the shards send to lagging replicas.
@@ -124,6 +128,7 @@ impl Cluster {
             peers: OnceLock::new(),
             table: watch::Sender::new(Table::new(Uuid::new_v4())),
             copies: RwLock::default(),
+            losses: Mutex::new(Losses::new(clock::steady_ms())),
             changes: Arc::default(),
             quotas: Arc::default(),
             may_journal: Arc::default(),
@@ -169,6 +174,12 @@ impl Cluster {
     /// Whether this broker reaches the other one, or reaches a third one that does.
     pub fn is_there(&self, broker: i32) -> bool {
         self.is_alive(broker) || self.way_to(broker).is_some()
+    }
+
+    /// Whether this broker has reached the other one within that time.
+    pub fn was_alive_within(&self, broker: i32, time_ms: i64) -> bool {
+        let losses = self.losses.lock().unwrap_or_else(PoisonError::into_inner);
+        losses.away_ms(broker, clock::steady_ms()) < time_ms
     }
 
     /// Whether only a third broker reaches the other one.
@@ -252,6 +263,10 @@ impl Cluster {
 
     /// Notes that the connection to a broker has been opened or lost.
     pub fn reaches(&self, broker: i32, is_reached: bool) {
+        self.losses
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .set_reached(broker, is_reached, clock::steady_ms());
         self.table
             .send_if_modified(|table| table.set_reached(broker, is_reached));
     }

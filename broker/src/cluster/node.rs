@@ -280,12 +280,19 @@ impl Node {
     /// all brokers but itself, because a client that knows only this broker would never ask another
     /// one.
     pub fn brokers_alive(&self) -> Vec<BrokerInfo> {
+        self.brokers_alive_within(0)
+    }
+
+    /// Like [`Self::brokers_alive`], and those that were lost within that time.
+    pub fn brokers_alive_within(&self, time_ms: i64) -> Vec<BrokerInfo> {
+        let cluster = &self.cluster;
+        let counts = |id| cluster.is_there(id) || cluster.was_alive_within(id, time_ms);
         let has_majority = self.reaches_majority();
         self.controller.read(|image| {
             image
                 .brokers()
                 .filter(|known| match has_majority {
-                    true => self.cluster.is_there(known.node_id),
+                    true => counts(known.node_id),
                     false => known.node_id != self.id(),
                 })
                 .cloned()

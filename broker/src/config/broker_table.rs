@@ -233,6 +233,8 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
     unset("streamgauge.declarations.dir", String, NotEmpty, "A directory of declarations (*.yaml) that are applied at start."),
     setting("streamgauge.log.filter", String, "info", NotEmpty, "Which log lines are written: a level, or target=level pairs."),
     setting("streamgauge.log.format", String, "text", OneOf(&["text", "json"]), "How log lines are written."),
+    setting("streamgauge.lost.broker.grace.ms", Int, "9000", AtLeast(0),
+        "For how long librdkafka's clients are still told of a broker that is gone. Their transactions may hang if it vanishes at once."),
     setting("streamgauge.metrics.partitions", Boolean, "true", Any,
         "Whether /metrics has series for each partition. Without them, topics and consumer groups have only their sums."),
     unset("streamgauge.peer.certs.dir", String, NotEmpty,
