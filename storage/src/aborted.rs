@@ -77,6 +77,11 @@ impl AbortedIndex {
         }
     }
 
+    /// The transactions, if they are in memory.
+    pub fn loaded(&self) -> Option<Arc<Vec<AbortedTransaction>>> {
+        self.read().entries.clone()
+    }
+
     /// The transactions, from memory or from the file at `path`.
     ///
     /// Errors: the file cannot be read, or is damaged.
@@ -85,8 +90,8 @@ impl AbortedIndex {
         disk: &dyn Disk,
         path: &Path,
     ) -> io::Result<Arc<Vec<AbortedTransaction>>> {
-        if let Some(entries) = &self.read().entries {
-            return Ok(Arc::clone(entries));
+        if let Some(entries) = self.loaded() {
+            return Ok(entries);
         }
         let read = Arc::new(decode(&read_whole(disk, path)?).ok_or_else(|| {
             let reason = format!("{} is not what was written", path.display());

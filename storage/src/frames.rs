@@ -5,7 +5,7 @@ use std::io;
 use bytes::Bytes;
 use streamgauge_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader};
 
-use crate::segment::Segment;
+use crate::segment::{Segment, Source};
 
 /// Largest piece read at once, but for a frame that is larger.
 const READ_BYTES: usize = 256 * 1024;
@@ -35,6 +35,7 @@ pub struct Frames<'a> {
     chunk: Bytes,
     chunk_position: u64,
     read_bytes: usize,
+    source: Source,
 }
 
 /// A frame of a segment's file.
@@ -99,7 +100,12 @@ impl<'a> Frames<'a> {
             chunk: Bytes::new(),
             chunk_position: position,
             read_bytes: read_bytes.clamp(BATCH_HEADER_BYTES, READ_BYTES),
+            source: Source::Disk,
         }
+    }
+
+    pub fn from(self, source: Source) -> Self {
+        Self { source, ..self }
     }
 
     /// The next frame, `None` at the end. The bytes were checked when they were written and when
@@ -111,7 +117,10 @@ impl<'a> Frames<'a> {
         if let Some(frame) = self.in_chunk() {
             return Ok(Some(frame));
         }
-        if self.load(self.read_bytes).is_err() {
+        if let Err(error) = self.load(self.read_bytes) {
+            if self.source == Source::Memory {
+                return Err(error);
+            }
             // The bytes that cannot be read may lie behind this frame.
             self.read_bytes = BATCH_HEADER_BYTES;
             self.load(self.read_bytes)?;
@@ -132,7 +141,8 @@ impl<'a> Frames<'a> {
     }
 
     fn load(&mut self, bytes_max: usize) -> io::Result<()> {
-        (self.chunk_position, self.chunk) = self.segment.read(self.position, bytes_max)?;
+        (self.chunk_position, self.chunk) =
+            self.segment.read(self.position, bytes_max, self.source)?;
         Ok(())
     }
 

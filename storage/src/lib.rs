@@ -1,6 +1,7 @@
 //! The partition log on disk, readable by Kafka's tools and by Raft.
 
 mod aborted;
+mod bookmarks;
 pub mod checkpoint;
 pub mod disk;
 pub mod epochs;

@@ -81,14 +81,13 @@ impl<T: Item> Paged<T> {
     pub fn hint(&self, is_before: impl Fn(&T) -> bool) -> Option<T> {
         match self.around(&is_before) {
             Ok(items) => last_before(&items, is_before),
-            Err(_) => self.hint_from_memory(is_before),
+            Err(_) => Some(last_before(&self.blocks, |(first, _)| is_before(first))?.0),
         }
     }
 
-    /// Like [`Self::hint`], without reading the file.
-    pub fn hint_from_memory(&self, is_before: impl Fn(&T) -> bool) -> Option<T> {
-        last_before(&self.tail, &is_before)
-            .or_else(|| Some(last_before(&self.blocks, |(first, _)| is_before(first))?.0))
+    /// Whether a search for this place needs no file.
+    pub fn has_in_memory(&self, is_before: impl Fn(&T) -> bool) -> bool {
+        self.block_with(is_before).is_none()
     }
 
     /// The block in which `is_before` turns false; `None` for the tail.

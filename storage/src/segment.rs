@@ -14,6 +14,7 @@ use bytes::Bytes;
 use streamgauge_protocol::batch::BATCH_HEADER_BYTES;
 
 use crate::aborted::AbortedIndex;
+use crate::bookmarks::Bookmarks;
 use crate::disk::{Disk, DiskFile, Mapping};
 use crate::epochs::EpochEntry;
 use crate::error::Corruption;
@@ -64,6 +65,14 @@ pub struct AppendedFrame {
     pub is_internal: bool,
 }
 
+/// Where a read may take its bytes from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Source {
+    Disk,
+    /// A read that needs the disk fails with [`io::ErrorKind::WouldBlock`].
+    Memory,
+}
+
 /// A failed write.
 #[derive(Debug)]
 pub struct WriteFailure {
@@ -88,6 +97,7 @@ pub struct Segment {
     /// Whether the sparse index was made from the log, since its files are lost or damaged. Such an
     /// index stays in memory: to make it takes a read of the whole segment.
     is_index_rebuilt: AtomicBool,
+    bookmarks: Bookmarks,
     mapping: ArcSwapOption<Mapping>,
     /// End of the zeros that a truncation has left. The file must not become shorter than this.
     zeros_end: AtomicU64,
@@ -152,6 +162,7 @@ impl Segment {
             max_timestamp_offset: AtomicI64::new(summary.max_timestamp_offset),
             index: RwLock::new(None),
             is_index_rebuilt: AtomicBool::new(false),
+            bookmarks: Bookmarks::default(),
             mapping: ArcSwapOption::empty(),
             zeros_end: AtomicU64::new(0),
             reserve_bytes,
@@ -216,11 +227,6 @@ impl Segment {
             max_timestamp,
             max_timestamp_offset,
         }
-    }
-
-    /// Whether reading may have to wait for a device.
-    pub fn reads_may_wait(&self) -> bool {
-        self.disk.reads_may_wait()
     }
 
     /// The segment's file, which is opened first if necessary.
@@ -442,6 +448,7 @@ impl Segment {
             let position = u32::try_from(summary.log_bytes).unwrap_or(u32::MAX);
             index.truncate(self.relative(summary.next_offset), position);
         }
+        self.bookmarks.clear();
         self.end.store(summary.log_bytes, Ordering::Release);
         self.next_offset
             .store(summary.next_offset, Ordering::Release);
@@ -579,6 +586,29 @@ impl Segment {
         Ok(*self.first_time.get_or_init(|| None))
     }
 
+    /// The position at which to begin a scan for an offset.
+    pub fn position_before(&self, offset: i64, source: Source) -> io::Result<u32> {
+        let relative = self.relative(offset.max(self.base_offset));
+        if let Some(position) = self.bookmarks.position_before(relative) {
+            return Ok(position);
+        }
+        if source == Source::Disk {
+            return Ok(self.with_index(|index| index.position_before(relative)));
+        }
+        let index = self.index.read().unwrap_or_else(PoisonError::into_inner);
+        let position = index
+            .as_ref()
+            .and_then(|index| index.position_from_memory(relative));
+        position.ok_or_else(|| io::ErrorKind::WouldBlock.into())
+    }
+
+    /// Notes that a read has ended with the batch at this position.
+    pub fn note_read(&self, position: u64, next_offset: i64) {
+        if let Ok(position) = u32::try_from(position) {
+            self.bookmarks.note(self.relative(next_offset), position);
+        }
+    }
+
     /// Runs `look` on the sparse index. If the index is not in memory, it is read from its files;
     /// if these are lost or damaged, it is rebuilt from the log.
     pub fn with_index<T>(&self, look: impl FnOnce(&SparseIndex) -> T) -> T {
@@ -643,12 +673,23 @@ impl Segment {
 
     /// Reads at most `bytes_max` published bytes from `position` on. Returns memory that ends with
     /// them, and the position at which that memory begins.
-    pub fn read(&self, position: u64, bytes_max: usize) -> io::Result<(u64, Bytes)> {
+    pub fn read(
+        &self,
+        position: u64,
+        bytes_max: usize,
+        source: Source,
+    ) -> io::Result<(u64, Bytes)> {
         let end = self.end();
         if position >= end {
             return Ok((position, Bytes::new()));
         }
         let count = usize::try_from(end - position).map_or(bytes_max, |left| left.min(bytes_max));
+        if source == Source::Memory {
+            let (mapping, from) = (self.mapping.load(), usize::try_from(position).ok());
+            let found = mapping.as_ref().zip(from);
+            let bytes = found.and_then(|(mapping, from)| mapping.loaded(from..from + count));
+            return Ok((0, bytes.ok_or(io::ErrorKind::WouldBlock)?));
+        }
         if let Some(mapping) = self.mapping(end)?
             && let Ok(from) = usize::try_from(position)
             && let Some(bytes) = mapping.load(from..from + count)

@@ -108,12 +108,11 @@ impl SparseIndex {
         entry.map_or(0, |entry| entry.position)
     }
 
-    /// Like [`Self::position_before`], but reads no file, and may be a block of entries too early.
-    pub fn rough_position_before(&self, relative_offset: u32) -> u32 {
-        let entry = self
-            .offsets
-            .hint_from_memory(|entry| entry.relative_offset <= relative_offset);
-        entry.map_or(0, |entry| entry.position)
+    /// Like [`Self::position_before`]; `None` if that would read a file.
+    pub fn position_from_memory(&self, relative_offset: u32) -> Option<u32> {
+        self.offsets
+            .has_in_memory(|entry| entry.relative_offset <= relative_offset)
+            .then(|| self.position_before(relative_offset))
     }
 
     /// The last entry with a timestamp below `timestamp`. No batch up to that entry is as late as

@@ -16,6 +16,7 @@ use std::time::Duration;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures_util::future::join_all;
 use streamgauge_protocol::batch::{BatchHeader, TimestampType};
+use streamgauge_storage::log::LogReader;
 use uuid::Uuid;
 
 use super::Broker;
@@ -263,13 +264,15 @@ impl RecordTimes {
     fn find(&self, view: &PartitionView, offset: i64, end: i64) -> Option<i64> {
         let reader = view.reader();
         let offset = offset.max(reader.log_start_offset());
-        let is_cold = reader.is_cold(offset);
+        // One byte is enough to get one batch.
+        let look = |reader: &LogReader| reader.read(offset, 1, end, true);
+        let in_memory = reader.without_waiting(look);
+        let is_cold = in_memory.is_none();
         let key = (view.key(), offset);
         if is_cold && let Some(time_ms) = self.with(|times| times.get(&key).copied()) {
             return Some(time_ms);
         }
-        // One byte is enough to get one batch.
-        let read = reader.read(offset, 1, end, true).ok()?;
+        let read = in_memory.unwrap_or_else(|| look(reader)).ok()?;
         let header = BatchHeader::parse(read.slices.first()?).ok()?;
         let time_ms = match header.timestamp_type() {
             // After compaction, the base may be another time; see `has_delete_horizon`. An emptied

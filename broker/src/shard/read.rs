@@ -1,5 +1,5 @@
 //! Reading a partition's log for consumers: on this thread if the records are in memory, on another
-//! one if they may have to come from the disk.
+//! one if they have to come from the disk.
 
 use std::collections::HashMap;
 
@@ -18,7 +18,7 @@ pub async fn read(
     offset_limit: i64,
     at_least_one: bool,
 ) -> Result<ReadSlices, ReadError> {
-    off_thread(reader, offset, move |reader| {
+    off_thread(reader, move |reader| {
         reader.read(offset, bytes_max, offset_limit, at_least_one)
     })
     .await
@@ -55,7 +55,7 @@ pub async fn read_committed(
     last_stable_offset: i64,
     at_least_one: bool,
 ) -> Result<Committed, ReadError> {
-    off_thread(reader, offset, move |reader| {
+    off_thread(reader, move |reader| {
         let read = reader.read(offset, bytes_max, last_stable_offset, at_least_one)?;
         let aborted = match read.slices.is_empty() {
             true => Vec::new(),
@@ -68,11 +68,10 @@ pub async fn read_committed(
 
 async fn off_thread<T: Send + 'static>(
     reader: &LogReader,
-    offset: i64,
-    look: impl FnOnce(&LogReader) -> Result<T, ReadError> + Send + 'static,
+    look: impl Fn(&LogReader) -> Result<T, ReadError> + Send + 'static,
 ) -> Result<T, ReadError> {
-    if !reader.is_cold(offset) {
-        return look(reader);
+    if let Some(found) = reader.without_waiting(&look) {
+        return found;
     }
     let reader = reader.clone();
     match tokio::task::spawn_blocking(move || look(&reader)).await {

@@ -9,6 +9,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use memmap2::Mmap;
 
+/// Pages asked about in one system call.
+const PAGES_AT_ONCE: usize = 256;
+
 pub struct Mapping {
     map: Arc<Mmap>,
     bytes: Bytes,
@@ -41,6 +44,26 @@ impl Mapping {
     pub(crate) fn load(&self, range: Range<usize>) -> Option<Bytes> {
         let end = range.end;
         (self.reaches(end as u64) && self.populate(range)).then(|| self.bytes.slice(..end))
+    }
+
+    /// Like [`Self::load`], but never waits: `None` unless the whole range is in memory already.
+    pub(crate) fn loaded(&self, range: Range<usize>) -> Option<Bytes> {
+        let end = range.end;
+        (self.reaches(end as u64) && self.is_resident(range)).then(|| self.bytes.slice(..end))
+    }
+
+    fn is_resident(&self, range: Range<usize>) -> bool {
+        // SAFETY: the call only returns a number.
+        let page_bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) } as usize;
+        let pages = &self.map[range.start - range.start % page_bytes..range.end];
+        let mut states = [0_u8; PAGES_AT_ONCE];
+        pages.chunks(PAGES_AT_ONCE * page_bytes).all(|pages| {
+            let states = &mut states[..pages.len().div_ceil(page_bytes)];
+            let (from, into) = (pages.as_ptr().cast_mut(), states.as_mut_ptr());
+            // SAFETY: the kernel does not touch the pages, and writes one state for each of them.
+            let result = unsafe { libc::mincore(from.cast(), pages.len(), into.cast()) };
+            result == 0 && states.iter().all(|state| state & 1 == 1)
+        })
     }
 
     /// Linux has this call since 5.14.

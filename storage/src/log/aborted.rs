@@ -1,13 +1,14 @@
 //! The aborted transactions of a log, which are kept by segment in an [`AbortedIndex`].
 
 use std::collections::BTreeSet;
+use std::io::ErrorKind::WouldBlock;
 use std::sync::Arc;
 
 use super::{Log, LogReader, ReadError};
 use crate::aborted::{self, AbortedIndex, AbortedTransaction};
 use crate::error::StorageError;
 use crate::producer_state::{CompletedTransaction, TransactionResult};
-use crate::segment::{Segment, base_offset_of};
+use crate::segment::{Segment, Source, base_offset_of};
 
 pub(super) const SUFFIX: &str = "txnindex";
 
@@ -92,10 +93,12 @@ impl LogReader {
             if segment.aborted().is_known_empty() {
                 continue;
             }
-            self.shared.touch(segment);
-            let entries = segment
-                .aborted_entries()
-                .map_err(|error| self.failed(error))?;
+            self.touch(segment);
+            let entries = match self.source {
+                Source::Disk => segment.aborted_entries(),
+                Source::Memory => segment.aborted().loaded().ok_or(WouldBlock.into()),
+            };
+            let entries = entries.map_err(|error| self.failed(error))?;
             if aborted::collect(&entries, from, to, &mut found) {
                 break;
             }

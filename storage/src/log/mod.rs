@@ -37,6 +37,8 @@ mod journaled;
 mod kafka_tool_tests;
 #[cfg(test)]
 mod many_tests;
+#[cfg(test)]
+mod memory_tests;
 mod places;
 pub mod producers;
 #[cfg(test)]

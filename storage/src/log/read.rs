@@ -11,10 +11,7 @@ use streamgauge_protocol::batch::{BATCH_PREFIX_BYTES, BatchRecords};
 use super::Shared;
 use crate::error::Corruption;
 use crate::frames::{Frame, Frames, Run};
-use crate::segment::{NO_TIMESTAMP, Segment};
-
-/// This many bytes at the end of the active segment are assumed to be in the page cache.
-const HOT_TAIL_BYTES: u64 = 64 * 1024 * 1024;
+use crate::segment::{NO_TIMESTAMP, Segment, Source};
 
 /// The batches between an index entry and the wanted one should not take a read each.
 const READ_BYTES_MIN: usize = 8 * 1024;
@@ -24,6 +21,7 @@ const READ_BYTES_MIN: usize = 8 * 1024;
 pub struct LogReader {
     pub(super) shared: Arc<Shared>,
     checks: bool,
+    pub(super) source: Source,
 }
 
 /// The result of a read: whole batches, one after another.
@@ -68,6 +66,7 @@ impl LogReader {
         Self {
             shared,
             checks: false,
+            source: Source::Disk,
         }
     }
 
@@ -77,6 +76,26 @@ impl LogReader {
         Self {
             checks: true,
             ..self.clone()
+        }
+    }
+
+    /// Runs [`Self::read`] and [`Self::aborted_transactions`] without waiting for the disk. `None`
+    /// if they need it; then they belong on a thread that may block.
+    pub fn without_waiting<T>(
+        &self,
+        look: impl FnOnce(&Self) -> Result<T, ReadError>,
+    ) -> Option<Result<T, ReadError>> {
+        let may_wait = |segment: &Arc<Segment>| segment.disk().reads_may_wait();
+        if !self.shared.segments.load().last().is_some_and(may_wait) {
+            return Some(look(self));
+        }
+        let from_memory = Self {
+            source: Source::Memory,
+            ..self.clone()
+        };
+        match look(&from_memory) {
+            Err(ReadError::Io(error)) if error.kind() == io::ErrorKind::WouldBlock => None,
+            found => Some(found),
         }
     }
 
@@ -101,24 +120,6 @@ impl LogReader {
             .iter()
             .map(|segment| segment.end())
             .sum()
-    }
-
-    /// Whether reading from `offset` may have to wait for the disk, so that it belongs on a thread
-    /// that may block.
-    pub fn is_cold(&self, offset: i64) -> bool {
-        let segments = self.shared.segments.load();
-        let Some(active) = segments.last() else {
-            return false;
-        };
-        if !active.reads_may_wait() {
-            return false;
-        }
-        if offset < active.base_offset() {
-            return true;
-        }
-        let relative = u32::try_from(offset - active.base_offset()).unwrap_or(u32::MAX);
-        let position = active.with_index(|index| index.rough_position_before(relative));
-        active.end().saturating_sub(u64::from(position)) > HOT_TAIL_BYTES
     }
 
     /// Reads whole batches, beginning with the one that contains `offset`, up to `offset_limit`
@@ -148,14 +149,14 @@ impl LogReader {
             return Ok(found);
         }
         for segment in segments.iter().skip(segment_at(&segments, offset)) {
-            self.shared.touch(segment);
+            self.touch(segment);
             read_segment(
+                self,
                 segment,
                 offset,
                 bytes_max,
                 offset_limit,
                 at_least_one,
-                self.checks,
                 &mut found,
             )
             .map_err(|error| self.failed(error))?;
@@ -230,6 +231,13 @@ impl LogReader {
         };
         self.offset_for_timestamp(timestamp, offset_limit)
     }
+
+    /// Notes that a segment may be loaded now. That may unload another one, which takes its time.
+    pub(super) fn touch(&self, segment: &Arc<Segment>) {
+        if self.source == Source::Disk {
+            self.shared.touch(segment);
+        }
+    }
 }
 
 /// The index in `segments` of the one that holds an offset.
@@ -240,20 +248,21 @@ fn segment_at(segments: &[Arc<Segment>], offset: i64) -> usize {
 }
 
 fn read_segment(
+    reader: &LogReader,
     segment: &Segment,
     offset: i64,
     bytes_max: usize,
     offset_limit: i64,
     at_least_one: bool,
-    checks: bool,
     found: &mut ReadSlices,
 ) -> io::Result<()> {
     if segment.base_offset() >= offset_limit {
         return Ok(());
     }
-    let relative = u32::try_from(offset.saturating_sub(segment.base_offset()).max(0));
-    let from = segment.with_index(|index| index.position_before(relative.unwrap_or(u32::MAX)));
-    let mut frames = Frames::new(segment, u64::from(from), bytes_max.max(READ_BYTES_MIN));
+    let from = segment.position_before(offset, reader.source)?;
+    let read_bytes = bytes_max.max(READ_BYTES_MIN);
+    let mut frames = Frames::new(segment, u64::from(from), read_bytes).from(reader.source);
+    let mut last_batch = None;
     let mut run = Run::default();
     let mut next_offset = None;
     let sealed_end = segment.is_sealed().then(|| segment.next_offset());
@@ -310,13 +319,17 @@ fn read_segment(
             found.limited = true;
             break;
         }
-        if checks {
+        if reader.checks {
             check(segment, &frame)?;
         }
         found.bytes += frame.size();
         frames.limit_reads(bytes_max.saturating_sub(found.bytes));
         found.next_offset = frame.header.next_offset();
+        last_batch = Some(frame.position);
         found.slices.extend(run.add(frame));
+    }
+    if let Some(position) = last_batch {
+        segment.note_read(position, found.next_offset);
     }
     found.slices.extend(run.take());
     Ok(())

@@ -1,0 +1,38 @@
+//! The places in a segment at which the latest reads ended.
+//!
+//! A consumer asks for the offset at which its last read ended. With a bookmark, that read needs no
+//! index, whose older entries are in a file. Bookmarks share a few slots, so any may be lost.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+const SLOT_BITS: u32 = 4;
+
+/// Each slot has a relative offset in its upper half and a position in its lower half. An empty
+/// slot is right, too: a scan for the segment's first offset begins at its first byte.
+#[derive(Default)]
+pub struct Bookmarks([AtomicU64; 1 << SLOT_BITS]);
+
+impl Bookmarks {
+    /// The position at which to begin a scan for an offset, if a read has ended there.
+    pub fn position_before(&self, relative_offset: u32) -> Option<u32> {
+        let bookmark = self.slot(relative_offset).load(Ordering::Relaxed);
+        ((bookmark >> 32) as u32 == relative_offset).then_some(bookmark as u32)
+    }
+
+    pub fn note(&self, relative_offset: u32, position: u32) {
+        let bookmark = u64::from(relative_offset) << 32 | u64::from(position);
+        self.slot(relative_offset)
+            .store(bookmark, Ordering::Relaxed);
+    }
+
+    pub fn clear(&self) {
+        for slot in &self.0 {
+            slot.store(0, Ordering::Relaxed);
+        }
+    }
+
+    /// Fibonacci hashing, since the offsets of batches are often multiples of one size.
+    fn slot(&self, relative_offset: u32) -> &AtomicU64 {
+        &self.0[(relative_offset.wrapping_mul(0x9E37_79B9) >> (32 - SLOT_BITS)) as usize]
+    }
+}
