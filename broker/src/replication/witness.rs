@@ -38,10 +38,6 @@ impl Testimony {
         }
     }
 
-    pub fn is_key(key: GroupKey) -> bool {
-        key.partition < 0
-    }
-
     /// The last entry takes the places of two numbers that only replicas need.
     pub fn to_saved(self) -> SavedState {
         SavedState {

@@ -148,7 +148,7 @@ pub struct OpenPartition {
 pub enum WitnessEvent {
     /// The topic exists, so its partitions may ask for votes here.
     Admit { topic_id: Uuid },
-    /// The topic has been deleted.
+    /// The topic has been deleted. The votes of replicas that have moved away go as well.
     Forget { topic_id: Uuid, partitions: i32 },
     /// All topics that have not been admitted are gone.
     ForgetStrays,

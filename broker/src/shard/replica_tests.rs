@@ -8,14 +8,15 @@ use streamgauge_protocol::batch::BatchBuilder;
 use streamgauge_storage::disk::Disk;
 use streamgauge_storage::disk::real::RealDisk;
 use streamgauge_storage::disk::sim::{Faults, SimDisk};
+use streamgauge_storage::hard_state::HardStates;
 use streamgauge_storage::producer_state::AppendOrigin;
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
-use super::core::{Shard, ShardSettings};
+use super::core::{Shard, ShardSettings, group_key};
 use super::event::{
     Acks, Append, AppendError, Appended, Effect, Event, Held, OpenPartition, OpenedPartition,
-    PartitionId,
+    PartitionId, WitnessEvent,
 };
 use super::view::{PartitionKey, PartitionView};
 use crate::config::{ConfigLoader, TopicConfig};
@@ -798,6 +799,41 @@ fn a_replica_that_has_come_again_is_known_for_that_after_a_restart() {
     let mut shard = open_shard(Arc::new(RealDisk), &directory, 2);
     shard.handle(leftovers(2), 0);
     assert!(!files.exists(), "that left this one out");
+}
+
+#[test]
+fn the_vote_of_a_replica_that_has_moved_away_ends_with_its_topic() {
+    let topic_id = Uuid::from_u128(9);
+    let admit = || WitnessEvent::Admit { topic_id };
+    let partitions = 1;
+    let forget = || WitnessEvent::Forget {
+        topic_id,
+        partitions,
+    };
+    let is_kept = |moves_away: bool, events: Vec<WitnessEvent>| {
+        let mut trio = Trio::start(1);
+        let mut node = trio.nodes.remove(2);
+        if moves_away {
+            let delete = Event::Delete {
+                partition: node.id,
+                lives_on: Some(1),
+                reply: oneshot::channel().0,
+            };
+            node.shard.handle(delete, trio.now_ms);
+        }
+        for event in events {
+            node.shard.handle(Event::Witnesses(event), trio.now_ms);
+        }
+        work_off(&mut node.shard, trio.now_ms);
+        let directory = trio.directory.path().join("2/raft-state-0");
+        let states = HardStates::open(Arc::new(RealDisk), &directory).unwrap();
+        states.get(group_key(node.view.key())).is_some()
+    };
+    assert!(is_kept(true, vec![admit(), WitnessEvent::ForgetStrays]));
+    assert!(!is_kept(true, vec![admit(), forget()]));
+    assert!(!is_kept(true, vec![WitnessEvent::ForgetStrays]));
+    // A replica that still runs must not forget its vote.
+    assert!(is_kept(false, vec![forget(), WitnessEvent::ForgetStrays]));
 }
 
 /// A founder of a cluster must not wait at its start to lead alone, if others vote by now.

@@ -349,6 +349,10 @@ impl Applier {
     /// topic's partitions before the image shows the topic. It waits, because the files of a topic
     /// that is opened meanwhile would be taken for strays.
     async fn remove_strays(&self) {
+        // The metadata log is no topic of the image, but its votes must stay.
+        let topic_id = super::METADATA_TOPIC_ID;
+        self.placed
+            .tell_witnesses(|| WitnessEvent::Admit { topic_id });
         self.placed.tell_witnesses(|| WitnessEvent::ForgetStrays);
         let names = |image: &Image| image.topics().map(|topic| topic.name.clone()).collect();
         let mut topics: HashSet<String> = self.image.read(names);

@@ -57,14 +57,17 @@ impl Shard {
             } => {
                 self.witnesses.topics.remove(&topic_id);
                 let groups = (0..partitions).map(|index| PartitionKey { topic_id, index });
-                self.remove_testimonies(groups.map(testimony_key));
+                let keys = groups.flat_map(|group| [testimony_key(group), group_key(group)]);
+                let remains = keys.filter(|key| self.is_without_replica(*key));
+                self.remove_states(remains.collect());
             }
             WitnessEvent::ForgetStrays => {
                 let topics = &self.witnesses.topics;
                 let strays = self.hard_states.keys().filter(|key| {
-                    Testimony::is_key(*key) && !topics.contains_key(&Uuid::from_bytes(key.topic_id))
+                    !topics.contains_key(&Uuid::from_bytes(key.topic_id))
+                        && self.is_without_replica(*key)
                 });
-                self.remove_testimonies(strays.collect::<Vec<_>>());
+                self.remove_states(strays.collect());
             }
             WitnessEvent::LeaderEpoch { group, reply } => {
                 let saved = self.hard_states.get(testimony_key(group));
@@ -117,13 +120,21 @@ impl Shard {
         }
     }
 
-    fn remove_testimonies(&mut self, keys: impl IntoIterator<Item = GroupKey>) {
+    /// Whether no replica here owns this state, and will remove it when it is deleted. Such a state
+    /// is a testimony, the vote of a replica that has moved away, or that of a replica whose topic
+    /// was deleted while the broker was down.
+    fn is_without_replica(&self, key: GroupKey) -> bool {
+        let (topic_id, index) = (Uuid::from_bytes(key.topic_id), key.partition);
+        !self.by_key.contains_key(&PartitionKey { topic_id, index })
+    }
+
+    fn remove_states(&mut self, keys: Vec<GroupKey>) {
         if self.has_failed {
             return;
         }
         let mut keys = keys.into_iter();
         if let Err(error) = keys.try_for_each(|key| self.hard_states.remove(key)) {
-            tracing::warn!(%error, "a deleted topic's witnesses remain until the next start");
+            tracing::warn!(%error, "a deleted topic's Raft states remain until the next start");
         }
     }
 }
