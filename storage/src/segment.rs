@@ -514,6 +514,10 @@ impl Segment {
         file.write_at(0, &[IoSlice::new(bytes)])
     }
 
+    pub fn is_mapped(&self) -> bool {
+        self.mapping.load().is_some()
+    }
+
     #[cfg(test)]
     pub fn is_loaded(&self) -> bool {
         let index = self.index.read().unwrap_or_else(PoisonError::into_inner);

@@ -176,7 +176,7 @@ impl Cluster {
         self.is_alive(broker) || self.way_to(broker).is_some()
     }
 
-    /// Whether this broker has reached the other one within that time.
+    /// Whether this broker has reached the other one within that time, or has started within it.
     pub fn was_alive_within(&self, broker: i32, time_ms: i64) -> bool {
         let losses = self.losses.lock().unwrap_or_else(PoisonError::into_inner);
         losses.away_ms(broker, clock::steady_ms()) < time_ms

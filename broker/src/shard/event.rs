@@ -150,7 +150,7 @@ pub enum WitnessEvent {
     Admit { topic_id: Uuid },
     /// The topic has been deleted. The votes of replicas that have moved away go as well.
     Forget { topic_id: Uuid, partitions: i32 },
-    /// All topics that have not been admitted are gone.
+    /// All topics that have not been admitted are gone, and their Raft states go as with `Forget`.
     ForgetStrays,
     /// Asks for the latest leader epoch that a partition's witness has heard of.
     LeaderEpoch {

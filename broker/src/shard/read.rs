@@ -18,10 +18,8 @@ pub async fn read(
     offset_limit: i64,
     at_least_one: bool,
 ) -> Result<ReadSlices, ReadError> {
-    off_thread(reader, move |reader| {
-        reader.read(offset, bytes_max, offset_limit, at_least_one)
-    })
-    .await
+    let look = move |reader: &LogReader| reader.read(offset, bytes_max, offset_limit, at_least_one);
+    without_blocking(reader, look, |read| read).await
 }
 
 /// The offset of the first record below `offset_limit` whose timestamp is at least `time_ms`. The
@@ -55,22 +53,28 @@ pub async fn read_committed(
     last_stable_offset: i64,
     at_least_one: bool,
 ) -> Result<Committed, ReadError> {
-    off_thread(reader, move |reader| {
+    let look = move |reader: &LogReader| {
         let read = reader.read(offset, bytes_max, last_stable_offset, at_least_one)?;
         let aborted = match read.slices.is_empty() {
             true => Vec::new(),
             false => reader.aborted_transactions(offset, read.next_offset)?,
         };
         Ok(Committed { read, aborted })
-    })
-    .await
+    };
+    without_blocking(reader, look, |committed| &committed.read).await
 }
 
-async fn off_thread<T: Send + 'static>(
+async fn without_blocking<T: Send + 'static>(
     reader: &LogReader,
     look: impl Fn(&LogReader) -> Result<T, ReadError> + Send + 'static,
+    read_of: fn(&T) -> &ReadSlices,
 ) -> Result<T, ReadError> {
     if let Some(found) = reader.without_waiting(&look) {
+        let read = found.as_ref().map(read_of);
+        if read.is_ok_and(|read| read.limited && read.bytes > 0) {
+            // The caller will ask for more at once. A backlog must not keep the thread to itself.
+            tokio::task::yield_now().await;
+        }
         return found;
     }
     let reader = reader.clone();
@@ -129,9 +133,40 @@ fn without(is_left_out: &impl Fn(&BatchHeader) -> bool, slice: &Bytes) -> Vec<By
 
 #[cfg(test)]
 mod tests {
-    use streamgauge_protocol::batch::{BatchBuilder, TransactionMarker, TransactionResult};
+    use std::path::Path;
+    use std::sync::Arc;
+
+    use futures_util::FutureExt;
+    use streamgauge_protocol::batch::{
+        BatchBuilder, StampedBatch, TransactionMarker, TransactionResult,
+    };
+    use streamgauge_storage::Term;
+    use streamgauge_storage::disk::sim::SimDisk;
+    use streamgauge_storage::log::{Entry, Log, LogConfig, LogStart};
 
     use super::*;
+
+    #[tokio::test]
+    async fn a_reader_of_a_backlog_in_memory_lets_other_tasks_run() {
+        let (disk, start) = (Arc::new(SimDisk::new()), LogStart::of_new_partition());
+        let directory = Path::new("/data/t-0");
+        let mut log = Log::create(disk, directory, LogConfig::default(), start, "id", 0).unwrap();
+        for offset in 0..2 {
+            let built = BatchBuilder::new().record(0, None, None).build().unwrap();
+            let entry = Entry {
+                index: log.last_index().next(),
+                term: Term(1),
+                batch: StampedBatch::stamp(built, offset, 0).unwrap(),
+            };
+            log.append(&[entry], 0).unwrap();
+        }
+        let reader = log.reader();
+        for (offset, gives_way) in [(0, true), (1, false)] {
+            let all = read(&reader, offset, 1, 2, true).now_or_never();
+            let committed = read_committed(&reader, offset, 1, 2, true).now_or_never();
+            assert_eq!([all.is_none(), committed.is_none()], [gives_way; 2]);
+        }
+    }
 
     #[test]
     fn batches_of_aborted_transactions_are_left_out_and_no_others() {

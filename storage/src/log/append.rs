@@ -138,6 +138,8 @@ impl Log {
     fn begin(&mut self, created: Arc<Segment>, now_ms: i64) {
         self.places.clear();
         self.active.seal();
+        // Readers may have loaded it, and may never come back to it.
+        self.shared.touch(&self.active);
         self.active = Arc::clone(&created);
         self.first_timestamp = None;
         self.active_since_ms = now_ms;

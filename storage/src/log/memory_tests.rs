@@ -4,6 +4,7 @@ use std::fs::File;
 use std::sync::Arc;
 
 use rustix::fs::{Advice, fadvise};
+use streamgauge_protocol::batch::{BatchBuilder, StampedBatch};
 
 use super::index_tests::fill;
 use super::*;
@@ -79,4 +80,27 @@ fn aborted_transactions_in_a_file_are_not_waited_for() {
     assert!(log.reader().without_waiting(look).is_none());
     assert_eq!(look(&log.reader()).unwrap(), 1);
     assert_eq!(log.reader().without_waiting(look).unwrap().unwrap(), 1);
+}
+
+#[test]
+fn segments_that_were_read_only_while_active_are_let_go() {
+    let (_directory, mut log, _) = filled();
+    for _ in 0..2 * LOADED_SEGMENTS_MAX {
+        append_one(&mut log);
+        read_one(&log.reader(), log.next_offset() - 1).unwrap();
+        log.roll(0).unwrap();
+    }
+    let segments = log.shared.segments.load_full();
+    let mapped = segments.iter().filter(|segment| segment.is_mapped());
+    assert_eq!(mapped.count(), LOADED_SEGMENTS_MAX);
+}
+
+fn append_one(log: &mut Log) {
+    let built = BatchBuilder::new().record(0, None, None).build().unwrap();
+    let entry = Entry {
+        index: log.last_index().next(),
+        term: Term(1),
+        batch: StampedBatch::stamp(built, log.next_offset(), Term(1).leader_epoch()).unwrap(),
+    };
+    log.append(&[entry], 0).unwrap();
 }

@@ -232,9 +232,10 @@ impl LogReader {
         self.offset_for_timestamp(timestamp, offset_limit)
     }
 
-    /// Notes that a segment may be loaded now. That may unload another one, which takes its time.
+    /// Notes that a segment is about to be read. To make room for a new one takes time, so a read
+    /// from memory notes only those that are loaded.
     pub(super) fn touch(&self, segment: &Arc<Segment>) {
-        if self.source == Source::Disk {
+        if self.source == Source::Disk || segment.is_mapped() {
             self.shared.touch(segment);
         }
     }
