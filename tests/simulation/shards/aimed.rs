@@ -17,6 +17,7 @@ pub fn run(seed: u64) {
         3 => World::move_compacted_replicas,
         5 => World::outlive_markers,
         6 => World::crash_after_deletions,
+        4 => return crate::returns::run(seed),
         _ => return,
     };
     let mut world = World::new(seed, NODES);

@@ -9,6 +9,7 @@ mod effects;
 mod model;
 mod moves;
 mod pairs;
+mod returns;
 mod table;
 mod world;
 

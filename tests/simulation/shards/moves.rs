@@ -184,6 +184,19 @@ impl World {
         }
     }
 
+    /// Like [`Self::spread_moves`] for all records, but one node may hear of none.
+    pub fn spread_moves_but_to(&mut self, deaf: Option<usize>) {
+        for number in 0..self.topics.len() {
+            self.report(number);
+            for node in (0..self.nodes.len()).filter(|node| Some(*node) != deaf) {
+                let moves = &self.topics[number].moves;
+                for _ in moves.applied[node]..moves.records.len() {
+                    self.apply(node, number);
+                }
+            }
+        }
+    }
+
     fn report(&mut self, number: usize) {
         let topic = &mut self.topics[number];
         let Some(leader) = topic.leader() else { return };
