@@ -58,6 +58,8 @@ pub mod config;
 
 pub mod security;
 
+pub mod heap;
+
 pub mod clock;
 pub mod fatal;
 pub mod ids;

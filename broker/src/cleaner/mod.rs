@@ -127,6 +127,7 @@ impl Cleaner {
             let (failures, name) = (failures.clone(), format!("cleaner-{number}"));
             // The work blocks, so it has a thread and a runtime to itself.
             let runtime = tokio::runtime::Builder::new_current_thread()
+                .on_thread_park(crate::heap::trim)
                 .enable_time()
                 .build()?;
             std::thread::Builder::new()

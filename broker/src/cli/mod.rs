@@ -216,6 +216,7 @@ fn on_threads(
         builder.worker_threads(threads);
     }
     let runtime = builder
+        .on_thread_park(crate::heap::trim)
         .enable_all()
         .build()
         .map_err(CommandError::io("starting threads"))?;

@@ -112,6 +112,7 @@ pub fn start(
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(threads)
         .thread_name("jobs")
+        .on_thread_park(crate::heap::trim)
         .enable_all()
         .build()?;
     let (stop, stopped) = watch::channel(false);

@@ -145,6 +145,7 @@ families! {
         COMPACTIONS: Counter "streamgauge_compactions" [] "Compactions of logs on this broker.";
         COMPACTED_BYTES: Counter "streamgauge_compaction_read_bytes" [] "Bytes of the segments that were compacted.";
         COMPACTED_LEFT_BYTES: Counter "streamgauge_compaction_kept_bytes" [] "Bytes that compaction has left of them.";
+        HEAP: Gauge "streamgauge_heap_used_bytes" [] "Memory that the broker's objects take, some seconds ago. The rest of its private memory is the allocator's reserve, and stacks.";
         MEMORY: Gauge "streamgauge_private_memory_bytes" [] "Memory of the process without the files that it reads.";
         DISK_SIZE: Gauge "streamgauge_disk_size_bytes" [] "Size of the disk with the data directory.";
         DISK_FREE: Gauge "streamgauge_disk_free_bytes" [] "Free space on the disk with the data directory.";

@@ -173,6 +173,10 @@ pub fn write(text: &mut Text<'_>, broker: &Broker) {
 
 fn write_process(text: &mut Text<'_>, broker: &Broker) {
     let process = Process::read();
+    if let Some(used_bytes) = crate::heap::used_bytes() {
+        text.family(&f::HEAP);
+        text.value(&[], used_bytes);
+    }
     text.family(&f::MEMORY);
     text.value(&[], process.private_bytes);
     if let Some(disk) = Disk::of(broker.node.data_directory()) {

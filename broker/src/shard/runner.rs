@@ -13,6 +13,7 @@ use super::event::{Effect, Event, GroupMessage, SyncOf};
 use super::handle::ShardHandle;
 use crate::clock;
 use crate::fatal::Failures;
+use crate::heap;
 use crate::replication::hibernation::Mark;
 
 /// How often a shard looks at the clock.
@@ -86,6 +87,7 @@ fn run(
         if begun >= next_tick {
             next_tick = begun + TICK;
             shard.handle(Event::Tick, now_ms);
+            heap::trim();
         }
         while let Some(sync) = flush(&mut shard, own, pools, outbound) {
             // Syncing a single file here saves two thread switches. Appends that arrive meanwhile
@@ -223,4 +225,5 @@ fn run_job(job: Job) {
         job.shard.meters().syncs.record(job.submitted.elapsed());
     }
     job.shard.send(ended);
+    heap::trim();
 }

@@ -1,0 +1,58 @@
+//! Gives unused memory back to the allocator, and asks it how much is in use.
+//!
+//! mimalloc keeps pages for each thread and each size of object. Objects that other threads have
+//! freed return to these pages only when their owner collects them, which a thread with little work
+//! seldom does. The allocator's statistics learn of a thread's objects only then, too.
+
+use std::cell::Cell;
+
+use crate::clock;
+
+const TRIM_INTERVAL_MS: i64 = 10_000;
+
+thread_local! {
+    static NEXT_TRIM_MS: Cell<i64> = const { Cell::new(0) };
+}
+
+/// Frees the calling thread's empty pages, unless it has done so lately. Threads that live as long
+/// as the broker call this between two pieces of work.
+pub fn trim() {
+    let now_ms = clock::steady_ms();
+    if now_ms >= NEXT_TRIM_MS.get() {
+        NEXT_TRIM_MS.set(now_ms + TRIM_INTERVAL_MS);
+        mimalloc::collect(false);
+    }
+}
+
+/// The bytes of all objects, as far as each thread had counted them at its last [`trim`].
+pub fn used_bytes() -> Option<u64> {
+    let statistics: serde_json::Value = serde_json::from_str(&mimalloc::stats_json()?).ok()?;
+    statistics.pointer("/allocated/current")?.as_u64()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::alloc::{GlobalAlloc, Layout};
+
+    use mimalloc::MiMalloc;
+
+    use super::*;
+
+    /// Test programs have the system's allocator, so nothing else counts here.
+    #[test]
+    fn an_object_counts_until_its_thread_has_collected_it() {
+        let used_after_trim = || {
+            NEXT_TRIM_MS.set(0);
+            trim();
+            used_bytes().unwrap()
+        };
+        let (before, layout) = (used_after_trim(), Layout::new::<[u8; 1024]>());
+        // SAFETY: the layout is not empty.
+        let object = unsafe { MiMalloc.alloc(layout) } as usize;
+        assert_eq!(used_after_trim(), before + 1024);
+        // SAFETY: the object has this layout, and is freed once.
+        let free = move || unsafe { MiMalloc.dealloc(object as *mut u8, layout) };
+        std::thread::spawn(free).join().unwrap();
+        assert_eq!(used_after_trim(), before);
+    }
+}
