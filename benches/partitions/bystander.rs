@@ -1,11 +1,16 @@
 //! A producer that has nothing to do with an event, and what it notices of that event.
 
+use std::fs::{self, File};
 use std::net::SocketAddr;
+use std::os::unix::fs::FileExt;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use streamgauge_benches::load::{Connection, produce_request};
 use streamgauge_benches::server::settle;
+use streamgauge_tests::fetch::target_dir;
 
 use crate::{Figures, milliseconds, small_batch};
 
@@ -13,6 +18,8 @@ pub const TOPIC: &str = "bystander";
 /// Enough to have some on each shard of a small machine.
 pub const PARTITIONS: i32 = 8;
 const INTERVAL: Duration = Duration::from_millis(5);
+/// Seldom enough to add no load.
+const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 /// Brokers go on with a deletion or with rolls after they have answered.
 const TIME_MIN: Duration = Duration::from_secs(4);
 
@@ -30,14 +37,22 @@ pub fn watch(leaders: &[(i32, SocketAddr)], event: impl FnOnce() + Send) -> Figu
     }
     settle();
     let quiet = write_until(&mut targets, || true);
-    let (during, took) = thread::scope(|scope| {
+    let is_over = AtomicBool::new(false);
+    let (during, took, probed) = thread::scope(|scope| {
         let event = scope.spawn(|| {
             let begun = Instant::now();
             event();
             begun.elapsed()
         });
-        let times = write_until(&mut targets, || event.is_finished());
-        (times, event.join().expect("the event ends well"))
+        let writer = scope.spawn(|| write_until(&mut targets, || is_over.load(Relaxed)));
+        let probe = scope.spawn(|| probe_until(|| is_over.load(Relaxed)));
+        let took = event.join();
+        is_over.store(true, Relaxed);
+        (
+            writer.join().expect("the writes end well"),
+            took.expect("the event ends well"),
+            probe.join().expect("the probe ends well"),
+        )
     });
     let (before, p99) = (milliseconds(&quiet, 0.99), milliseconds(&during, 0.99));
     let figures = [
@@ -45,6 +60,7 @@ pub fn watch(leaders: &[(i32, SocketAddr)], event: impl FnOnce() + Send) -> Figu
         ("others before, p99 ms", before),
         ("others meanwhile, p99 ms", p99),
         ("others meanwhile, most ms", milliseconds(&during, 1.0)),
+        ("a bare sync meanwhile, most ms", probed.as_secs_f64() * 1e3),
         ("p99 grows by the factor", p99 / before),
     ];
     figures.map(|(row, figure)| (row.to_owned(), figure)).into()
@@ -74,4 +90,21 @@ fn write_until(targets: &mut [(Connection, Vec<u8>)], is_over: impl Fn() -> bool
     }
     times.sort();
     times
+}
+
+/// The longest time that the machine itself takes to wake a thread and to sync a sector. A stall
+/// that shows here, too, does not come from a broker's threads.
+fn probe_until(is_over: impl Fn() -> bool) -> Duration {
+    let path = target_dir().join(format!("probe-{}", std::process::id()));
+    let file = File::create_new(&path).expect("a file can be made");
+    fs::remove_file(path).expect("it can be removed");
+    let (begun, mut longest) = (Instant::now(), Duration::ZERO);
+    while begun.elapsed() < TIME_MIN || !is_over() {
+        let due = Instant::now() + PROBE_INTERVAL;
+        thread::sleep(PROBE_INTERVAL);
+        file.write_all_at(&[7; 512], 0).expect("the disk has room");
+        file.sync_data().expect("the file is synced");
+        longest = longest.max(due.elapsed());
+    }
+    longest
 }

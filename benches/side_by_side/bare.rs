@@ -1,22 +1,22 @@
-//! The least that a gigabyte can cost here: loops of system calls, without a broker.
+//! The least that a gigabyte or a record can cost here: loops of system calls, without a broker.
 
 use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::os::unix::fs::FileExt;
 use std::thread;
 
 use streamgauge_benches::server::{cpu_seconds_in, settle};
 use streamgauge_tests::fetch::target_dir;
 
-use crate::{BATCH_BYTES, FETCH_PASSES, IN_FLIGHT, PAYLOAD_BYTES};
+use crate::{BATCH_BYTES, FETCH_PASSES, IN_FLIGHT, LATENCY_COUNT, PAYLOAD_BYTES};
 
 const FETCH_BYTES: usize = 1 << 20;
+const SECTOR_BYTES: usize = 512;
 
 /// CPU seconds for a gigabyte that is produced, and for one that is fetched.
 pub fn costs() -> [f64; 2] {
-    let path = target_dir().join(format!("bare-{}", std::process::id()));
-    let mut file = File::create_new(&path).expect("a file can be made");
-    fs::remove_file(path).expect("it can be removed");
+    let mut file = scratch_file();
 
     // At best, all requests in flight share one write and one sync.
     let mut requests = vec![0; IN_FLIGHT * BATCH_BYTES];
@@ -39,10 +39,35 @@ pub fn costs() -> [f64; 2] {
         }
         Ok(())
     });
-    [produce, fetch]
+    let (produced, fetched) = (syncs * requests.len(), fetches * FETCH_BYTES);
+    [
+        produce * 1e9 / produced as f64,
+        fetch * 1e9 / fetched as f64,
+    ]
 }
 
-/// Serves requests of a client on this thread, and returns its CPU seconds for a gigabyte.
+/// CPU microseconds for a small record that is synced before its answer. The cheapest sync is that
+/// of a sector which is written over in place.
+pub fn record_cost() -> f64 {
+    let (file, mut sector) = (scratch_file(), [0; SECTOR_BYTES]);
+    file.write_all_at(&sector, 0).expect("the disk has room");
+    let seconds = cost(LATENCY_COUNT, SECTOR_BYTES, 1, |socket, _| {
+        socket.read_exact(&mut sector)?;
+        file.write_all_at(&sector, 0)?;
+        file.sync_data()?;
+        socket.write_all(&[0])
+    });
+    seconds * 1e6 / LATENCY_COUNT as f64
+}
+
+fn scratch_file() -> File {
+    let path = target_dir().join(format!("bare-{}", std::process::id()));
+    let file = File::create_new(&path).expect("a file can be made");
+    fs::remove_file(path).expect("it can be removed");
+    file
+}
+
+/// Serves requests of a client on this thread, and returns its CPU seconds.
 fn cost(
     count: usize,
     request_bytes: usize,
@@ -68,5 +93,5 @@ fn cost(
     for number in 0..count {
         serve(&mut socket, number).expect("a request is served");
     }
-    (cpu() - before) * 1e9 / (count * (request_bytes + answer_bytes)) as f64
+    cpu() - before
 }

@@ -105,7 +105,7 @@ fn main() {
         .collect();
     let wanted = |name: &str| part.as_ref().is_none_or(|part| part == name);
     let mut table = Table::default();
-    let mut bare_costs = Vec::new();
+    let (mut bare_costs, mut bare_records) = (Vec::new(), Vec::new());
     // The first round warms up the JVM and the page cache, and its figures are dropped.
     for round in 0..=repeats {
         let mut warm_up = Table::default();
@@ -133,7 +133,11 @@ fn main() {
                 }
             }
             if wanted("latency") {
-                measure.latency(round, into);
+                measure.latency(round, "one 100 B record in flight", Vec::new(), into);
+            }
+            if wanted("latency") && column != Column::KafkaSynced {
+                let unsynced = vec![("flush.ms".to_owned(), "60000".to_owned())];
+                measure.latency(round, "the same, answered before a sync", unsynced, into);
             }
             if wanted("aggregation") && server.peer == Peer::Streamgauge {
                 for load in &WINDOW_LOADS {
@@ -143,6 +147,9 @@ fn main() {
         }
         if round > 0 && wanted("log") {
             bare_costs.push(bare::costs());
+        }
+        if round > 0 && wanted("latency") {
+            bare_records.push(bare::record_cost());
         }
     }
     for server in &servers {
@@ -158,6 +165,8 @@ fn main() {
         let costs = cell(spread(&costs));
         println!("bare system calls, {load}: CPU s/GB {costs}");
     }
+    let costs = cell(spread(&bare_records));
+    println!("bare system calls, one synced record: CPU us {costs}");
     if let Ok(path) = std::env::var("BENCH_JSON") {
         std::fs::write(path, table.json().to_string()).expect("the file can be written");
     }
@@ -285,10 +294,10 @@ impl Measure<'_> {
         self.delete(topic);
     }
 
-    fn latency(&self, round: usize, table: &mut Table) {
+    fn latency(&self, round: usize, name: &str, configs: Vec<(String, String)>, table: &mut Table) {
         let column = self.column;
-        let topic = &format!("bench-latency-{}-{round}", column.name());
-        self.create(topic, 1, Vec::new());
+        let topic = &format!("bench-latency-{}-{round}-{}", column.name(), configs.len());
+        self.create(topic, 1, configs);
         let bytes = batch(1, TIME_ZERO_MS, |_| vec![7; 100]);
         let request = produce_request(topic, 0, &bytes);
         if round == 0 {
@@ -299,10 +308,10 @@ impl Measure<'_> {
         let times = latencies(self.server.address(), topic, &request, 0, LATENCY_COUNT);
         let cpu = self.server.cpu_seconds() - cpu;
         let at = |share: f64| times[(share * times.len() as f64) as usize].as_secs_f64() * 1e3;
-        table.add("one 100 B record in flight: p50 ms", column, at(0.5));
-        table.add("one 100 B record in flight: p99 ms", column, at(0.99));
+        table.add(&format!("{name}: p50 ms"), column, at(0.5));
+        table.add(&format!("{name}: p99 ms"), column, at(0.99));
         let each_us = cpu / LATENCY_COUNT as f64 * 1e6;
-        table.add("one 100 B record in flight: broker CPU us", column, each_us);
+        table.add(&format!("{name}: broker CPU us"), column, each_us);
         self.delete(topic);
     }
 

@@ -1,4 +1,4 @@
-//! Runs three brokers under mixed load, and fails if what they take keeps growing.
+//! Runs three brokers under mixed load. Fails if what they take keeps growing, or a client stalls.
 //!
 //! See `benches/README.md`. The clients are in `load.py`.
 
@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use streamgauge_benches::server::{files_below, memory_mib};
 use streamgauge_tests::cluster::Cluster;
-use streamgauge_tests::fetch;
 use streamgauge_tests::process::{poll, spawn};
+use streamgauge_tests::{fetch, http};
 
 /// Everything that takes hours or days to expire by default does so within seconds.
 const SETTINGS: [&str; 17] = [
@@ -42,6 +42,36 @@ const TIME_MAX: Duration = Duration::from_secs(120);
 /// A figure is flat if it grows by no more than this share, and its `noise`.
 const GROWTH_MAX: f64 = 0.1;
 
+/// A client that gets nothing done for so long has stalled, even if the next restart frees it.
+const PAUSE_MAX: Duration = Duration::from_secs(25);
+
+/// One count of the clients.
+struct Progress {
+    count: u64,
+    grown_at: Instant,
+    pause_longest: Duration,
+    thirds: [u64; 3],
+}
+
+impl Progress {
+    fn begin(count: u64) -> Self {
+        Self {
+            count,
+            grown_at: Instant::now(),
+            pause_longest: Duration::ZERO,
+            thirds: [0; 3],
+        }
+    }
+
+    fn note(&mut self, third: usize, count: u64) {
+        if count > self.count {
+            self.thirds[third] += count - self.count;
+            (self.count, self.grown_at) = (count, Instant::now());
+        }
+        self.pause_longest = self.pause_longest.max(self.grown_at.elapsed());
+    }
+}
+
 struct Figure {
     noise: f64,
     /// The samples of each third of the run. The first third warms up.
@@ -64,7 +94,7 @@ fn main() -> ExitCode {
         let bytes = poll(TIME_MAX, || fs::read(&counts_file).ok()).expect("the clients begin");
         serde_json::from_slice(&bytes).expect("the clients write their counts")
     };
-    let mut counted = vec![counts()];
+    let mut progress = BTreeMap::new();
     let mut figures = BTreeMap::new();
     let mut restarts = 0;
     for third in 0..3 {
@@ -90,6 +120,10 @@ fn main() -> ExitCode {
             for (name, noise, sample) in resources(&cluster) {
                 note(name, noise, sample);
             }
+            for (name, count) in counts() {
+                let known = progress.entry(name);
+                known.or_insert(Progress::begin(count)).note(third, count);
+            }
             if Instant::now() >= next_restart {
                 let (name, took) = restart(&mut cluster, restarts);
                 eprintln!("{name} {took:.2}; {:?}", counts());
@@ -98,19 +132,18 @@ fn main() -> ExitCode {
                 next_restart += RESTART_INTERVAL;
             }
         }
-        counted.push(counts());
     }
     let _ = clients.kill();
     let _ = clients.wait();
     println!("{minutes} minutes, {restarts} restarts\n");
-    match report(&figures, &counted) {
+    match report(&figures, &progress) {
         true => ExitCode::SUCCESS,
         false => ExitCode::FAILURE,
     }
 }
 
 /// Name, noise and present value of what the staying broker takes.
-fn resources(cluster: &Cluster) -> [(&'static str, f64, f64); 5] {
+fn resources(cluster: &Cluster) -> [(&'static str, f64, f64); 6] {
     let process = cluster.process_id(STAYING);
     let descriptors = fs::read_dir(format!("/proc/{process}/fd")).expect("the broker runs");
     let mappings = fs::read_to_string(format!("/proc/{process}/maps")).expect("the broker runs");
@@ -121,12 +154,23 @@ fn resources(cluster: &Cluster) -> [(&'static str, f64, f64); 5] {
         .map(|file| file.len())
         .sum();
     [
-        ("memory, MiB", 4.0, memory_mib(process, "RssAnon:")),
+        ("heap in use, KiB", 50.0, heap_bytes(cluster) / 1024.0),
+        ("memory, MiB", 1.0, memory_mib(process, "RssAnon:")),
         ("file descriptors", 10.0, descriptors.count() as f64),
         ("mappings", 20.0, mappings.lines().count() as f64),
         ("files", 20.0, files.len() as f64),
         ("disk, MiB", 2.0, bytes as f64 / f64::from(1 << 20)),
     ]
+}
+
+/// A slow leak shows here long before it shows among the allocator's reserves.
+fn heap_bytes(cluster: &Cluster) -> f64 {
+    let metrics = http::get(cluster.http_address(STAYING), "/metrics", &[]).body;
+    let mut lines = metrics.lines();
+    let value = lines.find_map(|line| line.strip_prefix("streamgauge_heap_used_bytes "));
+    value
+        .and_then(|value| value.parse().ok())
+        .expect("the broker tells its heap")
 }
 
 /// Ends one of the other brokers and starts it again. Returns the seconds until it answers.
@@ -148,7 +192,7 @@ fn restart(cluster: &mut Cluster, number: i32) -> (&'static str, f64) {
 }
 
 /// Prints the table, and returns whether all figures are flat and all clients have kept working.
-fn report(figures: &BTreeMap<&str, Figure>, counted: &[BTreeMap<String, u64>]) -> bool {
+fn report(figures: &BTreeMap<&str, Figure>, progress: &BTreeMap<String, Progress>) -> bool {
     println!("| | first third | second third | last third | |\n|---|---|---|---|---|");
     let mut is_well = true;
     for (name, figure) in figures {
@@ -158,11 +202,12 @@ fn report(figures: &BTreeMap<&str, Figure>, counted: &[BTreeMap<String, u64>]) -
         println!("| {name} | {first:.1} | {second:.1} | {last:.1} | {verdict} |");
         is_well &= is_flat;
     }
-    for name in counted[0].keys() {
-        let [first, second, last] = [0, 1, 2].map(|at| counted[at + 1][name] - counted[at][name]);
-        let goes_on = last > first.max(second) / 2;
+    for (name, progress) in progress {
+        let ([first, second, last], pause) = (progress.thirds, progress.pause_longest);
+        let goes_on = last > first.max(second) / 2 && pause <= PAUSE_MAX;
         let verdict = if goes_on { "goes on" } else { "STALLS" };
-        println!("| {name} | {first} | {second} | {last} | {verdict} |");
+        let pause = format!("longest pause {} s", pause.as_secs());
+        println!("| {name} | {first} | {second} | {last} | {verdict}, {pause} |");
         is_well &= goes_on;
     }
     is_well
