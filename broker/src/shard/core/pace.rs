@@ -10,8 +10,9 @@ const MESSAGE_PARTS: u64 = 8;
 
 const WINDOW_PARTS_MAX: u64 = 4 * MESSAGE_PARTS;
 
-/// The least progress in a tick, which is 40 MB a second.
-const PARTS_PER_TICK_MIN: u64 = 32;
+/// The least progress in a tick, which is 10 MB a second. Each shard of each leader asks for this
+/// much. If the sum is more than the other broker can take, all windows open and live writes wait.
+const PARTS_PER_TICK_MIN: u64 = 8;
 
 /// Beyond that, the backlog is to move so many times faster than producers write.
 const LEAD: u64 = 4;
@@ -124,9 +125,16 @@ mod tests {
         assert_eq!(window_after(pace, 100, 0), 4 * MESSAGE_BYTES);
         assert_eq!(window_after(pace, 100, 1), PART_BYTES);
         // The other broker is far away.
-        assert_eq!(window_after(pace, 4, 1), MESSAGE_BYTES);
+        assert_eq!(window_after(pace, 1, 1), MESSAGE_BYTES);
         // Producers write more than the narrowest window carries.
         assert_eq!(window_after(pace, 100, 150_000), MESSAGE_BYTES);
+    }
+
+    /// A wider window would make the round trips longer still, for live writes as well.
+    #[test]
+    fn a_busy_broker_that_needs_ten_milliseconds_for_a_message_is_not_pressed() {
+        let pace = &mut Pace::new(MESSAGE_BYTES);
+        assert_eq!(window_after(pace, 10, 1), PART_BYTES);
     }
 
     #[test]
