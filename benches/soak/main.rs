@@ -45,7 +45,7 @@ const GROWTH_MAX: f64 = 0.1;
 /// A client that gets nothing done for so long has stalled, even if the next restart frees it.
 const PAUSE_MAX: Duration = Duration::from_secs(25);
 
-/// One count of the clients.
+/// The growth of a count that the clients keep, such as their transactions.
 struct Progress {
     count: u64,
     grown_at: Instant,

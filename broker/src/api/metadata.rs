@@ -5,10 +5,10 @@
 //! the client and `auto.create.topics.enable` want it, see [`crate::services::auto_creation`]. The
 //! metadata log's topic is not shown.
 //!
-//! A broker that is gone is left out at once, except for librdkafka. From 2.10 on, that client stops
-//! trying a broker which the metadata lacks, but `send_offsets_to_transaction` goes on waiting for
-//! it if it was the group's coordinator (librdkafka's issue 5511). While the broker is still named,
-//! the client fails to reach it and asks for the new coordinator.
+//! A broker that is gone is left out at once, except for librdkafka. From 2.10 on, that client
+//! stops trying a broker which the metadata lacks, but `send_offsets_to_transaction` goes on
+//! waiting for it if it was the group's coordinator (librdkafka's issue 5511). While the broker is
+//! still named, the client fails to reach it and asks for the new coordinator.
 
 use std::collections::HashSet;
 use std::sync::Arc;

@@ -264,7 +264,7 @@ impl RecordTimes {
     fn find(&self, view: &PartitionView, offset: i64, end: i64) -> Option<i64> {
         let reader = view.reader();
         let offset = offset.max(reader.log_start_offset());
-        // One byte is enough to get one batch.
+        // A read returns its first batch whole, so a limit of one byte is enough.
         let look = |reader: &LogReader| reader.read(offset, 1, end, true);
         let in_memory = reader.without_waiting(look);
         let is_cold = in_memory.is_none();

@@ -11,7 +11,7 @@ use super::*;
 use crate::disk::real::RealDisk;
 use crate::producer_state::{CompletedTransaction, TransactionResult};
 
-/// One batch, as a consumer reads it. Returns the offset behind it.
+/// Reads one batch as a consumer does, and returns the offset behind it.
 fn read_one(reader: &LogReader, offset: i64) -> Result<i64, ReadError> {
     let read = reader.read(offset, 1, reader.log_end_offset(), true)?;
     Ok(read.next_offset)

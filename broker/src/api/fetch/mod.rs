@@ -3,8 +3,8 @@
 //! Partitions are read in the order of the request until its limits are reached. The first batch is
 //! sent whole, whatever its size. If there is too little to send, the request waits for commits,
 //! for at most its `max_wait_ms`; an error in any partition ends the wait. Records go from the
-//! log's mapping to the socket without a copy. What may not be in memory is first brought in on a
-//! thread that may block.
+//! log's mapping to the socket without a copy. Records that are not in memory are first brought in
+//! on a thread that may block.
 //!
 //! With `read_committed`, the records end at the last stable offset and come with the list of
 //! aborted transactions (KIP-98), from followers as well. Sessions: `services::fetch_sessions`

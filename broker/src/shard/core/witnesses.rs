@@ -2,7 +2,8 @@
 //! [`crate::replication::witness`].
 //!
 //! A witness begins with the first message for it and ends with its topic. It has no files of its
-//! own and no clock: it is one record among the shard's hard states.
+//! own and no clock: it is one record among the shard's hard states. The end of a topic also
+//! removes the other states that no replica here owns, such as the vote of one that has moved away.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
@@ -120,9 +121,9 @@ impl Shard {
         }
     }
 
-    /// Whether no replica here owns this state, and will remove it when it is deleted. Such a state
-    /// is a testimony, the vote of a replica that has moved away, or that of a replica whose topic
-    /// was deleted while the broker was down.
+    /// Whether no replica here owns this state; an owner removes its state itself. Such a state is
+    /// a testimony, the vote of a replica that has moved away, or that of a replica whose topic was
+    /// deleted while the broker was down.
     fn is_without_replica(&self, key: GroupKey) -> bool {
         let (topic_id, index) = (Uuid::from_bytes(key.topic_id), key.partition);
         !self.by_key.contains_key(&PartitionKey { topic_id, index })
