@@ -36,6 +36,7 @@ pub fn watch(leaders: &[(i32, SocketAddr)], event: impl FnOnce() + Send) -> Figu
         connection.produce(TOPIC, [&request[..]; 300], 5);
     }
     settle();
+    let ticks_before = machine_ticks();
     let quiet = write_until(&mut targets, || true);
     let is_over = AtomicBool::new(false);
     let (during, took, probed) = thread::scope(|scope| {
@@ -54,6 +55,8 @@ pub fn watch(leaders: &[(i32, SocketAddr)], event: impl FnOnce() + Send) -> Figu
             probe.join().expect("the probe ends well"),
         )
     });
+    let ticks = machine_ticks();
+    let [stolen, all] = [0, 1].map(|at| ticks[at] - ticks_before[at]);
     let (before, p99) = (milliseconds(&quiet, 0.99), milliseconds(&during, 0.99));
     let figures = [
         ("done after s", took.as_secs_f64()),
@@ -61,6 +64,7 @@ pub fn watch(leaders: &[(i32, SocketAddr)], event: impl FnOnce() + Send) -> Figu
         ("others meanwhile, p99 ms", p99),
         ("others meanwhile, most ms", milliseconds(&during, 1.0)),
         ("a bare sync meanwhile, most ms", probed.as_secs_f64() * 1e3),
+        ("CPU taken by the host, %", 100.0 * stolen / all),
         ("p99 grows by the factor", p99 / before),
     ];
     figures.map(|(row, figure)| (row.to_owned(), figure)).into()
@@ -107,4 +111,13 @@ fn probe_until(is_over: impl Fn() -> bool) -> Duration {
         longest = longest.max(due.elapsed());
     }
     longest
+}
+
+/// The time that the host of a virtual machine has kept from it so far, and all time of its CPUs.
+fn machine_ticks() -> [f64; 2] {
+    let stat = fs::read_to_string("/proc/stat").expect("Linux");
+    // The first line has eight kinds of time, and the stolen time is the last of them.
+    let kinds = stat.split_whitespace().skip(1).take(8);
+    let kinds: Vec<f64> = kinds.map(|ticks| ticks.parse().expect("ticks")).collect();
+    [kinds[7], kinds.iter().sum()]
 }
