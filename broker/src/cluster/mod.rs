@@ -37,6 +37,7 @@ use crate::clock;
 use crate::peers::{GroupMessage, PeerError, Peers};
 use crate::replication::hibernation::Mark;
 use crate::replication::throttle::ReplicationQuotas;
+use crate::shard::backlogs::Backlogs;
 use crate::shard::changes::Changes;
 use crate::shard::view::PartitionKey;
 use leaders::{Copies, Leadership, Table};
@@ -115,6 +116,7 @@ pub struct Cluster {
     pub changes: Arc<Changes>,
     /// The bounds on what the shards send to lagging replicas.
     pub quotas: Arc<ReplicationQuotas>,
+    pub backlogs: Arc<Backlogs>,
     /// Tells the shards that the cluster's level allows their journals.
     pub may_journal: Arc<AtomicBool>,
     /// The reason for which the other brokers refuse this one for good.
@@ -131,6 +133,7 @@ impl Cluster {
             losses: Mutex::new(Losses::new(clock::steady_ms())),
             changes: Arc::default(),
             quotas: Arc::default(),
+            backlogs: Arc::default(),
             may_journal: Arc::default(),
             disowned: watch::Sender::new(None),
         }

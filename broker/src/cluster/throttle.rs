@@ -1,5 +1,6 @@
 //! Gives the shards their quotas for lagging replicas (KIP-73), from the brokers' dynamic settings
-//! and the current leaders. Also tells them when the cluster's level allows a journal.
+//! and the current leaders. Also tells them the least rate of backlogs, and when the cluster's
+//! level allows a journal.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,7 +9,9 @@ use std::time::Duration;
 
 use super::node::Node;
 use crate::clock;
-use crate::config::{FOLLOWER_THROTTLED_RATE, LEADER_THROTTLED_RATE, TopicConfig, dynamic_long};
+use crate::config::{
+    CATCH_UP_RATE_MIN, FOLLOWER_THROTTLED_RATE, LEADER_THROTTLED_RATE, TopicConfig, dynamic_long,
+};
 use crate::controller::levels::Format;
 use crate::replication::throttle::Rates;
 
@@ -26,6 +29,11 @@ pub async fn follow(node: Arc<Node>) {
         node.cluster
             .may_journal
             .store(may_journal, Ordering::Relaxed);
+        let rate_min = node
+            .controller
+            .read(|image| dynamic_long(image, node.id(), CATCH_UP_RATE_MIN))
+            .unwrap_or(node.config.catch_up_rate_min);
+        node.cluster.backlogs.set_rate_min(rate_min.unsigned_abs());
         let rates = rates(&node);
         node.cluster.quotas.set_rates(&rates, clock::now_ms());
         let shares = !rates.followers.is_empty();

@@ -109,6 +109,7 @@ pub struct BrokerConfig {
     pub aggregation_combine_interval_ms: i64,
     /// Unless it was changed at run time.
     pub aggregation_state_bytes_max: i64,
+    pub catch_up_rate_min: i64,
     pub lost_broker_grace_ms: i64,
     pub shutdown_timeout_ms: i64,
     pub log_filter: String,
@@ -257,6 +258,7 @@ impl BrokerConfig {
             aggregation_combine_interval_ms: read
                 .number("streamgauge.aggregation.combine.interval.ms"),
             aggregation_state_bytes_max: read.number("streamgauge.aggregation.state.max.bytes"),
+            catch_up_rate_min: read.number("streamgauge.catch.up.min.rate"),
             lost_broker_grace_ms: read.number("streamgauge.lost.broker.grace.ms"),
             shutdown_timeout_ms: read.number("streamgauge.shutdown.timeout.ms"),
             log_filter: read.text("streamgauge.log.filter").unwrap_or_default(),

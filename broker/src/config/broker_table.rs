@@ -39,6 +39,9 @@ pub const FOLLOWER_THROTTLED_RATE: &str = "follower.replication.throttled.rate";
 /// A limit that can be raised while jobs pause because of it.
 pub const AGGREGATION_STATE_BYTES_MAX: &str = "streamgauge.aggregation.state.max.bytes";
 
+/// Bytes a second; see [`crate::shard::backlogs`].
+pub const CATCH_UP_RATE_MIN: &str = "streamgauge.catch.up.min.rate";
+
 /// Sorted by name.
 #[rustfmt::skip]
 pub static BROKER_DEFINITIONS: &[Definition] = &[
@@ -230,6 +233,8 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
         "Memory for the open windows of one partition of an aggregation. A job that needs more pauses until this is raised, which works at run time."),
     setting("streamgauge.audit.enable", Boolean, "false", Any,
         "Whether this broker writes logins, refusals and changes to the topic __audit."),
+    setting(CATCH_UP_RATE_MIN, Long, "10485760", AtLeast(0),
+        "Bytes a second of a backlog that this broker tries to send to each other one, even if that slows producers down. Can be changed at run time."),
     unset("streamgauge.declarations.dir", String, NotEmpty, "A directory of declarations (*.yaml) that are applied at start."),
     setting("streamgauge.log.filter", String, "info", NotEmpty, "Which log lines are written: a level, or target=level pairs."),
     setting("streamgauge.log.format", String, "text", OneOf(&["text", "json"]), "How log lines are written."),
@@ -318,9 +323,11 @@ pub fn is_dynamic_only(name: &str) -> bool {
 
 /// Whether a running broker accepts a change of the setting. It does for the defaults of topic
 /// settings, which topics look up whenever the metadata changes, for settings that exist only at
-/// run time, and for the limit at which jobs pause.
+/// run time, for the limit at which jobs pause, and for the least rate of backlogs.
 pub fn is_dynamic(name: &str) -> bool {
-    is_dynamic_only(name) || is_topic_default(name) || name == AGGREGATION_STATE_BYTES_MAX
+    is_dynamic_only(name)
+        || is_topic_default(name)
+        || [AGGREGATION_STATE_BYTES_MAX, CATCH_UP_RATE_MIN].contains(&name)
 }
 
 fn is_topic_default(name: &str) -> bool {

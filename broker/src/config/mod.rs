@@ -24,7 +24,7 @@ mod tests;
 
 pub use broker::{BrokerConfig, Listener, LogFormat, local_hostname};
 pub use broker_table::{
-    AGGREGATION_STATE_BYTES_MAX, BROKER_DEFINITIONS, FOLLOWER_THROTTLED_RATE,
+    AGGREGATION_STATE_BYTES_MAX, BROKER_DEFINITIONS, CATCH_UP_RATE_MIN, FOLLOWER_THROTTLED_RATE,
     LEADER_THROTTLED_RATE, broker_definition, has_effect, is_dynamic, is_dynamic_only,
 };
 pub use definition::{ConfigType, ConfigValue, Definition, InvalidValue, Validator};

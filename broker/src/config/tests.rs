@@ -371,6 +371,7 @@ fn topic_defaults_and_limits_change_at_run_time() {
     assert!(is_dynamic("log.retention.ms"));
     assert!(is_dynamic("message.max.bytes"));
     assert!(is_dynamic(AGGREGATION_STATE_BYTES_MAX));
+    assert!(is_dynamic(CATCH_UP_RATE_MIN));
     assert!(!is_dynamic("log.retention.hours"));
     assert!(!is_dynamic("node.id"));
 }

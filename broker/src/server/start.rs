@@ -479,6 +479,7 @@ fn start_shards(
                 message_bytes_max: MESSAGE_BYTES_MAX,
                 quotas: Arc::clone(&cluster.quotas),
                 changes: Arc::clone(&cluster.changes),
+                backlogs: Arc::clone(&cluster.backlogs),
                 may_journal: Arc::clone(&cluster.may_journal),
                 journal_file_bytes: streamgauge_storage::journal::FILE_BYTES,
             };

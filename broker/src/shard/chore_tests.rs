@@ -13,22 +13,28 @@ use streamgauge_storage::producer_state::AppendOrigin;
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
+use super::backlogs::Backlogs;
 use super::core::{Lane, Shard};
 use super::event::{Acks, Append, Effect, Event, OpenPartition, PartitionId, SyncOf};
-use super::replica_tests::{Answer, open_shard};
+use super::replica_tests::{Answer, shard_settings};
 use super::view::{PartitionKey, PartitionView};
 use crate::config::ConfigLoader;
 use crate::replication::membership::Target;
+use crate::replication::raft_id;
 
 const SEGMENT_BYTES: usize = 1024 * 1024;
 /// An append of this size does not go through the journal.
 const LARGE: usize = 40_000;
 const SEGMENT_MS: i64 = 100_000;
 const RETENTION_MS: i64 = 1_000_000;
+/// This partition is opened like the metadata log.
+const METADATA: u32 = 8;
 
 struct Rig {
     disk: SimDisk,
     shard: Shard,
+    backlogs: Arc<Backlogs>,
+    is_down: bool,
     views: Vec<Arc<PartitionView>>,
     effects: Vec<Effect>,
     now_ms: i64,
@@ -43,8 +49,11 @@ impl Rig {
         let mut config = ConfigLoader::new().finish("test").unwrap().topic_defaults;
         config.segment_bytes = SEGMENT_BYTES as i32;
         (config.segment_ms, config.retention_ms) = (SEGMENT_MS, RETENTION_MS);
+        let settings = shard_settings(Path::new("/"), broker);
         let mut rig = Self {
-            shard: open_shard(Arc::new(disk.clone()), Path::new("/"), broker),
+            backlogs: Arc::clone(&settings.backlogs),
+            is_down: false,
+            shard: Shard::open(settings, Arc::new(disk.clone()), 0).unwrap(),
             disk,
             views: Vec::new(),
             effects: Vec::new(),
@@ -63,7 +72,7 @@ impl Rig {
                 founders: founders.to_vec(),
                 target: Target::default(),
                 founding_witness: None,
-                may_be_removed: true,
+                may_be_removed: index != METADATA,
                 reply,
             })));
             rig.run(|_| true);
@@ -295,24 +304,32 @@ fn a_shard_closes_when_its_effects_have_ended() {
 /// Lets a tick pass for these brokers, with one exchange of messages. Returns the number of reads
 /// for followers, and the bytes of entries that broker 2 has got.
 fn exchange(rigs: &mut [Rig]) -> (usize, usize) {
-    let (mut reads, mut bytes) = (0, 0);
-    for from in 0..rigs.len() {
-        let rig = &mut rigs[from];
-        rig.give(Event::Tick);
-        reads += rig.run(|effect| matches!(effect, Effect::Chore(it) if it.lane == Lane::Reads));
-        rig.run(|_| true);
-        for (to, sent) in rig.shard.take_outbox() {
-            let Some(rig) = rigs.get_mut(to as usize) else {
-                continue;
-            };
-            let entries = sent.message.entries.iter().filter(|_| to == 2);
-            bytes += entries.map(|entry| entry.data.len()).sum::<usize>();
-            rig.give(Event::Raft {
-                messages: vec![sent],
-            });
-        }
+    (0..rigs.len()).fold((0, 0), |(reads, bytes), from| {
+        rigs[from].give(Event::Tick);
+        let more = deliver(rigs, from);
+        (reads + more.0, bytes + more.1)
+    })
+}
+
+/// One broker's part of an exchange, without the tick.
+fn deliver(rigs: &mut [Rig], from: usize) -> (usize, usize) {
+    let (reads, mut bytes) = (rigs[from].run(is_read), 0);
+    rigs[from].run(|_| true);
+    for (to, sent) in rigs[from].shard.take_outbox() {
+        let Some(rig) = rigs.get_mut(to as usize).filter(|rig| !rig.is_down) else {
+            continue;
+        };
+        let entries = sent.message.entries.iter().filter(|_| to == 2);
+        bytes += entries.map(|entry| entry.data.len()).sum::<usize>();
+        rig.give(Event::Raft {
+            messages: vec![sent],
+        });
     }
     (reads, bytes)
+}
+
+fn is_read(effect: &Effect) -> bool {
+    matches!(effect, Effect::Chore(chore) if chore.lane == Lane::Reads)
 }
 
 #[test]
@@ -331,6 +348,72 @@ fn a_broker_that_returns_gets_its_backlog_from_chores_and_a_little_at_a_time() {
         bytes.iter().all(|bytes| *bytes <= 4 * SEGMENT_BYTES),
         "{bytes:?}"
     );
+}
+
+/// Three brokers, of which the third has missed many small batches of each partition. Nobody has
+/// written for a while.
+fn with_backlog(partitions: u32) -> [Rig; 3] {
+    let mut rigs =
+        [0, 1, 2].map(|broker| Rig::start(SimDisk::new(), broker, &[0, 1, 2], partitions));
+    for tick in 0..100 {
+        exchange(&mut rigs[..2]);
+        if (8..58).contains(&tick) {
+            (0..4).for_each(|_| drop(rigs[0].append_to_all(100)));
+        }
+    }
+    rigs
+}
+
+#[test]
+fn a_backlog_gives_way_to_producers_on_other_shards_unless_writes_need_it() {
+    for (has_producers, is_needed, gives_way) in [
+        (false, false, false),
+        (true, false, true),
+        (true, true, false),
+    ] {
+        let mut rigs = with_backlog(2);
+        rigs[0].backlogs.note_producers(1, has_producers);
+        if is_needed {
+            rigs[1].is_down = true;
+            rigs[0].give(Event::Disconnected { broker: 1 });
+        }
+        let bytes: Vec<_> = (0..8).map(|_| exchange(&mut rigs).1).collect();
+        assert!(bytes[7] > 0, "{bytes:?}");
+        assert_eq!(bytes[7] < 500, gives_way, "{is_needed}: {bytes:?}");
+    }
+}
+
+#[test]
+fn the_metadata_does_not_wait_for_its_turn() {
+    let mut rigs = with_backlog(METADATA + 1);
+    rigs[0].backlogs.note_producers(1, true);
+    (0..40).for_each(|_| _ = exchange(&mut rigs));
+    let end = |view: &Arc<PartitionView>| view.reader().log_end_offset();
+    let ends: Vec<_> = rigs[2].views.iter().map(end).collect();
+    assert!(ends[METADATA as usize] > 3 * ends[0], "{ends:?}");
+}
+
+#[test]
+fn a_shard_says_when_its_backlog_goes_on_after_a_pause() {
+    let mut rigs = with_backlog(1);
+    rigs[0].backlogs.note_producers(1, true);
+    rigs[0].backlogs.share(raft_id(2), 1, true);
+    let leader_waits = (0..60).any(|round_trip| {
+        if round_trip % 6 == 0 {
+            exchange(&mut rigs);
+        }
+        rigs[0].now_ms += 5;
+        deliver(&mut rigs, 0);
+        deliver(&mut rigs, 2);
+        rigs[0].shard.next_flush_ms().is_some()
+    });
+    assert!(leader_waits);
+    let leader = &mut rigs[0];
+    let due_ms = leader.now_ms + 5;
+    assert_eq!(leader.shard.next_flush_ms(), Some(due_ms));
+    assert!(!leader.shard.flush(due_ms - 1).iter().any(is_read));
+    assert!(leader.shard.flush(due_ms).iter().any(is_read));
+    assert_eq!(leader.shard.next_flush_ms(), None);
 }
 
 #[test]

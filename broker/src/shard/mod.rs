@@ -8,6 +8,7 @@
 
 #[cfg(test)]
 mod append_time_tests;
+pub mod backlogs;
 pub mod changes;
 #[cfg(test)]
 mod chore_tests;

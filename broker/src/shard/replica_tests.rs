@@ -265,7 +265,11 @@ fn start_node(
 }
 
 pub(super) fn open_shard(disk: Arc<dyn Disk>, directory: &std::path::Path, node: i32) -> Shard {
-    let settings = ShardSettings {
+    Shard::open(shard_settings(directory, node), disk, 0).unwrap()
+}
+
+pub(super) fn shard_settings(directory: &std::path::Path, node: i32) -> ShardSettings {
+    ShardSettings {
         broker_id: node,
         number: 0,
         directory: directory.join("raft-state-0"),
@@ -277,9 +281,9 @@ pub(super) fn open_shard(disk: Arc<dyn Disk>, directory: &std::path::Path, node:
         quotas: Arc::default(),
         changes: Arc::default(),
         may_journal: Arc::new(true.into()),
+        backlogs: Arc::default(),
         journal_file_bytes: 1 << 20,
-    };
-    Shard::open(settings, disk, 0).unwrap()
+    }
 }
 
 fn open(

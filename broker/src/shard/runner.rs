@@ -68,7 +68,7 @@ fn run(
 ) {
     let mut next_tick = Instant::now() + TICK;
     while !shard.is_closed() {
-        let first = match events.recv_deadline(next_tick) {
+        let first = match events.recv_deadline(next_turn(&shard, next_tick)) {
             Ok(event) => Some(event),
             Err(RecvTimeoutError::Timeout) => None,
             Err(RecvTimeoutError::Disconnected) => return,
@@ -103,6 +103,14 @@ fn run(
             .turns
             .record(begun.elapsed().saturating_sub(synced));
     }
+}
+
+/// When the next turn is due if no event comes.
+fn next_turn(shard: &Shard, next_tick: Instant) -> Instant {
+    shard.next_flush_ms().map_or(next_tick, |due_ms| {
+        let wait_ms = u64::try_from(due_ms - clock::now_ms()).unwrap_or(0);
+        next_tick.min(Instant::now() + TICK.min(Duration::from_millis(wait_ms)))
+    })
 }
 
 /// Lets the shard write and send, and passes its effects on. Returns a sync that the shard may as

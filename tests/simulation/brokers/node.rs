@@ -198,6 +198,7 @@ impl Node {
             message_bytes_max: 20_000,
             quotas: Arc::clone(&cluster.quotas),
             changes: Arc::clone(&cluster.changes),
+            backlogs: Arc::clone(&cluster.backlogs),
             may_journal: Arc::clone(&cluster.may_journal),
             journal_file_bytes: 20_000,
         };
@@ -259,6 +260,8 @@ impl Node {
         let settings = [
             ("node.id", broker_id(self.index).to_string()),
             ("streamgauge.shards", "1".into()),
+            // Messages are small here. The default would keep the windows of backlogs wide open.
+            ("streamgauge.catch.up.min.rate", "200000".into()),
             ("default.replication.factor", replicas),
             ("min.insync.replicas", majority),
             (

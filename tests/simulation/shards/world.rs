@@ -11,9 +11,10 @@ use std::sync::Arc;
 
 use streamgauge::config::{ConfigLoader, Flush, ThrottledReplicas, TimestampType, TopicConfig};
 use streamgauge::replication::hibernation::Mark;
-use streamgauge::replication::is_witness;
 use streamgauge::replication::log_storage::fate_of_internal;
 use streamgauge::replication::throttle::{Rates, ReplicationQuotas};
+use streamgauge::replication::{is_witness, raft_id};
+use streamgauge::shard::backlogs::Backlogs;
 use streamgauge::shard::core::{Shard, ShardSettings};
 use streamgauge::shard::event::{
     Acks, Append, AppendError, Effect, Event, GroupMessage, OpenPartition, PartitionId,
@@ -271,6 +272,19 @@ impl World {
         let now_ms = self.now_ms(node);
         let quotas = ReplicationQuotas::default();
         quotas.set_rates(&self.rates, now_ms);
+        let seed = self.random.number();
+        let backlogs = Backlogs::default();
+        if seed.is_multiple_of(2) {
+            backlogs.set_rate_min(10 * MESSAGE_BYTES_MAX);
+        } else {
+            // Other shards seem to send backlogs too, so that this one pauses.
+            for (broker, shard) in (0..)
+                .take(self.nodes.len())
+                .flat_map(|id| [(id, 1), (id, 2)])
+            {
+                backlogs.share(raft_id(broker), shard, true);
+            }
+        }
         let settings = ShardSettings {
             broker_id: i32::try_from(node).expect("few nodes"),
             number: 0,
@@ -278,10 +292,11 @@ impl World {
             retention_check_interval_ms: 500,
             producer_expiration_ms: i64::MAX / 4,
             producer_expiration_check_interval_ms: 500,
-            seed: self.random.number(),
+            seed,
             message_bytes_max: MESSAGE_BYTES_MAX,
             quotas: Arc::new(quotas),
             changes: Arc::default(),
+            backlogs: Arc::new(backlogs),
             // The appends here are all small, and syncs of segments must be tried, too.
             may_journal: Arc::new(self.random.one_in(2).into()),
             journal_file_bytes: 4_000,

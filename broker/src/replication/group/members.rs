@@ -128,6 +128,13 @@ impl RaftGroup {
         self.in_sync_progress().count()
     }
 
+    /// On a leader: whether the in-sync replicas and a witness that answers can commit.
+    pub fn has_majority_in_sync(&self) -> bool {
+        let members = self.raw.raft.prs().iter();
+        let witnesses = members.filter(|(id, _)| is_witness(**id) && self.keeps_up(**id));
+        self.in_sync_count() + witnesses.count() >= self.majority()
+    }
+
     fn in_sync_progress(&self) -> impl Iterator<Item = (u64, &raft::Progress)> {
         let raft = &self.raw.raft;
         let voters = raft.prs().conf().voters();

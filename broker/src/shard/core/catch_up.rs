@@ -8,8 +8,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
 
 use super::pace::{Load, Pace};
-use super::{Lane, Shard};
+use super::{Lane, Phase, Shard};
 use crate::replication::group::{Fetched, Wanted};
+use crate::shard::backlogs::Backlogs;
 use crate::shard::event::PartitionId;
 use crate::shard::partition::Partition;
 
@@ -40,10 +41,13 @@ struct Sent {
 }
 
 impl CatchUp {
-    pub fn tick(&mut self) {
+    pub fn tick(&mut self, backlogs: &Backlogs, shard: u32) {
         self.load.tick();
-        for window in self.windows.values_mut() {
-            window.pace.tick(&self.load, !window.wanted.is_empty());
+        backlogs.note_producers(shard, self.load.has_producers());
+        for (&member, window) in &mut self.windows {
+            let has_backlog = !window.wanted.is_empty() || !window.sent.is_empty();
+            let share = backlogs.share(member, shard, has_backlog);
+            window.pace.tick(&self.load, has_backlog, share);
             window.sent.retain_mut(|sent| {
                 sent.ticks += 1;
                 sent.ticks < PATIENCE_TICKS
@@ -54,19 +58,22 @@ impl CatchUp {
 
 impl Window {
     /// The next partition, and the size of its message.
-    fn next(&mut self) -> Option<(PartitionId, u64)> {
+    fn next(&mut self, now_ms: i64) -> Option<(PartitionId, u64)> {
         let bytes = self
             .pace
             .room(self.reading, self.sent.iter().map(|sent| sent.bytes))?;
-        Some((self.queue.pop_front()?, bytes))
+        let id = self.queue.pop_front_if(|_| self.pace.may_begin(now_ms))?;
+        Some((id, bytes))
     }
 }
 
 impl Shard {
     /// Queues the reads that a partition's group waits for, and forgets its acknowledged messages.
     pub(super) fn note_wanted(&mut self, id: PartitionId) {
-        let partition = self.partitions.get_mut(&id);
-        let Some(group) = partition.and_then(|partition| partition.group()) else {
+        let Some(partition) = self.partitions.get_mut(&id) else {
+            return;
+        };
+        let Some(group) = partition.group() else {
             return;
         };
         for (member, window) in &mut self.catch_up.windows {
@@ -74,12 +81,19 @@ impl Shard {
                 .sent
                 .retain(|sent| sent.partition != id || group.awaits(*member, &sent.indexes));
         }
-        for Wanted { member, is_urgent } in group.take_wanted() {
+        let wanted = group.take_wanted();
+        if wanted.is_empty() {
+            return;
+        }
+        let (lacks_replicas, is_metadata) = (partition.lacks_replicas(), partition.is_metadata());
+        for Wanted { member, is_urgent } in wanted {
             let window = self.window_of(member);
+            let is_urgent = is_urgent || lacks_replicas;
             if is_urgent {
                 window.pace.hurry();
             }
-            match (window.wanted.insert(id), is_urgent) {
+            // A broker that returns needs the metadata to know its other partitions.
+            match (window.wanted.insert(id), is_urgent || is_metadata) {
                 (true, true) => window.queue.push_front(id),
                 (true, false) => window.queue.push_back(id),
                 (false, _) => {}
@@ -87,10 +101,17 @@ impl Shard {
         }
     }
 
-    pub(super) fn begin_reads(&mut self) {
+    /// When a flush will have more to do, even if no event comes before the next tick.
+    pub fn next_flush_ms(&self) -> Option<i64> {
+        let windows = self.catch_up.windows.values();
+        let ends = windows.filter_map(|window| window.pace.pause_end_ms());
+        ends.min().filter(|_| matches!(self.phase, Phase::Open))
+    }
+
+    pub(super) fn begin_reads(&mut self, now_ms: i64) {
         let mut windows = std::mem::take(&mut self.catch_up.windows);
         for (&member, window) in &mut windows {
-            while let Some((id, bytes_max)) = window.next() {
+            while let Some((id, bytes_max)) = window.next(now_ms) {
                 let group = self.partition(id).and_then(Partition::group);
                 let Some(read) = group.and_then(|group| group.read_for(member, bytes_max)) else {
                     // If the partition is only away, Raft asks again at its next heartbeat.

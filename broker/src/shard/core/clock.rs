@@ -60,7 +60,8 @@ impl Shard {
         self.pulses
             .extend(pulses.map(|partner| (broker_id(partner), own)));
         self.witnesses.tick();
-        self.catch_up.tick();
+        self.catch_up
+            .tick(&self.settings.backlogs, self.settings.number);
         self.chores.rolls_in_tick = 0;
         self.tick_away();
         for id in self.awake.take() {

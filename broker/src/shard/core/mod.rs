@@ -25,6 +25,7 @@ mod pace;
 mod syncs;
 mod witnesses;
 
+use super::backlogs::Backlogs;
 use super::changes::Changes;
 use super::event::{
     AppendError, DeleteRecordsError, Effect, Event, GroupMessage, PartitionId, TimeBoundError,
@@ -63,6 +64,7 @@ pub struct ShardSettings {
     pub quotas: Arc<ReplicationQuotas>,
     /// One for all shards of the broker.
     pub changes: Arc<Changes>,
+    pub backlogs: Arc<Backlogs>,
     /// Set once the cluster's level allows a journal.
     pub may_journal: Arc<AtomicBool>,
     /// See [`journal::FILE_BYTES`].
@@ -395,7 +397,7 @@ impl Shard {
         }
         self.release_testimonies();
         if matches!(self.phase, Phase::Open) {
-            self.begin_reads();
+            self.begin_reads(now_ms);
             self.begin_maintenance(now_ms);
         }
         self.running += self.effects.len();

@@ -171,6 +171,15 @@ impl Partition {
         })
     }
 
+    /// On a leader: whether writes with `acks=all` cannot succeed until another replica is in sync.
+    pub fn lacks_replicas(&self) -> bool {
+        let Life::Running(group) = &self.life else {
+            return false;
+        };
+        !group.has_majority_in_sync()
+            || group.in_sync_count() < replicas_wanted(&self.config, group)
+    }
+
     /// The offset after all that has been written or proposed here.
     fn log_end(&self) -> i64 {
         let written = self.log().map_or(0, Log::next_offset);

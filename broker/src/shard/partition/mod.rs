@@ -241,6 +241,11 @@ impl Partition {
         }
     }
 
+    /// Only the metadata log is never removed by an assignment.
+    pub fn is_metadata(&self) -> bool {
+        !self.may_be_removed
+    }
+
     /// From now on, assignments that leave this broker out remove the replica.
     pub fn may_be_removed(&mut self) {
         self.may_be_removed = true;
