@@ -3,7 +3,7 @@
 //! between.
 
 use std::future::poll_fn;
-use std::net::TcpListener;
+use std::net::{Ipv4Addr, TcpStream};
 use std::path::Path;
 use std::pin::pin;
 use std::sync::Arc;
@@ -33,6 +33,17 @@ const PATIENCE: Duration = Duration::from_secs(20);
 const TOPIC: &str = "orders";
 const READ_COMMITTED: i8 = 1;
 
+/// A port below those that the system hands out, so that no other test gets it before it is bound.
+fn free_port() -> u16 {
+    const COUNT: usize = 700;
+    static NEXT: AtomicUsize = AtomicUsize::new(0);
+    let start = std::process::id() as usize * 50;
+    (0..COUNT)
+        .map(|_| 32_000 + ((start + NEXT.fetch_add(1, Ordering::Relaxed)) % COUNT) as u16)
+        .find(|port| TcpStream::connect((Ipv4Addr::LOCALHOST, *port)).is_err())
+        .expect("a free port")
+}
+
 pub(crate) struct Host {
     pub(crate) broker: RunningBroker,
     connection: Connection,
@@ -48,9 +59,7 @@ impl Host {
 
     /// Starts three brokers that form a cluster.
     pub(crate) async fn start_three(directory: &Path) -> [Self; 3] {
-        // All sockets are held until the last port is chosen, so that the ports differ.
-        let sockets = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-        let ports = sockets.map(|socket| socket.local_addr().unwrap().port());
+        let ports = [(); 3].map(|()| free_port());
         let voters = ports.iter().zip(1..);
         let voters: Vec<String> = voters
             .map(|(port, node)| format!("{node}@127.0.0.1:{port}"))
