@@ -19,6 +19,8 @@ use crate::clock;
 const INTERVAL: Duration = Duration::from_secs(5);
 /// Looking may take this part of the time.
 const SHARE_MAX: u32 = 200;
+/// A look may be slow only because it waits for the disk or a silent leader. Lags matter most then.
+const INTERVAL_MAX: Duration = Duration::from_secs(30);
 const GROUPS_MAX: usize = 50_000;
 const POINTS_MAX: usize = 240;
 /// Older points are dropped.
@@ -112,7 +114,7 @@ impl LagHistory {
             let now_ms = clock::now_ms();
             let lines = groups.iter().map(|group| GroupLine::new(group, now_ms));
             broker.lag_history.note(lines.collect(), now_ms);
-            let rest = INTERVAL.max(began.elapsed() * SHARE_MAX);
+            let rest = rest_after(began.elapsed());
             tokio::select! {
                 biased;
                 () = broker.node.stopping() => return,
@@ -120,6 +122,10 @@ impl LagHistory {
             }
         }
     }
+}
+
+fn rest_after(look: Duration) -> Duration {
+    (look * SHARE_MAX).clamp(INTERVAL, INTERVAL_MAX)
 }
 
 fn seconds(milliseconds: i64) -> u32 {
@@ -200,6 +206,12 @@ mod tests {
         assert!(points.contains(&(19_995_000, (3_999 % 7) as f32)));
         assert!(points.contains(&(19_990_000, (3_998 % 7) as f32)));
         assert!(points[0].0 < 10_000_000, "{}", points[0].0);
+    }
+
+    #[test]
+    fn a_look_that_waits_for_a_silent_leader_does_not_freeze_the_list() {
+        let rest_s = |look_ms| rest_after(Duration::from_millis(look_ms)).as_secs();
+        assert_eq!([1, 50, 2_000].map(rest_s), [5, 10, 30]);
     }
 
     #[test]
