@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// One for all shards of a broker. Each shard reports once a tick.
+/// The reports of a broker's shards. Each shard reports once a tick.
 #[derive(Debug, Default)]
 pub struct Backlogs(Mutex<Reports>);
 

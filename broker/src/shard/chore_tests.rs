@@ -311,7 +311,7 @@ fn exchange(rigs: &mut [Rig]) -> (usize, usize) {
     })
 }
 
-/// One broker's part of an exchange, without the tick.
+/// Runs one broker's effects and delivers its messages. Returns the same as [`exchange`].
 fn deliver(rigs: &mut [Rig], from: usize) -> (usize, usize) {
     let (reads, mut bytes) = (rigs[from].run(is_read), 0);
     rigs[from].run(|_| true);
@@ -381,6 +381,20 @@ fn a_backlog_gives_way_to_producers_on_other_shards_unless_writes_need_it() {
         assert!(bytes[7] > 0, "{bytes:?}");
         assert_eq!(bytes[7] < 500, gives_way, "{is_needed}: {bytes:?}");
     }
+}
+
+#[test]
+fn a_backlog_that_min_insync_replicas_needs_does_not_give_way() {
+    let mut rigs = with_backlog(1);
+    rigs[0].backlogs.note_producers(1, true);
+    let mut config = ConfigLoader::new().finish("test").unwrap().topic_defaults;
+    config.min_insync_replicas = 3;
+    rigs[0].give(Event::Configure {
+        partition: PartitionId(0),
+        config: Arc::new(config),
+    });
+    let bytes: Vec<_> = (0..8).map(|_| exchange(&mut rigs).1).collect();
+    assert!(bytes.iter().any(|bytes| *bytes > 500), "{bytes:?}");
 }
 
 #[test]
