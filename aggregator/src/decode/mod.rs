@@ -147,6 +147,10 @@ pub struct Row<'a> {
     /// True for the columns of a result. A record with a value that cannot be computed is bad, but
     /// a result has no dead-letter topic.
     pub(crate) errors_are_null: bool,
+    /// `from.bad_values: null`: a value of the wrong type is NULL, and the record still counts.
+    pub(crate) bad_values_are_null: bool,
+    /// The number of values that became NULL that way since the caller last took it.
+    pub(crate) bad_values: std::cell::Cell<u64>,
     /// The JSON of a result in Avro, for alert rules.
     pub(crate) value_as_json: Option<String>,
     layouts: Layouts,
@@ -170,6 +174,8 @@ impl<'a> Row<'a> {
             record: RecordInput::default(),
             topic: self.topic,
             errors_are_null: self.errors_are_null,
+            bad_values_are_null: self.bad_values_are_null,
+            bad_values: self.bad_values,
             value_as_json: None,
             layouts: self.layouts.after_clearing(),
             readers: self.readers,
@@ -235,6 +241,9 @@ pub enum DecodeError {
     InvalidSchema,
     #[error("{}", self.kind())]
     NotOfSchema,
+    /// A header line, a comment or a blank line. It is skipped, and is no dead letter.
+    #[error("{}", self.kind())]
+    NoData,
     /// The value is not of the declared format, for this reason.
     #[error("{0}")]
     Unfit(&'static str),
@@ -254,6 +263,7 @@ impl DecodeError {
             DecodeError::UnknownSchema => "the registry has no schema with the value's id",
             DecodeError::InvalidSchema => "the value's schema cannot be parsed",
             DecodeError::NotOfSchema => "the value does not fit its schema",
+            DecodeError::NoData => "the value is a header line, a comment or a blank line",
             DecodeError::Unfit(reason) => reason,
         }
     }
