@@ -22,6 +22,7 @@ mod scalar;
 mod schemas;
 
 use std::borrow::Cow;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use streamgauge_protocol::batch::RecordRef;
 
@@ -150,11 +151,32 @@ pub struct Row<'a> {
     /// `from.bad_values: null`: a value of the wrong type is NULL, and the record still counts.
     pub(crate) bad_values_are_null: bool,
     /// The number of values that became NULL that way since the caller last took it.
-    pub(crate) bad_values: std::cell::Cell<u64>,
+    pub(crate) bad_values: Counter,
     /// The JSON of a result in Avro, for alert rules.
     pub(crate) value_as_json: Option<String>,
     layouts: Layouts,
     readers: decoder::Readers,
+}
+
+/// A count that expressions raise through a shared row. Unlike a `Cell`, it keeps rows `Sync`.
+#[derive(Debug, Default)]
+pub(crate) struct Counter(AtomicU64);
+
+impl Counter {
+    pub fn get(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    pub fn set(&self, count: u64) {
+        self.0.store(count, Ordering::Relaxed);
+    }
+
+    /// Returns the count, and resets it.
+    pub fn take(&self) -> u64 {
+        let count = self.get();
+        self.set(0);
+        count
+    }
 }
 
 impl<'a> Row<'a> {
