@@ -9,6 +9,7 @@ use streamgauge_protocol::batch::RecordRef;
 use crate::accumulator::row::{Place, RowState};
 use crate::accumulator::{Accumulator, AggregateFunction};
 use crate::alert::Rules;
+use crate::combine::Observed;
 use crate::flow::Flow;
 use crate::window::{Window, WindowAssigner};
 
@@ -72,6 +73,12 @@ pub trait Job {
         None
     }
 
+    /// True if records travel to merge one by one. Combine then does not know their windows, and
+    /// waits for the time that merge names.
+    fn sends_events(&self) -> bool {
+        self.flow().is_some()
+    }
+
     /// True if all results of a group have the same key, so that only its latest window counts.
     fn keeps_latest_only(&self) -> bool {
         false
@@ -103,6 +110,9 @@ pub trait Job {
         scratch: &mut Self::Scratch<'a>,
         group: &mut Vec<u8>,
     ) -> Reading;
+
+    /// Notes which fields the record had that was last read into `scratch`.
+    fn observe(&self, _scratch: &Self::Scratch<'_>, _observed: &mut Observed) {}
 
     /// Adds the record that was last read into `scratch` to the accumulators of its row, which has
     /// one for each of [`Job::functions`].
@@ -207,6 +217,8 @@ pub enum Reading {
     Event { event_time: i64, key_bytes: usize },
     /// The job's filter excludes the record, but its event time still moves the watermark.
     Filtered { event_time: i64 },
+    /// The record has no data and no event time, like the header line of a CSV file.
+    Skipped,
     /// The record cannot be read. There are only a few different reasons, and each is counted
     /// separately.
     Bad { reason: Cow<'static, str> },

@@ -15,6 +15,7 @@ pub mod explain;
 pub mod export;
 pub mod expression;
 pub mod flow;
+pub mod health;
 pub mod job;
 pub mod levels;
 pub mod merge;

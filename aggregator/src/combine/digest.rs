@@ -12,6 +12,7 @@
 //!              | leftovers: count, each: watermark signed | a batch with the record, bytes
 //!          | internal partitions: count, each:
 //!              starts of panes: count, each signed | records of partials: count, each bytes
+//!          | if the start asks for it and the broker knows of it: see `observed.rs`
 //! ```
 
 use std::collections::BTreeMap;
@@ -21,7 +22,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use streamgauge_protocol::batch::{BatchBuilder, BatchRecords, RecordRef};
 
-use super::{CombineError, Combiner, CombinerConfig, Source};
+use super::{CombineError, Combiner, CombinerConfig, Observed, Source};
 use crate::codec::{CodecError, Reader, put_bool, put_bytes, put_signed, put_unsigned};
 use crate::job::{Job, Reading};
 use crate::version::Scope;
@@ -35,6 +36,9 @@ pub struct DigestStart {
     watermark: i64,
     sources: BTreeMap<i32, SourceStart>,
     scope: Scope,
+    /// True if the combiner can read a digest that ends with [`Observed`].
+    #[serde(default)]
+    observes: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,6 +58,7 @@ pub struct Digest {
     runs: Vec<Run>,
     /// By internal partition.
     shares: Vec<Share>,
+    observed: Option<Observed>,
 }
 
 /// Records of one source partition that were read in a row.
@@ -87,6 +92,7 @@ pub struct Digester<J: Job> {
     watermark: i64,
     runs: Vec<Run>,
     leftovers: usize,
+    observes: bool,
 }
 
 impl<J: Job> Digester<J> {
@@ -110,6 +116,7 @@ impl<J: Job> Digester<J> {
             watermark: start.watermark,
             runs: Vec::new(),
             leftovers: 0,
+            observes: start.observes,
         }
     }
 
@@ -175,13 +182,14 @@ impl<J: Job> Digester<J> {
             pane_starts: internal.open_panes.starts(),
             records: internal.builder.take_records(),
         });
-        let counters = &self.combiner.counters;
+        let counters = self.combiner.counters;
         Digest {
             records_in: counters.records_in.saturating_sub(self.leftovers as u64),
             filtered: counters.filtered,
             rows: counters.rows_out,
             runs: self.runs,
             shares: shares.collect(),
+            observed: self.observes.then(|| counters.observed.for_digest()),
         }
     }
 }
@@ -205,6 +213,7 @@ impl<J: Job> Combiner<J> {
             watermark: self.watermark.max(self.internal_watermark_max),
             sources: sources.collect(),
             scope: self.scope.clone(),
+            observes: true,
         }
     }
 
@@ -239,6 +248,9 @@ impl<J: Job> Combiner<J> {
         self.counters.records_in += digest.records_in;
         self.counters.filtered += digest.filtered;
         self.counters.rows_out += digest.rows;
+        if let Some(observed) = digest.observed {
+            self.counters.observed.add(observed);
+        }
         for (internal, share) in self.internals.iter_mut().zip(digest.shares) {
             for pane in share
                 .pane_starts
@@ -357,6 +369,9 @@ impl Digest {
             });
             put_list(out, &share.records, |out, record| put_bytes(out, record));
         });
+        if let Some(observed) = &self.observed {
+            observed.encode(out);
+        }
     }
 
     pub fn decode(bytes: &Bytes) -> Result<Digest, CodecError> {
@@ -386,6 +401,9 @@ impl Digest {
                     records: read_list(reader, slice)?,
                 })
             })?,
+            observed: (!reader.is_empty())
+                .then(|| Observed::decode(&mut reader))
+                .transpose()?,
         };
         reader.finish().map(|()| digest)
     }

@@ -52,7 +52,7 @@ impl<J: Job> Combiner<J> {
             .max(self.reported_to().unwrap_or(WATERMARK_MIN));
         match self.first_end() {
             // Any event may give a result.
-            _ if self.job.flow().is_some() && self.encoded_bytes > 0 => Due::Refinement,
+            _ if self.job.sends_events() && self.encoded_bytes > 0 => Due::Refinement,
             Some(end) if is_over(end, self.internal_watermark_max) => Due::Refinement,
             Some(end) if is_over(end, reached) => Due::Result,
             _ if self.job.emission() == Emission::OnChange && !self.pending.is_empty() => {

@@ -58,30 +58,33 @@
 //! source partition from the lowest such offset. The combiner skips exactly those records that an
 //! internal partition already has.
 
+mod counters;
 pub mod digest;
 pub mod due;
 mod flush;
 mod fold;
+mod observed;
 mod open_panes;
 pub mod partitioner;
 pub mod pending;
 
-use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use streamgauge_protocol::batch::{BatchError, BatchHeader, BatchRecords, RecordRef};
+use streamgauge_protocol::batch::{BatchError, BatchHeader, BatchRecords};
 use thiserror::Error;
 
 use crate::job::Job;
-use crate::partial::{PartialBatch, PartialBatchBuilder, RowTime, SourceRecord};
+use crate::partial::{PartialBatch, PartialBatchBuilder, RowTime};
 use crate::version::Scope;
 use crate::watermark::{SourceWatermark, WATERMARK_MIN, job_watermark};
 use crate::window::{Window, WindowAssigner};
 
+pub use counters::{BAD_REASONS_MAX, BAD_VALUE_BYTES_MAX, BadRecord, BadRecords, CombinerCounters};
 use fold::known_rows::KnownRows;
+pub use observed::{Observed, Sample};
 use open_panes::OpenPanes;
 use pending::PendingRows;
 
@@ -153,92 +156,6 @@ pub enum CombineError {
         base_offset: i64,
         error: BatchError,
     },
-}
-
-/// Counters since this combiner was made. After a restart, records may be counted again; they are
-/// never in the results twice.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct CombinerCounters {
-    pub records_in: u64,
-    pub filtered: u64,
-    pub late_candidates: u64,
-    /// The records that could not be read, by reason.
-    pub bad: BTreeMap<Cow<'static, str>, BadRecords>,
-    pub rows_out: u64,
-}
-
-/// The records that could not be read for one reason.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct BadRecords {
-    pub count: u64,
-    /// The latest of them.
-    pub latest: BadRecord,
-}
-
-/// A record that could not be read, as an example for an operator.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct BadRecord {
-    pub source_partition: i32,
-    pub offset: i64,
-    /// The record's Kafka timestamp.
-    pub timestamp: i64,
-    /// The first [`BAD_VALUE_BYTES_MAX`] bytes of the value.
-    pub value: Vec<u8>,
-    /// The length of the whole value; `None` if the record has no value.
-    pub value_bytes: Option<usize>,
-}
-
-/// How much of a record's value an example keeps.
-pub const BAD_VALUE_BYTES_MAX: usize = 200;
-
-impl BadRecord {
-    /// Takes on another record, in the same memory.
-    fn replace(&mut self, source_partition: i32, record: &RecordRef<'_>) {
-        let value = record.value.unwrap_or_default();
-        self.source_partition = source_partition;
-        self.offset = record.offset;
-        self.timestamp = record.timestamp;
-        self.value.clear();
-        self.value
-            .extend(value.iter().take(BAD_VALUE_BYTES_MAX).copied());
-        self.value_bytes = record.value.map(<[u8]>::len);
-    }
-}
-
-impl From<&SourceRecord> for BadRecord {
-    fn from(record: &SourceRecord) -> BadRecord {
-        BadRecord {
-            source_partition: record.source_partition,
-            offset: record.offset,
-            timestamp: record.timestamp,
-            value: record
-                .value
-                .iter()
-                .flatten()
-                .take(BAD_VALUE_BYTES_MAX)
-                .copied()
-                .collect(),
-            value_bytes: record.value.as_ref().map(Bytes::len),
-        }
-    }
-}
-
-/// Up to this many reasons are counted separately; all others share one count.
-pub const BAD_REASONS_MAX: usize = 64;
-
-impl CombinerCounters {
-    /// Counts a bad record, and returns the example to replace by it.
-    fn count_bad(&mut self, reason: Cow<'static, str>) -> &mut BadRecord {
-        let room = self.bad.len() < BAD_REASONS_MAX || self.bad.contains_key(&reason);
-        let reason = if room {
-            reason
-        } else {
-            Cow::Borrowed("other reasons")
-        };
-        let records = self.bad.entry(reason).or_default();
-        records.count += 1;
-        &mut records.latest
-    }
 }
 
 /// The state machine that the top of this file describes.

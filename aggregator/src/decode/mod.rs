@@ -13,11 +13,14 @@ pub(crate) mod avro;
 mod binary;
 pub(crate) mod cell;
 pub mod columns;
+mod connect;
 mod csv;
 mod decoder;
 mod json;
 mod layouts;
+mod lines;
 mod protobuf;
+pub(crate) mod rows;
 mod scalar;
 mod schemas;
 
@@ -152,6 +155,8 @@ pub struct Row<'a> {
     pub(crate) bad_values_are_null: bool,
     /// The number of values that became NULL that way since the caller last took it.
     pub(crate) bad_values: Counter,
+    /// The record's key as `key_format` reads it; `None` without that setting.
+    pub(crate) key: Option<Value<'static>>,
     /// The JSON of a result in Avro, for alert rules.
     pub(crate) value_as_json: Option<String>,
     layouts: Layouts,
@@ -198,6 +203,7 @@ impl<'a> Row<'a> {
             errors_are_null: self.errors_are_null,
             bad_values_are_null: self.bad_values_are_null,
             bad_values: self.bad_values,
+            key: None,
             value_as_json: None,
             layouts: self.layouts.after_clearing(),
             readers: self.readers,

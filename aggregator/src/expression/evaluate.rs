@@ -106,7 +106,10 @@ fn try_evaluate<'r>(node: &'r Node, row: &'r Row<'_>) -> Result<Value<'r>, Evalu
                 return Err(error(name, "the number needs more than 38 digits"));
             }
         },
-        Node::Key => text_or_bytes(record.key),
+        Node::Key => match &row.key {
+            Some(key) => key.reborrow(),
+            None => text_or_bytes(record.key),
+        },
         Node::WholeValue => match &row.value_as_json {
             Some(json) => Value::String(Cow::Borrowed(json)),
             None => text_or_bytes(record.value),

@@ -43,6 +43,7 @@ impl From<DecodeError> for Unread {
     fn from(error: DecodeError) -> Unread {
         match error {
             DecodeError::NeedsSchema { id } => Unread(Reading::NeedsSchema { id }),
+            DecodeError::NoData => Unread(Reading::Skipped),
             error => error.kind().into(),
         }
     }
@@ -85,13 +86,21 @@ pub(crate) struct Scratch<'a> {
     /// By input.
     rows: Vec<Row<'a>>,
     part: Vec<u8>,
+    /// The input whose row has the fields of the record that was read last.
+    decoded: Option<usize>,
 }
 
-impl Scratch<'_> {
+impl<'a> Scratch<'a> {
+    /// The input and the row of the record that was read last, if it could be decoded.
+    pub fn decoded(&self) -> Option<(usize, &Row<'a>)> {
+        Some((self.decoded?, self.rows.get(self.decoded?)?))
+    }
+
     pub fn reuse<'b>(self) -> Scratch<'b> {
         Scratch {
             rows: self.rows.into_iter().map(Row::reuse).collect(),
             part: self.part,
+            decoded: None,
         }
     }
 }
@@ -143,7 +152,12 @@ impl Flow {
         out: &mut Vec<u8>,
     ) -> Result<Reading, Unread> {
         let (number, partition) = split_source(source);
-        let Scratch { rows, part } = scratch;
+        let Scratch {
+            rows,
+            part,
+            decoded,
+        } = scratch;
+        *decoded = None;
         rows.resize_with(self.inputs.len(), Row::new);
         let (input, row) = self
             .inputs
@@ -151,10 +165,13 @@ impl Flow {
             .zip(rows.get_mut(number))
             .ok_or("the job has no such input")?;
         part.clear();
-        if input.is_table {
-            return input.read_version(partition, record, row, part, out);
+        if record.value.is_some() || !input.is_table {
+            input.decode(partition, record, row)?;
+            *decoded = Some(number);
         }
-        input.decode(partition, record, row)?;
+        if input.is_table {
+            return input.read_version(record, row, part, out);
+        }
         let event_time = input.event_time.read(row, earliest_ms)?;
         if !self.is_partitioned() && input.filter.is_empty() {
             input.put_columns(row, event_time, out)?;
@@ -215,11 +232,11 @@ impl Input {
             })
     }
 
-    fn read_version<'a>(
+    /// `row` has the record's fields, unless it is a deletion.
+    fn read_version(
         &self,
-        partition: i32,
-        record: &RecordRef<'a>,
-        row: &mut Row<'a>,
+        record: &RecordRef<'_>,
+        row: &Row<'_>,
         key: &mut Vec<u8>,
         out: &mut Vec<u8>,
     ) -> Result<Reading, Unread> {
@@ -227,7 +244,6 @@ impl Input {
         text_or_bytes(record.key).encode(key);
         let (mut flags, mut event_time) = (0, record.timestamp);
         if record.value.is_some() {
-            self.decode(partition, record, row)?;
             flags |= HAS_VALUE;
             match self.event_time.read(row, i64::MIN) {
                 Ok(time) if !self.lacks_time => event_time = time,

@@ -61,6 +61,7 @@ mod windows;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use streamgauge_protocol::batch::{BatchError, BatchHeader, BatchRecords};
 use thiserror::Error;
@@ -242,6 +243,21 @@ pub struct MergerCounters {
     pub rows_for_closed_windows: u64,
 }
 
+/// Counters that tell why a job has no results, or wrong ones. They are not in snapshots: they
+/// count from when the merger was made, and include what it has replayed.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MergeObserved {
+    pub left_out_by_having: u64,
+    /// Lookups in tables, and those of them that found no row with the key.
+    pub lookups: u64,
+    pub lookup_misses: u64,
+    /// Values that `bad_values: null` has made NULL after a join or in a pattern.
+    pub bad_values: u64,
+    /// Evaluations of alert rules that failed.
+    pub rule_errors: u64,
+}
+
 /// The state machine that the top of this file describes.
 #[derive(Debug)]
 pub struct Merger<J> {
@@ -259,6 +275,7 @@ pub struct Merger<J> {
     reported_to: i64,
     pub(crate) operator: Box<dyn Operator>,
     pub(crate) counters: MergerCounters,
+    observed: MergeObserved,
     /// The number of results so far, by target.
     pub(crate) sequences: Vec<u64>,
     /// The steps of the last batch that are left.
@@ -308,6 +325,7 @@ impl<J: Job> Merger<J> {
             reported_to: WATERMARK_MIN,
             operator,
             counters: MergerCounters::default(),
+            observed: MergeObserved::default(),
             steps: Steps::new(),
             scope: Scope::default(),
             snapshot: None,
@@ -493,6 +511,10 @@ impl<J: Job> Merger<J> {
         self.counters
     }
 
+    pub fn observed(&self) -> MergeObserved {
+        self.observed
+    }
+
     /// The size of the windows' state.
     pub fn state_size(&self) -> StateSize {
         self.operator.size()
@@ -660,7 +682,7 @@ impl<J: Job> Merger<J> {
         let state_bytes_max = self.config.state_bytes_max;
         // Where windows overlap, nearly every batch ends one, and that frees little. Flows drop
         // their records just as slowly.
-        let bytes_max = match self.job.windows().has_overlaps() || self.job.flow().is_some() {
+        let bytes_max = match self.job.windows().has_overlaps() || self.job.sends_events() {
             true => state_bytes_max.saturating_add(state_bytes_max / 4),
             false => usize::MAX,
         };

@@ -6,6 +6,7 @@
 use std::fmt::Debug;
 use std::sync::Arc;
 
+use super::MergeObserved;
 use crate::accumulator::Accumulator;
 use crate::alert::{Rules, Usual};
 use crate::codec::CodecError;
@@ -139,6 +140,11 @@ pub trait Reporter {
 
     /// Tells of a record with which an expression of a flow could not compute.
     fn unreadable(&mut self, reason: String, record: SourceRecord);
+
+    /// The counters to raise; `None` if nobody reads them.
+    fn observed(&mut self) -> Option<&mut MergeObserved> {
+        None
+    }
 }
 
 /// The state of a group in a window that is over.

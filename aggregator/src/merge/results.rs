@@ -3,7 +3,7 @@
 use bytes::{Bytes, BytesMut};
 
 use super::operator::{Operator, Report, Reported, Reporter};
-use super::{DeadLetterRecord, Merger, MergerCounters, Outputs, ResultRecord};
+use super::{DeadLetterRecord, MergeObserved, Merger, MergerCounters, Outputs, ResultRecord};
 use crate::combine::partitioner::partition_for_key;
 use crate::flow::Written;
 use crate::job::{Job, ResultText};
@@ -20,6 +20,7 @@ pub(super) struct Results<'a, J> {
     scope: &'a Scope,
     outputs: &'a mut Outputs,
     counters: &'a mut MergerCounters,
+    observed: &'a mut MergeObserved,
     sequences: &'a mut [u64],
     results_max: usize,
     text: ResultText,
@@ -37,6 +38,7 @@ impl<J: Job> Merger<J> {
             scope: &self.scope,
             outputs,
             counters: &mut self.counters,
+            observed: &mut self.observed,
             sequences: &mut self.sequences,
             results_max: self.config.results_max,
             text: ResultText::default(),
@@ -109,6 +111,7 @@ impl<J: Job> Reporter for Results<'_, J> {
                 &mut self.text,
             )
             .map(|value| self.blocks.copy(value));
+        self.observed.left_out_by_having += u64::from(value.is_none());
         if value.is_none() && !before.is_shown {
             return before;
         }
@@ -163,6 +166,10 @@ impl<J: Job> Reporter for Results<'_, J> {
             sequence: self.counters.dead_letters,
         });
         self.counters.dead_letters += 1;
+    }
+
+    fn observed(&mut self) -> Option<&mut MergeObserved> {
+        Some(self.observed)
     }
 }
 

@@ -18,7 +18,7 @@ impl Plan {
     /// The columns that the job reads; `None` if it needs whole records.
     pub fn wanted(&self) -> Option<Wanted> {
         let projection = self.decoder.projection();
-        if self.flow.is_some() || self.rules.is_some() || projection.reads_headers() {
+        if self.reads_whole_records() || projection.reads_headers() {
             return None;
         }
         let time = match &self.event_time {

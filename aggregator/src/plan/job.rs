@@ -9,6 +9,7 @@ use super::Plan;
 use crate::accumulator::row::{Place, RowState};
 use crate::accumulator::{Accumulator, AggregateFunction, Position};
 use crate::alert::Rules;
+use crate::combine::{Observed, Sample};
 use crate::declaration::ResultKey;
 use crate::decode::{DecodeError, RecordInput, Row};
 use crate::expression::EvaluationError;
@@ -24,6 +25,8 @@ pub struct Inputs<'a> {
     /// The arguments that are more than a field.
     computed: Vec<Value<'static>>,
     position: Position,
+    /// True if `row` has the fields of the record.
+    is_decoded: bool,
     of_flow: flow::Scratch<'a>,
 }
 
@@ -114,6 +117,14 @@ impl Job for Plan {
             })
     }
 
+    #[inline]
+    fn observe(&self, scratch: &Inputs<'_>, observed: &mut Observed) {
+        let own = scratch.is_decoded.then_some((0, &scratch.row));
+        if let Some((input, row)) = own.or_else(|| scratch.of_flow.decoded()) {
+            observed.note_row(input, row);
+        }
+    }
+
     fn add(&self, scratch: &Inputs<'_>, accumulators: &mut [Accumulator]) {
         self.arguments.add(
             &scratch.row,
@@ -161,6 +172,22 @@ impl Job for Plan {
 }
 
 impl Plan {
+    /// Decodes a sample, and passes on each of its rows with the number of its input.
+    pub fn visit_rows(&self, sample: &Sample, mut visit: impl FnMut(usize, &Row<'_>)) {
+        let input = sample.input();
+        let record = RecordInput {
+            key: sample.key.as_deref(),
+            value: sample.value.as_deref(),
+            ..RecordInput::default()
+        };
+        let mut row = Row::new();
+        if let Some(decoder) = self.decoders().get(input)
+            && decoder.decode(record, &mut row).is_ok()
+        {
+            visit(input, &row);
+        }
+    }
+
     fn try_read<'a>(
         &self,
         source_partition: i32,
@@ -179,6 +206,7 @@ impl Plan {
             ));
         }
         let row = &mut inputs.row;
+        inputs.is_decoded = false;
         row.begin(
             &self.source.topic,
             record,
@@ -193,7 +221,8 @@ impl Plan {
             ..RecordInput::of(source_partition, record)
         };
         match self.decoder.decode(input, row) {
-            Ok(()) => {}
+            Ok(()) => inputs.is_decoded = true,
+            Err(DecodeError::NoData) => return Ok(Reading::Skipped),
             Err(DecodeError::NeedsSchema { id }) => return Ok(Reading::NeedsSchema { id }),
             Err(error) => return Err(Cow::Borrowed(error.kind())),
         }

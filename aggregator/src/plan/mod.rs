@@ -351,6 +351,19 @@ impl Plan {
             .collect()
     }
 
+    /// The decoder of each of [`Plan::inputs`].
+    pub fn decoders(&self) -> Vec<&Decoder> {
+        match &self.flow {
+            Some(flow) => flow.inputs.iter().map(|input| &input.decoder).collect(),
+            None => vec![&self.decoder],
+        }
+    }
+
+    /// True if the job reads each record by itself, and has no use for shared columns.
+    fn reads_whole_records(&self) -> bool {
+        self.flow.is_some() || self.rules.is_some()
+    }
+
     /// The names of [`Plan::inputs`].
     pub fn source_topics(&self) -> Vec<&str> {
         self.inputs()

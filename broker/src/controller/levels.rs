@@ -11,6 +11,7 @@
 //! |---|---|---|
 //! | 29 | 4.2-IV1 | everything before there were levels |
 //! | 30 | 4.3-IV0 | metadata snapshots, compaction, client metrics, security, witnesses, journals |
+//! | 31 | 4.4-IV0 | jobs over revised results; lists, line formats, time formats, more functions |
 
 use std::collections::BTreeMap;
 
@@ -27,7 +28,7 @@ pub const METADATA_VERSION: &str = "metadata.version";
 /// The levels that this program knows.
 pub const KNOWN: Levels = Levels {
     min: FIRST,
-    max: 30,
+    max: 31,
 };
 
 /// The level of clusters that have never set one.
@@ -54,6 +55,9 @@ pub enum Format {
     Witness,
     /// Records that only a shard's journal has made durable.
     Journal,
+    /// Versions of jobs that take the revisions of their source, and declarations with fields,
+    /// formats or functions that brokers of level 30 refuse.
+    Upserts,
 }
 
 impl Format {
@@ -68,6 +72,7 @@ impl Format {
             | Self::NewerJobs
             | Self::Journal
             | Self::Witness => 30,
+            Self::Upserts => 31,
         }
     }
 }

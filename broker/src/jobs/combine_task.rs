@@ -666,6 +666,7 @@ impl<'a> Running<'a> {
             filtered: counters.filtered,
             late_candidates: counters.late_candidates,
             rows_out: counters.rows_out,
+            bad_values: counters.observed.bad_values,
             delegated: self.delegation.records(),
             watermark_ms: self.combiner.watermark(),
         };
@@ -673,6 +674,7 @@ impl<'a> Running<'a> {
             job.sources = sources;
             job.combine = combine;
         });
+        self.task.status.note_observed(&self.task.plan, counters);
     }
 
     /// Adds the combiner's new bad records to those of the job. A new combiner counts from 0, but

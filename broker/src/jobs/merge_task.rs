@@ -602,7 +602,7 @@ impl Running {
             config,
             ..
         } = &self.task;
-        if plan.flow.is_some() {
+        if plan.sends_events() {
             self.task
                 .links
                 .set_awaited(*internal_partition, self.merger.next_due());
@@ -657,6 +657,7 @@ impl Running {
             late: counters.late,
             dead_letters: counters.dead_letters,
             rows_for_closed_windows: counters.rows_for_closed_windows,
+            observed: self.merger.observed(),
         };
         self.task.links.status.update(|job| {
             job.merges.insert(self.task.internal_partition, status);

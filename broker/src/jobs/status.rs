@@ -11,10 +11,10 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use serde::{Deserialize, Serialize};
 use streamgauge_aggregator::alert::Usual;
 use streamgauge_aggregator::combine::partitioner::partition_for_key;
-use streamgauge_aggregator::combine::{BAD_REASONS_MAX, BadRecord};
+use streamgauge_aggregator::combine::{BAD_REASONS_MAX, BadRecord, CombinerCounters};
 use streamgauge_aggregator::flow::split_source;
 use streamgauge_aggregator::job::Job;
-use streamgauge_aggregator::merge::LateRecord;
+use streamgauge_aggregator::merge::{LateRecord, MergeObserved};
 use streamgauge_aggregator::plan::Plan;
 use streamgauge_aggregator::remedy::remedy;
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -127,6 +127,8 @@ pub struct CombineStatus {
     pub filtered: u64,
     pub late_candidates: u64,
     pub rows_out: u64,
+    /// Values that `bad_values: null` has made NULL.
+    pub bad_values: u64,
     /// How many of the records other brokers have folded, by broker.
     pub delegated: BTreeMap<i32, u64>,
     /// The job's watermark: the minimum over the active source partitions.
@@ -156,6 +158,8 @@ pub struct MergeStatus {
     pub late: u64,
     pub dead_letters: u64,
     pub rows_for_closed_windows: u64,
+    /// Counts since the merge task began.
+    pub observed: MergeObserved,
 }
 
 /// The records that could not be read for one reason.
@@ -401,6 +405,11 @@ impl StatusCell {
             records.count += count;
             records.latest = latest;
         });
+    }
+
+    /// Takes the counters of the job's combiner, which begin at 0 with each new combiner.
+    pub(super) fn note_observed(&self, _plan: &Plan, counters: &CombinerCounters) {
+        self.update(|status| status.combine.bad_values = counters.observed.bad_values);
     }
 
     /// Counts records that came too late.

@@ -46,6 +46,9 @@ impl Combiner<Plan> {
         let mut fold = self
             .begin_fold(source_partition, now_ms)
             .ok_or(CombineError::NotAssigned(source_partition))?;
+        if let Some((_, records)) = columns.batches.last() {
+            self.sample(&fold, records, now_ms);
+        }
         let complete = self.add_blocks(&mut fold, columns, places);
         if complete {
             fold.next_offset = fold
@@ -146,6 +149,9 @@ impl Combiner<Plan> {
             }
         };
         self.counters.records_in += (end - from) as u64;
+        self.counters
+            .observed
+            .note_columns(&readings.block.fields, from..end);
         self.counters.filtered += (end - from - run.records.len()) as u64;
         if fold.sessions.is_none() {
             self.bypass(fold, readings, &mut run.records, &mut run.group);

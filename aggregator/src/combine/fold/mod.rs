@@ -117,6 +117,7 @@ impl<J: Job> Combiner<J> {
         let mut group = Vec::new();
         let mut scratch = J::next_scratch(std::mem::take(&mut self.scratch));
         let mut outcome = Ok(true);
+        self.sample(&fold, records, now_ms);
         for record in records.iter() {
             let record = match record {
                 Ok(record) => record,
@@ -143,6 +144,16 @@ impl<J: Job> Combiner<J> {
         self.scratch = J::next_scratch(scratch);
         self.end_fold(&fold, now_ms);
         outcome
+    }
+
+    fn sample(&mut self, fold: &Fold<J>, records: &BatchRecords, now_ms: i64) {
+        let unread = records
+            .iter()
+            .map_while(Result::ok)
+            .filter(|record| (fold.next_offset..fold.end_offset).contains(&record.offset));
+        self.counters
+            .observed
+            .sample(fold.source_partition, unread, now_ms);
     }
 
     fn end_fold(&mut self, fold: &Fold<J>, now_ms: i64) {
@@ -172,7 +183,12 @@ impl<J: Job> Combiner<J> {
         let reading = fold
             .job
             .read(fold.source_partition, record, earliest_ms, scratch, group);
+        fold.job.observe(scratch, &mut self.counters.observed);
         let (event_time, wanted) = match reading {
+            Reading::Skipped => {
+                self.counters.filtered += 1;
+                return;
+            }
             Reading::Row { event_time } => (event_time, true),
             Reading::Filtered { event_time } => (event_time, false),
             Reading::NeedsSchema { id } => {

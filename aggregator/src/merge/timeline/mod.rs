@@ -178,7 +178,11 @@ impl Timeline {
                 pass_on,
             )?,
             (Some(Stage::Table(table)), _) => {
-                table.look_up(flow, at, tuple, &mut self.key, pass_on)?
+                let is_found = table.look_up(flow, at, tuple, &mut self.key, pass_on)?;
+                if let Some((is_found, observed)) = is_found.zip(reporter.observed()) {
+                    observed.lookups += 1;
+                    observed.lookup_misses += u64::from(!is_found);
+                }
             }
             (Some(Stage::Queue(queue)), _) => {
                 queue.push(tuple.time() + flow.delay_ms, tuple.clone())

@@ -96,6 +96,7 @@ impl Table {
     }
 
     /// Passes on a tuple with each row that fits. The table is the input with the number `input`.
+    /// Returns whether the table has a row with the tuple's key; `None` if that key is NULL.
     pub fn look_up(
         &self,
         flow: &Flow,
@@ -103,11 +104,13 @@ impl Table {
         tuple: &Tuple,
         value: &mut Vec<u8>,
         pass_on: &mut impl FnMut(Tuple),
-    ) -> Result<(), String> {
+    ) -> Result<Option<bool>, String> {
         let stage = &flow.joins[input - 1];
+        let mut is_found = None;
         let mut is_alone = stage.kind.keeps_left();
         value.clear();
         if stage.left_key.encode(&flow.columns_of(tuple).row, value)? {
+            is_found = Some(false);
             let indexed: Option<Arc<[u8]>> = (!stage.is_by_record_key).then(|| value[..].into());
             let by_index = indexed.iter().flat_map(|value| {
                 let entries = self.index.range((Arc::clone(value), Box::default())..);
@@ -117,6 +120,7 @@ impl Table {
             let versions = keys.filter_map(|key| self.version(key, tuple.time()));
             let versions = versions.filter(|version| version.indexed == indexed);
             for columns in versions.filter_map(|version| version.columns.clone()) {
+                is_found = Some(true);
                 let pair = tuple.clone().with_part(input, columns);
                 if is_pair(flow, stage, &pair)? {
                     is_alone = false;
@@ -127,7 +131,7 @@ impl Table {
         if is_alone {
             pass_on(tuple.clone());
         }
-        Ok(())
+        Ok(is_found)
     }
 
     fn version(&self, key: &[u8], time: i64) -> Option<&Version> {

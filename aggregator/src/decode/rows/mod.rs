@@ -1,0 +1,1 @@
+//! Turns a source record into the rows that a job evaluates.

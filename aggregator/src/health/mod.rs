@@ -1,0 +1,1 @@
+//! Tells whether a job sees what its declaration names.

@@ -1,0 +1,1 @@
+//! Jobs that see nothing say so.

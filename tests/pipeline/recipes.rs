@@ -1,0 +1,1 @@
+//! The recipes in `examples/` give the right figures and alerts.

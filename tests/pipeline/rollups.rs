@@ -1,0 +1,1 @@
+//! Jobs over the results of other jobs.

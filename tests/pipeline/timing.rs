@@ -1,0 +1,1 @@
+//! No record is late or skipped because of when it comes.
