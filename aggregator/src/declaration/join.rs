@@ -19,12 +19,14 @@ pub struct Join {
     pub within: Within,
 }
 
-/// The event time of a joined topic.
-#[derive(Clone, Debug)]
+/// The event time of a joined topic. Settings that the join leaves out are those of the job.
+#[derive(Clone, Debug, Default)]
 pub struct JoinTime {
     /// `None` for the record timestamp.
     pub field: Option<Text>,
     pub unit: Option<Unit>,
+    pub format: Option<String>,
+    pub time_zone: Option<String>,
 }
 
 /// Says which records count without a partner.
@@ -69,6 +71,8 @@ pub(super) fn schema(generator: &mut SchemaGenerator) -> Schema {
     let time = object(json!({
         "field": text("The field that holds the event time."),
         "unit": generator.subschema_for::<Unit>(),
+        "format": text("The pattern of the field's texts, such as dd/MM/yyyy HH:mm:ss."),
+        "time_zone": text("The zone of texts that name none, e.g. Asia/Kolkata."),
     }));
     let own = json!({
         "table": text("A topic in which each record is a new version of its key."),

@@ -20,6 +20,7 @@
 mod dashboard;
 mod format;
 mod join;
+mod path;
 mod pattern;
 mod read;
 mod rule;
@@ -37,6 +38,7 @@ use crate::job::Emission;
 
 pub use dashboard::{CHARTS_MAX, ChartSize, Dashboard, DashboardChart};
 pub use join::{JOINS_MAX, Join, JoinKind, JoinTime, Within};
+pub use path::UNNEST_STEPS_MAX;
 pub use pattern::{AfterMatch, PARTIAL_MATCHES_MAX, Pattern, Quantifier, STEPS_MAX, Step};
 pub use rule::{Anomaly, Direction, NoData, RULES_MAX, Rule};
 
@@ -151,6 +153,10 @@ pub struct Declaration {
     /// Who is told of the alerts: receivers, by their names in the broker's settings.
     #[schemars(default)]
     pub notify: Vec<String>,
+    /// With `rules`: whether an alert of its own fires when most recent records behind the rules
+    /// are unreadable or late. Default: true.
+    #[schemars(with = "Option<bool>")]
+    pub blind_alert: bool,
     /// Topic configs of the derived topic, by Kafka's names, e.g. retention.ms.
     #[schemars(schema_with = "schema::configs", default)]
     pub configs: IndexMap<String, String>,
@@ -159,6 +165,11 @@ pub struct Declaration {
     pub text: String,
     #[schemars(skip)]
     pub(crate) file: String,
+    /// What is valid, but probably not what was meant.
+    #[schemars(skip)]
+    pub warnings: Vec<Diagnostic>,
+    #[schemars(skip)]
+    needs_level_31: bool,
 }
 
 /// The source topic.
@@ -173,9 +184,30 @@ pub struct Source {
     /// The format of record values. Default: json.
     #[schemars(default)]
     pub format: Format,
+    /// The format of record keys. Default: the key's text or bytes.
+    pub key_format: Option<Format>,
+    /// The path of a list whose elements each become a row, such as Records, or `value` for a
+    /// record that is a list. The path may lead through lists.
+    // The names of the path; empty if each record is one row.
+    #[schemars(with = "Option<String>")]
+    pub unnest: Vec<String>,
+    /// What a value of the wrong type does: `reject` (default) makes its record unreadable; with
+    /// `null` the value is NULL, and is counted.
+    #[schemars(schema_with = "schema::bad_values", default)]
+    pub bad_values: BadValues,
     /// Where to begin: earliest (default, as Kafka Streams does) or latest.
     #[schemars(default)]
     pub start: Start,
+}
+
+/// What a value of the wrong type does to its record.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum BadValues {
+    /// The record is unreadable.
+    #[default]
+    Reject,
+    /// The value is NULL, and the record counts.
+    Null,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, JsonSchema)]
@@ -201,12 +233,17 @@ pub struct Time {
     /// The clock that gives the event times; `None` if the records do.
     #[schemars(skip)]
     pub clock: Option<Clock>,
-    /// The field that holds the event time: ISO-8601 text (without a zone: UTC) or an epoch number
-    /// with a `unit`. Default: the Kafka record timestamp.
+    /// The field that holds the event time: ISO-8601 or another unambiguous text, or an epoch
+    /// number. Default: the Kafka record timestamp.
     #[schemars(with = "Option<String>")]
     pub field: Option<Text>,
-    /// The unit of epoch numbers.
+    /// The unit of epoch numbers. Default: the one that gives a year from 1980 to 2199.
     pub unit: Option<Unit>,
+    /// The pattern of the field's texts, as in Java (dd/MM/yyyy HH:mm:ss) or strftime
+    /// (%d/%m/%Y %H:%M:%S).
+    pub format: Option<String>,
+    /// The zone of texts that name none, e.g. Asia/Kolkata. Default: UTC.
+    pub time_zone: Option<String>,
     /// How far a record may lie behind the latest one and still be on time, e.g. 5s. Default: 0s,
     /// as in Flink.
     #[schemars(rename = "max_out_of_orderness", with = "Option<String>")]
@@ -284,6 +321,14 @@ pub struct Column {
     pub expression: Text,
 }
 
+impl Column {
+    /// Advice for a column that has the name of another.
+    pub(crate) fn advice_on_clash(&self) -> String {
+        let expression = &self.expression.text;
+        format!("name one of them: 'other_name: {expression}', or AS other_name in SQL")
+    }
+}
+
 impl Default for Time {
     /// The Kafka record timestamp.
     fn default() -> Time {
@@ -291,6 +336,8 @@ impl Default for Time {
             clock: None,
             field: None,
             unit: None,
+            format: None,
+            time_zone: None,
             max_out_of_orderness_ms: 0,
             idle_timeout_ms: IDLE_TIMEOUT_MS,
             max_ahead_ms: MAX_AHEAD_MS,
@@ -308,6 +355,12 @@ impl Declaration {
     /// The topics that the job reads: `from`, then those of its joins.
     pub fn sources(&self) -> impl Iterator<Item = &Source> {
         std::iter::once(&self.from).chain(self.join.iter().map(|join| &join.source))
+    }
+
+    /// True if the text has a field, format, function or spelling that brokers below
+    /// metadata.version 31 refuse.
+    pub fn needs_level_31(&self) -> bool {
+        self.needs_level_31
     }
 
     /// A mistake in the expression at `place`.
@@ -409,6 +462,10 @@ mod schema {
         ] })
     }
 
+    pub(super) fn bad_values(_: &mut SchemaGenerator) -> Schema {
+        json_schema!({ "enum": ["reject", "null", null] })
+    }
+
     pub(super) fn empty(_: &mut SchemaGenerator) -> Schema {
         json_schema!({ "const": "zero" })
     }
@@ -422,5 +479,7 @@ mod schema {
     }
 }
 
+#[cfg(test)]
+mod source_tests;
 #[cfg(test)]
 mod tests;

@@ -2,18 +2,13 @@
 
 use std::borrow::Cow;
 
-use super::timestamp::read_timestamp;
-use crate::declaration::{Clock, Time, Unit};
+use super::timestamp::{PLAUSIBLE_MS, TimeReading};
+use crate::declaration::{Clock, JoinTime, Time, Unit};
 use crate::decode::cell::{Cell, Heaps};
 use crate::decode::columns::{Block, Outcome};
-use crate::decode::{Field, Projection, Row};
+use crate::decode::{Field, PathStep, Projection, Row};
 use crate::expression::{CompileError, Expression, compile};
 use crate::value::Value;
-
-/// The years 1980 to 2199 in milliseconds. An epoch number outside of them is in another unit than
-/// the declared one: seconds read as milliseconds fall into January 1970, and milliseconds read as
-/// seconds after the year 50000.
-const PLAUSIBLE_MS: std::ops::Range<i64> = 315_532_800_000..7_258_118_400_000;
 
 /// The source of the event time.
 #[derive(Clone, Debug)]
@@ -28,6 +23,9 @@ pub enum EventTime {
     Field {
         expression: Expression,
         unit: Option<Unit>,
+        reading: TimeReading,
+        /// If the field is `window_time`, which results do not have: the slot of `window_end`.
+        window_end: Option<usize>,
     },
 }
 
@@ -37,10 +35,44 @@ impl EventTime {
         projection: &mut Projection,
     ) -> Result<EventTime, CompileError> {
         Ok(match (&time.field, time.clock) {
-            (Some(field), _) => EventTime::of_field(&field.text, time.unit, projection)?,
+            (Some(_), _) => {
+                let field = JoinTime {
+                    field: time.field.clone(),
+                    unit: time.unit,
+                    format: time.format.clone(),
+                    time_zone: time.time_zone.clone(),
+                };
+                EventTime::of_join(&field, projection)?
+            }
             (None, None) => EventTime::Record,
             (None, Some(Clock::Append)) => EventTime::Append,
             (None, Some(Clock::Processing)) => EventTime::Processing,
+        })
+    }
+
+    pub(crate) fn of_join(
+        time: &JoinTime,
+        projection: &mut Projection,
+    ) -> Result<EventTime, CompileError> {
+        let Some(field) = &time.field else {
+            return Ok(EventTime::Record);
+        };
+        let (format, zone) = (time.format.as_deref(), time.time_zone.as_deref());
+        let reading = TimeReading::new(time.unit, format, zone).map_err(CompileError::new)?;
+        let expression = compile(&field.text, projection)?;
+        // Decoders read the texts of a noted field as UTC, once for all jobs.
+        if let Some(slot) = expression.field_slot()
+            && reading.reads_texts_as_usual()
+        {
+            projection.note_time(slot);
+        }
+        let window_end = (expression.text() == "window_time")
+            .then(|| projection.slot(&[PathStep::Field("window_end".to_owned())]));
+        Ok(EventTime::Field {
+            expression,
+            unit: time.unit,
+            reading,
+            window_end,
         })
     }
 
@@ -49,11 +81,21 @@ impl EventTime {
         unit: Option<Unit>,
         projection: &mut Projection,
     ) -> Result<EventTime, CompileError> {
-        let expression = compile(text, projection)?;
-        if let Some(slot) = expression.field_slot() {
-            projection.note_time(slot);
-        }
-        Ok(EventTime::Field { expression, unit })
+        let field = crate::declaration::Text {
+            text: text.to_owned(),
+            ..Default::default()
+        };
+        let time = JoinTime {
+            field: Some(field),
+            unit,
+            ..JoinTime::default()
+        };
+        EventTime::of_join(&time, projection)
+    }
+
+    /// `Err` says why a text is no `time.format`.
+    pub(crate) fn check_format(format: &str) -> Result<(), String> {
+        TimeReading::new(None, Some(format), None).map(|_| ())
     }
 
     pub(crate) fn text(&self) -> String {
@@ -61,7 +103,11 @@ impl EventTime {
             EventTime::Record => "record".to_string(),
             EventTime::Append => "append".to_string(),
             EventTime::Processing => "processing".to_string(),
-            EventTime::Field { expression, unit } => format!("{} {unit:?}", expression.text()),
+            EventTime::Field {
+                expression,
+                reading,
+                ..
+            } => format!("{} {reading}", expression.text()),
         }
     }
 
@@ -76,9 +122,9 @@ impl EventTime {
     pub fn is_end_of_result(&self) -> bool {
         match self {
             EventTime::Record => true,
-            EventTime::Field { expression, unit } => {
-                unit.is_none() && expression.text() == "window_end"
-            }
+            EventTime::Field {
+                expression, unit, ..
+            } => unit.is_none() && matches!(expression.text(), "window_end" | "window_time"),
             EventTime::Append | EventTime::Processing => false,
         }
     }
@@ -88,22 +134,35 @@ impl EventTime {
     /// the runtime keeps the watermark right behind its clock, so that this is the clock's time.
     pub fn read(&self, row: &Row<'_>, earliest_ms: i64) -> Result<i64, Cow<'static, str>> {
         let timestamp = row.record().timestamp;
-        let (expression, unit) = match self {
+        let (expression, reading, window_end) = match self {
             EventTime::Processing => return Ok(earliest_ms),
             EventTime::Record | EventTime::Append if timestamp < 0 => {
                 return Err("time: the record has no timestamp".into());
             }
             EventTime::Record => return Ok(timestamp),
             EventTime::Append => return Ok(timestamp.max(earliest_ms)),
-            EventTime::Field { expression, unit } => (expression, unit),
+            EventTime::Field {
+                expression,
+                reading,
+                window_end,
+                ..
+            } => (expression, reading, window_end),
         };
         match expression.field_slot().map(|slot| row.field(slot)) {
-            Some(Field::Value(value)) => return time_of(value, *unit),
+            Some(Field::Value(value)) => {
+                let time = match window_end.filter(|_| value.is_null()) {
+                    Some(slot) => window_time(row.field(slot), timestamp),
+                    None => reading.read(value, timestamp),
+                };
+                return time.map_err(Cow::Borrowed);
+            }
             Some(Field::Instant(time)) => return Ok(*time),
             _ => {}
         }
         expression
-            .look(row, |value| time_of(value, *unit))
+            .look(row, |value| {
+                reading.read(value, timestamp).map_err(Cow::Borrowed)
+            })
             .unwrap_or_else(|error| Err(Cow::Owned(format!("time: {error}"))))
     }
 
@@ -124,18 +183,24 @@ impl EventTime {
                     .map(|head| (head.timestamp >= 0).then_some(head.timestamp));
                 times.zip(&mut block.outcomes).map(settle).collect()
             }
-            EventTime::Field { expression, unit } => {
+            EventTime::Field {
+                expression,
+                unit,
+                reading,
+                ..
+            } => {
+                let is_in_ms = *unit == Some(Unit::Ms) || *reading == TimeReading::default();
                 let cells = expression.values(block);
                 // Mostly all times are of one simple kind, and then need no loop with branches.
                 let is_plausible = |cell: &Cell| matches!(cell.number(), Some((time, 0)) if PLAUSIBLE_MS.contains(&time));
                 if cells.iter().all(|cell| cell.instant().is_some())
-                    || *unit == Some(Unit::Ms) && cells.iter().all(is_plausible)
+                    || is_in_ms && cells.iter().all(is_plausible)
                 {
                     return cells.iter().map(|cell| cell.bits() as i64).collect();
                 }
-                let times = cells.iter().map(|cell| {
+                let times = cells.iter().zip(block.heads).map(|(cell, head)| {
                     cell.instant()
-                        .or_else(|| time_of_cell(cell, &block.heaps, *unit))
+                        .or_else(|| time_of_cell(cell, &block.heaps, reading, head.timestamp))
                 });
                 times.zip(&mut block.outcomes).map(settle).collect()
             }
@@ -144,61 +209,21 @@ impl EventTime {
 }
 
 #[inline(never)]
-fn time_of_cell(cell: &Cell, heaps: &Heaps<'_>, unit: Option<Unit>) -> Option<i64> {
-    time_of(&heaps.value(cell)?, unit).ok()
+fn time_of_cell(
+    cell: &Cell,
+    heaps: &Heaps<'_>,
+    reading: &TimeReading,
+    sent_ms: i64,
+) -> Option<i64> {
+    reading.read(&heaps.value(cell)?, sent_ms).ok()
 }
 
-#[inline]
-fn time_of(value: &Value<'_>, unit: Option<Unit>) -> Result<i64, Cow<'static, str>> {
-    match value {
-        Value::String(text) => read_timestamp(text).ok_or(Cow::Borrowed(
-            "time: the text is not an ISO-8601 date and time",
-        )),
-        Value::Int(number) => {
-            let unit = unit.ok_or(Cow::Borrowed(
-                "time: a number needs the declaration's time.unit",
-            ))?;
-            let milliseconds = match unit {
-                Unit::S => number.saturating_mul(1000),
-                Unit::Ms => *number,
-                Unit::Us => number.div_euclid(1000),
-                Unit::Ns => number.div_euclid(1_000_000),
-            };
-            plausible(milliseconds)
-        }
-        Value::Decimal(number) => {
-            let unit = unit.ok_or(Cow::Borrowed(
-                "time: a number needs the declaration's time.unit",
-            ))?;
-            // Python, for example, writes epoch seconds with a fraction.
-            let factor = match unit {
-                Unit::S => crate::decimal::Decimal::from(1000).checked_mul(*number),
-                Unit::Ms => Some(*number),
-                Unit::Us => number.checked_div(1000.into()),
-                Unit::Ns => number.checked_div(1_000_000.into()),
-            };
-            plausible(
-                factor
-                    .and_then(|number| number.floor().to_i64())
-                    .unwrap_or(-1),
-            )
-        }
-        Value::Double(number) => time_of_double(*number, unit),
-        Value::Null => Err("time: the field is missing or null".into()),
-        _ => Err("time: the field is neither text nor a number".into()),
-    }
-}
-
-/// Goes by the digits that JSON would have, so that both give the same millisecond.
-#[inline(never)]
-fn time_of_double(number: f64, unit: Option<Unit>) -> Result<i64, Cow<'static, str>> {
-    let decimal = crate::decimal::Decimal::parse(&number.to_string());
-    time_of(&decimal.map_or(Value::Int(-1), Value::Decimal), unit)
-}
-
-fn plausible(milliseconds: i64) -> Result<i64, Cow<'static, str>> {
-    if PLAUSIBLE_MS.contains(&milliseconds) {
-        return Ok(milliseconds);
-    }
-    Err("time: outside the years 1980 to 2199; is time.unit right?".into())
+/// The last millisecond of a result's window.
+#[cold]
+fn window_time(window_end: &Field<'_>, sent_ms: i64) -> Result<i64, &'static str> {
+    let end = match window_end {
+        Field::Value(value) => value,
+        _ => &Value::Null,
+    };
+    Ok(TimeReading::default().read(end, sent_ms)? - 1)
 }

@@ -29,6 +29,9 @@ pub(super) fn run(args: &ValidateArgs) -> Result<(), CommandError> {
             false => String::new(),
         };
         text.push_str(&format!("{topic}: valid{unless}\n"));
+        for warning in &declaration.warnings {
+            text.push_str(&format!("warning: {warning}\n"));
+        }
     }
     for dashboard in documents.dashboards {
         text.push_str(&format!("dashboard {}: valid\n", dashboard.name));

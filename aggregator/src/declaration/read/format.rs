@@ -10,16 +10,16 @@ const CSV_FORM: &str = "needs its columns in order, as in { csv: [shop, amount: 
 
 impl Reader<'_> {
     /// `source` is the mapping that names the topic.
-    pub(super) fn source_format(&mut self, source: &Mapping<'_>) -> Option<Format> {
-        let node = self.find(source, "format")?;
-        let path = source.path("format");
+    pub(super) fn source_format(&mut self, source: &Mapping<'_>, field: &str) -> Option<Format> {
+        let node = self.find(source, field)?;
+        let path = source.path(field);
         match node.kind {
             Kind::Map(_) => self.csv(node, &path).map(Format::Csv),
-            Kind::Scalar if node.place.text == "csv" => {
+            Kind::Scalar if node.place.text.eq_ignore_ascii_case("csv") => {
                 self.mistake(&node.place, &path, format!("csv {CSV_FORM}"), None);
                 None
             }
-            _ => self.choice(source, "format", &FORMATS).cloned(),
+            _ => self.choice(source, field, &FORMATS).cloned(),
         }
     }
 

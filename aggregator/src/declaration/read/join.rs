@@ -1,7 +1,7 @@
 //! Reads the field `join`.
 
 use super::{Kind, Mapping, Node, Reader, SOURCE_FIELDS};
-use crate::declaration::{JOINS_MAX, Join, JoinKind, JoinTime, Within};
+use crate::declaration::{JOINS_MAX, Join, JoinKind, Within};
 
 const KINDS: [(&str, JoinKind); 4] = [
     ("inner", JoinKind::Inner),
@@ -35,6 +35,7 @@ impl Reader<'_> {
         let (topic, within) = if self.find(&mapping, "table").is_some() {
             let reason = "has no effect beside 'table', which is always read from its beginning";
             self.refuse_fields(&mapping, &["topic", "within", "start"], reason);
+            self.refuse_unnest_of_table(&mapping);
             (self.topic(&mapping, "table", true), Some(Within::Table))
         } else {
             (self.topic(&mapping, "topic", true), self.within(&mapping))
@@ -46,18 +47,6 @@ impl Reader<'_> {
             kind,
             within: within?,
         })
-    }
-
-    pub(super) fn join_time(&mut self, mapping: &Mapping<'_>) -> Option<JoinTime> {
-        let node = self.find(mapping, "time")?;
-        let (field, unit) = match node.kind {
-            Kind::Scalar if node.place.text == "record" => (None, None),
-            _ => {
-                let time = self.mapping(node, &mapping.path("time"), &["field", "unit"])?;
-                (self.text(&time, "field", true), self.unit(&time))
-            }
-        };
-        Some(JoinTime { field, unit })
     }
 
     fn within(&mut self, mapping: &Mapping<'_>) -> Option<Within> {
@@ -73,7 +62,9 @@ impl Reader<'_> {
             return None;
         };
         let (before_ms, after_ms) = match node.kind {
-            Kind::Scalar if node.place.text == "same window" => return Some(Within::SameWindow),
+            Kind::Scalar if self.is_word(&node.place, "same window") => {
+                return Some(Within::SameWindow);
+            }
             Kind::Scalar => {
                 let both_ms = self.duration(mapping, "within", true)?;
                 (both_ms, both_ms)

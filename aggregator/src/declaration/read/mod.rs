@@ -1,13 +1,18 @@
 //! Turns YAML nodes into a [`Declaration`] and collects every mistake on the way.
 
 mod dashboard;
+mod duration;
 mod format;
 mod join;
+mod level;
 mod limits;
 mod pattern;
 mod query;
 mod rules;
+mod source;
 mod statement;
+mod time;
+mod typing;
 mod window;
 
 use std::collections::HashSet;
@@ -16,15 +21,16 @@ use indexmap::IndexMap;
 
 use super::yaml::{Kind, Node, documents};
 use super::{
-    COLUMNS_MAX, Clock, Column, DECLARATION_BYTES_MAX, Dashboard, Declaration, Documents,
-    IDLE_TIMEOUT_MS, MAX_AHEAD_MS, SideTopic, Source, Start, Text, Time, Unit, WindowKind,
-    is_column_name,
+    COLUMNS_MAX, Column, DECLARATION_BYTES_MAX, Dashboard, Declaration, Documents, SideTopic, Text,
+    WindowKind, is_column_name, path,
 };
 use crate::check::compile_rules;
 use crate::diagnostic::{Diagnostic, did_you_mean};
 use crate::job::Emission;
 use crate::plan::Plan;
 use query::Query;
+use source::SOURCE_FIELDS;
+pub(super) use time::TIMES;
 
 pub(super) const FIELDS: &[&str] = &[
     "topic",
@@ -52,21 +58,21 @@ pub(super) const FIELDS: &[&str] = &[
     "limits",
     "rules",
     "notify",
+    "blind_alert",
     "configs",
 ];
-/// The fields of `from`, which each join has too.
-const SOURCE_FIELDS: &[&str] = &["topic", "as", "format", "start"];
 /// How many windows may hold the same record if each record can give all of them new results.
 const REFINED_MAX: i64 = 1_000;
-/// The event times that need no mapping.
-pub(super) const TIMES: [&str; 3] = ["record", "append", "processing"];
 const RESULT_COLUMNS: [&str; 3] = ["window_start", "window_end", "revision"];
 
-pub(super) fn parse(text: &str, file: &str) -> Result<Documents, Vec<Diagnostic>> {
+pub(super) fn parse(written: &str, file: &str) -> Result<Documents, Vec<Diagnostic>> {
     let mut reader = Reader {
         file,
         mistakes: Vec::new(),
+        warnings: Vec::new(),
+        needs_level_31: false,
     };
+    let text = written.strip_prefix('\u{feff}').unwrap_or(written);
     if text.len() > DECLARATION_BYTES_MAX {
         reader.mistake(
             &Text::default(),
@@ -76,14 +82,16 @@ pub(super) fn parse(text: &str, file: &str) -> Result<Documents, Vec<Diagnostic>
         );
         return Err(reader.mistakes);
     }
+    let lines: Vec<&str> = text.split_inclusive('\n').collect();
+    let line = |number: usize| lines.get(number.checked_sub(1)?).copied();
     let documents = match documents(text) {
         Ok(documents) => documents,
         Err(error) => {
-            reader.mistake(&error.place, "", error.reason, None);
+            let advice = line(error.place.line).and_then(typing::advice_on_yaml);
+            reader.mistake(&error.place, "", error.reason, advice);
             return Err(reader.mistakes);
         }
     };
-    let lines: Vec<&str> = text.split_inclusive('\n').collect();
     let mut declarations: Vec<Declaration> = Vec::new();
     let mut dashboards: Vec<Dashboard> = Vec::new();
     for (at, document) in documents.iter().enumerate() {
@@ -109,9 +117,12 @@ pub(super) fn parse(text: &str, file: &str) -> Result<Documents, Vec<Diagnostic>
             }
             continue;
         }
-        let Some(declaration) = reader.declaration(&document.root, own_text) else {
+        reader.needs_level_31 = written.len() != text.len();
+        let Some(mut declaration) = reader.declaration(&document.root, own_text) else {
             continue;
         };
+        declaration.needs_level_31 = reader.needs_level_31;
+        declaration.warnings = std::mem::take(&mut reader.warnings);
         if declarations
             .iter()
             .any(|other| other.topic == declaration.topic)
@@ -148,6 +159,14 @@ pub(super) fn parse(text: &str, file: &str) -> Result<Documents, Vec<Diagnostic>
             None,
         );
     }
+    for mistake in &mut reader.mistakes {
+        if let Some(advice) = line(mistake.line).and_then(typing::advice_on_characters) {
+            mistake.suggestion = Some(match mistake.suggestion.take() {
+                Some(other) => format!("{other}; {advice}"),
+                None => advice,
+            });
+        }
+    }
     reader
         .mistakes
         .sort_by_key(|mistake| (mistake.line, mistake.column));
@@ -164,6 +183,9 @@ pub(super) fn parse(text: &str, file: &str) -> Result<Documents, Vec<Diagnostic>
 struct Reader<'f> {
     file: &'f str,
     mistakes: Vec<Diagnostic>,
+    /// This and the next are about the declaration that is being read.
+    warnings: Vec<Diagnostic>,
+    needs_level_31: bool,
 }
 
 /// A mapping whose entries are taken one by one.
@@ -201,9 +223,25 @@ impl Reader<'_> {
         });
     }
 
+    fn warn(&mut self, place: &Text, field: &str, reason: String, suggestion: Option<String>) {
+        let warning = Diagnostic {
+            file: self.file.to_string(),
+            line: place.line,
+            column: place.column,
+            field: field.to_string(),
+            reason,
+            suggestion,
+        };
+        if !self.warnings.contains(&warning) {
+            self.warnings.push(warning);
+        }
+    }
+
     /// `None` if a mistake makes the declaration unusable; the mistakes are in `self.mistakes`.
     fn declaration(&mut self, root: &Node, text: String) -> Option<Declaration> {
         let mapping = self.mapping(root, "", FIELDS)?;
+        self.note_fields_of_level_31(&mapping, &["blind_alert"]);
+        self.note_functions_of_level_31(&mapping);
         let topic = self.topic(&mapping, "topic", true);
         let description = self
             .text(&mapping, "description", false)
@@ -229,15 +267,16 @@ impl Reader<'_> {
             };
             return self.alerts(&mapping, head);
         }
-        if let Some(node) = self.find(&mapping, "notify") {
-            let reason = "has an effect with 'rules' only";
-            self.mistake(&node.place, "notify", reason, None);
-        }
+        let reason = "has an effect with 'rules' only";
+        self.refuse_fields(&mapping, &["notify", "blind_alert"], reason);
         let sql = self.text(&mapping, "sql", false);
-        let query = match &sql {
+        let mut query = match &sql {
             None => self.query(&mapping),
             Some(sql) => self.statement(&mapping, sql),
         };
+        if let Some(time) = &query.time {
+            time::inherit_time(&mut query.join, time);
+        }
         if query.select.is_some() {
             self.refuse_beside_records(&mapping, &query);
         }
@@ -300,9 +339,12 @@ impl Reader<'_> {
             limits: self.limits(&mapping),
             rules: Vec::new(),
             notify: Vec::new(),
+            blind_alert: true,
             configs,
             text,
             file: self.file.to_string(),
+            warnings: Vec::new(),
+            needs_level_31: false,
         };
         if let Err(mistakes) = Plan::compile(&declaration) {
             self.mistakes.extend(mistakes);
@@ -369,131 +411,10 @@ impl Reader<'_> {
                     &column.expression,
                     &path,
                     format!("the column '{}' is named twice", column.name),
-                    None,
+                    Some(column.advice_on_clash()),
                 );
             }
         }
-    }
-
-    /// `read_by_sql` is the topic that an SQL statement reads.
-    fn source(&mut self, node: &Node, read_by_sql: Option<&Text>) -> Option<Source> {
-        let mapping = self.mapping(node, "from", SOURCE_FIELDS)?;
-        let topic = self.topic(&mapping, "topic", read_by_sql.is_none());
-        if let (Some(topic), Some(read)) = (&topic, read_by_sql)
-            && *topic != read.text
-        {
-            let reason = format!("is '{topic}', but the statement reads '{}'", read.text);
-            self.mistake(&node.place, "from.topic", reason, None);
-        }
-        self.source_of(
-            &mapping,
-            read_by_sql.map(|read| read.text.clone()).or(topic),
-        )
-    }
-
-    /// Reads how a topic is read.
-    fn source_of(&mut self, mapping: &Mapping<'_>, topic: Option<String>) -> Option<Source> {
-        let format = self.source_format(mapping).unwrap_or_default();
-        let start = self
-            .choice(
-                mapping,
-                "start",
-                &[("earliest", Start::Earliest), ("latest", Start::Latest)],
-            )
-            .unwrap_or_default();
-        let alias = self.text(mapping, "as", false);
-        if let Some(alias) = alias.as_ref().filter(|alias| !is_column_name(&alias.text)) {
-            let reason = format!("'{}' is no name (letters, digits and _)", alias.text);
-            self.mistake(alias, &mapping.path("as"), reason, None);
-        }
-        Some(Source {
-            topic: topic?,
-            alias: alias.map(|alias| alias.text),
-            format,
-            start,
-        })
-    }
-
-    /// `read_by_sql` is the field by which the windows of an SQL statement go.
-    fn time(&mut self, node: &Node, read_by_sql: Option<&Text>) -> Option<Time> {
-        if let Kind::Scalar = node.kind {
-            let name = node.place.text.as_str();
-            let clock = match name {
-                "append" => Some(Clock::Append),
-                "processing" => Some(Clock::Processing),
-                _ => None,
-            };
-            if !TIMES.contains(&name) {
-                let reason = format!(
-                    "'{name}' is neither 'record', 'append', 'processing' nor a mapping such as \
-                     {{ field: order_time }}"
-                );
-                let suggestion = did_you_mean(name, TIMES);
-                self.mistake(&node.place, "time", reason, suggestion);
-            }
-            return Some(Time {
-                clock,
-                ..Time::default()
-            });
-        }
-        let mapping = self.mapping(
-            node,
-            "time",
-            &[
-                "field",
-                "unit",
-                "max_out_of_orderness",
-                "idle_timeout",
-                "max_ahead",
-            ],
-        )?;
-        let field = read_by_sql
-            .cloned()
-            .or_else(|| self.text(&mapping, "field", false));
-        let unit = self.unit(&mapping);
-        if unit.is_some() && field.is_none() {
-            self.mistake(
-                &node.place,
-                "time.unit",
-                "belongs to a field; the record timestamp is always milliseconds",
-                None,
-            );
-        }
-        let max_out_of_orderness_ms = self
-            .duration(&mapping, "max_out_of_orderness", false)
-            .unwrap_or(0);
-        let idle_timeout_ms = self
-            .duration(&mapping, "idle_timeout", false)
-            .unwrap_or(IDLE_TIMEOUT_MS);
-        if idle_timeout_ms == 0 {
-            self.mistake(
-                &node.place,
-                "time.idle_timeout",
-                "must be greater than 0",
-                None,
-            );
-        }
-        let max_ahead_ms = self
-            .duration(&mapping, "max_ahead", false)
-            .unwrap_or(MAX_AHEAD_MS);
-        Some(Time {
-            clock: None,
-            field,
-            unit,
-            max_out_of_orderness_ms,
-            idle_timeout_ms,
-            max_ahead_ms,
-        })
-    }
-
-    fn unit(&mut self, mapping: &Mapping<'_>) -> Option<Unit> {
-        let units = [
-            ("s", Unit::S),
-            ("ms", Unit::Ms),
-            ("us", Unit::Us),
-            ("ns", Unit::Ns),
-        ];
-        self.choice(mapping, "unit", &units)
     }
 
     fn emit(&mut self, mapping: &Mapping<'_>) -> Option<Emission> {
@@ -559,7 +480,7 @@ impl Reader<'_> {
         configs
     }
 
-    /// `bare` allows plain names, each of which stands for the field of that name.
+    /// `bare` allows paths without a name.
     fn columns(&mut self, node: &Node, path: &str, bare: bool) -> Option<Vec<Column>> {
         let mut columns = Vec::new();
         let hint = if bare {
@@ -572,10 +493,7 @@ impl Reader<'_> {
             Kind::List(items) if bare => {
                 for item in items {
                     match &item.kind {
-                        Kind::Scalar => columns.push(Column {
-                            name: item.place.text.clone(),
-                            expression: item.place.clone(),
-                        }),
+                        Kind::Scalar => columns.push(self.unnamed_column(&item.place)),
                         Kind::Map(entries) => columns
                             .extend(entries.iter().filter_map(|entry| self.column(entry, path))),
                         _ => self.mistake(&item.place, path, hint, None),
@@ -604,8 +522,7 @@ impl Reader<'_> {
         }
         for column in &columns {
             if !is_column_name(&column.name) {
-                let suggestion =
-                    bare.then(|| format!("name it: 'some_name: {}'", column.expression.text));
+                let suggestion = bare.then(|| advice_on_naming(&column.expression.text));
                 self.mistake(
                     &column.expression,
                     path,
@@ -618,6 +535,17 @@ impl Reader<'_> {
             }
         }
         Some(columns)
+    }
+
+    /// A column that is named after the last step of its path.
+    fn unnamed_column(&mut self, expression: &Text) -> Column {
+        let text = &expression.text;
+        let of_path = path::column_name(text).filter(|_| !is_column_name(text));
+        self.needs_level_31 |= of_path.is_some();
+        Column {
+            name: of_path.unwrap_or_else(|| text.clone()),
+            expression: expression.clone(),
+        }
     }
 
     fn column(&mut self, (name, node): &(Text, Node), path: &str) -> Option<Column> {
@@ -731,7 +659,7 @@ impl Reader<'_> {
         let text = self.text(mapping, field, false)?;
         let chosen = choices
             .iter()
-            .find(|(name, _)| *name == text.text)
+            .find(|(name, _)| self.is_word(&text, name))
             .map(|(_, choice)| *choice);
         if chosen.is_none() {
             let names: Vec<&str> = choices.iter().map(|(name, _)| *name).collect();
@@ -745,28 +673,18 @@ impl Reader<'_> {
         }
         chosen
     }
+}
 
-    fn duration(&mut self, mapping: &Mapping<'_>, field: &str, required: bool) -> Option<i64> {
-        let text = self.text(mapping, field, required)?;
-        let mut fail = |reason: String, suggestion| {
-            self.mistake(&text, &mapping.path(field), reason, suggestion);
-            None
-        };
-        match humantime::parse_duration(&text.text) {
-            Ok(duration) if duration.subsec_nanos() % 1_000_000 != 0 => {
-                fail(format!("'{}' is finer than a millisecond", text.text), None)
-            }
-            Ok(duration) => match i64::try_from(duration.as_millis()) {
-                Ok(milliseconds) if milliseconds <= 366_000 * 86_400_000 => Some(milliseconds),
-                _ => fail(
-                    format!("'{}' is longer than a thousand years", text.text),
-                    None,
-                ),
-            },
-            Err(_) => fail(
-                format!("'{}' is no duration", text.text),
-                Some("write a number with its unit, e.g. 500ms, 5s, 1m or 1h 30m".to_string()),
-            ),
-        }
+/// Advice for an expression that gives its column no name.
+fn advice_on_naming(expression: &str) -> String {
+    let (parent, key) = expression.rsplit_once('.').unwrap_or(("", expression));
+    let is_key = key.contains('-') && key.split('-').all(is_column_name);
+    let advice = format!("name it: 'some_name: {expression}'");
+    match parent {
+        _ if !is_key => advice,
+        "" => format!("for a key with a hyphen write \"`{key}`\"; for a difference, {advice}"),
+        _ => format!(
+            "for a key with a hyphen write \"{parent}['{key}']\"; for a difference, {advice}"
+        ),
     }
 }

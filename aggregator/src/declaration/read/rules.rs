@@ -7,17 +7,18 @@ use indexmap::IndexMap;
 use super::{FIELDS, Kind, Mapping, Node, Reader};
 use crate::alert;
 use crate::declaration::rule::{Anomaly, Direction, NoData, RULES_MAX, Rule};
-use crate::declaration::{Declaration, Format, ResultKey, Text, Time, is_column_name};
+use crate::declaration::{BadValues, Declaration, Format, ResultKey, Text, Time, is_column_name};
 use crate::job::Emission;
 
 /// The fields that mean something beside `rules`.
-const ALERT_FIELDS: [&str; 9] = [
+const ALERT_FIELDS: [&str; 10] = [
     "topic",
     "description",
     "partitions",
     "from",
     "rules",
     "notify",
+    "blind_alert",
     "forget_after",
     "limits",
     "configs",
@@ -71,6 +72,19 @@ impl Reader<'_> {
                           of their source";
             self.mistake(mapping.place, "from.format", reason, None);
         }
+        if let Some(from) = &from {
+            let settings = [
+                ("from.key_format", from.key_format.is_some()),
+                ("from.unnest", !from.unnest.is_empty()),
+                ("from.bad_values", from.bad_values != BadValues::Reject),
+            ];
+            for (field, _) in settings.iter().filter(|(_, is_set)| *is_set) {
+                let reason = "has no effect beside 'rules'; it belongs to the job that reads the \
+                              records";
+                self.mistake(mapping.place, field, reason, None);
+            }
+        }
+        let blind_alert = self.choice(mapping, "blind_alert", &[("true", true), ("false", false)]);
         let forget_after_ms = self.duration(mapping, "forget_after", false);
         if forget_after_ms == Some(0) {
             let reason = "must be greater than 0";
@@ -129,9 +143,12 @@ impl Reader<'_> {
             limits,
             rules: read,
             notify,
+            blind_alert: blind_alert.unwrap_or(true),
             configs,
             text: head.text,
             file: self.file.to_string(),
+            warnings: Vec::new(),
+            needs_level_31: false,
         };
         if let Err(mistakes) = alert::check_alone(&declaration) {
             self.mistakes.extend(mistakes);

@@ -36,6 +36,7 @@ impl Reader<'_> {
                 return Query::default();
             }
         };
+        self.needs_level_31 |= statement.has_name_of_key;
         let from = self.source_of_statement(mapping, statement.topic, statement.alias);
         let time = match (statement.time, self.find(mapping, "time")) {
             (Some(TimeColumn(field)), _) => self.time_of_statement(mapping, field),
@@ -106,7 +107,10 @@ impl Reader<'_> {
                 alias: Some(joined.alias),
                 ..Source::default()
             },
-            time: time.map(|TimeColumn(field)| JoinTime { field, unit: None }),
+            time: time.map(|TimeColumn(field)| JoinTime {
+                field,
+                ..JoinTime::default()
+            }),
             on: joined.on,
             kind: joined.kind,
             within: joined.within,
@@ -159,6 +163,7 @@ impl Reader<'_> {
         if is_table {
             let reason = "has no effect on a table, which is always read from its beginning";
             self.refuse_fields(mapping, &["start"], reason);
+            self.refuse_unnest_of_table(mapping);
         }
         let Some(time) = self.join_time(mapping) else {
             return;
@@ -205,8 +210,10 @@ impl Reader<'_> {
         };
         let of_statement = time_name(field.as_ref());
         // `$rowtime` stands for whatever time the record has.
-        let agrees =
-            |written: &&str| *written == of_statement || field.is_none() && TIMES.contains(written);
+        let agrees = |written: &&str| {
+            *written == of_statement
+                || field.is_none() && TIMES.iter().any(|time| time.eq_ignore_ascii_case(written))
+        };
         if let Some(written) = written.filter(|written| !agrees(written)) {
             let reason =
                 format!("is '{written}', but the statement's windows go by '{of_statement}'");

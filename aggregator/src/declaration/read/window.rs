@@ -1,13 +1,11 @@
 //! Reads the field `window`.
 
+use super::duration::DURATION_MS_MAX;
 use super::{Kind, Mapping, Node, Reader};
 use crate::declaration::window::OVERLAP_MAX;
 use crate::declaration::{Window, WindowKind};
 use crate::diagnostic::did_you_mean;
 use crate::window::{Length, time_zone_name, time_zone_names};
-
-/// The longest window: a thousand years.
-const LENGTH_MS_MAX: i64 = 366_000 * 86_400_000;
 
 /// The kinds of windows, each with its fields.
 const KINDS: [(&str, &[&str]); 4] = [
@@ -80,7 +78,7 @@ impl Reader<'_> {
     }
 
     /// `Err` if there is no such time zone, which is then among the mistakes.
-    fn time_zone(&mut self, mapping: &Mapping<'_>) -> Result<Option<String>, ()> {
+    pub(super) fn time_zone(&mut self, mapping: &Mapping<'_>) -> Result<Option<String>, ()> {
         let Some(text) = self.text(mapping, "time_zone", false) else {
             return Ok(None);
         };
@@ -100,7 +98,7 @@ impl Reader<'_> {
         };
         let suggestion = suggestion.unwrap_or("write a name such as Europe/Berlin".to_owned());
         let reason = format!("'{}' is no time zone", text.text);
-        self.mistake(&text, "window.time_zone", reason, Some(suggestion));
+        self.mistake(&text, &mapping.path("time_zone"), reason, Some(suggestion));
         Err(())
     }
 
@@ -108,13 +106,14 @@ impl Reader<'_> {
     fn length(&mut self, mapping: &Mapping<'_>, field: &str) -> Option<Length> {
         let text = self.text(mapping, field, true)?;
         let is_digit = |letter: char| letter.is_ascii_digit();
-        let unit = text.text.trim().trim_start_matches(is_digit);
-        let count = text.text.trim().trim_end_matches(unit).parse();
+        let usual = self.usual_duration(&text, &mapping.path(field));
+        let unit = usual.trim().trim_start_matches(is_digit);
+        let count = usual.trim().trim_end_matches(unit).parse();
         let length = count
             .ok()
             .and_then(|count| calendar_length(count, unit.trim()));
         let Some(length) = length else {
-            let mut units = text.text.split(|letter: char| !letter.is_alphabetic());
+            let mut units = usual.split(|letter: char| !letter.is_alphabetic());
             if units.any(|unit| matches!(calendar_length(1, unit), Some(Length::Months(_)))) {
                 let reason = format!("'{}' is no whole number of months or years", text.text);
                 self.mistake(&text, &mapping.path(field), reason, None);
@@ -124,21 +123,11 @@ impl Reader<'_> {
         };
         let reason = match length.about_ms() {
             0 => "must be greater than 0",
-            1..=LENGTH_MS_MAX => return Some(length),
+            1..=DURATION_MS_MAX => return Some(length),
             _ => "is longer than a thousand years",
         };
         self.mistake(&text, &mapping.path(field), reason, None);
         None
-    }
-
-    pub(super) fn positive_duration(&mut self, mapping: &Mapping<'_>, field: &str) -> Option<i64> {
-        let duration = self.duration(mapping, field, true)?;
-        if duration == 0 {
-            let path = mapping.path(field);
-            self.mistake(mapping.place, &path, "must be greater than 0", None);
-            return None;
-        }
-        Some(duration)
     }
 }
 

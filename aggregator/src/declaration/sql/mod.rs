@@ -58,6 +58,8 @@ pub(super) struct Statement {
     pub(super) window: Option<Window>,
     pub(super) aggregate: Vec<Column>,
     pub(super) having: Option<Text>,
+    /// True if a column has its name from a path such as `labels['app-tier']`.
+    pub(super) has_name_of_key: bool,
 }
 
 /// The field with the event time; `None` for the record timestamp.
@@ -171,6 +173,7 @@ fn selection(
         return Ok(());
     }
     for item in select::items(&inputs.normal(clauses.selected))? {
+        statement.has_name_of_key |= item.has_name_of_key();
         columns.push(Column {
             name: item.name()?,
             expression: text(item.terms)?,
@@ -222,6 +225,7 @@ fn aggregation(
     let selected = normal(clauses.selected)?;
     let items = select::items(&selected)?;
     select::name_groups(&items, &mut groups)?;
+    statement.has_name_of_key = select::has_name_of_key(&items, &groups);
     let names = Names {
         groups: &groups,
         window: &window,

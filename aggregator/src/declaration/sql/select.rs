@@ -5,7 +5,7 @@ use sqlparser::tokenizer::Token;
 use super::term::{Term, Writer, are_equal, as_name, closing, split, text_of};
 use super::window::{WINDOW_COLUMNS, WindowCall, auxiliary};
 use super::{Group, Refusal};
-use crate::declaration::{COLUMNS_MAX, Column, Text, is_column_name};
+use crate::declaration::{COLUMNS_MAX, Column, Text, is_column_name, path};
 use crate::expression::is_aggregate;
 
 /// A column of SELECT.
@@ -26,12 +26,35 @@ impl Item<'_> {
                 ))),
             };
         }
-        field_name(self.terms).ok_or_else(|| {
-            let text = text_of(self.terms).text;
-            let refusal = self.terms[0].refuse(format!("'{text}' needs a name"));
-            refusal.suggest(format!("write {text} AS some_name"))
-        })
+        path_name(self.terms).ok_or_else(|| self.needs_name())
     }
+
+    fn needs_name(&self) -> Refusal {
+        let text = text_of(self.terms).text;
+        let refusal = self.terms[0].refuse(format!("'{text}' needs a name"));
+        refusal.suggest(format!("write {text} AS some_name"))
+    }
+
+    /// See [`super::Statement::has_name_of_key`].
+    pub(super) fn has_name_of_key(&self) -> bool {
+        self.alias.is_none() && is_named_by_key(self.terms)
+    }
+}
+
+/// See [`super::Statement::has_name_of_key`].
+pub(super) fn has_name_of_key(items: &[Item<'_>], groups: &[Group]) -> bool {
+    let is_selected = |group: &Group| items.iter().any(|item| are_equal(item.terms, &group.terms));
+    let is_named = |group: &Group| is_named_by_key(&group.terms) && !is_selected(group);
+    items.iter().any(Item::has_name_of_key) || groups.iter().any(is_named)
+}
+
+fn is_named_by_key(terms: &[Term]) -> bool {
+    field_name(terms).is_none() && path_name(terms).is_some()
+}
+
+/// The name that any path gives its column, also one with brackets.
+fn path_name(terms: &[Term]) -> Option<String> {
+    field_name(terms).or_else(|| path::column_name(&text_of(terms).text))
 }
 
 /// The last name of a path such as `customer.country`.
@@ -63,6 +86,9 @@ pub(super) fn is_star(terms: &[Term], tables: &[&str]) -> bool {
 /// Reads a list of columns whose expressions stay as they are.
 pub(super) fn plain(terms: &[Term]) -> Result<Vec<Column>, Refusal> {
     let column = |item: &Item<'_>| {
+        if item.has_name_of_key() {
+            return Err(item.needs_name());
+        }
         Ok(Column {
             name: item.name()?,
             expression: text_of(item.terms),
@@ -124,7 +150,7 @@ pub(super) fn name_groups(all: &[Item<'_>], groups: &mut [Group]) -> Result<(), 
         let item = items.find(|item| are_equal(item.terms, &group.terms));
         let name = match item {
             Some(item) => item.name()?,
-            None => field_name(&group.terms).ok_or_else(|| {
+            None => path_name(&group.terms).ok_or_else(|| {
                 let text = text_of(&group.terms).text;
                 let refusal = group.terms[0].refuse(format!("the group '{text}' needs a name"));
                 refusal.suggest(format!("select it too: {text} AS some_name"))

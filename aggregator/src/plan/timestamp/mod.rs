@@ -1,12 +1,23 @@
-//! Times as ISO-8601 text.
+//! Times as text.
 //!
-//! The usual forms are read and written here by arithmetic, because a job may do so for every
-//! record. All other forms, and all mistakes, are left to jiff, which takes many times as long.
+//! The usual forms of ISO-8601 are read and written here by arithmetic, because a job may do so for
+//! every record. Its rare forms are left to jiff, which takes many times as long. `spellings` reads
+//! the other unambiguous forms, and `pattern` those that a declaration describes.
+
+mod parts;
+mod pattern;
+mod reading;
+mod scanner;
+mod spellings;
 
 use std::ops::{Range, RangeInclusive};
 
+use jiff::Timestamp;
 use jiff::civil::DateTime;
-use jiff::{Timestamp, tz::TimeZone};
+
+use parts::{Context, Unread};
+pub(super) use reading::PLAUSIBLE_MS;
+pub use reading::TimeReading;
 
 /// The years in which arithmetic and jiff agree in every detail: times before 1970 are rounded the
 /// other way, and near the year 10000 an offset leads out of jiff's range.
@@ -47,7 +58,7 @@ pub fn timestamp_text(milliseconds: i64) -> String {
     String::from_utf8_lossy(&text).into_owned()
 }
 
-/// The milliseconds since the epoch that a text names. Without a zone it is taken as UTC.
+/// The milliseconds since the epoch that an unambiguous text names. Without a zone it is UTC.
 pub fn read_timestamp(text: &str) -> Option<i64> {
     read_usual(text.as_bytes()).or_else(|| read_any(text))
 }
@@ -145,26 +156,30 @@ fn read_fraction(text: &[u8]) -> Option<(i64, &[u8])> {
 
 #[cold]
 fn read_any(text: &str) -> Option<i64> {
+    read_in(text, Context::default()).ok()
+}
+
+fn read_in(text: &str, context: Context<'_>) -> Result<i64, Unread> {
+    let spelled = spellings::read(text).and_then(|parts| parts.instant(context));
+    // jiff takes long to refuse an epoch.
+    let is_epoch = || text.bytes().take_while(u8::is_ascii_digit).count() > 8;
+    match spelled {
+        // Before 1970, jiff rounds fractions of a millisecond the other way.
+        Ok(..0) | Err(_) if !is_epoch() => read_iso(text, context).map_or(spelled, Ok),
+        _ => spelled,
+    }
+}
+
+fn read_iso(text: &str, context: Context<'_>) -> Option<i64> {
     if let Ok(timestamp) = text.parse::<Timestamp>() {
         return Some(timestamp.as_millisecond());
     }
-    // A text without a zone is UTC. But a text with a zone that failed above must not be read as if
-    // it had none.
-    if text.ends_with(['Z', 'z']) || text.contains('[') {
-        return None;
-    }
-    let civil = text.parse::<DateTime>().ok()?;
+    // A text with a zone that failed above must not be read as if it had none.
     let tail = text.get(10..).unwrap_or_default();
-    if tail.contains(['+', '-']) {
+    if text.ends_with(['Z', 'z']) || text.contains('[') || tail.contains(['+', '-']) {
         return None;
     }
-    Some(
-        civil
-            .to_zoned(TimeZone::UTC)
-            .ok()?
-            .timestamp()
-            .as_millisecond(),
-    )
+    context.instant_of(text.parse::<DateTime>().ok()?).ok()
 }
 
 fn days_in_month(year: i64, month: i64) -> i64 {
@@ -212,6 +227,9 @@ fn date(days: i64) -> (i64, i64, i64) {
 }
 
 #[cfg(test)]
+mod reading_tests;
+
+#[cfg(test)]
 mod tests {
     use super::*;
     use proptest::prelude::*;
@@ -256,6 +274,9 @@ mod tests {
                 text.replace_range(at..at + 1, &letter);
             }
             prop_assert_eq!(read_timestamp(&text), read_any(&text), "{}", text);
+            if let Some(time) = read_iso(&text, Context::default()) {
+                prop_assert_eq!(read_timestamp(&text), Some(time), "{}", text);
+            }
             let mut reader = TimestampReader::default();
             for text in [&text, &format!("{}:07Z", &text[..16]), &format!("{}7:07Z", &text[..15])] {
                 prop_assert_eq!(reader.read(text.as_bytes()), read_any(text), "{}", text);
