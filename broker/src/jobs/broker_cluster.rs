@@ -328,6 +328,11 @@ impl JobCluster for BrokerCluster {
         }))
     }
 
+    fn may_write_upserts(&self) -> bool {
+        let controller = &self.node.controller;
+        controller.read(|image| image.may_write(Format::Upserts))
+    }
+
     fn is_paused(&self, topic: &str) -> bool {
         self.node.controller.read(|image| {
             let paused = image

@@ -78,6 +78,11 @@ pub trait JobCluster: Send + Sync + 'static {
         MergerConfig::default().state_bytes_max
     }
 
+    /// True if all brokers can run jobs that take the revisions of their source.
+    fn may_write_upserts(&self) -> bool {
+        false
+    }
+
     /// True if an operator has stopped the job of a derived topic.
     fn is_paused(&self, _topic: &str) -> bool {
         false
