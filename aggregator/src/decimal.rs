@@ -177,6 +177,25 @@ impl Decimal {
             .ok_or(DecimalError::OutOfRange)
     }
 
+    /// Like [`Decimal::parse`], and also reads `+5`, `.5` and `5.`.
+    pub fn parse_lenient(text: &str) -> Result<Decimal, DecimalError> {
+        let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
+        let magnitude = match unsigned.as_bytes() {
+            [b'.', b'0'..=b'9', ..] => Decimal::parse(&format!("0{unsigned}")),
+            [b'0'..=b'9', ..] => match unsigned.split_once('.') {
+                Some((whole, rest)) if rest.is_empty() || rest.starts_with(['e', 'E']) => {
+                    Decimal::parse(&format!("{whole}.0{rest}"))
+                }
+                _ => Decimal::parse(unsigned),
+            },
+            _ => Err(DecimalError::Malformed),
+        }?;
+        Ok(match text.starts_with('-') {
+            true => magnitude.negated(),
+            false => magnitude,
+        })
+    }
+
     /// The exact value of a finite double, if 38 digits can hold it.
     pub fn from_f64_exact(double: f64) -> Option<Decimal> {
         if !double.is_finite() {
@@ -642,6 +661,16 @@ mod tests {
                 DecimalError::Malformed,
                 "{text}"
             );
+        }
+    }
+
+    #[test]
+    fn the_lenient_parser_takes_a_plus_and_a_bare_point() {
+        for (text, shown) in [("+5", "5"), ("-.5", "-0.5"), ("5.", "5"), ("5.E2", "500")] {
+            assert_eq!(Decimal::parse_lenient(text).unwrap().to_string(), shown);
+        }
+        for text in ["", ".", "+", "+-5", ".e3", "1,5", "5..", "1e2.", "NaN"] {
+            assert_eq!(Decimal::parse_lenient(text), Err(DecimalError::Malformed));
         }
     }
 

@@ -100,8 +100,8 @@ impl Accumulator {
     }
 
     /// Adds one record's value. Functions that need numbers
-    /// ([`AggregateFunction::needs_numbers`]) take nothing else: any other value must have been
-    /// refused before, as a bad record. Functions to which order matters
+    /// ([`AggregateFunction::needs_numbers`]) take numbers and texts that spell one, and skip the
+    /// bad values that `from.bad_values` lets through. Functions to which order matters
     /// ([`AggregateFunction::needs_position`]) take records by [`Accumulator::add_at`] only.
     #[inline]
     pub fn add(&mut self, value: &Value<'_>) {

@@ -57,6 +57,7 @@ impl Spread {
                     ExactSum::ZERO
                 }
             }
+            Value::String(_) => return self.add(&value.to_number().unwrap_or(Value::Null)),
             other => match other.as_decimal() {
                 Some(decimal) => ExactSum::from(decimal),
                 None => return,

@@ -9,7 +9,7 @@ use num_bigint::BigInt;
 use super::exact::ExactSum;
 use crate::codec::{CodecError, Reader, put_signed, put_unsigned};
 use crate::decimal::Decimal;
-use crate::value::Value;
+use crate::value::{Value, read_number};
 
 const SEEN: u8 = 1;
 const DOUBLE: u8 = 2;
@@ -42,17 +42,23 @@ impl Sum {
         self.flags == 0
     }
 
-    /// Adds a number. Returns false, and adds nothing, if the value is not a number.
+    /// Adds a number, or a text that spells one. Returns false, and adds nothing, for other values.
     #[inline]
     pub fn add(&mut self, value: &Value<'_>) -> bool {
         match value {
             Value::Int(value) => self.total.add_integer(*value),
             Value::Decimal(value) => self.total.add_decimal(value.mantissa(), value.scale()),
             Value::Double(value) => self.add_double(*value),
+            Value::String(text) => return self.add_text(text),
             _ => return false,
         }
         self.flags |= SEEN;
         true
+    }
+
+    #[inline(never)]
+    fn add_text(&mut self, text: &str) -> bool {
+        read_number(text).is_some_and(|number| self.add(&number))
     }
 
     fn add_double(&mut self, value: f64) {

@@ -67,6 +67,9 @@ impl Tally {
         if value.is_null() {
             return;
         }
+        if !value.is_number() && self.function.needs_numbers() {
+            return self.add(&value.to_number().unwrap_or(Value::Null));
+        }
         let start = self.bytes.len();
         match self.function {
             AggregateFunction::ApproxPercentile(_) => match value.to_f64() {

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use num_bigint::BigInt;
 
-use super::{DecodeError, Field, Node, Projection};
+use super::{DecodeError, Field, JSON_TEXT, Node, Projection};
 use crate::decimal::Decimal;
 use crate::plan::timestamp_text;
 use crate::value::Value;
@@ -188,19 +188,40 @@ impl<'a, 'r> Slots<'a, 'r> {
         }
     }
 
+    /// Paths through the scalar stay NULL, or keep what a key with dots has given them.
     #[cold]
     fn store_above_paths(&mut self, node: &Node, field: Field<'a>) {
-        let kind = match &field {
-            Field::Value(value) => value.type_name(),
-            Field::Instant(_) => "a string",
-            _ => "a number",
-        };
-        node.store_scalar(self.fields, field, kind);
+        if field.holds_json() {
+            for slot in &node.below {
+                if let Field::Value(Value::Null) = self.fields[*slot] {
+                    self.fields[*slot] = Field::NoContainer(JSON_TEXT);
+                }
+            }
+        }
+        if let Some(slot) = node.slot {
+            self.fields[slot] = field;
+        }
     }
 
     /// Forgets an earlier value of a node, with everything below it.
     pub fn clear(&mut self, node: usize) {
-        self.store(node, Field::Value(Value::Null));
+        for slot in self.node(node).slots() {
+            self.fields[slot] = Field::Value(Value::Null);
+        }
+    }
+
+    /// Clears a node, and returns the slots at or below it in which something was found.
+    pub fn take_found(&mut self, node: usize) -> Vec<(usize, Field<'a>)> {
+        let slots = self.node(node).slots();
+        let taken = slots.map(|slot| {
+            let null = Field::Value(Value::Null);
+            (slot, std::mem::replace(&mut self.fields[slot], null))
+        });
+        taken
+            .filter(|(_, field)| {
+                !matches!(field, Field::Value(Value::Null) | Field::NoContainer(_))
+            })
+            .collect()
     }
 
     #[inline]
@@ -228,8 +249,8 @@ impl<'a, 'r> Slots<'a, 'r> {
         }
         for (_, child) in impossible {
             let child = self.node(*child);
-            for slot in child.slot.iter().chain(&child.below) {
-                self.fields[*slot] = Field::NoContainer(kind);
+            for slot in child.slots() {
+                self.fields[slot] = Field::NoContainer(kind);
             }
         }
     }

@@ -9,7 +9,7 @@ use std::borrow::Cow;
 
 use super::Field;
 use crate::decimal::Decimal;
-use crate::value::Value;
+use crate::value::{Value, nearest_double};
 
 const SHORT_BYTES_MAX: usize = 15;
 /// Longer texts are not kept. This bounds the memory of each cell.
@@ -121,7 +121,7 @@ impl Cell {
 pub(crate) struct Heap {
     is_computed: bool,
     texts: Vec<u8>,
-    /// Bytes and long decimals.
+    /// Bytes, long decimals, and the other kinds that few jobs have.
     values: Vec<Value<'static>>,
     values_bytes: usize,
 }
@@ -182,6 +182,11 @@ impl Heap {
             Value::String(text) => self.put_any_text(text.as_bytes()),
             Value::Bytes(bytes) if bytes.len() > TEXT_BYTES_MAX => Cell::UNDECIDED,
             Value::Bytes(bytes) => self.put_rare(value, bytes.len()),
+            Value::List(json) | Value::Object(json) if json.len() > TEXT_BYTES_MAX => {
+                Cell::UNDECIDED
+            }
+            Value::List(json) | Value::Object(json) => self.put_rare(value, json.len()),
+            Value::Timestamp(_) => self.put_rare(value, 0),
         }
     }
 
@@ -198,7 +203,10 @@ impl Heap {
             Field::Object => Cell::new(OBJECT, 0, 0),
             Field::Array => Cell::new(ARRAY, 0, 0),
             Field::Instant(time_ms) => Cell::of_instant(*time_ms),
-            Field::NoContainer(_) | Field::NumberOutOfRange(_) => Cell::UNDECIDED,
+            Field::NumberOutOfRange(text) => {
+                nearest_double(text).map_or(Cell::UNDECIDED, |double| self.put_value(&double))
+            }
+            Field::Nested(_) | Field::NoContainer(_) => Cell::UNDECIDED,
         }
     }
 

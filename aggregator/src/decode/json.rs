@@ -1,58 +1,55 @@
-//! The JSON scanner behind [`Projection::decode`](super::Projection::decode). It validates
-//! everything and keeps only the fields asked for.
+//! The JSON scanner behind [`Projection::decode`](super::Projection::decode). It checks the
+//! structure of the whole value and keeps only the fields asked for. `json_text.rs` lists the
+//! faults that it tolerates.
 
 use std::borrow::Cow;
+use std::ops::Range;
 
+use super::json_text::{self, BYTE_ORDER_MARK, Child, Escape, Source};
 use super::layouts::Notes;
-use super::{DecodeError, Field, JSON_DEPTH_MAX, Node, PathStep};
+use super::search::{self, Place};
+use super::{DecodeError, Field, JSON_DEPTH_MAX, Node, ROOT};
 use crate::decimal::Decimal;
 use crate::value::Value;
 
 pub(super) struct Scanner<'a, 'p> {
-    text: &'a str,
-    bytes: &'a [u8],
+    source: Source<'a>,
     at: usize,
     nodes: &'p [Node],
     fields: &'p mut [Field<'a>],
     /// Gets the values that are not inside an array.
     notes: Option<&'p mut Notes>,
+    /// True once a path may lie behind a key with dots or in a list of pairs.
+    needs_search: bool,
+    /// True once the source is known not to be valid JSON.
+    pub has_faults: bool,
 }
 
-/// A string token: the text between the quotes.
-struct StringToken<'a> {
-    raw: &'a str,
+struct StringToken {
+    between_quotes: Range<usize>,
     escaped: bool,
-}
-
-/// The text of the value at a path, in a text that is known to be JSON.
-pub(crate) fn text_at<'a>(text: &'a str, path: &[PathStep]) -> Option<&'a str> {
-    path.iter().try_fold(text.trim(), |text, step| {
-        let children = children(text)?;
-        let scanner = Scanner::new(text, &[], &mut []);
-        let found = match step {
-            PathStep::Element(index) => children.get((*index as usize).checked_sub(1)?),
-            PathStep::Field(wanted) => children
-                .iter()
-                .rfind(|(name, _)| scanner.unescape(name).is_ok_and(|name| name == *wanted)),
-        };
-        found.map(|(_, text)| *text)
-    })
 }
 
 impl<'a, 'p> Scanner<'a, 'p> {
     pub(super) fn new(
-        text: &'a str,
+        source: Source<'a>,
         nodes: &'p [Node],
         fields: &'p mut [Field<'a>],
     ) -> Scanner<'a, 'p> {
         Scanner {
-            text,
-            bytes: text.as_bytes(),
+            source,
             at: 0,
             nodes,
             fields,
             notes: None,
+            needs_search: false,
+            has_faults: source.text.is_none(),
         }
+    }
+
+    /// A scanner that keeps no fields.
+    pub(super) fn skipping(source: Source<'a>) -> Scanner<'a, 'p> {
+        Scanner::new(source, &[], &mut [])
     }
 
     /// Notes down where the record's values lie.
@@ -62,7 +59,7 @@ impl<'a, 'p> Scanner<'a, 'p> {
     }
 
     /// Scans the value at a position within a record, for the node at a position in the tree.
-    /// Returns the position after the value, or `None` if it is malformed.
+    /// Returns the position after the value, or `None` unless it is valid JSON.
     pub(super) fn value_at(
         mut self,
         start: usize,
@@ -70,27 +67,96 @@ impl<'a, 'p> Scanner<'a, 'p> {
         depth: usize,
     ) -> Option<usize> {
         self.at = start;
-        let node = node.and_then(|node| self.nodes.get(node));
-        self.value(node, depth).ok()?;
-        Some(self.at)
+        self.value(node.and_then(|node| self.nodes.get(node)), depth)
+            .ok()?;
+        if let Some(node) = node.filter(|_| self.needs_search) {
+            let place = Place::start(node, start..self.at, depth);
+            search::complete(self.source, self.nodes, self.fields, place, None);
+        }
+        (!self.has_faults).then_some(self.at)
     }
 
-    pub(super) fn record(mut self) -> Result<(), DecodeError> {
+    /// Returns the position after the value at `start`, or `None` if it is malformed.
+    pub(super) fn skip_value_at(mut self, start: usize) -> Option<usize> {
+        self.at = start;
+        self.value(None, 0).ok().map(|()| self.at)
+    }
+
+    /// Reads the value at a place that the search has found.
+    pub(super) fn store(mut self, place: &Place) {
+        self.at = place.value.start;
+        // The value was scanned before, so it is not malformed.
+        _ = self.value(self.nodes.get(place.node), place.depth);
+    }
+
+    pub(super) fn record(&mut self) -> Result<(), DecodeError> {
+        let start = self.skip_prefix();
+        let is_object = self.source.bytes.get(start) == Some(&b'{');
+        let value = self.whole(self.nodes.first().filter(|_| is_object))?;
+        if !is_object {
+            return Err(DecodeError::NotAnObject);
+        }
+        if self.needs_search {
+            let (place, notes) = (Place::start(ROOT, value, 0), self.notes.take());
+            search::complete(self.source, self.nodes, self.fields, place, notes);
+        }
+        Ok(())
+    }
+
+    /// Scans the source, which must be one value. Returns the value's place in it.
+    pub(super) fn whole(&mut self, node: Option<&'p Node>) -> Result<Range<usize>, DecodeError> {
+        let start = self.skip_prefix();
+        self.value(node, 0)?;
+        let end = self.at;
         self.skip_space();
-        let is_object = self.peek() == Some(b'{');
-        if is_object {
-            self.value(self.nodes.first(), 0)?;
-        } else {
-            self.value(None, 0)?;
+        while self.peek() == Some(0) {
+            self.has_faults = true;
+            self.at += 1;
+            self.skip_space();
+        }
+        match self.peek() {
+            None => Ok(start..end),
+            Some(_) => Err(self.malformed("text after the value")),
+        }
+    }
+
+    /// Skips what may stand before the value. Returns the value's position.
+    pub(super) fn skip_prefix(&mut self) -> usize {
+        if self.at == 0 && self.source.bytes.starts_with(BYTE_ORDER_MARK) {
+            self.has_faults = true;
+            self.at = BYTE_ORDER_MARK.len();
         }
         self.skip_space();
-        if self.at != self.bytes.len() {
-            return Err(self.malformed("text after the value"));
-        }
-        if is_object {
-            Ok(())
-        } else {
-            Err(DecodeError::NotAnObject)
+        self.at
+    }
+
+    /// The members or elements of the value at `start`; a scalar has none.
+    pub(super) fn children_at(mut self, start: usize) -> Option<Vec<Child>> {
+        self.at = start;
+        let end = match self.peek() {
+            Some(b'{') => b'}',
+            Some(b'[') => b']',
+            _ => return Some(Vec::new()),
+        };
+        let mut children = Vec::new();
+        loop {
+            self.at += 1;
+            self.skip_space();
+            if children.is_empty() && self.peek() == Some(end) {
+                return Some(children);
+            }
+            let name = match end {
+                b'}' => self.member_name().ok()?.between_quotes,
+                _ => 0..0,
+            };
+            let start = self.at;
+            self.value(None, 0).ok()?;
+            let value = start..self.at;
+            children.push(Child { name, value });
+            self.skip_space();
+            if self.peek()? != b',' {
+                return (self.peek()? == end).then_some(children);
+            }
         }
     }
 
@@ -100,24 +166,35 @@ impl<'a, 'p> Scanner<'a, 'p> {
             Some(b'"') => {
                 let token = self.string()?;
                 if let Some(node) = node {
-                    let text = if token.escaped {
-                        Cow::Owned(self.unescape(token.raw)?)
-                    } else {
-                        Cow::Borrowed(token.raw)
-                    };
-                    node.store_scalar(self.fields, Field::Value(Value::String(text)), "a string");
+                    let text = Value::String(self.content(token));
+                    node.store_scalar(self.fields, Field::Value(text));
                 }
                 Ok(())
             }
-            Some(b'{') => self.object(node, depth),
-            Some(b'[') => self.array(node, depth),
+            Some(b'{' | b'[') => self.container(node, depth),
             Some(b'-' | b'0'..=b'9') => self.number(node),
             Some(b't') => self.literal("true", node, Value::Bool(true)),
             Some(b'f') => self.literal("false", node, Value::Bool(false)),
             Some(b'n') => self.literal("null", node, Value::Null),
-            Some(_) => Err(self.malformed("expected a value")),
+            Some(_) => self.not_finite(node, "expected a value"),
             None => Err(self.malformed("the text ends early")),
         }
+    }
+
+    fn container(&mut self, node: Option<&'p Node>, depth: usize) -> Result<(), DecodeError> {
+        let start = self.at;
+        match self.peek() {
+            Some(b'{') => self.object(node, depth)?,
+            _ => self.array(node, depth)?,
+        }
+        if let Some(slot) = node.and_then(|node| node.slot.filter(|_| node.keeps_json)) {
+            let json = match self.has_faults {
+                true => Cow::Owned(json_text::compact(self.source.part(start..self.at))),
+                false => self.source.part_as_text(start..self.at),
+            };
+            self.set(slot, Field::of_json(json));
+        }
+        Ok(())
     }
 
     fn object(&mut self, node: Option<&'p Node>, depth: usize) -> Result<(), DecodeError> {
@@ -134,21 +211,11 @@ impl<'a, 'p> Scanner<'a, 'p> {
             return Ok(());
         }
         loop {
-            if self.peek() != Some(b'"') {
-                return Err(self.malformed("expected a member name"));
-            }
-            let name = self.string()?;
+            let name = self.member_name()?;
             let child = match node {
-                Some(node) if !node.fields.is_empty() => self.member(node, &name)?,
-                _ if name.escaped => self.unescape(name.raw).map(|_| None)?,
+                Some(node) if !node.fields.is_empty() => self.member(node, name),
                 _ => None,
             };
-            self.skip_space();
-            if self.peek() != Some(b':') {
-                return Err(self.malformed("expected ':'"));
-            }
-            self.at += 1;
-            self.skip_space();
             let start = self.at;
             self.value(child, depth + 1)?;
             if self.notes.is_some() {
@@ -167,32 +234,39 @@ impl<'a, 'p> Scanner<'a, 'p> {
         }
     }
 
+    /// Reads a member up to its value.
+    #[inline]
+    fn member_name(&mut self) -> Result<StringToken, DecodeError> {
+        if self.peek() != Some(b'"') {
+            return Err(self.malformed("expected a member name"));
+        }
+        let name = self.string()?;
+        self.skip_space();
+        if self.peek() != Some(b':') {
+            return Err(self.malformed("expected ':'"));
+        }
+        self.at += 1;
+        self.skip_space();
+        Ok(name)
+    }
+
     #[cold]
     fn note(&mut self, start: usize, node: Option<&'p Node>, depth: usize) {
         let node = node.and_then(|node| {
             let same = |other: &Node| std::ptr::eq(node, other);
             self.nodes.iter().position(same)
         });
-        let is_object = self.bytes.get(start) == Some(&b'{');
+        let is_object = self.source.bytes.get(start) == Some(&b'{');
         if let Some(notes) = &mut self.notes {
             notes.add(start..self.at, is_object, node, depth);
         }
     }
 
-    fn member(
-        &self,
-        node: &'p Node,
-        name: &StringToken<'a>,
-    ) -> Result<Option<&'p Node>, DecodeError> {
-        let unescaped;
-        let name = if name.escaped {
-            unescaped = self.unescape(name.raw)?;
-            unescaped.as_str()
-        } else {
-            name.raw
-        };
-        let child = node.fields.iter().find(|(field, _)| **field == *name);
-        Ok(child.and_then(|(_, child)| self.nodes.get(*child)))
+    fn member(&mut self, node: &'p Node, name: StringToken) -> Option<&'p Node> {
+        let name = self.content(name);
+        self.needs_search |= node.dotted.iter().any(|(key, _)| **key == *name);
+        let (_, child) = node.fields.iter().find(|(field, _)| **field == *name)?;
+        self.nodes.get(*child)
     }
 
     fn array(&mut self, node: Option<&'p Node>, depth: usize) -> Result<(), DecodeError> {
@@ -208,6 +282,7 @@ impl<'a, 'p> Scanner<'a, 'p> {
         }
         if let Some(node) = node {
             self.open_container(node, Field::Array, node.fields.as_slice(), "an array");
+            self.needs_search |= !node.fields.is_empty();
         }
         self.at += 1;
         self.skip_space();
@@ -256,8 +331,8 @@ impl<'a, 'p> Scanner<'a, 'p> {
         }
         for (_, child) in impossible {
             if let Some(child) = self.nodes.get(*child) {
-                for slot in child.slot.iter().chain(&child.below) {
-                    self.set(*slot, Field::NoContainer(kind));
+                for slot in child.slots() {
+                    self.set(slot, Field::NoContainer(kind));
                 }
             }
         }
@@ -275,16 +350,29 @@ impl<'a, 'p> Scanner<'a, 'p> {
         node: Option<&'p Node>,
         value: Value<'static>,
     ) -> Result<(), DecodeError> {
-        if !self
-            .bytes
-            .get(self.at..)
-            .is_some_and(|rest| rest.starts_with(word.as_bytes()))
-        {
-            return Err(self.malformed("expected a value"));
+        if !self.rest().starts_with(word.as_bytes()) {
+            return self.not_finite(node, "expected a value");
         }
         self.at += word.len();
         if let Some(node) = node {
-            node.store_scalar(self.fields, Field::Value(value), "a boolean");
+            node.store_scalar(self.fields, Field::Value(value));
+        }
+        Ok(())
+    }
+
+    /// Reads NaN or an infinity. Anything else is malformed for this reason.
+    #[cold]
+    fn not_finite(
+        &mut self,
+        node: Option<&'p Node>,
+        reason: &'static str,
+    ) -> Result<(), DecodeError> {
+        let (length, string) =
+            json_text::not_finite(self.rest()).ok_or_else(|| self.malformed(reason))?;
+        self.has_faults = true;
+        self.at += length;
+        if let Some(node) = node {
+            node.store_scalar(self.fields, Field::NumberOutOfRange(string));
         }
         Ok(())
     }
@@ -295,11 +383,12 @@ impl<'a, 'p> Scanner<'a, 'p> {
         self.at += usize::from(negative);
         let mut mantissa = 0i64;
         let whole_from = self.at;
-        self.digits(&mut mantissa)?;
-        let mut digits = self.at - whole_from;
-        if digits > 1 && self.bytes.get(whole_from) == Some(&b'0') {
-            return Err(self.malformed("a number with a leading zero"));
+        if self.digits(&mut mantissa).is_err() {
+            self.at = start;
+            return self.not_finite(node, "expected a digit");
         }
+        let mut digits = self.at - whole_from;
+        self.has_faults |= digits > 1 && self.source.bytes.get(whole_from) == Some(&b'0');
         let mut scale = 0;
         if self.peek() == Some(b'.') {
             self.at += 1;
@@ -328,12 +417,12 @@ impl<'a, 'p> Scanner<'a, 'p> {
                 ),
             }
         } else {
-            let text = self.text.get(start..self.at).unwrap_or_default();
+            let text = std::str::from_utf8(self.source.part(start..self.at)).unwrap_or_default();
             Decimal::parse(text).map_or(Field::NumberOutOfRange(text), |decimal| {
                 Field::Value(Value::from_decimal(decimal))
             })
         };
-        node.store_scalar(self.fields, field, "a number");
+        node.store_scalar(self.fields, field);
         Ok(())
     }
 
@@ -354,24 +443,20 @@ impl<'a, 'p> Scanner<'a, 'p> {
     }
 
     /// Reads a string token, from its opening quote to behind the closing one.
-    fn string(&mut self) -> Result<StringToken<'a>, DecodeError> {
+    fn string(&mut self) -> Result<StringToken, DecodeError> {
         const ONES: u64 = u64::from_ne_bytes([1; 8]);
         const HIGHS: u64 = u64::from_ne_bytes([0x80; 8]);
         fn has_zero(word: u64) -> u64 {
             word.wrapping_sub(ONES) & !word & HIGHS
         }
-        let start = self.at + 1;
+        let (bytes, start) = (self.source.bytes, self.at + 1);
         let mut at = start;
         let mut escaped = false;
         loop {
             // Look at eight bytes at a time while none of them is a quote, a backslash or a control
             // character. In each test the lowest marked byte is exact, so counting zeros finds the
             // first special byte.
-            while let Some(chunk) = self
-                .bytes
-                .get(at..)
-                .and_then(|rest| rest.first_chunk::<8>())
-            {
+            while let Some(chunk) = bytes.get(at..).and_then(|rest| rest.first_chunk::<8>()) {
                 let word = u64::from_le_bytes(*chunk);
                 let control = word.wrapping_sub(ONES * 0x20) & !word & HIGHS;
                 let special = has_zero(word ^ (ONES * u64::from(b'"')))
@@ -383,49 +468,45 @@ impl<'a, 'p> Scanner<'a, 'p> {
                 }
                 at += 8;
             }
-            match self.bytes.get(at) {
+            match bytes.get(at) {
                 Some(b'"') => {
                     self.at = at + 1;
-                    let raw = self.text.get(start..at).unwrap_or_default();
-                    if escaped {
-                        // Escapes are checked even in strings that nobody reads: the whole record
-                        // must be JSON.
-                        self.check_escapes(raw, start)?;
-                    }
-                    return Ok(StringToken { raw, escaped });
+                    return Ok(StringToken {
+                        between_quotes: start..at,
+                        escaped,
+                    });
                 }
                 Some(b'\\') => {
                     escaped = true;
-                    at += 2;
+                    at += 1;
+                    match json_text::escape(bytes.get(at..).unwrap_or_default()) {
+                        Escape::Valid(_, length) => at += length,
+                        Escape::LoneSurrogate | Escape::Unknown => self.has_faults = true,
+                    }
                 }
-                Some(0..0x20) => {
-                    self.at = at;
-                    return Err(self.malformed("a control character in a string"));
+                Some(byte) => {
+                    self.has_faults |= *byte < 0x20;
+                    at += 1;
                 }
-                Some(_) => at += 1,
                 None => {
-                    self.at = self.bytes.len();
+                    self.at = bytes.len();
                     return Err(self.malformed("a string without an end"));
                 }
             }
         }
     }
 
-    fn check_escapes(&self, raw: &str, start: usize) -> Result<(), DecodeError> {
-        each_piece(raw, |_| ()).map_err(|at| DecodeError::Malformed {
-            position: start + at,
-            reason: "an invalid escape",
-        })
+    #[inline]
+    fn content(&self, token: StringToken) -> Cow<'a, str> {
+        let raw = self.source.part_as_text(token.between_quotes);
+        match token.escaped {
+            true => Cow::Owned(json_text::unescape(&raw)),
+            false => raw,
+        }
     }
 
-    fn unescape(&self, raw: &str) -> Result<String, DecodeError> {
-        let mut text = String::with_capacity(raw.len());
-        each_piece(raw, |piece| match piece {
-            Piece::Text(part) => text.push_str(part),
-            Piece::Char(letter) => text.push(letter),
-        })
-        .map_err(|_| self.malformed("an invalid escape"))?;
-        Ok(text)
+    fn rest(&self) -> &'a [u8] {
+        self.source.bytes.get(self.at..).unwrap_or_default()
     }
 
     fn skip_space(&mut self) {
@@ -435,7 +516,7 @@ impl<'a, 'p> Scanner<'a, 'p> {
     }
 
     fn peek(&self) -> Option<u8> {
-        self.bytes.get(self.at).copied()
+        self.source.bytes.get(self.at).copied()
     }
 
     fn malformed(&self, reason: &'static str) -> DecodeError {
@@ -444,78 +525,4 @@ impl<'a, 'p> Scanner<'a, 'p> {
             reason,
         }
     }
-}
-
-enum Piece<'a> {
-    Text(&'a str),
-    Char(char),
-}
-
-/// Splits a string token's text at its escapes. `Err` is the position of an invalid escape; a lone
-/// surrogate is invalid.
-fn each_piece<'a>(raw: &'a str, mut take: impl FnMut(Piece<'a>)) -> Result<(), usize> {
-    let mut rest = raw;
-    while let Some((clean, escape)) = rest.split_once('\\') {
-        take(Piece::Text(clean));
-        let place = raw.len() - escape.len() - 1;
-        let mut letters = escape.chars();
-        let letter = match letters.next().ok_or(place)? {
-            letter @ ('"' | '\\' | '/') => letter,
-            'b' => '\u{8}',
-            'f' => '\u{c}',
-            'n' => '\n',
-            'r' => '\r',
-            't' => '\t',
-            'u' => {
-                let unit = hex_unit(&mut letters).ok_or(place)?;
-                let code = match unit {
-                    0xd800..0xdc00 => {
-                        let low = (letters.next() == Some('\\') && letters.next() == Some('u'))
-                            .then(|| hex_unit(&mut letters))
-                            .flatten()
-                            .filter(|low| (0xdc00..0xe000).contains(low))
-                            .ok_or(place)?;
-                        0x10000 + ((unit - 0xd800) << 10) + (low - 0xdc00)
-                    }
-                    unit => unit,
-                };
-                char::from_u32(code).ok_or(place)?
-            }
-            _ => return Err(place),
-        };
-        take(Piece::Char(letter));
-        rest = letters.as_str();
-    }
-    take(Piece::Text(rest));
-    Ok(())
-}
-
-fn hex_unit(letters: &mut std::str::Chars<'_>) -> Option<u32> {
-    (0..4).try_fold(0, |unit, _| Some(unit << 4 | letters.next()?.to_digit(16)?))
-}
-
-/// The texts of the members of an object, each with its name as written, or those of the elements
-/// of an array. `text` must be valid JSON.
-pub(crate) fn children(text: &str) -> Option<Vec<(&str, &str)>> {
-    let mut scanner = Scanner::new(text, &[], &mut []);
-    let mut children = Vec::new();
-    while let Some(b'{' | b'[' | b',') = scanner.peek() {
-        scanner.at += 1;
-        scanner.skip_space();
-        if let Some(b'}' | b']') = scanner.peek() {
-            break;
-        }
-        let mut name = "";
-        if text.starts_with('{') {
-            name = scanner.string().ok()?.raw;
-            scanner.skip_space();
-            scanner.at += 1;
-            scanner.skip_space();
-        }
-        let start = scanner.at;
-        scanner.value(None, 0).ok()?;
-        children.push((name, text.get(start..scanner.at)?));
-        scanner.skip_space();
-    }
-    Some(children)
 }

@@ -13,12 +13,15 @@
 //! - Errors come from the scanner alone, after it has read the record from its start.
 //! - A path that is missing, or that leads to an object or through one, has the same field in all
 //!   records of a layout. This field is kept with the layout.
-//! - A layout in which a member that somebody reads comes twice is not learned.
+//! - A layout in which a member that somebody reads comes twice is not learned. Neither is one
+//!   in which a key with dots competes with another value for a path, or a record with faults.
 
 use wide::i8x16;
 
 use super::json::Scanner;
+use super::json_text::Source;
 use super::scalar::{Ahead, Read, Scalar, ahead, scalar, short_scalar};
+use super::search::Place;
 use super::{Field, Node};
 use crate::value::Value;
 
@@ -131,6 +134,30 @@ impl Notes {
             });
         }
     }
+
+    /// Gives their nodes to the values behind keys with dots, which were noted as unread.
+    pub(super) fn add_dotted<'p>(
+        &mut self,
+        places: impl Iterator<Item = &'p Place>,
+        nodes: &[Node],
+    ) {
+        for place in places {
+            self.is_unfit |= self.nodes.contains(&place.node);
+            self.nodes.push(place.node);
+            let mut values = self.values.iter_mut();
+            if let Some(value) = values.find(|value| value.from == place.value.start) {
+                self.is_unfit |= value.node.replace(place.node).is_some();
+            }
+        }
+        // A value sets all paths below it, which would undo the work of a key with dots.
+        for above in self.values.iter().filter_map(|value| value.node) {
+            let is_below = |node: &usize| {
+                let mut slots = nodes[*node].slots();
+                *node > above && slots.any(|slot| nodes[above].below.contains(&slot))
+            };
+            self.is_unfit |= self.nodes.iter().any(is_below);
+        }
+    }
 }
 
 impl Default for Layouts {
@@ -156,8 +183,8 @@ pub(super) trait Sink {
     fn note(&mut self, slot: usize, field: &Field<'_>);
 
     fn note_node(&mut self, node: &Node, fields: &[Field<'_>]) {
-        for slot in node.slot.iter().chain(&node.below) {
-            self.note(*slot, &fields[*slot]);
+        for slot in node.slots() {
+            self.note(slot, &fields[slot]);
         }
     }
 }
@@ -419,8 +446,8 @@ fn constant_fields(
 ) -> Option<Vec<(usize, Field<'static>)>> {
     let mut is_set = vec![false; fields.len()];
     for node in notes.values.iter().filter_map(|value| value.node) {
-        for slot in nodes[node].slot.iter().chain(&nodes[node].below) {
-            is_set[*slot] = true;
+        for slot in nodes[node].slots() {
+            is_set[slot] = true;
         }
     }
     let constant = fields.iter().enumerate().filter(|(slot, _)| !is_set[*slot]);
@@ -429,9 +456,7 @@ fn constant_fields(
             Field::Value(Value::Null) => Field::Value(Value::Null),
             Field::Object => Field::Object,
             Field::NoContainer(kind) => Field::NoContainer(kind),
-            Field::Value(_) | Field::Array | Field::NumberOutOfRange(_) | Field::Instant(_) => {
-                return None;
-            }
+            _ => return None,
         };
         Some((slot, field))
     });
@@ -485,7 +510,7 @@ fn scan<'a>(
         Then::Slot { node, depth, .. } | Then::Paths { node, depth } => (Some(node), depth),
         Then::More | Then::End(_) => return None,
     };
-    let end = Scanner::new(text, nodes, fields).value_at(start, node, depth)?;
+    let end = Scanner::new(Source::of_text(text), nodes, fields).value_at(start, node, depth)?;
     if let Some(node) = node {
         sink.note_node(&nodes[node], fields);
     }
@@ -501,9 +526,7 @@ fn read_above_paths<'a>(
     sink: &mut impl Sink,
 ) -> Read<'a> {
     scalar(bytes, |scalar| {
-        let value = scalar.value();
-        let kind = value.type_name();
-        node.store_scalar(fields, Field::Value(value), kind);
+        node.store_scalar(fields, Field::Value(scalar.value()));
         sink.note_node(node, fields);
     })
 }

@@ -1,13 +1,14 @@
 //! Decodes a record's value into the few fields that a plan reads, in one pass. [`Decoder`] chooses
 //! the reader of the declared format. The rules here are those of JSON, which the others follow.
 //!
-//! The whole value must be JSON (RFC 8259, UTF-8, an object at the top). The decoder picks out the
-//! fields of the plan's [`Projection`] and skips everything else. Rules:
-//! - a missing field and JSON `null` are both SQL NULL, and so is any path below them;
+//! The value must be a JSON object, apart from the faults that `json_text.rs` lists. The decoder
+//! picks out the fields of the plan's [`Projection`] and skips everything else. Rules:
+//! - a missing field and JSON `null` are both SQL NULL, and so is any path through a scalar;
 //! - of duplicate keys the last one wins, as in Jackson, serde_json and JavaScript;
-//! - a path that looks for a member in something other than an object, or for an element in
-//!   something other than an array, is an error when it is used;
-//! - numbers are exact; a number that needs more than 38 digits is an error when it is used.
+//! - a path also finds keys with dots, and names in lists of key/value pairs (see `search.rs`);
+//! - a path that looks for a member in any other array, for an element in an object, or for either
+//!   in a text that holds JSON, is an error when it is used;
+//! - numbers are exact; one that needs more than 38 digits is the nearest double when it is used.
 
 pub(crate) mod avro;
 mod binary;
@@ -17,12 +18,14 @@ mod connect;
 mod csv;
 mod decoder;
 mod json;
+mod json_text;
 mod layouts;
 mod lines;
 mod protobuf;
 pub(crate) mod rows;
 mod scalar;
 mod schemas;
+mod search;
 
 use std::borrow::Cow;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -32,14 +35,15 @@ use streamgauge_protocol::batch::RecordRef;
 use crate::decimal::{Decimal, DecimalError};
 use crate::expression::naming::Naming;
 use crate::plan::timestamp_text;
-use crate::value::Value;
-pub(crate) use json::text_at;
+use crate::value::{Value, nearest_double};
+use json_text::{Source, holds_json};
 use layouts::{Fields, Layouts, Notes};
 
 pub use binary::split_schema_id;
 pub use decoder::Decoder;
-pub(crate) use json::children;
+pub(crate) use json_text::{children, compact, repaired};
 pub use schemas::{Schemas, WriterSchema};
+pub(crate) use search::{Locator, text_at};
 
 /// The position of the whole value in a projection's tree.
 const ROOT: usize = 0;
@@ -48,6 +52,12 @@ const PLAIN_FIELD: &str = "value";
 
 /// The deepest nesting that is accepted in a record.
 pub const JSON_DEPTH_MAX: usize = 128;
+
+/// The most names of a path that one key with dots can join.
+const DOTTED_NAMES_MAX: usize = 16;
+
+/// The kind of [`Field::NoContainer`] for which `json_value` is the remedy.
+pub(crate) const JSON_TEXT: &str = "a text that holds JSON";
 
 /// A step of a path into a JSON value.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -105,9 +115,12 @@ pub enum Field<'a> {
     Value(Value<'a>),
     Object,
     Array,
-    /// The path leads through a value of this type, which has no members or elements.
+    /// An object or an array with its content: see [`Projection::keep_json`].
+    Nested(Value<'a>),
+    /// The path leads through a value of this kind, in which its next step means nothing.
     NoContainer(&'static str),
     /// A number that needs more than 38 digits, as text. Binary formats leave the text empty.
+    /// NaN and the infinities of JSON are here too, as the JSON strings that stand for them.
     NumberOutOfRange(&'a str),
     /// A timestamp in milliseconds, in place of its text. Only a slot that nothing but the event
     /// time reads has this: see [`Projection::note_time`].
@@ -120,17 +133,32 @@ impl<'a> Field<'a> {
         if let Ok(whole) = text.parse() {
             return Some(Field::Value(Value::Int(whole)));
         }
-        match Decimal::parse(text.strip_prefix('+').unwrap_or(text)) {
+        match Decimal::parse_lenient(text) {
             Ok(decimal) => Some(Field::Value(Value::from_decimal(decimal))),
-            Err(DecimalError::OutOfRange) => Some(Field::NumberOutOfRange(text)),
-            Err(DecimalError::Malformed) => None,
+            Err(DecimalError::OutOfRange) if text.parse::<f64>().is_ok() => {
+                Some(Field::NumberOutOfRange(text))
+            }
+            Err(_) => None,
         }
+    }
+
+    /// An object or an array, given as valid JSON.
+    fn of_json(json: Cow<'a, str>) -> Field<'a> {
+        Field::Nested(match json.starts_with('[') {
+            true => Value::List(json),
+            false => Value::Object(json),
+        })
+    }
+
+    fn holds_json(&self) -> bool {
+        matches!(self, Field::Value(Value::String(text)) if holds_json(text))
     }
 
     /// `None` unless the field has a value.
     fn write_json(&self, out: &mut String) -> Option<()> {
         match self {
-            Field::Value(value) => value.write_json(out),
+            Field::Value(value) | Field::Nested(value) => value.write_json(out),
+            Field::NumberOutOfRange(text) => nearest_double(text)?.write_json(out),
             Field::Instant(time) => Value::String(timestamp_text(*time).into()).write_json(out),
             _ => return None,
         }
@@ -157,6 +185,8 @@ pub struct Row<'a> {
     pub(crate) bad_values: Counter,
     /// The record's key as `key_format` reads it; `None` without that setting.
     pub(crate) key: Option<Value<'static>>,
+    /// True if the JSON that was decoded last is not valid as it is. See [`repaired`].
+    pub(crate) has_faults: bool,
     /// The JSON of a result in Avro, for alert rules.
     pub(crate) value_as_json: Option<String>,
     layouts: Layouts,
@@ -204,6 +234,7 @@ impl<'a> Row<'a> {
             bad_values_are_null: self.bad_values_are_null,
             bad_values: self.bad_values,
             key: None,
+            has_faults: false,
             value_as_json: None,
             layouts: self.layouts.after_clearing(),
             readers: self.readers,
@@ -234,6 +265,26 @@ impl<'a> Row<'a> {
     /// The record that was decoded last.
     pub fn record(&self) -> &RecordInput<'a> {
         &self.record
+    }
+
+    /// Replaces the numbers that need more than 38 digits by their nearest doubles.
+    pub(crate) fn approximate_numbers(&mut self) {
+        for field in &mut self.fields {
+            if let Field::NumberOutOfRange(text) = field
+                && let Some(double) = nearest_double(text)
+            {
+                *field = Field::Value(double);
+            }
+        }
+    }
+
+    /// Counts a value of the wrong type if it is to be NULL. Returns false if it is an error.
+    #[cold]
+    pub(crate) fn tolerate_bad_value(&self) -> bool {
+        if self.bad_values_are_null {
+            self.bad_values.set(self.bad_values.get() + 1);
+        }
+        self.bad_values_are_null
     }
 
     pub(crate) fn field(&self, slot: usize) -> &Field<'a> {
@@ -303,6 +354,7 @@ pub struct Projection {
     nodes: Vec<Node>,
     paths: Vec<Vec<PathStep>>,
     reads_headers: bool,
+    needs_level_31: bool,
     /// Says what the names in expressions mean.
     pub(crate) naming: Naming,
 }
@@ -310,6 +362,8 @@ pub struct Projection {
 #[derive(Clone, Debug, Default)]
 struct Node {
     fields: Vec<(Box<str>, usize)>,
+    /// The nodes further below, each by the key with dots that leads there. Shorter keys are first.
+    dotted: Vec<(Box<str>, usize)>,
     elements: Vec<(u32, usize)>,
     slot: Option<usize>,
     /// Slots strictly below this node.
@@ -318,22 +372,42 @@ struct Node {
     is_shared: bool,
     /// See [`Projection::note_time`].
     is_only_time: bool,
+    /// See [`Projection::keep_json`].
+    keeps_json: bool,
 }
 
 impl Node {
+    /// The first of [`Node::members`].
     fn member(&self, name: &str) -> Option<usize> {
-        let found = self.fields.iter().find(|(field, _)| **field == *name);
-        found.map(|(_, child)| *child)
+        self.members(name).next()
     }
 
-    /// Sets what paths to and through this node find in a record that has a scalar here. `kind` is
-    /// the scalar's type.
-    fn store_scalar<'a>(&self, fields: &mut [Field<'a>], field: Field<'a>, kind: &'static str) {
+    /// The nodes that a key leads to. There are several if a key with dots is read both as a path
+    /// and in quotes.
+    fn members(&self, name: &str) -> impl Iterator<Item = usize> {
+        let found = self.names().filter(move |(key, _)| *key == name);
+        found.map(|(_, node)| node)
+    }
+
+    /// All keys that lead to a node, in the order of preference.
+    fn names(&self) -> impl Iterator<Item = (&str, usize)> {
+        let all = self.fields.iter().chain(&self.dotted);
+        all.map(|(key, node)| (&**key, *node))
+    }
+
+    /// The node's own slot and those below it.
+    fn slots(&self) -> impl Iterator<Item = usize> {
+        self.slot.into_iter().chain(self.below.iter().copied())
+    }
+
+    /// Sets what paths to and through this node find in a record that has a scalar here.
+    fn store_scalar<'a>(&self, fields: &mut [Field<'a>], field: Field<'a>) {
+        let holds_json = !self.below.is_empty() && field.holds_json();
         for slot in &self.below {
             if let Some(place) = fields.get_mut(*slot) {
-                *place = match field {
-                    Field::Value(Value::Null) => Field::Value(Value::Null),
-                    _ => Field::NoContainer(kind),
+                *place = match holds_json {
+                    true => Field::NoContainer(JSON_TEXT),
+                    false => Field::Value(Value::Null),
                 };
             }
         }
@@ -349,6 +423,7 @@ impl Default for Projection {
             nodes: vec![Node::default()],
             paths: Vec::new(),
             reads_headers: false,
+            needs_level_31: false,
             naming: Naming::default(),
         }
     }
@@ -366,7 +441,7 @@ impl Projection {
     pub fn slot(&mut self, path: &[PathStep]) -> usize {
         let mut trail = vec![0];
         let mut at = 0;
-        for step in path {
+        for (before, step) in path.iter().enumerate() {
             let next = self.nodes.len();
             let node = &mut self.nodes[at];
             let known = match step {
@@ -389,6 +464,7 @@ impl Projection {
                         PathStep::Element(index) => node.elements.push((*index, next)),
                     }
                     self.nodes.push(Node::default());
+                    self.add_dotted_keys(&path[..=before], &trail, next);
                     next
                 }
             };
@@ -406,6 +482,85 @@ impl Projection {
             self.nodes[*ancestor].below.push(slot);
         }
         slot
+    }
+
+    /// Lets the ancestors of a new node find it by keys with dots. `trail` has the node before each
+    /// step of the path.
+    fn add_dotted_keys(&mut self, path: &[PathStep], trail: &[usize], node: usize) {
+        let mut key = String::new();
+        let steps = path.iter().zip(trail).rev().take(DOTTED_NAMES_MAX);
+        for (joined, (step, parent)) in steps.enumerate() {
+            let PathStep::Field(name) = step else { return };
+            if joined == 0 {
+                key.clone_from(name);
+                continue;
+            }
+            key = format!("{name}.{key}");
+            let dotted = &mut self.nodes[*parent].dotted;
+            let place = dotted.partition_point(|(known, _)| known.len() <= key.len());
+            dotted.insert(place, (key.as_str().into(), node));
+        }
+    }
+
+    /// Makes an object or an array in this slot a [`Field::Nested`], for functions that look
+    /// inside. Shared columns have no content, so they leave such records undecided.
+    pub(crate) fn keep_json(&mut self, slot: usize) {
+        if let Some(node) = self.nodes.iter_mut().find(|node| node.slot == Some(slot)) {
+            node.keeps_json = true;
+        }
+    }
+
+    /// Applies [`Projection::keep_json`] to a row of a binary format. `json` gives the whole value,
+    /// and is called only if it is needed.
+    pub(super) fn fill_kept_json<'a>(
+        &self,
+        row: &mut Row<'a>,
+        json: impl FnOnce() -> Result<Cow<'a, str>, DecodeError>,
+    ) -> Result<(), DecodeError> {
+        let kept = self.nodes.iter().filter(|node| node.keeps_json);
+        let mut slots: Vec<usize> = kept.filter_map(|node| node.slot).collect();
+        slots.retain(|slot| matches!(row.field(*slot), Field::Object | Field::Array));
+        if slots.is_empty() {
+            return Ok(());
+        }
+        let json = json()?;
+        for slot in slots {
+            // Protobuf leaves out empty lists and maps.
+            let empty = match row.field(slot) {
+                Field::Array => "[]",
+                _ => "{}",
+            };
+            let text = text_at(&json, self.path(slot)).unwrap_or(empty);
+            row.fields[slot] = Field::of_json(Cow::Owned(text.to_owned()));
+        }
+        Ok(())
+    }
+
+    /// True if some slot has [`Projection::keep_json`].
+    pub(super) fn keeps_json(&self) -> bool {
+        self.nodes.iter().any(|node| node.keeps_json)
+    }
+
+    /// The first name of a path that a format with these keys cannot serve.
+    pub(super) fn unknown_field(&self, keys: &[&str]) -> Option<&str> {
+        let root = &self.nodes[ROOT];
+        let served = keys.iter().flat_map(|key| root.members(key));
+        let served: Vec<usize> = served.flat_map(|node| self.nodes[node].slots()).collect();
+        let mut paths = self.paths.iter().enumerate();
+        paths.find_map(|(slot, path)| match path.first() {
+            Some(PathStep::Field(name)) if !served.contains(&slot) => Some(name.as_str()),
+            _ => None,
+        })
+    }
+
+    /// True if an expression that was compiled with this projection has
+    /// [`Expression::needs_level_31`](crate::expression::Expression::needs_level_31).
+    pub fn needs_level_31(&self) -> bool {
+        self.needs_level_31
+    }
+
+    pub(crate) fn require_level_31(&mut self) {
+        self.needs_level_31 = true;
     }
 
     /// Notes that the event time is the field in this slot. Unless another expression reads it too,
@@ -437,6 +592,7 @@ impl Projection {
         row: &mut Row<'a>,
     ) -> Result<(), DecodeError> {
         row.record = record;
+        row.has_faults = false;
         if let Some(bytes) = record.value
             && row.layouts.decode(
                 bytes,
@@ -463,14 +619,19 @@ impl Projection {
                 "the value is not JSON, and seems to begin with a schema id",
             ));
         }
-        let text = std::str::from_utf8(bytes).map_err(|error| DecodeError::NotUtf8 {
-            position: error.valid_up_to(),
-        })?;
         let mut notes = row.layouts.wants_notes().then(Notes::default);
-        json::Scanner::new(text, &self.nodes, &mut row.fields)
-            .with_notes(notes.as_mut())
-            .record()?;
-        if let Some(notes) = notes {
+        let mut scanner = json::Scanner::new(Source::of_bytes(bytes), &self.nodes, &mut row.fields)
+            .with_notes(notes.as_mut());
+        scanner
+            .record()
+            .map_err(|error| match std::str::from_utf8(bytes) {
+                Ok(_) => error,
+                Err(invalid) => DecodeError::NotUtf8 {
+                    position: invalid.valid_up_to(),
+                },
+            })?;
+        row.has_faults = scanner.has_faults;
+        if let Some(notes) = notes.filter(|_| !row.has_faults) {
             row.layouts.learn(bytes, &notes, &self.nodes, &row.fields);
         }
         Ok(())

@@ -70,15 +70,12 @@ fn of_duplicate_keys_the_last_wins() {
 }
 
 #[test]
-fn null_and_missing_are_null_but_a_path_through_a_scalar_is_an_error_at_use() {
+fn a_path_through_a_scalar_is_null_and_one_into_the_wrong_container_is_an_error_at_use() {
     assert_eq!(
         decoded(r#"{"c":null}"#, &["c", "c.x"]).unwrap(),
         ["null", "null"]
     );
-    assert_eq!(
-        decoded(r#"{"c":5}"#, &["c", "c.x"]).unwrap(),
-        ["5", "NoContainer(\"a number\")"]
-    );
+    assert_eq!(decoded(r#"{"c":5}"#, &["c", "c.x"]).unwrap(), ["5", "null"]);
     assert_eq!(
         decoded(r#"{"c":{}}"#, &["c", "c.1"]).unwrap(),
         ["Object", "NoContainer(\"an object\")"]
@@ -116,19 +113,14 @@ fn malformed_values_are_refused_even_where_nothing_is_read() {
         "{\"a\":}",
         "{\"a\":1,}",
         "{\"a\" 1}",
-        "{\"a\":01}",
         "{\"a\":1.}",
         "{\"a\":tru}",
-        "{\"a\":\"\n\"}",
-        "{\"a\":\"\\x\"}",
-        "{\"a\":\"\\ud800\"}",
         "{\"a\":[1,]}",
         "{} {}",
-        "{\"a\":nan}",
+        "{\"a\":nano}",
         "{\"a\":\"x",
         "{'a':1}",
         "{\"a\":-}",
-        "{\"\\q\":1}",
     ] {
         assert!(
             matches!(decoded(json, &[]), Err(DecodeError::Malformed { .. })),
@@ -147,7 +139,7 @@ fn malformed_values_are_refused_even_where_nothing_is_read() {
         Err(DecodeError::NoValue)
     );
     let record = RecordInput {
-        value: Some(b"{\"a\":\"\xff\"}"),
+        value: Some(b"{\"a\":\"\xff}"),
         ..RecordInput::default()
     };
     assert_eq!(
@@ -155,6 +147,8 @@ fn malformed_values_are_refused_even_where_nothing_is_read() {
         Err(DecodeError::NotUtf8 { position: 6 })
     );
 }
+
+const KEYS: &str = "[ab]|[abc]|[ab]\\.[ab]|a\\.b\\.c";
 
 fn any_json() -> impl Strategy<Value = serde_json::Value> {
     let leaf = prop_oneof![
@@ -166,44 +160,125 @@ fn any_json() -> impl Strategy<Value = serde_json::Value> {
     leaf.prop_recursive(4, 40, 5, |inner| {
         prop_oneof![
             prop::collection::vec(inner.clone(), 0..4).prop_map(Into::into),
-            prop::collection::vec(("[abc]", inner), 0..4)
+            prop::collection::vec((KEYS, inner), 0..4)
                 .prop_map(|members| serde_json::Value::Object(members.into_iter().collect())),
         ]
     })
 }
 
 fn any_path() -> impl Strategy<Value = String> {
-    prop::collection::vec("[abc12]", 1..4).prop_map(|steps| steps.join("."))
+    prop::collection::vec("a|b|[abc12]", 1..4).prop_map(|steps| steps.join("."))
 }
 
-/// The expected content of a path, according to serde_json's document.
+/// The value at a path in serde_json's document. At each level, shorter keys are tried first.
+fn find<'d>(document: &'d serde_json::Value, path: &[PathStep]) -> Option<&'d serde_json::Value> {
+    match path {
+        [] => Some(document),
+        [PathStep::Element(index), rest @ ..] => find(document.get(*index as usize - 1)?, rest),
+        _ => (1..=path.len()).find_map(|joined| {
+            let (key, rest) = path.split_at(joined);
+            find(document.get(path_text(key))?, rest)
+        }),
+    }
+}
+
+/// The expected content of a path.
 fn expected(document: &serde_json::Value, text: &str) -> String {
-    let mut at = document;
-    for step in path(text) {
-        let next = match (&step, at) {
-            (_, serde_json::Value::Null) => None,
-            (PathStep::Field(name), serde_json::Value::Object(members)) => members.get(name),
-            (PathStep::Element(index), serde_json::Value::Array(elements)) => {
-                elements.get(*index as usize - 1)
-            }
-            _ => return "no container".to_string(),
-        };
-        let Some(next) = next else {
-            return "null".to_string();
-        };
-        at = next;
+    use serde_json::Value::{Array, Object};
+    let path = path(text);
+    let deepest = (0..=path.len())
+        .rev()
+        .find_map(|steps| Some((find(document, &path[..steps])?, path.get(steps))));
+    match deepest.unwrap() {
+        (Object(_), None) => "Object".to_string(),
+        (Array(_), None) => "Array".to_string(),
+        (scalar, None) => scalar.to_string(),
+        (Object(_), Some(PathStep::Element(_))) => "no container".to_string(),
+        (Array(list), Some(PathStep::Field(_))) if !list.is_empty() => "no container".to_string(),
+        _ => "null".to_string(),
     }
-    match at {
-        serde_json::Value::Object(_) => "Object".to_string(),
-        serde_json::Value::Array(_) => "Array".to_string(),
-        scalar => scalar.to_string(),
+}
+
+#[test]
+fn a_nested_field_wins_over_keys_with_dots_in_any_order() {
+    let members = [
+        r#""a":{"b":{"c":1}}"#,
+        r#""a":{"b.c":2}"#,
+        r#""a.b":{"c":3}"#,
+        r#""a.b.c":4"#,
+        r#""a":"a scalar""#,
+    ];
+    for (winner, loser) in [(0, 2), (0, 3), (1, 2), (1, 3), (2, 3), (2, 4), (3, 4)] {
+        for (first, second) in [(winner, loser), (loser, winner)] {
+            let json = format!("{{{},{}}}", members[first], members[second]);
+            let wanted = (winner + 1).to_string();
+            assert_eq!(decoded(&json, &["a.b.c"]).unwrap(), [wanted], "{json}");
+        }
     }
+}
+
+#[test]
+fn layouts_with_keys_with_dots_are_learned() {
+    let mut projection = Projection::default();
+    let level = projection.slot(&path("log.level"));
+    projection.slot(&path("log.logger"));
+    let mut row = Row::new();
+    for text in [
+        r#"{"log.level":"INFO","log":{"logger":"a"}}"#,
+        r#"{"log.level":"WARN","log":{"logger":"b"}}"#,
+    ] {
+        let input = RecordInput {
+            value: Some(text.as_bytes()),
+            ..RecordInput::default()
+        };
+        projection.decode(input, &mut row).unwrap();
+    }
+    assert_eq!(row.layouts.recognised(), 1);
+    assert!(matches!(row.field(level), Field::Value(Value::String(level)) if level == "WARN"));
+}
+
+#[test]
+fn lists_of_pairs_are_looked_up_by_name() {
+    let json = r#"{"l":[{"key":"s","value":{"stringValue":"7"}},{"key":"e","value":{}},
+        {"key":"i","value":{"intValue":"-7"}},{"key":"d","value":{"doubleValue":1.5}},
+        {"key":"b","value":{"boolValue":true}},{"key":"k"},{"Key":"aws","Value":"x"},
+        {"name":"o","value":{"p":1}},{"key":"a","value":{"arrayValue":{"values":[5]}}}],
+        "items":[{"name":"s","price":1}]}"#;
+    for (path, wanted) in [
+        ("l.s", "\"7\""),
+        ("l.s.stringValue", "\"7\""),
+        ("l.i", "-7"),
+        ("l.d", "1.5"),
+        ("l.b", "true"),
+        ("l.e", "null"),
+        ("l.k", "null"),
+        ("l.missing", "null"),
+        ("l.aws", "\"x\""),
+        ("l.o.p", "1"),
+        ("l.a.1", "5"),
+        ("l.1.key", "\"s\""),
+        ("l.value", "NoContainer(\"an array\")"),
+        ("items.s", "NoContainer(\"an array\")"),
+    ] {
+        assert_eq!(decoded(json, &[path]).unwrap(), [wanted], "{path}");
+    }
+}
+
+#[test]
+fn the_children_of_a_faulty_list_are_found() {
+    let found = children("\u{feff} [NaN, \"\\x\" ,{\"a\":01}]\0").unwrap();
+    assert_eq!(found, [("", "NaN"), ("", "\"\\x\""), ("", "{\"a\":01}")]);
+    assert_eq!(children("[1,"), None);
+    assert_eq!(
+        repaired(b"[ -007.50, \"\xe9\", -inf ]\0").unwrap(),
+        "[-7.50,\"\u{fffd}\",\"-Infinity\"]"
+    );
 }
 
 proptest! {
     #[test]
     fn decoding_agrees_with_serde_json(
-        members in prop::collection::vec(("[abc]", any_json()), 0..4),
+        members in prop::collection::vec((KEYS, any_json()), 0..4),
         paths in prop::collection::vec(any_path(), 0..5),
         pretty in any::<bool>(),
     ) {
@@ -217,7 +292,7 @@ proptest! {
     }
 
     #[test]
-    fn a_damaged_text_is_accepted_exactly_if_serde_json_accepts_it(document in any_json(), at in any::<prop::sample::Index>(), byte in any::<u8>()) {
+    fn a_damaged_text_is_faultless_exactly_if_serde_json_accepts_it(document in any_json(), at in any::<prop::sample::Index>(), byte in any::<u8>()) {
         let mut json = serde_json::to_vec(&serde_json::json!({ "a": document, "b": -12.5e3 })).unwrap();
         let at = at.index(json.len());
         json[at] = byte;
@@ -226,7 +301,12 @@ proptest! {
         // When serde_json parses into `IgnoredAny`, it accepts numbers that overflow a double, as
         // we do.
         let theirs = serde_json::from_slice::<serde::de::IgnoredAny>(&json);
-        prop_assert_eq!(ours.is_ok(), theirs.is_ok() && std::str::from_utf8(&json).is_ok(), "{:?} {:?}", ours, theirs);
+        let is_valid = theirs.is_ok() && std::str::from_utf8(&json).is_ok();
+        prop_assert_eq!(ours.is_ok() && !row.has_faults, is_valid, "{:?} {:?}", ours, theirs);
+        if ours.is_ok() {
+            let repaired = repaired(&json).unwrap();
+            prop_assert!(serde_json::from_str::<serde::de::IgnoredAny>(&repaired).is_ok());
+        }
     }
 
     #[test]
@@ -271,6 +351,7 @@ pub(super) fn check_columns(
                     &mut row,
                 )
                 .unwrap();
+            row.approximate_numbers();
             match row.field(0) {
                 Field::NoContainer(_) | Field::NumberOutOfRange(_) => {
                     assert_eq!(*cell, Cell::UNDECIDED)
@@ -295,7 +376,7 @@ enum Shape {
 impl Shape {
     /// Writes the value with scalars from `choices`.
     fn write(&self, space: &str, choices: &mut dyn Iterator<Item = usize>, out: &mut String) {
-        const SCALARS: [&str; 20] = [
+        const SCALARS: [&str; 25] = [
             "null",
             "true",
             "false",
@@ -316,6 +397,11 @@ impl Shape {
             r#""é""#,
             r#""\n""#,
             r#"[1,{"a":2}]"#,
+            r#"[{"key":"a","value":3},{"key":"b.c","value":{"intValue":"4"}}]"#,
+            r#""{}""#,
+            "NaN",
+            "007",
+            "1e-45",
         ];
         match self {
             Shape::Scalar => {
@@ -346,14 +432,17 @@ impl Shape {
 /// Objects in which names may repeat.
 fn any_record_shape() -> impl Strategy<Value = Shape> {
     let any_shape = Just(Shape::Scalar).prop_recursive(3, 12, 4, |inner| {
-        let members = prop::collection::vec(("[abc]|a name of many bytes", inner.clone()), 0..4);
+        let members = prop::collection::vec(
+            ("[abc]|b\\.c|a\\.a|a name of many bytes", inner.clone()),
+            0..4,
+        );
         prop_oneof![
             3 => Just(Shape::Scalar),
             1 => prop::collection::vec(inner, 0..3).prop_map(Shape::Array),
             3 => members.prop_map(Shape::Object),
         ]
     });
-    prop::collection::vec(("[abc]", any_shape), 0..5).prop_map(Shape::Object)
+    prop::collection::vec((KEYS, any_shape), 0..5).prop_map(Shape::Object)
 }
 
 #[derive(Clone, Debug)]

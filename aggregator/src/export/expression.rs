@@ -12,7 +12,8 @@ use super::{ExportOptions, literal, quoted};
 use crate::declaration::{Declaration, Text};
 use crate::decode::PathStep;
 use crate::expression::naming::{FlowColumn, Naming, Origin};
-use crate::expression::{Node, is_aggregate, parse};
+use crate::expression::{Node, is_aggregate, parse, returning, time_literal};
+use crate::plan::timestamp_text;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Type {
@@ -21,6 +22,7 @@ pub(super) enum Type {
     Ordered,
     Boolean,
     Text,
+    List,
     Whole,
     Decimal,
     Double,
@@ -94,10 +96,33 @@ impl Translator<'_> {
                 self.typed(expr, common)?;
             }
         }
-        Ok((translated.into_iter().map(|(sql, _)| sql).collect(), common))
+        let all = translated.into_iter();
+        Ok((all.map(|one| converted(one, common).0).collect(), common))
+    }
+
+    /// Translates the operands of a comparison. Flink compares times as texts here, so each time
+    /// literal gets the spelling of event times and window bounds.
+    fn compared(&mut self, all: &[&Expr], wanted: Type) -> Result<Vec<String>, String> {
+        let (mut translated, common) = self.alike(all, wanted)?;
+        for (sql, expr) in translated.iter_mut().zip(all) {
+            match time_literal(expr) {
+                Some(_) if common >= Type::Whole => {
+                    return Err(format!(
+                        "the comparison of a number with {expr} is not exported"
+                    ));
+                }
+                Some((_, time)) => *sql = literal(&timestamp_text(time)),
+                None => {}
+            }
+        }
+        Ok(translated)
     }
 
     fn typed(&mut self, expr: &Expr, wanted: Type) -> Result<Typed, String> {
+        Ok(converted(self.as_written(expr, wanted)?, wanted))
+    }
+
+    fn as_written(&mut self, expr: &Expr, wanted: Type) -> Result<Typed, String> {
         let condition = |sql: String| (format!("({sql})"), Type::Boolean);
         let not = |negated: &bool| if *negated { "NOT " } else { "" };
         Ok(match expr {
@@ -110,6 +135,10 @@ impl Translator<'_> {
                 ast::Value::SingleQuotedString(text) => (literal(text), Type::Text),
                 ast::Value::Boolean(truth) => (truth.to_string().to_uppercase(), Type::Boolean),
                 _ => ("NULL".to_owned(), Type::Unknown),
+            },
+            Expr::TypedString(_) => match time_literal(expr) {
+                Some((_, time)) => (literal(&timestamp_text(time)), Type::Text),
+                None => return Err(format!("'{expr}' is not exported")),
             },
             Expr::Identifier(name) => self.name(std::slice::from_ref(name), wanted)?,
             Expr::CompoundIdentifier(names) => self.name(names, wanted)?,
@@ -129,13 +158,11 @@ impl Translator<'_> {
             Expr::IsFalse(inner) => condition(self.sql(inner, Type::Boolean)? + " IS FALSE"),
             Expr::IsNotFalse(inner) => condition(self.sql(inner, Type::Boolean)? + " IS NOT FALSE"),
             Expr::IsDistinctFrom(left, right) => condition(
-                self.alike(&[left, right], Type::Unknown)?
-                    .0
+                self.compared(&[left, right], Type::Unknown)?
                     .join(" IS DISTINCT FROM "),
             ),
             Expr::IsNotDistinctFrom(left, right) => condition(
-                self.alike(&[left, right], Type::Unknown)?
-                    .0
+                self.compared(&[left, right], Type::Unknown)?
                     .join(" IS NOT DISTINCT FROM "),
             ),
             Expr::InList {
@@ -144,7 +171,7 @@ impl Translator<'_> {
                 negated,
             } => {
                 let all: Vec<&Expr> = std::iter::once(&**expr).chain(list).collect();
-                let (all, _) = self.alike(&all, Type::Unknown)?;
+                let all = self.compared(&all, Type::Unknown)?;
                 condition(format!(
                     "{} {}IN ({})",
                     all[0],
@@ -158,7 +185,7 @@ impl Translator<'_> {
                 low,
                 high,
             } => {
-                let (all, _) = self.alike(&[expr, low, high], Type::Ordered)?;
+                let all = self.compared(&[expr, low, high], Type::Ordered)?;
                 condition(format!(
                     "{} {}BETWEEN {} AND {}",
                     all[0],
@@ -179,6 +206,23 @@ impl Translator<'_> {
                     .map_or(String::new(), |escape| format!(" ESCAPE {escape}"));
                 condition(format!(
                     "{} {}LIKE {pattern}{escape}",
+                    self.sql(expr, Type::Text)?,
+                    not(negated)
+                ))
+            }
+            Expr::ILike {
+                negated,
+                expr,
+                pattern,
+                escape_char,
+                ..
+            } => {
+                let lower = |text: &Expr| text.to_string().to_lowercase();
+                let escape = escape_char.as_deref().map(lower);
+                let escape = escape.map_or(String::new(), |escape| format!(" ESCAPE {escape}"));
+                let pattern = lower(pattern) + &escape;
+                condition(format!(
+                    "LOWER({}) {}LIKE {pattern}",
                     self.sql(expr, Type::Text)?,
                     not(negated)
                 ))
@@ -269,7 +313,10 @@ impl Translator<'_> {
             Plus | Minus | Multiply | Divide => Type::Decimal,
             _ => Type::Ordered,
         };
-        let (both, common) = self.alike(&[left, right], wanted)?;
+        let (both, common) = match wanted {
+            Type::Unknown | Type::Ordered => (self.compared(&[left, right], wanted)?, wanted),
+            _ => self.alike(&[left, right], wanted)?,
+        };
         let (left, right) = (&both[0], &both[1]);
         Ok(match operator {
             // Flink would cut the quotient of whole numbers, and round that of wide decimals.
@@ -298,8 +345,19 @@ impl Translator<'_> {
         });
         let arguments: Vec<&Expr> = arguments.collect();
         let name = call.name.to_string().to_uppercase();
-        if !is_aggregate(&name) {
-            return self.scalar(&name, &arguments, wanted);
+        match (&*name, &arguments[..]) {
+            ("IF", [condition, then, otherwise]) => {
+                let condition = self.sql(condition, Type::Boolean)?;
+                let (results, common) = self.alike(&[then, otherwise], wanted)?;
+                let results = results.join(" ELSE ");
+                return Ok((format!("CASE WHEN {condition} THEN {results} END"), common));
+            }
+            ("JSON_VALUE" | "JSON_QUERY", [document, path]) => {
+                return self.json(&name, document, path, returning(call));
+            }
+            ("CARDINALITY", [list]) => return self.cardinality(list),
+            _ if !is_aggregate(&name) => return self.scalar(&name, &arguments, wanted),
+            _ => {}
         }
         let mut steps = self.naming.steps.iter();
         if let Some(step) =
@@ -317,6 +375,42 @@ impl Translator<'_> {
         )
     }
 
+    /// Flink's JSON format reads an object or an array into a STRING column as its JSON text.
+    fn json(
+        &mut self,
+        name: &str,
+        document: &Expr,
+        path: &Expr,
+        returning: Option<&DataType>,
+    ) -> Result<Typed, String> {
+        let (document, found) = self.typed(document, Type::Text)?;
+        if found == Type::List {
+            return Err(format!(
+                "Flink SQL cannot apply both cardinality and {} to one field",
+                name.to_lowercase()
+            ));
+        }
+        Ok(match returning.map(cast_target) {
+            None | Some((_, Type::Text)) => (format!("{name}({document}, {path})"), Type::Text),
+            Some((list, Type::List)) => (
+                format!("{name}({document}, {path} RETURNING {list})"),
+                Type::List,
+            ),
+            Some((target, found)) => (
+                format!("CAST({name}({document}, {path}) AS {target})"),
+                found,
+            ),
+        })
+    }
+
+    fn cardinality(&mut self, list: &Expr) -> Result<Typed, String> {
+        let list = match self.typed(list, Type::List)? {
+            (list, Type::List) => list,
+            (text, _) => format!("JSON_QUERY({text}, '$' RETURNING ARRAY<STRING>)"),
+        };
+        Ok((format!("CAST(CARDINALITY({list}) AS BIGINT)"), Type::Whole))
+    }
+
     fn aggregate(
         &mut self,
         name: &str,
@@ -327,6 +421,7 @@ impl Translator<'_> {
     ) -> Result<Typed, String> {
         let wanted = match name {
             "COUNT" | "APPROX_COUNT_DISTINCT" => Type::Unknown,
+            "COUNT_IF" => Type::Boolean,
             "MIN" | "MAX" => wanted.max(Type::Ordered),
             _ => Type::Decimal,
         };
@@ -339,6 +434,9 @@ impl Translator<'_> {
             .first()
             .map(|first| self.in_scope(first, scope, wanted));
         let (mut value, found) = argument.unwrap_or(Ok(("1".to_owned(), Type::Whole)))?;
+        if name == "COUNT_IF" {
+            value = format!("CASE WHEN {value} THEN 1 END");
+        }
         if let Some(filter) = filter {
             value = format!(
                 "CASE WHEN {} THEN {value} END",
@@ -349,7 +447,7 @@ impl Translator<'_> {
             value = self.view(value);
         }
         Ok(match name {
-            "COUNT" if !is_distinct => (format!("COUNT({value})"), Type::Whole),
+            "COUNT" | "COUNT_IF" if !is_distinct => (format!("COUNT({value})"), Type::Whole),
             "COUNT" | "APPROX_COUNT_DISTINCT" if scope == Scope::Record => {
                 (format!("COUNT(DISTINCT {value})"), Type::Whole)
             }
@@ -384,6 +482,7 @@ impl Translator<'_> {
             }
             "REPLACE" => (Type::Text, 3, None),
             "SPLIT_INDEX" | "REGEXP_EXTRACT" => (Type::Text, 2, None),
+            "REGEXP_LIKE" => (Type::Text, 2, Some(Type::Boolean)),
             "CONCAT" => (Type::Unknown, 0, Some(Type::Text)),
             "LENGTH" | "CHAR_LENGTH" | "CHARACTER_LENGTH" => (Type::Text, 1, Some(Type::Whole)),
             "ABS" | "ROUND" | "TRUNCATE" | "FLOOR" | "CEIL" | "CEILING" => (Type::Decimal, 1, None),
@@ -414,6 +513,7 @@ impl Translator<'_> {
         let name = match name {
             "HASH" => "SHA256",
             "LENGTH" => "CHAR_LENGTH",
+            "REGEXP_LIKE" => "REGEXP",
             same => same,
         };
         Ok((
@@ -475,6 +575,18 @@ impl Translator<'_> {
         let (sql, found) = self.text(&column.expression, Scope::Record, wanted)?;
         Ok((self.view(sql), found))
     }
+}
+
+/// Casts a text that is used as a number.
+fn converted((sql, found): Typed, wanted: Type) -> Typed {
+    if found != Type::Text || wanted < Type::Whole {
+        return (sql, found);
+    }
+    let number = Type::Decimal;
+    (
+        format!("TRY_CAST({sql} AS {})", number.of_results()),
+        number,
+    )
 }
 
 fn cast_target(data_type: &DataType) -> (String, Type) {

@@ -79,6 +79,11 @@ pub fn to_flink(declaration: &Declaration, options: &ExportOptions) -> Result<Ex
 }
 
 fn refuse_fields(job: &Declaration) -> Result<(), String> {
+    let of_joins = job.join.iter().filter_map(|join| join.time.as_ref());
+    let reads_times_its_own_way = of_joins
+        .flat_map(|time| [&time.format, &time.time_zone])
+        .chain([&job.time.format, &job.time.time_zone])
+        .any(Option::is_some);
     let refusals = [
         (!job.rules.is_empty(), "rules: Flink SQL has no alerts"),
         (
@@ -104,6 +109,18 @@ fn refuse_fields(job: &Declaration) -> Result<(), String> {
         (
             job.sources().any(|source| source.format != Format::Json),
             "from.format: only JSON is exported",
+        ),
+        (
+            job.sources().any(|source| !source.unnest.is_empty()),
+            "from.unnest: is not exported",
+        ),
+        (
+            job.sources().any(|source| source.key_format.is_some()),
+            "key_format: is not exported",
+        ),
+        (
+            reads_times_its_own_way,
+            "time: format and time_zone are not exported",
         ),
         (
             job.select.as_ref().is_some_and(Vec::is_empty),

@@ -19,6 +19,7 @@ impl Type {
         let name = name.to_uppercase();
         let has = |parts: &[&str]| parts.iter().any(|part| name.contains(part));
         match () {
+            () if has(&["ARRAY"]) => Type::List,
             () if has(&["INT"]) => Type::Whole,
             () if has(&["DEC", "NUMERIC"]) => Type::Decimal,
             () if has(&["DOUBLE", "FLOAT"]) => Type::Double,
@@ -31,6 +32,7 @@ impl Type {
         match self {
             Type::Unknown | Type::Ordered | Type::Text => "STRING",
             Type::Boolean => "BOOLEAN",
+            Type::List => "ARRAY<STRING>",
             Type::Whole => "BIGINT",
             Type::Decimal => "DECIMAL(38, 12)",
             Type::Double => "DOUBLE",

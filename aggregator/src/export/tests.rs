@@ -29,7 +29,40 @@ fn fields_are_quoted_and_typed_by_their_use() {
 }
 
 #[test]
+fn functions_for_logs_and_json_get_flinks_names() {
+    for (expression, part) in [
+        ("m ILIKE 'Err%'", "LOWER(`s`.`m`) LIKE 'err%'"),
+        ("regexp_like(m, 'a+')", "REGEXP(`s`.`m`, 'a+')"),
+        ("if(ok, 1, 2) = 1", "CASE WHEN `s`.`ok` THEN 1 ELSE 2 END"),
+        ("cardinality(items) > 1", "`items` ARRAY<STRING>"),
+        ("json_query(m, '$.a') = '[]'", "JSON_QUERY(`s`.`m`, '$.a')"),
+        (
+            "json_value(m, '$.a') > 1",
+            "TRY_CAST(JSON_VALUE(`s`.`m`, '$.a') AS DECIMAL",
+        ),
+        (
+            "json_value(m, '$.a' RETURNING INT) > 1",
+            "CAST(JSON_VALUE(`s`.`m`, '$.a') AS BIGINT)",
+        ),
+        (
+            "at > TIMESTAMP '2026-03-02 10:01:00'",
+            "> '2026-03-02T10:01:00.000Z'",
+        ),
+    ] {
+        let sql = export(&format!("where: {expression}\nselect: [id]")).unwrap();
+        assert!(sql.contains(part), "{part} in {sql}");
+    }
+    let sql = export("aggregate: { n: count_if(ok) }\nwindow: { tumbling: 1m }").unwrap();
+    assert!(sql.contains("CASE WHEN `s`.`ok` THEN 1 END"), "{sql}");
+}
+
+#[test]
 fn what_flink_sql_cannot_say_is_refused_by_name() {
+    let local = "topic: t\nfrom: { topic: s, unnest: items }\nselect: [a]\n\
+                 time: { field: t, time_zone: Asia/Kolkata }";
+    let job = Declaration::parse_all(local, "f").unwrap().remove(0);
+    let reason = to_flink(&job, &ExportOptions::default()).err().unwrap();
+    assert!(reason.starts_with("from.unnest: ") && reason.contains("time_zone"));
     let count = "aggregate: { n: count(*) }\nwindow: { tumbling: 1m }";
     for (fields, name) in [
         (

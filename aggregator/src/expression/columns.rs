@@ -11,7 +11,7 @@ use super::{Comparison, Expression, Node};
 use crate::decode::cell::{Cell, Heaps};
 use crate::decode::columns::{Block, Outcome};
 use crate::decode::{Field, Row};
-use crate::value::Value;
+use crate::value::{Value, read_instant};
 
 /// A cell for each record of a block. Only those of records that count have a meaning.
 pub(crate) type Column<'c> = Cow<'c, [Cell]>;
@@ -253,7 +253,9 @@ fn compared(
     let any = |left| compare_any(comparison, left, &right, &block.heaps);
     let by_order = [-1, 0, 1].map(|order| of_bool(comparison.holds(order.cmp(&0))));
     let [less, equal, greater] = by_order;
-    if right.is_short_text() && less == greater {
+    // Times of different spellings can be equal.
+    let is_time = matches!(literal, Value::String(text) if read_instant(text).is_some());
+    if right.is_short_text() && less == greater && !is_time {
         let truths = left.iter().map(|left| match left.is_short_text() {
             true => [less, equal][usize::from(*left == right)],
             false => any(left),
@@ -305,6 +307,8 @@ impl Node {
             | Node::Topic
             | Node::Header(_) => {}
             Node::Not(inner)
+            | Node::Nested(inner)
+            | Node::EventTime(inner, _)
             | Node::IsNull(inner, _)
             | Node::IsTruth(inner, ..)
             | Node::Like { text: inner, .. }

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::decimal::Decimal;
 use crate::decode::{Field, Row, text_or_bytes};
-use crate::value::Value;
+use crate::value::{Value, nearest_double, read_number};
 
 impl Expression {
     /// The value for a row. Text borrows from the row or the expression wherever it can.
@@ -50,15 +50,16 @@ fn error(subject: &str, reason: impl Into<String>) -> EvaluationError {
     }
 }
 
-/// Over a result, what cannot be computed is NULL (see [`Row::errors_are_null`]). This is applied
-/// to each node, so that one part of a condition cannot decide the whole.
+/// Over a result, what cannot be computed is NULL (see [`Row::errors_are_null`]). So it is over a
+/// record with `from.bad_values: null`, where it is counted. This is applied to each node, so that
+/// one part of a condition cannot decide the whole.
 fn or_null<T>(
     result: Result<T, EvaluationError>,
     null: T,
     row: &Row<'_>,
 ) -> Result<T, EvaluationError> {
     match result {
-        Err(_) if row.errors_are_null => Ok(null),
+        Err(_) if row.errors_are_null || row.tolerate_bad_value() => Ok(null),
         result => result,
     }
 }
@@ -94,18 +95,17 @@ fn try_evaluate<'r>(node: &'r Node, row: &'r Row<'_>) -> Result<Value<'r>, Evalu
     let record = row.record();
     Ok(match node {
         Node::Literal(value) => value.reborrow(),
-        Node::Field { slot, name } => match row.field(*slot) {
-            Field::Value(value) => value.reborrow(),
-            Field::Instant(time) => Value::String(crate::plan::timestamp_text(*time).into()),
-            Field::Object => return Err(error(name, "is an object, not a single value")),
-            Field::Array => return Err(error(name, "is an array, not a single value")),
-            Field::NoContainer(kind) => {
-                return Err(error(name, format!("the path leads through {kind}")));
-            }
-            Field::NumberOutOfRange(_) => {
-                return Err(error(name, "the number needs more than 38 digits"));
-            }
+        Node::Field { slot, name } => field_value(row.field(*slot), name)?,
+        Node::Nested(inner) => match field_of(inner, row) {
+            Some(Field::Nested(value)) => value.reborrow(),
+            _ => evaluate(inner, row)?,
         },
+        Node::EventTime(inner, field) => {
+            let value = evaluate(inner, row)?;
+            field
+                .read(&value, record.timestamp)
+                .map_or(value, Value::Timestamp)
+        }
         Node::Key => match &row.key {
             Some(key) => key.reborrow(),
             None => text_or_bytes(record.key),
@@ -157,6 +157,11 @@ fn try_evaluate<'r>(node: &'r Node, row: &'r Row<'_>) -> Result<Value<'r>, Evalu
             branches,
             otherwise,
         } => evaluate(chosen(operand.as_deref(), branches, otherwise, row)?, row)?,
+        Node::Cast(inner, _, true)
+            if field_of(inner, row).is_some_and(|field| field_value(field, "").is_err()) =>
+        {
+            Value::Null
+        }
         Node::Cast(inner, target, lenient) => match cast(evaluate(inner, row)?, *target) {
             Err(_) if *lenient => Value::Null,
             result => result?,
@@ -180,6 +185,34 @@ fn try_evaluate<'r>(node: &'r Node, row: &'r Row<'_>) -> Result<Value<'r>, Evalu
                 .map(|argument| evaluate(argument, row))
                 .collect::<Result<_, _>>()?,
         )?,
+    })
+}
+
+fn field_of<'r>(node: &Node, row: &'r Row<'_>) -> Option<&'r Field<'r>> {
+    match node {
+        Node::Field { slot, .. } => Some(row.field(*slot)),
+        _ => None,
+    }
+}
+
+#[inline]
+fn field_value<'r>(field: &'r Field<'_>, name: &str) -> Result<Value<'r>, EvaluationError> {
+    Ok(match field {
+        Field::Value(value) => value.reborrow(),
+        Field::Instant(time) => Value::String(crate::plan::timestamp_text(*time).into()),
+        Field::Array | Field::Nested(Value::List(_)) => {
+            return Err(error(name, "is an array, not a single value"));
+        }
+        Field::Object | Field::Nested(_) => {
+            return Err(error(name, "is an object, not a single value"));
+        }
+        Field::NoContainer(kind) => {
+            return Err(error(name, format!("the path leads through {kind}")));
+        }
+        Field::NumberOutOfRange(text) => nearest_double(text).ok_or_else(|| match *text {
+            "" => error(name, "the number needs more than 38 digits"),
+            _ => error(name, "the number is NaN or infinite"),
+        })?,
     })
 }
 
@@ -313,8 +346,8 @@ fn junction(
 
 /// Objects and arrays are not NULL, and neither is a number with too many digits.
 fn is_null(node: &Node, row: &Row<'_>) -> Result<bool, EvaluationError> {
-    if let Node::Field { slot, .. } = node
-        && let Field::Object | Field::Array | Field::NumberOutOfRange(_) = row.field(*slot)
+    if let Some(Field::Object | Field::Array | Field::Nested(_) | Field::NumberOutOfRange(_)) =
+        field_of(node, row)
     {
         return Ok(false);
     }
@@ -355,17 +388,19 @@ pub(super) fn compare(
             _ => None,
         });
     }
-    let order = left.compare_as_written(right).ok_or_else(|| {
-        error(
-            "comparison",
-            format!(
-                "cannot compare {} with {}",
-                left.type_name(),
-                right.type_name()
-            ),
-        )
-    })?;
+    let order = left.compare_as_written(right);
+    let order = order.ok_or_else(|| error("comparison", incomparable(left, right)))?;
     Ok(Some(comparison.holds(order)))
+}
+
+/// The reason why two values cannot be compared.
+pub(super) fn incomparable(left: &Value<'_>, right: &Value<'_>) -> String {
+    let name = |value: &Value<'_>, other: &Value<'_>| match other.is_number() {
+        true => value.name_as_no_number(),
+        false => value.type_name(),
+    };
+    let (left, right) = (name(left, right), name(right, left));
+    format!("cannot compare {left} with {right}")
 }
 
 impl Comparison {
@@ -408,8 +443,13 @@ pub(super) fn arithmetic<'r>(
             return Ok(Value::Int(result));
         }
     }
+    if matches!(left, Value::String(_)) || matches!(right, Value::String(_)) {
+        let number = |value: &Value<'_>| value.to_number().ok_or_else(|| no_number(subject, value));
+        return arithmetic(operator, &number(left)?, &number(right)?);
+    }
     if matches!(left, Value::Double(_)) || matches!(right, Value::Double(_)) {
-        let (left, right) = (double(left, subject)?, double(right, subject)?);
+        let double = |value: &Value<'_>| value.to_f64().ok_or_else(|| no_number(subject, value));
+        let (left, right) = (double(left)?, double(right)?);
         return Ok(Value::Double(match operator {
             Arithmetic::Add => left + right,
             Arithmetic::Subtract => left - right,
@@ -418,14 +458,7 @@ pub(super) fn arithmetic<'r>(
             Arithmetic::Modulo => left % right,
         }));
     }
-    let number = |value: &Value<'_>| {
-        value.as_decimal().ok_or_else(|| {
-            error(
-                subject,
-                format!("needs a number, got {}", value.type_name()),
-            )
-        })
-    };
+    let number = |value: &Value<'_>| value.as_decimal().ok_or_else(|| no_number(subject, value));
     let (left, right) = (number(left)?, number(right)?);
     let result = match operator {
         Arithmetic::Add => left.checked_add(right),
@@ -442,40 +475,36 @@ pub(super) fn arithmetic<'r>(
         .ok_or_else(|| error(subject, "the result needs more than 38 digits"))
 }
 
-fn double(value: &Value<'_>, subject: &str) -> Result<f64, EvaluationError> {
+fn no_number(subject: &str, value: &Value<'_>) -> EvaluationError {
+    let found = value.name_as_no_number();
+    error(subject, format!("needs a number, got {found}"))
+}
+
+/// The decimal that stands for a value in a cast. Fraction digits beyond the 38th are rounded.
+fn exact(value: &Value<'_>) -> Option<Decimal> {
     match value {
-        Value::Double(value) => Ok(*value),
-        other => {
-            let decimal = other.as_decimal().ok_or_else(|| {
-                error(
-                    subject,
-                    format!("needs a number, got {}", other.type_name()),
-                )
-            })?;
-            Ok(decimal.to_f64())
-        }
+        Value::String(text) => exact(&read_number(text)?),
+        Value::Double(value) => Decimal::from_f64_exact(*value)
+            .or_else(|| Decimal::parse(&value.to_string()).ok())
+            .or_else(|| Decimal::parse(&format!("{value:.38}")).ok()),
+        Value::Bool(value) => Some(Decimal::from(i64::from(*value))),
+        other => other.as_decimal(),
     }
 }
 
 fn cast(value: Value<'_>, target: CastTarget) -> Result<Value<'_>, EvaluationError> {
     let fail = |value: &Value<'_>, name: &str| {
         // Without the value itself, so that reasons can be counted.
-        error("CAST", format!("{} is not {name}", value.type_name()))
-    };
-    // Text is first read as a number. A cast to a whole number then cuts towards zero, as in Flink.
-    let exact = |value: &Value<'_>| match value {
-        Value::String(text) => Decimal::parse(text.trim()).ok(),
-        Value::Double(value) => {
-            Decimal::from_f64_exact(*value).or_else(|| Decimal::parse(&value.to_string()).ok())
-        }
-        Value::Bool(value) => Some(Decimal::from(i64::from(*value))),
-        other => other.as_decimal(),
+        error(
+            "CAST",
+            format!("{} is not {name}", value.name_as_no_number()),
+        )
     };
     Ok(match (target, value) {
         (_, Value::Null) => Value::Null,
         (CastTarget::String, value @ Value::String(_)) => value,
         (CastTarget::String, value @ Value::Bytes(_)) => return Err(fail(&value, "text")),
-        (CastTarget::String, value) => Value::String(Cow::Owned(value.to_json())),
+        (CastTarget::String, value) => Value::String(Cow::Owned(value.to_text().into_owned())),
         (CastTarget::Double, Value::Double(value)) => Value::Double(value),
         (CastTarget::Double, Value::String(text)) => {
             let parsed = text
@@ -490,6 +519,7 @@ fn cast(value: Value<'_>, target: CastTarget) -> Result<Value<'_>, EvaluationErr
                 .to_f64(),
         ),
         (CastTarget::BigInt, value) => {
+            // This cuts towards zero, as in Flink.
             let whole = exact(&value).and_then(|decimal| decimal.truncate(0).to_i64());
             Value::Int(whole.ok_or_else(|| fail(&value, "a BIGINT"))?)
         }
@@ -506,6 +536,11 @@ fn cast(value: Value<'_>, target: CastTarget) -> Result<Value<'_>, EvaluationErr
         }
         (CastTarget::Boolean, value) => return Err(fail(&value, "a BOOLEAN")),
     })
+}
+
+/// The form in which ILIKE compares a character.
+pub(super) fn lower(letter: char) -> char {
+    letter.to_lowercase().next().unwrap_or(letter)
 }
 
 impl LikePattern {
@@ -526,6 +561,9 @@ impl LikePattern {
                 (None, None) => return true,
                 (Some(LikeStep::AnyChar), Some(_)) => at += 1,
                 (Some(LikeStep::Char(wanted)), Some(found)) if *wanted == found => at += 1,
+                (Some(LikeStep::Caseless(wanted)), Some(found)) if *wanted == lower(found) => {
+                    at += 1
+                }
                 _ => {
                     let Some((step, from)) = &mut retry else {
                         return false;

@@ -8,9 +8,10 @@
 //! quotes, such a name is an ordinary field.
 //!
 //! NULL follows SQL's three-valued logic. Numbers are exact: `/` divides decimals (`5 / 2` is
-//! `2.5`, because JSON does not distinguish `5` from `5.0`). Operators are strict about types:
-//! comparing a string with a number is an error that makes the record bad, never a silent cast.
-//! `CAST` converts.
+//! `2.5`, because JSON does not distinguish `5` from `5.0`). A text that spells a number is that
+//! number wherever only a number makes sense, and texts that spell times are compared as instants.
+//! Any other value of the wrong type is an error that makes the record bad, unless
+//! `from.bad_values` makes it NULL.
 //!
 //! The same language serves for expressions over the columns of a result
 //! ([`compile_over_results`]).
@@ -20,19 +21,22 @@ mod compile;
 mod evaluate;
 mod function;
 pub(crate) mod naming;
+mod time_field;
 
 pub(crate) use columns::Column;
 pub(crate) use compile::conjuncts::{Conjunct, compile_conjuncts};
 pub(crate) use compile::matches::{MatchExpression, Register, RegisterKind, compile_over_match};
+pub(crate) use compile::operands::time_literal;
 pub use compile::{
     AggregateCall, CompileError, InnerAggregates, ResultName, check_condition, compile,
     compile_aggregate, compile_over_columns, compile_over_results, is_aggregate, is_aggregate_call,
     result_type,
 };
-pub(crate) use compile::{is_bare_name, parse};
+pub(crate) use compile::{is_bare_name, parse, returning};
 
 use crate::value::Value;
 use function::{Function, Prepared};
+use time_field::TimeField;
 
 /// The longest text of an expression, in bytes.
 pub const EXPRESSION_BYTES_MAX: usize = 4096;
@@ -70,6 +74,7 @@ pub struct Expression {
     pub(crate) node: Node,
     pub(crate) text: String,
     pub(crate) static_type: StaticType,
+    needs_level_31: bool,
 }
 
 impl Expression {
@@ -80,6 +85,12 @@ impl Expression {
 
     pub fn static_type(&self) -> StaticType {
         self.static_type
+    }
+
+    /// True if it has a function, an operator or a literal that brokers below metadata.version 31
+    /// refuse.
+    pub fn needs_level_31(&self) -> bool {
+        self.needs_level_31
     }
 
     /// The slot of the field, if the expression is a field and nothing else.
@@ -101,6 +112,7 @@ impl Expression {
             node: Node::WholeValue,
             text: "value".to_string(),
             static_type: StaticType::String,
+            needs_level_31: false,
         }
     }
 
@@ -110,6 +122,7 @@ impl Expression {
             node,
             text: String::new(),
             static_type: StaticType::Unknown,
+            needs_level_31: false,
         }
     }
 
@@ -122,11 +135,8 @@ impl Expression {
             _ => true,
         };
         let found = self.node.compared(&is_wanted);
-        Some(Expression {
-            node: found.or_else(|| self.node.compared(&|_| true))?.clone(),
-            text: String::new(),
-            static_type: StaticType::Unknown,
-        })
+        let node = found.or_else(|| self.node.compared(&|_| true))?;
+        Some(Expression::of_node(node.clone()))
     }
 
     /// The name of the field, if the expression is a field and nothing else.
@@ -229,6 +239,10 @@ pub(crate) enum Node {
         slot: usize,
         name: Box<str>,
     },
+    /// A field into which a function looks, so that an object or a list is a value.
+    Nested(Box<Node>),
+    /// The job's time field, as the timestamp that the job reads in it.
+    EventTime(Box<Node>, TimeField),
     Key,
     /// The record's value, as it is.
     WholeValue,
@@ -304,9 +318,13 @@ pub(crate) struct LikePattern(pub(crate) Vec<LikeStep>);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum LikeStep {
     Char(char),
+    /// A character of ILIKE, in lower case.
+    Caseless(char),
     AnyChar,
     AnyText,
 }
 
+#[cfg(test)]
+mod job_tests;
 #[cfg(test)]
 mod tests;

@@ -5,7 +5,9 @@
 
 use std::collections::BTreeSet;
 
+use super::time_field::TimeField;
 use super::{Node, StaticType};
+use crate::declaration::Declaration;
 use crate::decode::{PathStep, path_text};
 
 /// See the top of this file. By default, all names are fields of one record.
@@ -19,6 +21,9 @@ pub(crate) struct Naming {
     pub has_window: bool,
     /// The columns so far, by slot. `None` unless the job is a flow.
     pub columns: Option<Vec<FlowColumn>>,
+    /// The slots of the columns into which functions look. The inputs must keep their JSON.
+    pub nested: BTreeSet<usize>,
+    pub time_fields: Vec<TimeField>,
     /// The steps of a pattern, while its expressions are compiled.
     pub steps: Vec<String>,
     /// The inputs that were named since this was last cleared.
@@ -62,6 +67,14 @@ impl Naming {
         Naming {
             inputs: input.into_iter().collect(),
             ..Naming::default()
+        }
+    }
+
+    /// Lets expressions read the time fields of a job as the job does.
+    pub fn with_time_fields(self, declaration: &Declaration) -> Naming {
+        Naming {
+            time_fields: TimeField::of_inputs(declaration),
+            ..self
         }
     }
 

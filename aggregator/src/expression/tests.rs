@@ -132,7 +132,15 @@ fn wrong_types_at_run_time_name_the_field_and_the_reason() {
             "customer = 'x'",
             "customer: is an object, not a single value",
         ),
-        ("status.x", "status.x: the path leads through a string"),
+        ("items.p", "items.p: the path leads through an array"),
+        (
+            "cardinality(n)",
+            "CARDINALITY: needs an array, got a number",
+        ),
+        (
+            "'1,5' || '' > 1",
+            "comparison: cannot compare a string of digits with a comma with a number",
+        ),
         ("n AND true", "n: needs a boolean, got a number"),
         ("lower(n)", "LOWER: needs a string, got a number"),
     ] {
@@ -364,6 +372,144 @@ fn functions_say_what_is_wrong_with_their_arguments() {
         let found = evaluated(text).unwrap_err();
         assert!(found.contains(wanted), "{text}: {found}");
     }
+}
+
+#[test]
+fn texts_are_numbers_where_only_a_number_makes_sense() {
+    all(&[
+        ("'5' + 1", "6"),
+        ("-' .5 '", "-0.5"),
+        ("+'5.'", "5"),
+        ("abs('-1E3') + sqrt('4')", "1002"),
+        (
+            "n = '5.0' AND n IN ('4', '5') AND '7' BETWEEN n AND 10",
+            "true",
+        ),
+        ("'10' < '9'", "true"),
+        ("greatest('10', n)", "10"),
+        ("regexp_extract('took 12 ms', '[0-9]+') * 2", "24"),
+        ("CAST('+.5' AS DECIMAL) + CAST('1e-45' AS BIGINT)", "0.5"),
+        ("1e308 > 6.02e40", "true"),
+        ("TRY_CAST(items AS BIGINT)", "null"),
+    ]);
+}
+
+#[test]
+fn times_are_compared_as_instants() {
+    all(&[
+        (
+            "'2026-03-02T11:00:00+01:00' = '2026-03-02 10:00:00'",
+            "true",
+        ),
+        ("'02/Mar/2026:10:00:01 +0000' > '2026-03-02'", "true"),
+        ("'Mon, 02 Mar 2026 10:00:00 GMT' < '2026/03/03'", "true"),
+        (
+            "'2026-03-02 10:00:00.0002' > '2026-03-02T10:00:00.0001Z'",
+            "true",
+        ),
+        ("'2026-03-02 is no time' > '2026-03-02T10:00:00Z'", "false"),
+        (
+            "DATE '2026-03-02' = TIMESTAMP '2026-03-02 00:00:00'",
+            "true",
+        ),
+        ("hour(TIMESTAMP '2026-03-02 10:00:00')", "10"),
+        (
+            "TIMESTAMP '2026-03-02 10:00:00'",
+            "\"2026-03-02T10:00:00.000Z\"",
+        ),
+    ]);
+    let seconds = evaluated("1772445600 > TIMESTAMP '2026-03-02 10:00:00'");
+    assert!(seconds.unwrap_err().contains("a number with a timestamp"));
+    assert!(
+        evaluated("TIMESTAMP 'noon'")
+            .unwrap_err()
+            .contains("no time")
+    );
+}
+
+#[test]
+fn functions_for_logs_and_json() {
+    all(&[
+        ("'ÄRGER 5%' ILIKE 'är_er%!%' ESCAPE '!'", "true"),
+        ("status NOT ILIKE 'PAID'", "false"),
+        ("regexp_like(status, '(?i)AI')", "true"),
+        ("if(none, 1, 2) + if(ok, 10, 1 / 0)", "12"),
+        ("cardinality(items) + cardinality(customer)", "3"),
+        ("cardinality(none)", "null"),
+        ("json_value(items, 'lax $[0].p')", "\"1.5\""),
+        ("json_value(items, '$[1].p' RETURNING INTEGER)", "2"),
+        (r#"json_value('{"a.b":"x\n"}', '$[''a.b'']')"#, r#""x\n""#),
+        (r#"json_value('{"a":[]}', '$.a')"#, "null"),
+        ("json_value(status, 'strict $.a')", "null"),
+        ("json_query(session_user, '$.tags')", r#""[\"a\"]""#),
+        (
+            "json_query(session_user, '$.tags' RETURNING ARRAY<STRING>)",
+            r#"["a"]"#,
+        ),
+        ("json_query(session_user, '$.id')", "null"),
+        ("cardinality(json_query(session_user, '$.tags'))", "1"),
+    ]);
+    for (text, wanted) in [
+        ("json_value(status, 'a')", "begins with $"),
+        ("json_value(status, '$.a[*]')", "cannot be read at '[*]'"),
+        ("json_query(status, '$' RETURNING INT)", "returns STRING"),
+        ("cardinality(items) > 0 AND items = 'x'", "is an array"),
+    ] {
+        let found = evaluated(text).unwrap_err();
+        assert!(found.contains(wanted), "{text}: {found}");
+    }
+}
+
+#[test]
+fn bad_values_become_null_at_the_smallest_part_and_are_counted() {
+    for (text, wanted, count) in [
+        ("coalesce(status + 1, n)", "5", 1),
+        ("status > 1 OR ok", "true", 1),
+        (
+            "CAST(status AS DOUBLE) IS NULL AND items.p IS NULL",
+            "true",
+            2,
+        ),
+        ("upper(customer)", "null", 1),
+        ("TRY_CAST(status AS DOUBLE)", "null", 0),
+    ] {
+        let mut projection = Projection::default();
+        let expression = compile(text, &mut projection).unwrap();
+        let mut row = Row::new();
+        row.bad_values_are_null = true;
+        let record = RecordInput {
+            value: Some(JSON),
+            ..RecordInput::default()
+        };
+        projection.decode(record, &mut row).unwrap();
+        let found = expression.evaluate(&row).unwrap().to_json();
+        assert_eq!((&*found, row.bad_values.get()), (wanted, count), "{text}");
+    }
+}
+
+#[test]
+fn what_older_brokers_refuse_needs_level_31() {
+    for (text, is_new) in [
+        ("a + 1 > hour(b) AND c LIKE 'x' AND d > '2026-03-02'", false),
+        ("a ILIKE 'x'", true),
+        ("if(a, 1, 2)", true),
+        ("regexp_like(a, 'x')", true),
+        ("json_value(a, '$')", true),
+        ("json_query(a, '$')", true),
+        ("cardinality(a)", true),
+        ("a > TIMESTAMP '2026-03-02 10:00:00'", true),
+        ("a > 1e308", true),
+        ("trim(a) > 1", true),
+        ("trim(a) * 2", true),
+    ] {
+        let mut projection = Projection::default();
+        let expression = compile(text, &mut projection).unwrap();
+        assert_eq!(expression.needs_level_31(), is_new, "{text}");
+        assert_eq!(projection.needs_level_31(), is_new, "{text}");
+    }
+    let mut projection = Projection::default();
+    compile_aggregate("count_if(a)", &mut projection).unwrap();
+    assert!(projection.needs_level_31());
 }
 
 #[test]

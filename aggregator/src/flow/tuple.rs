@@ -6,7 +6,10 @@
 //! column   a value (see value.rs), or u8 = 8 object, 9 array, 10 number out of range,
 //!          11 path without a container, each with a text: length u32 LE, UTF-8
 //! ```
+//!
+//! An object or an array into which a function looks is a value, with tag 12 or 13.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use smallvec::SmallVec;
@@ -14,10 +17,10 @@ use smallvec::SmallVec;
 use super::{Flow, split_source};
 use crate::accumulator::Position;
 use crate::codec::{CodecError, Reader, put_bool, put_optional_bytes, put_unsigned};
-use crate::decode::{Field, Row};
+use crate::decode::{Field, Row, repaired};
 use crate::partial::{SourceRecord, put_window, read_window};
 use crate::plan::timestamp_text;
-use crate::value::{Value, write_json_string};
+use crate::value::{Value, nearest_double, write_json_string};
 use crate::window::Window;
 
 const DOUBLE: u8 = 5;
@@ -133,8 +136,14 @@ impl<'a> Columns<'a> {
 
     fn take_column(&mut self, slot: usize, part: &mut &'a [u8]) -> Option<Field<'a>> {
         let (tag, rest) = part.split_first()?;
-        if *tag < OBJECT {
-            return Value::decode(part).ok().map(Field::Value);
+        if !(OBJECT..=NO_CONTAINER).contains(tag) {
+            let value = Value::decode(part).ok()?;
+            let (Value::List(Cow::Borrowed(json)) | Value::Object(Cow::Borrowed(json))) = value
+            else {
+                return Some(Field::Value(value));
+            };
+            self.texts.push((slot, json));
+            return Some(Field::Nested(value));
         }
         let (length, rest) = rest.split_first_chunk()?;
         let (text, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
@@ -196,16 +205,29 @@ impl Flow {
 /// Appends a column. `json` is the text of an object or array, or empty if nobody needs it.
 pub(super) fn put_column(field: &Field<'_>, json: &str, out: &mut Vec<u8>) {
     let (tag, text) = match field {
-        Field::Value(value) => return put_value(value, out),
+        Field::Value(value) | Field::Nested(value) => return put_value(value, out),
         Field::Instant(time) => return Value::String(timestamp_text(*time).into()).encode(out),
         Field::Object => (OBJECT, json),
         Field::Array => (ARRAY, json),
         Field::NumberOutOfRange(text) => (OUT_OF_RANGE, *text),
         Field::NoContainer(_) => (NO_CONTAINER, ""),
     };
+    let text = valid_json(text);
     out.push(tag);
     out.extend_from_slice(&(text.len() as u32).to_le_bytes());
     out.extend_from_slice(text.as_bytes());
+}
+
+/// A text that results take as it is, without its faults. Empty if it cannot be written.
+fn valid_json(text: &str) -> Cow<'_, str> {
+    if text.is_empty() {
+        return Cow::Borrowed(text);
+    }
+    // CSV has numbers that JSON spells otherwise.
+    let number = || nearest_double(text).map(|double| Cow::Owned(double.to_json()));
+    repaired(text.as_bytes())
+        .or_else(number)
+        .unwrap_or_default()
 }
 
 /// Like [`Value::encode`], but a double stays a double.

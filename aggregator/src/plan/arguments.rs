@@ -2,6 +2,9 @@
 //!
 //! Several aggregates often have the same argument, such as `amount` in a sum, a mean and a
 //! maximum. It is read once for all of them. A field stays where it lies in the row.
+//!
+//! A text that spells a number stays a text, because `min` and `max` compare it as one. Accumulators
+//! that need numbers read it themselves. A summary that only they use gets the number instead.
 
 use std::borrow::Cow;
 
@@ -13,7 +16,7 @@ use crate::decode::cell::{Cell, Heaps};
 use crate::decode::columns::Block;
 use crate::decode::{Field, Row};
 use crate::expression::{Column, EvaluationError, Expression, StaticType};
-use crate::value::Value;
+use crate::value::{Value, nearest_double};
 
 /// See the top of this file.
 #[derive(Clone, Debug, Default)]
@@ -28,6 +31,8 @@ pub(crate) struct Arguments {
     places: Vec<Place>,
     /// The arguments that have a summary there.
     summarised: Vec<Source>,
+    /// The summaries of functions that take a text as it is, such as `max`.
+    keeping_texts: Vec<usize>,
     /// The arguments of the aggregates that have accumulators of their own there, each with the
     /// second one.
     own: Vec<(Source, Source)>,
@@ -61,7 +66,7 @@ enum Action {
     CheckValue(Expression),
     /// Checks that one can tell whether a field is present.
     CheckPresence(Expression),
-    /// Checks that a value found before is a number or NULL.
+    /// Checks that a value found before is a number, a text that spells one, or NULL.
     CheckNumber(Source),
     ComputeValue(Expression),
     ComputePresence(Expression),
@@ -94,6 +99,11 @@ impl Arguments {
         }
         for (at, aggregate) in aggregates.iter().enumerate() {
             let place = arguments.place(at, aggregate);
+            if let Place::Summary(summary) = place
+                && !aggregate.function.needs_numbers()
+            {
+                arguments.keeping_texts.push(summary);
+            }
             arguments.places.push(place);
         }
         arguments
@@ -164,8 +174,16 @@ impl Arguments {
         computed: &mut Vec<Value<'static>>,
     ) -> Result<(), Cow<'static, str>> {
         computed.clear();
+        let mut has_long_numbers = false;
         for step in &self.steps {
-            step.run(row, computed)?;
+            step.run(row, computed, &mut has_long_numbers)?;
+        }
+        if has_long_numbers {
+            // These have no value in the row. They follow in reverse, to be found from the end.
+            computed.extend(row.fields.iter().rev().map(|field| match field {
+                Field::NumberOutOfRange(text) => nearest_double(text).unwrap_or(Value::Null),
+                _ => Value::Null,
+            }));
         }
         Ok(())
     }
@@ -173,6 +191,7 @@ impl Arguments {
     /// Like [`Arguments::read`]. Records that it would find bad become undecided.
     pub(super) fn read_block<'c>(&self, block: &mut Block<'c>) -> ArgumentColumns<'c> {
         let mut computed = Vec::new();
+        let has_texts = std::cell::Cell::new(false);
         for Step { action, .. } in &self.steps {
             let cells = match action {
                 Action::CheckValue(argument) | Action::ComputeValue(argument) => {
@@ -183,7 +202,7 @@ impl Arguments {
                 }
                 Action::CheckNumber(source) => {
                     block.require(&source.column(block, &computed), |cell, heaps| {
-                        cell.number().is_some() || is_number_or_null(cell, heaps)
+                        cell.number().is_some() || is_number_or_null(cell, heaps, &has_texts)
                     });
                     continue;
                 }
@@ -194,14 +213,20 @@ impl Arguments {
             }
         }
         let column = |source: &Source| source.column(block, &computed);
-        ArgumentColumns {
+        let mut columns = ArgumentColumns {
             summarised: self.summarised.iter().map(column).collect(),
             own: self
                 .own
                 .iter()
                 .map(|(value, by)| (column(value), column(by)))
                 .collect(),
+        };
+        for (summary, cells) in columns.summarised.iter_mut().enumerate() {
+            if has_texts.get() && !self.keeping_texts.contains(&summary) {
+                read_numbers(cells.to_mut(), &mut block.heaps);
+            }
         }
+        columns
     }
 
     /// Adds the record to a row of combine.
@@ -214,7 +239,12 @@ impl Arguments {
         row: &mut RowState<'_>,
     ) {
         for (summary, source) in self.summarised.iter().enumerate() {
-            row.summarise(summary, source.find(record, computed));
+            match source.find(record, computed) {
+                text @ Value::String(_) if !self.keeping_texts.contains(&summary) => {
+                    row.summarise(summary, &text.to_number().unwrap_or(Value::Null));
+                }
+                value => row.summarise(summary, value),
+            }
         }
         if !self.own.is_empty() {
             let find = |source: &Source| source.find(record, computed);
@@ -243,10 +273,25 @@ impl Arguments {
 }
 
 #[inline(never)]
-fn is_number_or_null(cell: &Cell, heaps: &Heaps<'_>) -> bool {
-    heaps
-        .value(cell)
-        .is_some_and(|value| value.is_null() || value.is_number())
+fn is_number_or_null(cell: &Cell, heaps: &Heaps<'_>, has_texts: &std::cell::Cell<bool>) -> bool {
+    heaps.value(cell).is_some_and(|value| match value {
+        Value::String(_) => {
+            has_texts.set(true);
+            value.to_number().is_some()
+        }
+        _ => value.is_null() || value.is_number(),
+    })
+}
+
+/// Replaces the texts that spell numbers by these.
+fn read_numbers(cells: &mut [Cell], heaps: &mut Heaps<'_>) {
+    for cell in cells {
+        if let Some(text @ Value::String(_)) = heaps.value(cell)
+            && let Some(number) = text.to_number()
+        {
+            *cell = heaps.computed.put_value(&number);
+        }
+    }
 }
 
 /// The arguments of a block of records, in the order of those in [`Arguments`].
@@ -287,10 +332,13 @@ impl Source {
             Source::Never => NULL,
             Source::Field(slot) => match row.field(slot) {
                 Field::Value(value) => value,
+                Field::NumberOutOfRange(text) if nearest_double(text).is_some() => {
+                    computed.iter().nth_back(slot).unwrap_or(NULL)
+                }
                 _ => NULL,
             },
             Source::Presence(slot) => match row.field(slot) {
-                Field::Value(Value::Null) => NULL,
+                Field::Value(Value::Null) | Field::NoContainer(_) => NULL,
                 _ => ONE,
             },
             Source::Computed(at) => computed.get(at).unwrap_or(NULL),
@@ -304,18 +352,36 @@ impl Step {
         &self,
         row: &Row<'_>,
         computed: &mut Vec<Value<'static>>,
+        has_long_numbers: &mut bool,
     ) -> Result<(), Cow<'static, str>> {
         let bad = |error: EvaluationError| Cow::Owned(format!("{}: {error}", self.name));
         match &self.action {
-            Action::CheckValue(field) => field.look(row, |_| ()).map_err(bad)?,
+            Action::CheckValue(field) => {
+                if !matches!(
+                    field.field_slot().map(|slot| row.field(slot)),
+                    Some(Field::Value(_))
+                ) {
+                    *has_long_numbers |= field.look(row, |value| value.is_number()).map_err(bad)?;
+                }
+            }
             Action::CheckPresence(field) => _ = field.is_present(row).map_err(bad)?,
             Action::CheckNumber(source) => {
-                let value = source.find(row, computed);
-                if !value.is_null() && !value.is_number() {
+                let value = match source {
+                    Source::Field(slot) => match row.field(*slot) {
+                        Field::Value(value) => value,
+                        _ => return Ok(()),
+                    },
+                    _ => source.find(row, computed),
+                };
+                if !value.is_null()
+                    && !value.is_number()
+                    && value.to_number().is_none()
+                    && !row.tolerate_bad_value()
+                {
                     return Err(Cow::Owned(format!(
                         "{}: needs a number, got {}",
                         self.name,
-                        value.type_name()
+                        value.name_as_no_number()
                     )));
                 }
             }

@@ -101,6 +101,7 @@ impl ResultReader {
             ..RecordInput::default()
         };
         self.projection.decode(input, row).ok()?;
+        row.approximate_numbers();
         let row: &'r Row<'a> = row;
         let time = |slot| match row.field(slot) {
             Field::Value(Value::String(text)) => read_timestamp(text),
@@ -143,12 +144,15 @@ impl StoredResult<'_> {
         }
     }
 
-    /// The columns as numbers, in the declared order. NaN stands for whatever is no number. True is
-    /// 1 and false is 0.
+    /// The columns as numbers, in the declared order. NaN stands for whatever is no number. A text
+    /// is the number that it spells, true is 1 and false is 0.
     pub fn numbers(&self) -> impl Iterator<Item = f64> {
         self.columns.iter().map(|slot| match self.row.field(*slot) {
             Field::Value(Value::Bool(value)) => f64::from(u8::from(*value)),
-            Field::Value(value) => value.to_f64().unwrap_or(f64::NAN),
+            Field::Value(value) => {
+                let number = value.to_number().and_then(|number| number.to_f64());
+                number.unwrap_or(f64::NAN)
+            }
             Field::NumberOutOfRange(text) => text.parse().unwrap_or(f64::NAN),
             _ => f64::NAN,
         })
@@ -157,10 +161,7 @@ impl StoredResult<'_> {
 
 /// A group's value as people read it: text without quotes.
 pub fn group_text<'v>(value: &'v Value<'_>) -> Cow<'v, str> {
-    match value {
-        Value::String(text) => Cow::Borrowed(text),
-        other => Cow::Owned(other.to_json()),
-    }
+    value.to_text()
 }
 
 #[cfg(test)]

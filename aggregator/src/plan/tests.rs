@@ -79,7 +79,7 @@ fn implausible_times_are_refused() {
     for (time, json) in [
         ("{ field: t, unit: ms }", r#"{"t":1763805600}"#),
         ("{ field: t, unit: s }", r#"{"t":1763805600123}"#),
-        ("{ field: t }", r#"{"t":1763805600123}"#),
+        ("{ field: t }", r#"{"t":17638056001}"#),
         ("{ field: t }", r#"{"t":"yesterday"}"#),
         ("{ field: t }", r#"{"t":"2025-13-22T10:00:00Z"}"#),
         ("{ field: t }", "{}"),

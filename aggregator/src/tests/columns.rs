@@ -22,11 +22,13 @@ const START_MS: i64 = 1_760_000_000_000;
 const NUMBERS: &[&str] = &[
     "0", "1", "1.0", "2", "2.5", "2.50", "-3.125", "400", "1e2", "0.000000001", "null",
     "9223372036854775807", "999999999999999999", "123456789012345678901234.5",
+    r#""2.5""#, r#"" 400""#, "1e-45",
 ];
 #[rustfmt::skip]
 const TEXTS: &[&str] = &[
     r#""a""#, r#""b""#, r#""""#, r#""\u0061""#, r#""a\u0000""#, r#""é""#, r#""fifteen letters""#,
-    r#""sixteen letters!""#, r#""sixteen letters?""#, "null",
+    r#""sixteen letters!""#, r#""sixteen letters?""#, "null", r#""2026-01-01""#,
+    r#""2026/01/01""#,
 ];
 const TRUTHS: &[&str] = &["true", "false", "null"];
 const OTHERS: &[&str] = &[
@@ -45,6 +47,7 @@ const CONDITIONS: &[&str] = &[
     "k < 'b'", "k = 'sixteen letters!'", "k IN ('a', 'é')", "v NOT IN (1, w)", "o IS NULL",
     "o.x IS NOT NULL", "v BETWEEN 1 AND w", "w NOT BETWEEN 0.5 AND 2", "k LIKE '%e%'",
     "v / w > 1", "_key = 'a'", "b IS NOT TRUE", "t IS NOT NULL",
+    "k = '2026-01-01'", "k ILIKE 'A'", "json_value(o, '$.x') IS NULL",
 ];
 #[rustfmt::skip]
 const GROUPS: &[&str] = &[
@@ -56,7 +59,7 @@ const GROUPS: &[&str] = &[
 const AGGREGATES: &[&str] = &[
     "count(*)", "sum(v)", "avg(v)", "min(w)", "max(k)", "count(o)", "count(k)", "sum(v * w)",
     "sum(cast(w as double))", "count(distinct k)", "last_value(k)", "max_by(_key, v)",
-    "count(v + w)", "stddev_pop(w)",
+    "count(v + w)", "stddev_pop(w)", "count_if(b)", "median(v)", "sum(cardinality(o))",
 ];
 const WINDOWS: &[&str] = &[
     "tumbling: 100ms",
@@ -260,7 +263,11 @@ fn combined(
         }
     }
     sent.extend(combiner.flush(START_MS));
-    (format!("{:?}", combiner.counters()), sent)
+    let mut counters = combiner.counters().clone();
+    // Each path picks its own samples.
+    let observed = std::mem::take(&mut counters.observed);
+    let observed = (observed.decoded, observed.seen, observed.bad_values);
+    (format!("{counters:?} {observed:?}"), sent)
 }
 
 /// The outputs of each internal partition, when the clock has ended all windows.

@@ -77,6 +77,8 @@ enum Composite {
     Map {
         node: Option<usize>,
         wanted: Vec<(Box<str>, usize, Step)>,
+        /// The keys with dots that stand for several steps of a path, in the order of preference.
+        dotted: Vec<(Box<str>, usize, Step)>,
         other: Step,
     },
     /// Each step reads the same bytes: the paths name a field by its name and by an alias.
@@ -187,12 +189,15 @@ impl Compiler<'_> {
                 }
             }
             (Type::Map(item), _) => {
-                let wanted = paths.fields.iter();
-                let wanted = wanted
-                    .map(|(key, child)| (key.clone(), *child, self.step(*item, Some(*child))));
+                let mut steps = |keys: &[(Box<str>, usize)]| {
+                    let keys = keys.iter();
+                    keys.map(|(key, child)| (key.clone(), *child, self.step(*item, Some(*child))))
+                        .collect()
+                };
                 Composite::Map {
                     node,
-                    wanted: wanted.collect(),
+                    wanted: steps(&paths.fields),
+                    dotted: steps(&paths.dotted),
                     other: self.step(*item, None),
                 }
             }
@@ -359,20 +364,37 @@ impl<'a, 'r> Walk<'a, 'r> {
             Composite::Map {
                 node,
                 wanted,
+                dotted,
                 other,
             } => {
                 if let Some(node) = node {
                     self.slots.open_object(*node);
                 }
                 let mut blocks = Blocks::default();
+                let mut later = Vec::new();
                 while blocks.has_next(&mut input)? {
                     let key = bytes(&mut input, None)?;
+                    for (at, (name, ..)) in dotted.iter().enumerate() {
+                        if name.as_bytes() == key {
+                            later.resize(dotted.len(), None);
+                            later[at] = Some(input);
+                        }
+                    }
                     let found = wanted.iter().find(|(name, ..)| name.as_bytes() == key);
                     if let Some((_, child, _)) = found {
                         // The last of equal keys counts.
                         self.slots.clear(*child);
                     }
                     input = self.one(found.map_or(other, |(.., step)| step), input, depth)?;
+                }
+                // A nested field wins, so keys with dots fill only what is still missing.
+                for ((_, child, step), value) in dotted.iter().zip(later) {
+                    let Some(value) = value else { continue };
+                    let found = self.slots.take_found(*child);
+                    self.one(step, value, depth)?;
+                    for (slot, field) in found {
+                        self.slots.set(slot, field);
+                    }
                 }
             }
             Composite::Each(steps) => {

@@ -16,6 +16,7 @@ use crate::value::Value;
 /// The aggregate functions by name. `count(DISTINCT x)` is told from `count(x)` by its argument.
 const AGGREGATES: &[(&str, Arguments)] = &[
     ("count", Arguments::One(AggregateFunction::Count)),
+    ("count_if", Arguments::Condition),
     ("sum", Arguments::One(AggregateFunction::Sum)),
     ("min", Arguments::One(AggregateFunction::Min)),
     ("max", Arguments::One(AggregateFunction::Max)),
@@ -71,6 +72,8 @@ const AGGREGATES: &[(&str, Arguments)] = &[
 enum Arguments {
     /// `f(x)`
     One(AggregateFunction),
+    /// `count_if(condition)`
+    Condition,
     /// `f(x, y)`, or `f(x, y, limit)` for a list in this order.
     Two(AggregateFunction, Order),
     /// `f(x, k)`: the name of `k`, the most that it may be, and the function for it.
@@ -86,6 +89,7 @@ impl Arguments {
                 "count(*), count(x) or count(DISTINCT x)".to_string()
             }
             Arguments::One(_) => format!("{name}(x)"),
+            Arguments::Condition => format!("{name}(condition)"),
             Arguments::Two(..) => format!("{name}(x, y) or {name}(x, y, limit)"),
             Arguments::Limited(parameter, ..) => format!("{name}(x, {parameter})"),
             Arguments::Share(_) => format!("{name}(x, p)"),
@@ -174,11 +178,15 @@ pub(super) fn compile_call(
         });
         return Err(error);
     };
-    let mut compiler = Compiler {
-        scope: Scope::Record(projection),
-    };
+    let mut compiler = Compiler::new(Scope::Record(projection));
     let arguments = compiler.arguments(call, parsed)?;
+    let mut counted = None;
     let (function, argument, by) = match (signature, arguments.as_slice()) {
+        (Arguments::Condition, [FunctionArgExpr::Expr(condition)]) => {
+            compiler.require_level_31();
+            counted = Some(compiler.typed(condition, StaticType::Boolean, canonical_name, 1)?);
+            (AggregateFunction::Count, None, None)
+        }
         (Arguments::One(function), [FunctionArgExpr::Expr(argument)]) => {
             (*function, Some(argument), None)
         }
@@ -255,12 +263,22 @@ pub(super) fn compile_call(
         want(condition, static_type, StaticType::Boolean, "FILTER")?;
         filter = Some(node);
     }
+    let filter = match (filter, counted) {
+        (Some(filter), Some(counted)) => Some(Node::And(vec![filter, counted])),
+        (filter, counted) => filter.or(counted),
+    };
     let mut expression = |argument: &Expr| -> Result<Expression, CompileError> {
         let (node, static_type) = compiler.node(argument, 1)?;
         if function.needs_numbers() {
-            want(argument, static_type, StaticType::Number, canonical_name)?;
+            compiler.check(
+                argument,
+                &node,
+                static_type,
+                StaticType::Number,
+                canonical_name,
+            )?;
         }
-        Ok(filtered(&filter, node, static_type, parsed))
+        Ok(compiler.filtered(&filter, node, static_type, parsed))
     };
     let by = by.map(&mut expression).transpose()?;
     let argument = match argument {
@@ -268,7 +286,7 @@ pub(super) fn compile_call(
         None if filter.is_none() => None,
         None => {
             let one = Node::Literal(Value::Int(1));
-            Some(filtered(&filter, one, StaticType::Number, parsed))
+            Some(compiler.filtered(&filter, one, StaticType::Number, parsed))
         }
     };
     // Function names are case-insensitive, so their case must not make another aggregate.
@@ -291,25 +309,29 @@ fn read_limit(limit: &Expr, parameter: &str, most: u32) -> Result<u32, CompileEr
     })
 }
 
-/// The argument where the filter is true, and NULL elsewhere, which every aggregate skips.
-fn filtered(
-    filter: &Option<Node>,
-    argument: Node,
-    static_type: StaticType,
-    call: &Expr,
-) -> Expression {
-    let node = match filter {
-        None => argument,
-        Some(condition) => Node::Case {
-            operand: None,
-            branches: vec![(condition.clone(), argument)],
-            otherwise: Box::new(Node::Literal(Value::Null)),
-        },
-    };
-    Expression {
-        node,
-        text: call.to_string(),
-        static_type,
+impl Compiler<'_, '_> {
+    /// The argument where the filter is true, and NULL elsewhere, which every aggregate skips.
+    fn filtered(
+        &self,
+        filter: &Option<Node>,
+        argument: Node,
+        static_type: StaticType,
+        call: &Expr,
+    ) -> Expression {
+        let node = match filter {
+            None => argument,
+            Some(condition) => Node::Case {
+                operand: None,
+                branches: vec![(condition.clone(), argument)],
+                otherwise: Box::new(Node::Literal(Value::Null)),
+            },
+        };
+        Expression {
+            node,
+            text: call.to_string(),
+            static_type,
+            needs_level_31: self.needs_level_31,
+        }
     }
 }
 

@@ -66,7 +66,7 @@ pub(crate) fn compile_conjuncts(
 fn operand(part: &Expr, projection: &mut Projection) -> Result<Operand, CompileError> {
     projection.naming.used_inputs.clear();
     let scope = Scope::Record(projection);
-    let expression = Compiler { scope }.expression(part)?;
+    let expression = Compiler::new(scope).expression(part)?;
     let inputs = std::mem::take(&mut projection.naming.used_inputs);
     Ok(Operand { expression, inputs })
 }

@@ -52,7 +52,7 @@ pub(crate) struct MatchExpression {
 
 /// The meaning of names over a match.
 pub(super) struct MatchScope<'p> {
-    projection: &'p mut Projection,
+    pub projection: &'p mut Projection,
     registers: &'p mut Vec<Register>,
     used: &'p mut Vec<usize>,
     /// The step whose condition is compiled.
@@ -74,7 +74,7 @@ pub(crate) fn compile_over_match(
         used: &mut used,
         defining,
     });
-    let expression = Compiler { scope }.expression(&parse(text)?)?;
+    let expression = Compiler::new(scope).expression(&parse(text)?)?;
     Ok(MatchExpression {
         expression,
         registers: used,
@@ -154,8 +154,15 @@ impl MatchScope<'_> {
     }
 
     fn over_event(&mut self) -> Compiler<'_, '_> {
-        Compiler {
-            scope: Scope::Record(self.projection),
+        Compiler::new(Scope::Record(self.projection))
+    }
+
+    /// The slot of the events' field, if the register has the value of one as it is.
+    pub(super) fn field_slot(&self, register: usize) -> Option<usize> {
+        let register = self.registers.get(register)?;
+        match register.kind {
+            RegisterKind::Aggregate(_) => None,
+            _ => register.argument.as_ref()?.field_slot(),
         }
     }
 

@@ -5,6 +5,7 @@ mod aggregate;
 pub(super) mod conjuncts;
 pub(super) mod matches;
 mod names;
+pub(super) mod operands;
 
 use std::collections::BTreeSet;
 
@@ -16,6 +17,7 @@ use sqlparser::dialect::GenericDialect;
 use sqlparser::parser::Parser;
 use sqlparser::tokenizer::{Token, Tokenizer};
 
+use super::evaluate::lower;
 use super::function::Function;
 use super::{
     Arithmetic, CastTarget, Comparison, EXPRESSION_BYTES_MAX, EXPRESSION_DEPTH_MAX,
@@ -23,7 +25,9 @@ use super::{
 };
 use crate::decimal::Decimal;
 use crate::decode::Projection;
-use crate::value::Value;
+use crate::value::{Value, nearest_double};
+
+pub(crate) use names::returning;
 
 pub use aggregate::{
     AggregateCall, compile_aggregate, is_aggregate, is_aggregate_call, result_type,
@@ -85,9 +89,7 @@ impl InnerAggregates<'_> {
 /// Compiles a scalar expression; fields that it reads are added to `projection`.
 pub fn compile(text: &str, projection: &mut Projection) -> Result<Expression, CompileError> {
     let parsed = parse(text)?;
-    let mut compiler = Compiler {
-        scope: Scope::Record(projection),
-    };
+    let mut compiler = Compiler::new(Scope::Record(projection));
     compiler.expression(&parsed)
 }
 
@@ -102,13 +104,11 @@ pub fn compile_over_results(
 ) -> Result<(Expression, BTreeSet<usize>), CompileError> {
     let parsed = parse(text)?;
     let mut used = BTreeSet::new();
-    let mut compiler = Compiler {
-        scope: Scope::Result {
-            columns,
-            used: &mut used,
-            inner: Some(inner),
-        },
-    };
+    let mut compiler = Compiler::new(Scope::Result {
+        columns,
+        used: &mut used,
+        inner: Some(inner),
+    });
     let expression = compiler.expression(&parsed)?;
     Ok((expression, used))
 }
@@ -121,13 +121,11 @@ pub fn compile_over_columns(
 ) -> Result<(Expression, BTreeSet<usize>), CompileError> {
     let parsed = parse(text)?;
     let mut used = BTreeSet::new();
-    let mut compiler = Compiler {
-        scope: Scope::Result {
-            columns,
-            used: &mut used,
-            inner: None,
-        },
-    };
+    let mut compiler = Compiler::new(Scope::Result {
+        columns,
+        used: &mut used,
+        inner: None,
+    });
     let expression = compiler.expression(&parsed)?;
     Ok((expression, used))
 }
@@ -135,9 +133,7 @@ pub fn compile_over_columns(
 /// Checks a condition over the columns of results that are not known yet.
 pub fn check_condition(text: &str) -> Result<(), CompileError> {
     let parsed = parse(text)?;
-    let mut compiler = Compiler {
-        scope: Scope::AnyResult,
-    };
+    let mut compiler = Compiler::new(Scope::AnyResult);
     compiler.expression(&parsed)?.must_be_condition()
 }
 
@@ -233,6 +229,8 @@ fn want(at: &Expr, found: StaticType, wanted: StaticType, user: &str) -> Result<
 
 struct Compiler<'p, 'i> {
     scope: Scope<'p, 'i>,
+    /// See [`Expression::needs_level_31`].
+    needs_level_31: bool,
 }
 
 /// The meaning of names.
@@ -254,13 +252,35 @@ enum Scope<'p, 'i> {
 
 type Typed = (Node, StaticType);
 
-impl Compiler<'_, '_> {
+const NULL: Node = Node::Literal(Value::Null);
+
+impl<'p, 'i> Compiler<'p, 'i> {
+    fn new(scope: Scope<'p, 'i>) -> Compiler<'p, 'i> {
+        Compiler {
+            scope,
+            needs_level_31: false,
+        }
+    }
+
+    fn require_level_31(&mut self) {
+        self.needs_level_31 = true;
+        match &mut self.scope {
+            Scope::Record(projection) => projection.require_level_31(),
+            Scope::Match(scope) => scope.projection.require_level_31(),
+            Scope::Result {
+                inner: Some(inner), ..
+            } => inner.projection.require_level_31(),
+            Scope::Result { inner: None, .. } | Scope::AnyResult => {}
+        }
+    }
+
     fn expression(&mut self, parsed: &Expr) -> Result<Expression, CompileError> {
         let (node, static_type) = self.node(parsed, 0)?;
         Ok(Expression {
             node,
             text: parsed.to_string(),
             static_type,
+            needs_level_31: self.needs_level_31,
         })
     }
 
@@ -282,7 +302,14 @@ impl Compiler<'_, '_> {
         let boolean = |node| (node, StaticType::Boolean);
         Ok(match expr {
             Expr::Nested(inner) => self.node(inner, depth)?,
-            Expr::Value(value) => literal(expr, &value.value)?,
+            Expr::Value(value) => {
+                let literal = literal(expr, &value.value)?;
+                if let (Node::Literal(Value::Double(_)), _) = literal {
+                    self.require_level_31();
+                }
+                literal
+            }
+            Expr::TypedString(_) => self.timestamp(expr)?,
             Expr::Identifier(name) => self.column(expr, std::slice::from_ref(name))?,
             Expr::CompoundIdentifier(names) => self.column(expr, names)?,
             Expr::CompoundFieldAccess { root, access_chain } => {
@@ -308,10 +335,15 @@ impl Compiler<'_, '_> {
             Expr::UnaryOp {
                 op: UnaryOperator::Plus,
                 expr: inner,
-            } => (
-                self.typed(inner, StaticType::Number, "+", depth)?,
-                StaticType::Number,
-            ),
+            } => match self.node(inner, depth)? {
+                (number, StaticType::Number) => (number, StaticType::Number),
+                (node, found) => {
+                    // Negating twice reads a text as a number.
+                    self.check(inner, &node, found, StaticType::Number, "+")?;
+                    let negated = Node::Negate(Box::new(node));
+                    (Node::Negate(Box::new(negated)), StaticType::Number)
+                }
+            },
             Expr::IsNull(inner) => {
                 boolean(Node::IsNull(Box::new(self.node(inner, depth)?.0), false))
             }
@@ -341,11 +373,7 @@ impl Compiler<'_, '_> {
                 list,
                 negated,
             } => {
-                let (node, needle_type) = self.node(needle, depth)?;
-                let mut items = Vec::with_capacity(list.len());
-                for item in list {
-                    items.push(self.typed(item, needle_type, "IN", depth)?);
-                }
+                let (node, items) = self.compared(needle, &Vec::from_iter(list), depth)?;
                 boolean(Node::InList {
                     needle: Box::new(node),
                     list: items,
@@ -358,12 +386,13 @@ impl Compiler<'_, '_> {
                 low,
                 high,
             } => {
-                let (value, value_type) = self.node(inner, depth)?;
-                let mut bound = |bound| self.comparable(inner, value_type, bound, depth);
+                let (value, bounds) = self.compared(inner, &[low, high], depth)?;
+                let mut bounds = bounds.into_iter();
+                let mut bound = || Box::new(bounds.next().unwrap_or(NULL));
                 boolean(Node::Between {
                     value: Box::new(value),
-                    low: Box::new(bound(low)?),
-                    high: Box::new(bound(high)?),
+                    low: bound(),
+                    high: bound(),
                     negated: *negated,
                 })
             }
@@ -373,26 +402,22 @@ impl Compiler<'_, '_> {
                 expr: inner,
                 pattern,
                 escape_char,
+            }
+            | Expr::ILike {
+                negated,
+                any: false,
+                expr: inner,
+                pattern,
+                escape_char,
             } => {
                 let text = self.typed(inner, StaticType::String, "LIKE", depth)?;
-                let pattern_text = string_literal(pattern)
-                    .ok_or_else(|| refuse(pattern, "the LIKE pattern must be a string literal"))?;
-                let escape = match escape_char.as_deref() {
-                    None => None,
-                    Some(escape) => {
-                        let text = string_literal(escape).unwrap_or_default();
-                        let mut letters = text.chars();
-                        let (Some(letter), None) = (letters.next(), letters.next()) else {
-                            return Err(refuse(escape, "ESCAPE needs one character"));
-                        };
-                        Some(letter)
-                    }
-                };
-                let pattern = like_pattern(pattern_text, escape)
-                    .ok_or_else(|| refuse(pattern, "the LIKE pattern ends in its escape"))?;
+                let ignores_case = matches!(expr, Expr::ILike { .. });
+                if ignores_case {
+                    self.require_level_31();
+                }
                 boolean(Node::Like {
                     text: Box::new(text),
-                    pattern,
+                    pattern: like_pattern(pattern, escape_char.as_deref(), ignores_case)?,
                     negated: *negated,
                 })
             }
@@ -402,54 +427,10 @@ impl Compiler<'_, '_> {
                 else_result,
                 ..
             } => {
-                let mut operand_node = None;
-                let mut branches = Vec::with_capacity(conditions.len());
-                let mut result_type = None;
-                let operand = match operand {
-                    None => None,
-                    Some(operand) => {
-                        let (node, found) = self.node(operand, depth)?;
-                        operand_node = Some(Box::new(node));
-                        Some((operand, found))
-                    }
-                };
-                for branch in conditions {
-                    let condition = match operand {
-                        Some((operand, found)) => {
-                            self.comparable(operand, found, &branch.condition, depth)?
-                        }
-                        None => {
-                            self.typed(&branch.condition, StaticType::Boolean, "WHEN", depth)?
-                        }
-                    };
-                    let (result, found) = self.node(&branch.result, depth)?;
-                    result_type = Some(result_type.map_or(found, |known| {
-                        if known == found {
-                            known
-                        } else {
-                            StaticType::Unknown
-                        }
-                    }));
-                    branches.push((condition, result));
-                }
-                let otherwise = match else_result {
-                    None => Node::Literal(Value::Null),
-                    Some(otherwise) => {
-                        let (node, found) = self.node(otherwise, depth)?;
-                        if result_type != Some(found) {
-                            result_type = None;
-                        }
-                        node
-                    }
-                };
-                (
-                    Node::Case {
-                        operand: operand_node,
-                        branches,
-                        otherwise: Box::new(otherwise),
-                    },
-                    result_type.unwrap_or(StaticType::Unknown),
-                )
+                let branches = conditions.iter();
+                let branches = branches.map(|branch| (&branch.condition, &branch.result));
+                let branches: Vec<_> = branches.collect();
+                self.case(operand.as_deref(), &branches, else_result.as_deref(), depth)?
             }
             Expr::Cast {
                 kind,
@@ -499,16 +480,45 @@ impl Compiler<'_, '_> {
         })
     }
 
-    fn typed(
+    /// Each branch is its condition, or its value of the operand, and its result.
+    fn case(
         &mut self,
-        expr: &Expr,
-        wanted: StaticType,
-        user: &str,
+        operand: Option<&Expr>,
+        branches: &[(&Expr, &Expr)],
+        otherwise: Option<&Expr>,
         depth: usize,
-    ) -> Result<Node, CompileError> {
-        let (node, found) = self.node(expr, depth)?;
-        want(expr, found, wanted, user)?;
-        Ok(node)
+    ) -> Result<Typed, CompileError> {
+        let whens: Vec<&Expr> = branches.iter().map(|(when, _)| *when).collect();
+        let (operand, mut values) = match operand {
+            None => (None, Vec::new().into_iter()),
+            Some(operand) => {
+                let (operand, values) = self.compared(operand, &whens, depth)?;
+                (Some(Box::new(operand)), values.into_iter())
+            }
+        };
+        let mut types = Vec::new();
+        let mut nodes = Vec::with_capacity(branches.len());
+        for (when, then) in branches {
+            let condition = match values.next() {
+                Some(value) => value,
+                None => self.typed(when, StaticType::Boolean, "WHEN", depth)?,
+            };
+            let (result, found) = self.node(then, depth)?;
+            types.push(found);
+            nodes.push((condition, result));
+        }
+        let otherwise = otherwise.map(|last| self.node(last, depth)).transpose()?;
+        types.extend(otherwise.as_ref().map(|(_, found)| *found));
+        types.dedup();
+        let node = Node::Case {
+            operand,
+            branches: nodes,
+            otherwise: Box::new(otherwise.map_or(NULL, |(node, _)| node)),
+        };
+        Ok(match types[..] {
+            [common] => (node, common),
+            _ => (node, StaticType::Unknown),
+        })
     }
 
     fn is_truth(
@@ -532,39 +542,12 @@ impl Compiler<'_, '_> {
         right: &Expr,
         depth: usize,
     ) -> Result<Typed, CompileError> {
-        let (left_node, left_type) = self.node(left, depth)?;
-        let right_node = self.comparable(left, left_type, right, depth)?;
+        let (left, mut right) = self.compared(left, &[right], depth)?;
+        let right = right.pop().unwrap_or(NULL);
         Ok((
-            Node::Compare(comparison, Box::new(left_node), Box::new(right_node)),
+            Node::Compare(comparison, Box::new(left), Box::new(right)),
             StaticType::Boolean,
         ))
-    }
-
-    /// Compiles `right`, which is to be compared with `left`. The caller compiles `left` only once,
-    /// however many values it is compared with: twice at each level of a nested BETWEEN would take
-    /// for ever.
-    fn comparable(
-        &mut self,
-        left: &Expr,
-        left_type: StaticType,
-        right: &Expr,
-        depth: usize,
-    ) -> Result<Node, CompileError> {
-        let (right_node, right_type) = self.node(right, depth)?;
-        if left_type != right_type
-            && left_type != StaticType::Unknown
-            && right_type != StaticType::Unknown
-        {
-            return Err(refuse(
-                left,
-                format!(
-                    "cannot compare '{left}' ({}) with '{right}' ({})",
-                    left_type.name(),
-                    right_type.name()
-                ),
-            ));
-        }
-        Ok(right_node)
     }
 
     fn binary(
@@ -655,12 +638,13 @@ fn literal(expr: &Expr, value: &ast::Value) -> Result<Typed, CompileError> {
             } else {
                 text.trim_end_matches('.').to_string()
             };
-            let decimal = Decimal::parse(&padded)
-                .map_err(|error| refuse(expr, format!("the number {text} {error}")))?;
-            (
-                Node::Literal(Value::from_decimal(decimal)),
-                StaticType::Number,
-            )
+            let number = Decimal::parse(&padded)
+                .map(Value::from_decimal)
+                .or_else(|error| {
+                    let refusal = || refuse(expr, format!("the number {text} {error}"));
+                    nearest_double(text).ok_or_else(refusal)
+                })?;
+            (Node::Literal(number), StaticType::Number)
         }
         other => {
             return Err(refuse(
@@ -681,18 +665,36 @@ fn string_literal(expr: &Expr) -> Option<&str> {
     }
 }
 
-fn like_pattern(text: &str, escape: Option<char>) -> Option<LikePattern> {
+fn like_pattern(
+    pattern: &Expr,
+    escape: Option<&Expr>,
+    ignores_case: bool,
+) -> Result<LikePattern, CompileError> {
+    let text = string_literal(pattern)
+        .ok_or_else(|| refuse(pattern, "the LIKE pattern must be a string literal"))?;
+    let escape = escape.map(|escape| {
+        let letter = string_literal(escape).and_then(|text| text.parse::<char>().ok());
+        letter.ok_or_else(|| refuse(escape, "ESCAPE needs one character"))
+    });
+    let escape = escape.transpose()?;
+    let exactly = |letter| match ignores_case {
+        true => LikeStep::Caseless(lower(letter)),
+        false => LikeStep::Char(letter),
+    };
     let mut steps = Vec::new();
     let mut letters = text.chars();
     while let Some(letter) = letters.next() {
         steps.push(match letter {
-            letter if Some(letter) == escape => LikeStep::Char(letters.next()?),
+            letter if Some(letter) == escape => {
+                let escaped = letters.next().map(exactly);
+                escaped.ok_or_else(|| refuse(pattern, "the LIKE pattern ends in its escape"))?
+            }
             '_' => LikeStep::AnyChar,
             '%' => LikeStep::AnyText,
-            letter => LikeStep::Char(letter),
+            letter => exactly(letter),
         });
     }
-    Some(LikePattern(steps))
+    Ok(LikePattern(steps))
 }
 
 fn cast_target(

@@ -2,16 +2,17 @@
 //! columns, and functions.
 
 use sqlparser::ast::{
-    self, AccessExpr, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Subscript,
+    self, AccessExpr, DataType, Expr, FunctionArg, FunctionArgExpr, FunctionArgumentClause,
+    FunctionArguments, Subscript,
 };
 
 use super::aggregate::{compile_call, is_aggregate, result_type};
-use super::{CompileError, Compiler, Scope, Typed, refuse, string_literal};
+use super::{CompileError, Compiler, Scope, Typed, cast_target, refuse, string_literal};
 use crate::decode::{PathStep, Projection, path_text};
 use crate::diagnostic::did_you_mean;
 use crate::expression::function::{Function, Prepared};
 use crate::expression::naming::{FlowColumn, Origin};
-use crate::expression::{Node, StaticType};
+use crate::expression::{CastTarget, Node, StaticType};
 use crate::value::Value;
 
 /// The name of a function that is called without parentheses.
@@ -221,6 +222,12 @@ impl Compiler<'_, '_> {
         arguments: &[&Expr],
         depth: usize,
     ) -> Result<Typed, CompileError> {
+        if function.needs_level_31() {
+            self.require_level_31();
+        }
+        if let (Function::If, [condition, then, otherwise]) = (function, arguments) {
+            return self.case(None, &[(condition, then)], Some(otherwise), depth);
+        }
         let (result, _) = function.types();
         let mut prepared = None;
         let mut nodes = Vec::with_capacity(arguments.len());
@@ -233,6 +240,8 @@ impl Compiler<'_, '_> {
             let node = self.typed(argument, function.argument_type(at), &user, depth)?;
             nodes.push(match (at, function) {
                 (1, Function::Mod) => self.divisor(node),
+                (0, _) if function.looks_into_json() => self.as_nested(node),
+                _ if function.takes_times() => self.as_time(node),
                 _ => node,
             });
         }
@@ -302,7 +311,11 @@ impl Compiler<'_, '_> {
                 ),
             ));
         }
-        self.call(expr, function, &arguments.iter().collect::<Vec<_>>(), depth)
+        let typed = self.call(expr, function, &arguments.iter().collect::<Vec<_>>(), depth)?;
+        match function {
+            Function::JsonValue | Function::JsonQuery => returned(expr, typed, returning(call)),
+            _ => Ok(typed),
+        }
     }
 
     pub(super) fn arguments(
@@ -322,7 +335,7 @@ impl Compiler<'_, '_> {
         }
         if call.over.is_some()
             || !call.within_group.is_empty()
-            || !list.clauses.is_empty()
+            || list.clauses.len() > usize::from(returning(call).is_some())
             || call.null_treatment.is_some()
         {
             return Err(refuse(
@@ -343,12 +356,53 @@ impl Compiler<'_, '_> {
     }
 }
 
+/// The type after RETURNING, in a call of a function that takes one.
+pub(crate) fn returning(call: &ast::Function) -> Option<&DataType> {
+    let (function, ..) = Function::find(&call.name.to_string())?;
+    let (Function::JsonValue | Function::JsonQuery, FunctionArguments::List(list)) =
+        (function, &call.args)
+    else {
+        return None;
+    };
+    list.clauses.iter().find_map(|clause| match clause {
+        FunctionArgumentClause::JsonReturningClause(clause) => Some(&clause.data_type),
+        _ => None,
+    })
+}
+
+/// Gives the result of `json_value` or `json_query` its type. Both give text by default.
+fn returned(expr: &Expr, call: Typed, wanted: Option<&DataType>) -> Result<Typed, CompileError> {
+    let (mut node, static_type) = call;
+    let text = (CastTarget::String, StaticType::String);
+    let mut target = None;
+    if let Node::Prepared(call) = &mut node {
+        target = match (&call.0, wanted) {
+            (Prepared::JsonQuery(path), Some(DataType::Array(_))) => {
+                call.0 = Prepared::JsonList(path.clone());
+                None
+            }
+            (Prepared::JsonQuery(_), Some(other)) if cast_target(expr, other) != Ok(text) => {
+                return Err(refuse(expr, "json_query returns STRING or ARRAY<STRING>"));
+            }
+            (Prepared::JsonQuery(_), _) => Some(text),
+            (_, wanted) => wanted.map(|wanted| cast_target(expr, wanted)).transpose()?,
+        };
+    }
+    Ok(match target {
+        Some((target, static_type)) => (Node::Cast(Box::new(node), target, false), static_type),
+        None => (node, static_type),
+    })
+}
+
 /// Reads the argument at this position, if the function needs a constant there.
 fn prepare(function: Function, at: usize, argument: &Expr) -> Option<Result<Prepared, String>> {
     let literal =
         || string_literal(argument).ok_or_else(|| format!("'{argument}' must be a string literal"));
     match (function, at) {
         (Function::RegexpExtract, 1) => Some(literal().and_then(Prepared::regexp_extract)),
+        (Function::RegexpLike, 1) => Some(literal().and_then(Prepared::regexp_like)),
+        (Function::JsonValue, 1) => Some(literal().and_then(Prepared::json_value)),
+        (Function::JsonQuery, 1) => Some(literal().and_then(Prepared::json_query)),
         (Function::DateFormat, 1) => Some(literal().and_then(Prepared::date_format)),
         (Function::TimestampDiff, 0) => Some(Prepared::timestamp_diff(&argument.to_string())),
         _ => None,

@@ -1,6 +1,7 @@
 //! The scalar functions: names, arity and what they do.
 
 mod double;
+mod json;
 mod prepared;
 mod time;
 
@@ -22,6 +23,7 @@ const REPLACED_BYTES_MAX: usize = 1 << 20;
 pub(crate) enum Function {
     Coalesce,
     NullIf,
+    If,
     Lower,
     Upper,
     /// SHA-256 of the value as text, in hexadecimal digits.
@@ -41,6 +43,10 @@ pub(crate) enum Function {
     Replace,
     SplitIndex,
     RegexpExtract,
+    RegexpLike,
+    JsonValue,
+    JsonQuery,
+    Cardinality,
     DateFormat,
     TimestampDiff,
     Double(OfDoubles),
@@ -51,6 +57,7 @@ pub(crate) enum Function {
 const FUNCTIONS: &[(&str, Function, usize, usize)] = &[
     ("coalesce", Function::Coalesce, 1, 64),
     ("nullif", Function::NullIf, 2, 2),
+    ("if", Function::If, 3, 3),
     ("lower", Function::Lower, 1, 1),
     ("upper", Function::Upper, 1, 1),
     ("hash", Function::Hash, 1, 1),
@@ -74,6 +81,10 @@ const FUNCTIONS: &[(&str, Function, usize, usize)] = &[
     ("replace", Function::Replace, 3, 3),
     ("split_index", Function::SplitIndex, 3, 3),
     ("regexp_extract", Function::RegexpExtract, 2, 3),
+    ("regexp_like", Function::RegexpLike, 2, 2),
+    ("json_value", Function::JsonValue, 2, 2),
+    ("json_query", Function::JsonQuery, 2, 2),
+    ("cardinality", Function::Cardinality, 1, 1),
     ("date_format", Function::DateFormat, 2, 2),
     ("timestampdiff", Function::TimestampDiff, 3, 3),
     ("sqrt", Function::Double(OfDoubles::Sqrt), 1, 1),
@@ -117,10 +128,36 @@ impl Function {
         FUNCTIONS.iter().map(|(name, ..)| *name)
     }
 
+    /// See [`super::Expression::needs_level_31`].
+    pub(crate) fn needs_level_31(self) -> bool {
+        self.looks_into_json() || matches!(self, Function::If | Function::RegexpLike)
+    }
+
+    /// True if the first argument may be an object or a list.
+    pub(crate) fn looks_into_json(self) -> bool {
+        matches!(
+            self,
+            Function::JsonValue | Function::JsonQuery | Function::Cardinality
+        )
+    }
+
+    /// True if the arguments that are not constants are times.
+    pub(crate) fn takes_times(self) -> bool {
+        matches!(
+            self,
+            Function::Part(_) | Function::DateFormat | Function::TimestampDiff
+        )
+    }
+
     /// The type of the result, and the type that the first argument must have.
     pub(crate) fn types(self) -> (StaticType, StaticType) {
-        use StaticType::{Number, String, Unknown};
+        use StaticType::{Boolean, Number, String, Unknown};
         match self {
+            Function::If => (Unknown, Boolean),
+            Function::RegexpLike => (Boolean, String),
+            // The text of `json_value` often spells a number, which later expressions may use.
+            Function::JsonValue | Function::JsonQuery => (Unknown, Unknown),
+            Function::Cardinality => (Number, Unknown),
             Function::Coalesce | Function::NullIf | Function::Greatest | Function::Least => {
                 (Unknown, Unknown)
             }
@@ -237,8 +274,13 @@ impl Function {
             }
             Function::Greatest | Function::Least => {
                 let mut best = first;
-                for value in arguments {
+                for mut value in arguments {
                     let order = self.compare(&value, &best)?;
+                    if value.is_number() != best.is_number() {
+                        // A text that was compared as a number is that number from here on.
+                        value = value.to_number().unwrap_or(value);
+                        best = best.to_number().unwrap_or(best);
+                    }
                     if (self == Function::Greatest && order.is_gt())
                         || (self == Function::Least && order.is_lt())
                     {
@@ -263,19 +305,25 @@ impl Function {
                 let mut numbers = [0.0; 4];
                 for (number, value) in numbers.iter_mut().zip([first].into_iter().chain(arguments))
                 {
-                    *number = value
-                        .to_f64()
-                        .ok_or_else(|| self.wrong_type(&value, "a number"))?;
+                    *number = self.number(&value)?.to_f64().unwrap_or(f64::NAN);
                 }
                 let result = function.apply(numbers);
                 result
                     .map(Value::Double)
                     .map_err(|reason| self.error(reason))
             }
-            // The compiler makes a `Prepared` of these.
-            Function::RegexpExtract | Function::DateFormat | Function::TimestampDiff => {
-                Err(self.error("needs a constant argument"))
-            }
+            Function::Cardinality => match json::cardinality(&first) {
+                Some(count) => Ok(Value::Int(count as i64)),
+                None => Err(self.wrong_type(&first, "an array")),
+            },
+            // The compiler makes a CASE of `if`, and a `Prepared` of the others.
+            Function::If
+            | Function::RegexpExtract
+            | Function::RegexpLike
+            | Function::JsonValue
+            | Function::JsonQuery
+            | Function::DateFormat
+            | Function::TimestampDiff => Err(self.error("needs a constant argument")),
         }
     }
 
@@ -301,7 +349,7 @@ impl Function {
         exact: impl Fn(Decimal) -> Decimal,
         double: impl Fn(f64) -> f64,
     ) -> Result<Value<'r>, EvaluationError> {
-        match value {
+        match self.number(&value)? {
             Value::Double(value) => Ok(Value::Double(double(value))),
             other => {
                 let decimal = other
@@ -310,6 +358,13 @@ impl Function {
                 Ok(Value::from_decimal(exact(decimal)))
             }
         }
+    }
+
+    fn number(self, value: &Value<'_>) -> Result<Value<'static>, EvaluationError> {
+        value.to_number().ok_or_else(|| {
+            let found = value.name_as_no_number();
+            self.error(&format!("needs a number, got {found}"))
+        })
     }
 
     fn text<'v>(self, value: &'v Value<'_>) -> Result<&'v str, EvaluationError> {
@@ -321,8 +376,8 @@ impl Function {
 
     fn whole(self, value: &Value<'_>) -> Result<i64, EvaluationError> {
         value
-            .as_decimal()
-            .and_then(Decimal::to_i64)
+            .to_number()
+            .and_then(|number| number.as_decimal()?.to_i64())
             .ok_or_else(|| self.wrong_type(value, "a whole number"))
     }
 
@@ -331,13 +386,8 @@ impl Function {
         left: &Value<'_>,
         right: &Value<'_>,
     ) -> Result<std::cmp::Ordering, EvaluationError> {
-        left.compare_as_written(right).ok_or_else(|| {
-            self.error(&format!(
-                "cannot compare {} with {}",
-                left.type_name(),
-                right.type_name()
-            ))
-        })
+        left.compare_as_written(right)
+            .ok_or_else(|| self.error(&super::evaluate::incomparable(left, right)))
     }
 
     fn wrong_type(self, value: &Value<'_>, wanted: &str) -> EvaluationError {
@@ -356,10 +406,10 @@ impl Function {
     }
 }
 
-/// Appends a value as text: strings as they are, all others as JSON.
+/// Appends a value as text: see [`Value::to_text`].
 pub(crate) fn append_text(value: &Value<'_>, out: &mut String) {
     match value {
-        Value::String(text) => out.push_str(text),
+        Value::String(_) | Value::Timestamp(_) => out.push_str(&value.to_text()),
         other => other.write_json(out),
     }
 }

@@ -3,6 +3,7 @@
 use regex::{Regex, RegexBuilder};
 
 use super::Function;
+use super::json::JsonPath;
 use super::time::{TimeFormat, TimeUnit};
 use crate::expression::EvaluationError;
 use crate::value::Value;
@@ -13,6 +14,12 @@ const REGEX_BYTES_MAX: usize = 1 << 20;
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Prepared {
     RegexpExtract(Regexp),
+    RegexpLike(Regexp),
+    JsonValue(JsonPath),
+    /// Gives an object or a list.
+    JsonQuery(JsonPath),
+    /// Gives a list, and NULL for an object.
+    JsonList(JsonPath),
     DateFormat(TimeFormat),
     TimestampDiff(TimeUnit),
 }
@@ -26,8 +33,8 @@ impl PartialEq for Regexp {
     }
 }
 
-impl Prepared {
-    pub(crate) fn regexp_extract(pattern: &str) -> Result<Prepared, String> {
+impl Regexp {
+    fn new(pattern: &str) -> Result<Regexp, String> {
         let built = RegexBuilder::new(pattern)
             .size_limit(REGEX_BYTES_MAX)
             .build();
@@ -41,7 +48,25 @@ impl Prepared {
                 .trim_start_matches("error: ");
             format!("the regular expression cannot be used: {reason}")
         })?;
-        Ok(Prepared::RegexpExtract(Regexp(regex)))
+        Ok(Regexp(regex))
+    }
+}
+
+impl Prepared {
+    pub(crate) fn regexp_extract(pattern: &str) -> Result<Prepared, String> {
+        Regexp::new(pattern).map(Prepared::RegexpExtract)
+    }
+
+    pub(crate) fn regexp_like(pattern: &str) -> Result<Prepared, String> {
+        Regexp::new(pattern).map(Prepared::RegexpLike)
+    }
+
+    pub(crate) fn json_value(path: &str) -> Result<Prepared, String> {
+        JsonPath::parse(path).map(Prepared::JsonValue)
+    }
+
+    pub(crate) fn json_query(path: &str) -> Result<Prepared, String> {
+        JsonPath::parse(path).map(Prepared::JsonQuery)
     }
 
     pub(crate) fn date_format(format: &str) -> Result<Prepared, String> {
@@ -70,6 +95,15 @@ impl Prepared {
                     Value::String(found.as_str().to_owned().into())
                 })
             }
+            Prepared::RegexpLike(Regexp(regex)) => {
+                Value::Bool(regex.is_match(Function::RegexpLike.text(first)?))
+            }
+            Prepared::JsonValue(path) => path.scalar(first),
+            Prepared::JsonQuery(path) => path.nested(first),
+            Prepared::JsonList(path) => match path.nested(first) {
+                list @ Value::List(_) => list,
+                _ => Value::Null,
+            },
             Prepared::DateFormat(format) => {
                 Value::String(format.write(Function::DateFormat.time(first)?).into())
             }

@@ -1,4 +1,5 @@
-//! Functions over times, which are ISO-8601 text or milliseconds since the epoch. All are in UTC.
+//! Functions over times, which are timestamps, texts or milliseconds since the epoch. All are in
+//! UTC.
 
 use std::fmt::Write;
 
@@ -11,6 +12,7 @@ use crate::value::Value;
 
 pub(super) fn time_of(value: &Value<'_>) -> Option<DateTime> {
     let milliseconds = match value {
+        Value::Timestamp(time) => *time,
         Value::String(text) => read_timestamp(text)?,
         number => number.as_decimal()?.floor().to_i64()?,
     };

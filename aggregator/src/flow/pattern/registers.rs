@@ -92,6 +92,7 @@ impl Registers {
         event: Event<'r>,
     ) -> Result<Row<'r>, String> {
         let mut row = self.row(registers, used);
+        row.bad_values_are_null = event.row.bad_values_are_null;
         for at in used {
             let register = &registers[*at];
             row.fields[*at] = match register.kind {
@@ -118,7 +119,9 @@ impl Registers {
     /// Approximate memory.
     pub fn bytes(&self) -> usize {
         let of_value = |value: &Value<'_>| match value {
-            Value::String(text) => size_of::<Value>() + text.len(),
+            Value::String(text) | Value::List(text) | Value::Object(text) => {
+                size_of::<Value>() + text.len()
+            }
             Value::Bytes(bytes) => size_of::<Value>() + bytes.len(),
             _ => size_of::<Value>(),
         };
@@ -242,12 +245,14 @@ fn arguments<'r>(register: &'r Register, event: Event<'r>) -> Result<[Value<'r>;
     };
     let value = value.map_err(|error| error.to_string())?;
     if matches!(register.kind, RegisterKind::Aggregate(function) if function.needs_numbers())
-        && matches!(value, Value::Bool(_) | Value::String(_) | Value::Bytes(_))
+        && !value.is_null()
+        && value.to_number().is_none()
+        && !event.row.tolerate_bad_value()
     {
         return Err(format!(
             "{}: needs a number, got {}",
             argument.text(),
-            value.type_name()
+            value.name_as_no_number()
         ));
     }
     let by = register

@@ -70,6 +70,7 @@ impl TimeReading {
             },
             Value::Decimal(number) => self.read_epoch(*number),
             Value::Double(number) => self.read_double(*number),
+            Value::Timestamp(time) => Ok(*time),
             Value::Null => Err("time: the field is missing or null"),
             _ => Err("time: the field is neither text nor a number"),
         }

@@ -2,8 +2,8 @@
 //!
 //! Numbers are one SQL type, exact `NUMERIC`: [`Value::Int`] is the fast form of a whole number and
 //! equals the [`Value::Decimal`] of the same value. JSON makes no difference between `1` and `1.0`,
-//! so neither do comparison, group keys and output. [`Value::Double`] comes only from binary
-//! formats and from `CAST(… AS DOUBLE)`.
+//! so neither do comparison, group keys and output. [`Value::Double`] comes from binary
+//! formats, from `CAST(… AS DOUBLE)`, and from numbers that need more than 38 digits.
 //!
 //! The canonical encoding is one tag byte and a payload (integers little-endian). Equal values have
 //! equal bytes, so that encoded group keys can be hashed and compared as bytes:
@@ -12,13 +12,28 @@
 //!   0 NULL        3 whole number  i64                    6 string  length u32, UTF-8
 //!   1 false       4 decimal       scale u8, mantissa i128, no trailing zero
 //!   2 true        5 double        bits u64 (no decimal equals it)   7 bytes  length u32, bytes
+//!  12 list        length u32, JSON text                 13 object  length u32, JSON text
+//!  14 timestamp   milliseconds i64
 //! ```
+//!
+//! Tags 8 to 11 belong to `flow/tuple.rs`. Those from 12 on come only from expressions that need
+//! metadata.version 31.
+
+mod spelling;
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::fmt::Write as _;
 
 use crate::decimal::{Decimal, compare_with_double};
+use crate::plan::timestamp_text;
+
+pub use spelling::read_number;
+pub(crate) use spelling::{nearest_double, read_instant};
+
+/// The years 1980 to 2199 in milliseconds. Only such a number is compared with a timestamp: any
+/// other is in another unit.
+const COMPARABLE_MS: std::ops::Range<i64> = 315_532_800_000..7_258_118_400_000;
 
 /// A value; strings and bytes borrow from the record where they can.
 #[derive(Clone, Debug)]
@@ -30,6 +45,12 @@ pub enum Value<'a> {
     Double(f64),
     String(Cow<'a, str>),
     Bytes(Cow<'a, [u8]>),
+    /// A list, as valid JSON text. Lists are equal if their texts are.
+    List(Cow<'a, str>),
+    /// An object, like a list.
+    Object(Cow<'a, str>),
+    /// Milliseconds since the epoch.
+    Timestamp(i64),
 }
 
 /// Why bytes could not be decoded as a value.
@@ -60,6 +81,36 @@ impl<'a> Value<'a> {
             Value::Int(_) | Value::Decimal(_) | Value::Double(_) => "a number",
             Value::String(_) => "a string",
             Value::Bytes(_) => "bytes",
+            Value::List(_) => "an array",
+            Value::Object(_) => "an object",
+            Value::Timestamp(_) => "a timestamp",
+        }
+    }
+
+    /// Like [`Value::type_name`], for a value that is no number where one is needed.
+    pub(crate) fn name_as_no_number(&self) -> &'static str {
+        match self {
+            Value::String(text) if spelling::is_number_with_comma(text) => {
+                "a string of digits with a comma"
+            }
+            other => other.type_name(),
+        }
+    }
+
+    /// The value where only a number makes sense: a number, or the one that a text spells.
+    pub fn to_number(&self) -> Option<Value<'static>> {
+        match self {
+            Value::String(text) => read_number(text),
+            other => other.is_number().then(|| other.reborrow().into_owned()),
+        }
+    }
+
+    /// The value as text: a string as it is, a timestamp in ISO-8601, all others as JSON.
+    pub fn to_text(&self) -> Cow<'_, str> {
+        match self {
+            Value::String(text) | Value::List(text) | Value::Object(text) => Cow::Borrowed(text),
+            Value::Timestamp(time) => Cow::Owned(timestamp_text(*time)),
+            other => Cow::Owned(other.to_json()),
         }
     }
 
@@ -100,6 +151,9 @@ impl<'a> Value<'a> {
             Value::Double(value) => Value::Double(value),
             Value::String(value) => Value::String(Cow::Owned(value.into_owned())),
             Value::Bytes(value) => Value::Bytes(Cow::Owned(value.into_owned())),
+            Value::List(json) => Value::List(Cow::Owned(json.into_owned())),
+            Value::Object(json) => Value::Object(Cow::Owned(json.into_owned())),
+            Value::Timestamp(time) => Value::Timestamp(time),
         }
     }
 
@@ -113,6 +167,9 @@ impl<'a> Value<'a> {
             Value::Double(value) => Value::Double(*value),
             Value::String(value) => Value::String(Cow::Borrowed(value)),
             Value::Bytes(value) => Value::Bytes(Cow::Borrowed(value)),
+            Value::List(json) => Value::List(Cow::Borrowed(json)),
+            Value::Object(json) => Value::Object(Cow::Borrowed(json)),
+            Value::Timestamp(time) => Value::Timestamp(*time),
         }
     }
 
@@ -126,6 +183,9 @@ impl<'a> Value<'a> {
             }
             (Value::Bool(left), Value::Bool(right)) => Some(left.cmp(right)),
             (Value::Bytes(left), Value::Bytes(right)) => Some(left.cmp(right)),
+            (Value::List(left), Value::List(right))
+            | (Value::Object(left), Value::Object(right)) => Some(left.cmp(right)),
+            (Value::Timestamp(left), Value::Timestamp(right)) => Some(left.cmp(right)),
             (Value::Double(left), Value::Double(right)) => Some(compare_doubles(*left, *right)),
             (Value::Double(left), right) => {
                 Some(compare_number_with_double(right.as_decimal()?, *left).reverse())
@@ -138,18 +198,46 @@ impl<'a> Value<'a> {
     }
 
     /// The comparison in expressions. A decimal that meets a double becomes the nearest double
-    /// first, as in Flink: otherwise no double would ever equal `19.99`.
+    /// first, as in Flink: otherwise no double would ever equal `19.99`. A text that meets a number
+    /// is the number that it spells, and times are compared as instants.
     #[inline]
     pub fn compare_as_written(&self, other: &Value<'_>) -> Option<Ordering> {
         match (self, other) {
+            (Value::String(left), Value::String(right)) => {
+                Some(spelling::compare_texts(left, right))
+            }
+            (Value::String(_) | Value::Timestamp(_), _) => self.compare_converted(other),
+            (_, Value::String(_) | Value::Timestamp(_)) => {
+                other.compare_converted(self).map(Ordering::reverse)
+            }
             (Value::Double(left), right) => Some(compare_doubles(*left, right.to_f64()?)),
             (left, Value::Double(right)) => Some(compare_doubles(left.to_f64()?, *right)),
             _ => self.compare(other),
         }
     }
 
-    /// A total order over all values: NULL, booleans, numbers, strings, bytes. Used where the order
-    /// itself must be deterministic; it agrees with [`Value::compare`] where that one is defined.
+    /// Compares a text or a timestamp with a value that may be of another type.
+    #[inline(never)]
+    fn compare_converted(&self, other: &Value<'_>) -> Option<Ordering> {
+        match (self, other) {
+            (Value::Timestamp(left), Value::Timestamp(right)) => Some(left.cmp(right)),
+            (Value::Timestamp(time), Value::String(text)) => {
+                let order = time.cmp(&crate::plan::read_timestamp(text)?);
+                Some(order.then_with(|| "".cmp(spelling::below_millisecond(text))))
+            }
+            (Value::Timestamp(time), number) => {
+                let milliseconds = number.as_decimal()?.floor().to_i64()?;
+                (COMPARABLE_MS.contains(&milliseconds)).then(|| time.cmp(&milliseconds))
+            }
+            (_, Value::Timestamp(_)) => other.compare_converted(self).map(Ordering::reverse),
+            (text, number) if number.is_number() => text.to_number()?.compare_as_written(number),
+            _ => None,
+        }
+    }
+
+    /// A total order over all values: NULL, booleans, numbers, strings, bytes, lists, objects,
+    /// timestamps. Used where the order itself must be deterministic; it agrees with
+    /// [`Value::compare`] where that one is defined.
     pub fn total_cmp(&self, other: &Value<'_>) -> Ordering {
         fn rank(value: &Value<'_>) -> u8 {
             match value {
@@ -158,6 +246,9 @@ impl<'a> Value<'a> {
                 Value::Int(_) | Value::Decimal(_) | Value::Double(_) => 2,
                 Value::String(_) => 3,
                 Value::Bytes(_) => 4,
+                Value::List(_) => 5,
+                Value::Object(_) => 6,
+                Value::Timestamp(_) => 7,
             }
         }
         rank(self)
@@ -182,6 +273,12 @@ impl<'a> Value<'a> {
             },
             Value::String(value) => encode_text(value.as_bytes(), out),
             Value::Bytes(value) => encode_bytes(7, value, out),
+            Value::List(json) => encode_bytes(12, json.as_bytes(), out),
+            Value::Object(json) => encode_bytes(13, json.as_bytes(), out),
+            Value::Timestamp(time) => {
+                out.push(14);
+                out.extend_from_slice(&time.to_le_bytes());
+            }
         }
     }
 
@@ -201,18 +298,17 @@ impl<'a> Value<'a> {
                 Value::Decimal(decimal)
             }
             5 => Value::Double(f64::from_bits(u64::from_le_bytes(take(input)?))),
-            6 => {
-                let text = std::str::from_utf8(take_bytes(input)?)
-                    .map_err(|_| ValueCodecError::Invalid("string"))?;
-                Value::String(Cow::Borrowed(text))
-            }
+            6 => Value::String(take_text(input)?),
             7 => Value::Bytes(Cow::Borrowed(take_bytes(input)?)),
+            12 => Value::List(take_text(input)?),
+            13 => Value::Object(take_text(input)?),
+            14 => Value::Timestamp(i64::from_le_bytes(take(input)?)),
             unknown => return Err(ValueCodecError::UnknownTag(unknown)),
         })
     }
 
     /// Appends JSON text. NaN and infinities, which JSON lacks, become strings as in Flink's JSON
-    /// format; bytes become base64 text.
+    /// format; bytes become base64 text, and a timestamp ISO-8601 text.
     pub fn write_json(&self, out: &mut String) {
         match self {
             Value::Null => out.push_str("null"),
@@ -234,6 +330,8 @@ impl<'a> Value<'a> {
             }),
             Value::String(value) => write_json_string(value, out),
             Value::Bytes(value) => write_base64(value, out),
+            Value::List(json) | Value::Object(json) => out.push_str(json),
+            Value::Timestamp(time) => write_json_string(&timestamp_text(*time), out),
         }
     }
 
@@ -385,6 +483,13 @@ fn take<const N: usize>(input: &mut &[u8]) -> Result<[u8; N], ValueCodecError> {
     Ok(*head)
 }
 
+#[inline]
+fn take_text<'a>(input: &mut &'a [u8]) -> Result<Cow<'a, str>, ValueCodecError> {
+    let text = std::str::from_utf8(take_bytes(input)?);
+    text.map(Cow::Borrowed)
+        .map_err(|_| ValueCodecError::Invalid("string"))
+}
+
 fn take_bytes<'a>(input: &mut &'a [u8]) -> Result<&'a [u8], ValueCodecError> {
     let length = u32::from_le_bytes(take(input)?) as usize;
     let (head, tail) = input
@@ -418,6 +523,9 @@ mod tests {
             (-2000i32..2000).prop_map(|eighths| Value::Double(f64::from(eighths) / 8.0)),
             ".{0,4}".prop_map(|text| Value::String(text.into())),
             prop::collection::vec(any::<u8>(), 0..4).prop_map(|bytes| Value::Bytes(bytes.into())),
+            (0..3).prop_map(|n| Value::List(format!("[{n}]").into())),
+            (0..3).prop_map(|n| Value::Object(format!("{{\"a\":{n}}}").into())),
+            (-20i64..20).prop_map(Value::Timestamp),
         ]
     }
 
