@@ -20,7 +20,10 @@ use super::reader::PartitionReader;
 use crate::cluster::ClusterRequest;
 use crate::cluster::append_times::has_append_times;
 use crate::cluster::node::Node;
-use crate::config::{AGGREGATION, AGGREGATION_PAUSED, AGGREGATION_STATE_BYTES_MAX, dynamic_long};
+use crate::config::{
+    AGGREGATION, AGGREGATION_PAUSED, AGGREGATION_STATE_BYTES_MAX, BrokerLayers, TopicConfig,
+    dynamic_long,
+};
 use crate::controller::command::Command;
 use crate::controller::decide::NewTopic;
 use crate::controller::image::{Image, Topic};
@@ -331,6 +334,17 @@ impl JobCluster for BrokerCluster {
     fn may_write_upserts(&self) -> bool {
         let controller = &self.node.controller;
         controller.read(|image| image.may_write(Format::Upserts))
+    }
+
+    fn is_compacted(&self, topic: &str) -> bool {
+        let node = &self.node;
+        node.controller.read(|image| {
+            image.topic(topic).is_some_and(|topic| {
+                let layers = BrokerLayers::new(image, node.id(), &node.config.settings);
+                let (config, _) = TopicConfig::resolve_valid(&topic.configs, &layers);
+                config.cleanup_policy.compact
+            })
+        })
     }
 
     fn is_paused(&self, topic: &str) -> bool {

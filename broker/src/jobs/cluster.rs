@@ -83,6 +83,11 @@ pub trait JobCluster: Send + Sync + 'static {
         false
     }
 
+    /// True if the topic's `cleanup.policy` has `compact`.
+    fn is_compacted(&self, _topic: &str) -> bool {
+        false
+    }
+
     /// True if an operator has stopped the job of a derived topic.
     fn is_paused(&self, _topic: &str) -> bool {
         false
