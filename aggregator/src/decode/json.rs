@@ -192,7 +192,7 @@ impl<'a, 'p> Scanner<'a, 'p> {
                 true => Cow::Owned(json_text::compact(self.source.part(start..self.at))),
                 false => self.source.part_as_text(start..self.at),
             };
-            self.set(slot, Field::of_json(json));
+            self.set(slot, Field::Nested(json));
         }
         Ok(())
     }

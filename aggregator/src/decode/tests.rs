@@ -238,6 +238,42 @@ fn layouts_with_keys_with_dots_are_learned() {
 }
 
 #[test]
+fn paths_find_the_keys_with_dots_of_avro_maps() {
+    use crate::schema::{SchemaText, SchemaType};
+    let text = SchemaText {
+        schema_type: SchemaType::Avro,
+        text: r#"{"type":"map","values":["long",{"type":"map","values":"long"}]}"#.to_owned(),
+        references: Vec::new(),
+    };
+    let schemas = Schemas::default();
+    schemas.insert(1, Ok(WriterSchema::parse(&text).unwrap()));
+    let mut projection = Projection::default();
+    projection.slot(&path("a.b"));
+    let decoder = Decoder::new(&Format::Avro, projection, &schemas);
+    // The entries a.b: 1, a: 2, and a: {b: 3}.
+    let [dotted, scalar, nested]: [&[u8]; 3] = [
+        b"\x06a.b\0\x02",
+        b"\x02a\0\x04",
+        b"\x02a\x02\x02\x02b\x06\0",
+    ];
+    for (first, second, wanted) in [
+        (dotted, scalar, 1),
+        (scalar, dotted, 1),
+        (dotted, nested, 3),
+        (nested, dotted, 3),
+    ] {
+        let value = [b"\0\0\0\0\x01\x04", first, second, b"\0"].concat();
+        let input = RecordInput {
+            value: Some(&value),
+            ..RecordInput::default()
+        };
+        let mut row = Row::new();
+        decoder.decode(input, &mut row).unwrap();
+        assert!(matches!(row.field(0), Field::Value(Value::Int(found)) if *found == wanted));
+    }
+}
+
+#[test]
 fn lists_of_pairs_are_looked_up_by_name() {
     let json = r#"{"l":[{"key":"s","value":{"stringValue":"7"}},{"key":"e","value":{}},
         {"key":"i","value":{"intValue":"-7"}},{"key":"d","value":{"doubleValue":1.5}},

@@ -82,6 +82,15 @@ impl Translator<'_> {
 
     /// Translates expressions that have the same type.
     fn alike(&mut self, all: &[&Expr], wanted: Type) -> Result<(Vec<String>, Type), String> {
+        let (translated, common) = self.with_common_type(all, wanted)?;
+        Ok((translated.into_iter().map(|(sql, _)| sql).collect(), common))
+    }
+
+    fn with_common_type(
+        &mut self,
+        all: &[&Expr],
+        wanted: Type,
+    ) -> Result<(Vec<Typed>, Type), String> {
         let translated: Vec<Typed> = all
             .iter()
             .map(|expr| self.typed(expr, wanted))
@@ -96,14 +105,15 @@ impl Translator<'_> {
                 self.typed(expr, common)?;
             }
         }
-        let all = translated.into_iter();
-        Ok((all.map(|one| converted(one, common).0).collect(), common))
+        Ok((translated, common))
     }
 
     /// Translates the operands of a comparison. Flink compares times as texts here, so each time
     /// literal gets the spelling of event times and window bounds.
     fn compared(&mut self, all: &[&Expr], wanted: Type) -> Result<Vec<String>, String> {
-        let (mut translated, common) = self.alike(all, wanted)?;
+        let (translated, common) = self.with_common_type(all, wanted)?;
+        let translated = translated.into_iter().map(|one| converted(one, common).0);
+        let mut translated: Vec<String> = translated.collect();
         for (sql, expr) in translated.iter_mut().zip(all) {
             match time_literal(expr) {
                 Some(_) if common >= Type::Whole => {

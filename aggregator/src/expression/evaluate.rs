@@ -3,13 +3,11 @@
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
+use super::compute::{arithmetic, cast};
 use super::function::{Function, append_text};
-use super::{
-    Arithmetic, CastTarget, Comparison, EvaluationError, Expression, LikePattern, LikeStep, Node,
-};
-use crate::decimal::Decimal;
+use super::{Arithmetic, Comparison, EvaluationError, Expression, LikePattern, LikeStep, Node};
 use crate::decode::{Field, Row, text_or_bytes};
-use crate::value::{Value, nearest_double, read_number};
+use crate::value::{Value, nearest_double};
 
 impl Expression {
     /// The value for a row. Text borrows from the row or the expression wherever it can.
@@ -43,7 +41,7 @@ impl Expression {
     }
 }
 
-fn error(subject: &str, reason: impl Into<String>) -> EvaluationError {
+pub(super) fn error(subject: &str, reason: impl Into<String>) -> EvaluationError {
     EvaluationError {
         subject: subject.to_string(),
         reason: reason.into(),
@@ -97,7 +95,7 @@ fn try_evaluate<'r>(node: &'r Node, row: &'r Row<'_>) -> Result<Value<'r>, Evalu
         Node::Literal(value) => value.reborrow(),
         Node::Field { slot, name } => field_value(row.field(*slot), name)?,
         Node::Nested(inner) => match field_of(inner, row) {
-            Some(Field::Nested(value)) => value.reborrow(),
+            Some(Field::Nested(json)) => Value::of_nested(Cow::Borrowed(json)),
             _ => evaluate(inner, row)?,
         },
         Node::EventTime(inner, field) => {
@@ -200,11 +198,11 @@ fn field_value<'r>(field: &'r Field<'_>, name: &str) -> Result<Value<'r>, Evalua
     Ok(match field {
         Field::Value(value) => value.reborrow(),
         Field::Instant(time) => Value::String(crate::plan::timestamp_text(*time).into()),
-        Field::Array | Field::Nested(Value::List(_)) => {
-            return Err(error(name, "is an array, not a single value"));
-        }
-        Field::Object | Field::Nested(_) => {
-            return Err(error(name, "is an object, not a single value"));
+        Field::Array => return Err(not_single(name, "an array")),
+        Field::Object => return Err(not_single(name, "an object")),
+        Field::Nested(json) => {
+            let kind = Value::of_nested(Cow::Borrowed(json)).type_name();
+            return Err(not_single(name, kind));
         }
         Field::NoContainer(kind) => {
             return Err(error(name, format!("the path leads through {kind}")));
@@ -214,6 +212,10 @@ fn field_value<'r>(field: &'r Field<'_>, name: &str) -> Result<Value<'r>, Evalua
             _ => error(name, "the number is NaN or infinite"),
         })?,
     })
+}
+
+fn not_single(name: &str, kind: &str) -> EvaluationError {
+    error(name, format!("is {kind}, not a single value"))
 }
 
 /// The result of the first branch of a CASE whose condition is true, or whose value equals that of
@@ -415,127 +417,6 @@ impl Comparison {
             Comparison::GreaterOrEqual => order != Ordering::Less,
         }
     }
-}
-
-pub(super) fn arithmetic<'r>(
-    operator: Arithmetic,
-    left: &Value<'_>,
-    right: &Value<'_>,
-) -> Result<Value<'r>, EvaluationError> {
-    let subject = match operator {
-        Arithmetic::Add => "+",
-        Arithmetic::Subtract => "-",
-        Arithmetic::Multiply => "*",
-        Arithmetic::Divide => "/",
-        Arithmetic::Modulo => "%",
-    };
-    if left.is_null() || right.is_null() {
-        return Ok(Value::Null);
-    }
-    if let (Value::Int(left), Value::Int(right)) = (left, right) {
-        let result = match operator {
-            Arithmetic::Add => left.checked_add(*right),
-            Arithmetic::Subtract => left.checked_sub(*right),
-            Arithmetic::Multiply => left.checked_mul(*right),
-            Arithmetic::Divide | Arithmetic::Modulo => None,
-        };
-        if let Some(result) = result {
-            return Ok(Value::Int(result));
-        }
-    }
-    if matches!(left, Value::String(_)) || matches!(right, Value::String(_)) {
-        let number = |value: &Value<'_>| value.to_number().ok_or_else(|| no_number(subject, value));
-        return arithmetic(operator, &number(left)?, &number(right)?);
-    }
-    if matches!(left, Value::Double(_)) || matches!(right, Value::Double(_)) {
-        let double = |value: &Value<'_>| value.to_f64().ok_or_else(|| no_number(subject, value));
-        let (left, right) = (double(left)?, double(right)?);
-        return Ok(Value::Double(match operator {
-            Arithmetic::Add => left + right,
-            Arithmetic::Subtract => left - right,
-            Arithmetic::Multiply => left * right,
-            Arithmetic::Divide => left / right,
-            Arithmetic::Modulo => left % right,
-        }));
-    }
-    let number = |value: &Value<'_>| value.as_decimal().ok_or_else(|| no_number(subject, value));
-    let (left, right) = (number(left)?, number(right)?);
-    let result = match operator {
-        Arithmetic::Add => left.checked_add(right),
-        Arithmetic::Subtract => left.checked_sub(right),
-        Arithmetic::Multiply => left.checked_mul(right),
-        Arithmetic::Divide | Arithmetic::Modulo if right.is_zero() => {
-            return Err(error(subject, "division by zero"));
-        }
-        Arithmetic::Divide => left.checked_div(right),
-        Arithmetic::Modulo => left.checked_rem(right),
-    };
-    result
-        .map(Value::from_decimal)
-        .ok_or_else(|| error(subject, "the result needs more than 38 digits"))
-}
-
-fn no_number(subject: &str, value: &Value<'_>) -> EvaluationError {
-    let found = value.name_as_no_number();
-    error(subject, format!("needs a number, got {found}"))
-}
-
-/// The decimal that stands for a value in a cast. Fraction digits beyond the 38th are rounded.
-fn exact(value: &Value<'_>) -> Option<Decimal> {
-    match value {
-        Value::String(text) => exact(&read_number(text)?),
-        Value::Double(value) => Decimal::from_f64_exact(*value)
-            .or_else(|| Decimal::parse(&value.to_string()).ok())
-            .or_else(|| Decimal::parse(&format!("{value:.38}")).ok()),
-        Value::Bool(value) => Some(Decimal::from(i64::from(*value))),
-        other => other.as_decimal(),
-    }
-}
-
-fn cast(value: Value<'_>, target: CastTarget) -> Result<Value<'_>, EvaluationError> {
-    let fail = |value: &Value<'_>, name: &str| {
-        // Without the value itself, so that reasons can be counted.
-        error(
-            "CAST",
-            format!("{} is not {name}", value.name_as_no_number()),
-        )
-    };
-    Ok(match (target, value) {
-        (_, Value::Null) => Value::Null,
-        (CastTarget::String, value @ Value::String(_)) => value,
-        (CastTarget::String, value @ Value::Bytes(_)) => return Err(fail(&value, "text")),
-        (CastTarget::String, value) => Value::String(Cow::Owned(value.to_text().into_owned())),
-        (CastTarget::Double, Value::Double(value)) => Value::Double(value),
-        (CastTarget::Double, Value::String(text)) => {
-            let parsed = text
-                .trim()
-                .parse()
-                .map_err(|_| fail(&Value::String(text.as_ref().into()), "a number"))?;
-            Value::Double(parsed)
-        }
-        (CastTarget::Double, value) => Value::Double(
-            exact(&value)
-                .ok_or_else(|| fail(&value, "a number"))?
-                .to_f64(),
-        ),
-        (CastTarget::BigInt, value) => {
-            // This cuts towards zero, as in Flink.
-            let whole = exact(&value).and_then(|decimal| decimal.truncate(0).to_i64());
-            Value::Int(whole.ok_or_else(|| fail(&value, "a BIGINT"))?)
-        }
-        (CastTarget::Decimal(scale), value) => {
-            let decimal = exact(&value).ok_or_else(|| fail(&value, "a DECIMAL"))?;
-            Value::from_decimal(scale.map_or(decimal, |scale| decimal.round(scale)))
-        }
-        (CastTarget::Boolean, Value::Bool(value)) => Value::Bool(value),
-        (CastTarget::Boolean, Value::String(text)) if text.eq_ignore_ascii_case("true") => {
-            Value::Bool(true)
-        }
-        (CastTarget::Boolean, Value::String(text)) if text.eq_ignore_ascii_case("false") => {
-            Value::Bool(false)
-        }
-        (CastTarget::Boolean, value) => return Err(fail(&value, "a BOOLEAN")),
-    })
 }
 
 /// The form in which ILIKE compares a character.

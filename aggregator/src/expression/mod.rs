@@ -18,6 +18,7 @@
 
 mod columns;
 mod compile;
+mod compute;
 mod evaluate;
 mod function;
 pub(crate) mod naming;

@@ -143,7 +143,7 @@ impl<'a> Columns<'a> {
                 return Some(Field::Value(value));
             };
             self.texts.push((slot, json));
-            return Some(Field::Nested(value));
+            return Some(Field::Nested(Cow::Borrowed(json)));
         }
         let (length, rest) = rest.split_first_chunk()?;
         let (text, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
@@ -205,7 +205,8 @@ impl Flow {
 /// Appends a column. `json` is the text of an object or array, or empty if nobody needs it.
 pub(super) fn put_column(field: &Field<'_>, json: &str, out: &mut Vec<u8>) {
     let (tag, text) = match field {
-        Field::Value(value) | Field::Nested(value) => return put_value(value, out),
+        Field::Value(value) => return put_value(value, out),
+        Field::Nested(json) => return Value::of_nested(Cow::Borrowed(json)).encode(out),
         Field::Instant(time) => return Value::String(timestamp_text(*time).into()).encode(out),
         Field::Object => (OBJECT, json),
         Field::Array => (ARRAY, json),

@@ -175,6 +175,20 @@ mod tests {
     use crate::window::Window;
 
     #[test]
+    fn charts_get_the_numbers_that_texts_spell() {
+        let text = "topic: t\nfrom: { topic: s }\ntime: record\nwindow: { tumbling: 1m }\n\
+                    aggregate: { a: max(a), b: max(b), c: max(c) }\n";
+        let value = br#"{"window_end":"2026-01-01T00:00:00Z","a":"9.5","b":1e-45,"c":"-"}"#;
+        let batch = BatchBuilder::new().record(0, None, Some(value));
+        let batch = BatchRecords::open(&batch.build().unwrap(), 1 << 20).unwrap();
+        let mut found = Vec::new();
+        ResultReader::new(&compile("t", text).unwrap())
+            .read(&batch, |result| found.extend(result.numbers()))
+            .unwrap();
+        assert_eq!(format!("{found:?}"), "[9.5, 1e-45, NaN]");
+    }
+
+    #[test]
     fn results_are_read_as_they_were_written() {
         let text = "topic: t\nfrom: { topic: s }\ntime: record\ngroup_by: [shop, size]\n\
                     window: { tumbling: 1m }\n\

@@ -351,9 +351,11 @@ proptest! {
 #[test]
 fn sound_records_are_not_read_twice() {
     let value = br#"{"t":"2026-01-01T00:00:00Z","k":"a","v":2.5,"w":2,"b":true}"#;
+    let texts = br#"{"t":"2026-01-01T00:00:00Z","k":"a","v":"2.5","w":"2","b":true,"o.x":1}"#;
     let batch = BatchBuilder::new()
         .record(0, Some(b"a"), Some(value))
-        .record(0, None, Some(value));
+        .record(0, None, Some(value))
+        .record(0, None, Some(texts));
     let slices = [batch.build().unwrap()];
     let parts = CONDITIONS
         .iter()
@@ -367,7 +369,7 @@ fn sound_records_are_not_read_twice() {
         let plans = [Arc::new(compile("t", &text).unwrap())];
         let columns = decoder_for(&plans).decode(&slices);
         let places = columns.wanted().columns_of(columns.wanted()).unwrap();
-        let readings = plans[0].read_block(columns.block("s", 0, &places, 0..2));
-        assert_eq!(readings.block.outcomes, [Outcome::Counts; 2], "{text}");
+        let readings = plans[0].read_block(columns.block("s", 0, &places, 0..3));
+        assert_eq!(readings.block.outcomes, [Outcome::Counts; 3], "{text}");
     }
 }

@@ -141,6 +141,14 @@ impl<'a> Value<'a> {
         Value::Decimal(decimal)
     }
 
+    /// A list or an object, given as valid JSON.
+    pub(crate) fn of_nested(json: Cow<'a, str>) -> Value<'a> {
+        match json.starts_with('[') {
+            true => Value::List(json),
+            false => Value::Object(json),
+        }
+    }
+
     /// A copy that owns its text.
     pub fn into_owned(self) -> Value<'static> {
         match self {

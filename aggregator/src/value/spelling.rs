@@ -37,33 +37,29 @@ pub(crate) fn read_instant(text: &str) -> Option<i64> {
     may_be_time(text).then(|| read_timestamp(text))?
 }
 
-/// Looks for the first separator of `2026-03-02`, `2026/03/02`, `02/Mar/2026`, `2 Mar 2026`,
-/// `Mon, 02 Mar 2026` or `Mon Mar 2 2026`.
+/// True if a text begins as the spellings of `read_timestamp` do: `2026-03-02`, `20260302T10`,
+/// `02/Mar/2026`, `[02/Mar/2026`, or with the name of a month or a day. Digits alone are no time.
 #[inline]
 fn may_be_time(text: &str) -> bool {
     let Some(start) = text.as_bytes().first_chunk::<10>() else {
         return false;
     };
-    matches!(
-        start,
-        [b'0'..=b'9', _, _, b'0'..=b'9', b'-' | b'/', ..]
-            | [b'0'..=b'9', _, b'/' | b' ' | b'-', b'A'..=b'z', ..]
-            | [b'0'..=b'9', b' ', b'A'..=b'z', ..]
-            | [b'F'..=b'W', _, _, b',', b' ', b'0'..=b'9', ..]
-            | [
-                b'F'..=b'W',
-                _,
-                _,
-                b' ',
-                b'A'..=b'S',
-                _,
-                _,
-                b' ',
-                _,
-                b'0'..=b'9' | b' '
-            ]
-    )
+    match start {
+        [b'0'..=b'9', _, _, b'0'..=b'9', b'-' | b'/' | b'.', ..]
+        | [b'0'..=b'9', _, b'/' | b' ' | b'-', b'A'..=b'z', ..]
+        | [b'0'..=b'9', b'/' | b' ' | b'-', b'A'..=b'z', ..]
+        | [b'0'..=b'9', .., b'T', _]
+        | [b'[', b'0'..=b'9', ..] => true,
+        [first @ b'A'..=b'W', second, third, ..] => NAMES.contains(&&[*first, *second, *third]),
+        _ => false,
+    }
 }
+
+#[rustfmt::skip]
+const NAMES: [&[u8; 3]; 19] = [
+    b"Mon", b"Tue", b"Wed", b"Thu", b"Fri", b"Sat", b"Sun", b"Jan", b"Feb", b"Mar", b"Apr", b"May",
+    b"Jun", b"Jul", b"Aug", b"Sep", b"Oct", b"Nov", b"Dec",
+];
 
 /// Compares two texts as instants if both spell times, and otherwise by their bytes.
 #[inline]

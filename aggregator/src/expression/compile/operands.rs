@@ -54,7 +54,7 @@ impl Compiler<'_, '_> {
         depth: usize,
     ) -> Result<(Node, Vec<Node>), CompileError> {
         let (left, left_type) = self.node(first, depth)?;
-        let mut nodes = vec![left];
+        let (mut nodes, mut types) = (vec![left], vec![left_type]);
         for other in others {
             let (right, right_type) = self.node(other, depth)?;
             let mismatch = || {
@@ -77,26 +77,32 @@ impl Compiler<'_, '_> {
                 self.require_level_31();
             }
             nodes.push(right);
+            types.push(right_type);
         }
         let all: Vec<&Expr> = [first].into_iter().chain(others.iter().copied()).collect();
-        self.compare_in_event_time(&all, &mut nodes);
+        self.compare_in_event_time(&all, &types, &mut nodes);
         let left = nodes.remove(0);
         Ok((left, nodes))
     }
 
-    /// Where the job's time field is compared with times, reads it as the event time. A literal
+    /// Where the job's time field is compared with nothing but times, reads it as the event time. A literal
     /// without a zone is then in the field's zone.
-    fn compare_in_event_time(&mut self, operands: &[&Expr], nodes: &mut [Node]) {
-        let is_time = |(expr, node): (&&Expr, &Node)| match node {
+    fn compare_in_event_time(
+        &mut self,
+        operands: &[&Expr],
+        types: &[StaticType],
+        nodes: &mut [Node],
+    ) {
+        const BOUNDS: [&str; 4] = ["window_start", "window_end", "match_start", "match_end"];
+        let is_time = |at: usize| match &nodes[at] {
             Node::Field { name, .. } => {
-                ["window_start", "window_end", "match_start", "match_end"].contains(&&**name)
+                types[at] == StaticType::String && BOUNDS.contains(&&**name)
             }
-            _ => time_literal(expr).is_some(),
+            _ => time_literal(operands[at]).is_some(),
         };
-        if !operands.iter().zip(&*nodes).any(is_time) {
-            return;
-        }
-        let Some(field) = nodes.iter().find_map(|node| self.time_field(node)) else {
+        let others: Vec<usize> = (0..nodes.len()).filter(|at| !is_time(*at)).collect();
+        let [only] = others[..] else { return };
+        let Some(field) = self.time_field(&nodes[only]) else {
             return;
         };
         for (expr, node) in operands.iter().zip(nodes) {

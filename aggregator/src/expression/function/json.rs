@@ -54,8 +54,7 @@ impl JsonPath {
     /// The object or the list at the path.
     pub(super) fn nested(&self, document: &Value<'_>) -> Value<'static> {
         match self.find(document) {
-            Some(json) if json.starts_with('[') => Value::List(json.into()),
-            Some(json) if json.starts_with('{') => Value::Object(json.into()),
+            Some(json) if json.starts_with(['[', '{']) => Value::of_nested(json.into()),
             _ => Value::Null,
         }
     }

@@ -270,7 +270,7 @@ impl Function {
             }
             Function::Mod => {
                 let divisor = next();
-                super::evaluate::arithmetic(super::Arithmetic::Modulo, &first, &divisor)
+                super::compute::arithmetic(super::Arithmetic::Modulo, &first, &divisor)
             }
             Function::Greatest | Function::Least => {
                 let mut best = first;

@@ -11,10 +11,11 @@ use crate::plan::read_timestamp;
 use crate::value::Value;
 
 pub(super) fn time_of(value: &Value<'_>) -> Option<DateTime> {
+    let whole = |number: &Value<'_>| number.as_decimal()?.floor().to_i64();
     let milliseconds = match value {
         Value::Timestamp(time) => *time,
-        Value::String(text) => read_timestamp(text)?,
-        number => number.as_decimal()?.floor().to_i64()?,
+        Value::String(text) => read_timestamp(text).or_else(|| whole(&value.to_number()?))?,
+        number => whole(number)?,
     };
     Some(Offset::UTC.to_datetime(Timestamp::from_millisecond(milliseconds).ok()?))
 }

@@ -342,14 +342,17 @@ impl Offer<'_> {
         let row = run
             .registers
             .row_with(registers, &step.condition.registers, at, self.event);
-        let judged = row.and_then(
-            |row| match step.condition.expression.evaluate_predicate(&row) {
+        let judged = row.and_then(|row| {
+            let holds = step.condition.expression.evaluate_predicate(&row);
+            let bad_values = &self.event.row.bad_values;
+            bad_values.set(bad_values.get() + row.bad_values.get());
+            match holds {
                 Ok(true) if step.quantifier.is_some() => {
                     Registers::check(registers, at, self.event).map(|()| true)
                 }
                 other => other.map_err(|error| error.to_string()),
-            },
-        );
+            }
+        });
         let fits = judged.unwrap_or_else(|reason| {
             self.failure
                 .get_or_insert_with(|| format!("step {}: {reason}", step.name));
