@@ -15,6 +15,24 @@ pub enum Format {
     JsonSchema,
     Csv(Csv),
     Plain(Plain),
+    /// Kafka Connect's JSON, with a schema beside each payload.
+    ConnectJson,
+    Lines(LineFormat),
+}
+
+/// A format in which each line of text is a record with named parts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LineFormat {
+    Influx,
+    Logfmt,
+    AccessLog,
+}
+
+impl Format {
+    /// True for the formats that brokers below metadata.version 31 do not know.
+    pub(super) fn needs_level_31(&self) -> bool {
+        matches!(self, Format::ConnectJson | Format::Lines(_))
+    }
 }
 
 /// A single value, as Kafka's serializer of that type writes it.
@@ -49,11 +67,15 @@ pub enum ResultFormat {
 }
 
 /// The formats that need no more than their name.
-pub(super) const FORMATS: [(&str, &Format); 8] = [
+pub(super) const FORMATS: [(&str, &Format); 12] = [
     ("json", &Format::Json),
     ("avro", &Format::Avro),
     ("protobuf", &Format::Protobuf),
     ("json_schema", &Format::JsonSchema),
+    ("connect_json", &Format::ConnectJson),
+    ("influx", &Format::Lines(LineFormat::Influx)),
+    ("logfmt", &Format::Lines(LineFormat::Logfmt)),
+    ("access_log", &Format::Lines(LineFormat::AccessLog)),
     ("text", &Format::Plain(Plain::Text)),
     ("long", &Format::Plain(Plain::Long)),
     ("integer", &Format::Plain(Plain::Integer)),

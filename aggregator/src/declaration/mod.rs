@@ -42,7 +42,7 @@ pub use path::UNNEST_STEPS_MAX;
 pub use pattern::{AfterMatch, PARTIAL_MATCHES_MAX, Pattern, Quantifier, STEPS_MAX, Step};
 pub use rule::{Anomaly, Direction, NoData, RULES_MAX, Rule};
 
-pub use format::{Csv, CsvType, Format, Plain, ResultFormat};
+pub use format::{Csv, CsvType, Format, LineFormat, Plain, ResultFormat};
 pub use text::Text;
 pub use window::{Window, WindowKind};
 

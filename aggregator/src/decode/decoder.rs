@@ -6,7 +6,8 @@ use std::sync::Arc;
 use super::binary::{Slots, split_schema_id};
 use super::schemas::{SCHEMAS_MAX, Schemas, WriterSchema};
 use super::{
-    DecodeError, Field, PLAIN_FIELD, Projection, ROOT, RecordInput, Row, avro, csv, protobuf,
+    DecodeError, Field, PLAIN_FIELD, Projection, ROOT, RecordInput, Row, avro, connect, csv, lines,
+    protobuf, repaired,
 };
 use crate::declaration::{Format, Plain};
 use crate::encode::AvroResults;
@@ -29,6 +30,8 @@ enum Method {
     BySchema(SchemaType, Schemas),
     Csv(csv::Reader),
     Plain(Plain),
+    Connect(connect::Reader),
+    Lines(lines::Reader),
     /// See [`Decoder::of_results`].
     Results(Arc<AvroResults>),
 }
@@ -52,7 +55,9 @@ impl Decoder {
             Format::JsonSchema => Method::JsonAfterId,
             Format::Avro => Method::BySchema(SchemaType::Avro, schemas.clone()),
             Format::Protobuf => Method::BySchema(SchemaType::Protobuf, schemas.clone()),
-            Format::Csv(csv) => Method::Csv(csv::Reader::new(csv, &projection.nodes)),
+            Format::Csv(csv) => Method::Csv(csv::Reader::new(csv, &projection)),
+            Format::ConnectJson => Method::Connect(connect::Reader::new(&projection)),
+            Format::Lines(format) => Method::Lines(lines::Reader::new(*format, &projection)),
             Format::Plain(plain) => Method::Plain(*plain),
         };
         Decoder { projection, method }
@@ -76,11 +81,17 @@ impl Decoder {
         let known = match &self.method {
             Method::Csv(reader) => reader.names(),
             Method::Plain(_) => vec![PLAIN_FIELD],
-            _ => return Ok(()),
+            Method::Lines(reader) => reader.known_names().unwrap_or_default(),
+            _ => Vec::new(),
         };
-        let mut read = self.projection.nodes[ROOT].fields.iter();
-        match read.find(|(name, _)| !known.contains(&&**name)) {
-            Some((name, _)) => Err(format!("has no field '{name}', only {}", known.join(", "))),
+        if known.is_empty() {
+            return Ok(());
+        }
+        // `window_time` reads `window_end` if a record lacks it.
+        let fallback = known.contains(&"window_time").then_some("window_end");
+        let served = [&known, fallback.as_slice()].concat();
+        match self.projection.unknown_field(&served) {
+            Some(name) => Err(format!("has no field '{name}', only {}", known.join(", "))),
             None => Ok(()),
         }
     }
@@ -89,14 +100,16 @@ impl Decoder {
     /// This may fail with [`DecodeError::NeedsSchema`] too.
     pub fn to_json<'a>(&self, value: &'a [u8]) -> Result<Cow<'a, str>, DecodeError> {
         let json = match &self.method {
-            Method::Json => return utf8(value).map(Cow::Borrowed),
-            Method::JsonAfterId => return utf8(split_schema_id(value)?.1).map(Cow::Borrowed),
+            Method::Json => return valid_json(value),
+            Method::JsonAfterId => return valid_json(split_schema_id(value)?.1),
             Method::BySchema(_, schemas) => {
                 let (id, payload) = split_schema_id(value)?;
                 let json = schemas.get(id)?.to_json(payload, JSON_BYTES_MAX);
                 json.ok_or(DecodeError::Unfit("the value cannot be written as JSON"))?
             }
-            Method::Csv(reader) => reader.to_json(utf8(value)?)?,
+            Method::Csv(reader) => reader.to_json(value)?,
+            Method::Connect(reader) => valid_json(reader.to_json(value)?.as_bytes())?.into_owned(),
+            Method::Lines(reader) => reader.to_json(value)?,
             Method::Plain(plain) => read_plain(*plain, value)?.to_json(),
             Method::Results(avro) => avro.to_json(value).ok_or(DecodeError::NotOfSchema)?,
         };
@@ -115,7 +128,10 @@ impl Decoder {
         row: &mut Row<'a>,
     ) -> Result<(), DecodeError> {
         match self.method {
-            Method::Json => self.projection.decode(record, row),
+            Method::Json => {
+                let decoded = self.projection.decode(record, row);
+                decoded.map_err(|error| unless_blank(error, record.value))
+            }
             _ => {
                 row.record = record;
                 self.decode_value(row)
@@ -125,7 +141,11 @@ impl Decoder {
 
     #[inline(never)]
     fn decode_value(&self, row: &mut Row<'_>) -> Result<(), DecodeError> {
-        let value = row.record.value.ok_or(DecodeError::NoValue)?;
+        let value = row.record.value.ok_or(match self.method {
+            // Debezium sends a tombstone after each delete, for the sake of compaction.
+            Method::Connect(_) => DecodeError::NoData,
+            _ => DecodeError::NoValue,
+        })?;
         let projection = &self.projection;
         match &self.method {
             Method::Json => self.decode_json(Some(value), row),
@@ -143,11 +163,19 @@ impl Decoder {
                     Reader::Avro(reader) => reader.read(payload, slots),
                     Reader::Protobuf(reader) => reader.read(payload, &projection.nodes, slots),
                 };
-                read.ok_or(DecodeError::NotOfSchema)
+                read.ok_or(DecodeError::NotOfSchema)?;
+                projection.fill_kept_json(row, || self.to_json(value))
             }
             Method::Csv(reader) => {
-                reader.read(utf8(value)?, Slots::cleared(projection, &mut row.fields))
+                let slots = Slots::cleared(projection, &mut row.fields);
+                let bad_values = reader.read(value, row.bad_values_are_null, slots)?;
+                row.bad_values.set(row.bad_values.get() + bad_values);
+                Ok(())
             }
+            Method::Lines(reader) if !reader.needs_json(projection) => {
+                reader.read(value, Slots::cleared(projection, &mut row.fields))
+            }
+            Method::Lines(_) | Method::Connect(_) => self.decode_as_json(value, row),
             Method::Plain(plain) => {
                 let value = read_plain(*plain, value)?;
                 if let Some(node) = projection.nodes[ROOT].member(PLAIN_FIELD) {
@@ -184,6 +212,17 @@ impl Decoder {
         decoded
     }
 
+    /// Decodes the JSON of a value. The row cannot borrow from that, and gets copies.
+    fn decode_as_json(&self, value: &[u8], row: &mut Row<'_>) -> Result<(), DecodeError> {
+        let json = self.to_json(value)?;
+        let mut of_json = Row::new();
+        self.projection.scan(Some(json.as_bytes()), &mut of_json)?;
+        of_json.approximate_numbers();
+        row.fields.clear();
+        row.fields.extend(of_json.fields.into_iter().map(owned));
+        Ok(())
+    }
+
     #[cold]
     fn compile(&self, wanted: SchemaType, schema: WriterSchema) -> Result<Reader, DecodeError> {
         let nodes = &self.projection.nodes;
@@ -213,6 +252,27 @@ impl Readers {
     }
 }
 
+/// Files of JSON lines may have blank lines, which tools pass on.
+#[cold]
+fn unless_blank(error: DecodeError, value: Option<&[u8]>) -> DecodeError {
+    match value.is_some_and(|value| value.trim_ascii().is_empty()) {
+        true => DecodeError::NoData,
+        false => error,
+    }
+}
+
+fn owned<'a>(field: Field<'_>) -> Field<'a> {
+    match field {
+        Field::Value(value) => Field::Value(value.into_owned()),
+        Field::Object => Field::Object,
+        Field::Array => Field::Array,
+        Field::Nested(json) => Field::Nested(json.into_owned().into()),
+        Field::NoContainer(kind) => Field::NoContainer(kind),
+        Field::NumberOutOfRange(_) => Field::NumberOutOfRange(""),
+        Field::Instant(time) => Field::Instant(time),
+    }
+}
+
 fn read_plain(plain: Plain, value: &[u8]) -> Result<Value<'_>, DecodeError> {
     let eight = || {
         value
@@ -230,6 +290,11 @@ fn read_plain(plain: Plain, value: &[u8]) -> Result<Value<'_>, DecodeError> {
         Plain::Integer => Value::Int(i32::from_be_bytes(four()?).into()),
         Plain::Double => Value::Double(f64::from_be_bytes(eight()?)),
     })
+}
+
+/// The value without the faults that jobs tolerate in JSON.
+fn valid_json(value: &[u8]) -> Result<Cow<'_, str>, DecodeError> {
+    repaired(value).ok_or(DecodeError::Unfit("the value is not JSON"))
 }
 
 fn utf8(value: &[u8]) -> Result<&str, DecodeError> {

@@ -12,14 +12,14 @@ use crate::expression::{Expression, compile};
 use crate::schema::{SchemaText, SchemaType};
 
 /// Expressions over an input whose schemas have the ids 1, 2 and so on.
-struct Probe {
+pub(super) struct Probe {
     format: Format,
     schemas: Schemas,
     decoder: Decoder,
     expressions: Vec<Expression>,
 }
 
-fn declaration(format: &str) -> String {
+pub(super) fn declaration(format: &str) -> String {
     format!(
         "topic: t\nfrom: {{ topic: s, format: {format} }}\ntime: record\n\
          window: {{ tumbling: 1m }}\naggregate: {{ n: count(*) }}\n"
@@ -27,7 +27,7 @@ fn declaration(format: &str) -> String {
 }
 
 impl Probe {
-    fn new(format: &str, texts: &[&str], expressions: &str) -> Probe {
+    pub fn new(format: &str, texts: &[&str], expressions: &str) -> Probe {
         let format = check::compile("t", &declaration(format))
             .unwrap()
             .source
@@ -98,7 +98,7 @@ impl Probe {
         found
     }
 
-    fn read(&self, value: &[u8]) -> String {
+    pub fn read(&self, value: &[u8]) -> String {
         self.read_all(&[value]).remove(0)
     }
 }
@@ -225,10 +225,7 @@ fn paths_lead_through_avro_records_arrays_maps_and_unions() {
         ]
     );
     let found = Probe::new("avro", &[TREE], "next.next.kind, sizes.a").read(&framed(1, TREE_VALUE));
-    assert_eq!(
-        found,
-        "(the path leads through a number) (the path leads through an array)"
-    );
+    assert_eq!(found, "null (the path leads through an array)");
 }
 
 #[test]
@@ -367,7 +364,7 @@ fn csv_has_quotes_types_and_a_fixed_number_of_columns() {
         ("\"é\"\";\";;;", "'é\\';' null null"),
         ("a;b;1", "CSV: the line has too few columns"),
         ("a;b;1;true;", "CSV: the line has too many columns"),
-        ("a;b;n;true", "CSV: a column of numbers has something else"),
+        ("a;b;n;true", "CSV: a cell of the column 'n' is no number"),
         (
             "\"a;b;1;true",
             "CSV: a quote or a line break is out of place",
@@ -379,12 +376,205 @@ fn csv_has_quotes_types_and_a_fixed_number_of_columns() {
 }
 
 #[test]
+fn csv_is_read_as_spreadsheets_and_people_save_it() {
+    let format = "{ csv: [shop.name, city_name, fare: number, paid: boolean] }";
+    let probe = Probe::new(format, &[], "shop.name, fare, paid");
+    let no_data = "the value is a header line, a comment or a blank line";
+    for (line, expected) in [
+        (
+            &b"\xef\xbb\xbf amber ,K\xf6ln,\t1.5 , Yes\r"[..],
+            "'amber' 1.5 true",
+        ),
+        (b" \" a \" , \"b,c\" , \"2\",0", "' a ' 2 false"),
+        (b"a,,.5,", "'a' 0.5 null"),
+        (b"a,,5.,", "'a' 5 null"),
+        (b"  ,,  ,", "null null null"),
+        (b"shop.name,city_name,fare,paid", no_data),
+        (
+            b"\xef\xbb\xbf\"Shop.Name\", City Name,FARE,Paid\r\n",
+            no_data,
+        ),
+        (b"", no_data),
+        (b" \r", no_data),
+        (b"sep=,", no_data),
+        (
+            b"K\xf6ln,,1,t",
+            "CSV: a cell of the column 'shop.name' is no text in UTF-8",
+        ),
+        (
+            b"a,b,\"1,5\",t",
+            "CSV: a cell of the column 'fare' is no number",
+        ),
+        (
+            b"a;b;1,5;t",
+            "CSV: the line has another delimiter than the declared one",
+        ),
+        (
+            b"fare,city_name,shop.name,paid",
+            "CSV: the header line has the columns in another order",
+        ),
+    ] {
+        assert_eq!(probe.read(line), expected, "{}", line.escape_ascii());
+    }
+    let tabs = Probe::new(r#"{ csv: [a, b, c], delimiter: "\t" }"#, &[], "a, b, c");
+    assert_eq!(tabs.read(b"\t\t x"), "null null 'x'");
+    let mut row = Row::new();
+    row.bad_values_are_null = true;
+    probe
+        .decoder
+        .decode(record(b"a,b,n/a,maybe"), &mut row)
+        .unwrap();
+    assert_eq!(
+        (probe.values(&row), row.bad_values.get()),
+        ("'a' null null".into(), 2)
+    );
+}
+
+fn envelope(fields: &str, payload: &str) -> String {
+    format!(r#"{{"schema":{{"type":"struct","fields":[{fields}]}},"payload":{payload}}}"#)
+}
+
+#[test]
+fn connect_json_has_decimals_and_times_by_its_schema() {
+    let (connect, debezium) = ("org.apache.kafka.connect.data", "io.debezium");
+    for (package, name, value, expected) in [
+        (connect, "Decimal", r#""B8Y=""#, "19.9"),
+        (connect, "Decimal", r#""\/w==""#, "-0.01"),
+        (connect, "Decimal", "19.90", "19.9"),
+        (connect, "Decimal", "null", "null"),
+        (connect, "Decimal", r#""?""#, "'?'"),
+        (
+            debezium,
+            "data.VariableScaleDecimal",
+            r#"{"scale":3,"value":"B8Y="}"#,
+            "1.99",
+        ),
+        (connect, "Date", "20454", "'2026-01-01'"),
+        (debezium, "time.Date", "-1", "'1969-12-31'"),
+        (connect, "Time", "43201000", "'12:00:01.000'"),
+        (debezium, "time.MicroTime", "43201000999", "'12:00:01.000'"),
+        (
+            debezium,
+            "time.NanoTime",
+            "43201002000000",
+            "'12:00:01.002'",
+        ),
+        (
+            connect,
+            "Timestamp",
+            "1767268801000",
+            "'2026-01-01T12:00:01.000Z'",
+        ),
+        (
+            debezium,
+            "time.Timestamp",
+            "1767268801000",
+            "'2026-01-01T12:00:01.000'",
+        ),
+        (
+            debezium,
+            "time.MicroTimestamp",
+            "1767268801002999",
+            "'2026-01-01T12:00:01.002'",
+        ),
+        (
+            debezium,
+            "time.NanoTimestamp",
+            "1767268801002000000",
+            "'2026-01-01T12:00:01.002'",
+        ),
+        (
+            debezium,
+            "time.ZonedTimestamp",
+            r#""2026-01-01T12:00:01Z""#,
+            "'2026-01-01T12:00:01Z'",
+        ),
+    ] {
+        let kind = format!(r#""name":"{package}.{name}","parameters":{{"scale":"2"}}"#);
+        let fields = format!(
+            r#"{{"type":"struct","field":"after","fields":[{{{kind},"field":"a"}}]}},
+               {{"type":"array","field":"list","items":{{{kind}}}}},
+               {{"type":"map","field":"map","values":{{{kind}}}}}"#
+        );
+        let payload =
+            format!(r#"{{"after":{{"a":{value}}},"list":[{value}],"map":{{"k":{value}}}}}"#);
+        let probe = Probe::new(
+            "connect_json",
+            &[],
+            "after.a, payload.after.a, list[1], map.k",
+        );
+        // The second time, the schema is known.
+        for _ in 0..2 {
+            let found = probe.read(envelope(&fields, &payload).as_bytes());
+            assert_eq!(found, [expected; 4].join(" "), "{name}");
+        }
+    }
+}
+
+#[test]
+fn connect_json_takes_values_without_an_envelope_and_skips_tombstones() {
+    let probe = Probe::new("connect_json", &[], "a, payload.a");
+    let no_data = "the value is a header line, a comment or a blank line";
+    for (value, expected) in [
+        (r#"{"a":1}"#, "1 1"),
+        (r#"{ "payload": {"a":1}, "schema": null }"#, "1 1"),
+        (&envelope("", r#"{"a":1,"payload":{"a":2}}"#), "1 2"),
+        (&envelope("", "{}"), "null null"),
+        (&envelope("", "null"), no_data),
+        (r#"{"schema":null,"payload":null}"#, no_data),
+        (
+            &envelope(r#"{"name":"org.apache.kafka.connect.data.Decimal"}"#, "{}"),
+            "the value's schema cannot be parsed",
+        ),
+    ] {
+        assert_eq!(probe.read(value.as_bytes()), expected, "{value}");
+    }
+    let cut = envelope("", r#"{"a":1"#);
+    assert!(
+        probe
+            .read(cut.as_bytes())
+            .starts_with("the value is not JSON")
+    );
+    let tombstone = probe
+        .decoder
+        .decode(RecordInput::default(), &mut Row::new());
+    assert_eq!(tombstone, Err(DecodeError::NoData));
+    let key = Probe::new("connect_json", &[], "value");
+    assert_eq!(key.read(br#"{"schema":{"type":"int32"},"payload":7}"#), "7");
+}
+
+#[test]
+fn nested_messages_after_a_map_are_counted_as_their_schema_was_registered() {
+    use base64::Engine;
+    let text = "syntax = 'proto3'; message Event { map<string, string> tags = 1;
+        message Refund { int32 amount = 2; } message Sale { int32 amount = 1; } }";
+    let file = crate::schema::protobuf::parse(text, &[]).unwrap();
+    let descriptor = base64::prelude::BASE64_STANDARD.encode(file.encode_to_vec());
+    let spelled_out = text.replace(
+        "map<string, string> tags = 1;",
+        "repeated TagsEntry tags = 1;
+         message TagsEntry { option map_entry = true; string key = 1; string value = 2; }",
+    );
+    let probe = Probe::new("protobuf", &[text, &descriptor, &spelled_out], "amount");
+    let read = |id, position: u8| probe.read(&framed(id, &[4, 0, position * 2, 8, 100, 16, 7]));
+    assert_eq!([read(1, 0), read(1, 1)], ["7", "100"]);
+    assert_eq!([read(2, 1), read(2, 2)], ["7", "100"]);
+    assert_eq!([read(3, 1), read(3, 2)], ["7", "100"]);
+}
+
+#[test]
 fn plain_values_are_read_as_kafka_writes_them() {
     let cases: &[(&str, &[u8], &str)] = &[
         ("text", b"{up", "'{up'"),
         ("long", &(-5i64).to_be_bytes(), "-5"),
         ("integer", &(-5i32).to_be_bytes(), "-5"),
         ("double", &2.5f64.to_be_bytes(), "2.5"),
+        ("json", b"\xef\xbb\xbf{\"value\":1}\r", "1"),
+        (
+            "json",
+            b" \r",
+            "the value is a header line, a comment or a blank line",
+        ),
         ("long", b"5", "the value is not 8 bytes long"),
         ("json_schema", &framed(9, b"{\"value\":1}"), "1"),
         (

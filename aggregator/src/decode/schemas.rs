@@ -28,7 +28,9 @@ impl WriterSchema {
         } = schema;
         Ok(match schema.schema_type {
             SchemaType::Avro => WriterSchema::Avro(avro::Schema::parse(text, references)?.into()),
-            SchemaType::Protobuf => WriterSchema::Protobuf(protobuf::parse(text, references)?),
+            SchemaType::Protobuf => {
+                WriterSchema::Protobuf(protobuf::parse_for_records(text, references)?)
+            }
             SchemaType::Json => WriterSchema::Json,
         })
     }

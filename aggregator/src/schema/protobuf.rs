@@ -18,19 +18,58 @@ use super::{Reference, SchemaError, well_known};
 
 /// The name of the schema's own file, as in Confluent's registry.
 const FILE_NAME: &str = "default";
+/// The name in place of it that marks a file for [`hides_map_entries`].
+const HIDING_FILE_NAME: &str = "default-with-maps";
 /// The longest full name of a type. It is written once, but is part of every name within the type.
 const NAME_BYTES_MAX: usize = 1024;
 
 /// Parses a schema and resolves its types. Each of the `references` must stand after those that it
 /// imports, and may come twice.
 pub fn parse(text: &str, references: &[Reference]) -> Result<FileDescriptor, SchemaError> {
+    parse_as(FILE_NAME, text, references)
+}
+
+/// Like [`parse`], and notes what [`hides_map_entries`] asks.
+pub(crate) fn parse_for_records(
+    text: &str,
+    references: &[Reference],
+) -> Result<FileDescriptor, SchemaError> {
+    let is_text = BASE64_STANDARD.decode(text.trim()).is_err();
+    match is_text && has_hidden_entry(&parse_unresolved(text)?.message_type) {
+        true => parse_as(HIDING_FILE_NAME, text, references),
+        false => parse(text, references),
+    }
+}
+
+/// True for a schema that came as a text with `map` fields. Each of these has a hidden message,
+/// which clients that register a text do not count. Those that register a descriptor do.
+pub(crate) fn hides_map_entries(file: &FileDescriptor) -> bool {
+    file.name().starts_with(HIDING_FILE_NAME)
+}
+
+/// An entry that a text spells out has its option still uninterpreted here.
+fn has_hidden_entry(messages: &[DescriptorProto]) -> bool {
+    messages.iter().any(|message| {
+        message
+            .options
+            .as_ref()
+            .is_some_and(|options| options.map_entry())
+            || has_hidden_entry(&message.nested_type)
+    })
+}
+
+fn parse_as(
+    name: &str,
+    text: &str,
+    references: &[Reference],
+) -> Result<FileDescriptor, SchemaError> {
     without_panic(|| {
         let mut pool = DescriptorPool::new();
         for Reference { name, text } in references {
             add(&mut pool, name, text).map_err(|error| error.within(name))?;
         }
         let taken: HashSet<_> = references.iter().map(|each| &each.name).collect();
-        let mut name = FILE_NAME.to_owned();
+        let mut name = name.to_owned();
         while taken.contains(&name) {
             name.push('_');
         }

@@ -165,12 +165,35 @@ fn read_text(path: &Path) -> io::Result<String> {
     } else {
         Box::new(File::open(path)?)
     };
-    // Read one byte more than allowed, so that a longer file is reported as too long.
-    let mut text = String::new();
-    input
-        .take(DECLARATION_BYTES_MAX as u64 + 1)
-        .read_to_string(&mut text)?;
-    Ok(text)
+    // Read more than allowed, so that a longer file is reported as too long, also in UTF-16.
+    let mut bytes = Vec::new();
+    let bytes_max = 2 * (DECLARATION_BYTES_MAX + 2);
+    input.take(bytes_max as u64).read_to_end(&mut bytes)?;
+    if bytes.len() == bytes_max {
+        let reason = format!("is longer than {DECLARATION_BYTES_MAX} bytes");
+        return Err(io::Error::other(reason));
+    }
+    text_of(&bytes).map_err(io::Error::other)
+}
+
+/// The text of a file in UTF-8 or UTF-16, without its byte order mark.
+fn text_of(bytes: &[u8]) -> Result<String, String> {
+    let utf16 = |unit_of: fn([u8; 2]) -> u16| {
+        let (pairs, rest) = bytes.as_chunks();
+        let units: Vec<u16> = pairs.iter().copied().map(unit_of).collect();
+        let text = String::from_utf16(&units).ok().filter(|_| rest.is_empty());
+        text.ok_or_else(|| "begins as UTF-16, but is damaged; save the file as UTF-8".to_owned())
+    };
+    let text = match bytes {
+        [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => utf16(u16::from_le_bytes)?,
+        [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => utf16(u16::from_be_bytes)?,
+        _ => String::from_utf8(bytes.to_vec()).map_err(|error| {
+            let before = bytes.iter().take(error.utf8_error().valid_up_to());
+            let line = before.filter(|byte| **byte == b'\n').count() + 1;
+            format!("line {line} is not UTF-8; save the file as UTF-8")
+        })?,
+    };
+    Ok(text.trim_start_matches('\u{feff}').to_owned())
 }
 
 #[cfg(test)]
@@ -245,6 +268,20 @@ mod tests {
             mistake.contains("2.yaml:3:") && mistake.contains("'m'"),
             "{mistake}"
         );
+    }
+
+    #[test]
+    fn a_file_may_have_a_byte_order_mark_or_be_in_utf16() {
+        let marked = format!("\u{feff}{TEXT}");
+        assert_eq!(text_of(marked.as_bytes()).unwrap(), TEXT);
+        for text in [&marked, TEXT] {
+            for bytes_of in [u16::to_le_bytes, u16::to_be_bytes] {
+                let bytes: Vec<u8> = text.encode_utf16().flat_map(bytes_of).collect();
+                assert_eq!(text_of(&bytes).unwrap(), TEXT);
+            }
+        }
+        let latin1 = text_of(b"topic: a\n# K\xf6ln\n").unwrap_err();
+        assert_eq!(latin1, "line 2 is not UTF-8; save the file as UTF-8");
     }
 
     #[test]

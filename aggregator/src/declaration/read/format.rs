@@ -19,7 +19,11 @@ impl Reader<'_> {
                 self.mistake(&node.place, &path, format!("csv {CSV_FORM}"), None);
                 None
             }
-            _ => self.choice(source, field, &FORMATS).cloned(),
+            _ => {
+                let format = self.choice(source, field, &FORMATS)?;
+                self.needs_level_31 |= format.needs_level_31();
+                Some(format.clone())
+            }
         }
     }
 

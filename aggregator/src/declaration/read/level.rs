@@ -15,6 +15,8 @@ const FUNCTIONS: [&str; 6] = [
     "json_value",
     "regexp_like",
 ];
+/// The keywords of that level, each of which a text follows.
+const BEFORE_TEXTS: [&str; 3] = ["date", "ilike", "timestamp"];
 /// The fields whose texts are no expressions, though they may look like one.
 const PROSE: [&str; 2] = ["description", "configs"];
 const EXPRESSIONS_OF_RULES: [&str; 3] = ["expr", "recover", "anomaly"];
@@ -59,7 +61,9 @@ fn has_newer_function(node: &Node) -> bool {
     };
     let is_newer = |pair: &[Token]| match pair {
         [name, Token::LParen] => FUNCTIONS.iter().any(|function| is(name, function)),
-        [operator, Token::SingleQuotedString(_)] => is(operator, "ilike"),
+        [operator, Token::SingleQuotedString(_)] => {
+            BEFORE_TEXTS.iter().any(|word| is(operator, word))
+        }
         _ => false,
     };
     match &node.kind {

@@ -346,8 +346,9 @@ impl Reader<'_> {
             warnings: Vec::new(),
             needs_level_31: false,
         };
-        if let Err(mistakes) = Plan::compile(&declaration) {
-            self.mistakes.extend(mistakes);
+        match Plan::compile(&declaration) {
+            Ok(plan) => self.needs_level_31 |= plan.decoder.projection().needs_level_31(),
+            Err(mistakes) => self.mistakes.extend(mistakes),
         }
         if declaration.sql.is_some() {
             self.name_statement(first_mistake);

@@ -127,9 +127,9 @@ pub(super) fn items(selected: &[Term]) -> Result<Vec<Item<'_>>, Refusal> {
 
 /// True if the last term of a column names it without AS, as in `SUM(amount) revenue`.
 fn is_bare_alias(terms: &[Term], alias: &Term) -> bool {
-    const OPERATORS: [&str; 20] = [
-        "AND", "OR", "NOT", "IS", "IN", "LIKE", "BETWEEN", "CASE", "WHEN", "THEN", "ELSE", "FROM",
-        "DISTINCT", "ESCAPE", "AS", "ANY", "ALL", "INTERVAL", "TO", "DIV",
+    const OPERATORS: [&str; 21] = [
+        "AND", "OR", "NOT", "IS", "IN", "LIKE", "ILIKE", "BETWEEN", "CASE", "WHEN", "THEN", "ELSE",
+        "FROM", "DISTINCT", "ESCAPE", "AS", "ANY", "ALL", "INTERVAL", "TO", "DIV",
     ];
     const ENDS: [&str; 5] = ["END", "NULL", "TRUE", "FALSE", "UNKNOWN"];
     let Some(before) = terms.last() else {

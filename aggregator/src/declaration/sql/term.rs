@@ -257,9 +257,9 @@ pub(super) fn are_equal(left: &[Term], right: &[Term]) -> bool {
         let next = terms.get(at + 1);
         next.is_some_and(|next| next.token == Token::LParen)
     };
-    const WORDS: [&str; 16] = [
-        "AND", "AS", "BETWEEN", "CASE", "DISTINCT", "ELSE", "END", "FILTER", "IN", "IS", "LIKE",
-        "NOT", "NULL", "OR", "THEN", "WHEN",
+    const WORDS: [&str; 17] = [
+        "AND", "AS", "BETWEEN", "CASE", "DISTINCT", "ELSE", "END", "FILTER", "ILIKE", "IN", "IS",
+        "LIKE", "NOT", "NULL", "OR", "THEN", "WHEN",
     ];
     left.len() == right.len()
         && left

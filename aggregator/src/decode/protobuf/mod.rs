@@ -17,6 +17,7 @@ use prost_reflect::{FieldDescriptor, FileDescriptor, Kind, MessageDescriptor};
 
 use super::binary::{Input, Slots};
 use super::{JSON_DEPTH_MAX, Node, ROOT};
+use crate::schema::protobuf::hides_map_entries;
 use wire::{Entries, Raw, Scalar, wire_type};
 
 pub(super) use show::to_json;
@@ -121,15 +122,17 @@ fn find_message<'a>(
     let mut message = file.messages().nth(if count == 0 { 0 } else { next()? })?;
     for _ in 1..count {
         let position = next()?;
-        let mut child = message.child_messages().nth(position)?;
-        if child.is_map_entry() {
-            // The client has counted the messages of the text, which has no map entries.
-            child = message
-                .child_messages()
-                .filter(|child| !child.is_map_entry())
-                .nth(position)?;
-        }
-        message = child;
+        let among_all = message.child_messages().nth(position);
+        let among_all = among_all.filter(|child| !child.is_map_entry());
+        let among_declared = message
+            .child_messages()
+            .filter(|child| !child.is_map_entry())
+            .nth(position);
+        // A position that only one way of counting can give is that way's.
+        message = match hides_map_entries(file) {
+            true => among_declared.or(among_all),
+            false => among_all.or(among_declared),
+        }?;
     }
     Some((message, input.0))
 }
@@ -151,9 +154,9 @@ fn members(message: &MessageDescriptor, node: usize, nodes: &[Node]) -> Shape {
 
 fn of_field(field: &FieldDescriptor, node: usize, nodes: &[Node]) -> Target {
     let shape = if let Some(entries) = Entries::of(field) {
-        let wanted = nodes[node].fields.iter();
+        let wanted = nodes[node].names();
         let wanted =
-            wanted.map(|(key, child)| (key.clone(), single(entries.value.clone(), *child, nodes)));
+            wanted.map(|(key, child)| (key.into(), single(entries.value.clone(), child, nodes)));
         Shape::Map {
             wanted: wanted.collect(),
             entries,

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::Call;
-use crate::registry::language::Parsed;
+use crate::registry::language::{Parsed, for_decoding};
 use crate::registry::schema::Version;
 use crate::registry::store::{context_of, plain};
 use crate::registry::{Code, Error, Reply};
@@ -102,7 +102,7 @@ impl<'a> Call<'a> {
     pub(super) fn bundle(&self, version: &Version) -> Reply {
         self.access.read_all()?;
         let resolved = self.store.resolve(&version.subject, &version.schema)?;
-        Ok(json!(resolved).to_string())
+        Ok(json!(for_decoding(resolved)).to_string())
     }
 
     pub(super) fn list_contexts(&self) -> Reply {

@@ -19,6 +19,25 @@ use json_schema::Documents;
 use protobuf_file::ProtobufFile;
 use walk::Obstacle;
 
+/// Sets a text apart from one that the registry has made of a descriptor: see [`for_decoding`].
+const CAME_AS_TEXT: &str = "// Message indexes count only the messages that this text declares.\n";
+
+/// A stored schema in the form that tells decoders how records count its nested messages.
+///
+/// Clients that register a Protobuf descriptor count the hidden message of each `map` field, and
+/// those that register a text do not. Both are stored as text, but only a descriptor is stored
+/// exactly as the registry writes it.
+pub fn for_decoding(mut stored: SchemaText) -> SchemaText {
+    if stored.schema_type == SchemaType::Protobuf
+        && let Ok(file) = ProtobufFile::parse(&stored.text, &stored.references)
+        && file.positions_are_ambiguous()
+        && protobuf_text::write(&file.descriptor, false) == stored.text
+    {
+        stored.text = file.serialized();
+    }
+    stored
+}
+
 /// A valid schema.
 pub struct Parsed {
     source: SchemaText,
@@ -56,6 +75,13 @@ impl Parsed {
     /// The schema as the registry writes it. Normalizing also sorts where order means nothing.
     pub fn for_storing(self, normalizes: bool) -> Result<Parsed, Error> {
         let text = match &self.tree {
+            Tree::Protobuf(file) if file.positions_are_ambiguous() && !file.came_serialized => {
+                let written = file.write(self.text(), normalizes);
+                if !normalizes && written != self.text() {
+                    return Ok(self);
+                }
+                written.replace(CAME_AS_TEXT, "") + CAME_AS_TEXT
+            }
             Tree::Avro(_) => avro_text::write(self.text(), &[], normalizes)?,
             Tree::Json(documents) => documents.write(normalizes),
             Tree::Protobuf(file) if normalizes || file.came_serialized => {

@@ -43,6 +43,21 @@ impl ProtobufFile {
         }
     }
 
+    /// True if the hidden message of a `map` field comes before a declared one.
+    pub fn positions_are_ambiguous(&self) -> bool {
+        let mut messages: Vec<_> = self.descriptor.messages().collect();
+        while let Some(message) = messages.pop() {
+            if !message
+                .child_messages()
+                .is_sorted_by_key(|child| child.is_map_entry())
+            {
+                return true;
+            }
+            messages.extend(message.child_messages());
+        }
+        false
+    }
+
     pub fn serialized(&self) -> String {
         BASE64_STANDARD.encode(self.descriptor.encode_to_vec())
     }

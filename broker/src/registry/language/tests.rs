@@ -221,6 +221,32 @@ fn a_descriptor_becomes_a_text_that_gives_the_same_descriptor() {
 }
 
 #[test]
+fn decoders_get_a_schema_with_maps_in_the_form_in_which_it_was_registered() {
+    let original = parse(Protobuf, PROTO3, &[]).unwrap();
+    let descriptor = original.other_format().unwrap();
+    let store = |text: &str, normalizes| {
+        let parsed = parse(Protobuf, text, &[]).unwrap();
+        parsed.for_storing(normalizes).unwrap()
+    };
+    let as_the_registry_writes = store(&descriptor, false).text().to_owned();
+    for normalizes in [false, true] {
+        for text in [PROTO3, &as_the_registry_writes, &descriptor] {
+            let stored = store(text, normalizes);
+            assert_eq!(
+                stored.fingerprint(),
+                store(&descriptor, normalizes).fingerprint()
+            );
+            let given = Parsed::new(for_decoding(stored.source)).unwrap();
+            assert_eq!(
+                given.came_serialized(),
+                text == descriptor,
+                "{normalizes} {text}"
+            );
+        }
+    }
+}
+
+#[test]
 fn a_map_as_confluents_registry_writes_it_is_the_same_map() {
     let [short, long] = [
         "map<string, bool> a = 1;",

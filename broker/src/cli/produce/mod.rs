@@ -3,7 +3,8 @@
 //! Lines that are available are sent together. Nothing waits for more lines, so one can also type
 //! them.
 
-use std::io::{BufRead, BufReader, Read};
+mod lines;
+
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::{Args, ValueEnum};
@@ -16,8 +17,8 @@ use super::error::CommandError;
 use super::record_line::{ParsedRecord, parse_json, parse_plain};
 use super::terminal::stop_signal;
 use crate::client::{Acks, Producer, ProducerOptions, ProducerRecord};
+use lines::Lines;
 
-const LINE_BYTES_MAX: u64 = 64 * 1024 * 1024;
 const LINES_WAITING_MAX: usize = 1024;
 
 #[derive(Debug, Args)]
@@ -84,12 +85,14 @@ pub(super) async fn run(args: &ProduceArgs) -> Result<(), CommandError> {
         };
         let Some(line) = line else { break };
         number += 1;
-        let sent = send(
-            &mut producer,
-            args,
-            &line.map_err(CommandError::io("stdin"))?,
-        )
-        .await;
+        let line = line.map_err(CommandError::io("stdin"))?;
+        if number == 1 && line.contains(&b'\r') && std::str::from_utf8(&line).is_ok() {
+            eprintln!(
+                "warning: the lines end with CR alone, so they become one record; convert them \
+                 with tr '\\r' '\\n'"
+            );
+        }
+        let sent = send(&mut producer, args, &line).await;
         if let Err(error) = sent {
             // Write the records that came before the failed line.
             producer.flush().await?;
@@ -139,26 +142,7 @@ async fn send(
 fn read_lines() -> mpsc::Receiver<std::io::Result<Vec<u8>>> {
     let (sender, receiver) = mpsc::channel(LINES_WAITING_MAX);
     std::thread::spawn(move || {
-        let mut input = BufReader::new(std::io::stdin());
-        loop {
-            let mut line = Vec::new();
-            let read = input
-                .by_ref()
-                .take(LINE_BYTES_MAX)
-                .read_until(b'\n', &mut line);
-            let line = match read {
-                Ok(0) => return,
-                Ok(_) => {
-                    if line.last() == Some(&b'\n') {
-                        line.pop();
-                        if line.last() == Some(&b'\r') {
-                            line.pop();
-                        }
-                    }
-                    Ok(line)
-                }
-                Err(error) => Err(error),
-            };
+        for line in Lines::new(std::io::stdin().lock()) {
             let failed = line.is_err();
             if sender.blocking_send(line).is_err() || failed {
                 return;

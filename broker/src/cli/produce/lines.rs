@@ -1,0 +1,120 @@
+//! Splits the input of `produce` into lines, however an editor or a shell has saved it.
+//!
+//! A line ends with LF or CR LF. A byte order mark is dropped, and UTF-16, which Windows PowerShell
+//! writes, becomes UTF-8. All other bytes stay as they are.
+
+use std::io::{self, BufRead, Read};
+
+const LINE_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+pub(super) struct Lines<R> {
+    input: R,
+    /// `None` before the first line.
+    encoding: Option<Encoding>,
+}
+
+#[derive(Clone, Copy)]
+enum Encoding {
+    Bytes,
+    /// With the function that makes a code unit of two bytes.
+    Utf16(fn([u8; 2]) -> u16),
+}
+
+impl<R: BufRead> Lines<R> {
+    pub fn new(input: R) -> Lines<R> {
+        Lines {
+            input,
+            encoding: None,
+        }
+    }
+
+    fn read(&mut self) -> io::Result<Option<Vec<u8>>> {
+        let encoding = match self.encoding {
+            Some(encoding) => encoding,
+            None => self.take_byte_order_mark()?,
+        };
+        self.encoding = Some(encoding);
+        let mut line = Vec::new();
+        match encoding {
+            Encoding::Bytes => {
+                let mut input = self.input.by_ref().take(LINE_BYTES_MAX as u64);
+                input.read_until(b'\n', &mut line)?;
+            }
+            Encoding::Utf16(unit_of) => line = self.read_utf16(unit_of)?.into_bytes(),
+        }
+        if line.is_empty() {
+            return Ok(None);
+        }
+        if line.pop_if(|last| *last == b'\n').is_some() {
+            line.pop_if(|last| *last == b'\r');
+        }
+        Ok(Some(line))
+    }
+
+    /// Binary values may begin like UTF-16 too, so its first character must be a Latin one.
+    fn take_byte_order_mark(&mut self) -> io::Result<Encoding> {
+        let (encoding, length) = match self.input.fill_buf()? {
+            [0xef, 0xbb, 0xbf, ..] => (Encoding::Bytes, 3),
+            [0xff, 0xfe, 1..=0xff, 0, ..] => (Encoding::Utf16(u16::from_le_bytes), 2),
+            [0xfe, 0xff, 0, 1..=0xff, ..] => (Encoding::Utf16(u16::from_be_bytes), 2),
+            _ => (Encoding::Bytes, 0),
+        };
+        self.input.consume(length);
+        Ok(encoding)
+    }
+
+    fn read_utf16(&mut self, unit_of: fn([u8; 2]) -> u16) -> io::Result<String> {
+        let damaged = || io::Error::other("begins as UTF-16, but is damaged; save it as UTF-8");
+        let mut units = Vec::new();
+        while units.last() != Some(&b'\n'.into())
+            && units.len() < LINE_BYTES_MAX / 2
+            && !self.input.fill_buf()?.is_empty()
+        {
+            let mut bytes = [0; 2];
+            self.input.read_exact(&mut bytes).map_err(|_| damaged())?;
+            units.push(unit_of(bytes));
+        }
+        String::from_utf16(&units).map_err(|_| damaged())
+    }
+}
+
+impl<R: BufRead> Iterator for Lines<R> {
+    type Item = io::Result<Vec<u8>>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.read().transpose()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn lines(input: &[u8]) -> io::Result<Vec<Vec<u8>>> {
+        Lines::new(input).collect()
+    }
+
+    #[test]
+    fn a_file_gives_the_same_lines_however_it_was_saved() {
+        let text = "\u{feff}Köln\r\n\n\u{a0a} 🙂";
+        let in_order = |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect();
+        let saved: [Vec<u8>; 3] = [
+            text.into(),
+            in_order(u16::to_le_bytes),
+            in_order(u16::to_be_bytes),
+        ];
+        for input in saved {
+            assert_eq!(
+                lines(&input).unwrap(),
+                ["Köln", "", "\u{a0a} 🙂"].map(str::as_bytes)
+            );
+        }
+        assert!(lines(b"\xff\xfea\0b").is_err());
+    }
+
+    #[test]
+    fn other_bytes_stay_as_they_are() {
+        let expected: [&[u8]; 2] = [b"\xff\xfe\x01\x02", b"\xef\xbb\xbfa\rb"];
+        assert_eq!(lines(&expected.join(&b'\n')).unwrap(), expected);
+    }
+}
