@@ -58,6 +58,9 @@ pub fn check_change(old: &Plan, new: &Plan) -> Change {
         for part in [
             "from.topic",
             "from.format",
+            "from.unnest",
+            "from.key_format",
+            "from.bad_values",
             "format",
             "from.as",
             "join",

@@ -3,6 +3,8 @@
 use std::cell::Cell;
 
 use crate::change::{Change, check_change};
+pub use crate::changelog::source_warnings;
+use crate::changelog::upserts_of;
 use crate::declaration::Declaration;
 use crate::diagnostic::Diagnostic;
 use crate::plan::Plan;
@@ -196,6 +198,16 @@ pub fn compile_over(
         source_disorder_ms(source, &find, &Cell::new(CHAIN_JOBS_MAX))
     });
     plan.map_err(|mistakes| in_lines(&mistakes))
+}
+
+/// Compiles a job without rules so that it takes the revisions of its source, if that has any.
+pub fn plan_over(
+    declaration: &Declaration,
+    find: impl Fn(&str) -> SourceTopic,
+) -> Result<Plan, Vec<Diagnostic>> {
+    let plan = Plan::compile(declaration)?;
+    let upserts = upserts_of(&plan, &find);
+    Ok(plan.with_upserts(upserts))
 }
 
 /// How far the results that a job reads lie behind earlier ones, by [`Plan::result_disorder_ms`].

@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::declaration::{Column, Declaration, Pattern, Window, WindowKind, Within};
 use crate::decode::{Decoder, path_text};
 use crate::flow::{Conditions, Flow};
+use crate::job::Job;
 use crate::plan::{EventTime, Plan};
 use crate::window::Length;
 
@@ -15,6 +16,7 @@ pub fn explain(job: &Declaration, plan: &Plan) -> String {
     for (number, (source, time)) in plan.inputs().into_iter().enumerate() {
         let input = flow.map(|flow| &flow.inputs[number]);
         lines.stage(&format!("combine {}", source.topic));
+        lines.add("unnest", &source.unnest.join("."));
         lines.add(
             "decode",
             &fields(input.map_or(&plan.decoder, |input| &input.decoder)),
@@ -29,7 +31,7 @@ pub fn explain(job: &Declaration, plan: &Plan) -> String {
         );
         lines.add(
             "sends",
-            if flow.is_some() {
+            if plan.sends_events() {
                 "each record"
             } else {
                 "partial aggregates, by group and pane"
@@ -41,6 +43,12 @@ pub fn explain(job: &Declaration, plan: &Plan) -> String {
     } else {
         "merge, in one partition"
     });
+    if plan.latest.is_some() {
+        lines.add(
+            "latest",
+            "the last result of each key; a tombstone takes it back",
+        );
+    }
     if let Some(flow) = flow {
         lines.joins(job, flow);
     }

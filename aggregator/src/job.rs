@@ -11,6 +11,7 @@ use crate::accumulator::{Accumulator, AggregateFunction};
 use crate::alert::Rules;
 use crate::combine::Observed;
 use crate::flow::Flow;
+use crate::plan::Latest;
 use crate::window::{Window, WindowAssigner};
 
 /// The pure functions that make up a job: they evaluate a record, and write the result of a group
@@ -73,10 +74,15 @@ pub trait Job {
         None
     }
 
+    /// If set, the records of the source replace each other, and travel to merge one by one.
+    fn latest(&self) -> Option<&Arc<Latest>> {
+        None
+    }
+
     /// True if records travel to merge one by one. Combine then does not know their windows, and
     /// waits for the time that merge names.
     fn sends_events(&self) -> bool {
-        self.flow().is_some()
+        self.flow().is_some() || self.latest().is_some()
     }
 
     /// True if all results of a group have the same key, so that only its latest window counts.
@@ -94,6 +100,23 @@ pub trait Job {
 
     /// True if records that cannot be read are to be kept whole, not only counted.
     fn keeps_dead_letters(&self) -> bool;
+
+    /// False if [`Job::split`] always gives [`Split::Whole`] for the records of this partition.
+    fn may_split(&self, _source_partition: i32) -> bool {
+        false
+    }
+
+    /// The rows of a record that has a list or several lines. [`Job::read`] then takes each of them
+    /// in place of the record's value, all with the same fresh scratch.
+    fn split<'a>(&self, _source_partition: i32, _record: &RecordRef<'a>) -> Split<'a> {
+        Split::Whole
+    }
+
+    /// False if other brokers cannot fold the job's records, since they would have to send nearly
+    /// all of them on.
+    fn may_delegate(&self) -> bool {
+        true
+    }
 
     /// Evaluates a record. The caller passes an empty `group`. After [`Reading::Row`], `group`
     /// holds the canonical bytes of the group key and `scratch` holds what [`Job::add`] needs.
@@ -205,6 +228,17 @@ pub enum Emission {
     Every(i64),
     /// Also whenever it has changed.
     OnChange,
+}
+
+/// The outcome of splitting a record into rows.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Split<'a> {
+    /// The record is one row.
+    Whole,
+    /// The values of the rows. An empty list has none.
+    Rows(Vec<Cow<'a, [u8]>>),
+    /// The record gives no rows, for this reason.
+    Unread(Reading),
 }
 
 /// The outcome of evaluating a record.

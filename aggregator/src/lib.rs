@@ -3,6 +3,7 @@
 pub mod accumulator;
 pub mod alert;
 pub mod change;
+pub mod changelog;
 pub mod check;
 pub mod codec;
 pub mod combine;

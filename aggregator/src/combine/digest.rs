@@ -196,9 +196,10 @@ impl<J: Job> Digester<J> {
 
 impl<J: Job> Combiner<J> {
     /// False for a partition that is idle, and while some internal partitions have its next records
-    /// already.
+    /// already. See also [`Job::may_delegate`].
     pub fn may_delegate(&self, partition: i32) -> bool {
         let source = self.sources.get(&partition);
+        let source = source.filter(|_| self.job.may_delegate());
         source.is_some_and(|source| source.next_offset >= source.covered_max && !source.state.idle)
     }
 

@@ -7,6 +7,9 @@
 //!               | samples: count, each: source signed | key, value optional bytes
 //! ```
 
+use std::fmt;
+use std::ops::Range;
+
 use streamgauge_protocol::batch::RecordRef;
 
 use crate::codec::{CodecError, Reader, put_bool, put_optional_bytes, put_signed, put_unsigned};
@@ -23,7 +26,7 @@ const SAMPLE_BYTES_MAX: usize = 256 << 10;
 const SAMPLE_INTERVAL_MS: i64 = 250;
 
 /// See the top of this file.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub struct Observed {
     /// The number of rows that were decoded, by input.
     pub decoded: Vec<u64>,
@@ -47,6 +50,17 @@ pub struct Sample {
     pub value: Option<Vec<u8>>,
 }
 
+/// Leaves out the samples, which are users' data.
+impl fmt::Debug for Observed {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_struct("Observed")
+            .field("decoded", &self.decoded)
+            .field("seen", &self.seen)
+            .field("bad_values", &self.bad_values)
+            .finish_non_exhaustive()
+    }
+}
+
 impl Sample {
     pub fn input(&self) -> usize {
         split_source(self.source).0
@@ -64,15 +78,15 @@ impl Observed {
         self.bad_values += row.bad_values.take();
         let seen = self.count(input, 1, row.fields.len());
         for (seen, field) in seen.iter_mut().zip(&row.fields) {
-            *seen |= !matches!(field, Field::Value(Value::Null) | Field::NoContainer(_));
+            *seen |= !matches!(field, Field::Value(Value::Null));
         }
     }
 
     /// Notes the decoded records at these positions in the columns of the first input.
-    pub(super) fn note_columns(&mut self, columns: &[&[Cell]], records: std::ops::Range<usize>) {
+    pub(super) fn note_columns(&mut self, columns: &[&[Cell]], records: Range<usize>) {
         let seen = self.count(0, records.len() as u64, columns.len());
         for (seen, cells) in seen.iter_mut().zip(columns) {
-            let has_value = |cell: &Cell| cell.is_null() == Some(false);
+            let has_value = |cell: &Cell| *cell != Cell::NULL;
             *seen = *seen || cells[records.clone()].iter().any(has_value);
         }
     }

@@ -4,8 +4,11 @@ use std::collections::BTreeSet;
 
 use super::input::{Input, InputColumn};
 use super::{Conditions, Flow, Grouping, JoinKey, JoinStage, Pattern, Selection, Sink};
-use crate::declaration::{Column, Declaration, Join, JoinKind, Source, Text, WindowKind, Within};
-use crate::decode::{Decoder, Projection, Schemas};
+use crate::declaration::{
+    BadValues, Column, Declaration, Join, JoinKind, Source, Text, WindowKind, Within,
+};
+use crate::decode::rows::Rows;
+use crate::decode::{PathStep, Projection, Schemas};
 use crate::diagnostic::Diagnostic;
 use crate::expression::naming::{FlowColumn, InputName, Naming, Origin};
 use crate::expression::{CompileError, Conjunct, Expression, Node, compile, compile_conjuncts};
@@ -25,7 +28,8 @@ pub(crate) fn naming(declaration: &Declaration) -> Naming {
         return Naming {
             columns,
             ..Naming::of_one(from.alias.as_deref())
-        };
+        }
+        .with_time_fields(declaration);
     }
     let name = |source: &Source, is_table| InputName {
         name: source.alias.as_ref().unwrap_or(&source.topic).clone(),
@@ -41,6 +45,7 @@ pub(crate) fn naming(declaration: &Declaration) -> Naming {
         columns: Some(Vec::new()),
         ..Naming::default()
     }
+    .with_time_fields(declaration)
 }
 
 /// Collects the columns, the canonical text and the mistakes of a flow.
@@ -109,6 +114,10 @@ impl Flow {
             sink,
             join_windows,
             delay_ms,
+            nulls_bad_values: declaration
+                .sources()
+                .any(|source| source.bad_values == BadValues::Null),
+            bad_values: Default::default(),
             slots: columns.len(),
             window_slots: [FlowColumn::WindowStart, FlowColumn::WindowEnd].map(slot),
             state_lines: compiler.lines,
@@ -380,14 +389,15 @@ impl FlowCompiler<'_> {
         text_of: fn(&E) -> &str,
     ) -> Vec<(String, E)> {
         let mut compiled: Vec<(String, E)> = Vec::new();
-        for Column {
-            name,
-            expression: text,
-        } in columns
-        {
+        for column in columns {
+            let (name, text) = (&column.name, &column.expression);
             let path = format!("{field}.{name}");
             if compiled.iter().any(|(known, _)| known == name) {
-                self.refuse(text, &path, format!("the column '{name}' is named twice"));
+                let reason = format!("the column '{name}' is named twice");
+                self.mistakes.push(Diagnostic {
+                    suggestion: Some(column.advice_on_clash()),
+                    ..self.declaration.diagnostic(text, &path, reason)
+                });
             }
             let expression = compile(&text.text, self.projection);
             if let Some(expression) = self.take(text, &path, expression) {
@@ -418,11 +428,10 @@ impl FlowCompiler<'_> {
             // The plan reports the mistakes in the job's own time.
             None => EventTime::compile(&declaration.time, &mut projection).ok(),
             Some(time) => time.field.as_ref().and_then(|field| {
-                let unit = time.unit.or(declaration.time.unit);
                 self.take(
                     field,
                     "join.time.field",
-                    EventTime::of_field(&field.text, unit, &mut projection),
+                    EventTime::of_join(time, &mut projection),
                 )
             }),
         };
@@ -444,17 +453,26 @@ impl FlowCompiler<'_> {
             }
             let column = match origin {
                 Origin::Path(path) if path.is_empty() => InputColumn::WholeValue,
-                Origin::Path(path) => InputColumn::Field {
-                    slot: projection.slot(path),
-                    path: path.clone(),
-                    is_written: self.written.contains(&slot),
-                },
+                Origin::Path(path) if source.key_format.is_some() && is_in_key(path, is_table) => {
+                    InputColumn::KeyField(path[1..].to_vec())
+                }
+                Origin::Path(path) => {
+                    let in_record = projection.slot(path);
+                    if self.projection.naming.nested.contains(&slot) {
+                        projection.keep_json(in_record);
+                    }
+                    InputColumn::Field {
+                        slot: in_record,
+                        path: path.clone(),
+                        is_written: self.written.contains(&slot),
+                    }
+                }
                 Origin::Own(node) => InputColumn::Own(Expression::of_node(node.clone())),
                 Origin::EventTime => InputColumn::EventTime,
             };
             columns.push((slot, column));
         }
-        let decoder = Decoder::new(&source.format, projection, schemas);
+        let (rows, decoder) = Rows::new(source, projection, schemas);
         if let Err(reason) = decoder.check_fields() {
             let top = Text {
                 line: 1,
@@ -472,10 +490,16 @@ impl FlowCompiler<'_> {
             has_own_time: own_time.is_some(),
             lacks_time,
             decoder,
+            rows,
             columns,
             filter,
         }
     }
+}
+
+/// True for a path such as `key.id`, which names a field of the record's key.
+fn is_in_key(path: &[PathStep], is_table: bool) -> bool {
+    matches!(path, [PathStep::Field(first), _, ..] if first == "_key" || is_table && first == "key")
 }
 
 /// A member of the results that the declaration does not name.
@@ -493,6 +517,6 @@ fn member(name: &str, slot: usize) -> (String, Expression) {
 fn may_have_time(declaration: &Declaration, table: &Source, empty: &Projection) -> bool {
     let mut projection = empty.clone();
     let time = EventTime::compile(&declaration.time, &mut projection);
-    let decoder = Decoder::new(&table.format, projection, &Schemas::default());
+    let (_, decoder) = Rows::new(table, projection, &Schemas::default());
     matches!(time, Ok(EventTime::Field { .. })) && decoder.check_fields().is_ok()
 }

@@ -13,12 +13,13 @@ use streamgauge_protocol::batch::RecordRef;
 
 use super::selection::object;
 use super::tuple::{Columns, put_column, put_value};
-use super::{Conditions, Flow, Sink, failed_in, split_source};
+use super::{Conditions, Flow, Sink, failed_in, put_as_text, split_source};
 use crate::codec::{CodecError, Reader, put_bytes, put_optional_bytes};
 use crate::declaration::Source;
+use crate::decode::rows::{Rows, Unread};
 use crate::decode::{
     DecodeError, Decoder, Field, JSON_DEPTH_MAX, PathStep, Projection, RecordInput, Row, path_text,
-    text_at, text_or_bytes,
+    repaired, text_at, text_or_bytes,
 };
 use crate::expression::Expression;
 use crate::job::Reading;
@@ -27,27 +28,6 @@ use crate::value::Value;
 
 const HAS_VALUE: u8 = 1;
 const HAS_SUBSTITUTE_TIME: u8 = 2;
-
-/// The outcome for a record that gives no event.
-struct Unread(Reading);
-
-impl<R: Into<Cow<'static, str>>> From<R> for Unread {
-    fn from(reason: R) -> Unread {
-        Unread(Reading::Bad {
-            reason: reason.into(),
-        })
-    }
-}
-
-impl From<DecodeError> for Unread {
-    fn from(error: DecodeError) -> Unread {
-        match error {
-            DecodeError::NeedsSchema { id } => Unread(Reading::NeedsSchema { id }),
-            DecodeError::NoData => Unread(Reading::Skipped),
-            error => error.kind().into(),
-        }
-    }
-}
 
 /// A topic that a flow reads.
 #[derive(Debug)]
@@ -60,6 +40,7 @@ pub struct Input {
     /// True for a table whose format has no place for the job's time field.
     pub(super) lacks_time: bool,
     pub(crate) decoder: Decoder,
+    pub(crate) rows: Rows,
     /// Each with its slot in the flow's rows.
     pub(super) columns: Vec<(usize, InputColumn)>,
     /// The parts of `where` that are about this input alone.
@@ -76,6 +57,8 @@ pub(super) enum InputColumn {
         is_written: bool,
     },
     WholeValue,
+    /// A field of the key, which has a `key_format`.
+    KeyField(Vec<PathStep>),
     Own(Expression),
     EventTime,
 }
@@ -183,20 +166,43 @@ impl Flow {
         input.put_columns(row, event_time, part)?;
         let mut columns = Columns::new(self);
         columns.load(input.slots(), part);
+        columns.row.bad_values_are_null = row.bad_values_are_null;
+        // A value that is passed on as it is must be JSON that any reader takes.
+        let repaired = record.value.filter(|_| row.has_faults).and_then(repaired);
+        let record = &RecordRef {
+            value: repaired.as_deref().map(str::as_bytes).or(record.value),
+            ..*record
+        };
+        let event = self.event(input, record, &columns, part, event_time, out);
+        row.bad_values
+            .set(row.bad_values.get() + columns.row.bad_values.take());
+        event
+    }
+
+    /// Filters a record of a stream, and appends its event. `part` is the encoding of its columns.
+    fn event(
+        &self,
+        input: &Input,
+        record: &RecordRef<'_>,
+        columns: &Columns<'_>,
+        part: &[u8],
+        event_time: i64,
+        out: &mut Vec<u8>,
+    ) -> Result<Reading, Unread> {
         if !input.filter.hold(&columns.row, "where")? {
             return Ok(Reading::Filtered { event_time });
         }
         let key = match &self.sink {
             _ if !self.is_partitioned() => None,
-            Sink::Records(selection) => object(&selection.key, &columns)?,
-            Sink::Pattern(pattern) => Some(pattern.key_of(&columns)?),
+            Sink::Records(selection) => object(&selection.key, columns)?,
+            Sink::Pattern(pattern) => Some(pattern.key_of(columns)?),
             Sink::Windows(_) => None,
         };
         out.extend_from_slice(key.as_deref().unwrap_or_default());
         let key_bytes = out.len();
         match &self.sink {
             Sink::Records(selection) if self.is_stateless() => {
-                let value = object(&selection.value, &columns)?;
+                let value = object(&selection.value, columns)?;
                 put_optional_bytes(out, key.as_deref().or(record.key));
                 put_bytes(out, value.as_deref().or(record.value).unwrap_or_default());
                 for header in record.headers {
@@ -241,7 +247,10 @@ impl Input {
         out: &mut Vec<u8>,
     ) -> Result<Reading, Unread> {
         record.key.ok_or("the record of a table has no key")?;
-        text_or_bytes(record.key).encode(key);
+        match &self.rows.key {
+            Some(reader) => put_as_text(&reader.value(record.key)?, key),
+            None => text_or_bytes(record.key).encode(key),
+        }
         let (mut flags, mut event_time) = (0, record.timestamp);
         if record.value.is_some() {
             flags |= HAS_VALUE;
@@ -268,11 +277,8 @@ impl Input {
         record: &RecordRef<'a>,
         row: &mut Row<'a>,
     ) -> Result<(), Unread> {
-        row.begin(
-            &self.source.topic,
-            record,
-            self.decoder.projection().reads_headers(),
-        )?;
+        self.rows
+            .begin(&self.source.topic, record, &self.decoder, row)?;
         Ok(self
             .decoder
             .decode(RecordInput::of(partition, record), row)?)
@@ -299,6 +305,10 @@ impl Input {
                     let json = self.json(row)?;
                     check_depth(&json)?;
                     put_column(&Field::Object, json.trim(), out);
+                }
+                InputColumn::KeyField(path) => {
+                    let reader = self.rows.key.as_ref().ok_or("the job has no key_format")?;
+                    put_value(&reader.field(row.record().key, path)?, out);
                 }
                 InputColumn::Own(own) => own
                     .look(row, |value| put_value(value, out))

@@ -20,7 +20,7 @@ pub(crate) mod tuple;
 
 use crate::accumulator::AggregateFunction;
 use crate::declaration::{JoinKind, Within};
-use crate::decode::Row;
+use crate::decode::{Counter, Row};
 use crate::encode::ColumnType;
 use crate::expression::{EvaluationError, Expression};
 use crate::plan::{Arguments, GroupColumn};
@@ -64,6 +64,10 @@ pub struct Flow {
     pub(crate) join_windows: Option<WindowAssigner>,
     /// The delay after the last join.
     pub(crate) delay_ms: i64,
+    /// True if an input has `bad_values: null`. That then holds for all expressions after a join.
+    pub(crate) nulls_bad_values: bool,
+    /// The values that became NULL that way in merge, until a merger takes the count.
+    pub(crate) bad_values: Counter,
     /// The number of columns in a row.
     slots: usize,
     /// The slots of `window_start` and `window_end`.
@@ -117,6 +121,13 @@ impl Flow {
     /// True if each record is handled alone, so that none has to wait or can be late.
     pub fn is_stateless(&self) -> bool {
         self.joins.is_empty() && matches!(self.sink, Sink::Records(_))
+    }
+
+    /// True if each record gives at most one result, which has the record's key.
+    pub(crate) fn keeps_keys(&self) -> bool {
+        self.joins.is_empty()
+            && self.inputs.iter().all(|input| !input.rows.may_split())
+            && matches!(&self.sink, Sink::Records(selection) if selection.key.is_empty())
     }
 
     /// True if combine knows the partition of a record's results. Otherwise the job has a single
@@ -218,12 +229,19 @@ impl JoinKey {
         for (expression, is_text) in &self.0 {
             match expression.evaluate(row).map_err(failed_in("on"))? {
                 Value::Null => return Ok(false),
-                value @ (Value::String(_) | Value::Bytes(_)) => value.encode(out),
-                value if *is_text => Value::String(value.to_json().into()).encode(out),
+                value if *is_text => put_as_text(&value, out),
                 value => value.encode(out),
             }
         }
         Ok(true)
+    }
+}
+
+/// Appends a value that is compared with the key of a record.
+fn put_as_text(value: &Value<'_>, out: &mut Vec<u8>) {
+    match value {
+        Value::String(_) | Value::Bytes(_) => value.encode(out),
+        value => Value::String(value.to_json().into()).encode(out),
     }
 }
 

@@ -44,6 +44,7 @@ mod alerts;
 mod group;
 mod groups;
 mod index;
+mod latest;
 pub mod operator;
 mod order;
 mod packed;
@@ -54,6 +55,7 @@ mod shortcut;
 mod slots;
 mod state;
 mod steps;
+mod store;
 mod timeline;
 mod unsaved;
 mod windows;
@@ -83,6 +85,7 @@ use crate::window::{Window, WindowAssigner};
 
 use alerts::AlertsOfGroup;
 use groups::FETCHED_MAX;
+use latest::LatestOperator;
 use operator::{Added, Due, Operator, StateSize};
 use panes::{PaneRules, PanesOfGroup};
 use sessions::SessionsOfGroup;
@@ -308,9 +311,10 @@ impl<J: Job> Merger<J> {
                 Box::new(Windows::<PanesOfGroup>::new(rules, layout))
             }
         };
-        let operator = match job.flow() {
-            Some(flow) => Box::new(Timeline::new(Arc::clone(flow), operator)),
-            None => operator,
+        let operator: Box<dyn Operator> = match (job.latest(), job.flow()) {
+            (Some(latest), _) => Box::new(LatestOperator::new(&*job, latest.upserts)),
+            (None, Some(flow)) => Box::new(Timeline::new(Arc::clone(flow), operator)),
+            (None, None) => operator,
         };
         Merger {
             sequences: vec![0; config.targets.max(1)],

@@ -138,6 +138,9 @@ pub trait Reporter {
     /// Writes a record of a flow.
     fn write_single(&mut self, written: Written);
 
+    /// Takes back a record that a flow has written.
+    fn write_tombstone(&mut self, key: &[u8], timestamp: i64);
+
     /// Tells of a record with which an expression of a flow could not compute.
     fn unreadable(&mut self, reason: String, record: SourceRecord);
 

@@ -152,6 +152,19 @@ impl<J: Job> Reporter for Results<'_, J> {
         });
     }
 
+    fn write_tombstone(&mut self, key: &[u8], timestamp: i64) {
+        let (target, sequence) = self.number(Some(key));
+        self.outputs.bytes += key.len();
+        self.outputs.results.push(ResultRecord {
+            key: Some(self.blocks.copy(key)),
+            value: None,
+            headers: Vec::new(),
+            timestamp,
+            target,
+            sequence,
+        });
+    }
+
     fn unreadable(&mut self, reason: String, record: SourceRecord) {
         if !self
             .scope

@@ -34,6 +34,7 @@
 //! has.
 
 mod event;
+mod upsert;
 
 use bytes::Bytes;
 
@@ -45,6 +46,7 @@ use crate::levels::{self, Format, Levels};
 use crate::window::Window;
 
 pub use event::{Event, Events, Straggler};
+pub(crate) use upsert::Upsert;
 
 const KIND_ROWS: u8 = 1;
 const KIND_LATE_CANDIDATE: u8 = 2;

@@ -76,23 +76,6 @@ impl EventTime {
         })
     }
 
-    pub(crate) fn of_field(
-        text: &str,
-        unit: Option<Unit>,
-        projection: &mut Projection,
-    ) -> Result<EventTime, CompileError> {
-        let field = crate::declaration::Text {
-            text: text.to_owned(),
-            ..Default::default()
-        };
-        let time = JoinTime {
-            field: Some(field),
-            unit,
-            ..JoinTime::default()
-        };
-        EventTime::of_join(&time, projection)
-    }
-
     /// `Err` says why a text is no `time.format`.
     pub(crate) fn check_format(format: &str) -> Result<(), String> {
         TimeReading::new(None, Some(format), None).map(|_| ())

@@ -5,16 +5,17 @@ use std::sync::Arc;
 
 use streamgauge_protocol::batch::RecordRef;
 
-use super::Plan;
+use super::{Latest, Plan};
 use crate::accumulator::row::{Place, RowState};
 use crate::accumulator::{Accumulator, AggregateFunction, Position};
 use crate::alert::Rules;
 use crate::combine::{Observed, Sample};
 use crate::declaration::ResultKey;
-use crate::decode::{DecodeError, RecordInput, Row};
+use crate::decode::rows::{ROWS_MAX, Rows, Unread};
+use crate::decode::{RecordInput, Row};
 use crate::expression::EvaluationError;
-use crate::flow::{self, Flow, Sink};
-use crate::job::{Emission, Job, Reading, ResultText};
+use crate::flow::{self, Flow, Sink, split_source};
+use crate::job::{Emission, Job, Reading, ResultText, Split};
 use crate::value::Value;
 use crate::window::{Window, WindowAssigner};
 
@@ -27,6 +28,8 @@ pub struct Inputs<'a> {
     position: Position,
     /// True if `row` has the fields of the record.
     is_decoded: bool,
+    /// With `unnest`: how many rows of the record were read before.
+    index: i64,
     of_flow: flow::Scratch<'a>,
 }
 
@@ -58,6 +61,10 @@ impl Job for Plan {
 
     fn flow(&self) -> Option<&Arc<Flow>> {
         self.flow.as_ref()
+    }
+
+    fn latest(&self) -> Option<&Arc<Latest>> {
+        self.latest.as_ref()
     }
 
     fn max_out_of_orderness_ms(&self) -> i64 {
@@ -102,6 +109,21 @@ impl Job for Plan {
         self.dead_letter_topic.is_some()
     }
 
+    fn may_split(&self, source_partition: i32) -> bool {
+        self.rows(split_source(source_partition).0)
+            .is_some_and(Rows::may_split)
+    }
+
+    fn split<'a>(&self, source_partition: i32, record: &RecordRef<'a>) -> Split<'a> {
+        let rows = self.rows(split_source(source_partition).0);
+        rows.map_or(Split::Whole, |rows| rows.split(record.value))
+    }
+
+    fn may_delegate(&self) -> bool {
+        let mut inputs = self.flow.iter().flat_map(|flow| &flow.inputs);
+        self.latest.is_none() && !self.rows.unnests() && !inputs.any(|input| input.rows.unnests())
+    }
+
     fn read<'a>(
         &self,
         source_partition: i32,
@@ -111,9 +133,9 @@ impl Job for Plan {
         group: &mut Vec<u8>,
     ) -> Reading {
         self.try_read(source_partition, record, earliest_ms, group, scratch)
-            .unwrap_or_else(|reason| {
+            .unwrap_or_else(|Unread(reading)| {
                 group.clear();
-                Reading::Bad { reason }
+                reading
             })
     }
 
@@ -180,11 +202,8 @@ impl Plan {
             value: sample.value.as_deref(),
             ..RecordInput::default()
         };
-        let mut row = Row::new();
-        if let Some(decoder) = self.decoders().get(input)
-            && decoder.decode(record, &mut row).is_ok()
-        {
-            visit(input, &row);
+        if let Some((rows, decoder)) = self.rows(input).zip(self.decoders().get(input)) {
+            rows.visit(decoder, record, |row| visit(input, row));
         }
     }
 
@@ -195,7 +214,7 @@ impl Plan {
         earliest_ms: i64,
         group: &mut Vec<u8>,
         inputs: &mut Inputs<'a>,
-    ) -> Result<Reading, Cow<'static, str>> {
+    ) -> Result<Reading, Unread> {
         if let Some(flow) = &self.flow {
             return Ok(flow.read(
                 source_partition,
@@ -207,11 +226,8 @@ impl Plan {
         }
         let row = &mut inputs.row;
         inputs.is_decoded = false;
-        row.begin(
-            &self.source.topic,
-            record,
-            self.decoder.projection().reads_headers(),
-        )?;
+        self.rows
+            .begin(&self.source.topic, record, &self.decoder, row)?;
         let input = RecordInput {
             value: match self.rules {
                 None => record.value,
@@ -220,12 +236,8 @@ impl Plan {
             },
             ..RecordInput::of(source_partition, record)
         };
-        match self.decoder.decode(input, row) {
-            Ok(()) => inputs.is_decoded = true,
-            Err(DecodeError::NoData) => return Ok(Reading::Skipped),
-            Err(DecodeError::NeedsSchema { id }) => return Ok(Reading::NeedsSchema { id }),
-            Err(error) => return Err(Cow::Borrowed(error.kind())),
-        }
+        self.decoder.decode(input, row)?;
+        inputs.is_decoded = true;
         row.record.value = record.value;
         let event_time = self.event_time.read(row, earliest_ms)?;
         let bad = |part: &str, error: EvaluationError| Cow::Owned(format!("{part}: {error}"));
@@ -248,6 +260,11 @@ impl Plan {
             partition: source_partition,
             offset: record.offset,
         };
+        if self.rows.unnests() {
+            // Rows of one record and time count in the order of their list.
+            inputs.position.offset = record.offset.wrapping_mul(ROWS_MAX as i64) + inputs.index;
+            inputs.index += 1;
+        }
         Ok(Reading::Row { event_time })
     }
 }

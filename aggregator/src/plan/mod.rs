@@ -15,6 +15,7 @@ mod columns;
 mod event_time;
 mod formats;
 mod job;
+mod latest;
 mod reader;
 mod result;
 mod timestamp;
@@ -27,6 +28,7 @@ use crate::alert::Rules;
 use crate::declaration::{
     COLUMNS_MAX, Declaration, FORGET_AFTER_MS, Limits, ResultKey, Source, Text,
 };
+use crate::decode::rows::Rows;
 use crate::decode::{Decoder, Projection, Schemas};
 use crate::diagnostic::Diagnostic;
 use crate::encode::AvroResults;
@@ -43,9 +45,10 @@ pub(crate) use columns::Readings;
 pub(crate) use timestamp::TimestampReader;
 
 pub use event_time::EventTime;
+pub use latest::Latest;
 pub use reader::{ResultReader, StoredResult, group_text};
 pub use result::{ResultColumn, ResultColumns, ResultSource};
-pub use timestamp::{read_timestamp, timestamp_text};
+pub use timestamp::{TimeReading, read_timestamp, timestamp_text};
 
 /// A compiled job.
 #[derive(Clone, Debug)]
@@ -82,6 +85,9 @@ pub struct Plan {
     pub rules: Option<Arc<Rules>>,
     /// See [`crate::job::Job::flow`]. A flow reads and filters its records itself.
     pub flow: Option<Arc<Flow>>,
+    /// See [`crate::job::Job::latest`].
+    pub latest: Option<Arc<Latest>>,
+    rows: Rows,
     functions: Vec<AggregateFunction>,
     arguments: Arguments,
     state_text: String,
@@ -275,7 +281,7 @@ impl Plan {
             state_text.push('\n');
             state_text.push_str(&line);
         }
-        let decoder = Decoder::new(&declaration.from.format, projection, &schemas);
+        let (rows, decoder) = Rows::new(&declaration.from, projection, &schemas);
         formats::check_fields(declaration, &decoder)?;
         let columns = match flow.as_ref().filter(|flow| !flow.aggregates()) {
             Some(flow) => flow.columns(),
@@ -286,6 +292,7 @@ impl Plan {
             partitions: declaration.partitions,
             source: declaration.from.clone(),
             decoder,
+            rows,
             schemas,
             avro: formats::avro_results(declaration, columns)?,
             predicate,
@@ -313,6 +320,7 @@ impl Plan {
                 .map(|side| side.topic.clone()),
             limits: declaration.limits,
             rules: None,
+            latest: None,
             state_text,
         })
     }
@@ -359,9 +367,25 @@ impl Plan {
         }
     }
 
+    /// True if an expression has a function, operator or literal that brokers below
+    /// metadata.version 31 refuse.
+    pub fn needs_level_31(&self) -> bool {
+        let mut decoders = self.decoders().into_iter().chain([&self.decoder]);
+        decoders.any(|decoder| decoder.projection().needs_level_31())
+    }
+
     /// True if the job reads each record by itself, and has no use for shared columns.
     fn reads_whole_records(&self) -> bool {
-        self.flow.is_some() || self.rules.is_some()
+        let has_steps = self.flow.is_some() || self.rules.is_some() || self.latest.is_some();
+        has_steps || self.rows.unnests() || self.rows.key.is_some()
+    }
+
+    /// The reader of the rows of an input.
+    fn rows(&self, input: usize) -> Option<&Rows> {
+        match &self.flow {
+            Some(flow) => flow.inputs.get(input).map(|input| &input.rows),
+            None => Some(&self.rows),
+        }
     }
 
     /// The names of [`Plan::inputs`].
@@ -394,9 +418,13 @@ impl Plan {
         self.flow.as_ref().is_some_and(|flow| flow.is_stateless())
     }
 
-    /// See [`Flow::is_partitioned`].
+    /// See [`Flow::is_partitioned`]. A rollup is not: a revision may move a row to another group,
+    /// and a tombstone does not name the group.
     pub fn is_partitioned(&self) -> bool {
-        self.flow.as_ref().is_none_or(|flow| flow.is_partitioned())
+        match &self.flow {
+            Some(flow) => flow.is_partitioned(),
+            None => self.latest.is_none(),
+        }
     }
 
     /// The meaning of the job's state, as text. Two plans with equal text can continue from each
@@ -428,6 +456,12 @@ fn state_text(
         format!("window {window:?}"),
         format!("allowed_lateness {}", declaration.allowed_lateness_ms),
     ];
+    let from = &declaration.from;
+    lines.extend([
+        format!("from.unnest {:?}", from.unnest),
+        format!("from.key_format {:?}", from.key_format),
+        format!("from.bad_values {:?}", from.bad_values),
+    ]);
     if declaration.reports_empty {
         let forget_after_ms = declaration.forget_after_ms.unwrap_or(FORGET_AFTER_MS);
         lines.push(format!("empty {forget_after_ms}"));

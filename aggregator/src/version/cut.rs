@@ -90,9 +90,10 @@ pub(super) fn has_spans(plan: &Plan) -> bool {
 pub fn cut(old: &Plan, new: &Plan, standing: Standing, now_ms: i64) -> Cut {
     let stream = |plan: &Plan| {
         format!(
-            "{:?} {:?} {}",
+            "{:?} {:?} {:?} {}",
             plan.source_topics(),
             plan.source.format,
+            plan.source.unnest,
             plan.event_time.text()
         )
     };

@@ -28,6 +28,7 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
+use crate::changelog::Upserts;
 use crate::plan::{Plan, timestamp_text};
 
 pub use cut::{Cut, Offsets, Standing, cut, flow_reach_ms, is_cut_by_time};
@@ -61,10 +62,23 @@ pub struct Version {
     pub begin: Begin,
     /// The cut at which the next version takes over.
     pub end: Option<Cut>,
+    /// Set if the version takes the revisions of its source.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revisions: Option<Revisions>,
     /// The version has no windows that begin before this time.
     from_ms: Option<i64>,
     stage: Stage,
     earlier: Vec<Earlier>,
+}
+
+/// How a version reads a source with upserts. It is stored, not derived, because the state means
+/// something else without it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Revisions {
+    pub upserts: Upserts,
+    /// The version of the aggregation that made the upserts when this one was added. After a reset
+    /// with a higher number, this version's results are outdated.
+    pub origin_version: u32,
 }
 
 /// Where a version begins.
@@ -156,6 +170,12 @@ pub enum Step {
     Offsets(Offsets),
     /// The version cannot run, and the later ones are not to wait for it.
     GiveUp,
+    /// The source has changed, so a new version of the same declaration must take over: from this
+    /// position or, without one, at a cut. The controller adds it.
+    Replan {
+        revisions: Revisions,
+        from: Option<Position>,
+    },
 }
 
 impl Version {
@@ -173,10 +193,15 @@ impl Version {
             epoch: 0,
             begin,
             end: None,
+            revisions: None,
             from_ms: None,
             stage: Stage::Running,
             earlier: Vec::new(),
         }
+    }
+
+    pub fn upserts(&self) -> Option<Upserts> {
+        self.revisions.map(|revisions| revisions.upserts)
     }
 
     /// The times between the version's cuts.
@@ -231,8 +256,13 @@ impl Version {
 impl Versions {
     /// The versions of a job that has never had another one.
     pub fn first(declaration: String, partitions: i32) -> Versions {
+        Versions::of(Version::new(declaration, partitions, None, Begin::Declared))
+    }
+
+    /// The versions of a job that begins with this one.
+    pub fn of(first: Version) -> Versions {
         Versions {
-            list: vec![Version::new(declaration, partitions, None, Begin::Declared)],
+            list: vec![first],
             last_number: 1,
             has_recomputed: false,
         }

@@ -1,26 +1,21 @@
 //! Decides what a change of a derived topic's configs means for the versions of its job.
 
-use streamgauge_aggregator::check::{compile, parse, parts_for_new_version};
+use streamgauge_aggregator::changelog::Changelog;
+use streamgauge_aggregator::check::{CHAIN_JOBS_MAX, compile, parse, parts_for_new_version};
 use streamgauge_aggregator::declaration::{Clock, Declaration};
-use streamgauge_aggregator::version::{Begin, Position, Version, Versions};
+use streamgauge_aggregator::version::{Begin, Position, Revisions, Version, Versions};
 
+use super::create_topics::declaration_of;
 use crate::clock;
 use crate::config::{AGGREGATION, AGGREGATION_RESET};
 use crate::controller::decide::{Placement, create_partitions};
 use crate::controller::image::{Image, Topic};
+pub use crate::controller::job_steps::{OUTPUT_KINDS, producer_ids};
 use crate::controller::levels::{Format, METADATA_VERSION};
 use crate::controller::record::MetadataRecord;
 
 /// Precedes the position of a reset that is wanted although other jobs read the results.
 pub const FORCE: &str = "force ";
-
-/// The number of kinds of output: results, late records and dead letters.
-pub const OUTPUT_KINDS: usize = 3;
-
-/// How many producer ids a version of a job needs.
-pub fn producer_ids(internal_partitions: i32) -> i64 {
-    i64::from(internal_partitions) * OUTPUT_KINDS as i64
-}
 
 /// The number of partitions that a declaration adds to its topic, if any.
 pub fn added_partitions(topic: &Topic, declaration: &str) -> Option<usize> {
@@ -80,6 +75,18 @@ pub fn with_versions(
         || Versions::first(old.clone(), partitions),
         |stored| Versions::clone(stored),
     );
+    if let (None, None, Some(revisions)) = (topic, &reset, revisions_of(image, name, new)) {
+        let begin = Begin::Declared;
+        let mut first = Version::new(new.clone(), partitions, Some(*next_producer_id), begin);
+        first.revisions = Some(revisions);
+        *next_producer_id = next_producer_id.saturating_add(producer_ids(partitions));
+        let (next_producer_id, versions) = (*next_producer_id, Versions::of(first));
+        return Ok(vec![
+            MetadataRecord::ProducerIds { next_producer_id },
+            MetadataRecord::JobVersions { topic_id, versions },
+            record,
+        ]);
+    }
     if reset.is_none()
         && (old == new || parts_for_new_version(name, old, new, partitions).is_empty())
     {
@@ -105,7 +112,7 @@ pub fn with_versions(
     if let Some(position) = &reset {
         check_position(image, &declared, position)?;
         if !is_forced && topic.is_some() && *position != Position::Latest {
-            check_readers(image, name)?;
+            check_readers(image, name, CHAIN_JOBS_MAX)?;
         }
     }
     let wanted = declared.partitions.unwrap_or(partitions);
@@ -113,12 +120,20 @@ pub fn with_versions(
         .filter(|_| wanted > partitions)
         .map(|topic| create_partitions(image, topic, placement, wanted, None));
     let growth = growth.transpose().map_err(|refusal| refusal.message)?;
-    let version = Version::new(
+    let mut revisions = revisions_of(image, name, new);
+    if let (None, Some(revisions)) = (&reset, &mut revisions) {
+        // A cut computes nothing anew, so it does not make up for a reset of the source.
+        let before = versions.all().last().and_then(|old| old.revisions);
+        revisions.origin_version =
+            before.map_or(revisions.origin_version, |old| old.origin_version);
+    }
+    let mut version = Version::new(
         new.clone(),
         wanted,
         Some(*next_producer_id),
         reset.map_or(Begin::Pending, Begin::Reset),
     );
+    version.revisions = revisions;
     versions.add(version, compile(name, new).ok().as_ref())?;
     if stored.is_none() && topic.is_none_or(|topic| topic.aggregation_producer_id.is_none()) {
         versions.forget_earlier();
@@ -168,19 +183,45 @@ fn check_position(
     })
 }
 
-/// Alert rules take the latest result of each window. Other jobs would count it once more.
-fn check_readers(image: &Image, topic: &str) -> Result<(), String> {
+/// How a new version of a job takes the revisions of its source; `None` if it appends.
+fn revisions_of(image: &Image, topic: &str, declaration: &str) -> Option<Revisions> {
+    if !image.may_write(Format::Upserts) {
+        return None;
+    }
+    let plan = compile(topic, declaration).ok()?;
+    let changelog = Changelog::of(&plan.source.topic, &|source| declaration_of(image, source))?;
+    let origin = image.topic(changelog.chain.first()?)?;
+    let versions = image.versions_of(origin.topic_id);
+    Some(Revisions {
+        upserts: changelog.upserts_for(&plan)?,
+        origin_version: versions.map_or(1, |versions| versions.front().number),
+    })
+}
+
+/// Fails if a job would count the results of a reset beside those that they replace. Alert rules
+/// and jobs that take revisions do not.
+fn check_readers(image: &Image, topic: &str, jobs_left: u32) -> Result<(), String> {
     let texts = image
         .topics()
         .filter_map(|other| other.configs.get(AGGREGATION))
         .filter(|text| text.contains(topic));
-    let mut jobs = texts.filter_map(|text| parse(text).ok());
-    match jobs.find(|job| job.rules.is_empty() && job.sources().any(|source| source.topic == topic))
-    {
-        Some(job) => Err(format!(
-            "the job of '{}' reads these results and would count them twice; if that does no harm, add --force",
-            job.topic
-        )),
-        None => Ok(()),
+    let jobs = texts.filter_map(|text| parse(text).ok());
+    for job in jobs.filter(|job| job.rules.is_empty()) {
+        if job.sources().all(|source| source.topic != topic) {
+            continue;
+        }
+        // By a clock, a recomputed result falls into another window than the one before it.
+        let takes_revisions = revisions_of(image, &job.topic, &job.text).is_some()
+            && (job.select.is_some() || job.time.clock.is_none());
+        if !takes_revisions {
+            return Err(format!(
+                "the job of '{}' reads these results and would count them twice; if that does no harm, add --force",
+                job.topic
+            ));
+        }
+        if job.select.is_some() && jobs_left > 0 {
+            check_readers(image, &job.topic, jobs_left - 1)?;
+        }
     }
+    Ok(())
 }

@@ -2,12 +2,13 @@
 //! forwarded as they are.
 
 use serde::{Deserialize, Serialize};
-use streamgauge_aggregator::version::{Step, Versions};
+use streamgauge_aggregator::version::Step;
 use streamgauge_protocol::error::ErrorCode;
 use uuid::Uuid;
 
 use super::decide::{NewTopic, Refusal};
 use super::image::{BrokerInfo, Image};
+use super::job_steps;
 use super::levels;
 use super::reassign;
 use super::record::MetadataRecord;
@@ -156,15 +157,13 @@ pub fn decide(image: &Image, command: Command) -> (Vec<MetadataRecord>, CommandA
             version,
             epoch,
             step,
-        } => {
-            let record = image.versions_of(topic_id).and_then(|versions| {
-                let mut versions = Versions::clone(versions);
-                versions
-                    .step(version, epoch, step)
-                    .then_some(MetadataRecord::JobVersions { topic_id, versions })
-            });
-            (record.into_iter().collect(), CommandAnswer::Done)
-        }
+        } => match job_steps::take_step(image, topic_id, (version, epoch), step) {
+            Ok(records) => (records, CommandAnswer::Done),
+            Err(reason) => {
+                let refusal = Refusal::new(ErrorCode::InvalidRequest, reason);
+                (Vec::new(), CommandAnswer::refused(refusal))
+            }
+        },
         Command::PartitionSettled {
             topic_id,
             partition,

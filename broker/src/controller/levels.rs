@@ -62,7 +62,7 @@ pub enum Format {
 
 impl Format {
     /// The first level at which the format may be written.
-    const fn level(self) -> i16 {
+    pub const fn level(self) -> i16 {
         match self {
             Self::MetadataSnapshot
             | Self::JobVersions

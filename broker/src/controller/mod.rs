@@ -14,6 +14,7 @@ pub mod assignment;
 pub mod command;
 pub mod decide;
 pub mod image;
+pub mod job_steps;
 pub mod levels;
 mod opening;
 pub mod reassign;

@@ -36,7 +36,8 @@ impl JobError {
                 JobError::Waits(format!("{error}; upgrade this broker, and the job goes on"))
             }
             LevelError::Older { .. } => JobError::Permanent(format!(
-                "{error}; delete topic '{topic}' and create it again"
+                "{error}; to begin anew, use job reset --from earliest; below metadata.version 30, \
+                 delete topic '{topic}' and create it again"
             )),
         }
     }

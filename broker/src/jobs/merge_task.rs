@@ -152,7 +152,8 @@ impl MergeTask {
         if let Some(allowed_lateness_ms) = mark.allowed_lateness_ms {
             plan.allowed_lateness_ms = allowed_lateness_ms;
         }
-        Ok(Arc::new(plan))
+        let upserts = self.plan.latest.as_ref().map(|latest| latest.upserts);
+        Ok(Arc::new(plan.with_upserts(upserts)))
     }
 }
 

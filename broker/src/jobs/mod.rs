@@ -44,6 +44,7 @@ mod pauses;
 mod prepare;
 pub mod reader;
 mod reminder;
+mod replan;
 mod scan;
 pub mod schemas;
 mod shared_reads;

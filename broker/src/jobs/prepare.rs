@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use streamgauge_aggregator::changelog::Changelog;
 use streamgauge_aggregator::check::{
     CompileFailure, SourceTopic, compile_over, parse, parts_for_new_version,
 };
@@ -32,15 +33,34 @@ pub struct Compiled {
     pub declaration: String,
     /// See [`JobSpec::source_declaration`].
     pub source_declaration: Option<String>,
-    /// The topics that the job's rules depend on, if it has any, as they were when the rules were
-    /// compiled.
+    /// The upserts in the job's source, if it has any.
+    pub changelog: Option<Changelog>,
+    /// The topics that the job's rules or `changelog` depend on, as they were when it was compiled.
     judged: Vec<(String, [SourceTopic; 2])>,
 }
 
 impl Compiled {
+    pub fn new(cluster: &dyn JobCluster, topic: &str, version: &Version) -> Compiled {
+        let mut compiled = Compiled::of_text(cluster, topic, &version.declaration);
+        if let Ok(plan) = &mut compiled.plan
+            && plan.can_take_upserts()
+        {
+            *plan = Arc::new(Plan::clone(plan).with_upserts(version.upserts()));
+            let judged = RefCell::new(Vec::new());
+            compiled.changelog = Changelog::of(&plan.source.topic, &|source| {
+                let found = present_and_next(cluster, source);
+                judged.borrow_mut().push((source.to_owned(), found.clone()));
+                let [_, next] = found;
+                next
+            });
+            compiled.judged = judged.into_inner();
+        }
+        compiled
+    }
+
     /// Rules go by the version that writes the results now. If they name columns that only the next
     /// version has, they go by that one.
-    pub fn new(cluster: &dyn JobCluster, topic: &str, declaration: &str) -> Compiled {
+    fn of_text(cluster: &dyn JobCluster, topic: &str, declaration: &str) -> Compiled {
         let compile = |which: usize| {
             let judged = RefCell::new(Vec::new());
             let plan = compile_over(topic, declaration, |source| {
@@ -56,6 +76,7 @@ impl Compiled {
                     SourceTopic::Derived(declaration) => Some(declaration.clone()),
                     _ => None,
                 }),
+                changelog: None,
                 judged,
             }
         };
@@ -81,8 +102,10 @@ impl Compiled {
     }
 
     /// Rules are checked again when the results that they are judged on have changed.
-    pub fn is_current(&self, cluster: &dyn JobCluster, declaration: &str) -> bool {
-        self.declaration == declaration
+    pub fn is_current(&self, cluster: &dyn JobCluster, version: &Version) -> bool {
+        let latest = self.plan.as_ref().map(|plan| plan.latest.as_ref());
+        self.declaration == version.declaration
+            && !latest.is_ok_and(|latest| latest.map(|latest| latest.upserts) != version.upserts())
             && self
                 .judged
                 .iter()

@@ -16,6 +16,7 @@ use super::cluster::{DerivedTopic, JobCluster, TopicInfo};
 use super::error::JobError;
 use super::job::{JobContext, JobSpec, TimeSpec, run_job};
 use super::prepare::{Compiled, NotYet, prepare};
+use super::replan::replan;
 use super::status::{JobKey, JobState, StatusCell, StatusRegistry};
 use super::{JobsConfig, guest};
 use crate::cluster::append_times::without_append_times;
@@ -169,15 +170,12 @@ impl Supervisor {
     }
 
     fn compile(&mut self, key: &JobKey, version: &Version) {
-        let compile = || Compiled::new(&*self.cluster, &key.0, &version.declaration);
+        let compile = || Compiled::new(&*self.cluster, &key.0, version);
         let job = self
             .jobs
             .entry(key.clone())
             .or_insert_with(|| SupervisedJob::new(compile()));
-        if !job
-            .compiled
-            .is_current(&*self.cluster, &version.declaration)
-        {
+        if !job.compiled.is_current(&*self.cluster, version) {
             self.statuses.cell(key).forget_unused_records();
             job.compiled = compile();
             job.retry_at = None;
@@ -200,6 +198,9 @@ impl Supervisor {
         job.runs_here = self.cluster.runs_here(&internal);
         if !job.runs_here {
             self.hold(key, NotYet::Elsewhere, &status);
+            return;
+        }
+        if self.asks_for_replan(key, topic, version).await {
             return;
         }
         let prepared = match plan {
@@ -242,6 +243,50 @@ impl Supervisor {
             Ok((spec, plan)) => self.start_or_replace(key, spec, plan, status),
             Err(reason) => self.hold(key, reason, &status),
         }
+    }
+
+    /// Returns true if the controller has replaced the version; see [`replan`].
+    async fn asks_for_replan(
+        &mut self,
+        key: &JobKey,
+        topic: &DerivedTopic,
+        version: &Version,
+    ) -> bool {
+        let compiled = self.jobs.get(key).map(|job| &job.compiled);
+        let compiled = compiled.filter(|_| topic.versions.all().last() == Some(version));
+        let Some(Compiled {
+            plan: Ok(plan),
+            changelog: Some(changelog),
+            ..
+        }) = compiled
+        else {
+            return false;
+        };
+        let asking = async {
+            let now_ms = (self.config.clock)();
+            let Some(step) = replan(&*self.cluster, topic, plan, changelog, now_ms).await? else {
+                return Ok(false);
+            };
+            tracing::info!(
+                topic = topic.name,
+                ?step,
+                "a new version takes the source's revisions"
+            );
+            let taking = self.cluster.step(topic.topic_id, version, step);
+            taking.await.map(|()| true)
+        };
+        let asked: Result<bool, String> = asking.await;
+        if asked != Ok(false) {
+            self.sweep_at = Some(Instant::now() + SWEEP_INTERVAL);
+        }
+        asked.unwrap_or_else(|reason| {
+            tracing::warn!(
+                topic = topic.name,
+                reason,
+                "no new version can take the source's revisions"
+            );
+            false
+        })
     }
 
     /// Later versions do not wait for one whose source is gone, or which cannot even end.
@@ -332,7 +377,11 @@ impl Supervisor {
             }
             EventTime::Record | EventTime::Field { .. } => {}
         }
-        let disorder_ms = match time.is_end_of_result() {
+        let lag_ms = plan
+            .latest
+            .as_ref()
+            .and_then(|latest| latest.upserts.lag_ms);
+        let disorder_ms = match time.is_end_of_result() || lag_ms.is_some() {
             true => self.result_disorder_ms(source, &mut (CHAIN_JOBS_MAX + 1)),
             false => None,
         };
@@ -349,12 +398,21 @@ impl Supervisor {
                 }
             }
             Some((disorder_ms, internal)) => TimeSpec::Results {
-                slack_ms: 0,
+                slack_ms: lag_ms.unwrap_or(0),
                 internal,
-                disorder_ms,
+                disorder_ms: match lag_ms {
+                    // The results of a reset follow those that they replace, however old these are.
+                    Some(_) if !plan.writes_records() && self.has_recomputed(source) => UNORDERED,
+                    _ => disorder_ms.saturating_add(lag_ms.unwrap_or(0)),
+                },
             },
             None => TimeSpec::Records,
         })
+    }
+
+    fn has_recomputed(&self, topic: &str) -> bool {
+        let topic = self.cluster.derived_topic(topic);
+        topic.is_some_and(|topic| topic.versions.has_recomputed)
     }
 
     /// How far the results in a derived topic lie behind earlier ones, at most. `None` if no job

@@ -47,6 +47,25 @@ impl<J: Job> Combiner<J> {
         if waits && event_time <= watermark && self.leaves_over(record, fold.state.watermark) {
             return;
         }
+        let is_behind = |judged_at| waits && (event_time <= judged_at || fold.always_whole);
+        self.send_event(
+            fold, record, partition, watermark, event_time, payload, is_behind,
+        );
+    }
+
+    /// Sends an event, unless merge has it already. It goes as a straggler, with its record, if it
+    /// `is_behind` the watermark at which it has arrived.
+    #[allow(clippy::too_many_arguments)]
+    pub(super) fn send_event(
+        &mut self,
+        fold: &Fold<J>,
+        record: &RecordRef<'_>,
+        partition: i32,
+        watermark: i64,
+        event_time: i64,
+        payload: &[u8],
+        is_behind: impl Fn(i64) -> bool,
+    ) {
         if record.offset < fold.covered_max && self.is_covered(fold, record.offset, partition) {
             return;
         }
@@ -57,7 +76,7 @@ impl<J: Job> Combiner<J> {
         internal.open_panes.have_changed = true;
         self.counters.rows_out += 1;
         let judged_at = watermark.max(internal.watermark);
-        if waits && (event_time <= judged_at || fold.always_whole) {
+        if is_behind(judged_at) {
             let record =
                 source_record(fold.source_partition, record, fold.job.keeps_late_records());
             let encoded = Straggler {

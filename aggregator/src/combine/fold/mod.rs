@@ -4,6 +4,8 @@ pub(super) mod bypass;
 mod columns;
 mod events;
 pub(super) mod known_rows;
+mod rows;
+mod upserts;
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -36,6 +38,10 @@ struct Fold<J> {
     /// The latest event time that is taken.
     latest_ms: i64,
     always_whole: bool,
+    /// See [`Job::latest`].
+    takes_upserts: bool,
+    /// See [`Job::may_split`].
+    may_split: bool,
     covered_max: i64,
     /// The minimum watermark over the other active sources.
     others: i64,
@@ -94,6 +100,8 @@ impl<J: Job> Combiner<J> {
             bound_ms: self.job.max_out_of_orderness_ms().max(source.disorder_ms),
             latest_ms: now_ms.saturating_add(self.job.max_ahead_ms()),
             always_whole: source.unconfirmed && !sole,
+            takes_upserts: self.job.latest().is_some(),
+            may_split: self.job.may_split(source_partition),
             covered_max: source.covered_max,
             others,
             state: source.state,
@@ -178,12 +186,43 @@ impl<J: Job> Combiner<J> {
         scratch: &mut J::Scratch<'a>,
         group: &mut Vec<u8>,
     ) {
-        self.counters.records_in += 1;
+        if fold.may_split && self.add_if_split(fold, record, scratch, group) {
+            return;
+        }
+        let reading = self.read(fold, record, scratch, group);
+        self.add_reading(fold, record, reading, scratch, group);
+    }
+
+    #[inline]
+    fn read<'a>(
+        &mut self,
+        fold: &Fold<J>,
+        record: &RecordRef<'a>,
+        scratch: &mut J::Scratch<'a>,
+        group: &mut Vec<u8>,
+    ) -> Reading {
         let earliest_ms = fold.state.watermark.saturating_add(1);
         let reading = fold
             .job
             .read(fold.source_partition, record, earliest_ms, scratch, group);
         fold.job.observe(scratch, &mut self.counters.observed);
+        reading
+    }
+
+    #[inline]
+    fn add_reading(
+        &mut self,
+        fold: &mut Fold<J>,
+        record: &RecordRef<'_>,
+        reading: Reading,
+        scratch: &J::Scratch<'_>,
+        group: &[u8],
+    ) {
+        self.counters.records_in += 1;
+        let earliest_ms = fold.state.watermark.saturating_add(1);
+        if fold.takes_upserts && !matches!(reading, Reading::NeedsSchema { .. }) {
+            return self.add_upsert(fold, record, reading, scratch, group);
+        }
         let (event_time, wanted) = match reading {
             Reading::Skipped => {
                 self.counters.filtered += 1;
@@ -401,13 +440,7 @@ impl<J: Job> Combiner<J> {
         let Some(internal) = self.internals.get_mut(partition as usize) else {
             return;
         };
-        let mut accumulators: Vec<_> = self
-            .job
-            .functions()
-            .iter()
-            .map(|function| Accumulator::new(*function))
-            .collect();
-        self.job.add(scratch, &mut accumulators);
+        let accumulators = accumulators_of(&*self.job, scratch);
         let whole = source_record(fold.source_partition, record, self.job.keeps_late_records());
         let encoded = encode_late_candidate(
             judged_at,
@@ -502,6 +535,14 @@ impl<J: Job> Combiner<J> {
         let cover = internal.and_then(|internal| internal.sent.get(&fold.source_partition));
         cover.is_some_and(|cover| offset < cover.to_offset)
     }
+}
+
+/// The accumulators of the record that was last read into `scratch`, alone.
+fn accumulators_of<J: Job>(job: &J, scratch: &J::Scratch<'_>) -> Vec<Accumulator> {
+    let functions = job.functions().iter().copied();
+    let mut accumulators: Vec<_> = functions.map(Accumulator::new).collect();
+    job.add(scratch, &mut accumulators);
+    accumulators
 }
 
 fn source_record(source_partition: i32, record: &RecordRef<'_>, whole: bool) -> SourceRecord {

@@ -1,1 +1,154 @@
-//! Turns a source record into the rows that a job evaluates.
+//! Turns a source record into the rows that a job evaluates: the settings of a source beside its
+//! `format`.
+
+mod key;
+mod unnest;
+
+use std::borrow::Cow;
+
+use streamgauge_protocol::batch::RecordRef;
+
+use super::{DecodeError, Decoder, Projection, RecordInput, Row, Schemas};
+use crate::declaration::{BadValues, Format, Source};
+use crate::job::{Reading, Split};
+
+pub(crate) use key::KeyReader;
+pub(crate) use unnest::ROWS_MAX;
+use unnest::Unnest;
+
+/// Reads the records of one input of a job.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Rows {
+    unnest: Option<Unnest>,
+    /// True if each line of a value is a row.
+    has_lines: bool,
+    pub key: Option<KeyReader>,
+    nulls_bad_values: bool,
+}
+
+impl Rows {
+    /// Also returns the decoder of the rows. All expressions over the input must have been compiled
+    /// into `projection`.
+    pub fn new(source: &Source, projection: Projection, schemas: &Schemas) -> (Rows, Decoder) {
+        let unnest = (!source.unnest.is_empty()).then(|| Unnest::new(source, &projection, schemas));
+        let format = unnest.as_ref().map_or(&source.format, |_| &Format::Json);
+        let rows = Rows {
+            has_lines: unnest.is_none() && has_lines(format),
+            unnest,
+            key: source
+                .key_format
+                .as_ref()
+                .map(|format| KeyReader::new(format, schemas)),
+            nulls_bad_values: source.bad_values == BadValues::Null,
+        };
+        (rows, Decoder::new(format, projection, schemas))
+    }
+
+    pub fn unnests(&self) -> bool {
+        self.unnest.is_some()
+    }
+
+    /// False if each record is one row.
+    pub fn may_split(&self) -> bool {
+        self.unnests() || self.has_lines
+    }
+
+    /// See [`crate::job::Job::split`].
+    pub fn split<'a>(&self, value: Option<&'a [u8]>) -> Split<'a> {
+        match (value, &self.unnest) {
+            (Some(value), Some(unnest)) => match unnest.rows(value) {
+                Ok(rows) => Split::Rows(rows.into_iter().map(Cow::Owned).collect()),
+                Err(unread) => Split::Unread(unread.0),
+            },
+            (Some(value), None) if self.has_lines && value.trim_ascii().contains(&b'\n') => {
+                let lines = value.split(|byte| *byte == b'\n');
+                let lines = lines.filter(|line| !line.trim_ascii().is_empty());
+                Split::Rows(lines.map(Cow::Borrowed).collect())
+            }
+            _ => Split::Whole,
+        }
+    }
+
+    /// Gives a row what the decoder does not: the record's headers and its key.
+    #[inline]
+    pub fn begin<'a>(
+        &self,
+        topic: &str,
+        record: &RecordRef<'a>,
+        decoder: &Decoder,
+        row: &mut Row<'a>,
+    ) -> Result<(), Unread> {
+        row.begin(topic, record, decoder.projection().reads_headers())?;
+        row.bad_values_are_null = self.nulls_bad_values;
+        if let Some(reader) = &self.key {
+            row.key = Some(reader.value(record.key)?);
+        }
+        Ok(())
+    }
+
+    /// Decodes the rows of a record again, and passes on those that can be decoded.
+    pub fn visit(
+        &self,
+        decoder: &Decoder,
+        record: RecordInput<'_>,
+        mut visit: impl FnMut(&Row<'_>),
+    ) {
+        let values = match self.split(record.value) {
+            Split::Whole => Vec::from_iter(record.value.map(Cow::Borrowed)),
+            Split::Rows(values) => values,
+            Split::Unread(_) => Vec::new(),
+        };
+        let mut row = Row::new();
+        row.bad_values_are_null = self.nulls_bad_values;
+        row.key = self
+            .key
+            .as_ref()
+            .and_then(|reader| reader.value(record.key).ok());
+        for value in &values {
+            let record = RecordInput {
+                value: Some(value),
+                ..record
+            };
+            if decoder.decode(record, &mut row).is_ok() {
+                visit(&row);
+            }
+        }
+    }
+}
+
+fn has_lines(_format: &Format) -> bool {
+    false
+}
+
+/// The outcome for a record that gives no row.
+pub(crate) struct Unread(pub Reading);
+
+impl<R: Into<Cow<'static, str>>> From<R> for Unread {
+    fn from(reason: R) -> Unread {
+        Unread(Reading::Bad {
+            reason: reason.into(),
+        })
+    }
+}
+
+impl From<DecodeError> for Unread {
+    fn from(error: DecodeError) -> Unread {
+        match error {
+            DecodeError::NeedsSchema { id } => Unread(Reading::NeedsSchema { id }),
+            DecodeError::NoData => Unread(Reading::Skipped),
+            error => error.kind().into(),
+        }
+    }
+}
+
+/// Any value of a format as valid JSON. `decoder` reads no fields.
+fn json_of<'a>(decoder: &Decoder, bytes: &'a [u8]) -> Result<Cow<'a, str>, DecodeError> {
+    let record = RecordInput {
+        value: Some(bytes),
+        ..RecordInput::default()
+    };
+    match decoder.decode(record, &mut Row::new()) {
+        Ok(()) | Err(DecodeError::NotAnObject) => decoder.to_json(bytes),
+        Err(error) => Err(error),
+    }
+}

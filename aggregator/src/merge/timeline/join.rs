@@ -6,11 +6,11 @@
 
 use std::collections::VecDeque;
 
-use super::store::{Cell, Store, Timers};
 use crate::codec::{CodecError, Reader, put_bool, put_signed, put_unsigned};
 use crate::declaration::Within;
 use crate::flow::tuple::Tuple;
 use crate::flow::{Flow, JoinStage};
+use crate::merge::store::{Cell, Store, Timers};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Side {
@@ -203,6 +203,8 @@ impl Kept {
 }
 
 impl Cell for Partners {
+    type Context = Flow;
+
     fn timers(&self) -> Option<Timers> {
         let oldest = self.sides.iter().filter_map(|side| side.entries.front());
         let expiry = oldest.map(|entry| entry.deadline).min()? + self.grace_ms;

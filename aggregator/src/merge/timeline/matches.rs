@@ -1,11 +1,11 @@
 //! The partial matches of all keys of a pattern.
 
-use super::store::{Cell, Store, Timers};
 use crate::codec::{CodecError, Reader};
 use crate::flow::pattern::{Found, Matcher, Pattern};
 use crate::flow::tuple::Tuple;
 use crate::flow::{Flow, Sink};
 use crate::merge::operator::Reporter;
+use crate::merge::store::{Cell, Store, Timers};
 use crate::partial::SourceRecord;
 
 /// A key's matcher, with what it takes long to ask of it.
@@ -87,6 +87,8 @@ fn write(pattern: &Pattern, key: &[u8], found: &[Found], reporter: &mut dyn Repo
 }
 
 impl Cell for Search {
+    type Context = Flow;
+
     fn timers(&self) -> Option<Timers> {
         (!self.matcher.is_empty()).then_some(self.timers)
     }

@@ -13,12 +13,12 @@ mod join;
 mod matches;
 mod operator;
 mod queue;
-mod store;
 mod table;
 
 use std::sync::Arc;
 
 use super::operator::{Operator, Reporter};
+use super::store::{AnyStore, Store};
 use crate::declaration::Within;
 use crate::flow::tuple::Tuple;
 use crate::flow::{Flow, Sink, split_source};
@@ -28,7 +28,6 @@ use fold::Fold;
 use join::{Partners, Side};
 use matches::Search;
 use queue::Moment;
-use store::{AnyStore, Store};
 use table::Table;
 
 /// See the top of this file.
@@ -230,7 +229,7 @@ impl Timeline {
 }
 
 impl Stage {
-    fn store(&self) -> &dyn AnyStore {
+    fn store(&self) -> &dyn AnyStore<Flow> {
         match self {
             Stage::Queue(store) => store,
             Stage::Join(store) => store,
@@ -239,7 +238,7 @@ impl Stage {
         }
     }
 
-    fn store_mut(&mut self) -> &mut dyn AnyStore {
+    fn store_mut(&mut self) -> &mut dyn AnyStore<Flow> {
         match self {
             Stage::Queue(store) => store,
             Stage::Join(store) => store,

@@ -6,10 +6,11 @@
 use std::sync::Arc;
 
 use super::{Stage, Timeline};
-use crate::codec::{CodecError, Reader, put_signed, put_unsigned};
+use crate::codec::{CodecError, Reader, put_signed};
 use crate::flow::tuple::Tuple;
 use crate::flow::{TableChange, Written, split_source};
 use crate::merge::operator::{Added, Due, Extent, Operator, Reporter, StateSize};
+use crate::merge::store::{put_item, put_items};
 use crate::partial::{Event, RowBytes};
 use crate::window::Window;
 
@@ -81,6 +82,9 @@ impl Operator for Timeline {
         }
         self.forget(late_at, reporter);
         self.late_at = late_at;
+        if let Some(observed) = reporter.observed() {
+            observed.bad_values += self.flow.bad_values.take();
+        }
         true
     }
 
@@ -184,18 +188,4 @@ impl Operator for Timeline {
         }
         self.windows.finish_restore();
     }
-}
-
-/// Appends length-prefixed items, each with its owner.
-fn put_items(out: &mut Vec<u8>, owner: u8, items: &[u8]) {
-    let mut reader = Reader::new("items", items);
-    while let Ok(item) = reader.bytes() {
-        put_item(out, owner, item);
-    }
-}
-
-fn put_item(out: &mut Vec<u8>, owner: u8, item: &[u8]) {
-    put_unsigned(out, item.len() as u64 + 1);
-    out.push(owner);
-    out.extend_from_slice(item);
 }

@@ -2,10 +2,10 @@
 
 use smallvec::SmallVec;
 
-use super::store::{Cell, Store, Timers};
 use crate::codec::{CodecError, Reader, put_signed, put_unsigned};
 use crate::flow::Flow;
 use crate::flow::tuple::Tuple;
+use crate::merge::store::{Cell, Store, Timers};
 
 /// The tuples that are due in the same millisecond.
 #[derive(Debug, Default)]
@@ -41,6 +41,8 @@ impl Moment {
 }
 
 impl Cell for Moment {
+    type Context = Flow;
+
     fn timers(&self) -> Option<Timers> {
         (!self.tuples.is_empty()).then_some(Timers {
             deadline: Some(self.due),

@@ -12,10 +12,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use super::join::is_pair;
-use super::store::{Cell, Store, Timers};
 use crate::codec::{CodecError, Reader, put_bool, put_optional_bytes, put_signed, put_unsigned};
 use crate::flow::tuple::Tuple;
 use crate::flow::{Flow, JoinStage, TableChange};
+use crate::merge::store::{Cell, Store, Timers};
 use crate::partial::Event;
 
 /// See the top of this file.
@@ -213,6 +213,8 @@ impl Versions {
 }
 
 impl Cell for Versions {
+    type Context = Flow;
+
     fn timers(&self) -> Option<Timers> {
         let first = self.versions.front()?;
         let needless_from = match first.columns {

@@ -5,6 +5,8 @@ mod joins;
 mod mistakes;
 mod patterns;
 mod random;
+mod rollups;
+mod rows;
 mod sql;
 mod stateless;
 
@@ -44,7 +46,11 @@ struct Rig {
 impl Rig {
     fn new(declaration: &str) -> Rig {
         let plan = compile("t", &format!("topic: t\n{declaration}"));
-        let plan = Arc::new(plan.unwrap_or_else(|mistakes| panic!("{mistakes}")));
+        Rig::of(plan.unwrap_or_else(|mistakes| panic!("{mistakes}")))
+    }
+
+    fn of(plan: Plan) -> Rig {
+        let plan = Arc::new(plan);
         let inputs = plan.inputs().len();
         let config = CombinerConfig {
             empty_cover_interval_ms: 0,

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use streamgauge_aggregator::plan::Plan;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use uuid::Uuid;
@@ -122,6 +123,10 @@ pub(super) async fn answer(host: &Host, request: MergeRequest) -> Result<MergeAn
 
 fn start(host: &Host, setup: MergeSetup) -> Result<u64, String> {
     let plan = host.plan(&setup.spec.name, &setup.spec.version.declaration)?;
+    let plan = match setup.spec.version.upserts() {
+        None => plan,
+        upserts => Arc::new(Plan::clone(&plan).with_upserts(upserts)),
+    };
     let mut kept = host.merges.lock();
     while kept.tasks.try_join_next().is_some() {}
     kept.guests

@@ -1,4 +1,4 @@
-//! State by key, with timers and snapshots. Each stage of a timeline has a store of its own.
+//! State by key, with timers and snapshots. Each stateful step of a job has its own store.
 //!
 //! ```text
 //! item of a snapshot   store u8 | key bytes | unless the key is gone: serial unsigned, the cell
@@ -12,7 +12,6 @@ use foldhash::fast::RandomState;
 use hashbrown::HashTable;
 
 use crate::codec::{CodecError, Reader, put_bytes, put_unsigned};
-use crate::flow::Flow;
 use crate::merge::groups::GroupId;
 use crate::merge::operator::{Extent, StateSize};
 use crate::merge::unsaved::{Next, Unsaved};
@@ -22,6 +21,9 @@ const KEY_OVERHEAD_BYTES: usize = 96;
 
 /// The state of one key.
 pub(super) trait Cell: Debug + Default + Send {
+    /// The part of the job that is needed to decode a cell.
+    type Context;
+
     /// `None` if the cell holds nothing, so that it can go.
     fn timers(&self) -> Option<Timers>;
 
@@ -30,7 +32,7 @@ pub(super) trait Cell: Debug + Default + Send {
 
     fn encode(&self, out: &mut Vec<u8>);
 
-    fn decode(flow: &Flow, reader: &mut Reader<'_>) -> Result<Self, CodecError>;
+    fn decode(context: &Self::Context, reader: &mut Reader<'_>) -> Result<Self, CodecError>;
 }
 
 /// The times, on the job's watermark, at which a cell is to be looked at.
@@ -69,7 +71,7 @@ struct Slot<C> {
 }
 
 /// The part of a store that does not depend on its cells.
-pub(super) trait AnyStore {
+pub(super) trait AnyStore<Context> {
     fn deadline(&self) -> Option<i64>;
     fn expiry(&self) -> Option<i64>;
     fn size(&self) -> StateSize;
@@ -77,7 +79,7 @@ pub(super) trait AnyStore {
     fn begin_save(&mut self, extent: Extent);
     /// The next items of the snapshot, without the number of the store.
     fn save(&mut self) -> Option<Vec<u8>>;
-    fn restore(&mut self, flow: &Flow, item: &[u8]) -> Result<(), CodecError>;
+    fn restore(&mut self, context: &Context, item: &[u8]) -> Result<(), CodecError>;
     fn finish_restore(&mut self);
 }
 
@@ -90,6 +92,16 @@ impl<C: Cell> Store<C> {
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], &C)> {
         let slots = self.table.iter().map(|id| &self.slots[id.index()]);
         slots.map(|slot| (&*slot.key, &slot.cell))
+    }
+
+    /// The keys whose deadline is at or before `time`, the earliest first.
+    pub fn due_keys(&self, time: i64) -> impl Iterator<Item = (&[u8], &C)> {
+        let due = self
+            .deadlines
+            .iter()
+            .take_while(move |(at, ..)| *at <= time);
+        due.map(|(.., id)| &self.slots[id.index()])
+            .map(|slot| (&*slot.key, &slot.cell))
     }
 
     /// Changes the cell of a key. The cell of a new key is empty.
@@ -196,7 +208,7 @@ impl<C: Cell> Slot<C> {
     }
 }
 
-impl<C: Cell> AnyStore for Store<C> {
+impl<C: Cell> AnyStore<C::Context> for Store<C> {
     fn deadline(&self) -> Option<i64> {
         self.deadlines.first().map(|(time, ..)| *time)
     }
@@ -232,13 +244,13 @@ impl<C: Cell> AnyStore for Store<C> {
         })
     }
 
-    fn restore(&mut self, flow: &Flow, item: &[u8]) -> Result<(), CodecError> {
+    fn restore(&mut self, context: &C::Context, item: &[u8]) -> Result<(), CodecError> {
         let mut reader = Reader::new("snapshot of a key", item);
         let key = reader.bytes()?;
         self.update(key, |cell| *cell = C::default());
         if !reader.is_empty() {
             let serial = reader.unsigned()?;
-            self.insert(key, serial, C::decode(flow, &mut reader)?);
+            self.insert(key, serial, C::decode(context, &mut reader)?);
         }
         reader.finish()
     }
@@ -246,4 +258,18 @@ impl<C: Cell> AnyStore for Store<C> {
     fn finish_restore(&mut self) {
         self.unsaved.set_saved();
     }
+}
+
+/// Appends length-prefixed items, each with its owner.
+pub(super) fn put_items(out: &mut Vec<u8>, owner: u8, items: &[u8]) {
+    let mut reader = Reader::new("items", items);
+    while let Ok(item) = reader.bytes() {
+        put_item(out, owner, item);
+    }
+}
+
+pub(super) fn put_item(out: &mut Vec<u8>, owner: u8, item: &[u8]) {
+    put_unsigned(out, item.len() as u64 + 1);
+    out.push(owner);
+    out.extend_from_slice(item);
 }
