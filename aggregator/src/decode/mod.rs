@@ -200,11 +200,13 @@ impl Counter {
         self.0.store(count, Ordering::Relaxed);
     }
 
+    pub fn add(&self, count: u64) {
+        self.0.fetch_add(count, Ordering::Relaxed);
+    }
+
     /// Returns the count, and resets it.
     pub fn take(&self) -> u64 {
-        let count = self.get();
-        self.set(0);
-        count
+        self.0.swap(0, Ordering::Relaxed)
     }
 }
 
@@ -276,7 +278,7 @@ impl<'a> Row<'a> {
     #[cold]
     pub(crate) fn tolerate_bad_value(&self) -> bool {
         if self.bad_values_are_null {
-            self.bad_values.set(self.bad_values.get() + 1);
+            self.bad_values.add(1);
         }
         self.bad_values_are_null
     }

@@ -293,9 +293,9 @@ fn compare_any(comparison: Comparison, left: &Cell, right: &Cell, heaps: &Heaps<
 
 impl Node {
     /// Passes this node and all below it to `see`.
-    fn visit(&self, see: &mut dyn FnMut(&Node)) {
+    pub(crate) fn visit<'n>(&'n self, see: &mut dyn FnMut(&'n Node)) {
         see(self);
-        let mut visit = |node: &Node| node.visit(see);
+        let mut visit = |node: &'n Node| node.visit(see);
         match self {
             Node::Literal(_)
             | Node::Field { .. }

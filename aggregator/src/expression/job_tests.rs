@@ -3,12 +3,14 @@
 use streamgauge_protocol::batch::BatchBuilder;
 
 use crate::check::compile;
+use crate::flow::source_id;
 use crate::trial::Trial;
 
 /// 2026-01-01T12:00:00Z.
 const NOON_MS: i64 = 1_767_268_800_000;
 
-/// The sorted results of a job, and then the reasons of its dead letters.
+/// The sorted results of a job, and then the reasons of its dead letters. Each input gets all
+/// records.
 fn run(declaration: &str, records: &[impl AsRef<[u8]>]) -> Vec<String> {
     let text = format!("topic: t\ndead_letter: {{ topic: d }}\n{declaration}");
     let plan = compile("t", &text).unwrap_or_else(|mistakes| panic!("{mistakes}"));
@@ -16,9 +18,16 @@ fn run(declaration: &str, records: &[impl AsRef<[u8]>]) -> Vec<String> {
     for record in records {
         batch.push(NOON_MS, None, Some(record.as_ref()), &[]);
     }
-    let mut trial = Trial::new(plan, &[0], NOON_MS + 86_400_000);
-    trial.add(0, &batch.build().unwrap()).unwrap();
-    trial.end(0).unwrap();
+    let inputs = 0..plan.inputs().len();
+    let sources: Vec<i32> = inputs.map(|input| source_id(input, 0)).collect();
+    let mut trial = Trial::new(plan, &sources, NOON_MS + 86_400_000);
+    let batch = batch.build().unwrap();
+    for source in &sources {
+        trial.add(*source, &batch).unwrap();
+    }
+    for source in sources {
+        trial.end(source).unwrap();
+    }
     let (outputs, _) = trial.finish().unwrap();
     let results = outputs.results.iter().map(|result| {
         let json = std::str::from_utf8(result.value.as_deref().unwrap()).unwrap();
@@ -234,5 +243,94 @@ fn the_functions_for_logs_work_in_sql() {
             r#""kind":"bad","slow":1,"a":3"#,
             r#""kind":"fine","slow":0,"a":null"#
         ]
+    );
+}
+
+#[test]
+fn the_time_field_is_the_event_time_in_expressions() {
+    let columns = "hour: max(hour(t)); n: count_if(t >= '2026-01-01 12:00:01'); \
+                   prefix: count_if(t BETWEEN '2026-01-01' AND '3')";
+    let seconds = [r#"{"t":1767268801}"#, r#"{"t":1767268800}"#];
+    let columns_of_numbers = columns.rsplit_once("; ").unwrap().0;
+    assert_eq!(
+        aggregate(columns_of_numbers, "time: { field: t, unit: s }", &seconds),
+        [r#""hour":12,"n":1"#]
+    );
+    // A literal without a zone is in the field's zone, and results are in UTC.
+    let local = ["12:00:01", "12:00:00"].map(|time| format!(r#"{{"t":"2026-01-01 {time}"}}"#));
+    assert_eq!(
+        aggregate(
+            columns,
+            "time: { field: t, time_zone: Europe/Paris }",
+            &local
+        ),
+        [r#""hour":11,"n":1,"prefix":2"#]
+    );
+    let filter = "from: { topic: s }\ntime: { field: t, format: 'dd/MM/yyyy HH:mm' }\n\
+                  where: t > '2025-12-31'\nselect: [month: month(t)]";
+    let records = [r#"{"t":"02/01/2025 10:00"}"#, r#"{"t":"02/01/2026 10:00"}"#];
+    assert_eq!(run(filter, &records), [r#""month":1"#]);
+}
+
+#[test]
+fn flows_look_into_lists_and_objects() {
+    let filter = "from: { topic: s }\nwhere: cardinality(items) > 1\n\
+                  select:\n  - items\n  - id: json_value(user, '$.id')";
+    let records = [
+        r#"{"items":[1,NaN],"user":{"id":7}}"#,
+        r#"{"items":[1],"user":{"id":8}}"#,
+    ];
+    assert_eq!(run(filter, &records), [r#""items":[1,"NaN"],"id":"7""#]);
+}
+
+#[test]
+fn a_filter_passes_faulty_records_on_as_valid_json() {
+    let passed = run("from: { topic: s }\nwhere: x = 1", &FAULTY);
+    assert_eq!(passed.len(), FAULTY.len());
+    assert!(passed.iter().all(|json| json.starts_with(r#""x":1"#)));
+    let selected = run("from: { topic: s }\nselect: [f]", &[b"{\"f\":[\"\xe9\"]}"]);
+    assert_eq!(selected, ["\"f\":[\"\u{fffd}\"]"]);
+}
+
+#[test]
+fn a_bad_value_does_not_hide_the_rest_of_its_record() {
+    let declaration = "from: { topic: s, bad_values: null }\ntime: record\n\
+                       window: { tumbling: 1m }\naggregate:\n  \
+                       failed: count(*) filter (where status >= 500)\n  \
+                       mean: avg(cast(upstream as double))\n  total: sum(upstream)\n  \
+                       half: median(upstream)\n  sizes: count(upstream.size)";
+    let records = [
+        r#"{"status":200,"upstream":"0.5"}"#,
+        r#"{"status":502,"upstream":"-"}"#,
+        r#"{"status":504,"upstream":[1,2]}"#,
+        r#"{"status":"-","upstream":NaN}"#,
+    ];
+    assert_eq!(
+        run(declaration, &records),
+        [r#""failed":2,"mean":0.5,"total":0.5,"half":0.5,"sizes":0"#]
+    );
+}
+
+#[test]
+fn joins_and_patterns_read_values_as_other_jobs_do() {
+    let records = [
+        r#"{"id.uid":1,"t":1767268801,"x":"2","l":[1,2]}"#,
+        r#"{"id":{"uid":2},"t":1767268802,"x":"-"}"#,
+    ];
+    let from = "from: { topic: s, as: a, bad_values: null }\ntime: { field: t, unit: s }\n";
+    let join = "join: [{ topic: o, as: b, on: a.id.uid = b.id.uid, within: 1m }]\n\
+                select: [sum: a.x + b.x, hour: hour(b.t), n: cardinality(b.l)]";
+    assert_eq!(
+        run(&format!("{from}{join}"), &records),
+        [
+            r#""sum":4,"hour":12,"n":2"#,
+            r#""sum":null,"hour":12,"n":null"#
+        ]
+    );
+    let pattern = "pattern: { sequence: [p: cardinality(l) = x, q: x > 1 OR id.uid = 2] , \
+                   within: 1m }\nselect: [sum: p.x + q.x, hour: hour(q.t)]";
+    assert_eq!(
+        run(&format!("{from}{pattern}"), &records),
+        [r#""sum":null,"hour":12"#]
     );
 }

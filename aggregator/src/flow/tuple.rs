@@ -14,10 +14,10 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use super::{Flow, split_source};
+use super::{Flow, Sink, split_source};
 use crate::accumulator::Position;
 use crate::codec::{CodecError, Reader, put_bool, put_optional_bytes, put_unsigned};
-use crate::decode::{Field, Row, repaired};
+use crate::decode::{Counter, Field, Row, repaired};
 use crate::partial::{SourceRecord, put_window, read_window};
 use crate::plan::timestamp_text;
 use crate::value::{Value, nearest_double, write_json_string};
@@ -105,22 +105,36 @@ impl Tuple {
 }
 
 /// The columns of a tuple, ready for expressions.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Columns<'a> {
     pub row: Row<'a>,
     /// The slots that have no single value, with their JSON.
     texts: Vec<(usize, &'a str)>,
+    /// Gets the count of the row's bad values in the end.
+    bad_values: &'a Counter,
+}
+
+impl Drop for Columns<'_> {
+    fn drop(&mut self) {
+        match self.row.bad_values.get() {
+            0 => {}
+            count => self.bad_values.add(count),
+        }
+    }
 }
 
 impl<'a> Columns<'a> {
     /// All columns are NULL at first.
-    pub(super) fn new(flow: &Flow) -> Columns<'a> {
-        let mut columns = Columns::default();
-        columns
-            .row
-            .fields
+    pub(super) fn new(flow: &'a Flow) -> Columns<'a> {
+        let mut row = Row::new();
+        row.fields
             .resize_with(flow.slots, || Field::Value(Value::Null));
-        columns
+        row.bad_values_are_null = flow.nulls_bad_values;
+        Columns {
+            row,
+            texts: Vec::new(),
+            bad_values: &flow.bad_values,
+        }
     }
 
     /// Takes the columns of one input. The bytes are this flow's own encoding; a damaged log is
@@ -168,7 +182,16 @@ impl<'a> Columns<'a> {
 }
 
 impl Flow {
-    pub(crate) fn columns_of<'a>(&self, tuple: &'a Tuple) -> Columns<'a> {
+    /// Returns the number of values that `bad_values: null` has made NULL in merge, and resets it.
+    pub(crate) fn take_bad_values(&self) -> u64 {
+        let of_matches = match &self.sink {
+            Sink::Pattern(pattern) => pattern.bad_values.take(),
+            Sink::Records(_) | Sink::Windows(_) => 0,
+        };
+        self.bad_values.take() + of_matches
+    }
+
+    pub(crate) fn columns_of<'a>(&'a self, tuple: &'a Tuple) -> Columns<'a> {
         let mut columns = Columns::new(self);
         for (input, part) in self.inputs.iter().zip(&tuple.parts) {
             if let Some(part) = part {
@@ -265,5 +288,18 @@ impl JsonObject {
     pub fn finish(mut self) -> Vec<u8> {
         self.0.push('}');
         self.0.into_bytes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_flow_gets_the_count_of_bad_values_in_its_columns() {
+        let text = "topic: t\nfrom: { topic: s, bad_values: null }\nselect: [a]";
+        let flow = crate::check::compile("t", text).unwrap().flow.unwrap();
+        assert!(Columns::new(&flow).row.tolerate_bad_value());
+        assert_eq!([flow.take_bad_values(), flow.take_bad_values()], [1, 0]);
     }
 }

@@ -344,8 +344,7 @@ impl Offer<'_> {
             .row_with(registers, &step.condition.registers, at, self.event);
         let judged = row.and_then(|row| {
             let holds = step.condition.expression.evaluate_predicate(&row);
-            let bad_values = &self.event.row.bad_values;
-            bad_values.set(bad_values.get() + row.bad_values.get());
+            self.event.row.bad_values.add(row.bad_values.get());
             match holds {
                 Ok(true) if step.quantifier.is_some() => {
                     Registers::check(registers, at, self.event).map(|()| true)

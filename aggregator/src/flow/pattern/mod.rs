@@ -7,7 +7,8 @@ use super::compile::FlowCompiler;
 use super::selection::object;
 use super::tuple::{Columns, JsonObject};
 use super::{Written, failed_in};
-use crate::declaration::{self, AfterMatch, Column, Quantifier, STEPS_MAX, Text};
+use crate::declaration::{self, AfterMatch, BadValues, Column, Quantifier, STEPS_MAX, Text};
+use crate::decode::Counter;
 use crate::encode::ColumnType;
 use crate::expression::{Expression, MatchExpression, Register, RegisterKind, compile_over_match};
 
@@ -27,6 +28,9 @@ pub(crate) struct Pattern {
     value: Vec<(String, MatchExpression)>,
     /// Empty if the columns of `by` are the key.
     key: Vec<(String, MatchExpression)>,
+    nulls_bad_values: bool,
+    /// The values that became NULL that way in the columns of matches.
+    pub(super) bad_values: Counter,
 }
 
 #[derive(Debug)]
@@ -111,6 +115,11 @@ impl Pattern {
             partial_matches_max: *partial_matches_max,
             value,
             key,
+            nulls_bad_values: compiler
+                .declaration
+                .sources()
+                .any(|source| source.bad_values == BadValues::Null),
+            bad_values: Counter::default(),
         }
     }
 
@@ -167,11 +176,13 @@ impl Pattern {
                 // Only this way writes lists.
                 Some(accumulator) => accumulator.write_json(out),
                 None => {
-                    let row = registers.row(&self.registers, &member.registers);
+                    let mut row = registers.row(&self.registers, &member.registers);
+                    row.bad_values_are_null = self.nulls_bad_values;
                     member
                         .expression
                         .look(&row, |value| value.write_json(out))
                         .map_err(failed_in(name))?;
+                    self.bad_values.add(row.bad_values.get());
                 }
             }
         }
