@@ -1,11 +1,14 @@
 //! Runs a job over some records in memory, to show what it makes of them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use crate::combine::{Combiner, CombinerConfig, CombinerCounters};
-use crate::merge::{Merger, MergerConfig, Outputs};
+use crate::decode::DecodeError;
+use crate::health::{self, Counts, Fates, Warning};
+use crate::merge::{MergeObserved, Merger, MergerConfig, Outputs};
 use crate::plan::Plan;
 
 /// Later than all windows and intervals.
@@ -70,9 +73,25 @@ impl Trial {
             .map_err(|error| error.to_string())
     }
 
-    pub fn finish(mut self) -> Result<(Outputs, CombinerCounters), String> {
+    /// What combine has counted so far.
+    pub fn counters(&self) -> &CombinerCounters {
+        self.combiner.counters()
+    }
+
+    /// The outputs and the counters of [`Trial::conclude`].
+    pub fn finish(self) -> Result<(Outputs, CombinerCounters), String> {
+        let outcome = self.conclude()?;
+        Ok((outcome.outputs, outcome.counters))
+    }
+
+    /// Ends the trial.
+    pub fn conclude(mut self) -> Result<Outcome, String> {
         self.flush()?;
-        Ok((self.outputs, self.combiner.counters().clone()))
+        Ok(Outcome {
+            outputs: self.outputs,
+            counters: self.combiner.counters().clone(),
+            merge: self.merger.observed(),
+        })
     }
 
     fn flush(&mut self) -> Result<(), String> {
@@ -89,5 +108,77 @@ impl Trial {
             }
         }
         Ok(())
+    }
+}
+
+/// What a job made of the records of a trial.
+#[derive(Debug)]
+pub struct Outcome {
+    pub outputs: Outputs,
+    pub counters: CombinerCounters,
+    pub merge: MergeObserved,
+}
+
+/// The records that could not be read for one reason, and the place of one of them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Unreadable {
+    pub count: u64,
+    /// See [`crate::flow::source_id`].
+    pub source: i32,
+    pub offset: i64,
+}
+
+impl Outcome {
+    /// The records that combine or merge could not read, by reason.
+    pub fn unreadable(&self) -> BTreeMap<&str, Unreadable> {
+        let of_combine = self.counters.bad.iter().map(|(reason, bad)| {
+            let records = Unreadable {
+                count: bad.count,
+                source: bad.latest.source_partition,
+                offset: bad.latest.offset,
+            };
+            (&**reason, records)
+        });
+        let mut reasons: BTreeMap<&str, Unreadable> = of_combine.collect();
+        let dead_letters = self.outputs.dead_letters.iter();
+        for dead in dead_letters.filter(|dead| dead.is_from_merge) {
+            let first = Unreadable {
+                count: 0,
+                source: dead.letter.record.source_partition,
+                offset: dead.letter.record.offset,
+            };
+            reasons.entry(&dead.letter.reason).or_insert(first).count += 1;
+        }
+        reasons
+    }
+
+    /// What became of the records. Tombstones are left out, since nothing is wrong with them.
+    pub fn fates(&self) -> Fates {
+        let mut reasons = self.unreadable();
+        let tombstones = reasons.remove(DecodeError::NoValue.kind());
+        let tombstones = tombstones.map_or(0, |records| records.count);
+        Fates {
+            records: health::rows_in(&self.counters).saturating_sub(tombstones),
+            unreadable: reasons.values().map(|records| records.count).sum(),
+            late: self.outputs.late.len() as u64,
+        }
+    }
+
+    /// The most serious first. `plan` is that of the trial.
+    pub fn warnings(&self, plan: &Plan) -> Vec<Warning> {
+        let counts = Counts {
+            results: self.outputs.results.len() as u64,
+            bad_values: self.counters.observed.bad_values,
+            ..Counts::default()
+        };
+        let counts = counts.with(&self.merge);
+        let mut warnings = health::of_records(plan, &self.counters);
+        warnings.extend(health::of_counts(plan, &counts));
+        let is_unexplained = warnings.is_empty() && !self.fates().is_mostly_lost();
+        if is_unexplained && counts.results == 0 && self.counters.records_in > 0 {
+            warnings.extend(health::on_no_results(plan));
+        }
+        warnings.sort_by_key(|warning| warning.kind);
+        warnings
     }
 }

@@ -115,6 +115,7 @@ impl Columns {
             ..RecordInput::default()
         };
         self.projection.decode(record, &mut row).ok()?;
+        row.approximate_numbers();
         let end_ms = match row.field(WINDOW_END) {
             Field::Value(Value::String(end)) => read_timestamp(end),
             _ => None,

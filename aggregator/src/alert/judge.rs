@@ -50,6 +50,8 @@ pub struct Judge {
     fixed_to: Option<i64>,
     /// One for each rule.
     alerts: Vec<Alert>,
+    /// See [`Judge::take_failure`]. This is not saved.
+    has_failed: bool,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -107,23 +109,24 @@ impl Judge {
             Some(_) => {}
         }
         let usuals = self.usuals(rules, window);
-        look(
-            rules,
-            group,
-            window,
-            result,
-            &usuals,
-            |sight, verdicts| match self.judged_to {
+        look(rules, group, window, result, &usuals, |sight, verdicts| {
+            match self.judged_to {
                 Some(judged_to) if window.end() <= judged_to => {
                     self.judge_again(sight, verdicts, said);
                 }
                 _ => self.judge_next(sight, verdicts, silent_to_ms, said),
-            },
-        );
+            }
+            self.has_failed = sight.has_failure;
+        });
         while self.history.is_too_long() {
             self.settle_next(rules, i64::MAX);
             self.fixed_to = Some(self.history.begin_ms());
         }
+    }
+
+    /// True if a rule could not be evaluated on the result that was judged last, once.
+    pub fn take_failure(&mut self) -> bool {
+        std::mem::take(&mut self.has_failed)
     }
 
     fn judge_next(
@@ -262,6 +265,7 @@ impl Judge {
                 json: None,
                 row: None,
                 is_silent: true,
+                has_failure: false,
                 usuals: &[],
             };
             for (rule, alert) in rules.iter().zip(&mut before) {
@@ -462,6 +466,7 @@ impl Judge {
             history,
             fixed_to,
             alerts,
+            has_failed: false,
         })
     }
 }
@@ -481,7 +486,10 @@ fn look<T>(
         false => None,
     };
     let json = result.or(zeros.as_deref());
-    let row = json.and_then(|json| rules.columns.decode(json));
+    let mut row = json.and_then(|json| rules.columns.decode(json));
+    let of_result = row.as_mut().filter(|_| result.is_some());
+    let has_failure =
+        of_result.is_some_and(|row| rules.iter().any(|rule| rule.failure(row).is_some()));
     let sight = Sight {
         rules,
         group,
@@ -489,6 +497,7 @@ fn look<T>(
         json,
         row: row.as_ref(),
         is_silent: result.is_none(),
+        has_failure,
         usuals,
     };
     let mut verdicts = Verdicts::OVER;

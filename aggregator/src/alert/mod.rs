@@ -28,6 +28,7 @@ use crate::diagnostic::Diagnostic;
 use crate::expression::check_condition;
 use crate::job::Job;
 use crate::plan::Plan;
+use crate::value::Value;
 use crate::window::{Window, WindowAssigner};
 
 use columns::Columns;
@@ -116,6 +117,23 @@ impl Rules {
 
     pub fn iter(&self) -> impl Iterator<Item = &Rule> {
         self.rules.iter()
+    }
+
+    /// The rules that cannot be evaluated on a result, which is JSON, each with the cause.
+    pub fn failures(&self, result: &str) -> Vec<(&str, String)> {
+        let Some(mut row) = self.columns.decode(result) else {
+            return Vec::new();
+        };
+        let rules = self.rules.iter();
+        rules
+            .filter_map(|rule| Some((rule.alert.as_str(), rule.failure(&mut row)?)))
+            .collect()
+    }
+
+    /// What `$value` of a rule is in a result, which is JSON. `None` if there is no such rule.
+    pub fn value_in(&self, alert: &str, result: &str) -> Option<Value<'static>> {
+        let rule = self.rules.iter().find(|rule| rule.alert == alert)?;
+        Some(rule.value(self.columns.decode(result).as_ref()))
     }
 
     pub(crate) fn without_rules(&self) -> Rules {

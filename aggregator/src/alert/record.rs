@@ -38,6 +38,8 @@ pub(super) struct Sight<'s> {
     pub row: Option<&'s Row<'s>>,
     /// True if there is no result.
     pub is_silent: bool,
+    /// True if some rule cannot be evaluated on the result.
+    pub has_failure: bool,
     /// What is usual at this time, by rule. Empty if no rule asks.
     pub usuals: &'s [Option<Usual>],
 }

@@ -8,6 +8,7 @@ use crate::declaration::{Declaration, Direction, NoData, Rule as DeclaredRule, T
 use crate::decode::Row;
 use crate::diagnostic::Diagnostic;
 use crate::expression::{CompileError, Expression};
+use crate::health::shortened;
 use crate::value::Value;
 
 /// See the top of this file.
@@ -373,6 +374,31 @@ impl Rule {
         }
     }
 
+    /// Says why the rule has no verdict on a result, if that is an error and not a NULL in it.
+    pub(super) fn failure(&self, row: &mut Row<'_>) -> Option<String> {
+        let undecided = match &self.condition {
+            Condition::Threshold { holds, recovery } => {
+                let mut conditions = std::iter::once(holds).chain(recovery);
+                conditions.find(|condition| truth(condition, row).is_none())?
+            }
+            Condition::Anomaly { .. } if self.number(Some(row)).is_some() => return None,
+            Condition::Anomaly { .. } => &self.value,
+        };
+        let errors_are_null = std::mem::replace(&mut row.errors_are_null, false);
+        let cause = match undecided.evaluate(row) {
+            Ok(Value::Null) => None,
+            Ok(other) => Some(format!("it is {}", other.type_name())),
+            Err(error) => Some(error.to_string()),
+        };
+        row.errors_are_null = errors_are_null;
+        let cause = cause?;
+        let value = shortened(&self.value(Some(row)).to_json());
+        Some(format!(
+            "`{}` fails on the value {value} ({cause})",
+            undecided.text()
+        ))
+    }
+
     /// The season of an anomaly, and how wide its band is.
     pub(super) fn season(&self) -> Option<(&Season, f64)> {
         match &self.condition {
@@ -387,7 +413,7 @@ impl Rule {
 
     /// The value that the rule is about, if it is a number.
     pub(super) fn number(&self, result: Option<&Row<'_>>) -> Option<f64> {
-        self.value(result).to_f64()
+        self.value(result).to_number()?.to_f64()
     }
 
     fn without_data(&self, row: Option<&Row<'_>>) -> Verdict {

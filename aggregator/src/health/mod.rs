@@ -1,1 +1,169 @@
-//! Tells whether a job sees what its declaration names.
+//! Diagnoses a job that runs without an error and yet computes nothing, or the wrong thing.
+//!
+//! Combine and merge only count and keep a few sample records. This module turns those facts into
+//! [`Warning`]s, for the broker and for `job test` alike. [`Recent`] decides whether a job is
+//! *blind*: most of its recent records are unreadable or late.
+
+mod counts;
+mod fields;
+mod filter;
+mod recent;
+mod shape;
+mod texts;
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::combine::{CombinerCounters, Observed};
+use crate::decode::repaired;
+use crate::plan::Plan;
+
+pub use counts::{Counts, count_text, of_counts, on_no_results};
+pub use recent::{Fates, Progress, Recent, Sight};
+
+/// The most characters of a record's name or value that a warning quotes.
+const QUOTED_CHARACTERS_MAX: usize = 60;
+
+/// Something that probably makes the results of a job differ from what its author wants.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Warning {
+    pub kind: WarningKind,
+    /// The problem in a few words. It quotes nothing but the declaration, so it may be shown to
+    /// users who may not read the source topic.
+    pub summary: String,
+    /// The summary with its cause and remedy. It may quote source records.
+    pub text: String,
+}
+
+/// The kinds of warnings, the most serious first.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum WarningKind {
+    RuleError,
+    MissingField,
+    AllLookupsMissed,
+    NumbersAsTexts,
+    AllLeftOutByWhere,
+    AllLeftOutByHaving,
+    /// Only a trial has this.
+    NothingJoined,
+    /// Some table lookups found no row.
+    LookupsMissed,
+    BadValues,
+    /// Rules failed on results that are no longer recent.
+    EarlierRuleErrors,
+    /// Follows from the declarations alone.
+    Declaration,
+    /// A kind of a newer broker.
+    #[default]
+    #[serde(other)]
+    Other,
+}
+
+impl WarningKind {
+    /// The kinds that put the results as a whole in doubt, with their names in JSON and metrics.
+    pub const SERIOUS: [(WarningKind, &str); 6] = [
+        (WarningKind::RuleError, "rule_error"),
+        (WarningKind::MissingField, "missing_field"),
+        (WarningKind::AllLookupsMissed, "all_lookups_missed"),
+        (WarningKind::NumbersAsTexts, "numbers_as_texts"),
+        (WarningKind::AllLeftOutByWhere, "all_left_out_by_where"),
+        (WarningKind::AllLeftOutByHaving, "all_left_out_by_having"),
+    ];
+
+    pub fn is_serious(self) -> bool {
+        WarningKind::SERIOUS.iter().any(|(kind, _)| *kind == self)
+    }
+}
+
+impl Warning {
+    fn new(kind: WarningKind, summary: String, advice: &str) -> Warning {
+        let text = match advice {
+            "" => summary.clone(),
+            advice => format!("{summary}; {advice}"),
+        };
+        Warning {
+            kind,
+            summary,
+            text,
+        }
+    }
+
+    pub fn of_declaration(text: String) -> Warning {
+        Warning::new(WarningKind::Declaration, text, "")
+    }
+}
+
+/// The warnings that follow from the source records. This decodes the samples again, so call it
+/// about once a second at most.
+pub fn of_records(plan: &Plan, counters: &CombinerCounters) -> Vec<Warning> {
+    let observed = &counters.observed;
+    if plan.rules.is_some() {
+        let samples = observed.samples.iter();
+        let results = samples.filter_map(|it| plan.decoder.to_json(it.value.as_deref()?).ok());
+        return of_results(plan, results);
+    }
+    let mut warnings = fields::missing(plan, observed);
+    warnings.extend(texts::compared(plan, observed));
+    warnings.extend(filter::all_left_out(plan, counters));
+    warnings
+}
+
+/// A warning for each rule of an alert topic's plan that cannot be evaluated on one of these
+/// results, which are JSON.
+pub fn of_results(plan: &Plan, results: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<Warning> {
+    let Some(rules) = &plan.rules else {
+        return Vec::new();
+    };
+    let mut failures = BTreeMap::new();
+    for result in results {
+        failures.extend(rules.failures(result.as_ref()));
+    }
+    let warnings = failures.into_iter().map(|(alert, cause)| {
+        let advice = format!(
+            "{cause}. The rule treats such a result as no data: mend the rule, or convert the \
+             column with try_cast in the declaration of '{}'",
+            plan.source.topic
+        );
+        Warning::new(WarningKind::RuleError, rule_error_summary(alert), &advice)
+    });
+    warnings.collect()
+}
+
+/// How many records combine has read, where each element of an unnested list is one.
+pub fn rows_in(counters: &CombinerCounters) -> u64 {
+    let decoded = counters.observed.decoded.iter().sum();
+    counters.records_in.max(decoded)
+}
+
+/// The [`Warning::summary`] for a rule that cannot be evaluated.
+pub fn rule_error_summary(alert: &str) -> String {
+    format!("rule {alert} cannot be evaluated")
+}
+
+/// The sample records of one input, as JSON. Those that cannot be decoded are left out.
+fn samples_as_json(plan: &Plan, observed: &Observed, input: usize) -> Vec<serde_json::Value> {
+    let decoders = plan.decoders();
+    let samples = observed.samples.iter();
+    let samples = samples.filter(|sample| sample.input() == input);
+    let parsed = samples.filter_map(|sample| {
+        let value = sample.value.as_deref()?;
+        let json = decoders.get(input)?.to_json(value).ok();
+        let json = repaired(json.as_deref().map_or(value, str::as_bytes))?;
+        serde_json::from_str(&json).ok()
+    });
+    parsed.collect()
+}
+
+/// Cuts a text from a record to [`QUOTED_CHARACTERS_MAX`].
+pub(crate) fn shortened(text: &str) -> String {
+    match text.char_indices().nth(QUOTED_CHARACTERS_MAX) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -111,6 +111,11 @@ impl GroupWindows for AlertsOfGroup {
         let latest = latest.as_deref();
         self.judge
             .judge(rules, group, window, latest, silent_to_ms, &mut said);
+        if self.judge.take_failure()
+            && let Some(observed) = reporter.reporter.observed()
+        {
+            observed.rule_errors += 1;
+        }
         for said in said {
             reporter.write(said.key, said.window, said.value);
         }
