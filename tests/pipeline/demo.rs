@@ -38,6 +38,27 @@ fn the_demo_shows_results_and_goes_on_where_it_was() {
     }
 }
 
+#[test]
+fn the_demo_begins_with_the_address_of_the_page_and_logs_no_colours_into_a_file() {
+    if only_streamgauge("the demo") {
+        return;
+    }
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let path = directory.path().join("output");
+    let output = std::fs::File::create(&path).expect("a file for the output");
+    let mut demo = streamgauge();
+    demo.args(["demo", "--duration", "3s", "--past", "30s", "--data-dir"])
+        .arg(directory.path().join("data"))
+        .args(["--listen", &format!("127.0.0.1:{}", free_port())])
+        .stdout(output.try_clone().expect("a second handle"))
+        .stderr(output);
+    let status = wait(&mut spawn(demo), TIME_MAX);
+    let said = std::fs::read_to_string(&path).expect("the output");
+    assert!(status.is_some_and(|status| status.success()), "{said}");
+    assert!(said.starts_with("watch the shop at http://"), "{said}");
+    assert!(!said.contains('\u{1b}'), "{said}");
+}
+
 /// The demo kills one of its brokers on the way, says so, and goes on.
 #[test]
 fn the_demo_of_three_brokers_outlives_one_of_them() {

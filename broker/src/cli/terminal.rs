@@ -1,6 +1,6 @@
 //! Helpers that the commands share: tables, logs on stderr, the signal to stop.
 
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, UNIX_EPOCH};
 
 use tracing_subscriber::EnvFilter;
@@ -80,9 +80,18 @@ pub(super) fn printable(text: &str) -> String {
 
 /// Writes log lines for people to stderr.
 pub(super) fn log_to_stderr(filter: EnvFilter) {
+    log_through(filter, io::stderr);
+}
+
+/// Logs through a writer that ends in stderr, in colour if that is a terminal.
+pub(super) fn log_through<W: Write + 'static>(
+    filter: EnvFilter,
+    writer: impl Fn() -> W + Send + Sync + 'static,
+) {
     let subscriber = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(io::stderr)
+        .with_writer(writer)
+        .with_ansi(io::stderr().is_terminal())
         .with_target(false)
         .finish();
     // If a subscriber has been set before, it stays.

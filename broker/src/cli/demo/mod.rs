@@ -8,6 +8,7 @@
 
 mod brokers;
 mod events;
+mod held_log;
 mod show;
 
 use std::fmt::Display;
@@ -24,16 +25,17 @@ use super::apply::{Applied, apply, apply_dashboard};
 use super::error::CommandError;
 use super::produce::now_ms;
 use super::serve::{environment, finish, listener};
-use super::terminal::{log_to_stderr, print, stop_signal};
+use super::terminal::{log_through, print, stop_signal};
 use crate::client::admin::NewTopic;
 use crate::client::{
-    Client, ClientError, ClientOptions, Consumer, ConsumerOptions, Producer, ProducerOptions,
-    ProducerRecord, StartOffset,
+    Client, ClientError, ClientOptions, Consumer, ConsumerOptions, GroupConsumer, GroupOptions,
+    Producer, ProducerOptions, ProducerRecord, StartOffset,
 };
 use crate::config::{BrokerConfig, ConfigLoader};
 use crate::server;
 use brokers::Brokers;
 use events::{EventGenerator, Stream};
+use held_log::HeldLog;
 use show::Screen;
 
 /// The examples that a shop needs, by file name: its orders, its visitors and its systems, each with
@@ -78,6 +80,9 @@ const DASHBOARD: &str = include_str!("../../../../examples/dashboards/shop.yaml"
 const TICK: Duration = Duration::from_millis(50);
 const POLL_WAIT_MAX: Duration = Duration::from_millis(200);
 const SOURCE_PARTITIONS: i32 = 4;
+/// The consumer group that reads the orders.
+const GROUP: &str = "warehouse";
+const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
 /// More events than these are not made up for the past.
 const PAST_EVENTS_MAX: i64 = 200_000;
 
@@ -105,11 +110,19 @@ pub(super) struct DemoArgs {
 }
 
 pub(super) async fn run(args: &DemoArgs) -> Result<(), CommandError> {
-    log_to_stderr(EnvFilter::new("warn"));
+    let log = HeldLog::new();
+    let writer = log.clone();
+    log_through(EnvFilter::new("warn"), move || writer.clone());
+    let result = run_logged(args, &log).await;
+    log.release();
+    result
+}
+
+async fn run_logged(args: &DemoArgs, log: &HeldLog) -> Result<(), CommandError> {
     let mut stopped = std::pin::pin!(stop_signal());
     if args.brokers > 1 {
         let mut stopped = std::pin::pin!(async { drop(stopped.await) });
-        return run_several(args, stopped.as_mut()).await;
+        return run_several(args, log, stopped.as_mut()).await;
     }
     let running = server::start(config(args)?)
         .await
@@ -122,7 +135,7 @@ pub(super) async fn run(args: &DemoArgs) -> Result<(), CommandError> {
         args.data_dir
     );
     let result = tokio::select! {
-        result = show_all(args, &address, &place) => result,
+        result = show_all(args, log, &address, &place) => result,
         _ = &mut stopped => Ok(()),
         failure = running.failures.first() => return Err(CommandError::Refused(failure.to_string())),
     };
@@ -133,6 +146,7 @@ pub(super) async fn run(args: &DemoArgs) -> Result<(), CommandError> {
 
 async fn run_several(
     args: &DemoArgs,
+    log: &HeldLog,
     stopped: impl Future<Output = ()>,
 ) -> Result<(), CommandError> {
     let directory = Path::new(&args.data_dir);
@@ -149,7 +163,7 @@ async fn run_several(
         brokers.describe()
     );
     let result = tokio::select! {
-        result = show_all(args, &address, &place) => result,
+        result = show_all(args, log, &address, &place) => result,
         result = brokers.watch() => result,
         () = &mut stopped => Ok(()),
     };
@@ -166,13 +180,19 @@ fn config(args: &DemoArgs) -> Result<BrokerConfig, CommandError> {
     let mut loader = ConfigLoader::new();
     loader.program("group.initial.rebalance.delay.ms", "0");
     loader.program("offsets.topic.num.partitions", "4");
+    loader.program("offsets.topic.replication.factor", "1");
     loader.environment(environment());
     loader.flag("--data-dir", "log.dirs", &args.data_dir);
     loader.flag("--listen", "listeners", &listener(&args.listen));
     finish(loader)
 }
 
-async fn show_all(args: &DemoArgs, address: &str, place: &str) -> Result<(), CommandError> {
+async fn show_all(
+    args: &DemoArgs,
+    log: &HeldLog,
+    address: &str,
+    place: &str,
+) -> Result<(), CommandError> {
     let mut client = connect(address).await?;
     let declarations = declarations();
     let mut shown = Vec::new();
@@ -202,6 +222,7 @@ async fn show_all(args: &DemoArgs, address: &str, place: &str) -> Result<(), Com
     shown.sort();
     shown.dedup();
     introduce(args, address, place, &declarations, new)?;
+    log.release();
 
     let mut producer = Producer::new(connect(address).await?, ProducerOptions::default());
     let began_ms = now_ms();
@@ -222,6 +243,7 @@ async fn show_all(args: &DemoArgs, address: &str, place: &str) -> Result<(), Com
     tokio::select! {
         result = produce(producer, generator, args.rate) => result,
         result = show(consumer, &declarations, began_ms) => result,
+        () = ship_orders(address) => Ok(()),
         () = ended => Ok(()),
     }
 }
@@ -323,6 +345,31 @@ async fn show(
         if !text.is_empty() {
             print(&text)?;
         }
+    }
+}
+
+/// Reads the orders as a consumer group without end, so that the page has a group to show.
+async fn ship_orders(address: &str) {
+    loop {
+        if let Err(error) = read_as_group(address).await {
+            tracing::debug!(%error, "the consumer group of the demo joins again");
+        }
+        tokio::time::sleep(COMMIT_INTERVAL).await;
+    }
+}
+
+async fn read_as_group(address: &str) -> Result<(), ClientError> {
+    let topics = vec![Stream::Orders.topic().to_owned()];
+    let options = GroupOptions::new(GROUP, topics, StartOffset::Latest);
+    let mut member = GroupConsumer::new(connect(address).await?, options);
+    loop {
+        let commit_at = Instant::now() + COMMIT_INTERVAL;
+        while Instant::now() < commit_at {
+            for record in member.poll(POLL_WAIT_MAX).await? {
+                member.processed(&record);
+            }
+        }
+        member.commit().await?;
     }
 }
 
