@@ -63,6 +63,12 @@ const chartsDrawn = (count) =>
 /** Whether the overview says that an alert fires which nobody has silenced. */
 const isFiring = (wanted) => document.querySelector('.alerts-now')?.dataset.firing === wanted;
 
+/**
+ * Whether some element has a text.
+ * @param {[string, RegExp]} wanted A selector, and the text.
+ */
+const says = ([selector, pattern]) => [...document.querySelectorAll(selector)].some((node) => pattern.test(node.textContent));
+
 const checks = {
   async demo() {
     const laptop = await open([1440, 900]);
@@ -81,11 +87,37 @@ const checks = {
     await laptop.goto(`${address}#/`);
     await until(laptop, isFiring, 'true', 90_000);
     await shoot(laptop, 'firing');
+    // The banner follows the results, and does not keep the value at which the alert fired.
+    const fired = await laptop.locator('.alerts-now .alert .value b').first().textContent();
+    await until(laptop, (fired) => document.querySelector('.alerts-now .alert .value b')?.textContent !== fired, fired);
+    check(await laptop.evaluate(isFiring, 'true'), 'the value of an alert stayed the same while it fired');
     await silence(laptop);
     // The alert needs a while to resolve.
     await sizes();
     await laptop.goto(`${address}#/`);
     await until(laptop, isFiring, 'false', 120_000);
+    await laptop.locator('.panel', { hasText: 'visitor-sessions' }).scrollIntoViewIfNeeded();
+    await until(laptop, says, ['.panel .beside', /^latest session of each[^–]*$/]);
+    await shoot(laptop, 'sessions');
+    await laptop.goto(`${address}#/alerts`);
+    await until(laptop, says, ['.changes [data-state=resolved]', /no longer (above|below)/]);
+    await laptop.goto(`${address}#/groups`);
+    await until(laptop, says, ['.detail h1', /^warehouse$/]);
+  },
+
+  async blind() {
+    const page = await open([1440, 900]);
+    await until(page, says, ['.alerts-now', /^hits is blind.*records are unreadable.*No alert is firing, but/]);
+    await until(page, says, ['.panel .behind', /^blind$/]);
+    await looksWell(page, 'the overview with a blind job');
+    await shoot(page, 'blind');
+    await page.locator('.trouble a').first().click();
+    await until(page, says, ['.answer', /blind\. All of the last \d+ records are unreadable/]);
+    await shoot(page, 'blind-job');
+    await page.goto(`${address}#/jobs/revenue`);
+    await until(page, says, ['.warnings', /no record has amout; did you mean amount\?/]);
+    await looksWell(page, 'a job with a warning');
+    await shoot(page, 'warning');
   },
 
   async many() {

@@ -18,7 +18,7 @@ use streamgauge_protocol::messages::{
 };
 use streamgauge_tests::broker::{Broker, free_port, only_streamgauge, streamgauge};
 use streamgauge_tests::fetch::{chromium, node_modules, target_dir};
-use streamgauge_tests::process::{run, spawn, wait};
+use streamgauge_tests::process::{run, run_with_input, spawn, wait};
 use streamgauge_tests::wire::Wire;
 
 const TIME_MAX: Duration = Duration::from_secs(240);
@@ -84,6 +84,48 @@ fn a_thousand_topics_and_ten_thousand_groups_stay_fast() {
         &browser,
         &modules,
     );
+}
+
+/// One job can read nothing, and the other one names a field that is not there.
+const TROUBLED_JOBS: &str = "\
+topic: hits
+from: { topic: access }
+time: record
+window: { tumbling: 10s }
+aggregate: { errors: count(*) filter (where status >= 500) }
+---
+topic: hit-alerts
+from: { topic: hits }
+rules: [{ alert: ManyErrors, expr: errors > 5 }]
+blind_alert: false
+---
+topic: revenue
+from: { topic: orders }
+time: record
+window: { tumbling: 10s }
+aggregate: { revenue: sum(amout) }
+";
+
+#[test]
+fn jobs_that_see_nothing_do_not_look_healthy() {
+    if only_streamgauge("the page") {
+        return;
+    }
+    let (Some(browser), Some(modules)) = (chromium(), node_modules()) else {
+        return;
+    };
+    let broker = Broker::start("page-blind");
+    for (arguments, input) in [
+        (&["produce", "access"][..], "GET / 500\n".repeat(900)),
+        (&["produce", "orders"], "{\"amount\":3}\n".to_owned()),
+        (&["apply", "-f", "-"], TROUBLED_JOBS.to_owned()),
+    ] {
+        let mut command = streamgauge();
+        command.args(arguments).args(["-b", &broker.bootstrap()]);
+        run_with_input(command, input.as_bytes(), TIME_MAX).expect_success(arguments[0]);
+    }
+    let page = format!("http://{}/", broker.http_address());
+    visit("blind", &page, &browser, &modules);
 }
 
 fn text(value: String) -> StrBytes {

@@ -1,1 +1,211 @@
-//! Jobs that see nothing say so.
+//! A job that sees nothing never looks healthy: in `apply`, `job test`, `job describe`, `job list`,
+//! `alert test` and the metrics.
+
+use std::time::Duration;
+
+use serde_json::Value;
+use streamgauge_tests::broker::{Broker, only_streamgauge, streamgauge};
+use streamgauge_tests::http;
+use streamgauge_tests::process::{Finished, poll, run_with_input};
+
+const TIME_MAX: Duration = Duration::from_secs(60);
+const APPLY: [&str; 3] = ["apply", "-f", "-"];
+const TEST: [&str; 4] = ["job", "test", "-f", "-"];
+const LIST: [&str; 2] = ["job", "list"];
+
+struct User {
+    broker: Broker,
+}
+
+impl User {
+    fn of_new_broker(name: &str) -> Option<User> {
+        (!only_streamgauge("aggregations")).then(|| User {
+            broker: Broker::start(name),
+        })
+    }
+
+    fn run(&self, arguments: &[&str], input: &str) -> Finished {
+        let mut command = streamgauge();
+        command
+            .args(arguments)
+            .args(["--bootstrap-server", &self.broker.bootstrap()]);
+        let finished = run_with_input(command, input.as_bytes(), TIME_MAX);
+        let stderr = &finished.stderr;
+        assert!(finished.status.success(), "{arguments:?}: {stderr}");
+        finished
+    }
+
+    fn create(&self, topic: &str, records: &str) {
+        self.run(&["topic", "create", topic, "--partitions", "1"], "");
+        self.run(&["produce", topic], records);
+    }
+
+    /// Runs a command until what it says on stdout and stderr is as wanted.
+    fn until(&self, arguments: &[&str], input: &str, is_wanted: impl Fn(&str) -> bool) -> String {
+        let mut said = String::new();
+        let found = poll(TIME_MAX, || {
+            let finished = self.run(arguments, input);
+            said = finished.stdout + &finished.stderr;
+            is_wanted(&said).then_some(())
+        });
+        assert!(found.is_some(), "{arguments:?} ends with:\n{said}");
+        said
+    }
+
+    fn until_said(&self, arguments: &[&str], part: &str) -> String {
+        self.until(arguments, "", |said| said.contains(part))
+    }
+
+    fn assert_metric(&self, line: &str) {
+        let metrics = http::get(self.broker.http_address(), "/metrics", &[]).body;
+        let of_jobs = metrics
+            .lines()
+            .filter(|it| it.starts_with("streamgauge_job"));
+        let of_jobs: Vec<&str> = of_jobs.collect();
+        assert!(of_jobs.contains(&line), "{line} in {of_jobs:#?}");
+    }
+}
+
+/// A job over the topic `NAME-in`.
+fn job(name: &str, body: &str) -> String {
+    format!(
+        "topic: {name}\nfrom: {{ topic: {name}-in }}\ntime: {{ field: t, idle_timeout: 100ms }}\n\
+         window: {{ tumbling: 1m }}\n{body}\n"
+    )
+}
+
+/// A record with these members at a minute of one day.
+fn record(minute: u32, members: &str) -> String {
+    format!("{{\"t\":\"2026-01-01T12:{minute:02}:01Z\",{members}}}\n")
+}
+
+#[test]
+fn every_command_names_what_the_job_does_not_see() {
+    let Some(user) = User::of_new_broker("health-warnings") else {
+        return;
+    };
+    let count = "aggregate: { n: count(*) }";
+    let cases = [
+        (
+            "missing_field",
+            "aggregate: { n: sum(amout) }".to_owned(),
+            "no record has `amout`; did you mean `amount`?",
+        ),
+        (
+            "numbers_as_texts",
+            "aggregate: { n: max(seconds) }".to_owned(),
+            "`n` compared numbers as texts",
+        ),
+        (
+            "all_left_out_by_where",
+            format!("where: status = \"paid\"\n{count}"),
+            "texts stand in single quotes",
+        ),
+        (
+            "all_left_out_by_having",
+            format!("{count}\nhaving: n >= 10"),
+            "1 result left out by having",
+        ),
+    ];
+    for (kind, body, expected) in cases {
+        let members = r#""amount":3,"seconds":"9.5","status":"paid""#;
+        user.create(&format!("{kind}-in"), &record(0, members));
+        let declaration = job(kind, &body);
+        for (arguments, stdout) in [
+            (&TEST[..], None),
+            (
+                &["apply", "--dry-run", "-f", "-"],
+                Some("created (dry run)"),
+            ),
+            (&APPLY, Some("created")),
+        ] {
+            let finished = user.run(arguments, &declaration);
+            let said = finished.stderr;
+            assert!(said.contains(expected), "{arguments:?}: {said}");
+            if let Some(stdout) = stdout {
+                assert_eq!(finished.stdout, format!("{kind}: {stdout}\n"));
+            }
+        }
+        user.until_said(&["job", "describe", kind], expected);
+        let json = user.run(&["job", "describe", kind, "--format", "json"], "");
+        let json: Value = serde_json::from_str(&json.stdout).expect("JSON");
+        let mut warnings = json["warnings"].as_array().expect("warnings").iter();
+        assert!(warnings.any(|warning| warning["kind"] == kind), "{json}");
+        user.assert_metric(&format!(
+            "streamgauge_job_warnings{{topic=\"{kind}\",kind=\"{kind}\"}} 1"
+        ));
+    }
+    let listed = user.until_said(&LIST, "no record has `amout`");
+    assert!(
+        !listed.contains("amount"),
+        "a list quotes no record: {listed}"
+    );
+}
+
+#[test]
+fn a_job_that_is_well_gets_no_warning_and_a_capital_m_gets_one() {
+    let Some(user) = User::of_new_broker("health-well") else {
+        return;
+    };
+    user.create("well-in", &record(0, r#""amount":3"#));
+    let well = job("well", "aggregate: { n: sum(amount) }");
+    assert_eq!(user.run(&APPLY, &well).stderr, "");
+    let described = user.until_said(&["job", "describe", "well"], "results: 1");
+    assert!(!described.contains("warning"), "{described}");
+    assert!(!user.run(&LIST, "").stdout.contains("NOTE"));
+
+    let months = well.replace("topic: well\n", "topic: months\n");
+    let months = months.replace("1m }", "5M }");
+    for arguments in [&TEST[..], &APPLY] {
+        let said = user.run(arguments, &months).stderr;
+        assert!(said.contains("5mo"), "{arguments:?}: {said}");
+    }
+    user.until_said(&["job", "describe", "months"], "5mo");
+}
+
+#[test]
+fn a_rule_over_a_text_that_is_no_number_cannot_be_evaluated() {
+    let Some(user) = User::of_new_broker("health-rule") else {
+        return;
+    };
+    let expected = "rule Slow cannot be evaluated";
+    user.create("times-in", &record(0, r#""seconds":"-""#));
+    let rules =
+        "topic: slow\nfrom: { topic: times }\nrules: [{ alert: Slow, expr: slowest > 2 }]\n";
+    let both = job("times", "aggregate: { slowest: max(seconds) }") + "---\n" + rules;
+    for arguments in [&TEST[..], &APPLY] {
+        let said = user.run(arguments, &both).stderr;
+        assert!(said.contains(expected), "{arguments:?}: {said}");
+    }
+    user.until_said(&LIST, expected);
+    user.until_said(&["job", "describe", "slow"], "fails on the value \"-\"");
+    let test = ["alert", "test", "-f", "-", "--from", "2026-01-01"];
+    user.until(&test, rules, |said| said.contains(expected));
+}
+
+#[test]
+fn a_job_is_marked_while_most_of_its_recent_records_are_unreadable_or_late() {
+    let Some(user) = User::of_new_broker("health-blind") else {
+        return;
+    };
+    user.create("hits-in", &"no JSON\n".repeat(900));
+    let declaration = job("hits", "aggregate: { n: count(*) }");
+    let said = user.run(&APPLY, &declaration).stderr;
+    assert!(
+        said.contains("records are unreadable: the value is not JSON"),
+        "{said}"
+    );
+    let listed = user.until_said(&LIST, "records are unreadable");
+    assert!(
+        listed.contains("running") && listed.contains("blind: all of"),
+        "{listed}"
+    );
+    user.assert_metric("streamgauge_job_blind{topic=\"hits\"} 1");
+
+    user.run(&["produce", "hits-in"], &record(30, "\"a\":1").repeat(5));
+    user.until(&LIST, "", |said| !said.contains("blind"));
+    user.assert_metric("streamgauge_job_blind{topic=\"hits\"} 0");
+
+    user.run(&["produce", "hits-in"], &record(0, "\"a\":1").repeat(50));
+    user.until_said(&LIST, "records are late");
+}

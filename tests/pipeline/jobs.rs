@@ -7,7 +7,7 @@ use streamgauge_tests::process::{Finished, poll, run_with_input};
 
 const TIME_MAX: Duration = Duration::from_secs(30);
 
-/// Its times have no `unit`, so only ISO-8601 texts can be read.
+/// Its times have no `format`, so only unambiguous ones can be read.
 const DECLARATION: &str = "\
 topic: orders-per-minute
 from: { topic: orders }
@@ -15,10 +15,10 @@ time: { field: order_time }
 window: { tumbling: 1m }
 aggregate: { orders: count(*) }
 ";
-const REASON: &str = "time: a number needs the declaration's time.unit";
+const REASON: &str = "time: the order of day, month and year is ambiguous; set time.format";
 
 #[test]
-fn an_order_whose_time_is_a_number_without_a_unit_is_explained() {
+fn an_order_whose_time_is_ambiguous_is_explained() {
     if only_streamgauge("aggregations") {
         return;
     }
@@ -49,7 +49,8 @@ fn an_order_whose_time_is_a_number_without_a_unit_is_explained() {
     );
 
     on(&["topic", "create", "orders", "--partitions", "1"], "").expect_success("topic create");
-    let orders = "{\"order_time\":1763805600123}\n{\"order_time\":\"2025-11-22T10:00:00Z\"}\n";
+    let orders =
+        "{\"order_time\":\"01/02/2026 12:00:00\"}\n{\"order_time\":\"2025-11-22T10:00:00Z\"}\n";
     on(&["produce", "orders"], orders).expect_success("produce");
     let described = until(
         &["job", "describe", "orders-per-minute"],
@@ -57,9 +58,9 @@ fn an_order_whose_time_is_a_number_without_a_unit_is_explained() {
     );
     for part in [
         "unreadable records: 1\n",
-        "set time.unit",
+        "what to do: ",
         "partition 0, offset 0",
-        "value: {\"order_time\":1763805600123}",
+        "value: {\"order_time\":\"01/02/2026 12:00:00\"}",
         "dead_letter: {",
     ] {
         assert!(described.contains(part), "{part} in:\n{described}");

@@ -17,7 +17,7 @@ use streamgauge_protocol::error::ErrorCode;
 use super::error::CommandError;
 use super::statement::StatementArgs;
 use super::terminal::print;
-use super::{ConnectArgs, ask, life, notes};
+use super::{ConnectArgs, ask, diagnosis, life, notes};
 use crate::client::admin::NewTopic;
 use crate::client::{Client, ClientError};
 use crate::config::{AGGREGATION, AGGREGATION_RESET};
@@ -44,7 +44,8 @@ pub(super) struct ApplyArgs {
     /// offset, or offsets such as 0:120,1:90. Alerts are left as they are.
     #[arg(long, value_name = "POSITION", value_parser = life::position)]
     from: Option<Position>,
-    /// Compute anew even if other jobs read the results, and so get them twice.
+    /// Compute anew even if a job that cannot take revisions, such as a join, reads the results and
+    /// so gets them twice. Rollups, filters and alert rules do not need this.
     #[arg(long, requires = "from")]
     force: bool,
     /// Also delete all derived topics, with their results, and all dashboards that the files do not
@@ -131,6 +132,7 @@ pub(super) async fn run(args: &ApplyArgs) -> Result<(), CommandError> {
             notes::tell_of_source(&mut client, topic, declaration, source).await?;
         }
     }
+    diagnosis::after_apply(&args.connect, &mut client, &declarations, &taken).await;
     if refused {
         return Err(CommandError::Told);
     }

@@ -12,12 +12,14 @@ use serde_json::Value;
 use streamgauge_aggregator::alert::{PastResult, Rules, backtest};
 use streamgauge_aggregator::check::compile_rules;
 use streamgauge_aggregator::declaration::Declaration;
+use streamgauge_aggregator::health::{self, Warning};
 use streamgauge_aggregator::plan::{Plan, read_timestamp};
 use streamgauge_protocol::error::ErrorCode;
 
 use super::alert::{labels_text, value_text};
 use super::apply::read_documents;
 use super::ask::{self, AnswerArgs, Format, parse};
+use super::diagnosis::warn;
 use super::error::CommandError;
 use super::terminal::{duration_text, print, printable, table, time_text};
 use super::topic::row;
@@ -90,6 +92,7 @@ pub(super) async fn run(args: &TestArgs) -> Result<(), CommandError> {
                 for note in report.notes() {
                     eprintln!("{note}");
                 }
+                warn(&report.topic, &report.warnings);
             }
         }
     }
@@ -123,7 +126,10 @@ async fn test(
         let change = Change::read(Some(&said.key), Some(&said.value));
         change.ok().flatten()
     });
+    let judged = results.iter().filter(|result| result.timestamp >= from);
+    let judged = judged.filter_map(|result| plan.decoder.to_json(result.value.as_deref()?).ok());
     let mut report = Report {
+        warnings: health::of_results(&plan, judged),
         topic: declaration.topic.clone(),
         source: source.clone(),
         from,
@@ -361,6 +367,8 @@ struct Report {
     /// How many results were judged.
     results: usize,
     rules: Vec<Tested>,
+    /// The rules that could not be evaluated on some results.
+    warnings: Vec<Warning>,
 }
 
 impl Report {

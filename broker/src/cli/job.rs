@@ -83,7 +83,6 @@ async fn describe(args: &DescribeArgs) -> Result<(), CommandError> {
     }
 }
 
-/// Prints the broker's JSON as it came, since a newer broker may tell more than this program knows.
 fn list_rows(jobs: &[JobSummary]) -> Vec<Vec<String>> {
     let mut rows = vec![row([
         "TOPIC",
@@ -107,7 +106,26 @@ fn list_rows(jobs: &[JobSummary]) -> Vec<Vec<String>> {
             job.late.to_string(),
         ]
     }));
+    // The column is there only while some job needs it.
+    let marks: Vec<String> = jobs.iter().map(mark).collect();
+    if marks.iter().any(|mark| !mark.is_empty()) {
+        let cells = std::iter::once("NOTE".to_owned()).chain(marks);
+        for (row, cell) in rows.iter_mut().zip(cells) {
+            row.push(cell);
+        }
+    }
     rows
+}
+
+/// Says that a job is blind, or else names its most serious warning.
+fn mark(job: &JobSummary) -> String {
+    let mark = match (&job.blindness, job.warnings.as_slice()) {
+        (Some(blindness), _) => format!("blind: {}", blindness.text),
+        (None, []) => String::new(),
+        (None, [warning]) => warning.summary.clone(),
+        (None, [first, more @ ..]) => format!("{} (and {} more)", first.summary, more.len()),
+    };
+    printable(&mark)
 }
 
 fn lag_text(job: &JobSummary) -> String {
@@ -127,6 +145,12 @@ fn description(job: &JobStatus) -> String {
     line("state", state_text(job.state));
     if let Some(reason) = &job.reason {
         line("reason", &indented(reason));
+    }
+    if let Some(blindness) = &job.blindness {
+        line("blind", &printable(&blindness.text));
+    }
+    for warning in &job.warnings {
+        line("warning", &printable(&warning.text));
     }
     if let Some(broker) = job.broker {
         line("broker", &broker.to_string());
@@ -197,6 +221,16 @@ fn description(job: &JobStatus) -> String {
             );
         }
         line("results", &summary.results.to_string());
+        let left_out = [
+            ("records left out by where", job.combine.filtered),
+            (
+                "results left out by having",
+                job.counts().left_out_by_having,
+            ),
+        ];
+        for (name, count) in left_out.into_iter().filter(|(_, count)| *count > 0) {
+            line(name, &count.to_string());
+        }
     }
     line("late records", &kept(summary.late, &job.late_topic));
     line(

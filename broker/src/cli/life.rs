@@ -32,7 +32,8 @@ pub(super) struct ResetArgs {
     /// earliest, latest, a time, a duration such as 2h, an offset, or offsets such as 0:120,1:90.
     #[arg(long, visible_alias = "to", value_name = "POSITION", value_parser = position)]
     from: Position,
-    /// Compute anew even if other jobs read the results, and so get them twice.
+    /// Compute anew even if a job that cannot take revisions, such as a join, reads the results and
+    /// so gets them twice. Rollups, filters and alert rules do not need this.
     #[arg(long, requires = "from")]
     force: bool,
     /// Let the broker check everything and change nothing.

@@ -33,6 +33,7 @@ static ASSETS: &[Asset] = assets![
     "dom.js",
     "finder.js",
     "format.js",
+    "health.js",
     "index.html",
     "live.js",
     "mark.svg",

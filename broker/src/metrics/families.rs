@@ -127,6 +127,13 @@ families! {
         JOB_FILTERED: Counter "streamgauge_job_filtered" ["topic"] "Source records that the declaration leaves out, since the job was last started.";
         JOB_LATE: Counter "streamgauge_job_late" ["topic"] "Records that came after their window had closed.";
         JOB_UNREADABLE: Counter "streamgauge_job_unreadable" ["topic"] "Records that could not be read since this broker began to run the job.";
+        JOB_BLIND: Gauge "streamgauge_job_blind" ["topic"] "1 while most of the job's recent records are unreadable or late.";
+        JOB_WARNINGS: Gauge "streamgauge_job_warnings" ["topic", "kind"] "Warnings of the job, such as fields that no record has. `job describe` prints them.";
+        JOB_LEFT_OUT: Counter "streamgauge_job_left_out_by_having" ["topic"] "Results that having left out, since the job was last started.";
+        JOB_BAD_VALUES: Counter "streamgauge_job_bad_values" ["topic"] "Values that bad_values made NULL, since the job was last started.";
+        JOB_LOOKUPS: Counter "streamgauge_job_lookups" ["topic"] "Lookups in tables, since the job was last started.";
+        JOB_LOOKUP_MISSES: Counter "streamgauge_job_lookup_misses" ["topic"] "Lookups in tables that found no row, since the job was last started.";
+        JOB_RULE_ERRORS: Counter "streamgauge_job_rule_errors" ["topic"] "Results on which a rule could not be evaluated, since the job was last started.";
         JOB_RESULTS: Counter "streamgauge_job_results" ["topic"] "Results that the job has written.";
         JOB_RESTARTS: Counter "streamgauge_job_restarts" ["topic"] "How often the job was restarted after a failure.";
         JOB_WINDOWS: Gauge "streamgauge_job_open_windows" ["topic"] "Windows that are open.";

@@ -1,5 +1,7 @@
 //! The aggregations that this broker runs.
 
+use streamgauge_aggregator::health::WarningKind;
+
 use super::families::{self as f, Family};
 use super::text::{Text, Value};
 use crate::jobs::limits::usages;
@@ -29,7 +31,7 @@ pub fn write(text: &mut Text<'_>, mut jobs: Vec<JobStatus>, now_ms: i64) {
             text.value(&[(&*job.name).into(), name.into()], job.state == state);
         }
     }
-    let families: [(&'static Family, Read); 11] = [
+    let families: [(&'static Family, Read); 17] = [
         (&f::JOB_WATERMARK_DELAY, |job| {
             let delay_ms = job.delay_ms(job.combine.watermark_ms)?;
             Some(Value::from(delay_ms as f64 / 1_000.0))
@@ -47,6 +49,22 @@ pub fn write(text: &mut Text<'_>, mut jobs: Vec<JobStatus>, now_ms: i64) {
             let counts = job.unreadable.values().map(|records| records.count);
             Some(counts.sum::<u64>().into())
         }),
+        (&f::JOB_BLIND, |job| Some(job.blindness.is_some().into())),
+        (&f::JOB_LEFT_OUT, |job| {
+            sum(job, |merge| merge.observed.left_out_by_having)
+        }),
+        (&f::JOB_BAD_VALUES, |job| {
+            Some(job.counts().bad_values.into())
+        }),
+        (&f::JOB_LOOKUPS, |job| {
+            sum(job, |merge| merge.observed.lookups)
+        }),
+        (&f::JOB_LOOKUP_MISSES, |job| {
+            sum(job, |merge| merge.observed.lookup_misses)
+        }),
+        (&f::JOB_RULE_ERRORS, |job| {
+            sum(job, |merge| merge.observed.rule_errors)
+        }),
         (&f::JOB_RESULTS, |job| sum(job, |merge| merge.results)),
         (&f::JOB_RESTARTS, |job| Some(job.restarts.into())),
         (&f::JOB_WINDOWS, |job| {
@@ -63,6 +81,13 @@ pub fn write(text: &mut Text<'_>, mut jobs: Vec<JobStatus>, now_ms: i64) {
             if let Some(value) = read(job) {
                 text.value(&[(&*job.name).into()], value);
             }
+        }
+    }
+    text.family(&f::JOB_WARNINGS);
+    for job in &jobs {
+        for (kind, name) in WarningKind::SERIOUS {
+            let warnings = job.warnings.iter().filter(|warning| warning.kind == kind);
+            text.value(&[(&*job.name).into(), name.into()], warnings.count() as u64);
         }
     }
     text.family(&f::JOB_LIMIT_USAGE);

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use serde_json::{Map, Value, json};
 
 use crate::notifier::alert::Change;
+use crate::notifier::blind::is_blind_alert;
 use crate::notifier::history::{Phase, Span};
 use crate::notifier::matcher::Matcher;
 use crate::notifier::overview::{Overview, Shown};
@@ -20,6 +21,8 @@ const CHANGES_MAX: usize = 500;
 /// The answer to `GET /api/alerts`.
 pub(super) struct Now {
     pub overview: Overview,
+    /// The present values of the first alerts in the overview, where they are known.
+    pub values: Vec<Option<Value>>,
     pub topics: Vec<AlertTopic>,
     pub receivers: Arc<Receivers>,
     /// What is wrong with the receivers' file.
@@ -36,8 +39,12 @@ impl Now {
         let overview = &self.overview;
         let rules: usize = self.topics.iter().map(|topic| topic.rules.len()).sum();
         let silences = overview.silences.iter();
+        let alerts = overview.alerts.iter().enumerate().map(|(at, shown)| {
+            let value_now = self.values.get(at).and_then(Option::as_ref);
+            self.alert(shown, value_now.unwrap_or(&shown.change.value))
+        });
         json!({
-            "now": overview.alerts.iter().map(|shown| self.alert(shown)).collect::<Vec<_>>(),
+            "now": alerts.collect::<Vec<_>>(),
             "firing": overview.firing,
             "pending": overview.pending,
             "left_out": overview.left_out,
@@ -49,7 +56,7 @@ impl Now {
         })
     }
 
-    fn alert(&self, shown: &Shown) -> Value {
+    fn alert(&self, shown: &Shown, value_now: &Value) -> Value {
         let change = &shown.change;
         let mut alert = described(change, &shown.topic);
         let from = match change.state.is_firing() {
@@ -69,6 +76,7 @@ impl Now {
             "ongoing": true,
             "summary": change.summary(),
             "annotations": change.annotations,
+            "value_now": value_now,
             "values": change.values,
             "all_labels": change.labels,
             "fingerprint": change.fingerprint(),
@@ -230,6 +238,7 @@ fn described(change: &Change, alert_topic: &str) -> Map<String, Value> {
         "op": condition.operator,
         "limit": usual.cloned().or(condition.limit.map(|limit| json!(limit))),
         "anomaly": usual.is_some(),
+        "is_blind": is_blind_alert(change),
     }))
 }
 

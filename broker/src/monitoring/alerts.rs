@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use streamgauge_protocol::error::ErrorCode;
 
 use super::alert_json::{History, Now};
-use super::{Answer, PATIENCE, Problem, Question, Scope, ask_one, json};
+use super::{Answer, PATIENCE, Problem, Question, Scope, alert_values, ask_one, json};
 use crate::clock;
 use crate::notifier::TestError;
 use crate::notifier::matcher::Matcher;
@@ -83,6 +83,7 @@ pub(super) async fn list(broker: &Arc<Broker>, question: &Question) -> Result<An
     let notifier = &broker.notifier;
     let receivers = notifier.receivers();
     let now = Now {
+        values: alert_values::present(broker, &overview.alerts, clock::now_ms()).await,
         overview,
         topics: alert_topics(&broker.node, &receivers.topics),
         receivers,

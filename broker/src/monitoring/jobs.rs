@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::Serialize;
+use streamgauge_aggregator::check::{SourceTopic, source_warnings};
 use streamgauge_aggregator::expression::Expression;
+use streamgauge_aggregator::health::Warning;
 use streamgauge_aggregator::plan::{EventTime, Plan};
 
 use super::listing::Wanted;
@@ -44,8 +46,9 @@ fn trouble(job: &JobSummary) -> u8 {
     match job.state {
         JobState::Failed => 0,
         JobState::Restarting | JobState::Unknown => 1,
+        _ if job.blindness.is_some() => 1,
         JobState::Waiting | JobState::Paused | JobState::Elsewhere => 2,
-        JobState::Running if is_behind => 3,
+        JobState::Running if is_behind || !job.warnings.is_empty() => 3,
         JobState::Running => 4,
     }
 }
@@ -90,7 +93,8 @@ pub(super) async fn describe(broker: &Arc<Broker>, topic: &str) -> Result<Answer
             "no aggregation makes topic {topic}; streamgauge job list shows those that there are"
         ))
     };
-    let status = job.ok_or_else(unknown)?;
+    let mut status = job.ok_or_else(unknown)?;
+    status.warnings.extend(declaration_warnings(broker, topic));
     let derived = broker.derived(topic);
     let watermark_ms = status.combine.watermark_ms;
     let schedule = derived
@@ -110,6 +114,23 @@ pub(super) async fn describe(broker: &Arc<Broker>, topic: &str) -> Result<Answer
         expressions: derived.map_or_else(BTreeMap::new, |derived| expressions(&derived.plan)),
         schedule,
     })
+}
+
+/// The warnings that follow from a job's declaration and those of its sources.
+fn declaration_warnings(broker: &Broker, topic: &str) -> Vec<Warning> {
+    let Some(declaration) = broker.declaration(topic) else {
+        return Vec::new();
+    };
+    let config = |name: &str| Some(broker.node.topics.by_name(name)?.config());
+    let find = |source: &str| match config(source) {
+        None => SourceTopic::Missing,
+        Some(config) => SourceTopic::of(config.aggregation.as_deref()),
+    };
+    let is_compacted =
+        |source: &str| config(source).is_some_and(|config| config.cleanup_policy.compact);
+    let own = declaration.warnings.iter().map(ToString::to_string);
+    let all = own.chain(source_warnings(&declaration, find, is_compacted));
+    all.map(Warning::of_declaration).collect()
 }
 
 async fn late_record(broker: &Broker, status: &JobStatus) -> Option<ShownRecord> {

@@ -9,6 +9,7 @@
 
 mod access;
 mod alert_json;
+mod alert_values;
 mod alerts;
 mod brokers;
 mod dashboards;

@@ -9,8 +9,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use streamgauge_aggregator::job::{Job, Reading};
+use streamgauge_aggregator::job::{Job, Reading, Split};
 use streamgauge_aggregator::plan::{EventTime, Plan};
+use streamgauge_protocol::batch::RecordRef;
 
 use super::{Answer, Problem, Question, Scope, ask_others, json, schemas, topics};
 use crate::jobs::log::LogError;
@@ -266,36 +267,56 @@ impl Searched {
         for batch in records::open(batches, offsets) {
             let mut scratch = Plan::next_scratch(kept);
             for record in records::within(&batch, offsets) {
-                group.clear();
-                let earliest_ms = self.newest_ms.unwrap_or(i64::MIN);
-                let reading = plan.read(
-                    self.partition,
-                    &record,
-                    earliest_ms,
-                    &mut scratch,
-                    &mut group,
-                );
-                if let Reading::NeedsSchema { id } = reading {
-                    return Some((record.offset, id));
-                }
-                let (Reading::Row { event_time } | Reading::Filtered { event_time }) = reading
-                else {
-                    continue;
-                };
-                self.newest_ms = Some(event_time.max(earliest_ms));
-                let is_row = matches!(reading, Reading::Row { .. });
-                if is_row && wanted.times.contains(&event_time) && self.is_wanted(&group) {
-                    self.found.count += 1;
-                    if self.found.records.len() < SHOWN_MAX {
-                        let shown = ShownRecord::new(self.partition, &record);
-                        self.found.records.push(ShownRecord {
-                            time_ms: event_time,
-                            ..shown
-                        });
+                let missing = match plan.split(self.partition, &record) {
+                    Split::Whole => self.look_at_row(plan, &record, &mut scratch, &mut group),
+                    Split::Unread(Reading::NeedsSchema { id }) => Some(id),
+                    Split::Unread(_) => None,
+                    Split::Rows(values) => {
+                        let mut own = Default::default();
+                        values.iter().find_map(|value| {
+                            let row = RecordRef {
+                                value: Some(value),
+                                ..record
+                            };
+                            self.look_at_row(plan, &row, &mut own, &mut group)
+                        })
                     }
+                };
+                if let Some(id) = missing {
+                    return Some((record.offset, id));
                 }
             }
             kept = Plan::next_scratch(scratch);
+        }
+        None
+    }
+
+    /// Takes a record, or one element of its list. Returns the id of a schema that must be fetched.
+    fn look_at_row<'a>(
+        &mut self,
+        plan: &Plan,
+        row: &RecordRef<'a>,
+        scratch: &mut <Plan as Job>::Scratch<'a>,
+        group: &mut Vec<u8>,
+    ) -> Option<i32> {
+        group.clear();
+        let earliest_ms = self.newest_ms.unwrap_or(i64::MIN);
+        let (event_time, is_kept) =
+            match plan.read(self.partition, row, earliest_ms, scratch, group) {
+                Reading::NeedsSchema { id } => return Some(id),
+                Reading::Row { event_time } => (event_time, true),
+                Reading::Filtered { event_time } => (event_time, false),
+                _ => return None,
+            };
+        self.newest_ms = Some(event_time.max(earliest_ms));
+        if is_kept && self.wanted.times.contains(&event_time) && self.is_wanted(group) {
+            self.found.count += 1;
+            if self.found.records.len() < SHOWN_MAX {
+                self.found.records.push(ShownRecord {
+                    time_ms: event_time,
+                    ..ShownRecord::new(self.partition, row)
+                });
+            }
         }
         None
     }
@@ -335,6 +356,10 @@ mod tests {
     fn searched(target: &str) -> Result<Searched, Problem> {
         let text = "topic: t\nfrom: { topic: s }\ntime: { field: at, unit: ms, max_out_of_orderness: 5s }\n\
                     where: paid\ngroup_by: [shop]\nwindow: { tumbling: 1m }\naggregate: { n: count(*) }\n";
+        searched_in(text, target)
+    }
+
+    fn searched_in(text: &str, target: &str) -> Result<Searched, Problem> {
         let derived = Derived {
             description: None,
             plan: compile("t", text).unwrap(),
@@ -379,6 +404,17 @@ mod tests {
         assert!(!searched.is_past_window());
         searched.newest_ms = Some(minute + 65_000);
         assert!(searched.is_past_window());
+    }
+
+    #[test]
+    fn the_elements_of_a_list_are_found_one_by_one() {
+        let text = "topic: t\nfrom: { topic: s, unnest: calls }\ntime: { field: at, unit: s }\n\
+                    window: { tumbling: 1m }\naggregate: { n: count(*) }\n";
+        let mut searched = searched_in(text, "/w?start=1767268800000").unwrap();
+        let value = br#"{"calls":[{"at":1767268801},{"at":1767268802},{"at":1767268861}]}"#;
+        let batch = BatchBuilder::new().record(7, None, Some(value));
+        searched.look_at(&[batch.build().unwrap()], &(0..1));
+        assert_eq!(searched.found.count, 2);
     }
 
     #[test]

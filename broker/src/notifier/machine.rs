@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tokio::sync::watch;
+use uuid::Uuid;
 
+use super::alert::Change;
 use super::overview::Overview;
 use super::receivers::Receivers;
 use super::records::{Place, Record};
@@ -24,6 +26,8 @@ pub enum Request {
     Overview(usize),
     /// Writes everything anew, so that the log before can be deleted.
     WriteAll,
+    /// Asks for the alerts of blind rules that fire.
+    BlindAlerts,
 }
 
 #[derive(Debug)]
@@ -35,6 +39,8 @@ pub enum Reply {
     /// Whether there was such a silence.
     Ended(bool),
     Overview(Box<Overview>),
+    /// By the id of their alert topic.
+    BlindAlerts(BTreeMap<Uuid, Vec<Arc<Change>>>),
 }
 
 /// Runs on the broker that leads the partition of the notifier's topic.
@@ -93,6 +99,7 @@ impl Machine for NotifierMachine {
                 let overview = state.overview(alerts_max, now_ms);
                 (Step::default(), Reply::Overview(Box::new(overview)))
             }
+            Request::BlindAlerts => (Step::default(), Reply::BlindAlerts(state.blind_alerts())),
             Request::WriteAll => {
                 let step = Step {
                     records: state.all_records(),

@@ -14,9 +14,12 @@
 //! the last one was.
 //!
 //! [`state`] decides by the rules of [`due`] and [`policy`]. [`send`] puts messages into the
-//! formats of the receivers, which [`receivers`] reads from the operator's file.
+//! formats of the receivers, which [`receivers`] reads from the operator's file. [`blind`]
+//! adds an alert to the alert topics for each rule that cannot see its records.
 
 pub mod alert;
+pub mod blind;
+mod blind_writer;
 pub mod due;
 pub mod history;
 pub mod machine;
@@ -34,7 +37,7 @@ pub mod topics;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -47,7 +50,7 @@ use crate::coordinator::clock::Clock;
 use crate::coordinator::coordinators::Coordinators;
 use crate::coordinator::partition_log::PartitionLog;
 use crate::coordinator::runtime::RuntimeSettings;
-use crate::jobs::BrokerCluster;
+use crate::jobs::{BrokerCluster, StatusRegistry};
 use crate::shard::handle::PartitionHandle;
 use alert::{Change, State as AlertState, Time};
 use history::History;
@@ -76,6 +79,8 @@ pub struct Notifier {
     problem: watch::Sender<Option<String>>,
     /// What the present leadership has read.
     history: ArcSwap<Mutex<History>>,
+    /// The jobs of this broker; see [`Notifier::watch_jobs`].
+    jobs: OnceLock<Arc<StatusRegistry>>,
     /// The tasks of the present leadership.
     tasks: Mutex<JoinSet<()>>,
 }
@@ -99,6 +104,7 @@ impl Notifier {
             receivers: watch::Sender::new(Arc::new(receivers)),
             problem: watch::Sender::new(None),
             history: ArcSwap::default(),
+            jobs: OnceLock::new(),
             tasks: Mutex::default(),
         }
     }
@@ -121,6 +127,12 @@ impl Notifier {
         receivers::follow(path, page_url, &self.receivers, &self.problem).await;
     }
 
+    /// From the next leadership on, rules whose jobs are blind raise an alert. `jobs` has those of
+    /// this broker; the other brokers are asked for theirs.
+    pub fn watch_jobs(&self, jobs: &Arc<StatusRegistry>) {
+        self.jobs.get_or_init(|| Arc::clone(jobs));
+    }
+
     /// Called when this broker becomes the leader of the notifier's partition. Must be called
     /// within a tokio runtime.
     pub fn become_leader(&self, partition: PartitionHandle, leader_epoch: i32, node: Arc<Node>) {
@@ -130,6 +142,10 @@ impl Notifier {
         let receivers = self.receivers.subscribe();
         let effects = |mailbox: Mailbox| -> Box<dyn FnMut(Delivery) + Send> {
             let mut tasks = JoinSet::new();
+            if let Some(jobs) = self.jobs.get() {
+                let (node, jobs) = (Arc::clone(&node), Arc::clone(jobs));
+                tasks.spawn(blind_writer::run(node, jobs, mailbox.clone()));
+            }
             tasks.spawn(read_alerts(
                 node,
                 mailbox.clone(),

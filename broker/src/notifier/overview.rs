@@ -4,7 +4,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use uuid::Uuid;
+
 use super::alert::{Change, State as AlertState};
+use super::blind::is_blind_alert;
 use super::records::Alert;
 use super::silence::Silence;
 use super::state::State;
@@ -99,6 +102,18 @@ impl State {
             receivers: self.receivers(now_ms),
             left_out: self.left_out,
         }
+    }
+
+    /// The alerts of blind rules that fire, by the id of their alert topic.
+    pub fn blind_alerts(&self) -> BTreeMap<Uuid, Vec<Arc<Change>>> {
+        let mut by_topic: BTreeMap<Uuid, Vec<Arc<Change>>> = BTreeMap::new();
+        for alert in self.alerts.values() {
+            if alert.change.state.is_firing() && is_blind_alert(&alert.change) {
+                let of_topic = by_topic.entry(alert.topic_id).or_default();
+                of_topic.push(Arc::clone(&alert.change));
+            }
+        }
+        by_topic
     }
 
     fn silence_over(&self, alert: &Alert, now_ms: i64) -> Option<u64> {

@@ -79,6 +79,7 @@ impl Broker {
             || self.partitions_here(ALERT_STATE_TOPIC),
             |_, epoch, partition| {
                 let node = Arc::clone(&self.node);
+                self.notifier.watch_jobs(&self.jobs);
                 self.notifier.become_leader(partition, epoch, node);
             },
             |_| self.notifier.resign(),

@@ -207,6 +207,23 @@ export function windowChart(place, { format, onZoom, onHover = () => {}, onPick,
     ctx.restore();
   }
 
+  /**
+   * A value without neighbours, such as a visitor's only session, is part of no line. It gets a dot.
+   * @param {uPlot} u
+   */
+  function drawLone(u) {
+    const { ctx } = u;
+    data.groups.forEach(({ values }, i) => {
+      ctx.fillStyle = strokeOf(i)();
+      values.forEach((value, n) => {
+        if (value == null || values[n - 1] != null || values[n + 1] != null) return;
+        ctx.beginPath();
+        ctx.arc(px(u, data.starts[n] + data.step / 2), py(u, value), 3 * devicePixelRatio * unit(), 0, 2 * Math.PI);
+        ctx.fill();
+      });
+    });
+  }
+
   /** Over the lines: open windows, dotted; the threshold with its rule's name; along the foot, when it fired. */
   function drawOver(u) {
     const { ctx, bbox } = u;
@@ -229,6 +246,7 @@ export function windowChart(place, { format, onZoom, onHover = () => {}, onPick,
       ctx.stroke();
     });
     ctx.setLineDash([]);
+    if (!smooth) drawLone(u);
     const alarm = colour('alarm');
     if (data.firing) {
       ctx.fillStyle = alarm;

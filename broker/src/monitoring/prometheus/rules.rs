@@ -10,6 +10,7 @@ use indexmap::IndexMap;
 use serde::Serialize;
 use serde_json::json;
 use streamgauge_aggregator::declaration::{Rule as DeclaredRule, Text};
+use streamgauge_aggregator::health::rule_error_summary;
 
 use super::{Answered, Failure, success};
 use crate::clock;
@@ -18,6 +19,7 @@ use crate::jobs::status::{JobState, JobSummary};
 use crate::monitoring::alert_json::Condition;
 use crate::monitoring::{Question, alerts};
 use crate::notifier::alert::{State, Time, digest};
+use crate::notifier::blind::{RULE, is_blind_alert};
 use crate::notifier::overview::Shown;
 use crate::notifier::topics::{AlertTopic, alert_topics};
 use crate::results::promql::Selector;
@@ -207,8 +209,10 @@ impl Known {
         };
         let (health, last_error) = health(job, declared.is_some());
         for rule in &mut rules {
-            rule.health = health;
-            rule.last_error.clone_from(&last_error);
+            (rule.health, rule.last_error) = match self.fault(name, &rule.name) {
+                Some(fault) if health == "ok" => ("err", Some(fault)),
+                _ => (health, last_error.clone()),
+            };
             rule.last_evaluation.clone_from(&last_evaluation);
         }
         Group {
@@ -220,6 +224,17 @@ impl Known {
             evaluation_time: 0.0,
             last_evaluation,
         }
+    }
+
+    /// Says why a rule of a running job sees nothing: it is blind, or cannot be evaluated.
+    fn fault(&self, topic: &str, rule: &str) -> Option<String> {
+        let of_topic = self.alerts.iter().filter(|((other, _), _)| other == topic);
+        let mut alerts = of_topic.flat_map(|(_, alerts)| alerts.iter().map(|one| &one.change));
+        let blind = alerts.find(|one| is_blind_alert(one) && one.label(RULE) == Some(rule));
+        let mut warnings = self.jobs.get(topic)?.warnings.iter();
+        let failed = warnings.find(|warning| warning.summary == rule_error_summary(rule));
+        let failed = failed.map(|warning| warning.summary.clone());
+        blind.map(|alert| alert.summary()).or(failed)
     }
 
     /// `text` is the condition as its alerts have it; `None` if the rule cannot be judged.

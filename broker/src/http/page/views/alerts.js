@@ -14,14 +14,26 @@ const labelsOf = (labels) =>
     .filter(([, value]) => value != null)
     .map(([key, value]) => `${key} ${value}`)
     .join(', ');
-const valueOf = (a) => `${a.aggregate} ${formatFor(a.aggregate)(a.value)}`;
 
 /** Conditions that are more than one comparison are shown as they are written. */
 function limitOf(a) {
-  if (a.limit == null) return a.expr;
+  const past = ['resolved', 'recovering'].includes(a.state) && !a.anomaly ? 'no longer ' : '';
+  if (a.is_blind) return past ? 'no longer blind' : 'unreadable or late';
+  if (a.limit == null) return past + a.expr;
   const limit = formatFor(a.aggregate)(a.limit);
   const side = { '>': 'above', '<': 'below' }[a.op?.[0]] ?? 'limit';
-  return a.anomaly ? `usually ${limit}` : `${side} ${limit}`;
+  return a.anomaly ? `usually ${limit}` : `${past}${side} ${limit}`;
+}
+
+/**
+ * The value of the group's newest result, or else the one with which the alert last changed.
+ * @param {{ aggregate: string, limit: ?number, is_blind?: boolean, value: ?number, value_now?: ?number }} a
+ * @returns {string}
+ */
+function valueOf(a) {
+  const value = formatFor(a.aggregate)(a.value_now ?? a.value);
+  if (a.is_blind) return `${value} of records`;
+  return a.limit == null ? value : `${a.aggregate} ${value}`;
 }
 
 /** One alert, wherever it is shown: what, whose, how bad, since when, and the way to silence it. */
@@ -51,7 +63,7 @@ export function alertRow() {
     text(name, a.alert);
     text(whose, labelsOf(a.labels));
     what.title = a.summary || a.expr;
-    text(value, a.limit == null ? formatFor(a.aggregate)(a.value) : valueOf(a));
+    text(value, valueOf(a));
     text(limit, `, ${limitOf(a)}`);
     text(since, `${state === 'firing' ? 'for' : `${state} for`} ${duration(now() - a.from)}`);
     button.hidden = !!a.silenced;
@@ -242,8 +254,8 @@ function history(node) {
           h(
             'td',
             { class: 'n' },
-            h('b', {}, formatFor(c.aggregate)(c.value)),
-            h('small', {}, `, ${limitOf(c)}`),
+            c.value != null && h('b', {}, formatFor(c.aggregate)(c.value)),
+            h('small', {}, `${c.value == null ? '' : ', '}${limitOf(c)}`),
           ),
         ),
     );

@@ -1,7 +1,8 @@
 // Why is there no newer result yet? One sentence answers; the picture below proves it.
 
-import { content, h, keyed, live, s, text } from '../dom.js';
+import { content, flag, h, keyed, live, s, text } from '../dom.js';
 import { duration, number, plural, second } from '../format.js';
+import { markOf, withCode } from '../health.js';
 import { api } from '../live.js';
 import { command, part, quoted } from '../part.js';
 import { link } from '../state.js';
@@ -24,8 +25,9 @@ export function jobs(main, context) {
     title: 'Jobs',
     nameOf: (job) => job.topic,
     emptyText: 'No job runs. Each derived topic has one.',
-    figure: (job) => (job.state !== 'running' ? STATES[job.state] : job.is_quiet ? 'quiet' : duration(job.watermark_delay_ms)),
-    warn: (job) => job.state !== 'running' || (job.watermark_delay_ms > BEHIND_MS_MAX && !job.is_quiet),
+    figure: (job) =>
+      job.state !== 'running' ? STATES[job.state] : markOf(job) || (job.is_quiet ? 'quiet' : duration(job.watermark_delay_ms)),
+    warn: (job) => job.state !== 'running' || markOf(job) || (job.watermark_delay_ms > BEHIND_MS_MAX && !job.is_quiet),
     detail: (node, name) =>
       node.append(
         part(context.on, api(['jobs', name]), job, { rows: 8 }),
@@ -38,6 +40,7 @@ function job(node) {
   const title = h('h1', {});
   const what = h('p', { class: 'quiet' });
   const answer = h('p', { class: 'answer', 'aria-live': 'off' });
+  const warnings = h('ul', { class: 'warnings' });
   const picture = h('div', { class: 'reach' });
   const counts = h('div', {});
   const examples = h('div', { class: 'examples' });
@@ -45,6 +48,7 @@ function job(node) {
   node.append(
     title,
     what,
+    warnings,
     h('h2', {}, 'Why is there no newer result yet?'),
     answer,
     picture,
@@ -63,7 +67,9 @@ function job(node) {
       '.',
     ]);
     answer.replaceChildren(...explain(job));
-    picture.hidden = job.state !== 'running' || !job.partitions.length;
+    flag(answer, 'data-warn', job.blindness);
+    keyed(warnings, data.warnings ?? [], (w) => w.summary.replace(/\d+/g, ''), warning);
+    picture.hidden = job.state !== 'running' || !job.partitions.length || job.watermark == null;
     if (!picture.hidden) picture.replaceChildren(reach(job, picture.clientWidth || 700));
     counts.replaceChildren(fate(job));
     keyed(examples, unused(job), (e) => e.reason, example);
@@ -71,8 +77,15 @@ function job(node) {
     const rest = data.advice.filter((line) => !/watermark waits|no leader/i.test(line));
     for (const { version, handover, reason } of [data, ...(data.other_versions ?? [])])
       if (handover) rest.push(`Version ${version} ${handover}.${sentence(reason)}`);
+    if (job.leftOut && job.results) rest.push(`${plural(job.leftOut, 'result')} left out by having.`);
     keyed(advice, rest, (line) => line, (line) => h('li', {}, line));
   };
+}
+
+/** @returns {HTMLElement} A line for a warning, whose counts may change. */
+function warning() {
+  const row = h('li', {});
+  return live(row, (w) => content(row, w.text, withCode));
 }
 
 /** What the sentence and the picture need. Times are null before the first record. */
@@ -102,6 +115,8 @@ function read(data) {
     ends: data.window_ends_ms ?? [],
     isQuiet: partitions.length > 0 && partitions.every((p) => p.idle && !p.lag),
     openWindows: merges.reduce((sum, merge) => sum + merge.windows_open, 0),
+    results: merges.reduce((sum, merge) => sum + merge.results, 0),
+    leftOut: merges.reduce((sum, merge) => sum + (merge.observed?.left_out_by_having ?? 0), 0),
     late: merges.reduce((sum, merge) => sum + merge.late, 0),
     unreadableCount: Object.values(data.unreadable).reduce((sum, { count }) => sum + count, 0),
   };
@@ -129,7 +144,11 @@ function explain(job) {
     ];
   if (state !== 'running') return [h('b', {}, 'The job waits.'), sentence(reason)];
   if (!partitions.length) return [h('b', {}, 'The job is starting.')];
-  if (job.watermark == null) return [h('b', {}, `No record has come from ${source} yet.`)];
+  if (job.blindness) return [h('b', {}, 'The job is blind.'), sentence(job.blindness.text)];
+  if (job.watermark == null) {
+    const hasRead = job.combine.records_in > 0;
+    return [h('b', {}, hasRead ? `No record of ${source} has given the job a time yet.` : `No record has come from ${source} yet.`)];
+  }
   const window = next && `The window ${second(next[0])} – ${second(next[1])}`;
   const held = partitions.find((p) => holdsBack(p, partitions));
   const unled = partitions.find((p) => !p.has_leader);
@@ -141,7 +160,7 @@ function explain(job) {
     return [which, ` A transaction in partition ${blocked.partition} of ${blocked.of} has to end before the job reads on.`];
   if (job.isQuiet) {
     if (job.writes_records || job.delay) return [which, ' No records come, so the job goes by the clock.'];
-    if (!job.openWindows) return [h('b', {}, 'All results are there.'), ` ${source} has been quiet since ${second(Math.max(...partitions.map((p) => p.newest ?? 0)))}.`];
+    if (!job.openWindows) return [h('b', {}, job.results ? 'All results are there.' : 'There is no result.'), ` ${source} has been quiet since ${second(Math.max(...partitions.map((p) => p.newest ?? 0)))}.`];
     return [which, ` ${source} is quiet, so the clock closes it.`];
   }
   if (held)

@@ -1,7 +1,8 @@
 // Is all well? Firing alerts, records per second, freshness; then a chart for every derived topic.
 
 import { content, h, keyed, text } from '../dom.js';
-import { duration, number, second } from '../format.js';
+import { duration, number, plural, second } from '../format.js';
+import { TROUBLED_JOBS, warningOf, withCode } from '../health.js';
 import { api } from '../live.js';
 import { part } from '../part.js';
 import { spark } from '../spark.js';
@@ -17,7 +18,7 @@ export function overview(main, context) {
     h(
       'section',
       { class: 'strip', 'aria-label': 'Now' },
-      part(on, api(['alerts']), alertsNow, { className: 'alerts-now' }),
+      part(on, api(['alerts']), (node) => alertsNow(node, on), { className: 'alerts-now' }),
       part(on, api(['summary']), flow, { className: 'figure', rows: 2 }),
       part(on, api(['summary']), freshness, { className: 'figure', rows: 2 }),
     ),
@@ -26,38 +27,87 @@ export function overview(main, context) {
   );
 }
 
-/** Has room for three alerts whether any fires or not: nothing below moves when one does. */
-function alertsNow(node) {
+/**
+ * Has room for three alerts whether any fires or not: nothing below moves when one does. A job that sees nothing
+ * comes before the news that no alert fires.
+ */
+function alertsNow(node, on) {
   const title = h('h2', { 'aria-live': 'polite' });
   const rows = h('ul', { class: 'alert-rows' });
   const rest = h('p', { class: 'quiet' });
-  node.append(title, rows, rest);
-  return ({ now: current, rules, last }) => {
+  const trouble = h('p', { class: 'trouble' });
+  node.append(title, rows, trouble, rest);
+  let alerts = null;
+  /** @type {?import('../health.js').JobSummary[]} Null until the broker has answered. */
+  let jobs = null;
+  on(TROUBLED_JOBS, ({ state, data }) => {
+    jobs = data?.items ?? (state === 'error' ? [] : jobs);
+    draw();
+  });
+
+  function draw() {
+    if (!alerts || !jobs) return;
+    const { now: current, rules, last } = alerts;
+    const blind = jobs.filter((job) => job.blindness);
+    const marked = blind.length ? blind : jobs.filter(warningOf);
     const loud = current.filter((a) => !a.silenced && a.state !== 'pending');
     const muted = current.filter((a) => a.silenced && a.state === 'firing').length;
-    text(
-      title,
-      loud.length
-        ? loud.length === 1
-          ? '1 alert is firing'
-          : `${loud.length} alerts are firing`
-        : muted
-          ? 'Only silenced alerts are firing'
-          : 'No alert is firing',
-    );
+    const calm = muted ? 'Only silenced alerts are firing' : 'No alert is firing';
+    const firing = plural(loud.length, 'alert is firing', 'alerts are firing');
+    text(title, loud.length ? firing : marked.length ? headline(marked) : calm);
     node.dataset.firing = loud.length > 0;
+    node.dataset.troubled = marked.length > 0;
+    trouble.hidden = !marked.length;
+    content(trouble, marked.map(problemOf), () => troubleLine(marked));
     keyed(rows, loud.slice(0, 2), (a) => a.alert + JSON.stringify(a.labels), alertRow);
-    const others = rules - new Set(loud.map((a) => a.alert)).size;
+    const others = rules - new Set(loud.map((a) => (a.is_blind ? a.labels.rule : a.alert))).size;
     const more = loud.length > 2 ? `${loud.length - 2} more. ` : '';
+    const watching = `${plural(rules, 'rule is', 'rules are')} watching.`;
     const quiet = !rules
       ? 'No rule watches anything yet.'
       : loud.length
-        ? `${others} other rules are quiet.`
-        : last
-          ? `${rules} rules are watching. ${last.alert} was the last to fire, until ${second(last.to)}.`
-          : `${rules} rules are watching.`;
+        ? `${plural(Math.max(0, others), 'other rule is', 'other rules are')} quiet.`
+        : marked.length
+          ? `${calm}, but rules over ${marked.length > 1 ? 'these jobs' : 'this job'} may miss what they watch for.`
+          : last
+            ? `${watching} ${last.alert} was the last to fire, until ${second(last.to)}.`
+            : watching;
     text(rest, more + quiet);
+    // The line about the jobs takes its room.
+    rest.hidden = marked.length > 0 && loud.length > 1;
+  }
+
+  return (data) => {
+    alerts = data;
+    draw();
   };
+}
+
+/**
+ * @param {import('../health.js').JobSummary[]} jobs All blind, or all with a warning.
+ * @returns {string}
+ */
+function headline([first, ...others]) {
+  if (!others.length) return `${first.topic} ${first.blindness ? 'is blind' : 'has a warning'}`;
+  return `${first.topic} and ${plural(others.length, 'other job')} ${first.blindness ? 'are blind' : 'have warnings'}`;
+}
+
+/**
+ * @param {import('../health.js').JobSummary} job
+ * @returns {[string, string]} Its name, and what is wrong.
+ */
+const problemOf = (job) => [job.topic, job.blindness?.text ?? warningOf(job)];
+
+/**
+ * What is wrong with the first job, and the way to the others.
+ * @param {import('../health.js').JobSummary[]} jobs
+ * @returns {(string | Node)[]}
+ */
+function troubleLine(jobs) {
+  if (!jobs.length) return [];
+  const [topic, problem] = problemOf(jobs[0]);
+  const more = jobs.length > 1 ? [' ', h('a', { href: link('jobs') }, `${plural(jobs.length - 1, 'more job')}`)] : [];
+  return [h('a', { href: link('jobs', topic) }, topic), ': ', ...withCode(problem), '.', ...more];
 }
 
 function figure(node, name) {

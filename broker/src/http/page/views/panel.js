@@ -4,6 +4,7 @@ import { seriesToken } from '../colours.js';
 import { windowChart } from '../chart.js';
 import { flag, h, icon, keyed, live, text } from '../dom.js';
 import { duration, formatFor, number, second } from '../format.js';
+import { markOf, TROUBLED_JOBS } from '../health.js';
 import { api, refresh } from '../live.js';
 import { part } from '../part.js';
 import { link, range, span, zoom } from '../state.js';
@@ -17,6 +18,7 @@ export function topicPanel(topic, { on, onLeave }, { isAlone = false } = {}) {
   let match = topic.groups ?? '';
   let isSeen = isAlone;
   let last = null;
+  let mark = '';
   const behind = h('a', { class: 'behind' });
   const sign = h('span', { class: 'sign', hidden: true }, icon('firing', 'an alert is firing'));
   const choices = h(
@@ -52,7 +54,24 @@ export function topicPanel(topic, { on, onLeave }, { isAlone = false } = {}) {
     refresh();
   }
 
+  /** The corner says how fresh the chart is, unless the job sees nothing. */
+  function corner() {
+    const { to, fixed } = range();
+    const isKnown = !fixed && last?.watermark != null;
+    const late = to - last?.watermark;
+    title.href = behind.href = link('jobs', topic.topic);
+    text(behind, mark || (!isKnown ? '' : last.is_quiet ? 'quiet' : `${duration(late)} behind`));
+    flag(behind, 'data-slow', mark || (isKnown && late > BEHIND_MS_MAX && !last.is_quiet));
+  }
+
   function make(node) {
+    on(
+      () => (isSeen ? TROUBLED_JOBS : null),
+      ({ data }) => {
+        if (data) mark = markOf(data.items.find((job) => job.topic === topic.topic));
+        corner();
+      },
+    );
     const plot = h('div', {
       class: 'plot',
       tabindex: 0,
@@ -107,10 +126,13 @@ export function topicPanel(topic, { on, onLeave }, { isAlone = false } = {}) {
         const [from, to] = bounds(start);
         return at >= last.starts.length ? `${second(from)}, so far` : `${second(from)} – ${second(to)}`;
       };
-      text(when, start == null ? 'no result in this time' : words());
+      // Sessions end at any time, so few groups have one in the newest step.
+      const isOfSessions = last.window == null && found < 0;
+      const placeOf = (g) => (isOfSessions ? [...g.values, ...g.open].findLastIndex((value) => value != null) : at);
+      text(when, start == null ? 'no result in this time' : isOfSessions ? 'latest session of each' : words());
       keyed(
         list,
-        last.groups.map((g, i) => ({ ...g, i, value: [...g.values, ...g.open][at] })),
+        last.groups.map((g, i) => ({ ...g, i, value: [...g.values, ...g.open][placeOf(g)], start: starts()[placeOf(g)] })),
         (g) => g.name,
         (g) => {
           const row = h(
@@ -118,7 +140,7 @@ export function topicPanel(topic, { on, onLeave }, { isAlone = false } = {}) {
             { onpointerenter: () => chart.focus(row.group.i), onpointerleave: () => chart.focus(null) },
             h(
               'button',
-              { title: 'The records behind this value', onclick: () => open(row.group, hovered) },
+              { title: 'The records behind this value', onclick: () => open(row.group, hovered ?? row.group.start) },
               h('i', { class: 'swatch', style: { background: `var(--${seriesToken(g.slot)})` } }),
               h('span', { class: 'name', title: g.name }, g.name || 'all'),
               h('span', { class: 'value' }),
@@ -154,14 +176,11 @@ export function topicPanel(topic, { on, onLeave }, { isAlone = false } = {}) {
         });
         onLeave(chart.destroy);
       }
-      const { from, to, fixed } = range();
+      const { from, to } = range();
       chart.draw(data, from, to);
       legend();
-      const late = to - data.watermark;
       sign.hidden = !data.firing?.some((span) => span.ongoing);
-      title.href = behind.href = link('jobs', topic.topic);
-      text(behind, fixed || data.watermark == null ? '' : data.is_quiet ? 'quiet' : `${duration(late)} behind`);
-      flag(behind, 'data-slow', late > BEHIND_MS_MAX && !data.is_quiet && !fixed);
+      corner();
     };
   }
 

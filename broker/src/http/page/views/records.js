@@ -107,7 +107,8 @@ export function recordTable(records) {
     keyed(
       body,
       rows,
-      (r) => `${r.partition}:${r.offset}`,
+      // The elements of an unnested list share their offset.
+      (r) => `${r.partition}:${r.offset}:${r.value}`,
       (r) => {
         const value = h('td', {}, summary(r));
         const fold = () => value.replaceChildren(row.toggleAttribute('data-unfolded') ? whole(r) : summary(r));

@@ -5,6 +5,9 @@
 //! JSON that brokers send to each other and to clients. Brokers of two versions may do so: fields
 //! are added and never change their meaning, and a reader ignores those that it does not know.
 
+mod health;
+pub mod recall;
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
@@ -13,6 +16,7 @@ use streamgauge_aggregator::alert::Usual;
 use streamgauge_aggregator::combine::partitioner::partition_for_key;
 use streamgauge_aggregator::combine::{BAD_REASONS_MAX, BadRecord, CombinerCounters};
 use streamgauge_aggregator::flow::split_source;
+use streamgauge_aggregator::health::{Counts, Sight, Warning, of_records, rows_in};
 use streamgauge_aggregator::job::Job;
 use streamgauge_aggregator::merge::{LateRecord, MergeObserved};
 use streamgauge_aggregator::plan::Plan;
@@ -24,6 +28,9 @@ use super::guest::Inbox;
 use super::limits::LimitStatus;
 use super::merge_task::UsualQuestion;
 use super::reminder::{Reminder, Reminding};
+use health::Health;
+
+pub use health::Blindness;
 
 /// Whether a job runs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -85,6 +92,12 @@ pub struct JobStatus {
     pub unreadable: BTreeMap<String, UnreadableRecords>,
     /// The latest record that came too late since this broker began to run the job.
     pub latest_late: Option<LateExample>,
+    /// Whether the job can use its recent records. The alerts of blind rules go by this.
+    pub sight: Sight,
+    /// Set while most recent records are unreadable or late.
+    pub blindness: Option<Blindness>,
+    /// Why the results are probably not what the declaration means, the most serious first.
+    pub warnings: Vec<Warning>,
     /// Advice for the operator.
     pub advice: Vec<String>,
 }
@@ -221,6 +234,13 @@ pub struct JobSummary {
     pub unreadable: u64,
     /// Late records since the job was created.
     pub late: u64,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub joined_topics: Vec<String>,
+    pub sight: Sight,
+    pub blindness: Option<Blindness>,
+    /// The serious warnings, without what they quote of records: whoever may list a job need not
+    /// have the right to read its source.
+    pub warnings: Vec<Warning>,
 }
 
 impl JobStatus {
@@ -251,6 +271,11 @@ impl JobStatus {
 
     pub fn summary(&self) -> JobSummary {
         let merges = || self.merges.values();
+        let serious = self.warnings.iter().filter(|it| it.kind.is_serious());
+        let warnings = serious.map(|warning| Warning {
+            text: warning.summary.clone(),
+            ..warning.clone()
+        });
         JobSummary {
             topic: self.name.clone(),
             state: self.state,
@@ -264,7 +289,22 @@ impl JobStatus {
             results: merges().map(|merge| merge.results).sum(),
             unreadable: self.unreadable.values().map(|records| records.count).sum(),
             late: merges().map(|merge| merge.late).sum(),
+            joined_topics: self.joined_topics.clone(),
+            sight: self.sight,
+            blindness: self.blindness.clone(),
+            warnings: warnings.collect(),
         }
+    }
+
+    /// The counters behind the warnings, over all partitions.
+    pub fn counts(&self) -> Counts {
+        let counts = Counts {
+            results: self.merges.values().map(|merge| merge.results).sum(),
+            bad_values: self.combine.bad_values,
+            ..Counts::default()
+        };
+        let merges = self.merges.values();
+        merges.fold(counts, |counts, merge| counts.with(&merge.observed))
     }
 
     pub(super) fn is_quiet(&self) -> bool {
@@ -335,11 +375,18 @@ struct Kept {
     unreadable: Reminder,
     late: Reminder,
     askable: Option<Askable>,
+    health: Health,
 }
 
 impl StatusCell {
     pub fn read(&self) -> JobStatus {
-        self.change(|kept| kept.status.clone())
+        self.change(|kept| {
+            let mut status = kept.status.clone();
+            if let Some(Askable { plan, .. }) = &kept.askable {
+                status.warnings = kept.health.warnings(&status, plan);
+            }
+            status
+        })
     }
 
     pub(super) fn update<T>(&self, change: impl FnOnce(&mut JobStatus) -> T) -> T {
@@ -398,6 +445,7 @@ impl StatusCell {
             let reason = if has_room { reason } else { "other reasons" };
             let place = (latest.partition, latest.offset);
             kept.unreadable.note(reason, count, place);
+            kept.health.note_unreadable(reason, count);
             let records = known.entry(reason.to_owned()).or_default();
             if records.count == 0 {
                 remedy(reason).clone_into(&mut records.remedy);
@@ -408,8 +456,17 @@ impl StatusCell {
     }
 
     /// Takes the counters of the job's combiner, which begin at 0 with each new combiner.
-    pub(super) fn note_observed(&self, _plan: &Plan, counters: &CombinerCounters) {
-        self.update(|status| status.combine.bad_values = counters.observed.bad_values);
+    pub(super) fn note_observed(&self, plan: &Plan, counters: &CombinerCounters) {
+        let now_ms = crate::clock::steady_ms();
+        let is_due = self.change(|kept| kept.health.is_examination_due(counters, now_ms));
+        // This decodes records, so it is done outside the lock.
+        let examined = is_due.then(|| of_records(plan, counters));
+        self.change(|Kept { status, health, .. }| {
+            if let Some(warnings) = examined {
+                health.note_examination(warnings, rows_in(counters), now_ms);
+            }
+            health.update(status, plan, counters, now_ms);
+        });
     }
 
     /// Counts records that came too late.
@@ -432,9 +489,13 @@ impl StatusCell {
     /// Forgets the records that an earlier declaration, or an earlier stay of the job on this
     /// broker, could not use.
     pub(super) fn forget_unused_records(&self) {
-        self.update(|status| {
+        self.change(|Kept { status, health, .. }| {
             status.unreadable.clear();
             status.latest_late = None;
+            (status.sight, status.blindness) = (Sight::Unknown, None);
+            // Without positions, the job counts as not yet started.
+            status.sources.clear();
+            *health = Health::default();
         });
     }
 
@@ -556,6 +617,11 @@ impl StatusRegistry {
             Arc::new(cell)
         };
         Arc::clone(jobs.entry(key.clone()).or_insert_with(new))
+    }
+
+    fn cells(&self) -> Vec<Arc<StatusCell>> {
+        let jobs = self.jobs.read().unwrap_or_else(PoisonError::into_inner);
+        jobs.values().cloned().collect()
     }
 
     pub(super) fn remove(&self, key: &JobKey) {

@@ -1,0 +1,164 @@
+//! Reads the newest records of a job's sources, and runs the job over them in memory.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use bytes::Bytes;
+use streamgauge_aggregator::flow::source_id;
+use streamgauge_aggregator::plan::Plan;
+use streamgauge_aggregator::trial::{Outcome, Trial};
+use streamgauge_protocol::batch::{BatchBuilder, Header};
+
+use super::error::CommandError;
+use super::{ConnectArgs, decoding};
+use crate::client::{ConsumedRecord, Consumer, ConsumerOptions, StartOffset};
+
+/// How much is read of each topic.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Bounds {
+    /// So many of the newest records of a stream.
+    pub records: u32,
+    /// A table is read whole, unless a partition has more records than this.
+    pub table_records_max: u32,
+    /// Reading more than this fails.
+    pub bytes_max: usize,
+}
+
+/// Records by partition, or by the numbers that a job has for the partitions of its inputs.
+pub(super) type Records = BTreeMap<i32, VecDeque<ConsumedRecord>>;
+
+/// The records on which a job is tried.
+#[derive(Debug, Default)]
+pub(super) struct Sample {
+    pub records: Records,
+    /// True if only the end of a table was read, so that lookups miss more than they should.
+    pub has_partial_table: bool,
+}
+
+/// Reads the sources of a plan, and gives it the schemas of their records.
+pub(super) async fn read(
+    connect: &ConnectArgs,
+    plan: &Plan,
+    bounds: Bounds,
+) -> Result<Sample, CommandError> {
+    let mut sample = Sample::default();
+    for (input, (source, time)) in plan.inputs().into_iter().enumerate() {
+        let is_table = time.is_none();
+        let last = match is_table {
+            true => bounds.table_records_max,
+            false => bounds.records,
+        };
+        let (mut records, is_whole) = ends(connect, &source.topic, last, bounds.bytes_max).await?;
+        match is_table {
+            true => sample.has_partial_table |= !is_whole,
+            false => keep_newest(&mut records, last as usize),
+        }
+        for (partition, records) in records {
+            for record in records.iter().filter(|_| needs_schemas(source)) {
+                decoding::fetch_schema(record, &plan.schemas, connect).await?;
+            }
+            sample.records.insert(source_id(input, partition), records);
+        }
+    }
+    Ok(sample)
+}
+
+fn needs_schemas(source: &streamgauge_aggregator::declaration::Source) -> bool {
+    use streamgauge_aggregator::declaration::Format;
+    matches!(source.format, Format::Avro | Format::Protobuf)
+}
+
+/// The `last` records of each partition of a topic, and whether these are all.
+async fn ends(
+    connect: &ConnectArgs,
+    topic: &str,
+    last: u32,
+    bytes_max: usize,
+) -> Result<(Records, bool), CommandError> {
+    let options = ConsumerOptions {
+        reset: Some(StartOffset::Earliest),
+        reads_committed: true,
+        ..ConsumerOptions::default()
+    };
+    let mut consumer = Consumer::new(connect.connect_briefly().await?, options);
+    consumer.assign_topic(topic, StartOffset::Earliest).await?;
+    let (mut ranges, mut is_whole) = (Vec::new(), true);
+    for partition in consumer.assigned() {
+        let end = consumer.end_offset(&partition).await?;
+        let start = consumer.position(&partition).unwrap_or(0);
+        is_whole &= end - start <= i64::from(last);
+        ranges.push((partition, start.max(end - i64::from(last))..end));
+    }
+    let (mut records, mut bytes) = (Records::new(), 0);
+    for (partition, range) in ranges {
+        consumer.unassign_all();
+        consumer
+            .assign(partition.clone(), StartOffset::At(range.start))
+            .await?;
+        while consumer.position(&partition) < Some(range.end) {
+            let read = consumer.poll(Duration::from_millis(500)).await?;
+            for record in read
+                .into_iter()
+                .filter(|record| range.contains(&record.offset))
+            {
+                bytes += size_of_val(&record) + record.value.as_ref().map_or(0, Bytes::len);
+                records
+                    .entry(record.partition)
+                    .or_default()
+                    .push_back(record);
+            }
+            if bytes > bytes_max {
+                return Err(CommandError::Refused(format!(
+                    "that would take more than {} MiB of topic '{topic}'",
+                    bytes_max >> 20
+                )));
+            }
+        }
+    }
+    Ok((records, is_whole))
+}
+
+fn keep_newest(records: &mut Records, wanted: usize) {
+    let count: usize = records.values().map(VecDeque::len).sum();
+    for _ in wanted..count {
+        let partitions = records.values_mut();
+        let oldest = partitions
+            .min_by_key(|records| records.front().map_or(i64::MAX, |first| first.timestamp));
+        oldest.and_then(VecDeque::pop_front);
+    }
+}
+
+/// Runs a job over records, and ends all its windows after them.
+pub(super) fn run(plan: &Plan, mut sources: Records) -> Result<Outcome, String> {
+    let mut unread: Vec<i32> = sources.keys().copied().collect();
+    let mut trial = Trial::new(plan.clone(), &unread, crate::clock::now_ms());
+    while let Some(source) = trial.pick(&unread) {
+        match sources.get_mut(&source).and_then(VecDeque::pop_front) {
+            Some(record) => trial.add(source, &batch_of(&record)?)?,
+            None => {
+                trial.end(source)?;
+                unread.retain(|other| *other != source);
+            }
+        }
+    }
+    trial.conclude()
+}
+
+fn batch_of(record: &ConsumedRecord) -> Result<Bytes, String> {
+    let headers: Vec<_> = record
+        .headers
+        .iter()
+        .map(|header| Header {
+            key: std::str::from_utf8(&header.key).unwrap_or_default(),
+            value: header.value.as_deref(),
+        })
+        .collect();
+    let mut builder = BatchBuilder::new().base_offset(record.offset);
+    builder.push(
+        record.timestamp,
+        record.key.as_deref(),
+        record.value.as_deref(),
+        &headers,
+    );
+    builder.build().map_err(|error| error.to_string())
+}

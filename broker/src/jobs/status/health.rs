@@ -1,0 +1,178 @@
+//! Keeps a job's warnings, and the verdict on whether it is blind, in step with its counters.
+
+use serde::{Deserialize, Serialize};
+use streamgauge_aggregator::combine::CombinerCounters;
+use streamgauge_aggregator::decode::DecodeError;
+use streamgauge_aggregator::health::{self, Fates, Progress, Recent, Sight, Warning, WarningKind};
+use streamgauge_aggregator::plan::Plan;
+
+use super::JobStatus;
+
+/// How often the sample records are examined while records arrive.
+const EXAMINE_INTERVAL_MS: i64 = 1_000;
+/// A rule error is recent until the job has read so many more results.
+const RULE_ERROR_RESULTS: u64 = 1_000;
+
+/// Says that most of a job's recent records are in no result.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Blindness {
+    #[serde(flatten)]
+    pub fates: Fates,
+    /// The same in words, with the reason of the latest unreadable record.
+    pub text: String,
+}
+
+impl Blindness {
+    pub fn new(fates: Fates, reason: Option<&str>) -> Blindness {
+        let text = match reason.filter(|_| fates.unreadable > 0) {
+            Some(reason) => format!("{} ({reason})", fates.text()),
+            None => fates.text(),
+        };
+        Blindness { fates, text }
+    }
+}
+
+/// What [`Health`] has taken of the job's counters so far.
+#[derive(Debug, Clone, Copy, Default)]
+struct Taken {
+    rows: u64,
+    late_candidates: u64,
+    late: u64,
+    rule_errors: u64,
+}
+
+/// The health of one version of a job, since this broker began to run it.
+#[derive(Debug, Default)]
+pub(super) struct Health {
+    recent: Recent,
+    taken: Taken,
+    /// The unreadable records since the last update. Tombstones are counted apart, since nothing is
+    /// wrong with them.
+    unreadable: u64,
+    tombstones: u64,
+    latest_reason: Option<String>,
+    /// The number of rows at the latest rule error. Those that merge replays at its start do not
+    /// count, since the rules may have been mended since.
+    rule_error_at: Option<u64>,
+    /// When the samples were last examined, and at how many rows.
+    examined: Option<(i64, u64)>,
+    of_records: Vec<Warning>,
+    /// See [`super::recall`]. Stands in until the job has read enough itself.
+    recalled: Option<Blindness>,
+    pub has_recalled: bool,
+}
+
+impl Health {
+    pub fn note_unreadable(&mut self, reason: &str, count: u64) {
+        if reason == DecodeError::NoValue.kind() {
+            self.tombstones += count;
+            return;
+        }
+        self.unreadable += count;
+        if self.latest_reason.as_deref() != Some(reason) {
+            self.latest_reason = Some(reason.to_owned());
+        }
+    }
+
+    /// True if the samples are to be examined now. A young job is examined whenever its records
+    /// have doubled, so that its first warnings come with its first records.
+    pub fn is_examination_due(&self, counters: &CombinerCounters, now_ms: i64) -> bool {
+        let (at_ms, examined) = self.examined.unwrap_or((now_ms, 0));
+        let rows = health::rows_in(counters);
+        let is_time = now_ms - at_ms >= EXAMINE_INTERVAL_MS;
+        rows > 0 && rows != examined && (is_time || rows / 2 >= examined)
+    }
+
+    pub fn note_examination(&mut self, warnings: Vec<Warning>, rows: u64, now_ms: i64) {
+        self.of_records = warnings;
+        self.examined = Some((now_ms, rows));
+    }
+
+    pub fn note_recalled(&mut self, blindness: Option<Blindness>, warnings: Vec<Warning>) {
+        self.recalled = blindness;
+        if self.examined.is_none() {
+            self.of_records = warnings;
+        }
+    }
+
+    /// Takes the newest counters, and writes into the status whether the job is blind.
+    pub fn update(
+        &mut self,
+        status: &mut JobStatus,
+        plan: &Plan,
+        counters: &CombinerCounters,
+        now_ms: i64,
+    ) {
+        let now = Taken {
+            rows: health::rows_in(counters),
+            late_candidates: counters.late_candidates,
+            late: status.merges.values().map(|merge| merge.late).sum(),
+            rule_errors: status.counts().rule_errors,
+        };
+        let progress = self.progress(plan, now);
+        self.recent.note(progress, now_ms);
+        status.sight = self.recent.sight();
+        status.blindness = self.blindness(status, now_ms);
+    }
+
+    /// The warnings for a status, the most serious first.
+    pub fn warnings(&self, status: &JobStatus, plan: &Plan) -> Vec<Warning> {
+        let mut warnings = self.of_records.clone();
+        // Without positions the job does not run, and its counters may be of another declaration.
+        if !status.sources.is_empty() {
+            warnings.extend(health::of_counts(plan, &status.counts()));
+        }
+        let since_error = self
+            .rule_error_at
+            .map(|at| self.taken.rows.saturating_sub(at));
+        let names_rules = warnings.iter().any(|it| it.kind == WarningKind::RuleError);
+        // The samples may have missed the result, for instance that of one group in many.
+        if !names_rules && since_error.is_some_and(|results| results < RULE_ERROR_RESULTS) {
+            for warning in &mut warnings {
+                if warning.kind == WarningKind::EarlierRuleErrors {
+                    warning.kind = WarningKind::RuleError;
+                }
+            }
+        }
+        warnings.sort_by_key(|warning| warning.kind);
+        warnings
+    }
+
+    fn progress(&mut self, plan: &Plan, now: Taken) -> Progress {
+        let mut before = std::mem::replace(&mut self.taken, now);
+        if now.rows < before.rows {
+            // This is a new combiner.
+            (before.rows, before.late_candidates) = (0, 0);
+        }
+        if now.rule_errors > before.rule_errors && now.rows > 0 {
+            self.rule_error_at = Some(now.rows);
+        }
+        let tombstones = std::mem::take(&mut self.tombstones);
+        Progress {
+            records: (now.rows - before.rows).saturating_sub(tombstones),
+            // A reset of the source's job writes old results again, which its readers had in time.
+            late_candidates: match plan.rules.is_some() || plan.latest.is_some() {
+                true => 0,
+                false => now.late_candidates.saturating_sub(before.late_candidates),
+            },
+            unreadable: std::mem::take(&mut self.unreadable),
+            late: now.late.saturating_sub(before.late),
+        }
+    }
+
+    fn blindness(&self, status: &JobStatus, now_ms: i64) -> Option<Blindness> {
+        let fates = self.recent.fates(now_ms);
+        // A record or two are enough for the mark, though not for an alert, if they are all.
+        let has_read_none = status.combine.watermark_ms == i64::MIN
+            && fates.records > 0
+            && fates.lost() == fates.records;
+        match self.recent.sight() {
+            Sight::Sees => None,
+            Sight::Unknown if !has_read_none => self.recalled.clone(),
+            Sight::Blind | Sight::Unknown => {
+                Some(Blindness::new(fates, self.latest_reason.as_deref()))
+            }
+        }
+    }
+}
