@@ -1,1 +1,178 @@
-//! Jobs over the results of other jobs.
+//! Jobs over the results of other jobs take the latest result of each key.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde_json::Value;
+use streamgauge_tests::broker::{Broker, only_streamgauge, streamgauge};
+use streamgauge_tests::process::{Finished, poll, run_with_input};
+
+const TIME_MAX: Duration = Duration::from_secs(60);
+
+/// The clock reports a minute soon after each sale, so that the next sale revises it.
+const MINUTES: &str = "\
+topic: minutes
+partitions: 2
+from: { topic: sales }
+time: { field: t, idle_timeout: 100ms }
+group_by: [shop]
+window: { tumbling: 1m }
+aggregate: { total: sum(x) }
+";
+const HOURS: &str = "\
+topic: hours
+partitions: 2
+from: { topic: minutes }
+time: { idle_timeout: 100ms }
+group_by: [shop]
+window: { tumbling: 1h }
+aggregate: { total: sum(total) }
+";
+const DAYS: &str = "\
+topic: days
+from: { topic: hours }
+time: { field: window_start, idle_timeout: 100ms }
+window: { tumbling: 1d }
+aggregate: { total: sum(total) }
+";
+const SMALL: &str = "\
+topic: small
+partitions: 2
+from: { topic: minutes }
+time: record
+where: total < 25
+";
+const ALERTS: &str = "\
+topic: alerts
+from: { topic: hours }
+rules: [{ alert: Much, expr: total > 40 }]
+";
+
+fn on(broker: &Broker, line: &str, input: &str) -> Finished {
+    let mut command = streamgauge();
+    command
+        .args(line.split(' '))
+        .args(["-b", &broker.bootstrap()]);
+    run_with_input(command, input.as_bytes(), TIME_MAX)
+}
+
+fn start(name: &str, declarations: &[&str]) -> Option<Broker> {
+    let broker = (!only_streamgauge("derived topics")).then(|| Broker::start(name))?;
+    on(&broker, "topic create sales --partitions 1", "").expect_success("sales");
+    for declaration in declarations {
+        on(&broker, "apply -f -", declaration).expect_success("apply");
+    }
+    Some(broker)
+}
+
+fn sell(broker: &Broker, time: &str, x: i64) {
+    let sale = format!("{{\"t\":\"2026-03-{time}Z\",\"shop\":\"a\",\"x\":{x}}}\n");
+    on(broker, "produce sales", &sale).expect_success("produce");
+}
+
+fn records(broker: &Broker, topic: &str) -> Vec<(String, Option<Value>)> {
+    let line = format!("consume {topic} --from-beginning --timeout 200ms --key-separator |");
+    let lines = on(broker, &line, "").expect_success("consume");
+    let records = lines.lines().filter_map(|line| line.split_once('|'));
+    let value = |text| serde_json::from_str(text).ok().filter(Value::is_object);
+    records
+        .map(|(key, text)| (key.to_owned(), value(text)))
+        .collect()
+}
+
+/// Waits until the latest results of a topic's keys have these totals, in the order of the windows.
+#[track_caller]
+fn expect_totals(broker: &Broker, topic: &str, expected: &[i64]) {
+    let mut totals = Vec::new();
+    let found = poll(TIME_MAX, || {
+        let latest = BTreeMap::from_iter(records(broker, topic));
+        totals = Vec::from_iter(
+            latest
+                .values()
+                .flatten()
+                .filter_map(|value| value["total"].as_i64()),
+        );
+        (totals == expected).then_some(())
+    });
+    let described = on(broker, &format!("job describe {topic}"), "").stdout;
+    assert!(
+        found.is_some(),
+        "{topic} has {totals:?}, not {expected:?}\n{described}"
+    );
+}
+
+#[test]
+fn a_sender_that_pauses_is_counted_once_by_rollups_filters_and_alerts() {
+    let Some(mut broker) = start("rollup-pauses", &[MINUTES, HOURS, DAYS, SMALL, ALERTS]) else {
+        return;
+    };
+    for (time, total) in [("02T10:00:01", 10), ("02T10:00:20", 20)] {
+        sell(&broker, time, 10);
+        expect_totals(&broker, "hours", &[total]);
+        expect_totals(&broker, "small", &[total]);
+    }
+    broker.kill();
+    broker.restart();
+    sell(&broker, "02T10:00:40", 10);
+    expect_totals(&broker, "hours", &[30]);
+    expect_totals(&broker, "small", &[]);
+    sell(&broker, "02T10:59:59", 5);
+    sell(&broker, "03T00:00:00", 50);
+    expect_totals(&broker, "hours", &[35, 50]);
+    expect_totals(&broker, "days", &[35, 50]);
+    let alerts = poll(TIME_MAX, || {
+        Some(records(&broker, "alerts")).filter(|all| !all.is_empty())
+    });
+    let first = alerts.expect("an alert").swap_remove(0).1.expect("a value");
+    assert!(
+        first.to_string().contains("2026-03-03"),
+        "only the second hour fires: {first}"
+    );
+}
+
+#[test]
+fn a_rollup_that_is_declared_before_its_source_takes_revisions_too() {
+    let Some(broker) = start("rollup-first", &[HOURS, MINUTES]) else {
+        return;
+    };
+    for (time, total) in [("02T10:00:01", 10), ("02T10:00:20", 20)] {
+        sell(&broker, time, 10);
+        expect_totals(&broker, "hours", &[total]);
+    }
+}
+
+#[test]
+fn a_reset_needs_no_force_and_reaches_the_closed_windows_of_its_readers() {
+    let Some(broker) = start("rollup-reset", &[MINUTES, HOURS, DAYS, SMALL]) else {
+        return;
+    };
+    for (time, x) in [
+        ("02T10:00:00", 10),
+        ("02T10:30:00", 20),
+        ("02T11:00:00", 1),
+        ("05T00:00:00", 2),
+    ] {
+        sell(&broker, time, x);
+    }
+    expect_totals(&broker, "days", &[31, 2]);
+    expect_totals(&broker, "small", &[10, 20, 1, 2]);
+    let doubled = MINUTES.replace("sum(x)", "sum(2 * x)");
+    on(&broker, "apply -f - --from earliest", &doubled).expect_success("reset");
+    expect_totals(&broker, "hours", &[60, 2, 4]);
+    expect_totals(&broker, "days", &[62, 4]);
+    expect_totals(&broker, "small", &[20, 2, 4]);
+    sell(&broker, "05T00:00:01", 3);
+    sell(&broker, "07T00:00:00", 4);
+    expect_totals(&broker, "days", &[62, 10, 8]);
+}
+
+#[test]
+fn a_reset_under_a_join_still_needs_force() {
+    let join = "topic: pairs\nfrom: { topic: sales }\ntime: record\n\
+                join: [{ topic: small, on: sales.shop = small.shop, within: 1m }]";
+    let Some(broker) = start("rollup-join", &[MINUTES, SMALL, join]) else {
+        return;
+    };
+    let said = on(&broker, "job reset minutes --from earliest", "").stderr;
+    assert!(said.contains("'pairs' reads these results"), "{said}");
+}

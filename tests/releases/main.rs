@@ -8,8 +8,12 @@ use std::time::Duration;
 use std::{env, fs};
 
 use serde_json::Value;
+use streamgauge_protocol::codec::StrBytes;
+use streamgauge_protocol::messages::UpdateFeaturesRequest;
+use streamgauge_protocol::messages::update_features_request::FeatureUpdateKey;
 use streamgauge_tests::broker::{Broker, Peer, only_streamgauge, streamgauge};
 use streamgauge_tests::process::{poll, run, run_with_input};
+use streamgauge_tests::wire::Wire;
 
 const TIME_MAX: Duration = Duration::from_secs(60);
 
@@ -49,6 +53,28 @@ const ORDERS: [(&str, u32); 4] = [
     ("2026-01-01T00:01:10Z", 5),
     ("2026-01-01T00:01:20Z", 6),
 ];
+/// From level 30 on, the directory also has a rollup that has counted a revision twice.
+const ROLLUP: &str = "\
+topic: minutes
+from: { topic: sales }
+time: { field: at, idle_timeout: 36500d }
+window: { tumbling: 1m }
+allowed_lateness: 5m
+aggregate: { total: sum(x) }
+---
+topic: hours
+from: { topic: minutes }
+time: { idle_timeout: 36500d }
+window: { tumbling: 1h }
+aggregate: { total: sum(total) }
+";
+/// The third sale revises the first minute, and the last ends the hour.
+const SALES: [(&str, u32); 4] = [
+    ("00:00:01", 10),
+    ("00:01:10", 50),
+    ("00:00:30", 20),
+    ("03:00:00", 1),
+];
 const READ_BY_GROUP: &str = "3";
 
 fn say(broker: &Broker, arguments: &str, input: &str) -> String {
@@ -64,6 +90,14 @@ fn produce(broker: &Broker, orders: &[(&str, u32)]) {
         .map(|(at, amount)| format!("{{\"at\":\"{at}\",\"shop\":\"amber\",\"amount\":{amount}}}\n"))
         .collect();
     say(broker, "produce orders", &lines.concat());
+}
+
+fn sell(broker: &Broker, (time, x): (&str, u32)) {
+    say(
+        broker,
+        "produce sales",
+        &format!("{{\"at\":\"2026-01-01T{time}Z\",\"x\":{x}}}\n"),
+    );
 }
 
 /// The values of a topic, once there are `count`.
@@ -103,6 +137,13 @@ fn keep() {
     let group = format!("consume orders --group readers --from-beginning -n {READ_BY_GROUP}");
     say(&broker, &group, "");
     assert_eq!(values(&broker, "shop-alerts", 1)[0]["state"], "firing");
+    say(&broker, "topic create sales", "");
+    say(&broker, "apply -f -", ROLLUP);
+    for (sale, minutes) in SALES.into_iter().zip([0, 1, 2, 3]) {
+        sell(&broker, sale);
+        values(&broker, "minutes", minutes);
+    }
+    values(&broker, "hours", 1);
     broker.stop();
     tar(&["-czSf"], &PathBuf::from(kept), &broker.data_dir());
 }
@@ -125,6 +166,9 @@ fn what_earlier_releases_have_written_is_there() {
         });
         // Then once more, from what this version has made of it.
         check(&broker);
+        if level == "30" {
+            check_rollup(&broker);
+        }
         broker.stop();
         broker.restart();
         assert_eq!(values(&broker, "orders-per-minute", 2).len(), 2);
@@ -156,4 +200,23 @@ fn check(broker: &Broker) {
     let resolved = &values(broker, "shop-alerts", 2)[1];
     assert_eq!(resolved["state"], "resolved");
     assert_eq!(resolved["since"], firing["since"]);
+}
+
+/// The rollup goes on as it was. Once the level allows it, a new version corrects it.
+fn check_rollup(broker: &Broker) {
+    assert_eq!(values(broker, "hours", 1)[0]["total"], 90);
+    let update = FeatureUpdateKey::default()
+        .with_feature(StrBytes::from_static_str("metadata.version"))
+        .with_max_version_level(31)
+        .with_upgrade_type(1);
+    let request = UpdateFeaturesRequest::default()
+        .with_timeout_ms(10_000)
+        .with_feature_updates(vec![update]);
+    let answer = Wire::connect(broker.address()).ask(1, &request);
+    assert_eq!(answer.expect("an answer").error_code, 0);
+    let corrected = &values(broker, "hours", 2)[1];
+    assert_eq!(corrected["window_start"], "2026-01-01T00:00:00.000Z");
+    assert_eq!(corrected["total"], 80);
+    sell(broker, ("06:00:00", 2));
+    assert_eq!(values(broker, "hours", 3)[2]["total"], 1);
 }

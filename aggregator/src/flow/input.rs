@@ -15,7 +15,7 @@ use super::selection::object;
 use super::tuple::{Columns, put_column, put_value};
 use super::{Conditions, Flow, Sink, failed_in, put_as_text, split_source};
 use crate::codec::{CodecError, Reader, put_bytes, put_optional_bytes};
-use crate::declaration::Source;
+use crate::declaration::{Format, Source};
 use crate::decode::rows::{Rows, Unread};
 use crate::decode::{
     DecodeError, Decoder, Field, JSON_DEPTH_MAX, PathStep, Projection, RecordInput, Row, path_text,
@@ -148,11 +148,20 @@ impl Flow {
             .zip(rows.get_mut(number))
             .ok_or("the job has no such input")?;
         part.clear();
-        if record.value.is_some() || !input.is_table {
-            input.decode(partition, record, row)?;
-            *decoded = Some(number);
-        }
+        let is_deletion = match input.decode(partition, record, row) {
+            Ok(()) => false,
+            Err(_) if input.is_table && record.value.is_none() => true,
+            // Connect's older tombstones are envelopes with a null payload.
+            Err(Unread(Reading::Skipped))
+                if input.is_table && input.source.format == Format::ConnectJson =>
+            {
+                true
+            }
+            Err(unread) => return Err(unread),
+        };
+        *decoded = (!is_deletion).then_some(number);
         if input.is_table {
+            let row = Some(&*row).filter(|_| !is_deletion);
             return input.read_version(record, row, part, out);
         }
         let event_time = input.event_time.read(row, earliest_ms)?;
@@ -238,11 +247,11 @@ impl Input {
             })
     }
 
-    /// `row` has the record's fields, unless it is a deletion.
+    /// `row` is `None` for a deletion.
     fn read_version(
         &self,
         record: &RecordRef<'_>,
-        row: &Row<'_>,
+        row: Option<&Row<'_>>,
         key: &mut Vec<u8>,
         out: &mut Vec<u8>,
     ) -> Result<Reading, Unread> {
@@ -252,7 +261,7 @@ impl Input {
             None => text_or_bytes(record.key).encode(key),
         }
         let (mut flags, mut event_time) = (0, record.timestamp);
-        if record.value.is_some() {
+        if let Some(row) = row {
             flags |= HAS_VALUE;
             match self.event_time.read(row, i64::MIN) {
                 Ok(time) if !self.lacks_time => event_time = time,
@@ -262,7 +271,7 @@ impl Input {
         }
         out.push(flags);
         put_bytes(out, key);
-        if record.value.is_some() {
+        if let Some(row) = row {
             self.put_columns(row, event_time, out)?;
         }
         Ok(Reading::Event {

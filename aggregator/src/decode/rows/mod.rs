@@ -33,7 +33,7 @@ impl Rows {
         let unnest = (!source.unnest.is_empty()).then(|| Unnest::new(source, &projection, schemas));
         let format = unnest.as_ref().map_or(&source.format, |_| &Format::Json);
         let rows = Rows {
-            has_lines: unnest.is_none() && has_lines(format),
+            has_lines: matches!(format, Format::Lines(_)),
             unnest,
             key: source
                 .key_format
@@ -116,10 +116,6 @@ impl Rows {
     }
 }
 
-fn has_lines(_format: &Format) -> bool {
-    false
-}
-
 /// The outcome for a record that gives no row.
 pub(crate) struct Unread(pub Reading);
 
@@ -141,7 +137,7 @@ impl From<DecodeError> for Unread {
     }
 }
 
-/// Any value of a format as valid JSON. `decoder` reads no fields.
+/// Any value of a format as valid JSON.
 fn json_of<'a>(decoder: &Decoder, bytes: &'a [u8]) -> Result<Cow<'a, str>, DecodeError> {
     let record = RecordInput {
         value: Some(bytes),

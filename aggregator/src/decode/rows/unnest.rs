@@ -78,8 +78,13 @@ impl Unnest {
                     .any(|path| path.first() == Some(&first)),
             }
         };
+        // Some formats have a second name for a field, but only if it is read.
+        let mut of_list = Projection::default();
+        of_list.slot(&Vec::from_iter(
+            source.unnest.iter().cloned().map(PathStep::Field),
+        ));
         Unnest {
-            decoder: Decoder::new(&source.format, Projection::default(), schemas),
+            decoder: Decoder::new(&source.format, of_list, schemas),
             steps: source.unnest.iter().map(step).collect(),
         }
     }

@@ -268,3 +268,38 @@ fn an_aggregation_groups_by_a_typed_key() {
     );
     assert!(rig.advance(END)[0].ends_with("id:7,n:1}"));
 }
+
+#[test]
+fn each_line_of_a_batch_is_a_row() {
+    let batch = "cpu,host=a busy=1\r\n# comment\n\ncpu,host=b busy=2\ncpu,host=a busy=4\n";
+    let results = aggregate(
+        "format: influx",
+        "host",
+        "s: sum(busy)",
+        &[batch, "cpu,host=b busy=8\n"],
+    );
+    assert_eq!(results, ["host:a,s:5", "host:b,s:10"]);
+}
+
+#[test]
+fn a_header_line_is_skipped_without_a_dead_letter() {
+    let format = "format: { csv: [shop, fare: number] }";
+    assert_eq!(
+        aggregate(format, "shop", "s: sum(fare)", &["shop,fare", "a,.5"]),
+        ["shop:a,s:0.5"]
+    );
+}
+
+#[test]
+fn an_envelope_with_a_null_payload_deletes_the_row_of_a_table() {
+    let mut rig = Rig::new(
+        "from: { topic: s }\ntime: record\nselect: [u.name]\njoin:\n\
+         - { table: users, as: u, on: s.uid = u.key, format: connect_json, key_format: connect_json }",
+    );
+    let key = Some(r#"{"schema":{"type":"int32"},"payload":7}"#);
+    rig.put(1, 1, key, Some("{'schema':null,'payload':{'name':'Ada'}}"));
+    rig.put(1, 20, key, Some("{'schema':null,'payload':null}"));
+    rig.send(0, 10, "{'uid':7}");
+    rig.send(0, 30, "{'uid':7}");
+    assert_eq!(rig.advance(100), ["10 {name:Ada}"]);
+}
