@@ -269,6 +269,8 @@ async fn start_guarded(
         saved_addresses,
     )));
     tasks.push(tokio::spawn(sampler::run(Arc::clone(&broker))));
+    let recalling = jobs::status::recall::run(Arc::clone(&broker.node), Arc::clone(&broker.jobs));
+    tasks.push(tokio::spawn(recalling));
     if let Some(path) = config.alert_receivers_file.clone() {
         let broker = Arc::clone(&broker);
         tasks.push(

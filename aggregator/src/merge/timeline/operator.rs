@@ -83,7 +83,7 @@ impl Operator for Timeline {
         self.forget(late_at, reporter);
         self.late_at = late_at;
         if let Some(observed) = reporter.observed() {
-            observed.bad_values += self.flow.bad_values.take();
+            observed.bad_values += self.flow.take_bad_values();
         }
         true
     }
