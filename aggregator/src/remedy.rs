@@ -43,6 +43,11 @@ fn of_expression(reason: &str) -> &'static str {
             "only a text that spells a time, or milliseconds since 1970, compares with a \
              timestamp; from.bad_values: null makes other values NULL"
         }
+        () if reason.starts_with("time: ") => "compare time.field with an example",
+        () if ends("needs a number, got a string") => {
+            "write try_cast(field as decimal), or set from.bad_values: null, so that the rest of \
+             the record counts; Debezium's decimals need from.format: connect_json"
+        }
         () if reason.contains("needs a string") => {
             "write cast(field as varchar), or set from.bad_values: null, so that the rest of the \
              record counts"
@@ -55,10 +60,9 @@ fn of_expression(reason: &str) -> &'static str {
 }
 
 /// The beginnings of the reasons for which the readers of formats refuse a value.
-const FORMATS: [&str; 6] = [
+const FORMATS: [&str; 5] = [
     "CSV: ",
     "access_log: ",
-    "connect_json: ",
     "influx: ",
     "logfmt: ",
     "the value ",
@@ -66,7 +70,6 @@ const FORMATS: [&str; 6] = [
 
 fn of_record(reason: &str) -> Option<&'static str> {
     Some(match reason {
-        "time: a number needs the declaration's time.unit" => "set time.unit to s, ms, us or ns",
         "time: outside the years 1980 to 2199; is time.unit right?" => {
             "compare an example with time.unit, or leave time.unit out; apply --from earliest then \
              reads the records again"
@@ -132,6 +135,26 @@ fn of_record(reason: &str) -> Option<&'static str> {
              of streamgauge.schema.registry.url"
         }
         "the value's schema cannot be parsed" => "the broker's log names the schema and the reason",
+        "the value has the format json" => "remove from.format",
+        "the value has several lines" => "send one line in each record",
+        "CSV: the line has another delimiter than the declared one" => {
+            "set delimiter beside csv in from.format, such as \";\" or \"\\t\""
+        }
+        "CSV: the header line has the columns in another order"
+        | "CSV: the line has too few columns"
+        | "CSV: the line has too many columns" => {
+            "list all columns of the file in from.format.csv, in their order"
+        }
+        _ if reason.starts_with("CSV: a cell ") && reason.ends_with("UTF-8") => {
+            "save the file as UTF-8, or set from.bad_values: null"
+        }
+        _ if reason.starts_with("CSV: a cell ") => {
+            "from.bad_values: null keeps the line without that cell; for decimal commas, leave the \
+             column a text and use replace(column, ',', '.')"
+        }
+        _ if reason.starts_with("unnest: the record gives more") => {
+            "let the sender write smaller batches"
+        }
         _ if reason.starts_with("unnest: ") => {
             "compare from.unnest with an example: it is the path of a list, or value for a record \
              that is one"
@@ -208,9 +231,21 @@ mod tests {
     }
 
     #[test]
+    fn advice_about_csv_names_its_settings() {
+        for (reason, wanted) in [
+            ("a cell of the column 'n' is no number", "from.bad_values"),
+            ("a cell of the column 'n' is no text in UTF-8", "as UTF-8"),
+            ("the line has too few columns", "from.format.csv"),
+        ] {
+            assert!(remedy(&format!("CSV: {reason}")).contains(wanted));
+        }
+    }
+
+    #[test]
     fn advice_names_the_cast_or_setting_that_helps() {
         for (value, wanted) in [
             (r#"{"n":"-"}"#, "try_cast"),
+            (r#"{"n":"B8Y="}"#, "connect_json"),
             (r#"{"n":NaN}"#, "from.bad_values: null"),
             (r#"{"n":"1,5"}"#, "replace(field, ',', '.')"),
             (r#"{"n":[1]}"#, "from.unnest"),
