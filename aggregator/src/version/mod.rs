@@ -60,6 +60,10 @@ pub struct Version {
     pub producer_id: Option<i64>,
     pub epoch: u64,
     pub begin: Begin,
+    /// The offsets that `latest` meant when the version was declared. Topics and partitions that
+    /// are missing here were created later. Programs that do not know this field ignore it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub latest: Option<Offsets>,
     /// The cut at which the next version takes over.
     pub end: Option<Cut>,
     /// Set if the version takes the revisions of its source.
@@ -192,6 +196,7 @@ impl Version {
             producer_id,
             epoch: 0,
             begin,
+            latest: None,
             end: None,
             revisions: None,
             from_ms: None,
@@ -274,6 +279,10 @@ impl Versions {
 
     pub fn get(&self, number: u32) -> Option<&Version> {
         self.list.iter().find(|version| version.number == number)
+    }
+
+    pub fn newest_mut(&mut self) -> Option<&mut Version> {
+        self.list.last_mut()
     }
 
     /// The version that writes the newest results.

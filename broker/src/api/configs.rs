@@ -1,6 +1,7 @@
 //! DescribeConfigs, AlterConfigs and IncrementalAlterConfigs: run the pure parts of
 //! [`super::describe_configs`] and [`super::alter_configs`] on the metadata image.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::alter_configs::{self, AlterDecision, ConfigChange, ConfigResource};
@@ -15,9 +16,10 @@ use super::{Context, describe_configs};
 use crate::cluster::append_times::check_source_times;
 use crate::cluster::create_topics::declaration_of;
 use crate::cluster::job_level::check_job_level;
-use crate::cluster::job_versions::{added_partitions, with_versions};
+use crate::cluster::job_start::{latest_sources, with_latest};
+use crate::cluster::job_versions::{FORCE, added_partitions, with_versions};
 use crate::cluster::node::Node;
-use crate::config::{AGGREGATION, BrokerConfig, ConfigMap, advice};
+use crate::config::{AGGREGATION, AGGREGATION_RESET, BrokerConfig, ConfigMap, advice};
 use crate::controller::decide::Refusal;
 use crate::controller::image::Image;
 use crate::controller::record::MetadataRecord;
@@ -80,8 +82,15 @@ pub async fn incremental_alter(
             .map_err(|refusal| responses.push(refused!(Altered, resource, refusal)))
             .is_ok()
     });
+    let altered = request.resources.iter().filter(|_| !request.validate_only);
+    let sources = altered.flat_map(|resource| {
+        let configs = resource.configs.iter();
+        let set = configs.map(|config| (&config.name, &config.value));
+        altered_sources(&context, &resource.resource_name, set)
+    });
+    let sources = sources.collect();
     let asked = request.clone();
-    match write(&context, move |image, config, check| {
+    match write(&context, sources, move |image, config, check| {
         alter_configs::incremental_alter(&asked, image, config, check)
     })
     .await
@@ -115,8 +124,15 @@ pub async fn alter(context: Context, mut request: AlterConfigsRequest) -> AlterC
             .map_err(|refusal| responses.push(refused!(Altered, resource, refusal)))
             .is_ok()
     });
+    let altered = request.resources.iter().filter(|_| !request.validate_only);
+    let sources = altered.flat_map(|resource| {
+        let configs = resource.configs.iter();
+        let set = configs.map(|config| (&config.name, &config.value));
+        altered_sources(&context, &resource.resource_name, set)
+    });
+    let sources = sources.collect();
     let asked = request.clone();
-    match write(&context, move |image, config, check| {
+    match write(&context, sources, move |image, config, check| {
         alter_configs::alter(&asked, image, config, check)
     })
     .await
@@ -170,14 +186,43 @@ fn may_alter<'a>(
     })
 }
 
+/// The topics that a job may read from their ends once these configs are set on its topic.
+fn altered_sources<'a>(
+    context: &Context,
+    topic: &str,
+    configs: impl Iterator<Item = (&'a StrBytes, &'a Option<StrBytes>)>,
+) -> Vec<String> {
+    let (mut declaration, mut reset) = (None, None);
+    for (name, value) in configs {
+        match name.as_str() {
+            AGGREGATION => declaration = value.as_deref(),
+            AGGREGATION_RESET => reset = value.as_deref(),
+            _ => {}
+        }
+    }
+    let controller = &context.broker.node.controller;
+    let present = reset.and_then(|_| {
+        controller.read(|image| image.topic(topic)?.configs.get(AGGREGATION).cloned())
+    });
+    sources_from_latest(declaration.or(present.as_deref()), reset)
+}
+
+/// The topics that a job reads from their ends, given the values of its two configs.
+pub(super) fn sources_from_latest(declaration: Option<&str>, reset: Option<&str>) -> Vec<String> {
+    let reset = reset.and_then(|text| text.trim_start_matches(FORCE).parse().ok());
+    declaration.map_or_else(Vec::new, |text| latest_sources(text, reset.as_ref()))
+}
+
 type CheckTopic<'a> = &'a dyn Fn(&str, &ConfigMap, &ConfigMap) -> Result<(), String>;
 
-/// Has the controller decide, and write the changes.
+/// Has the controller decide, and write the changes. Jobs may start at the ends of `sources`.
 async fn write<R: Send + 'static>(
     context: &Context,
+    sources: BTreeSet<String>,
     decide: impl FnOnce(&Image, &BrokerConfig, CheckTopic<'_>) -> AlterDecision<R> + Send + 'static,
 ) -> Result<R, Refusal> {
     let node = Arc::clone(&context.broker.node);
+    let ends = context.source_ends(sources).await;
     let decided = context.write(move |image| {
         let (config, placement) = (&node.config, node.placement(image));
         let decided = decide(image, config, &|topic, old, new| {
@@ -197,7 +242,9 @@ async fn write<R: Send + 'static>(
         let all = records(image, &decided.changes)
             .into_iter()
             .flat_map(|record| {
-                with_versions(image, &placement, record, &mut next_producer_id).unwrap_or_default()
+                let next_id = &mut next_producer_id;
+                let all = with_versions(image, &placement, record, next_id).unwrap_or_default();
+                with_latest(image, Some(&ends), all, next_id)
             });
         (all.collect(), decided)
     });

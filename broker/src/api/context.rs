@@ -1,8 +1,10 @@
 //! A handler's context: the broker, the client, its rights and its quotas.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use streamgauge_aggregator::declaration::Declaration;
+use streamgauge_aggregator::version::Offsets;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_protocol::frame::RequestHeader;
 use streamgauge_protocol::versions::{API_VERSIONS, Api};
@@ -14,6 +16,8 @@ use crate::controller::decide::Refusal;
 use crate::controller::image::Image;
 use crate::controller::record::MetadataRecord;
 use crate::group::coordinator::RequestInfo;
+use crate::jobs::BrokerCluster;
+use crate::jobs::source_ends::source_ends;
 use crate::security::audit::Event;
 use crate::security::policy::Change;
 use crate::security::{Operation, Policy, Resource, Rights};
@@ -143,6 +147,12 @@ impl Context {
             })?;
         }
         Ok(())
+    }
+
+    /// The end offsets of these topics, for jobs that start at `latest`.
+    pub(super) async fn source_ends(&self, topics: BTreeSet<String>) -> Offsets {
+        let cluster = BrokerCluster::new(Arc::clone(&self.broker.node));
+        source_ends(&cluster, topics).await
     }
 
     /// Tells the audit that the client is about to delete something that is not in the metadata.

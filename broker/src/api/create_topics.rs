@@ -1,7 +1,7 @@
 //! CreateTopics, versions 2 to 7 (KIP-464 defaults, KIP-525 configs in the answer, KIP-516 ids).
 //!
 //! A topic with an invalid config is not created. The answer comes when the partitions are open and
-//! have leaders.
+//! have leaders. For a job that starts at `latest`, the offsets are fixed before the answer.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,6 +10,7 @@ use streamgauge_protocol::error::ErrorCode;
 use uuid::Uuid;
 
 use super::Context;
+use super::configs::sources_from_latest;
 use super::describe_configs::{self, RESOURCE_TOPIC};
 use super::kafka::create_topics_request::CreatableTopic;
 use super::kafka::create_topics_response::{
@@ -18,7 +19,7 @@ use super::kafka::create_topics_response::{
 use super::kafka::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use super::kafka::{CreateTopicsRequest, TopicName};
 use crate::cluster::create_topics::create_here;
-use crate::config::{BrokerConfig, ConfigImage, ConfigMap};
+use crate::config::{AGGREGATION, AGGREGATION_RESET, BrokerConfig, ConfigImage, ConfigMap};
 use crate::controller::decide::{NewTopic, Refusal};
 use crate::controller::image::Topic;
 use crate::security::{Operation, Resource};
@@ -43,10 +44,18 @@ pub async fn handle(context: Context, request: CreateTopicsRequest) -> CreateTop
             Err(refusal) => drop(answers.insert(name.clone(), refused(name, refusal))),
         }
     }
+    let declared = wanted.iter().filter(|_| !request.validate_only);
+    let sources = declared.flat_map(|new| {
+        let config = |name| new.configs.get(name).map(String::as_str);
+        sources_from_latest(config(AGGREGATION), config(AGGREGATION_RESET))
+    });
+    let sources = sources.collect();
+    let ends = context.source_ends(sources).await;
     let decided = create_here(
         &broker.node,
         &context.peer.caller,
         wanted,
+        Some(ends),
         request.validate_only,
     )
     .await;

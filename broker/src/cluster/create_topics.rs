@@ -5,11 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use streamgauge_aggregator::check::{SourceTopic, check_aggregation};
+use streamgauge_aggregator::version::Offsets;
 use streamgauge_protocol::error::ErrorCode;
 use tokio::time::Instant;
 
 use super::append_times::check_source_times;
 use super::job_level::check_job_level;
+use super::job_start::with_latest;
 use super::job_versions::with_versions;
 use super::node::Node;
 use crate::config::{AGGREGATION, BrokerConfig, BrokerLayers, TopicConfig};
@@ -26,11 +28,12 @@ const LEADER_LOOK_INTERVAL: Duration = Duration::from_millis(5);
 pub type Decided = Result<Arc<Topic>, Refusal>;
 
 /// Creates topics on this broker, which must be the controller. Each topic has its own outcome.
-/// Returns when the partitions of the new topics have leaders.
+/// Returns when the partitions of the new topics have leaders. See [`with_latest`] for `ends`.
 pub async fn create_here(
     node: &Arc<Node>,
     caller: &Arc<Caller>,
     wanted: Vec<NewTopic>,
+    ends: Option<Offsets>,
     validate_only: bool,
 ) -> Vec<(String, Decided)> {
     let names: Vec<String> = wanted.iter().map(|topic| topic.name.clone()).collect();
@@ -38,7 +41,8 @@ pub async fn create_here(
     let decided = node
         .write_for(caller, move |image| {
             let placement = deciding.placement(image);
-            decide(image, &deciding.config, &placement, wanted, validate_only)
+            let (config, ends) = (&deciding.config, ends.as_ref());
+            decide(image, config, &placement, wanted, ends, validate_only)
         })
         .await;
     match decided {
@@ -76,6 +80,7 @@ fn decide(
     config: &BrokerConfig,
     placement: &Placement,
     wanted: Vec<NewTopic>,
+    ends: Option<&Offsets>,
     validate_only: bool,
 ) -> (Vec<MetadataRecord>, Vec<(String, Decided)>) {
     // Topics of one request must not collide with each other either.
@@ -100,7 +105,7 @@ fn decide(
                         topic_id: topic.topic_id,
                     });
                 })?;
-                records.extend(all);
+                records.extend(with_latest(image, ends, all, &mut next_producer_id));
                 Ok(topic)
             });
         outcomes.push((new.name, outcome));

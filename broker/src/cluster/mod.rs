@@ -8,6 +8,7 @@ mod callers;
 pub mod create_topics;
 pub mod damage;
 pub mod job_level;
+pub mod job_start;
 pub mod job_versions;
 pub mod leaders;
 mod losses;

@@ -395,7 +395,7 @@ impl Node {
     /// Runs a command on this broker, which must be the controller.
     pub async fn run_command(self: &Arc<Self>, command: Command) -> CommandAnswer {
         if let Command::CreateTopic(new) = command {
-            return match create_topics::create_here(self, &Caller::broker(), vec![new], false)
+            return match create_topics::create_here(self, &Caller::broker(), vec![new], None, false)
                 .await
                 .pop()
             {

@@ -48,6 +48,7 @@ mod replan;
 mod scan;
 pub mod schemas;
 mod shared_reads;
+pub mod source_ends;
 mod source_time;
 mod start_mark;
 pub mod status;

@@ -40,10 +40,10 @@ pub async fn start_mark(
         return continued(spec, plan, mark);
     }
     if found.end_offset > 0 {
-        return Err(JobError::Permanent(
-            "the internal topic does not say where the job began: records were deleted from it"
-                .to_owned(),
-        ));
+        return Err(JobError::Permanent(format!(
+            "the internal topic does not say where the job began: records were deleted from it; {}",
+            begin_anew(spec, plan)
+        )));
     }
     let topic_ids = spec.input_ids();
     let start = |topic_id: &String| JoinedStart {
@@ -106,15 +106,21 @@ async fn first_offset(
     let position = match (&spec.version.begin, declared.start) {
         // A table has no time. A later version needs all rows that the one before had.
         (begin, _) if time.is_none() && *begin != Begin::Declared => &Position::Earliest,
-        (Begin::Reset(position), _) => {
-            log.catch_up().await?;
-            position
-        }
+        (Begin::Reset(position), _) => position,
         (_, Start::Earliest) => &Position::Earliest,
         (_, Start::Latest) => &Position::Latest,
     };
+    if *position != Position::Earliest || matches!(spec.version.begin, Begin::Reset(_)) {
+        // The replica here may end before the position.
+        log.catch_up().await?;
+    }
     let offset = match position {
-        Position::Latest => i64::MAX,
+        Position::Latest => {
+            // Topics and partitions that were created after the declaration begin at 0.
+            let declared = spec.version.latest.as_ref();
+            let ends = declared.map(|ends| ends.of_inputs(&spec.input_ids(), Some(&Vec::new())));
+            ends.and_then(|ends| ends.of(source)).unwrap_or(i64::MAX)
+        }
         Position::Offset(offset) if input == 0 => *offset,
         Position::Offsets(offsets) if input == 0 => offsets
             .iter()
@@ -147,8 +153,8 @@ fn continued(spec: &JobSpec, plan: &Plan, mark: &StartMark) -> Result<StartMark,
     for (number, (name, input)) in plan.source_topics().iter().zip(&spec.inputs).enumerate() {
         if !mark.is_of_source(number, input.topic.topic_id) {
             return Err(JobError::Permanent(format!(
-                "source topic '{name}' was deleted and created again; to begin anew, use job reset, or delete topic '{}' and create it again",
-                spec.name
+                "source topic '{name}' was deleted and created again; {}",
+                begin_anew(spec, plan)
             )));
         }
     }
@@ -160,6 +166,18 @@ fn continued(spec: &JobSpec, plan: &Plan, mark: &StartMark) -> Result<StartMark,
     })
 }
 
+/// The remedy for a job that cannot go on from its state.
+fn begin_anew(spec: &JobSpec, plan: &Plan) -> String {
+    let name = &spec.name;
+    let from = match (&plan.rules, &plan.event_time) {
+        // Alert rules cannot be reset.
+        (Some(_), _) => return format!("to begin anew, delete topic '{name}' and apply it again"),
+        (None, EventTime::Processing) => "latest",
+        (None, _) => "earliest",
+    };
+    format!("to begin anew: streamgauge job reset {name} --from {from}")
+}
+
 /// Checks that the state of an earlier declaration means the same under the present one. This
 /// program compiles both, so it does not matter which version wrote the state.
 fn check_declaration(spec: &JobSpec, plan: &Plan, mark: &StartMark) -> Result<(), JobError> {
@@ -167,7 +185,7 @@ fn check_declaration(spec: &JobSpec, plan: &Plan, mark: &StartMark) -> Result<()
     if *earlier == spec.version.declaration {
         return Ok(());
     }
-    let begin_anew = format!("delete topic '{}' and create it again", spec.name);
+    let begin_anew = begin_anew(spec, plan);
     let source = mark
         .source_declaration
         .as_ref()
@@ -184,6 +202,6 @@ fn check_declaration(spec: &JobSpec, plan: &Plan, mark: &StartMark) -> Result<()
             "the state was made under another declaration, which differs in {}; {begin_anew}",
             parts.join(", ")
         ))),
-        Change::Refused(reason) => Err(JobError::Permanent(format!("{reason}; or {begin_anew}"))),
+        Change::Refused(reason) => Err(JobError::Permanent(format!("{reason}; {begin_anew}"))),
     }
 }
