@@ -8,6 +8,7 @@
 //! - `FLINK_SEEDS`: how many seeds to run, by default 12;
 //! - `FLINK_FIRST`: the first of these seeds, by default 0.
 
+mod bursts;
 mod column;
 mod flink;
 mod flows;
@@ -29,7 +30,7 @@ use streamgauge_tests::random::Random;
 use flink::Flink;
 use job::{Job, Time};
 use results::{Results, differences};
-use stream::Stream;
+use stream::{Record, Stream};
 
 const SEEDS: u64 = 12;
 /// Flink plans and runs this many jobs at once.
@@ -159,6 +160,11 @@ async fn compare(
             });
         }
         let stream = Stream::random(&job, &mut random);
+        create_topics(&job, bootstrap).await;
+        if bursts::gets_burst(&job) {
+            apply(&[job.declaration()], bootstrap);
+            bursts::await_silence(&job, bootstrap);
+        }
         write(&job, &stream, bootstrap).await;
         runs.push((job, stream));
     }
@@ -203,13 +209,13 @@ fn apply(declarations: &[String], bootstrap: &str) {
     run_with_input(apply, declarations.as_bytes(), APPLY_TIME_MAX).expect_success(&declarations);
 }
 
-/// Creates the topics and writes the records.
-async fn write(job: &Job, stream: &Stream, bootstrap: &str) {
-    let connect = || async {
-        let client = Client::connect(ClientOptions::new(bootstrap)).await;
-        client.expect("a connection")
-    };
-    let mut client = connect().await;
+async fn connect(bootstrap: &str) -> Client {
+    let client = Client::connect(ClientOptions::new(bootstrap)).await;
+    client.expect("a connection")
+}
+
+async fn create_topics(job: &Job, bootstrap: &str) {
+    let mut client = connect(bootstrap).await;
     for (name, partitions) in [(job.source(), job.partitions), (job.flink(), 1)] {
         let topic = NewTopic {
             name,
@@ -218,8 +224,23 @@ async fn write(job: &Job, stream: &Stream, bootstrap: &str) {
         };
         client.create_topic(&topic, false).await.expect("a topic");
     }
-    let mut producer = Producer::new(connect().await, ProducerOptions::default());
-    for record in &stream.records {
+}
+
+/// Writes the records. Those of a burst arrive one partition after the other.
+async fn write(job: &Job, stream: &Stream, bootstrap: &str) {
+    let mut producer = Producer::new(connect(bootstrap).await, ProducerOptions::default());
+    let mut records = Vec::from_iter(&stream.records);
+    if !bursts::gets_burst(job) {
+        return send(&mut producer, job, &records).await;
+    }
+    records.sort_by_key(|record| record.partition);
+    for batch in records.chunk_by(|one, other| one.partition == other.partition) {
+        send(&mut producer, job, batch).await;
+    }
+}
+
+async fn send(producer: &mut Producer, job: &Job, records: &[&Record]) {
+    for record in records {
         let record = ProducerRecord {
             topic: &job.source(),
             partition: Some(record.partition),

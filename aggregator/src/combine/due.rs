@@ -13,7 +13,7 @@ const AWAITED_STEP_MS: i64 = 50;
 pub enum Due {
     /// Nothing but rows and covers for later.
     Nothing,
-    /// Records for windows that merge has reported, or may have.
+    /// Records for windows that merge has reported, or may have, or the first after a quiet time.
     Refinement,
     /// The end of a window.
     Result,
@@ -58,7 +58,18 @@ impl<J: Job> Combiner<J> {
             _ if self.job.emission() == Emission::OnChange && !self.pending.is_empty() => {
                 Due::Refinement
             }
+            _ if self.has_woken() => Due::Refinement,
             _ => Due::Nothing,
         }
+    }
+
+    /// True if merge still tells other jobs that all sources are idle, and so that no results are
+    /// to be expected.
+    fn has_woken(&self) -> bool {
+        let mut sent = self
+            .internals
+            .iter()
+            .flat_map(|internal| internal.sent.values());
+        sent.all(|cover| cover.state.idle) && self.sources.values().any(|source| !source.state.idle)
     }
 }

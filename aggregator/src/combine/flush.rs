@@ -13,6 +13,7 @@ impl<J: Job> Combiner<J> {
         let sole = self.is_sole();
         let over_by_clock = self.over_by_clock(now_ms);
         let wanted = self.wanted_report;
+        let unheld = self.unheld_watermark(self.internals.get(index)?);
         let internal = self.internals.get_mut(index)?;
         let report_to = over_by_clock.filter(|time| {
             let panes = &internal.open_panes;
@@ -42,21 +43,28 @@ impl<J: Job> Combiner<J> {
             let Some(sent) = internal.sent.get(partition) else {
                 continue;
             };
-            let behind = source.next_offset < sent.to_offset;
+            let state = source.covered_state(self.watermark, unheld);
+            // A watermark that was sent to merge never goes back.
+            let watermark = state.watermark.max(sent.state.watermark);
             let news = source.next_offset > sent.to_offset
-                || source.state != sent.state
+                || watermark > sent.state.watermark
+                || state.idle != sent.state.idle
                 || source.leader_epoch != sent.leader_epoch;
-            if behind || !(news || report_to.is_some() || is_early_due) {
+            let is_covered = match source.next_offset < sent.to_offset {
+                // Merge has more than was read here. It must still wait for what comes after that.
+                true => sent.state.idle && !state.idle,
+                false => news || report_to.is_some() || is_early_due,
+            };
+            if !is_covered {
                 continue;
             }
             covers.push(Cover {
                 source_partition: *partition,
                 leader_epoch: source.leader_epoch,
                 from_offset: sent.to_offset,
-                to_offset: source.next_offset,
-                // A watermark that was sent to merge never goes back.
-                watermark: source.state.watermark.max(sent.state.watermark),
-                idle: source.state.idle,
+                to_offset: source.next_offset.max(sent.to_offset),
+                watermark,
+                idle: state.idle,
                 initial: internal.unreported.contains(partition),
             });
         }

@@ -32,11 +32,9 @@
 //! idle. All records of such a partition go to merge whole, until [`Combiner::confirm_active`] says
 //! that merge waits for it again.
 //!
-//! **Idleness.** A partition is marked idle in a cover once all its records have been read and none
-//! has arrived for the job's idle timeout. It then no longer holds back the watermark, until it has
-//! unread records again. Records without a usable event time do not count as activity: a device
-//! with a wrong clock would otherwise hold all windows open. When all partitions are idle, the
-//! greatest watermark counts (see watermark.rs).
+//! **Idleness.** A partition without records for the job's idle timeout holds back the watermark
+//! only for a short grace period (`idleness.rs`). When all partitions are idle, the greatest
+//! watermark counts (see watermark.rs).
 //!
 //! **Quiet streams.** A partition is quiet while it is idle and this combiner has seen its end.
 //! When all partitions are quiet, the combiner compares the windows that merge has not reported yet
@@ -63,6 +61,7 @@ pub mod digest;
 pub mod due;
 mod flush;
 mod fold;
+mod idleness;
 mod observed;
 mod open_panes;
 pub mod partitioner;
@@ -79,11 +78,12 @@ use thiserror::Error;
 use crate::job::Job;
 use crate::partial::{PartialBatch, PartialBatchBuilder, RowTime};
 use crate::version::Scope;
-use crate::watermark::{SourceWatermark, WATERMARK_MIN, job_watermark};
+use crate::watermark::{SourceWatermark, WATERMARK_MIN};
 use crate::window::{Window, WindowAssigner};
 
 pub use counters::{BAD_REASONS_MAX, BAD_VALUE_BYTES_MAX, BadRecord, BadRecords, CombinerCounters};
 use fold::known_rows::KnownRows;
+use idleness::Grace;
 pub use observed::{Observed, Sample};
 use open_panes::OpenPanes;
 use pending::PendingRows;
@@ -175,6 +175,7 @@ pub struct Combiner<J: Job> {
     encoded_bytes: usize,
     /// The watermark of the sources: the highest it has been since the last one was assigned.
     watermark: i64,
+    grace: Grace,
     /// The greatest [`Internal::watermark`].
     internal_watermark_max: i64,
     /// See [`Combiner::want_report`].
@@ -195,6 +196,8 @@ struct Source {
     state: SourceWatermark,
     /// When the last record with a usable event time was read, or when the partition was assigned.
     active_at_ms: i64,
+    /// While the partition is idle, the watermark may pass its own up to here.
+    idle_to: i64,
     /// The highest offset up to which any internal partition has covered this source.
     covered_max: i64,
     /// True while merge may not be waiting for this partition: see "Lateness".
@@ -247,6 +250,7 @@ impl<J: Job> Combiner<J> {
             assigner: job.windows(),
             pending: PendingRows::new(job.functions(), &job.places()),
             internals: internals.collect(),
+            grace: Grace::new(job.idle_timeout_ms()),
             job,
             known_rows: KnownRows::default(),
             bypass_left: 0,
@@ -355,6 +359,7 @@ impl<J: Job> Combiner<J> {
             next_offset,
             state,
             active_at_ms: now_ms,
+            idle_to: self.first_idle_to(source_partition),
             covered_max,
             unconfirmed: true,
             is_quiet: false,
@@ -362,6 +367,7 @@ impl<J: Job> Combiner<J> {
             disorder_ms: 0,
         };
         self.sources.insert(source_partition, source);
+        self.grace.raise(state.watermark);
         // The old watermark did not include this source, so it no longer applies. What merge knows
         // stays.
         self.watermark = WATERMARK_MIN;
@@ -472,56 +478,6 @@ impl<J: Job> Combiner<J> {
         Ok(())
     }
 
-    /// Call this when the partition has unread records. From then on it holds back the watermark
-    /// again: otherwise records of other partitions, read first, could make its records late.
-    pub fn has_unread(&mut self, source_partition: i32) -> Result<(), CombineError> {
-        let source = self
-            .sources
-            .get_mut(&source_partition)
-            .ok_or(CombineError::NotAssigned(source_partition))?;
-        source.state.idle = false;
-        source.is_quiet = false;
-        Ok(())
-    }
-
-    /// Call this when records are on their way to the partition, although none may be there yet. It
-    /// holds back the watermark for at least the idle timeout.
-    pub fn expect_records(
-        &mut self,
-        source_partition: i32,
-        now_ms: i64,
-    ) -> Result<(), CombineError> {
-        self.has_unread(source_partition)?;
-        if let Some(source) = self.sources.get_mut(&source_partition) {
-            source.active_at_ms = now_ms;
-        }
-        Ok(())
-    }
-
-    /// Call this when all records of the partition have been read. After the idle timeout the
-    /// partition then no longer holds back the watermark.
-    pub fn caught_up(&mut self, source_partition: i32, now_ms: i64) -> Result<(), CombineError> {
-        let source = self
-            .sources
-            .get_mut(&source_partition)
-            .ok_or(CombineError::NotAssigned(source_partition))?;
-        let quiet_ms = now_ms.saturating_sub(source.active_at_ms);
-        if self
-            .job
-            .idle_timeout_ms()
-            .is_some_and(|timeout| quiet_ms >= timeout)
-            || self
-                .job
-                .flow()
-                .is_some_and(|flow| flow.is_table(source_partition))
-        {
-            source.state.idle = true;
-            source.is_quiet = true;
-            self.advance_watermark_of_job();
-        }
-        Ok(())
-    }
-
     /// Raises a partition's watermark when the broker knows, for instance from append times, that
     /// no record at or below `at_least` can arrive any more.
     pub fn advance_watermark(
@@ -534,6 +490,7 @@ impl<J: Job> Combiner<J> {
             .get_mut(&source_partition)
             .ok_or(CombineError::NotAssigned(source_partition))?;
         source.state.raise(at_least);
+        self.grace.raise(at_least);
         self.advance_watermark_of_job();
         Ok(())
     }
@@ -695,12 +652,6 @@ impl<J: Job> Combiner<J> {
         let reported = sources.map(|source| source.reported_to.max(source.state.watermark));
         let least = reported.min().filter(|_| is_told && self.is_sole());
         least.filter(|time| *time > WATERMARK_MIN)
-    }
-
-    fn advance_watermark_of_job(&mut self) {
-        if let Some(least) = job_watermark(self.sources.values().map(|source| source.state)) {
-            self.watermark = self.watermark.max(least);
-        }
     }
 }
 

@@ -1,6 +1,8 @@
 //! Tests each rule of combine by itself. `crate::tests::exactly_once` tests what combine and merge
 //! guarantee together.
 
+mod idleness;
+
 use std::borrow::Cow;
 
 use super::due::Due;

@@ -142,9 +142,11 @@ fn a_digest_is_refused_once_the_combiner_has_gone_on() {
         .unwrap()));
     assert!(!is_taken_after(|combiner| combiner.skip_to(0, 1).unwrap()));
     assert!(!is_taken_after(|combiner| {
-        combiner.caught_up(0, i64::MAX).unwrap();
         combiner.advance_watermark(1, 50).unwrap();
         combiner.advance_watermark(2, 50).unwrap();
+        // The partition is idle for longer than its grace period.
+        combiner.caught_up(0, NOW_MS).unwrap();
+        combiner.caught_up(0, i64::MAX).unwrap();
         combiner.has_unread(0).unwrap();
     }));
 }

@@ -62,6 +62,43 @@ proptest! {
     }
 }
 
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 128, ..ProptestConfig::default() })]
+
+    /// The batches of a burst arrive within 600 ms. Short bursts leave some sources idle.
+    #[test]
+    fn no_record_of_a_producer_that_sends_in_order_is_late_after_any_silence(
+        bursts in prop::collection::vec(
+            (0..8usize, prop::collection::vec((0..3usize, 0..30i64), 1..8), prop::collection::vec(step(), 0..20)),
+            1..10,
+        ),
+        internals in 1usize..4,
+    ) {
+        let job = TextJob { idle_timeout_ms: Some(1_500), ..TextJob::new(10, 0) };
+        let mut world = World::new(job, vec![SourceLog::new(); 3], internals);
+        let mut time = 0;
+        for (waits, records, steps) in &bursts {
+            for _ in 0..*waits {
+                world.look();
+                world.step(&Step::Read { picked: true, source: 0 });
+                world.step(&Step::Wait);
+                world.step(&Step::Flush { appended: 0xff });
+            }
+            let records = Vec::from_iter(records.iter().map(|(source, forward)| {
+                time += forward;
+                (*source, format!("{time},{},1", time % 5))
+            }));
+            world.burst(&records, steps);
+        }
+        let last = format!("{},-,", world.end_ms);
+        world.burst(&[0, 1, 2].map(|source| (source, last.clone())), &[]);
+        world.look();
+        world.finish();
+        prop_assert_eq!(world.late(), BTreeSet::new());
+        world.check_against_recomputation();
+    }
+}
+
 /// Makes milliseconds of a test longer, and moves them to another time.
 #[derive(Debug, Clone, Copy)]
 struct Scale {

@@ -466,6 +466,44 @@ impl<J: Job> World<J> {
         }
     }
 
+    /// Tells the combiner which sources have unread records, as the runtime does before each read.
+    pub fn look(&mut self) {
+        let unread = self.unread();
+        for source in &unread {
+            self.combiner.has_unread(*source).unwrap();
+        }
+        for source in (0..self.sources.len() as i32).filter(|source| !unread.contains(source)) {
+            self.combiner.caught_up(source, self.now_ms).unwrap();
+        }
+    }
+
+    /// A producer's records arrive as one batch for each of their sources, the last source first.
+    /// `steps` follow each batch, except waits and the batches of a deposed combiner. The outdated
+    /// covers of these may call a source idle, which makes its records late but loses none.
+    pub fn burst(&mut self, records: &[(usize, String)], steps: &[Step]) {
+        let mut sources = Vec::new();
+        for (source, _) in records.iter().rev() {
+            if !sources.contains(source) {
+                sources.push(*source);
+            }
+        }
+        for source in sources {
+            let own = records.iter().filter(|(to, _)| *to == source);
+            self.sources[source].push(own.map(|(_, text)| text.clone()).collect());
+            self.arrived[source] += 1;
+            for step in steps {
+                if matches!(
+                    step,
+                    Step::Wait | Step::SwitchCombiner | Step::Zombie { .. }
+                ) {
+                    continue;
+                }
+                self.look();
+                self.step(step);
+            }
+        }
+    }
+
     /// Ends every source with a record that closes all windows, and runs everything to its end:
     /// until all mergers have this watermark.
     pub fn finish_with(&mut self, last: &str, watermark: i64) {

@@ -5,6 +5,7 @@
 //! `SIMULATION_SEED=17` repeats one run.
 
 mod aimed;
+mod bursts;
 mod changes;
 mod client;
 mod flows;

@@ -231,3 +231,20 @@ pub async fn new_producer_id(client: &mut Client, broker: usize) -> Option<i64> 
     let answer = client.call(broker, 4, &request).await?;
     (answer.error_code == 0).then_some(answer.producer_id.0)
 }
+
+/// Creates a topic, and retries until it exists.
+pub async fn ensure(client: &mut Client, name: &str, partitions: i32, configs: &[(&str, &str)]) {
+    loop {
+        let broker = client.any_broker();
+        let request = new_topic(name, partitions, configs);
+        let answer = client.call(broker, 7, &request).await;
+        let code = answer.and_then(|answer| answer.topics.first().cloned());
+        match code.map(|topic| (topic.error_code, topic.error_message)) {
+            // The topic was created by this request, or by an earlier one whose answer
+            // was lost.
+            Some((0 | 36, _)) => break,
+            Some((42 | 40, message)) => client.violation(format!("{name}: {message:?}")),
+            _ => client.pause(300).await,
+        }
+    }
+}

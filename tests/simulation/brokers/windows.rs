@@ -251,13 +251,7 @@ impl Orders {
 
 /// Produces to one partition until told to stop, and then closes all windows.
 pub async fn produce(mut client: Client, orders: Arc<Orders>, partition: i32) {
-    let producer_id = loop {
-        let broker = client.any_broker();
-        match new_producer_id(&mut client, broker).await {
-            Some(id) => break id,
-            None => client.pause(300).await,
-        }
-    };
+    let producer_id = producer_id(&mut client).await;
     let (mut sequence, mut last_ms, mut next_id) = (0, 0, i64::from(partition) << 32);
     let mut is_closing = false;
     while !is_closing {
@@ -290,22 +284,33 @@ pub async fn produce(mut client: Client, orders: Arc<Orders>, partition: i32) {
         let data = PartitionProduceData::default()
             .with_index(partition)
             .with_records(Some(records.build().expect("a batch of valid records")));
-        send(&mut client, data).await;
+        send(&mut client, SOURCE, data).await;
         sequence += batch.len() as i32;
         let mut acknowledged = orders.acknowledged();
         acknowledged.extend(batch.iter().map(|order| order.id));
     }
 }
 
+/// Asks for a producer id until a broker gives one.
+pub async fn producer_id(client: &mut Client) -> i64 {
+    loop {
+        let broker = client.any_broker();
+        match new_producer_id(client, broker).await {
+            Some(id) => return id,
+            None => client.pause(300).await,
+        }
+    }
+}
+
 /// Sends the batch again and again until it is acknowledged.
-async fn send(client: &mut Client, data: PartitionProduceData) {
+pub async fn send(client: &mut Client, topic: &str, data: PartitionProduceData) {
     let partition = data.index;
     let request = ProduceRequest::default()
         .with_acks(-1)
         .with_timeout_ms(10_000)
         .with_topic_data(vec![
             TopicProduceData::default()
-                .with_name(TopicName(text(SOURCE)))
+                .with_name(TopicName(text(topic)))
                 .with_partition_data(vec![data]),
         ]);
     let mut broker = client.any_broker();
@@ -335,16 +340,16 @@ async fn send(client: &mut Client, data: PartitionProduceData) {
             _ => {}
         }
         client.pause(150).await;
-        broker = match leader(client, partition).await {
+        broker = match leader(client, topic, partition).await {
             Some(leader) => leader,
             None => client.any_broker(),
         };
     }
 }
 
-async fn leader(client: &mut Client, partition: i32) -> Option<usize> {
+async fn leader(client: &mut Client, topic: &str, partition: i32) -> Option<usize> {
     let request = MetadataRequest::default().with_topics(Some(vec![
-        MetadataRequestTopic::default().with_name(Some(TopicName(text(SOURCE)))),
+        MetadataRequestTopic::default().with_name(Some(TopicName(text(topic)))),
     ]));
     let broker = client.any_broker();
     let answer = client.call(broker, 9, &request).await?;

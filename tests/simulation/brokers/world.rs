@@ -16,6 +16,7 @@ use tokio::runtime::Runtime;
 use uuid::Uuid;
 
 use crate::aimed::Aims;
+use crate::bursts;
 use crate::changes;
 use crate::client::{Client, Everybody};
 use crate::flows;
@@ -83,6 +84,7 @@ pub struct World {
     windows: windows::Kind,
     changes: Option<changes::Kind>,
     flow: Option<flows::Kind>,
+    has_bursts: bool,
     transfers: Arc<Transfers>,
     tally: Tally,
     /// Digest of all messages and their times.
@@ -125,6 +127,7 @@ impl World {
             windows: windows::Kind::of(seed),
             changes: changes::Kind::of(seed),
             flow: flows::Kind::of(seed),
+            has_bursts: bursts::has_bursts(seed),
             transfers: Arc::default(),
             tally: Tally::default(),
             digest: 0xcbf2_9ce4_8422_2325,
@@ -166,21 +169,7 @@ impl World {
                 new.push((topic, windows::DERIVED_PARTITIONS, configs));
             }
             for (name, partitions, configs) in new {
-                loop {
-                    let broker = client.any_broker();
-                    let request = topics::new_topic(name, partitions, &configs);
-                    let answer = client.call(broker, 7, &request).await;
-                    let code = answer.and_then(|answer| answer.topics.first().cloned());
-                    match code.map(|topic| (topic.error_code, topic.error_message)) {
-                        // The topic was created by this request, or by an earlier one whose answer
-                        // was lost.
-                        Some((0 | 36, _)) => break,
-                        Some((42 | 40, message)) => {
-                            client.violation(format!("{name}: {message:?}"))
-                        }
-                        _ => client.pause(300).await,
-                    }
-                }
+                topics::ensure(&mut client, name, partitions, &configs).await;
             }
         });
         self.until("the topics are made", |_| setup.is_finished());
@@ -410,7 +399,34 @@ impl World {
             let found = self.read_all(topic);
             assert!(found.is_empty(), "{topic} holds {found:?}");
         }
+        // The end is checked again after a restart, but the bursts are sent once.
+        if std::mem::take(&mut self.has_bursts) {
+            self.check_bursts();
+        }
         self.check_panics();
+    }
+
+    fn check_bursts(&mut self) {
+        let mut client = self.client();
+        let producing = self.clients.spawn(async move {
+            topics::ensure(&mut client, bursts::SOURCE, bursts::PARTITIONS, &[]).await;
+            let declaration = bursts::declaration();
+            let configs = [("aggregation", declaration.as_str())];
+            topics::ensure(&mut client, bursts::DERIVED, 2, &configs).await;
+            bursts::produce(client).await;
+        });
+        self.until("the bursts are sent", |_| producing.is_finished());
+        self.until("the bursts have their results", |world| {
+            world.unled().is_none()
+                && (!world.read_all(bursts::LATE).is_empty()
+                    || world.results(bursts::DERIVED).len() as i64 >= bursts::WINDOWS)
+        });
+        let late = self.read_all(bursts::LATE);
+        assert!(late.is_empty(), "records of a burst are late: {late:?}");
+        let results = self.results(bursts::DERIVED);
+        let counts = Vec::from_iter(results.iter().map(|(_, (count, _))| *count));
+        let expected = [i64::from(bursts::PARTITIONS); bursts::WINDOWS as usize];
+        assert_eq!(counts, expected, "records of a burst are missing");
     }
 
     // ---- events

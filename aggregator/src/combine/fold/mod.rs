@@ -21,7 +21,7 @@ use crate::accumulator::{Accumulator, encode_all};
 use crate::decode::columns::is_large;
 use crate::job::{Job, Reading};
 use crate::partial::{RowTime, SourceRecord, encode_dead_letter, encode_late_candidate};
-use crate::watermark::{SourceWatermark, least_active};
+use crate::watermark::SourceWatermark;
 use crate::window::{Pane, SessionWindows, WindowAssigner};
 
 /// Values that stay the same over the records of a batch, or that are kept in registers meanwhile.
@@ -43,7 +43,7 @@ struct Fold<J> {
     /// See [`Job::may_split`].
     may_split: bool,
     covered_max: i64,
-    /// The minimum watermark over the other active sources.
+    /// How far the other sources let the watermark go.
     others: i64,
     state: SourceWatermark,
     /// Whether any record had a usable event time.
@@ -83,8 +83,8 @@ impl<J: Job> Combiner<J> {
             .sources
             .iter()
             .filter(|(partition, _)| **partition != source_partition)
-            .map(|(_, source)| source.state);
-        let others = least_active(others).unwrap_or(i64::MAX);
+            .map(|(_, source)| source.watermark_max());
+        let others = others.min().unwrap_or(i64::MAX);
         let sole = self.is_sole();
         let source = self.sources.get(&source_partition)?;
         self.missing_schema = None;
@@ -174,6 +174,8 @@ impl<J: Job> Combiner<J> {
                 };
                 source.is_quiet = false;
                 source.active_at_ms = now_ms;
+                self.grace.raise(fold.state.watermark);
+                self.grace.update(self.counters.records_in, now_ms);
             }
         }
     }
