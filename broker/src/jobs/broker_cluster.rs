@@ -1,6 +1,7 @@
 //! The broker as jobs see it: partitions by their handles and views, metadata by the controller.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,7 +10,8 @@ use streamgauge_aggregator::plan::Plan;
 use streamgauge_aggregator::version::{Step, Version, Versions};
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_storage::log::ReadError;
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{Mutex, Notify, OwnedSemaphorePermit, Semaphore, watch};
+use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::cluster::{DerivedTopic, JobCluster, NewJobTopic, TopicInfo};
@@ -17,9 +19,9 @@ use super::cluster_log::{ClusterLog, PartitionPlace};
 use super::log::{Chunk, JobLog, LogError, NOT_STARTED};
 use super::partition_request::{self, Operation};
 use super::reader::PartitionReader;
-use crate::cluster::ClusterRequest;
 use crate::cluster::append_times::has_append_times;
 use crate::cluster::node::Node;
+use crate::cluster::{ClusterAnswer, ClusterRequest};
 use crate::config::{
     AGGREGATION, AGGREGATION_PAUSED, AGGREGATION_STATE_BYTES_MAX, BrokerLayers, TopicConfig,
     dynamic_long,
@@ -220,14 +222,58 @@ const SHORT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub struct BrokerCluster {
     node: Arc<Node>,
     long_polls: Arc<Semaphore>,
+    /// The number of attempts to catch up with the metadata that have begun.
+    catch_ups: AtomicU64,
+    /// Locked during an attempt, so that all jobs which wait meanwhile share the next one.
+    caught_up: Mutex<CaughtUp>,
 }
+
+#[derive(Default)]
+struct CaughtUp {
+    /// The number of the last attempt that has ended.
+    attempt: u64,
+    failed_at: Option<Instant>,
+}
+
+/// How long jobs wait for the controller to say where the metadata log ends.
+const CONTROLLER_PATIENCE: Duration = Duration::from_secs(1);
+/// How long they wait for this broker to apply the log up to there.
+const APPLY_PATIENCE: Duration = Duration::from_secs(10);
+/// After waiting in vain, jobs go by the metadata here for this long.
+const CATCH_UP_BACKOFF: Duration = Duration::from_secs(5);
 
 impl BrokerCluster {
     pub fn new(node: Arc<Node>) -> BrokerCluster {
         BrokerCluster {
             node,
             long_polls: Arc::new(Semaphore::new(LONG_POLLS_MAX)),
+            catch_ups: AtomicU64::new(0),
+            caught_up: Mutex::default(),
         }
+    }
+
+    fn is_only_broker(&self) -> bool {
+        let brokers = self.node.controller.read(|image| image.brokers().count());
+        self.node.config.voters().len() == 1 && brokers <= 1
+    }
+
+    /// Returns false if the controller does not answer, or the image does not follow in time.
+    async fn await_metadata(&self) -> bool {
+        let (node, controller) = (&self.node, &self.node.controller);
+        let mut end_offset = controller.log().view().high_watermark();
+        let mut is_answered = true;
+        let leader = controller.leader();
+        if leader >= 0 && leader != node.id() {
+            let asking = node
+                .cluster
+                .ask(leader, &ClusterRequest::CatchUp, CONTROLLER_PATIENCE);
+            match asking.await.ok().and_then(ClusterAnswer::decode) {
+                Some(answer) => end_offset = end_offset.max(answer.metadata_offset),
+                None => is_answered = false,
+            }
+        }
+        let applying = tokio::time::timeout(APPLY_PATIENCE, controller.wait_applied(end_offset));
+        applying.await.is_ok() && is_answered
     }
 
     fn place(&self, key: PartitionKey) -> BrokerPartition {
@@ -301,6 +347,32 @@ impl JobCluster for BrokerCluster {
         })
     }
 
+    fn catch_up(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            // Clients get their metadata from this broker's image.
+            if self.is_only_broker() {
+                return;
+            }
+            let begun_before = self.catch_ups.load(Ordering::SeqCst);
+            let mut last = self.caught_up.lock().await;
+            let backs_off = last
+                .failed_at
+                .is_some_and(|at| at.elapsed() < CATCH_UP_BACKOFF);
+            if last.attempt > begun_before || backs_off {
+                return;
+            }
+            let attempt = self.catch_ups.fetch_add(1, Ordering::SeqCst) + 1;
+            let has_failed = !self.await_metadata().await;
+            if has_failed {
+                tracing::debug!("jobs go on with metadata that may be out of date");
+            }
+            *last = CaughtUp {
+                attempt,
+                failed_at: has_failed.then(Instant::now),
+            };
+        })
+    }
+
     fn has_append_times(&self, topic: &str) -> bool {
         let node = &self.node;
         let found = node
@@ -314,8 +386,7 @@ impl JobCluster for BrokerCluster {
             topic_id,
             index: partition,
         };
-        let brokers = self.node.controller.read(|image| image.brokers().count());
-        if self.node.config.voters().len() == 1 && brokers <= 1 {
+        if self.is_only_broker() {
             // No other broker can be the leader.
             let handle = self.node.topics.by_id(topic_id)?.partition(partition)?;
             return Some(Arc::new(handle));

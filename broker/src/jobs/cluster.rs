@@ -37,6 +37,12 @@ pub trait JobCluster: Send + Sync + 'static {
 
     fn topic(&self, name: &str) -> Option<TopicInfo>;
 
+    /// Resolves once the metadata here has all changes that clients can know of now. Gives up after
+    /// a while, so that jobs go on without a controller.
+    fn catch_up(&self) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::ready(()))
+    }
+
     /// True if a topic's records get the time of their append.
     fn has_append_times(&self, topic: &str) -> bool;
 

@@ -82,6 +82,8 @@ enum End {
     Stopped,
     /// The combiner no longer knows what merge has. A new one asks for it.
     StartAnew(String),
+    /// A source topic has more partitions than the job reads.
+    Outgrown,
 }
 
 struct Running<'a> {
@@ -99,6 +101,8 @@ struct Running<'a> {
     flushed_watermark: i64,
     /// True if records were read since the last flush.
     dirty: bool,
+    /// See [`Running::take_batches`].
+    is_outgrown: bool,
     /// When the clock ends the next window, or when somebody is to be asked again whether it has.
     time_due_ms: Option<i64>,
 }
@@ -120,6 +124,12 @@ impl CombineTask {
             running.drain().await;
             match ended? {
                 End::Stopped => return Ok(()),
+                End::Outgrown => {
+                    tracing::info!(topic = %self.plan.topic, "aggregation waits to read new partitions");
+                    // The supervisor restarts the job with them.
+                    drop(stop.wait_for(|stop| *stop).await);
+                    return Ok(());
+                }
                 End::StartAnew(reason) => {
                     tracing::info!(topic = %self.plan.topic, reason, "combining starts anew");
                 }
@@ -176,6 +186,7 @@ impl<'a> Running<'a> {
             bad_published: BTreeMap::new(),
             flushed_watermark: i64::MIN,
             dirty: false,
+            is_outgrown: false,
             time_due_ms: None,
         })
     }
@@ -188,8 +199,11 @@ impl<'a> Running<'a> {
         loop {
             if *stop.borrow_and_update() {
                 // Send what was read, so that the next start has little to read again.
-                self.flush()?;
+                self.flush().await?;
                 return Ok(End::Stopped);
+            }
+            if self.is_outgrown {
+                return Ok(End::Outgrown);
             }
             for source in self.task.sources.values() {
                 source.wake(&notify);
@@ -203,7 +217,7 @@ impl<'a> Running<'a> {
             self.advance_time(now_ms)?;
             self.close_at_the_end().map_err(combine_error)?;
             if !held_back && now_ms >= self.flush_at_ms(progressed) {
-                self.flush()?;
+                self.flush().await?;
             } else if now_ms.saturating_sub(self.published_at_ms) >= QUIET_TICK_MS {
                 // The lag grows while the job is held back.
                 self.publish(now_ms);
@@ -217,7 +231,12 @@ impl<'a> Running<'a> {
                 true => now_ms.saturating_add(RESULT_INTERVAL_MS),
                 false => self.flush_at_ms(progressed),
             };
-            let wake_at_ms = self.time_due_ms.unwrap_or(i64::MAX).min(flush_at_ms);
+            let grace_ends_at_ms = self
+                .combiner
+                .grace_ends_at_ms()
+                .filter(|at_ms| *at_ms > now_ms);
+            let due_ms = [self.time_due_ms, grace_ends_at_ms].into_iter().flatten();
+            let wake_at_ms = due_ms.fold(flush_at_ms, i64::min);
             // Without a limit, a clock that is set back would hold up everything.
             let wait_ms = wake_at_ms.saturating_sub(now_ms).clamp(1, WAIT_MS_MAX);
             tokio::select! {
@@ -379,12 +398,13 @@ impl<'a> Running<'a> {
             {
                 available.push(partition);
                 self.combiner.has_unread(partition).map_err(combine_error)?;
-            } else if next_offset >= source.high_watermark()
-                && source.is_serving()
-                && self.task.times.may_be_idle(partition)
-            {
-                // The source may be idle only if there is no open transaction, behind which there
-                // may be records, and if it has a leader, without which none can arrive.
+            } else if next_offset < source.high_watermark() || !source.is_serving() {
+                // Records may wait behind an open transaction, or in a producer until there is a
+                // leader. The rows of a table hold back nothing until they can be read.
+                if !self.is_table(partition) {
+                    self.combiner.has_unread(partition).map_err(combine_error)?;
+                }
+            } else if self.task.times.may_be_idle(partition) {
                 self.combiner
                     .caught_up(partition, now_ms)
                     .map_err(combine_error)?;
@@ -428,18 +448,17 @@ impl<'a> Running<'a> {
             .map(|source| source.high_watermark());
         self.read_from(partition, now_ms).await?;
         // A busy table would otherwise hold back the time in every flush that its records cause.
-        let is_table = self
-            .task
-            .plan
-            .flow
-            .as_ref()
-            .is_some_and(|flow| flow.is_table(partition));
-        if is_table && self.combiner.next_offset(partition) >= end_offset {
+        if self.is_table(partition) && self.combiner.next_offset(partition) >= end_offset {
             self.combiner
                 .caught_up(partition, now_ms)
                 .map_err(combine_error)?;
         }
         Ok(true)
+    }
+
+    fn is_table(&self, partition: i32) -> bool {
+        let flow = self.task.plan.flow.as_ref();
+        flow.is_some_and(|flow| flow.is_table(partition))
     }
 
     async fn read_from(&mut self, partition: i32, mut now_ms: i64) -> Result<(), JobError> {
@@ -575,7 +594,7 @@ impl<'a> Running<'a> {
         if self.has_doubtful_dead_letters() && !self.is_at_gate() {
             let now_ms = (self.task.clock)();
             let first = self.combiner.dead_letter_partition(source_partition);
-            let mut batches = self.combiner.flush(now_ms);
+            let mut batches = self.take_batches(now_ms).await;
             batches.sort_by_key(|batch| batch.internal_partition != first);
             for batch in batches {
                 self.append(&batch, now_ms)?;
@@ -584,7 +603,7 @@ impl<'a> Running<'a> {
                 }
             }
         }
-        self.flush()
+        self.flush().await
     }
 
     async fn await_commits(&mut self) -> Result<(), JobError> {
@@ -596,13 +615,13 @@ impl<'a> Running<'a> {
     }
 
     /// Sends everything pending, one batch to each internal partition.
-    fn flush(&mut self) -> Result<(), JobError> {
+    async fn flush(&mut self) -> Result<(), JobError> {
         let now_ms = (self.task.clock)();
         if self.is_at_gate() {
             self.publish(now_ms);
             return Ok(());
         }
-        for batch in self.combiner.flush(now_ms) {
+        for batch in self.take_batches(now_ms).await {
             self.append(&batch, now_ms)?;
         }
         self.flushed_at_ms = now_ms;
@@ -610,6 +629,34 @@ impl<'a> Running<'a> {
         self.dirty = false;
         self.publish(now_ms);
         Ok(())
+    }
+
+    /// Takes the pending batches out of the combiner. Drops them, and all later ones, if a source
+    /// topic has grown: their watermark and their reports by the clock would pass the records of
+    /// the new partitions. The next combiner reads again what they covered.
+    ///
+    /// The metadata is checked after the records were read. So it has every partition that their
+    /// producers knew of.
+    async fn take_batches(&mut self, now_ms: i64) -> Vec<PartialBatch> {
+        let batches = self.combiner.flush(now_ms);
+        if !batches.is_empty() && !self.is_outgrown {
+            let cluster = &self.task.job.cluster;
+            cluster.catch_up().await;
+            let names = self.task.plan.source_topics();
+            self.is_outgrown = names
+                .iter()
+                .zip(&self.task.spec.inputs)
+                .any(|(name, read)| {
+                    cluster.topic(name).is_some_and(|now| {
+                        now.topic_id == read.topic.topic_id
+                            && now.partitions > read.topic.partitions
+                    })
+                });
+        }
+        match self.is_outgrown {
+            true => Vec::new(),
+            false => batches,
+        }
     }
 
     fn append(&mut self, partials: &PartialBatch, now_ms: i64) -> Result<(), JobError> {

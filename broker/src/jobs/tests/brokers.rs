@@ -225,6 +225,53 @@ fn results_are_exact_through_changes_of_leaders_and_lost_answers() {
     seeds().for_each(history);
 }
 
+/// The batches of a burst arrive within 250 ms, and the grace period is the idle timeout of 400 ms.
+#[test]
+fn no_record_of_a_burst_after_silence_is_late_whoever_folds_it() {
+    let mut delegated = 0;
+    for seed in seeds().step_by(4) {
+        let mut world = World::new(seed, 6, 1 + seed as usize % 3);
+        runtime().block_on(async {
+            let replicas = 1 + (seed / 3 % 3) as i32;
+            let brokers = MemoryBrokers::new(Arc::clone(&world.cluster), replicas, seed);
+            brokers.heal();
+            let mut lives = Lives::start_all(&brokers, &world);
+            for begin_ms in [0, 10_000, 20_000, 30_000] {
+                if world.random.below(3) == 0 {
+                    lives.stop(1, false).await;
+                    lives.start(1);
+                }
+                let first = world.random.below(6) as usize;
+                let trickles = world.random.below(2) == 0;
+                for _ in 0..world.random.below(12) {
+                    if trickles {
+                        world.send(first, [begin_ms]);
+                    }
+                    tokio::time::sleep(Duration::from_millis(200)).await;
+                }
+                for partition in (first..first + 6).map(|index| index % 6) {
+                    let times_ms = (begin_ms..begin_ms + 9_000).step_by(500);
+                    world.send(partition, times_ms.map(|time| time + partition as i64));
+                    tokio::time::sleep(Duration::from_millis(world.random.below(50))).await;
+                }
+            }
+            world.close();
+            let merges = world.cluster.partitions("sums").len();
+            let what = format!("seed {seed}");
+            lives
+                .wait_until_through(&what, world.time_ms - 300 - 1, merges)
+                .await;
+            delegated += lives.running().unwrap().combine.delegated.len();
+        });
+        assert_eq!(world.places("sums-late").len(), 0, "seed {seed}");
+        world.check();
+    }
+    assert!(
+        delegated > 0 || seeds().count() == 1,
+        "no broker has folded"
+    );
+}
+
 #[test]
 fn a_deleted_topic_takes_its_internal_topic_along_whoever_leads_what() {
     for seed in 0..20 {

@@ -394,6 +394,8 @@ struct MemoryTopic {
     producer_id: Option<i64>,
     versions: Option<Versions>,
     is_paused: bool,
+    /// This many of the partitions are missing in the metadata until a job catches up with it.
+    unknown_partitions: usize,
 }
 
 impl MemoryTopic {
@@ -443,6 +445,7 @@ impl MemoryCluster {
             producer_id: None,
             versions: None,
             is_paused: false,
+            unknown_partitions: 0,
         };
         self.lock().entry(name.to_owned()).or_insert(topic);
         self.changed();
@@ -513,6 +516,15 @@ impl MemoryCluster {
         topic.logs.resize_with(partitions, || self.new_log());
         drop(topics);
         self.changed();
+    }
+
+    /// Grows a topic for its producers. The metadata lags, and the supervisor is too busy to notice
+    /// before the next change.
+    pub fn grow_unnoticed(&self, name: &str, partitions: usize) {
+        let mut topics = self.lock();
+        let topic = topics.get_mut(name).unwrap();
+        topic.unknown_partitions = partitions - topic.logs.len();
+        topic.logs.resize_with(partitions, || self.new_log());
     }
 
     pub fn delete(&self, name: &str) {
@@ -595,8 +607,15 @@ impl JobCluster for MemoryCluster {
     fn topic(&self, name: &str) -> Option<TopicInfo> {
         self.lock().get(name).map(|topic| TopicInfo {
             topic_id: topic.topic_id,
-            partitions: topic.logs.len() as i32,
+            partitions: (topic.logs.len() - topic.unknown_partitions) as i32,
         })
+    }
+
+    fn catch_up(&self) -> BoxFuture<'_, ()> {
+        for topic in self.lock().values_mut() {
+            topic.unknown_partitions = 0;
+        }
+        Box::pin(std::future::ready(()))
     }
 
     fn has_append_times(&self, topic: &str) -> bool {

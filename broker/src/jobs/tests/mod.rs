@@ -121,6 +121,17 @@ impl World {
         logs[at].append_committed(builder.build().unwrap());
     }
 
+    /// Appends records to a source, with these times after [`BASE_MS`].
+    pub(super) fn send(&self, partition: usize, times_ms: impl IntoIterator<Item = i64>) {
+        let mut builder = BatchBuilder::new();
+        for time_ms in times_ms {
+            let text = format!("{{\"t\":{},\"k\":\"a\",\"v\":1}}", BASE_MS + time_ms);
+            builder.push(BASE_MS, None, Some(text.as_bytes()), &[]);
+        }
+        let log = self.cluster.partition("events", partition);
+        log.append_committed(builder.build().unwrap());
+    }
+
     /// Ends every source with a record that closes all windows.
     pub(super) fn close(&mut self) {
         let time_ms = self.time_ms + 100_000;
@@ -469,6 +480,51 @@ fn a_source_may_come_late_and_may_grow() {
         world.produce();
     }
     world.finish();
+    world.check();
+}
+
+#[test]
+fn neither_the_watermark_nor_the_clock_passes_partitions_that_the_job_does_not_read_yet() {
+    let mut world = World::new(1, 2, 1);
+    let shared = &world;
+    world.live(|statuses, _, _| async move {
+        shared.send(0, [100]);
+        shared.send(1, [200]);
+        let has_row = |job: JobStatus| job.merges.values().any(|merge| merge.groups > 0);
+        wait_until(|| statuses.job("sums").is_some_and(has_row), &statuses).await;
+        shared.cluster.grow_unnoticed("events", 4);
+        shared.send(2, [300]);
+        shared.send(3, [400]);
+        (0..4).for_each(|partition| shared.send(partition, [5_000]));
+        tokio::time::sleep(Duration::from_secs(20)).await;
+        assert_eq!(shared.cluster.partition("sums", 0).high_watermark(), 0);
+        shared.cluster.grow("events", 4);
+        let has_results = || shared.cluster.partition("sums", 0).high_watermark() == 2;
+        wait_until(has_results, &statuses).await;
+    });
+    world.cluster.crash(|| 0);
+    world.finish();
+    assert_eq!(world.places("sums-late"), BTreeSet::new());
+    world.check();
+}
+
+#[test]
+fn an_idle_partition_without_a_leader_holds_the_watermark_back() {
+    let mut world = World::new(1, 2, 1);
+    let shared = &world;
+    world.live(|_, _, _| async move {
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        let log = shared.cluster.partition("events", 1);
+        log.set_leaderless(true);
+        shared.send(0, [100, 5_000]);
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        log.set_leaderless(false);
+        shared.send(1, [200]);
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    });
+    world.cluster.crash(|| 0);
+    world.finish();
+    assert_eq!(world.places("sums-late"), BTreeSet::new());
     world.check();
 }
 
