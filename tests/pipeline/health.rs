@@ -209,3 +209,34 @@ fn a_job_is_marked_while_most_of_its_recent_records_are_unreadable_or_late() {
     user.run(&["produce", "hits-in"], &record(0, "\"a\":1").repeat(50));
     user.until_said(&LIST, "records are late");
 }
+
+#[test]
+fn a_restart_does_not_make_a_job_over_a_silent_source_look_healthy() {
+    let Some(mut user) = User::of_new_broker("health-restart") else {
+        return;
+    };
+    user.create("hits-in", &"no JSON\n".repeat(5));
+    user.create("sums-in", &record(0, r#""amount":3"#));
+    user.run(&APPLY, &job("hits", "aggregate: { n: count(*) }"));
+    user.run(&APPLY, &job("sums", "aggregate: { n: sum(amout) }"));
+    let is_marked = |said: &str| said.contains("blind: ") && said.contains("no record has `amout`");
+    user.until(&LIST, "", is_marked);
+    user.broker.stop();
+    user.broker.restart();
+    user.until(&LIST, "", is_marked);
+}
+
+#[test]
+fn a_sum_over_a_compacted_topic_gets_a_warning() {
+    let Some(user) = User::of_new_broker("health-compacted") else {
+        return;
+    };
+    let compact = "cleanup.policy=compact";
+    user.run(&["topic", "create", "stock-in", "--config", compact], "");
+    let declaration = job("stock", "aggregate: { n: sum(amount) }");
+    for arguments in [&TEST[..], &APPLY] {
+        let said = user.run(arguments, &declaration).stderr;
+        assert!(said.contains("compacted"), "{arguments:?}: {said}");
+    }
+    user.until_said(&["job", "describe", "stock"], "compacted");
+}

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::texts::{sample_values, visit};
+use super::texts::sample_values;
 use super::{Warning, WarningKind, count_text, shortened};
 use crate::combine::{CombinerCounters, Observed};
 use crate::expression::{Expression, Node};
@@ -61,7 +61,7 @@ fn has_kept_some(plan: &Plan, counters: &CombinerCounters) -> bool {
 fn examples(plan: &Plan, observed: &Observed, conditions: &[&Expression]) -> Vec<String> {
     let mut fields = BTreeMap::new();
     for condition in conditions {
-        visit(&condition.node, &mut |node| {
+        condition.node.visit(&mut |node| {
             if let Node::Field { name, .. } = node {
                 fields.insert(name, node);
             }

@@ -130,6 +130,51 @@ fn a_field_inside_a_list_needs_unnest() {
 }
 
 #[test]
+fn names_under_unnest_are_those_of_the_elements_and_of_what_surrounds_them() {
+    let record = r#"{"host":2,"logs":[{"bytes":"3","tags":[{"size":1}]},{"bytes":"4"}]}"#;
+    for (expression, expected) in [
+        ("sum(bytes + host)", &[][..]),
+        ("sum(byts)", &["did you mean `bytes`?"]),
+        ("sum(hots)", &["did you mean `host`?"]),
+        ("sum(size)", &["declare from.unnest: logs.tags "]),
+        ("max(bytes)", &["compared numbers as texts"]),
+    ] {
+        let from = "from: { topic: s, unnest: logs }";
+        let text = format!("{HEAD}{from}\naggregate:\n  n: {expression}\n");
+        check_text(&text, &[&[record]], expected);
+    }
+}
+
+#[test]
+fn values_that_became_null_are_counted() {
+    let text =
+        format!("{HEAD}from: {{ topic: s, bad_values: null }}\naggregate: {{ n: sum(a) }}\n");
+    let records = [r#"{"a":"-"}"#, r#"{"a":1}"#, r#"{"a":"-"}"#];
+    check_text(
+        &text,
+        &[&records],
+        &["2 values of the wrong type made NULL"],
+    );
+}
+
+#[test]
+fn the_fields_of_other_formats_are_found_too() {
+    for (format, record, field, meant) in [
+        ("logfmt", "level=info took=3", "tok", "took"),
+        (
+            "connect_json",
+            r#"{"schema":null,"payload":{"price":3}}"#,
+            "payload.price",
+            "price",
+        ),
+    ] {
+        let from = format!("from: {{ topic: s, format: {format} }}");
+        let text = format!("{HEAD}{from}\naggregate: {{ n: sum({field}) }}\n");
+        check_text(&text, &[&[record]], &[&format!("did you mean `{meant}`?")]);
+    }
+}
+
+#[test]
 fn a_field_inside_a_text_needs_json_value() {
     let record = r#"{"message":"{\"bytes\":3}"}"#;
     check_sum("message.bytes", record, "json_value(message, '$.bytes')");

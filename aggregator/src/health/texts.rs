@@ -68,7 +68,7 @@ fn orderings(plan: &Plan) -> Vec<Ordering> {
         }));
     }
     for (place, expression) in record_expressions(plan) {
-        visit(&expression.node, &mut |node| {
+        expression.node.visit(&mut |node| {
             let operands = ordered_operands(node).into_iter().cloned();
             orderings.push(Ordering {
                 place: place.to_owned(),
@@ -117,38 +117,6 @@ fn record_expressions(plan: &Plan) -> Vec<(&str, &Expression)> {
         all.extend(residuals.map(|condition| ("on", condition)));
     }
     all
-}
-
-/// Calls `look` for a node and for those below it.
-pub(super) fn visit<'n>(node: &'n Node, look: &mut impl FnMut(&'n Node)) {
-    look(node);
-    let children: Vec<&Node> = match node {
-        Node::Not(inner)
-        | Node::Negate(inner)
-        | Node::Nested(inner)
-        | Node::IsNull(inner, ..)
-        | Node::IsTruth(inner, ..)
-        | Node::Cast(inner, ..)
-        | Node::InList { needle: inner, .. }
-        | Node::Like { text: inner, .. } => vec![inner],
-        Node::And(parts) | Node::Or(parts) | Node::Concat(parts) | Node::Call(_, parts) => {
-            parts.iter().collect()
-        }
-        Node::Compare(_, left, right) | Node::Arithmetic(_, left, right) => vec![left, right],
-        Node::Between { .. } => ordered_operands(node),
-        Node::Case {
-            branches,
-            otherwise,
-            ..
-        } => {
-            let branches = branches.iter().flat_map(|(when, then)| [when, then]);
-            branches.chain([&**otherwise]).collect()
-        }
-        _ => Vec::new(),
-    };
-    for child in children {
-        visit(child, look);
-    }
 }
 
 /// The field that an operand is, perhaps under an aggregate's FILTER.

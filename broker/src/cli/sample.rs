@@ -4,13 +4,16 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
+use streamgauge_aggregator::declaration::Format;
+use streamgauge_aggregator::decode::{DecodeError, Schemas, WriterSchema, split_schema_id};
 use streamgauge_aggregator::flow::source_id;
 use streamgauge_aggregator::plan::Plan;
+use streamgauge_aggregator::schema::SchemaText;
 use streamgauge_aggregator::trial::{Outcome, Trial};
 use streamgauge_protocol::batch::{BatchBuilder, Header};
 
 use super::error::CommandError;
-use super::{ConnectArgs, decoding};
+use super::{ConnectArgs, ask, decoding};
 use crate::client::{ConsumedRecord, Consumer, ConsumerOptions, StartOffset};
 
 /// How much is read of each topic.
@@ -54,8 +57,13 @@ pub(super) async fn read(
             false => keep_newest(&mut records, last as usize),
         }
         for (partition, records) in records {
-            for record in records.iter().filter(|_| needs_schemas(source)) {
-                decoding::fetch_schema(record, &plan.schemas, connect).await?;
+            for record in &records {
+                if needs_schemas(&source.format) {
+                    decoding::fetch_schema(record, &plan.schemas, connect).await?;
+                }
+                if source.key_format.as_ref().is_some_and(needs_schemas) {
+                    fetch_key_schema(record, &plan.schemas, connect).await?;
+                }
             }
             sample.records.insert(source_id(input, partition), records);
         }
@@ -63,9 +71,30 @@ pub(super) async fn read(
     Ok(sample)
 }
 
-fn needs_schemas(source: &streamgauge_aggregator::declaration::Source) -> bool {
-    use streamgauge_aggregator::declaration::Format;
-    matches!(source.format, Format::Avro | Format::Protobuf)
+fn needs_schemas(format: &Format) -> bool {
+    matches!(format, Format::Avro | Format::Protobuf)
+}
+
+/// Adds the schema of a record's key to `schemas`, if it names one that they lack.
+async fn fetch_key_schema(
+    record: &ConsumedRecord,
+    schemas: &Schemas,
+    connect: &ConnectArgs,
+) -> Result<(), CommandError> {
+    let Some(Ok((id, _))) = record.key.as_deref().map(split_schema_id) else {
+        return Ok(());
+    };
+    if let Err(DecodeError::NeedsSchema { .. }) = schemas.get(id) {
+        let (topic, partition, offset) =
+            (ask::encoded(&record.topic), record.partition, record.offset);
+        let target =
+            format!("/api/topics/{topic}/schema?partition={partition}&offset={offset}&part=key");
+        match ask::parse::<Option<SchemaText>>(&ask::get(connect, &target).await?)? {
+            Some(text) => schemas.insert(id, WriterSchema::parse(&text)),
+            None => schemas.insert_unknown(id),
+        }
+    }
+    Ok(())
 }
 
 /// The `last` records of each partition of a topic, and whether these are all.

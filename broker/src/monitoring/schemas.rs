@@ -46,7 +46,8 @@ pub(super) async fn show_as_json(broker: &Broker, records: &mut Vec<ShownRecord>
 }
 
 /// `GET /api/topics/TOPIC/schema?partition=&offset=`: the schema that a record's value names, or
-/// null. The question names a record instead of an id, so the right to read the topic is enough.
+/// null; with `part=key`, that of its key. The question names a record instead of an id, so the right
+/// to read the topic is enough.
 pub(super) async fn of_record(
     broker: &Arc<Broker>,
     question: &Question,
@@ -65,12 +66,14 @@ pub(super) async fn of_record(
     let reader = BrokerCluster::new(Arc::clone(&broker.node)).reader(topic.topic_id, partition);
     let chunk = reader.read(offset, 1).await;
     let chunk = chunk.map_err(|error| Problem::unavailable(error.to_string()))?;
+    let is_of_key = question.parameter("part") == Some("key");
     // The batch may have to be decompressed.
     let found = tokio::task::spawn_blocking(move || {
         let offsets = offset..offset.saturating_add(1);
         let batch = records::open(&chunk.slices, &offsets).next()?;
-        let value = records::within(&batch, &offsets).next()?.value;
-        Some(split_schema_id(value.unwrap_or_default()).map(|(id, _)| id))
+        let record = records::within(&batch, &offsets).next()?;
+        let part = if is_of_key { record.key } else { record.value };
+        Some(split_schema_id(part.unwrap_or_default()).map(|(id, _)| id))
     });
     match found.await.ok().flatten() {
         Some(Ok(id)) => json(
