@@ -152,8 +152,7 @@ impl Sources {
         let sample = sample::read(connect, &plan, QUICK).await?;
         let outcome = sample::run(&plan, sample.records).map_err(CommandError::Refused)?;
         self.note_results(&job.topic, &outcome);
-        let mut warnings = Vec::from_iter(on_lost_records(&outcome));
-        warnings.extend(outcome.warnings(&plan));
+        let mut warnings = of_trial(&plan, &outcome);
         // A few records cannot be expected to have partners, or to fill a window.
         let is_cut = outcome.counters.records_in >= u64::from(QUICK.records);
         warnings.retain(|warning| match warning.kind {
@@ -195,10 +194,16 @@ impl Source {
     }
 }
 
-/// A warning with the most frequent reason, if most records of a trial are in no result.
+/// The warnings of a trial, the most serious first.
+pub(super) fn of_trial(plan: &Plan, outcome: &Outcome) -> Vec<Warning> {
+    let lost = on_lost_records(outcome).into_iter();
+    lost.chain(outcome.warnings(plan)).collect()
+}
+
+/// A warning with the most frequent reason, if half of the records or more are in no result.
 fn on_lost_records(outcome: &Outcome) -> Option<Warning> {
     let fates = outcome.fates();
-    if !fates.is_mostly_lost() {
+    if fates.lost() == 0 || fates.lost() < fates.records.div_ceil(2) {
         return None;
     }
     let reasons = outcome.unreadable().into_iter();

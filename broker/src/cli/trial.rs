@@ -8,11 +8,10 @@ use streamgauge_aggregator::declaration::Declaration;
 use streamgauge_aggregator::flow::split_source;
 use streamgauge_aggregator::health::count_text;
 use streamgauge_aggregator::plan::Plan;
-use streamgauge_aggregator::remedy::remedy;
 use streamgauge_aggregator::trial::Outcome;
 
 use super::apply::read_documents;
-use super::diagnosis::{Sources, in_trial_order, warn};
+use super::diagnosis::{Sources, in_trial_order, of_trial, warn};
 use super::error::CommandError;
 use super::sample::{self, Bounds};
 use super::terminal::{print, printable};
@@ -108,7 +107,7 @@ pub(super) async fn test(args: &TestArgs) -> Result<(), CommandError> {
             print(&format!("{}\n", String::from_utf8_lossy(value)))?;
         }
         sum_up(&plan, &outcome);
-        warn(&job.topic, &outcome.warnings(&plan));
+        warn(&job.topic, &of_trial(&plan, &outcome));
         sources.note_results(&job.topic, &outcome);
     }
     Ok(())
@@ -134,12 +133,11 @@ fn sum_up(plan: &Plan, outcome: &Outcome) {
     for (reason, records) in reasons {
         let (input, partition) = split_source(records.source);
         eprintln!(
-            "  {} ({}), such as offset {} of {}-{partition}\n    what to do: {}",
+            "  {} ({}), such as offset {} of {}-{partition}",
             printable(reason),
             records.count,
             records.offset,
-            topics.get(input).copied().unwrap_or_default(),
-            remedy(reason)
+            topics.get(input).copied().unwrap_or_default()
         );
     }
 }
