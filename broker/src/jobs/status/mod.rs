@@ -92,6 +92,9 @@ pub struct JobStatus {
     pub unreadable: BTreeMap<String, UnreadableRecords>,
     /// The latest record that came too late since this broker began to run the job.
     pub latest_late: Option<LateExample>,
+    /// True while the job counts every revision of its source's results, because the cluster's
+    /// metadata.version is below 31.
+    pub appends_revisions: bool,
     /// Whether the job can use its recent records. The alerts of blind rules go by this.
     pub sight: Sight,
     /// Set while most recent records are unreadable or late.
