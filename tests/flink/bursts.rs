@@ -1,5 +1,5 @@
-//! Bursts after silence. The broker's job is running, with all partitions idle, when a producer sends
-//! its records. Flink reads them afterwards, and has no late record.
+//! Bursts after silence. The broker's job is running, with all partitions idle, when a producer
+//! sends its records. Flink reads them afterwards, and has no late record.
 
 use std::time::Duration;
 

@@ -13,7 +13,7 @@ const AWAITED_STEP_MS: i64 = 50;
 pub enum Due {
     /// Nothing but rows and covers for later.
     Nothing,
-    /// Records for windows that merge has reported, or may have, or the first after a quiet time.
+    /// Records for windows that merge may have reported, or the first ones after a quiet time.
     Refinement,
     /// The end of a window.
     Result,

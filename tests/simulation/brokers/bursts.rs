@@ -1,7 +1,7 @@
 //! One producer that sends bursts after silence, in the order of their times, and a job whose
 //! partitions become idle in between. No record may be late.
 //!
-//! This runs after the faults have ended. A fault may delay a batch for longer than any grace period.
+//! This runs after the faults have ended. A fault may delay a batch past any grace period.
 
 use streamgauge_protocol::batch::BatchBuilder;
 use streamgauge_protocol::messages::produce_request::PartitionProduceData;
