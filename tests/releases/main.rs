@@ -205,6 +205,15 @@ fn check(broker: &Broker) {
 /// The rollup goes on as it was. Once the level allows it, a new version corrects it.
 fn check_rollup(broker: &Broker) {
     assert_eq!(values(broker, "hours", 1)[0]["total"], 90);
+    let is_warned = || {
+        say(broker, "job describe hours", "")
+            .contains("every revision")
+            .then_some(())
+    };
+    assert!(
+        poll(TIME_MAX, is_warned).is_some(),
+        "job describe says why it is wrong"
+    );
     let update = FeatureUpdateKey::default()
         .with_feature(StrBytes::from_static_str("metadata.version"))
         .with_max_version_level(31)

@@ -14,6 +14,7 @@ use streamgauge_protocol::batch::RecordRef;
 
 use crate::codec::{CodecError, Reader, put_bool, put_optional_bytes, put_signed, put_unsigned};
 use crate::decode::cell::Cell;
+use crate::decode::columns::{Block, Outcome};
 use crate::decode::{Field, Row};
 use crate::flow::split_source;
 use crate::value::Value;
@@ -78,7 +79,21 @@ impl Observed {
         self.bad_values += row.bad_values.take();
         let seen = self.count(input, 1, row.fields.len());
         for (seen, field) in seen.iter_mut().zip(&row.fields) {
-            *seen |= !matches!(field, Field::Value(Value::Null));
+            *seen |= !matches!(field, Field::Value(Value::Null) | Field::NoContainer(_));
+        }
+    }
+
+    /// Leaves those records to be read one by one whose cells do not tell whether they have a field
+    /// that was not seen yet.
+    pub(super) fn leave_unclear(&self, block: &mut Block<'_>) {
+        let seen = self.seen.first().map_or(&[][..], Vec::as_slice);
+        let slots = block.fields.iter().enumerate();
+        for (_, cells) in slots.filter(|(slot, _)| seen.get(*slot) != Some(&true)) {
+            for (outcome, cell) in block.outcomes.iter_mut().zip(*cells) {
+                if cell.is_null().is_none() {
+                    *outcome = Outcome::Undecided;
+                }
+            }
         }
     }
 

@@ -1,8 +1,8 @@
 //! The payload of an event whose source has upserts.
 //!
 //! ```text
-//! upsert   flags u8 (1 has a row, 2 is a revision) | key optional bytes | timestamp signed
-//!          | replaces from signed | the row, until the end
+//! upsert   flags u8 (1 has a row, 2 is a revision, 4 may be recomputed) | key optional bytes
+//!          | timestamp signed | replaces from signed | the row, until the end
 //! row      of an aggregation: group bytes | accumulators; of a filter: see `flow/input.rs`
 //! ```
 
@@ -10,6 +10,7 @@ use crate::codec::{CodecError, Reader, put_optional_bytes, put_signed};
 
 const HAS_ROW: u8 = 1;
 const IS_REVISION: u8 = 2;
+const MAY_BE_RECOMPUTED: u8 = 4;
 
 /// A record that replaces earlier ones. With `unnest`, each of its rows is an upsert, and all have
 /// the same offset.
@@ -22,14 +23,18 @@ pub(crate) struct Upsert<'a> {
     pub replaces_from: i64,
     /// True if the record is known to replace an earlier one. Set only where there is no row.
     pub is_revision: bool,
+    /// True if the record is not late when its windows are closed; see `merge/latest`.
+    pub may_be_recomputed: bool,
     /// `None` for a tombstone, and for a record that is filtered out or unreadable.
     pub row: Option<&'a [u8]>,
 }
 
 impl<'a> Upsert<'a> {
     pub fn encode(&self) -> Vec<u8> {
-        let has_row = if self.row.is_some() { HAS_ROW } else { 0 };
-        let mut out = vec![has_row | if self.is_revision { IS_REVISION } else { 0 }];
+        let flags = (u8::from(self.row.is_some()) * HAS_ROW)
+            | (u8::from(self.is_revision) * IS_REVISION)
+            | (u8::from(self.may_be_recomputed) * MAY_BE_RECOMPUTED);
+        let mut out = vec![flags];
         put_optional_bytes(&mut out, self.key);
         put_signed(&mut out, self.timestamp);
         put_signed(&mut out, self.replaces_from);
@@ -45,6 +50,7 @@ impl<'a> Upsert<'a> {
             timestamp: reader.signed()?,
             replaces_from: reader.signed()?,
             is_revision: flags & IS_REVISION != 0,
+            may_be_recomputed: flags & MAY_BE_RECOMPUTED != 0,
             row: Some(reader.exact(reader.remaining())?).filter(|_| flags & HAS_ROW != 0),
         })
     }

@@ -80,6 +80,7 @@ fn replan(
     let plan = compile(&topic.name, &old.declaration).ok();
     let mut new = Version::new(old.declaration, old.partitions, Some(producer_id), begin);
     new.revisions = Some(revisions);
+    new.latest = old.latest.filter(|_| !has_begun);
     versions.add(new, plan.as_ref())?;
     if !has_begun {
         versions.forget_earlier();

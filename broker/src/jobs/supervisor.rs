@@ -157,9 +157,15 @@ impl Supervisor {
         // Compile all of them first: a job needs to know the one that makes its source topic.
         for (key, topic, version) in versions(&declared) {
             self.compile(&key, version);
+            let changelog = self
+                .jobs
+                .get(&key)
+                .and_then(|job| job.compiled.changelog.as_ref());
+            let appends_revisions = changelog.is_some() && !self.cluster.may_write_upserts();
             self.statuses.cell(&key).update(|status| {
                 status.is_aside = topic.versions.front().number != version.number;
                 status.handover = topic.versions.describe(version.number);
+                status.appends_revisions = appends_revisions;
             });
         }
         for (key, topic, version) in versions(&declared) {

@@ -82,6 +82,7 @@ impl Combiner<Plan> {
                 places,
                 records,
             ));
+            self.counters.observed.leave_unclear(&mut readings.block);
             let mut at = 0;
             while let Some(head) = readings.block.heads.get(at) {
                 if self.is_full() {

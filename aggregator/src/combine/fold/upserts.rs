@@ -13,6 +13,7 @@ use crate::codec::put_bytes;
 use crate::combine::Combiner;
 use crate::job::{Job, Reading};
 use crate::partial::Upsert;
+use crate::watermark::UNORDERED;
 
 impl<J: Job> Combiner<J> {
     #[inline(never)]
@@ -34,7 +35,10 @@ impl<J: Job> Combiner<J> {
             self.add_dead_letter(fold, record, partition, reason);
             None
         });
+        // Only a source that has recomputed its results, or a filter behind one, has no order.
+        let may_be_recomputed = is_chained && fold.bound_ms == UNORDERED;
         let payload = Upsert {
+            may_be_recomputed,
             key: record.key,
             timestamp: record.timestamp,
             replaces_from: latest.replaces_from(record),
@@ -45,7 +49,7 @@ impl<J: Job> Combiner<J> {
         }
         .encode();
         let event_time = row.as_ref().map_or(record.timestamp, |(time, _)| *time);
-        let may_be_late = row.is_some() && job.flow().is_none() && !is_chained;
+        let may_be_late = row.is_some() && job.flow().is_none() && !may_be_recomputed;
         let pane = fold.assigner.pane_at(event_time).filter(|_| may_be_late);
         let is_behind = |at| pane.is_some_and(|pane| pane.last.is_closed_at(job.late_at(at)));
         self.send_event(

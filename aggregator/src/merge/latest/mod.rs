@@ -8,8 +8,8 @@
 //! again, so the order of the keys does not matter.
 //!
 //! **A reset of the source** writes results for windows that are closed here. Where the job goes by
-//! the source's watermark, no other record can come that late. These are dropped, because the
-//! broker starts a version of this job that reads them.
+//! the source's watermark, these are dropped and not counted as late, because the broker starts a
+//! version of this job that reads them.
 //!
 //! Each item of a snapshot begins with a byte that says whose it is.
 
@@ -152,7 +152,7 @@ impl Operator for LatestOperator {
             decode_all(&windows.rules.functions, accumulators, &mut Vec::new())?;
             match windows.expiry(group, event.position.event_time, late_at) {
                 Ok(expiry) => insert = Some(Insert { group, expiry }),
-                Err(window) => late = window.filter(|_| self.upserts.lag_ms.is_none()),
+                Err(window) => late = window.filter(|_| !upsert.may_be_recomputed),
             }
         }
         if let Some(changes) = self.keys.upsert(event.position, &upsert, insert, false) {

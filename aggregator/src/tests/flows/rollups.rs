@@ -278,6 +278,18 @@ fn a_revision_that_comes_after_the_window_of_another_event_time_is_late() {
 }
 
 #[test]
+fn a_result_for_a_closed_window_is_late_unless_the_source_has_been_reset() {
+    for (disorder_ms, late) in [(MINUTE, 1), (crate::watermark::UNORDERED, 0)] {
+        let mut rig = Rig::of(plan_over(&parse(HOURS).unwrap(), find(&[&minutes("")])).unwrap());
+        rig.combiner.set_disorder(0, disorder_ms);
+        rig.advance(END);
+        rig.put(0, 1, Some("k"), Some("{'total':1}"));
+        assert_eq!(rig.results(), NOTHING);
+        assert_eq!(rig.outputs.late.len(), late);
+    }
+}
+
+#[test]
 fn jobs_that_cannot_take_revisions_get_a_warning() {
     let source = minutes("");
     let warnings = |fields: &str, is_compacted: bool| {
@@ -306,7 +318,7 @@ fn one_of(choices: &'static [&'static str]) -> impl Strategy<Value = &'static st
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(96))]
+    #![proptest_config(ProptestConfig::with_cases(128))]
 
     /// The oracle is the same job without `Latest`, over the final results of its source.
     #[test]
@@ -326,7 +338,6 @@ proptest! {
             "window: { hopping: 2m, every: 3m }",
             "window: { cumulative: 6m, every: 2m }",
             "window: { session: 90s }",
-            "window: { session: 90s, max: 4m }",
         ]),
         emit in one_of(&["on_close", "on_change"]),
         group in one_of(&["shop", "odd: n % 2"]),
@@ -384,4 +395,23 @@ fn a_rollup_with_empty_windows_reports_zeros_until_it_forgets_the_group() {
         .zip([20, 0, 0])
         .map(|(hour, total)| format!("{hour} shop:a total:{total}"));
     assert_eq!(chain.finish(), Vec::from_iter(totals));
+}
+
+#[test]
+fn a_long_session_of_a_rollup_is_cut_where_that_of_any_job_is() {
+    let sessions = HOURS.replace("tumbling: 1h", "session: 90s, max: 4m");
+    let mut chain = Chain::new(&[&minutes("emit: on_change"), &sessions]);
+    for minute in [2, 3, 4, 5, 6, 7, 8, 20] {
+        chain.sell(minute * MINUTE, "a", 1);
+        chain.sell(minute * MINUTE, "a", 1);
+    }
+    assert_eq!(
+        chain.finish(),
+        [
+            "00:02:59.999Z-00:04:00 shop:a total:4",
+            "00:04:59.999Z-00:08:00 shop:a total:8",
+            "00:08:59.999Z-00:10:29.999Z shop:a total:2",
+            "00:20:59.999Z-00:22:29.999Z shop:a total:2",
+        ]
+    );
 }
