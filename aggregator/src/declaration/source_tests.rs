@@ -103,6 +103,24 @@ fn the_state_of_a_job_depends_on_the_format_and_the_zone() {
 }
 
 #[test]
+fn a_job_with_a_zone_or_a_format_gets_no_instants_that_were_read_as_utc() {
+    let wanted = |time| {
+        Plan::compile(&with("field: at", time))
+            .unwrap()
+            .wanted()
+            .unwrap()
+    };
+    let plain = wanted("field: at");
+    assert!(plain.columns_of(&wanted("field: at, unit: s")).is_some());
+    for time in [
+        "field: at, time_zone: Asia/Tokyo",
+        "field: at, format: yyyy-dd-MM",
+    ] {
+        assert_eq!(plain.columns_of(&wanted(time)), None, "{time}");
+    }
+}
+
+#[test]
 fn window_time_is_the_last_millisecond_of_a_result() {
     let plan = Plan::compile(&with("field: at", "field: window_time")).unwrap();
     assert!(plan.event_time.is_end_of_result());
@@ -253,6 +271,9 @@ fn only_what_older_brokers_refuse_needs_level_31() {
 
 #[test]
 fn characters_that_are_hard_to_see_are_named() {
+    check_refused(&format!("```yaml\n{JOB}```\n"), "Markdown");
+    let no_break = JOB.replace("topic: t", "topic:\u{a0}t");
+    check_refused(&no_break, "the line before has a special space");
     check_refused(
         &format!("{JOB}where: shop = ‘a’"),
         "a typographic quote, U+2018",

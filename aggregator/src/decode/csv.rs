@@ -129,6 +129,7 @@ impl Reader {
         {
             return Some("CSV: the header line has the columns in another order");
         }
+        let misfit = self.cells(line, |_, _| Ok(())).err()?;
         let fits = |delimiter: u8| {
             let other = Reader {
                 delimiter,
@@ -137,8 +138,10 @@ impl Reader {
             other.cells(line, |_, _| Ok(())).is_ok()
         };
         let mut others = b",;\t|".iter().filter(|other| line.contains(other));
-        (!fits(self.delimiter) && others.any(|other| fits(*other)))
-            .then_some("CSV: the line has another delimiter than the declared one")
+        Some(match others.any(|other| fits(*other)) {
+            true => "CSV: the line has another delimiter than the declared one",
+            false => misfit,
+        })
     }
 
     #[inline]
@@ -234,7 +237,10 @@ impl<'a> Cell<'a> {
     #[inline]
     fn field(self, kind: CsvType) -> Option<Field<'a>> {
         let text = std::str::from_utf8(self.text).ok()?;
-        Some(Field::Value(match (kind, text.trim_ascii()) {
+        // Spreadsheets pad with no-break spaces too.
+        let trimmed = text.trim();
+        let text = if self.is_quoted { text } else { trimmed };
+        Some(Field::Value(match (kind, trimmed) {
             (CsvType::Text, _) if self.is_quoted && text.contains('"') => {
                 Value::String(text.replace("\"\"", "\"").into())
             }
@@ -242,7 +248,9 @@ impl<'a> Cell<'a> {
                 Value::String(Cow::Borrowed(text))
             }
             (CsvType::Text, _) | (_, "") => Value::Null,
-            (CsvType::Number, number) => return Field::number(number),
+            (CsvType::Number, number) => {
+                return Field::number(number).or_else(|| with_minus_sign(number));
+            }
             (CsvType::Boolean, word) => Value::Bool(boolean(word)?),
         }))
     }
@@ -262,6 +270,15 @@ impl<'a> Cell<'a> {
                 .map(fold)
                 .eq(name.as_bytes().iter().map(fold))
                 || !name.is_ascii() && in_lower_case())
+    }
+}
+
+/// A number that begins with Unicode's minus sign, as Nordic locales write it.
+#[cold]
+fn with_minus_sign(text: &str) -> Option<Field<'static>> {
+    match Field::number(&format!("-{}", text.strip_prefix('−')?))? {
+        Field::Value(number) => Some(Field::Value(number.into_owned())),
+        _ => None,
     }
 }
 

@@ -387,6 +387,11 @@ fn csv_is_read_as_spreadsheets_and_people_save_it() {
         ),
         (b" \" a \" , \"b,c\" , \"2\",0", "' a ' 2 false"),
         (b"a,,.5,", "'a' 0.5 null"),
+        ("a\u{a0},,\u{a0}−2,".as_bytes(), "'a' -2 null"),
+        (
+            b"id,shop.name,city_name,fare,paid",
+            "CSV: the line has too many columns",
+        ),
         (b"a,,5.,", "'a' 5 null"),
         (b"  ,,  ,", "null null null"),
         (b"shop.name,city_name,fare,paid", no_data),

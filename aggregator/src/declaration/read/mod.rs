@@ -88,6 +88,10 @@ pub(super) fn parse(written: &str, file: &str) -> Result<Documents, Vec<Diagnost
         Ok(documents) => documents,
         Err(error) => {
             let advice = line(error.place.line).and_then(typing::advice_on_yaml);
+            // A key without its plain space shows only where the next one begins.
+            let before = line(error.place.line.saturating_sub(1));
+            let advice =
+                advice.or_else(|| typing::advice_on_characters(before?, "the line before"));
             reader.mistake(&error.place, "", error.reason, advice);
             return Err(reader.mistakes);
         }
@@ -160,7 +164,9 @@ pub(super) fn parse(written: &str, file: &str) -> Result<Documents, Vec<Diagnost
         );
     }
     for mistake in &mut reader.mistakes {
-        if let Some(advice) = line(mistake.line).and_then(typing::advice_on_characters) {
+        if let Some(advice) =
+            line(mistake.line).and_then(|it| typing::advice_on_characters(it, "the line"))
+        {
             mistake.suggestion = Some(match mistake.suggestion.take() {
                 Some(other) => format!("{other}; {advice}"),
                 None => advice,

@@ -7,7 +7,10 @@ pub(super) fn advice_on_yaml(line: &str) -> Option<String> {
     if line[..indent].contains('\t') {
         return Some("the line is indented with a tab, and YAML needs spaces".to_owned());
     }
-    if let Some(advice) = advice_on_characters(line) {
+    if line.starts_with("```") {
+        return Some("delete the lines with ```, which are Markdown".to_owned());
+    }
+    if let Some(advice) = advice_on_characters(line, "the line") {
         return Some(advice);
     }
     if let Some(path) = path_with_brackets(line) {
@@ -23,8 +26,8 @@ pub(super) fn advice_on_yaml(line: &str) -> Option<String> {
     })
 }
 
-/// Advice for any error in this line.
-pub(super) fn advice_on_characters(line: &str) -> Option<String> {
+/// Advice for any error in or after this line, which the advice calls `subject`.
+pub(super) fn advice_on_characters(line: &str, subject: &str) -> Option<String> {
     line.chars().find_map(|letter| {
         let (name, remedy) = match letter {
             '‘' | '’' | '‚' => ("a typographic quote", "write ' in its place"),
@@ -35,7 +38,7 @@ pub(super) fn advice_on_characters(line: &str) -> Option<String> {
             _ => return None,
         };
         let code = u32::from(letter);
-        Some(format!("the line has {name}, U+{code:04X}; {remedy}"))
+        Some(format!("{subject} has {name}, U+{code:04X}; {remedy}"))
     })
 }
 

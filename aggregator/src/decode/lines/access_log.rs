@@ -85,23 +85,27 @@ fn sender(head: &[u8]) -> Option<[Token<'_>; 4]> {
         let (word, rest) = split_word(text);
         (word, rest.trim_ascii_start())
     };
-    let (first, mut rest) = word(head);
+    let Some(ident_at) = head.windows(3).position(|bytes| bytes == b" - ") else {
+        let (client, rest) = word(head);
+        let (ident, user) = word(rest);
+        let is_word = !user.is_empty() && !user.contains(&b' ');
+        return is_word.then(|| [Token::Null, text(client), text(ident), text(user)]);
+    };
+    let senders = head[..ident_at].trim_ascii_end();
     // Behind proxies, the client may be a list of addresses. The first is the client's own.
-    let mut last = first;
-    while last.ends_with(b",") {
-        (last, rest) = word(rest);
-    }
-    let first = text(first.strip_suffix(b",").unwrap_or(first));
-    let (second, after_second) = word(rest);
-    let (third, after_third) = word(after_second);
-    match (second, third) {
-        (_, []) => None,
-        _ if second == b"-" || after_third.is_empty() => {
-            Some([Token::Null, first, text(second), text(after_second)])
-        }
-        (_, b"-") => Some([first, text(second), Token::Null, text(after_third)]),
-        _ => None,
-    }
+    let is_client = |text| {
+        let (first, rest) = word(text);
+        rest.is_empty() || first.contains(&b',') || first.starts_with(b"\"")
+    };
+    let (host, clients) = match word(senders) {
+        _ if is_client(senders) => (Token::Null, senders),
+        (host, clients) if is_client(clients) => (text(host), clients),
+        _ => return None,
+    };
+    let mut addresses = clients.split(|byte| b"\", ".contains(byte));
+    let client = addresses.find(|address| !matches!(address, [] | [b'-']));
+    let user = text(&head[ident_at + 3..]);
+    Some([host, client.map_or(Token::Null, text), Token::Null, user])
 }
 
 /// Method, URL, path, query and protocol.

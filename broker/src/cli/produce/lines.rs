@@ -86,6 +86,21 @@ impl<R: BufRead> Iterator for Lines<R> {
     }
 }
 
+/// Why the lines of an input with this first one are probably not its records.
+pub(super) fn doubt_about(first_line: &[u8]) -> Option<&'static str> {
+    match std::str::from_utf8(first_line).ok()?.trim() {
+        "{" | "[" => Some(
+            "each line becomes a record, but this JSON has several; pass it through jq -c . or, \
+             for a record of each element, jq -c '.[]'",
+        ),
+        line if line.contains('\r') => Some(
+            "the lines end with CR alone, so they become one record; pass them through \
+             tr '\\r' '\\n'",
+        ),
+        _ => None,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -110,6 +125,13 @@ mod tests {
             );
         }
         assert!(lines(b"\xff\xfea\0b").is_err());
+    }
+
+    #[test]
+    fn lines_that_are_no_records_get_a_warning() {
+        assert!(doubt_about(b"[").is_some_and(|doubt| doubt.contains("jq -c")));
+        assert!(doubt_about(b"a,1\rb,2\r").is_some_and(|doubt| doubt.contains("CR alone")));
+        assert_eq!(doubt_about(b"{\"a\":1}"), None);
     }
 
     #[test]

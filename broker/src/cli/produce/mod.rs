@@ -86,11 +86,10 @@ pub(super) async fn run(args: &ProduceArgs) -> Result<(), CommandError> {
         let Some(line) = line else { break };
         number += 1;
         let line = line.map_err(CommandError::io("stdin"))?;
-        if number == 1 && line.contains(&b'\r') && std::str::from_utf8(&line).is_ok() {
-            eprintln!(
-                "warning: the lines end with CR alone, so they become one record; convert them \
-                 with tr '\\r' '\\n'"
-            );
+        if number == 1
+            && let Some(doubt) = lines::doubt_about(&line)
+        {
+            eprintln!("warning: {doubt}");
         }
         let sent = send(&mut producer, args, &line).await;
         if let Err(error) = sent {
