@@ -10,6 +10,7 @@ use crate::decode::DecodeError;
 use crate::health::{self, Counts, Fates, Warning};
 use crate::merge::{MergeObserved, Merger, MergerConfig, Outputs};
 use crate::plan::Plan;
+use crate::watermark::UNORDERED;
 
 /// Later than all windows and intervals.
 const END_OF_TIME: i64 = i64::MAX / 2;
@@ -34,8 +35,14 @@ impl Trial {
             ..CombinerConfig::new(1, count)
         };
         let mut combiner = Combiner::new(Arc::clone(&plan), config);
+        let latest = plan.latest.as_ref();
+        let may_be_revised = latest.is_some_and(|latest| latest.upserts.lag_ms.is_some());
         for source in sources {
             combiner.assign_source(*source, 0, 0, now_ms);
+            if may_be_revised {
+                // A revision comes after the results of later windows, and is not late.
+                combiner.set_disorder(*source, UNORDERED);
+            }
         }
         Trial {
             combiner,

@@ -164,7 +164,7 @@ fn the_fields_of_other_formats_are_found_too() {
         (
             "connect_json",
             r#"{"schema":null,"payload":{"price":3}}"#,
-            "payload.price",
+            "prize",
             "price",
         ),
     ] {
