@@ -138,6 +138,14 @@ pub fn source_warnings(
                  of each group: a backlog or a reset of this job misses the others; declare it \
                  with key: window"
             ),
+            Some(_) if plan.event_time.follows_clock() && !plan.writes_records() => format!(
+                "the results in topic '{topic}' can be revised, and by a clock a revision may count \
+                 in a later window than the result that it replaces; write time: record"
+            ),
+            Some(_) if counts_at_window_end(&plan) => format!(
+                "by window_end, the last result of topic '{topic}' in each window counts in the \
+                 next window; write time: {{ field: window_time }}"
+            ),
             None if is_compacted(topic) && !plan.writes_records() => format!(
                 "topic '{topic}' is compacted, but this job aggregates it as a stream: each \
                  version of a key counts, a tombstone takes nothing back, and a reset may give \
@@ -150,6 +158,13 @@ pub fn source_warnings(
         }
     }
     warnings
+}
+
+fn counts_at_window_end(plan: &Plan) -> bool {
+    let EventTime::Field { expression, .. } = &plan.event_time else {
+        return false;
+    };
+    !plan.writes_records() && expression.text() == "window_end"
 }
 
 fn revisions_are_appended(declaration: &Declaration, topic: &str) -> String {

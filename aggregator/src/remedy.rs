@@ -71,8 +71,9 @@ const FORMATS: [&str; 5] = [
 fn of_record(reason: &str) -> Option<&'static str> {
     Some(match reason {
         "time: outside the years 1980 to 2199; is time.unit right?" => {
-            "compare an example with time.unit, or leave time.unit out; apply --from earliest then \
-             reads the records again"
+            "compare an example with time.unit, or leave time.unit out; if 0 stands for no time, \
+             write coalesce(nullif(field, 0), other_field); apply --from earliest then reads the \
+             records again"
         }
         "time: the number is no epoch time of the years 1980 to 2199" => {
             "compare time.field with an example; digits that spell a date need time.format, such \
@@ -95,8 +96,8 @@ fn of_record(reason: &str) -> Option<&'static str> {
             "name the sender's zone in time.time_zone, such as Asia/Kolkata"
         }
         "time: the field is missing or null" => {
-            "compare time.field with an example; records without a time of their own need time: \
-             record"
+            "compare time.field with an example; coalesce(field, other_field) takes the first of two \
+             times, and records without a time of their own need time: record"
         }
         "time: the field is neither text nor a number" => "compare time.field with an example",
         "time: the record has no timestamp" => {
@@ -152,9 +153,7 @@ fn of_record(reason: &str) -> Option<&'static str> {
             "from.bad_values: null keeps the line without that cell; for decimal commas, leave the \
              column a text and use replace(column, ',', '.')"
         }
-        _ if reason.starts_with("unnest: the record gives more") => {
-            "let the sender write smaller batches"
-        }
+        _ if reason.starts_with("the record gives more") => "let the sender write smaller batches",
         _ if reason.starts_with("unnest: ") => {
             "compare from.unnest with an example: it is the path of a list, or value for a record \
              that is one"

@@ -181,8 +181,10 @@ impl Outcome {
         let counts = counts.with(&self.merge);
         let mut warnings = health::of_records(plan, &self.counters);
         warnings.extend(health::of_counts(plan, &counts));
+        let decoded = self.counters.observed.decoded.iter();
+        let has_read_all_inputs = decoded.filter(|rows| **rows > 0).count() == plan.inputs().len();
         let is_unexplained = warnings.is_empty() && !self.fates().is_mostly_lost();
-        if is_unexplained && counts.results == 0 && self.counters.records_in > 0 {
+        if is_unexplained && counts.results == 0 && has_read_all_inputs {
             warnings.extend(health::on_no_results(plan));
         }
         warnings.sort_by_key(|warning| warning.kind);

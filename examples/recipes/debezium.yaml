@@ -13,7 +13,10 @@
 #   streamgauge consume order-change-alerts --from-beginning
 topic: order-changes
 from: { topic: db.public.orders, format: connect_json }
-time: { field: source.ts_ms, unit: ms, max_out_of_orderness: 5s }
+time:
+  field: coalesce(nullif(source.ts_ms, 0), ts_ms)  # some snapshots have no time of a commit
+  unit: ms
+  max_out_of_orderness: 5s
 group_by:
   shop: coalesce(after.shop, before.shop)
 window: { tumbling: 1m }

@@ -12,7 +12,10 @@
 #   streamgauge consume otlp-alerts --from-beginning
 topic: otlp-errors
 from: { topic: otlp-logs, unnest: resourceLogs.scopeLogs.logRecords }
-time: { field: timeUnixNano, unit: ns, max_out_of_orderness: 30s }
+time:
+  field: coalesce(nullif(timeUnixNano, '0'), observedTimeUnixNano)  # the first is optional
+  unit: ns
+  max_out_of_orderness: 30s
 group_by:
   service: resource.attributes['service.name']
 window: { tumbling: 1m }

@@ -169,10 +169,44 @@ fn a_reset_needs_no_force_and_reaches_the_closed_windows_of_its_readers() {
 #[test]
 fn a_reset_under_a_join_still_needs_force() {
     let join = "topic: pairs\nfrom: { topic: sales }\ntime: record\n\
-                join: [{ topic: small, on: sales.shop = small.shop, within: 1m }]";
-    let Some(broker) = start("rollup-join", &[MINUTES, SMALL, join]) else {
+                join: [{ topic: hours, on: sales.shop = hours.shop, within: 1m }]";
+    let Some(broker) = start("rollup-join", &[MINUTES, HOURS, join]) else {
         return;
     };
     let said = on(&broker, "job reset minutes --from earliest", "").stderr;
     assert!(said.contains("'pairs' reads these results"), "{said}");
+}
+
+#[test]
+fn a_reset_that_leaves_results_with_other_keys_needs_force() {
+    let Some(broker) = start("rollup-keys", &[MINUTES, HOURS]) else {
+        return;
+    };
+    sell(&broker, "02T10:00:00", 10);
+    expect_totals(&broker, "hours", &[10]);
+    let longer = MINUTES.replace("1m", "5m");
+    let said = on(&broker, "apply -f - --from earliest", &longer).stderr;
+    assert!(
+        said.contains("those of earlier groups or windows stay"),
+        "{said}"
+    );
+    on(&broker, "apply -f -", &longer).expect_success("a cut");
+    let said = on(&broker, "job reset minutes --from earliest", "").stderr;
+    assert!(
+        said.contains("those of earlier groups or windows stay"),
+        "{said}"
+    );
+}
+
+#[test]
+fn the_limit_of_a_rollup_holds_for_each_partition_of_its_topic() {
+    let limited = format!("{HOURS}limits: {{ groups_per_partition: 3 }}");
+    let Some(broker) = start("rollup-limit", &[MINUTES, &limited]) else {
+        return;
+    };
+    for count in 1..=6 {
+        let sale = format!("{{\"t\":\"2026-03-02T10:00:00Z\",\"shop\":\"{count}\",\"x\":1}}");
+        on(&broker, "produce sales", &sale).expect_success("produce");
+        expect_totals(&broker, "hours", &vec![1; count]);
+    }
 }

@@ -60,6 +60,10 @@ pub struct Rules {
 }
 
 impl Rules {
+    pub(crate) fn needs_level_31(&self) -> bool {
+        self.rules.iter().any(Rule::needs_level_31)
+    }
+
     /// Compiles the rules of a declaration. `source` is the plan of the job that makes the source
     /// topic.
     pub fn compile(declaration: &Declaration, source: &Plan) -> Result<Rules, Vec<Diagnostic>> {

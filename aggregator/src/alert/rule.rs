@@ -148,6 +148,19 @@ type Check = fn(&Expression) -> Result<(), CompileError>;
 const SENSITIVITY: f64 = 3.0;
 
 impl Rule {
+    /// See [`Expression::needs_level_31`].
+    pub(super) fn needs_level_31(&self) -> bool {
+        let conditions = match &self.condition {
+            Condition::Threshold { holds, recovery } => [Some(holds), recovery.as_ref()],
+            Condition::Anomaly { .. } => [None, None],
+        };
+        conditions
+            .into_iter()
+            .flatten()
+            .chain([&self.value])
+            .any(Expression::needs_level_31)
+    }
+
     /// Compiles a rule over these columns. `window_ms` is the time from one window to the next.
     /// `None` if the rule has mistakes.
     pub(super) fn compile(

@@ -82,6 +82,11 @@ impl From<&SourceRecord> for BadRecord {
 pub const BAD_REASONS_MAX: usize = 64;
 
 impl CombinerCounters {
+    /// The filtered records, without those that had no row.
+    pub fn left_out_by_where(&self) -> u64 {
+        self.filtered.saturating_sub(self.observed.skipped)
+    }
+
     /// Counts a bad record, and returns the example to replace by it.
     pub(super) fn count_bad(&mut self, reason: Cow<'static, str>) -> &mut BadRecord {
         let room = self.bad.len() < BAD_REASONS_MAX || self.bad.contains_key(&reason);

@@ -2,7 +2,7 @@
 //! job sees what its declaration names.
 //!
 //! ```text
-//! in a digest   bad values unsigned
+//! in a digest   bad values, skipped unsigned
 //!               | inputs: count, each: decoded unsigned | slots: count, each: seen u8
 //!               | samples: count, each: source signed | key, value optional bytes
 //! ```
@@ -38,6 +38,9 @@ pub struct Observed {
     pub samples: Vec<Sample>,
     /// The number of values that `bad_values: null` has made NULL.
     pub bad_values: u64,
+    /// The records without a row: header lines, blank lines and empty lists. They are among the
+    /// filtered ones.
+    pub skipped: u64,
     /// By input: when a sample was last dropped for a newer one.
     replaced_at_ms: Vec<Option<i64>>,
 }
@@ -58,6 +61,7 @@ impl fmt::Debug for Observed {
             .field("decoded", &self.decoded)
             .field("seen", &self.seen)
             .field("bad_values", &self.bad_values)
+            .field("skipped", &self.skipped)
             .finish_non_exhaustive()
     }
 }
@@ -170,6 +174,7 @@ impl Observed {
     /// Adds what another broker has observed.
     pub(super) fn add(&mut self, other: Observed) {
         self.bad_values += other.bad_values;
+        self.skipped += other.skipped;
         for (input, (rows, flags)) in other.decoded.iter().zip(&other.seen).enumerate() {
             let seen = self.count(input, *rows, flags.len());
             seen.iter_mut()
@@ -190,6 +195,7 @@ impl Observed {
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         put_unsigned(out, self.bad_values);
+        put_unsigned(out, self.skipped);
         put_unsigned(out, self.decoded.len() as u64);
         for (rows, flags) in self.decoded.iter().zip(&self.seen) {
             put_unsigned(out, *rows);
@@ -207,6 +213,7 @@ impl Observed {
     pub(super) fn decode(reader: &mut Reader<'_>) -> Result<Observed, CodecError> {
         let mut observed = Observed {
             bad_values: reader.unsigned()?,
+            skipped: reader.unsigned()?,
             ..Observed::default()
         };
         for _ in 0..reader.count()? {

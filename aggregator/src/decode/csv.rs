@@ -14,6 +14,9 @@ use super::{DecodeError, Field, Projection, path_text};
 use crate::declaration::{Csv, CsvType};
 use crate::value::{Value, write_json_string};
 
+pub(crate) const CSV_HEADER_IN_ANOTHER_ORDER: &str =
+    "CSV: the header line has the columns in another order";
+
 #[derive(Clone, Debug)]
 pub(super) struct Reader {
     delimiter: u8,
@@ -108,7 +111,11 @@ impl Reader {
         // With a single column, a blank line is an empty cell. `sep=;` is Excel's.
         let is_blank = self.columns.len() > 1
             && (self.trim_start(line).is_empty() || matches!(line, [b's', b'e', b'p', b'=', _]));
-        let is_name = |column: &Column, cell: Cell<'_>| cell.spells(&column.name).then_some(());
+        // A single cell may well be a value that resembles the name.
+        let is_name = |column: &Column, cell: Cell<'_>| match self.columns.len() {
+            1 => (cell.text == column.name.as_bytes()).then_some(()),
+            _ => cell.spells(&column.name).then_some(()),
+        };
         let is_header = || {
             self.cells(line, |column, cell| is_name(column, cell).ok_or(""))
                 .is_ok()
@@ -127,7 +134,7 @@ impl Reader {
             .cells(line, |_, cell| is_name(cell).then_some(()).ok_or(""))
             .is_ok()
         {
-            return Some("CSV: the header line has the columns in another order");
+            return Some(CSV_HEADER_IN_ANOTHER_ORDER);
         }
         let misfit = self.cells(line, |_, _| Ok(())).err()?;
         let fits = |delimiter: u8| {
@@ -168,10 +175,22 @@ impl Reader {
     /// Returns the first cell, and the cells after it if there are any.
     #[inline]
     fn split<'a>(&self, text: &'a [u8]) -> Option<(Cell<'a>, Option<&'a [u8]>)> {
-        let text = self.trim_start(text);
+        let trimmed = self.trim_start(text);
+        // After blanks, a quote that does not enclose the cell is a part of its text.
+        let is_after_blanks = trimmed.len() < text.len();
+        self.split_cell(trimmed, true)
+            .or_else(|| self.split_cell(trimmed, false).filter(|_| is_after_blanks))
+    }
+
+    #[inline]
+    fn split_cell<'a>(
+        &self,
+        text: &'a [u8],
+        may_be_quoted: bool,
+    ) -> Option<(Cell<'a>, Option<&'a [u8]>)> {
         let mut rest = text;
         // A doubled quote looks like the end of one quoted text and the start of the next.
-        while let Some(inside) = rest.strip_prefix(b"\"") {
+        while let Some(inside) = rest.strip_prefix(b"\"").filter(|_| may_be_quoted) {
             rest = inside.get(inside.iter().position(|byte| *byte == b'"')? + 1..)?;
         }
         let is_quoted = rest.len() < text.len();

@@ -41,6 +41,7 @@ use json_text::{Source, holds_json};
 use layouts::{Fields, Layouts, Notes};
 
 pub use binary::split_schema_id;
+pub(crate) use csv::CSV_HEADER_IN_ANOTHER_ORDER;
 pub use decoder::Decoder;
 pub(crate) use json_text::{children, compact, repaired};
 pub use schemas::{Schemas, WriterSchema};

@@ -334,3 +334,13 @@ fn joins_and_patterns_read_values_as_other_jobs_do() {
         [r#""sum":null,"hour":12"#]
     );
 }
+
+#[test]
+fn the_other_time_of_a_difference_is_read_like_the_time_field() {
+    let record = r#"{"t":1767268801,"end":1767268861,"ms":1767268921000}"#;
+    let columns = "a: max(timestampdiff(second, t, \"end\")); b: max(timestampdiff(second, t, ms))";
+    assert_eq!(
+        aggregate(columns, "time: { field: t, unit: s }", &[record]),
+        [r#""a":60,"b":120"#]
+    );
+}

@@ -36,7 +36,8 @@ pub use compile::{
 pub(crate) use compile::{is_bare_name, parse, returning};
 
 use crate::value::Value;
-use function::{Function, Prepared};
+pub(crate) use function::Function;
+use function::Prepared;
 use time_field::TimeField;
 
 /// The longest text of an expression, in bytes.

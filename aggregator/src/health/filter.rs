@@ -23,10 +23,7 @@ pub(super) fn conditions(plan: &Plan) -> Vec<&Expression> {
 
 pub(super) fn all_left_out(plan: &Plan, counters: &CombinerCounters) -> Option<Warning> {
     let conditions = conditions(plan);
-    // Header lines count as filtered too, but are not decoded.
-    let filtered = counters
-        .filtered
-        .min(counters.observed.decoded.iter().sum());
+    let filtered = counters.left_out_by_where();
     if conditions.is_empty() || filtered == 0 || has_kept_some(plan, counters) {
         return None;
     }
@@ -50,11 +47,11 @@ fn has_kept_some(plan: &Plan, counters: &CombinerCounters) -> bool {
     if let Some(flow) = plan.flow.as_ref().filter(|flow| flow.inputs.len() > 1) {
         let inputs = flow.inputs.iter().zip(decoded);
         let filtering = inputs.filter(|(input, _)| !input.filter.is_empty());
-        return counters.filtered < filtering.map(|(_, rows)| rows).sum();
+        return counters.left_out_by_where() < filtering.map(|(_, rows)| rows).sum();
     }
     let bad: u64 = counters.bad.values().map(|records| records.count).sum();
     // `bad` also has records that were never decoded, so the difference alone may miss some rows.
-    counters.rows_out > 0 || counters.filtered + bad < decoded.iter().sum()
+    counters.rows_out > 0 || counters.left_out_by_where() + bad < decoded.iter().sum()
 }
 
 /// Such as `status is 'PAID' or 'OPEN'`, for the fields of the conditions.

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::combine::{CombinerCounters, Observed};
-use crate::decode::repaired;
+use crate::decode::{CSV_HEADER_IN_ANOTHER_ORDER, repaired};
 use crate::plan::Plan;
 
 pub use counts::{Counts, count_text, of_counts, on_no_results};
@@ -117,9 +117,33 @@ pub fn of_records(plan: &Plan, counters: &CombinerCounters) -> Vec<Warning> {
         return of_results(plan, results);
     }
     let mut warnings = fields::missing(plan, observed);
+    warnings.extend(shape_of_source(plan, counters));
     warnings.extend(texts::compared(plan, observed));
     warnings.extend(filter::all_left_out(plan, counters));
     warnings
+}
+
+/// The warning for a source whose records are not laid out as it is declared.
+fn shape_of_source(plan: &Plan, counters: &CombinerCounters) -> Option<Warning> {
+    let observed = &counters.observed;
+    if counters.bad.contains_key(CSV_HEADER_IN_ANOTHER_ORDER) {
+        let summary = "a header line has the columns in another order".to_owned();
+        let advice =
+            "cells are read by position: list the columns in from.format.csv as the file has them";
+        return Some(Warning::new(WarningKind::MissingField, summary, advice));
+    }
+    let mut sources = plan.inputs().into_iter().enumerate();
+    let (_, (source, _)) = sources.find(|(input, (source, _))| {
+        !source.unnest.is_empty() && observed.decoded.get(*input).is_none_or(|rows| *rows == 0)
+    })?;
+    (observed.skipped > 0).then(|| {
+        let summary = format!("no record has an element in `{}`", source.unnest.join("."));
+        Warning::new(
+            WarningKind::MissingField,
+            summary,
+            "compare unnest with an example",
+        )
+    })
 }
 
 /// A warning for each rule of an alert topic's plan that cannot be evaluated on one of these

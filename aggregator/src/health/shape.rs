@@ -11,6 +11,8 @@ use crate::expression::is_bare_name;
 const FIELDS_MAX: usize = 2_000;
 /// The most elements of one list that are looked at.
 const ELEMENTS_MAX: usize = 16;
+/// The most values that are looked at. Pairs are walked twice, which doubles at each depth.
+const VISITS_MAX: usize = 50_000;
 /// The name of a record that is a list.
 const WHOLE_VALUE: &str = "value";
 
@@ -36,6 +38,7 @@ pub(super) fn fields_of(records: &[Value], unnest: &str) -> Vec<SampleField> {
         names: Vec::new(),
         lists: Vec::new(),
         fields: BTreeMap::new(),
+        visits: 0,
     };
     for record in records {
         match record {
@@ -52,12 +55,15 @@ struct Walk {
     names: Vec<String>,
     lists: Vec<usize>,
     fields: BTreeMap<Vec<String>, SampleField>,
+    visits: usize,
 }
 
 impl Walk {
     /// The parser has bounded the depth.
     fn descend(&mut self, value: &Value) {
+        self.visits += 1;
         match value {
+            _ if self.visits > VISITS_MAX => {}
             Value::Object(members) => {
                 for (name, member) in members {
                     self.member(name, member);
@@ -78,7 +84,7 @@ impl Walk {
     }
 
     fn member(&mut self, name: &str, value: &Value) {
-        if self.fields.len() >= FIELDS_MAX {
+        if self.fields.len() >= FIELDS_MAX || self.visits > VISITS_MAX {
             return;
         }
         self.names.push(shortened(name));

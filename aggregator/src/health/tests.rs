@@ -302,3 +302,63 @@ fn the_kinds_have_the_same_names_in_json_and_metrics() {
     let newer: Warning = serde_json::from_str(r#"{"kind":"newer","text":"a"}"#).unwrap();
     assert_eq!(newer.kind, WarningKind::Other);
 }
+
+#[test]
+fn a_few_texts_are_enough_to_warn_of_their_order() {
+    let mut dashes = vec![r#"{"b":"30.0"}"#, r#"{"b":"9.5"}"#];
+    dashes.extend([r#"{"b":"-"}"#; 20]);
+    let max = "aggregate: { m: max(b) }";
+    check(max, &dashes, &["`m` compared numbers as texts"]);
+    let placeholder = [r#"{"b":30}"#, r#"{"b":9.5}"#, r#"{"b":"-"}"#];
+    check(
+        max,
+        &placeholder,
+        &["\"-\" is greater than every number: write try_cast(b as double)"],
+    );
+    let greatest = "aggregate:\n  m: sum(greatest(a, b))";
+    check(
+        greatest,
+        &[r#"{"a":"30","b":"9"}"#],
+        &["`m` compared numbers as texts"],
+    );
+}
+
+#[test]
+fn an_inner_list_that_no_record_has_is_named() {
+    let job = |path: &str| {
+        format!("{HEAD}from: {{ topic: s, unnest: {path} }}\naggregate: {{ n: count(*) }}\n")
+    };
+    let records = [
+        r#"{"m":[{"sum":{"points":[1]}}]}"#,
+        r#"{"m":[{"gauge":{"points":[1]}}]}"#,
+    ];
+    check_text(&job("m.gauge.points"), &[&records], &[]);
+    check_text(
+        &job("m.gauge.pionts"),
+        &[&records],
+        &["no record has an element in `m.gauge.pionts`"],
+    );
+}
+
+#[test]
+fn a_header_line_in_another_order_is_named() {
+    let from = "from: { topic: s, format: { csv: [fare: number, tip: number] } }";
+    let job = format!("{HEAD}{from}\naggregate: {{ n: sum(fare) }}\n");
+    check_text(
+        &job,
+        &[&["tip,fare", "1,10"]],
+        &["the columns in another order"],
+    );
+}
+
+#[test]
+fn pairs_within_pairs_take_bounded_time() {
+    let nested = (0..60).fold("1".to_owned(), |inner, _| {
+        format!(r#"[{{"key":"value","value":{inner}}}]"#)
+    });
+    check_sum(
+        "amount",
+        &format!(r#"{{"a":{nested}}}"#),
+        "no record has `amount`",
+    );
+}

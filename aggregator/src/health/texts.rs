@@ -8,7 +8,7 @@ use crate::accumulator::AggregateFunction;
 use crate::combine::Observed;
 use crate::decode::{Field, Row};
 use crate::expression::naming::{FlowColumn, Origin};
-use crate::expression::{Comparison, Expression, Node};
+use crate::expression::{Comparison, Expression, Function, Node};
 use crate::plan::Plan;
 use crate::value::{Value, read_number};
 
@@ -19,14 +19,23 @@ struct Ordering {
     operands: Vec<Node>,
 }
 
-/// A warning for each place whose operands are mostly numbers in texts, going by the samples.
+/// A warning for each place that orders numbers as texts or among texts, going by the samples.
 pub(super) fn compared(plan: &Plan, observed: &Observed) -> Vec<Warning> {
     let mut warnings = Vec::new();
     for Ordering { place, operands } in orderings(plan) {
-        let examples = operands.iter().map(|operand| {
-            let values = sample_values(plan, observed, operand);
-            number_in_text(&values).map(shortened)
-        });
+        let values = operands
+            .iter()
+            .map(|operand| sample_values(plan, observed, operand));
+        let values: Vec<Vec<Value<'static>>> = values.collect();
+        if let ([operand], [values]) = (&operands[..], &values[..])
+            && let Some(warning) = text_among_numbers(&place, operand, values)
+        {
+            warnings.push(warning);
+            continue;
+        }
+        let examples = values
+            .iter()
+            .map(|values| number_in_text(values).map(shortened));
         let examples: Option<Vec<String>> = examples.collect();
         let Some(example) = examples.as_ref().and_then(|examples| examples.first()) else {
             continue;
@@ -51,6 +60,22 @@ pub(super) fn compared(plan: &Plan, observed: &Observed) -> Vec<Warning> {
         }
     }
     warnings
+}
+
+/// Any text is greater than any number, so one placeholder is the maximum of a whole window.
+fn text_among_numbers(place: &str, operand: &Node, values: &[Value<'static>]) -> Option<Warning> {
+    let text = values.iter().find_map(|value| match value {
+        Value::String(text) => Some(shortened(text)),
+        _ => None,
+    })?;
+    values.iter().any(Value::is_number).then(|| {
+        let advice = format!(
+            "a text such as \"{text}\" is greater than every number: write try_cast({} as double)",
+            name_of(operand).unwrap_or("…")
+        );
+        let summary = format!("`{place}` compared numbers with texts");
+        Warning::new(WarningKind::NumbersAsTexts, summary, &advice)
+    })
 }
 
 fn orderings(plan: &Plan) -> Vec<Ordering> {
@@ -98,6 +123,7 @@ fn ordered_operands(node: &Node) -> Vec<&Node> {
         Node::Between {
             value, low, high, ..
         } => vec![value, low, high],
+        Node::Call(Function::Greatest | Function::Least, operands) => operands.iter().collect(),
         _ => Vec::new(),
     }
 }
@@ -164,7 +190,7 @@ fn place_in_input(plan: &Plan, node: &Node) -> Option<(usize, usize)> {
     Some((*input, slot))
 }
 
-/// An example, if at least half of the values are texts that spell numbers.
+/// An example, if two of the values, or half of them, are texts that spell numbers.
 fn number_in_text<'v>(values: &'v [Value<'static>]) -> Option<&'v str> {
     let numbers: Vec<&str> = values
         .iter()
@@ -175,5 +201,5 @@ fn number_in_text<'v>(values: &'v [Value<'static>]) -> Option<&'v str> {
         .filter(|text| read_number(text).is_some())
         .collect();
     let last = numbers.last().copied();
-    last.filter(|_| numbers.len() * 2 >= values.len())
+    last.filter(|_| numbers.len() >= 2 || numbers.len() * 2 >= values.len())
 }

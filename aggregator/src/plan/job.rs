@@ -116,7 +116,7 @@ impl Job for Plan {
 
     fn split<'a>(&self, source_partition: i32, record: &RecordRef<'a>) -> Split<'a> {
         let rows = self.rows(split_source(source_partition).0);
-        rows.map_or(Split::Whole, |rows| rows.split(record.value))
+        rows.map_or(Split::Whole, |rows| rows.split(record))
     }
 
     fn may_delegate(&self) -> bool {

@@ -26,7 +26,7 @@ use std::sync::Arc;
 use crate::accumulator::AggregateFunction;
 use crate::alert::Rules;
 use crate::declaration::{
-    COLUMNS_MAX, Declaration, FORGET_AFTER_MS, Limits, ResultKey, Source, Text,
+    COLUMNS_MAX, Csv, Declaration, FORGET_AFTER_MS, Format, Limits, ResultKey, Source, Text,
 };
 use crate::decode::rows::Rows;
 use crate::decode::{Decoder, Projection, Schemas};
@@ -371,7 +371,24 @@ impl Plan {
     /// metadata.version 31 refuse.
     pub fn needs_level_31(&self) -> bool {
         let mut decoders = self.decoders().into_iter().chain([&self.decoder]);
+        let reads_dotted_column = |(decoder, (source, _)): (&Decoder, (&Source, _))| {
+            let has_dots = |csv: &Csv| csv.columns.iter().any(|(name, _)| name.contains('.'));
+            let mut paths = (0..).map(|slot| decoder.projection().path(slot));
+            matches!(&source.format, Format::Csv(csv) if has_dots(csv))
+                && paths
+                    .find(|path| path.len() != 1)
+                    .is_some_and(|path| !path.is_empty())
+        };
         decoders.any(|decoder| decoder.projection().needs_level_31())
+            || self
+                .rules
+                .as_ref()
+                .is_some_and(|rules| rules.needs_level_31())
+            || self
+                .decoders()
+                .into_iter()
+                .zip(self.inputs())
+                .any(reads_dotted_column)
     }
 
     /// True if the job reads each record by itself, and has no use for shared columns.

@@ -38,6 +38,9 @@ pub use scope::{Bounds, Scope};
 /// The most versions of a job that run side by side.
 pub const VERSIONS_MAX: usize = 8;
 
+/// The most past resets that are remembered. Older ones count as a part of the next.
+const RESETS_MAX: usize = 8;
+
 /// The versions of a job that have work left.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Versions {
@@ -47,6 +50,13 @@ pub struct Versions {
     last_number: u32,
     /// True if results may have been replaced long after their time.
     pub has_recomputed: bool,
+    /// True if versions have had different groups or windows. A reset then leaves the results of
+    /// the earlier ones beside its own.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_changed_keys: bool,
+    /// The numbers of past resets, each with the time from which it has recomputed. Both ascend.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    resets: Vec<(u32, i64)>,
 }
 
 /// One version of a job.
@@ -61,7 +71,7 @@ pub struct Version {
     pub epoch: u64,
     pub begin: Begin,
     /// The offsets that `latest` meant when the version was declared. Topics and partitions that
-    /// are missing here were created later. Programs that do not know this field ignore it.
+    /// are missing here were created later.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub latest: Option<Offsets>,
     /// The cut at which the next version takes over.
@@ -270,6 +280,8 @@ impl Versions {
             list: vec![first],
             last_number: 1,
             has_recomputed: false,
+            has_changed_keys: false,
+            resets: Vec::new(),
         }
     }
 
@@ -299,10 +311,42 @@ impl Versions {
         }
     }
 
+    /// Remembers the newest version if it is a reset, for the jobs that read its results.
+    pub fn note_reset(&mut self) {
+        let Some(newest) = self.list.last() else {
+            return;
+        };
+        let from_ms = match newest.begin {
+            Begin::Reset(Position::Latest) | Begin::Declared | Begin::Pending | Begin::Cut(_) => {
+                return;
+            }
+            Begin::Reset(Position::Time(time_ms)) => time_ms,
+            Begin::Reset(_) => i64::MIN,
+        };
+        // Whoever has missed an earlier reset has missed this one too.
+        self.resets.retain(|(_, earlier_ms)| *earlier_ms < from_ms);
+        self.resets.push((newest.number, from_ms));
+        if self.resets.len() > RESETS_MAX {
+            self.resets[1].1 = self.resets[0].1;
+            self.resets.remove(0);
+        }
+    }
+
+    /// The earliest time from which the versions after this one have recomputed results, as far as
+    /// they have taken over.
+    pub fn recomputed_since(&self, number: u32) -> Option<i64> {
+        let done = number + 1..=self.front().number;
+        let mut resets = self.resets.iter();
+        resets
+            .find(|(reset, _)| done.contains(reset))
+            .map(|(_, from_ms)| *from_ms)
+    }
+
     /// Drops all versions but the newest. They must never have run.
     pub fn forget_earlier(&mut self) {
         self.list.drain(..self.list.len() - 1);
-        self.has_recomputed = false;
+        (self.has_recomputed, self.has_changed_keys) = (false, false);
+        self.resets.clear();
         if self.list[0].begin == Begin::Pending {
             self.list[0].begin = Begin::Declared;
         }

@@ -136,3 +136,26 @@ fn positions_read_back_as_they_are_written() {
             .all(|text| text.parse::<Position>().is_err())
     );
 }
+
+#[test]
+fn a_reader_that_has_missed_several_resets_recomputes_from_the_earliest() {
+    let mut versions = Versions::first(String::new(), 1);
+    for from_ms in [500, 100, 900].into_iter().chain(1_000..1_020) {
+        let begin = Begin::Reset(Position::Time(from_ms));
+        versions
+            .add(Version::new(String::new(), 1, None, begin), None)
+            .unwrap();
+        versions.note_reset();
+        let number = versions.all().last().unwrap().number;
+        assert_eq!(
+            versions.recomputed_since(number - 1),
+            None,
+            "it has not taken over"
+        );
+        versions.list.drain(..1);
+        assert_eq!(versions.recomputed_since(number - 1), Some(from_ms));
+        assert_eq!(versions.recomputed_since(number), None);
+    }
+    assert_eq!(versions.recomputed_since(1), Some(100));
+    assert_eq!(versions.resets.len(), RESETS_MAX);
+}

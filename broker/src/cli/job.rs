@@ -222,7 +222,11 @@ fn description(job: &JobStatus) -> String {
         }
         line("results", &summary.results.to_string());
         let left_out = [
-            ("records left out by where", job.combine.filtered),
+            (
+                "records left out by where",
+                job.combine.filtered.saturating_sub(job.combine.skipped),
+            ),
+            ("headers, blank lines and empty lists", job.combine.skipped),
             (
                 "results left out by having",
                 job.counts().left_out_by_having,

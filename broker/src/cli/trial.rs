@@ -116,16 +116,20 @@ pub(super) async fn test(args: &TestArgs) -> Result<(), CommandError> {
 /// Says on stderr what became of the records.
 fn sum_up(plan: &Plan, outcome: &Outcome) {
     let reasons = outcome.unreadable();
+    let skipped = match outcome.counters.observed.skipped {
+        0 => String::new(),
+        count => format!(", {count} skipped (headers, blank lines, empty lists)"),
+    };
     let having = match outcome.merge.left_out_by_having {
         0 => String::new(),
         count => format!("; {} left out by having", count_text(count, "result")),
     };
     eprintln!(
-        "{}: {} results of {} records; {} left out by where, {} late, {} unreadable{having}",
+        "{}: {} results of {} records; {} left out by where, {} late, {} unreadable{skipped}{having}",
         plan.topic,
         outcome.outputs.results.len(),
         outcome.counters.records_in,
-        outcome.counters.filtered,
+        outcome.counters.left_out_by_where(),
         outcome.outputs.late.len(),
         reasons.values().map(|records| records.count).sum::<u64>()
     );

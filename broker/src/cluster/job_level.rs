@@ -1,8 +1,9 @@
 //! Refuses jobs that some broker of the cluster could not run, since a job may move to any of them.
 
+use streamgauge_aggregator::check::compile_over;
 use streamgauge_aggregator::declaration::{self, Declaration, ResultFormat};
-use streamgauge_aggregator::plan::Plan;
 
+use super::create_topics::declaration_of;
 use crate::config::{AGGREGATION, AGGREGATION_PAUSED, ConfigMap};
 use crate::controller::image::Image;
 use crate::controller::levels::{Format, METADATA_VERSION};
@@ -16,7 +17,7 @@ pub fn check_job_level(image: &Image, configs: &ConfigMap) -> Result<(), String>
         .get(AGGREGATION)
         .and_then(|text| Declaration::parse_all(text, AGGREGATION).ok());
     let mut jobs = declared.iter().flatten();
-    let needed = if jobs.clone().any(needs_level_31) {
+    let needed = if jobs.clone().any(|job| needs_level_31(image, job)) {
         Format::Upserts
     } else if configs.contains_key(AGGREGATION_PAUSED) || jobs.any(needs_level_30) {
         Format::NewerJobs
@@ -32,8 +33,11 @@ pub fn check_job_level(image: &Image, configs: &ConfigMap) -> Result<(), String>
     }
 }
 
-fn needs_level_31(job: &Declaration) -> bool {
-    job.needs_level_31() || Plan::compile(job).is_ok_and(|plan| plan.needs_level_31())
+fn needs_level_31(image: &Image, job: &Declaration) -> bool {
+    let plan = compile_over(&job.topic, &job.text, |source| {
+        declaration_of(image, source)
+    });
+    job.needs_level_31() || plan.is_ok_and(|plan| plan.needs_level_31())
 }
 
 fn needs_level_30(job: &Declaration) -> bool {
@@ -63,6 +67,7 @@ mod tests {
         assert_eq!(check(30, ", format: avro", "count(*)"), Ok(()));
         for (from, aggregate) in [
             (", unnest: l", "count(*)"),
+            (", format: { csv: [a.b] }", "sum(a.b)"),
             (", bad_values: null", "count(*)"),
             ("", "count_if(a > 1)"),
             (

@@ -40,7 +40,7 @@ pub fn with_latest(
     next_producer_id: &mut i64,
 ) -> Vec<MetadataRecord> {
     let (topic_id, partitions, configs) = match records.last() {
-        _ if !image.may_write(Format::JobVersions) => return records,
+        _ if !image.may_write(Format::Upserts) => return records,
         Some(MetadataRecord::Topic {
             topic_id,
             partitions,

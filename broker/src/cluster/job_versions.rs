@@ -1,7 +1,7 @@
 //! Decides what a change of a derived topic's configs means for the versions of its job.
 
 use streamgauge_aggregator::changelog::Changelog;
-use streamgauge_aggregator::check::{CHAIN_JOBS_MAX, compile, parse, parts_for_new_version};
+use streamgauge_aggregator::check::{compile, parse, parts_for_new_version};
 use streamgauge_aggregator::declaration::{Clock, Declaration};
 use streamgauge_aggregator::version::{Begin, Position, Revisions, Version, Versions};
 
@@ -109,10 +109,14 @@ pub fn with_versions(
             "a reset from {from} is under way; wait until it has caught up, or add --from"
         ));
     }
+    let changed = parts_for_new_version(name, old, new, partitions);
+    let changes_keys = changed
+        .iter()
+        .any(|part| matches!(&**part, "group_by" | "window" | "key"));
     if let Some(position) = &reset {
         check_position(image, &declared, position)?;
         if !is_forced && topic.is_some() && *position != Position::Latest {
-            check_readers(image, name, CHAIN_JOBS_MAX)?;
+            check_readers(image, name, changes_keys || versions.has_changed_keys)?;
         }
     }
     let wanted = declared.partitions.unwrap_or(partitions);
@@ -135,6 +139,10 @@ pub fn with_versions(
     );
     version.revisions = revisions;
     versions.add(version, compile(name, new).ok().as_ref())?;
+    if image.may_write(Format::Upserts) {
+        versions.note_reset();
+        versions.has_changed_keys |= changes_keys;
+    }
     if stored.is_none() && topic.is_none_or(|topic| topic.aggregation_producer_id.is_none()) {
         versions.forget_earlier();
     }
@@ -199,28 +207,38 @@ fn revisions_of(image: &Image, topic: &str, declaration: &str) -> Option<Revisio
 }
 
 /// Fails if a job would count the results of a reset beside those that they replace. Alert rules
-/// and jobs that take revisions do not.
-fn check_readers(image: &Image, topic: &str, jobs_left: u32) -> Result<(), String> {
-    let texts = image
-        .topics()
-        .filter_map(|other| other.configs.get(AGGREGATION))
-        .filter(|text| text.contains(topic));
-    let jobs = texts.filter_map(|text| parse(text).ok());
-    for job in jobs.filter(|job| job.rules.is_empty()) {
-        if job.sources().all(|source| source.topic != topic) {
-            continue;
-        }
-        // By a clock, a recomputed result falls into another window than the one before it.
-        let takes_revisions = revisions_of(image, &job.topic, &job.text).is_some()
-            && (job.select.is_some() || job.time.clock.is_none());
-        if !takes_revisions {
-            return Err(format!(
-                "the job of '{}' reads these results and would count them twice; if that does no harm, add --force",
-                job.topic
-            ));
-        }
-        if job.select.is_some() && jobs_left > 0 {
-            check_readers(image, &job.topic, jobs_left - 1)?;
+/// do not. Nor do jobs that take revisions, unless the new results have other keys; but these jobs
+/// then write their own results again.
+fn check_readers(image: &Image, topic: &str, has_other_keys: bool) -> Result<(), String> {
+    let mut rewritten = vec![topic.to_owned()];
+    let mut next = 0;
+    while let Some(source) = rewritten.get(next).cloned() {
+        next += 1;
+        let texts = image
+            .topics()
+            .filter_map(|other| other.configs.get(AGGREGATION));
+        let jobs = texts
+            .filter(|text| text.contains(&source))
+            .filter_map(|text| parse(text).ok());
+        for job in jobs.filter(|job| job.rules.is_empty()) {
+            if job.sources().all(|read| read.topic != source) || rewritten.contains(&job.topic) {
+                continue;
+            }
+            // By a clock, a recomputed result falls into another window than the one before it.
+            let takes_revisions = revisions_of(image, &job.topic, &job.text).is_some()
+                && (job.select.is_some() || job.time.clock.is_none());
+            if has_other_keys || !takes_revisions {
+                let why = match has_other_keys {
+                    true => ", since those of earlier groups or windows stay",
+                    false => "",
+                };
+                return Err(format!(
+                    "the job of '{}' reads these results and would count them twice{why}; if that \
+                     does no harm, add --force",
+                    job.topic
+                ));
+            }
+            rewritten.push(job.topic);
         }
     }
     Ok(())

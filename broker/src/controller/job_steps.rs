@@ -82,6 +82,7 @@ fn replan(
     new.revisions = Some(revisions);
     new.latest = old.latest.filter(|_| !has_begun);
     versions.add(new, plan.as_ref())?;
+    versions.note_reset();
     if !has_begun {
         versions.forget_earlier();
     }

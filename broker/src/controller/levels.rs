@@ -55,8 +55,8 @@ pub enum Format {
     Witness,
     /// Records that only a shard's journal has made durable.
     Journal,
-    /// Versions of jobs that take the revisions of their source, and declarations with fields,
-    /// formats or functions that brokers of level 30 refuse.
+    /// Versions of jobs with upserts, past resets or the offsets of `latest`; declarations with
+    /// fields, formats or functions that brokers of level 30 refuse.
     Upserts,
 }
 

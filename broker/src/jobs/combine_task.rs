@@ -711,6 +711,7 @@ impl<'a> Running<'a> {
         let combine = CombineStatus {
             records_in: counters.records_in,
             filtered: counters.filtered,
+            skipped: counters.observed.skipped,
             late_candidates: counters.late_candidates,
             rows_out: counters.rows_out,
             bad_values: counters.observed.bad_values,

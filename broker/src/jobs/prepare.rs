@@ -8,6 +8,7 @@ use streamgauge_aggregator::changelog::Changelog;
 use streamgauge_aggregator::check::{
     CompileFailure, SourceTopic, compile_over, parse, parts_for_new_version,
 };
+use streamgauge_aggregator::declaration::Limits;
 use streamgauge_aggregator::plan::Plan;
 use streamgauge_aggregator::version::{Begin, Version};
 
@@ -194,17 +195,32 @@ pub async fn prepare(
         late,
         dead_letter,
         version: version.clone(),
-        limits: match (version.declaration != topic.declaration).then(|| parse(&topic.declaration))
-        {
-            Some(Ok(newest)) => plan.limits.max(newest.limits),
-            _ => plan.limits,
-        },
+        limits: limits(topic, version, plan),
         duty: topic.versions.duty(version.number),
         gate: topic.versions.gate(version.number),
         source_declaration,
         allowed_lateness_ms: plan.rules.as_ref().map(|_| plan.allowed_lateness_ms),
         first_producer_id,
     })
+}
+
+/// The limits of each internal partition of a version.
+fn limits(topic: &DerivedTopic, version: &Version, plan: &Plan) -> Limits {
+    let limits = match (version.declaration != topic.declaration).then(|| parse(&topic.declaration))
+    {
+        Some(Ok(newest)) => plan.limits.max(newest.limits),
+        _ => plan.limits,
+    };
+    // The one internal partition of a rollup has the groups of all partitions of its topic.
+    let shares = match plan.latest.is_some() && !plan.is_partitioned() {
+        true => version.partitions.unsigned_abs() as usize,
+        false => 1,
+    };
+    let of_all = |limit: usize| limit.saturating_mul(shares);
+    Limits {
+        state_bytes: limits.state_bytes.map(of_all),
+        groups: limits.groups.map(of_all),
+    }
 }
 
 async fn side_topic(

@@ -50,16 +50,19 @@ pub async fn replan(
         return Ok(None);
     }
     let front = origin.versions.front();
-    let recomputed = recomputed_from(version, front).filter(|_| !is_held_up);
+    let recomputed = version.revisions.filter(|_| !is_held_up);
+    let recomputed =
+        recomputed.and_then(|known| origin.versions.recomputed_since(known.origin_version));
     let recomputed = recomputed.filter(|_| upserts.lag_ms.is_some() && !plan.writes_records());
     if recomputed.is_none() && version.upserts() == Some(upserts) {
         return Ok(None);
     }
-    let has_counted_twice = version.revisions.is_none()
-        && plan.source.start == Start::Earliest
+    // An earlier reset of the source may have left results with other keys beside its own.
+    let is_correctable = version.revisions.is_none()
+        && !origin.versions.has_recomputed
         && !plan.event_time.follows_clock()
         && !plan.writes_records();
-    let wanted = recomputed.or(has_counted_twice.then_some(i64::MIN));
+    let wanted = recomputed.or(written_from(version, plan).filter(|_| is_correctable));
     let from = match wanted {
         Some(wanted_ms) => {
             let reading = whole_from(cluster, plan, changelog);
@@ -83,13 +86,14 @@ pub async fn replan(
     Ok(Some(Step::Replan { revisions, from }))
 }
 
-/// The time from which the source's version has replaced results that `version` has counted.
-fn recomputed_from(version: &Version, of_source: &Version) -> Option<i64> {
-    match &of_source.begin {
-        _ if of_source.number <= version.revisions?.origin_version => None,
-        Begin::Reset(Position::Latest) | Begin::Declared | Begin::Pending | Begin::Cut(_) => None,
-        Begin::Reset(Position::Time(time_ms)) => Some(*time_ms),
-        Begin::Reset(_) => Some(i64::MIN),
+/// The time from which a version has written the job's results; `None` if it began at offsets.
+/// Earlier results are those of other declarations, and stay.
+fn written_from(version: &Version, plan: &Plan) -> Option<i64> {
+    match version.begin {
+        _ if version.times().start > i64::MIN => Some(version.times().start),
+        Begin::Declared if plan.source.start == Start::Earliest => Some(i64::MIN),
+        Begin::Reset(Position::Earliest) => Some(i64::MIN),
+        _ => None,
     }
 }
 

@@ -13,6 +13,7 @@ mod groups;
 mod host;
 mod network;
 mod node;
+mod rollup;
 mod tally;
 mod topics;
 mod transfers;

@@ -55,7 +55,7 @@ impl Kind {
             .map(|(topic, time)| (topic, self.declaration(topic, time)))
     }
 
-    fn declaration(self, topic: &str, time: &str) -> String {
+    pub fn declaration(self, topic: &str, time: &str) -> String {
         let window = match self {
             Kind::Tumbling => format!("tumbling: {SIZE_MS}ms"),
             Kind::Hopping => format!("hopping: {SIZE_MS}ms, every: {EVERY_MS}ms"),

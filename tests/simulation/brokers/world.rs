@@ -24,6 +24,7 @@ use crate::groups::{self, Groups};
 use crate::host;
 use crate::network::{Content, Letter, Network, News, Place, broker_id};
 use crate::node::{Node, OFFSETS_PARTITIONS, STATE_PARTITIONS, Trouble};
+use crate::rollup;
 use crate::tally::Tally;
 use crate::topics::{self, Fate, Topics};
 use crate::transfers::{self, Transfers};
@@ -85,6 +86,7 @@ pub struct World {
     changes: Option<changes::Kind>,
     flow: Option<flows::Kind>,
     has_bursts: bool,
+    has_rollup: bool,
     transfers: Arc<Transfers>,
     tally: Tally,
     /// Digest of all messages and their times.
@@ -128,6 +130,7 @@ impl World {
             changes: changes::Kind::of(seed),
             flow: flows::Kind::of(seed),
             has_bursts: bursts::has_bursts(seed),
+            has_rollup: rollup::has_rollup(seed),
             transfers: Arc::default(),
             tally: Tally::default(),
             digest: 0xcbf2_9ce4_8422_2325,
@@ -153,6 +156,9 @@ impl World {
         let mut client = self.client();
         let mut declarations = self.windows.declarations().to_vec();
         declarations.extend(self.flow.map(|flow| (flows::DERIVED, flow.declaration())));
+        if self.has_rollup {
+            declarations.extend(rollup::declarations(self.windows, self.changes));
+        }
         let jobs = declarations.clone();
         let setup = self.clients.spawn(async move {
             let mut new = vec![
@@ -364,6 +370,13 @@ impl World {
                 && world.read_all(flows::DERIVED).len() >= of_flow.len()
                 && as_stored.len() >= expected_as_stored.len()
         });
+        let rolled_up = self.has_rollup.then(|| rollup::expected(&expected));
+        let found_rolled_up = |world: &World| rollup::found(world.read_all(rollup::DERIVED));
+        if let Some(rolled_up) = &rolled_up {
+            self.until("the rollup has the sums of the latest results", |world| {
+                found_rolled_up(world) == *rolled_up
+            });
+        }
         // Wait for results that should not come.
         for _ in 0..300 {
             self.pass();
@@ -395,6 +408,11 @@ impl World {
             .collect();
         found.sort();
         assert_eq!(found, of_flow, "the records of {:?}", self.flow);
+        assert_eq!(
+            found_rolled_up(self),
+            rolled_up.unwrap_or_default(),
+            "the rollup"
+        );
         for topic in windows::SIDE_TOPICS {
             let found = self.read_all(topic);
             assert!(found.is_empty(), "{topic} holds {found:?}");

@@ -227,6 +227,7 @@ impl<J: Job> Combiner<J> {
         }
         let (event_time, wanted) = match reading {
             Reading::Skipped => {
+                self.counters.observed.skipped += 1;
                 self.counters.filtered += 1;
                 return;
             }

@@ -72,6 +72,7 @@ impl<J: Job> Combiner<J> {
             _ if record.value.is_none() => return Ok(None),
             Reading::Bad { reason } => return Err(reason),
             Reading::Skipped | Reading::NeedsSchema { .. } => {
+                self.counters.observed.skipped += 1;
                 self.counters.filtered += 1;
                 return Ok(None);
             }

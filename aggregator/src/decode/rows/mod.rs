@@ -13,8 +13,14 @@ use crate::declaration::{BadValues, Format, Source};
 use crate::job::{Reading, Split};
 
 pub(crate) use key::KeyReader;
-pub(crate) use unnest::ROWS_MAX;
 use unnest::Unnest;
+
+/// The most rows of one record.
+pub(crate) const ROWS_MAX: usize = 1 << 17;
+/// The most bytes in the rows of one record. Each row repeats what surrounds its element, and the
+/// record's key and headers.
+const BYTES_MAX: usize = 64 << 20;
+const TOO_MANY_ROWS: &str = "the record gives more than 131,072 rows, or more than 64 MiB";
 
 /// Reads the records of one input of a job.
 #[derive(Clone, Debug, Default)]
@@ -54,7 +60,22 @@ impl Rows {
     }
 
     /// See [`crate::job::Job::split`].
-    pub fn split<'a>(&self, value: Option<&'a [u8]>) -> Split<'a> {
+    pub fn split<'a>(&self, record: &RecordRef<'a>) -> Split<'a> {
+        let split = self.split_value(record.value);
+        let Split::Rows(rows) = &split else {
+            return split;
+        };
+        let length = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
+        let headers = record.headers.map_while(Result::ok);
+        let headers = headers.map(|header| header.key.len() + length(header.value) + 2);
+        let repeated_bytes = length(record.key) + headers.sum::<usize>();
+        match rows.len() > ROWS_MAX || rows.len().saturating_mul(repeated_bytes) > BYTES_MAX {
+            true => Split::Unread(Unread::from(TOO_MANY_ROWS).0),
+            false => split,
+        }
+    }
+
+    fn split_value<'a>(&self, value: Option<&'a [u8]>) -> Split<'a> {
         match (value, &self.unnest) {
             (Some(value), Some(unnest)) => match unnest.rows(value) {
                 Ok(rows) => Split::Rows(rows.into_iter().map(Cow::Owned).collect()),
@@ -63,7 +84,7 @@ impl Rows {
             (Some(value), None) if self.has_lines && value.trim_ascii().contains(&b'\n') => {
                 let lines = value.split(|byte| *byte == b'\n');
                 let lines = lines.filter(|line| !line.trim_ascii().is_empty());
-                Split::Rows(lines.map(Cow::Borrowed).collect())
+                Split::Rows(lines.take(ROWS_MAX + 1).map(Cow::Borrowed).collect())
             }
             _ => Split::Whole,
         }
@@ -93,7 +114,7 @@ impl Rows {
         record: RecordInput<'_>,
         mut visit: impl FnMut(&Row<'_>),
     ) {
-        let values = match self.split(record.value) {
+        let values = match self.split_value(record.value) {
             Split::Whole => Vec::from_iter(record.value.map(Cow::Borrowed)),
             Split::Rows(values) => values,
             Split::Unread(_) => Vec::new(),

@@ -14,15 +14,10 @@
 use std::borrow::Cow;
 use std::collections::HashSet;
 
-use super::{Unread, json_of};
+use super::{BYTES_MAX, ROWS_MAX, TOO_MANY_ROWS, Unread, json_of};
 use crate::declaration::Source;
 use crate::decode::{Decoder, PLAIN_FIELD, PathStep, Projection, Schemas, children};
 use crate::value::write_json_string;
-
-/// The most rows of one record.
-pub(crate) const ROWS_MAX: usize = 1 << 17;
-/// The most bytes in the rows of one record. Each row repeats what surrounds its element.
-const BYTES_MAX: usize = 64 << 20;
 
 /// See the top of this file.
 #[derive(Clone, Debug)]
@@ -57,10 +52,6 @@ struct Walk<'w, 't> {
     levels: Vec<Level<'t>>,
     rows: Vec<Vec<u8>>,
     bytes: usize,
-    /// How many steps of the path some object had.
-    found: usize,
-    /// The furthest step that some object lacked.
-    missing: Option<usize>,
 }
 
 impl Unnest {
@@ -113,19 +104,9 @@ impl Unnest {
             levels: Vec::new(),
             rows: Vec::new(),
             bytes: 0,
-            found: 0,
-            missing: None,
         };
         walk.enter(&json)?;
-        // A list that is empty has no rows. One that is nowhere may be misspelt.
-        match walk.missing.filter(|step| *step >= walk.found) {
-            Some(step) => Err(format!(
-                "unnest: the record has no field '{}'",
-                self.steps[step].name
-            )
-            .into()),
-            None => Ok(walk.rows),
-        }
+        Ok(walk.rows)
     }
 }
 
@@ -141,10 +122,12 @@ impl<'t> Walk<'_, 't> {
             return Ok(());
         };
         let Some((list, skipped)) = self.take_list(members.as_mut(), step) else {
-            self.missing = self.missing.max(Some(depth));
-            return Ok(());
+            // Senders leave out the inner lists that are empty, or that are of another kind.
+            return match depth {
+                0 => Err(format!("unnest: the record has no field '{}'", step.name).into()),
+                _ => Ok(()),
+            };
         };
-        self.found = self.found.max(depth + skipped + 1);
         self.levels.push(Level { text, members });
         self.levels.extend((0..skipped).map(|_| Level {
             text: "{}",
@@ -193,18 +176,20 @@ impl<'t> Walk<'_, 't> {
                 members.push((&list.escaped, self.element(depth)));
             }
         }
+        // Members that others hide count too, since they take time.
+        self.bytes += members
+            .iter()
+            .map(|(name, text)| name.len() + text.len() + 4)
+            .sum::<usize>();
+        if self.rows.len() >= ROWS_MAX || self.bytes > BYTES_MAX {
+            return Err(TOO_MANY_ROWS.into());
+        }
         let mut names = HashSet::with_capacity_and_hasher(
             members.len(),
             foldhash::fast::RandomState::default(),
         );
         members.retain(|(name, _)| names.insert(*name));
         let row = object(members.iter().rev().map(|(name, text)| (*name, &**text)));
-        self.bytes += row.len();
-        if self.rows.len() >= ROWS_MAX || self.bytes > BYTES_MAX {
-            return Err(
-                "unnest: the record gives more than 131,072 rows, or more than 64 MiB".into(),
-            );
-        }
         self.rows.push(row.into_bytes());
         Ok(())
     }

@@ -245,6 +245,19 @@ impl Compiler<'_, '_> {
                 _ => node,
             });
         }
+        // A sender writes all its times alike, so other fields are read like the time field.
+        let of_time_field = nodes.iter().find_map(|node| match node {
+            Node::EventTime(_, field) => Some(field.clone()),
+            _ => None,
+        });
+        for node in nodes
+            .iter_mut()
+            .filter(|node| matches!(node, Node::Field { .. }))
+        {
+            if let Some(field) = &of_time_field {
+                *node = Node::EventTime(Box::new(node.clone()), field.clone());
+            }
+        }
         let Some(prepared) = prepared else {
             return Ok((Node::Call(function, nodes), result));
         };

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use super::spans::Spans;
-use crate::accumulator::{Accumulator, AggregateFunction, Position, decode_all};
+use crate::accumulator::{Accumulator, AggregateFunction, Position, decode_all, encode_all};
 use crate::codec::{CodecError, Reader, put_bool, put_bytes, put_signed, put_unsigned};
 use crate::merge::operator::{Report, Reported, Reporter};
 use crate::merge::store::{Cell, Timers};
@@ -55,7 +55,11 @@ pub(super) struct Rules {
 pub(super) struct GroupRows {
     /// The encoded accumulators of each row alone.
     rows: BTreeMap<RowId, Box<[u8]>>,
+    /// The size of all encoded accumulators, also those of `panes`.
     row_bytes: usize,
+    /// Where windows overlap: the encoded totals of panes that have not changed since they were
+    /// computed, by their starts. Snapshots do not have these.
+    panes: BTreeMap<i64, Box<[u8]>>,
     /// The results of windows that are not closed.
     pub reported: BTreeMap<Window, Reported>,
     /// The last instants of the windows that have changed since their report. For sessions: an
@@ -77,15 +81,29 @@ pub(super) struct Output<'a> {
 
 impl GroupRows {
     pub fn insert(&mut self, id: RowId, accumulators: &[u8]) {
+        self.forget_pane(id.position.event_time);
         self.row_bytes += accumulators.len();
         self.rows.insert(id, accumulators.into());
     }
 
     /// Returns false if the row is gone already.
     pub fn remove(&mut self, id: RowId) -> bool {
+        self.forget_pane(id.position.event_time);
         let removed = self.rows.remove(&id);
         self.row_bytes -= removed.as_ref().map_or(0, |row| row.len());
         removed.is_some()
+    }
+
+    /// Drops the total of the last pane that begins by this time. If the time is in a later pane,
+    /// that only costs its recomputation.
+    fn forget_pane(&mut self, time: i64) {
+        let start = self
+            .panes
+            .range(..=time)
+            .next_back()
+            .map(|(start, _)| *start);
+        let total = start.and_then(|start| self.panes.remove(&start));
+        self.row_bytes -= total.map_or(0, |total| total.len());
     }
 
     pub fn contains(&self, id: RowId) -> bool {
@@ -108,19 +126,34 @@ impl GroupRows {
     }
 
     /// The aggregates of the rows in a window; `None` if it has none.
-    pub fn aggregates(&self, rules: &Rules, window: Window) -> Option<Vec<Accumulator>> {
-        let bounds = RowId::first_at(window.start())..RowId::first_at(window.end());
-        let mut rows = self.rows.range(bounds).map(|(_, row)| row);
-        let (mut total, mut next) = (Vec::new(), Vec::new());
-        // Each row was decoded once before it was inserted.
-        decode_all(&rules.functions, rows.next()?, &mut total).ok()?;
-        for row in rows {
-            decode_all(&rules.functions, row, &mut next).ok()?;
-            for (total, next) in total.iter_mut().zip(next.drain(..)) {
-                total.merge(next).then_some(())?;
-            }
+    pub fn aggregates(&mut self, rules: &Rules, window: Window) -> Option<Vec<Accumulator>> {
+        if matches!(rules.windows, WindowAssigner::Session(_)) || !rules.windows.has_overlaps() {
+            return total_of(rules, self.rows_in(window));
         }
-        Some(total)
+        let mut start = window.start();
+        loop {
+            let next = self
+                .times_from(start)
+                .next()
+                .filter(|time| window.contains(*time));
+            let Some(pane) = next.and_then(|time| rules.windows.pane_at(time)) else {
+                break;
+            };
+            if !self.panes.contains_key(&pane.span.start()) {
+                let mut encoded = Vec::new();
+                encode_all(&total_of(rules, self.rows_in(pane.span))?, &mut encoded);
+                self.row_bytes += encoded.len();
+                self.panes.insert(pane.span.start(), encoded.into());
+            }
+            start = pane.span.end();
+        }
+        let panes = self.panes.range(window.start()..window.end());
+        total_of(rules, panes.map(|(_, total)| &**total))
+    }
+
+    fn rows_in(&self, span: Window) -> impl Iterator<Item = &[u8]> {
+        let bounds = RowId::first_at(span.start())..RowId::first_at(span.end());
+        self.rows.range(bounds).map(|(_, row)| &**row)
     }
 
     /// Writes the result of a window, or without aggregates takes back the one that is shown.
@@ -157,6 +190,22 @@ impl GroupRows {
     }
 }
 
+/// Merges encoded accumulators; `None` if there are none. Each was decoded once before it was kept.
+fn total_of<'r>(
+    rules: &Rules,
+    mut rows: impl Iterator<Item = &'r [u8]>,
+) -> Option<Vec<Accumulator>> {
+    let (mut total, mut next) = (Vec::new(), Vec::new());
+    decode_all(&rules.functions, rows.next()?, &mut total).ok()?;
+    for row in rows {
+        decode_all(&rules.functions, row, &mut next).ok()?;
+        for (total, next) in total.iter_mut().zip(next.drain(..)) {
+            total.merge(next).then_some(())?;
+        }
+    }
+    Some(total)
+}
+
 impl Cell for GroupRows {
     type Context = ();
 
@@ -167,7 +216,8 @@ impl Cell for GroupRows {
 
     fn bytes(&self) -> usize {
         let spans = self.changed.len() + self.expected.len();
-        self.row_bytes + (self.rows.len() + self.reported.len() + spans) * ENTRY_BYTES
+        let entries = self.rows.len() + self.panes.len() + self.reported.len() + spans;
+        self.row_bytes + entries * ENTRY_BYTES
     }
 
     fn encode(&self, out: &mut Vec<u8>) {

@@ -301,6 +301,10 @@ fn jobs_that_cannot_take_revisions_get_a_warning() {
     assert!(warnings(join, false).contains("'m' can be revised, and a join"));
     assert!(warnings("from: { topic: m }\nkey: [shop]", false).contains("its own key"));
     assert!(warnings(&format!("from: {{ topic: o }}\n{sum}"), true).contains("'o' is compacted"));
+    let by_clock = parse(&HOURS.replace("record", "processing")).unwrap();
+    assert!(source_warnings(&by_clock, find(&[&source]), |_| false)[0].contains("by a clock"));
+    let by_end = parse(&HOURS.replace("record", "{ field: window_end }")).unwrap();
+    assert!(source_warnings(&by_end, find(&[&source]), |_| false)[0].contains("window_time"));
     for (fields, is_compacted) in [
         (format!("from: {{ topic: m }}\n{sum}"), true),
         (format!("from: {{ topic: o }}\n{sum}"), false),

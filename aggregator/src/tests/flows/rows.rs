@@ -138,7 +138,7 @@ fn a_record_whose_rows_are_too_large_is_unreadable() {
     );
     let (results, letters) = run("unnest: l", "time: record", &[&record]);
     assert_eq!(results, NOTHING);
-    assert!(letters[0].starts_with("unnest: the record gives more than"));
+    assert!(letters[0].starts_with("the record gives more than"));
 }
 
 #[test]
@@ -302,4 +302,33 @@ fn an_envelope_with_a_null_payload_deletes_the_row_of_a_table() {
     rig.send(0, 10, "{'uid':7}");
     rig.send(0, 30, "{'uid':7}");
     assert_eq!(rig.advance(100), ["10 {name:Ada}"]);
+}
+
+#[test]
+fn the_key_that_each_row_repeats_counts_towards_the_size_of_a_record() {
+    let mut rig = Rig::new("from: { topic: s, format: influx }\ndead_letter: { topic: d }");
+    rig.put(0, 1, Some(&"k".repeat(20_000)), Some(&"x\n".repeat(5_000)));
+    rig.flush();
+    let reasons = Vec::from_iter(
+        rig.outputs
+            .dead_letters
+            .iter()
+            .map(|dead| &dead.letter.reason),
+    );
+    assert_eq!(
+        reasons,
+        ["the record gives more than 131,072 rows, or more than 64 MiB"]
+    );
+}
+
+#[test]
+fn csv_lines_that_only_resemble_a_header_or_a_quote_count() {
+    let lines = ["Error", "warn", "ERROR", "error"];
+    assert_eq!(
+        aggregate("format: { csv: [error] }", "", "n: count(*)", &lines),
+        ["n:3"]
+    );
+    let lines = ["a, 'q' r,5", "a, 'q,4", "a, 'q,r' ,1"];
+    let format = "format: { csv: [a, b, n: number] }";
+    assert_eq!(aggregate(format, "", "s: sum(n)", &lines), ["s:10"]);
 }

@@ -141,6 +141,8 @@ pub struct SourceStatus {
 pub struct CombineStatus {
     pub records_in: u64,
     pub filtered: u64,
+    /// Those of the filtered records that had no row: header lines, blank lines and empty lists.
+    pub skipped: u64,
     pub late_candidates: u64,
     pub rows_out: u64,
     /// Values that `bad_values: null` has made NULL.

@@ -277,7 +277,7 @@ function note(p, now, narrow) {
 
 const FATES = [
   ['counted', 'used by the job'],
-  ['filtered', 'left out by where'],
+  ['filtered', 'left out'],
   ['late', 'their time was over'],
   ['unreadable', 'not as declared'],
 ];
