@@ -142,6 +142,23 @@ fn a_rollup_that_is_declared_before_its_source_takes_revisions_too() {
 }
 
 #[test]
+fn explain_shows_that_a_rollup_keeps_the_latest_results() {
+    let Some(broker) = start("rollup-explained", &[MINUTES, HOURS]) else {
+        return;
+    };
+    let both = format!("{MINUTES}\n---\n{HOURS}");
+    for (line, input, steps) in [
+        ("job explain hours", "", 1),
+        ("job explain minutes", "", 0),
+        ("job explain -f -", &both, 1),
+    ] {
+        let plan = on(&broker, line, input).expect_success(line);
+        let latest = plan.lines().filter(|it| it.trim().starts_with("latest"));
+        assert_eq!(latest.count(), steps, "{line}: {plan}");
+    }
+}
+
+#[test]
 fn a_reset_needs_no_force_and_reaches_the_closed_windows_of_its_readers() {
     let Some(broker) = start("rollup-reset", &[MINUTES, HOURS, DAYS, SMALL]) else {
         return;

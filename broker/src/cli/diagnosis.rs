@@ -77,6 +77,22 @@ impl Sources {
         }
     }
 
+    /// What the declarations tell of each other, without a broker.
+    pub fn declared_in(declarations: &[Declaration]) -> Sources {
+        let topics = declarations.iter().map(|job| {
+            let source = Source {
+                made_by: SourceTopic::Derived(job.text.clone()),
+                exists: false,
+                is_compacted: false,
+            };
+            (job.topic.clone(), source)
+        });
+        Sources {
+            topics: topics.collect(),
+            results: BTreeMap::new(),
+        }
+    }
+
     fn find(&self, topic: &str) -> SourceTopic {
         let source = self.topics.get(topic);
         source.map_or(SourceTopic::Missing, |source| source.made_by.clone())
@@ -92,7 +108,12 @@ impl Sources {
         let mut job = job.clone();
         // A job would have read each record at about the time of its timestamp.
         job.time.clock = job.time.clock.and(Some(Clock::Append));
-        plan_over(&job, |topic| self.find(topic)).map_err(|mistakes| {
+        self.plan_as_declared(&job)
+    }
+
+    /// The plan that a broker would run for an aggregation or a flow.
+    pub fn plan_as_declared(&self, job: &Declaration) -> Result<Plan, CommandError> {
+        plan_over(job, |topic| self.find(topic)).map_err(|mistakes| {
             let lines: Vec<String> = mistakes.iter().map(ToString::to_string).collect();
             CommandError::Refused(lines.join("\n"))
         })

@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use streamgauge_aggregator::check::compile;
 use streamgauge_aggregator::declaration::Declaration;
 use streamgauge_aggregator::flow::split_source;
 use streamgauge_aggregator::health::count_text;
@@ -45,23 +44,30 @@ pub(super) struct ExplainArgs {
 }
 
 pub(super) async fn explain(args: &ExplainArgs) -> Result<(), CommandError> {
-    let declarations = match &args.topic {
-        None => read_documents(&args.files)?.declarations,
+    let (sources, declarations) = match &args.topic {
+        None => {
+            let declarations = read_documents(&args.files)?.declarations;
+            (Sources::declared_in(&declarations), declarations)
+        }
         Some(topic) => {
-            let text =
-                life::declaration_of(&mut args.connect.connect_briefly().await?, topic).await?;
+            let mut client = args.connect.connect_briefly().await?;
+            let text = life::declaration_of(&mut client, topic).await?;
             let has_mistakes = |_| {
                 CommandError::Refused(format!(
                     "the declaration has mistakes; see streamgauge job describe {topic}"
                 ))
             };
-            Declaration::parse_all(&text, topic).map_err(has_mistakes)?
+            let declarations = Declaration::parse_all(&text, topic).map_err(has_mistakes)?;
+            (
+                Sources::look_up(&mut client, &declarations).await,
+                declarations,
+            )
         }
     };
     let mut plans = Vec::new();
     for job in &declarations {
         plans.push(match job.rules.len() {
-            0 => streamgauge_aggregator::explain::explain(job, &plan_of(job)?),
+            0 => streamgauge_aggregator::explain::explain(job, &sources.plan_as_declared(job)?),
             rules => format!(
                 "judge {rules} rules on each result in {}\nwrite {}\n",
                 job.from.topic, job.topic
@@ -69,10 +75,6 @@ pub(super) async fn explain(args: &ExplainArgs) -> Result<(), CommandError> {
         });
     }
     print(&plans.join("\n"))
-}
-
-fn plan_of(job: &Declaration) -> Result<Plan, CommandError> {
-    compile(&job.topic, &job.text).map_err(CommandError::Refused)
 }
 
 pub(super) async fn test(args: &TestArgs) -> Result<(), CommandError> {

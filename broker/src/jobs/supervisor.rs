@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use streamgauge_aggregator::check::{CHAIN_JOBS_MAX, CompileFailure};
+use streamgauge_aggregator::job::Emission;
 use streamgauge_aggregator::plan::{EventTime, Plan};
 use streamgauge_aggregator::version::{Duty, Step, Version};
 use streamgauge_aggregator::watermark::UNORDERED;
@@ -407,8 +408,7 @@ impl Supervisor {
                 slack_ms: lag_ms.unwrap_or(0),
                 internal,
                 disorder_ms: match lag_ms {
-                    // The results of a reset follow those that they replace, however old these are.
-                    Some(_) if !plan.writes_records() && self.has_recomputed(source) => UNORDERED,
+                    Some(_) if !plan.writes_records() && self.is_unordered(source) => UNORDERED,
                     _ => disorder_ms.saturating_add(lag_ms.unwrap_or(0)),
                 },
             },
@@ -416,9 +416,12 @@ impl Supervisor {
         })
     }
 
-    fn has_recomputed(&self, topic: &str) -> bool {
-        let topic = self.cluster.derived_topic(topic);
-        topic.is_some_and(|topic| topic.versions.has_recomputed)
+    /// The results of a reset follow those that they replace, however old these are. Early results
+    /// follow the fastest source partition, however far that is ahead of the watermark.
+    fn is_unordered(&self, topic: &str) -> bool {
+        let derived = self.cluster.derived_topic(topic);
+        derived.is_some_and(|derived| derived.versions.has_recomputed)
+            || (self.plan(topic)).is_some_and(|plan| plan.emission != Emission::OnClose)
     }
 
     /// How far the results in a derived topic lie behind earlier ones, at most. `None` if no job

@@ -35,7 +35,7 @@ impl<J: Job> Combiner<J> {
             self.add_dead_letter(fold, record, partition, reason);
             None
         });
-        // Only a source that has recomputed its results, or a filter behind one, has no order.
+        // Such a source moves the watermark by its promises alone, so only a reset is behind it.
         let may_be_recomputed = is_chained && fold.bound_ms == UNORDERED;
         let payload = Upsert {
             may_be_recomputed,
