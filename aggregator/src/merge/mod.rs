@@ -501,6 +501,12 @@ impl<J: Job> Merger<J> {
         self.operator.open_panes()
     }
 
+    /// For a rollup that goes by its source's watermark: the latest time of a result that it has
+    /// read. Early results may be any length of time ahead of that watermark, and of the clock.
+    pub fn newest_result_ms(&self) -> Option<i64> {
+        self.operator.newest_result_ms()
+    }
+
     /// The watermark at which there is something to report next.
     pub fn next_due(&self) -> Option<i64> {
         self.operator.next_due()

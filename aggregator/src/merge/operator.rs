@@ -56,6 +56,11 @@ pub trait Operator: Debug + Send {
     /// The panes that hold rows and have windows left to report, in their order.
     fn open_panes(&self) -> Vec<Window>;
 
+    /// See [`super::Merger::newest_result_ms`].
+    fn newest_result_ms(&self) -> Option<i64> {
+        None
+    }
+
     fn size(&self) -> StateSize;
 
     /// See [`crate::alert::Judge::usual_at`]. `None` for groups that are not known.

@@ -65,6 +65,8 @@ pub struct MergeState {
     pub watermark: i64,
     pub reported_to: i64,
     pub open_panes: Vec<Window>,
+    /// See `Merger::newest_result_ms`.
+    pub newest_result_ms: Option<i64>,
     /// The epoch of the last fence that was applied.
     pub epoch: u64,
     /// True if all outputs of this state are committed.

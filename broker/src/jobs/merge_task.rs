@@ -524,6 +524,7 @@ impl Running {
                     .reported_to()
                     .saturating_sub(self.task.plan.result_delay_ms()),
                 open_panes: self.merger.open_panes(),
+                newest_result_ms: self.merger.newest_result_ms(),
                 epoch: self.fence.epoch,
                 is_written: self.outputs.is_drained(),
             };

@@ -233,6 +233,10 @@ impl Steward {
                 TimeSpec::Results { disorder_ms, .. } => after(disorder_ms).min(Some(now_ms)),
                 _ => None,
             };
+            // A result's `window_end` is a millisecond after its timestamp.
+            let of_results = (state.newest_result_ms)
+                .map(|newest_ms| newest_ms.saturating_add(1))
+                .or(of_results);
             after(plan.max_out_of_orderness_ms).max(of_results)
         });
         // The bound on out-of-orderness may have been greater when these records were read.

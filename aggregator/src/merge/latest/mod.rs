@@ -50,7 +50,7 @@ pub(super) struct LatestOperator {
     windows: Option<RetractingWindows>,
     /// For a filter: the keys of results up to this timestamp may have been forgotten.
     forgotten_to: i64,
-    /// For a filter: the latest timestamp of a source record.
+    /// The latest timestamp of a source record.
     newest: i64,
     /// The first item of the snapshot that is being written.
     head: Option<Vec<u8>>,
@@ -81,7 +81,6 @@ impl LatestOperator {
             .row
             .map(|row| Written::decode(row, time))
             .transpose()?;
-        self.newest = self.newest.max(upsert.timestamp);
         let insert = written.as_ref().map(|_| Insert {
             group: &[],
             expiry: upsert.timestamp,
@@ -139,6 +138,7 @@ impl Operator for LatestOperator {
         reporter: &mut dyn Reporter,
     ) -> Result<Added, CodecError> {
         let upsert = Upsert::decode(event.payload)?;
+        self.newest = self.newest.max(upsert.timestamp);
         let Some(windows) = &mut self.windows else {
             return self
                 .pass_on(event, &upsert, reporter)
@@ -194,6 +194,11 @@ impl Operator for LatestOperator {
     fn open_panes(&self) -> Vec<Window> {
         // Combine goes by `next_due` instead.
         Vec::new()
+    }
+
+    fn newest_result_ms(&self) -> Option<i64> {
+        let is_chained_rollup = self.windows.is_some() && self.upserts.lag_ms.is_some();
+        (is_chained_rollup && self.newest > WATERMARK_MIN).then_some(self.newest)
     }
 
     fn size(&self) -> StateSize {

@@ -290,6 +290,19 @@ fn a_result_for_a_closed_window_is_late_unless_the_source_has_been_reset() {
 }
 
 #[test]
+fn a_rollup_knows_the_newest_result_that_it_has_read_even_if_where_drops_it() {
+    let hours = parse(&format!("{HOURS}where: total > 1\n")).unwrap();
+    let mut rig = Rig::of(plan_over(&hours, find(&[&minutes("")])).unwrap());
+    rig.combiner.set_disorder(0, crate::watermark::UNORDERED);
+    assert_eq!(rig.merger.newest_result_ms(), None);
+    for (at, total, newest) in [(5, 2, 5), (END, 1, END), (7, 2, END)] {
+        rig.put(0, at, Some("k"), Some(&format!("{{'total':{total}}}")));
+        rig.flush();
+        assert_eq!(rig.merger.newest_result_ms(), Some(newest));
+    }
+}
+
+#[test]
 fn jobs_that_cannot_take_revisions_get_a_warning() {
     let source = minutes("");
     let warnings = |fields: &str, is_compacted: bool| {
