@@ -21,6 +21,8 @@ const FEATURE: &str = "metadata.version";
 const API_VERSIONS: i16 = 3;
 const UPDATE_FEATURES: i16 = 1;
 const UPGRADE: i8 = 1;
+/// The first `metadata.version` at which logs are compacted.
+const COMPACTED_FROM: i16 = 30;
 
 /// So the coordinators' logs are compacted as soon as that is allowed.
 const SETTINGS: [&str; 3] = [
@@ -56,11 +58,10 @@ fn an_upgrade_under_load_shows_clients_no_error() {
         restarted(&mut cluster, id);
     }
     let before = level(&cluster).expect("a level");
-    assert_eq!(
-        compacted(&cluster),
-        0,
-        "the old version could not read that"
-    );
+    if before < COMPACTED_FROM {
+        let compacted = compacted(&cluster);
+        assert_eq!(compacted, 0, "the old version could not read that");
+    }
     let newest = poll(STEP_TIME_MAX, || raise(&cluster, before + 1));
     assert!(newest.is_some(), "the level stays at {before}");
     go_on(&mut case);
