@@ -29,8 +29,8 @@ pub enum UpsertKey {
     KeyAndTimestamp,
     /// The one with its key. A filter with its own event time has changed the timestamps.
     Key,
-    /// Those with its key that end within its window: a session with `key: group` grows without a
-    /// tombstone for its earlier bounds.
+    /// A result replaces those with its key that end within its window: a session with
+    /// `key: group` grows without a tombstone for its earlier bounds.
     Session,
 }
 

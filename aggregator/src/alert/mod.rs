@@ -134,7 +134,7 @@ impl Rules {
             .collect()
     }
 
-    /// What `$value` of a rule is in a result, which is JSON. `None` if there is no such rule.
+    /// The `$value` of a rule for a result in JSON. `None` if there is no such rule.
     pub fn value_in(&self, alert: &str, result: &str) -> Option<Value<'static>> {
         let rule = self.rules.iter().find(|rule| rule.alert == alert)?;
         Some(rule.value(self.columns.decode(result).as_ref()))

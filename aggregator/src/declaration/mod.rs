@@ -165,7 +165,7 @@ pub struct Declaration {
     pub text: String,
     #[schemars(skip)]
     pub(crate) file: String,
-    /// What is valid, but probably not what was meant.
+    /// Warnings about settings that are valid, but probably not meant.
     #[schemars(skip)]
     pub warnings: Vec<Diagnostic>,
     #[schemars(skip)]

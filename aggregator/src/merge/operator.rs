@@ -144,7 +144,9 @@ pub trait Reporter {
     fn write_single(&mut self, written: Written);
 
     /// Takes back a record that a flow has written.
-    fn write_tombstone(&mut self, key: &[u8], timestamp: i64);
+    ///
+    /// Only this crate's operator for upserts calls this, with the merger's own reporter.
+    fn write_tombstone(&mut self, _key: &[u8], _timestamp: i64) {}
 
     /// Tells of a record with which an expression of a flow could not compute.
     fn unreadable(&mut self, reason: String, record: SourceRecord);

@@ -42,7 +42,7 @@ impl<J: Job> Combiner<J> {
                     let reading = self.read(fold, &row, &mut own, group);
                     self.add_reading(fold, &row, reading, &own, group);
                     if self.missing_schema.is_some() {
-                        // That is the schema of the key, so this is the first row.
+                        // Only the key's schema can be missing here, and the first row needs it.
                         break;
                     }
                 }
