@@ -1,7 +1,7 @@
 # Articles that were put into a basket, and not bought within 30 minutes.
 #
 # The left join passes on a click alone once its interval is over, and `where` keeps only these.
-# docs/joins.md has a timeline.
+# docs/jobs/joins.md has a timeline.
 #
 # To try it:
 #

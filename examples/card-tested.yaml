@@ -1,7 +1,7 @@
 # Cards that were tried with a small amount, and then used abroad for large ones.
 #
 # The match is written ten minutes after the small payment, unless the owner has confirmed. That
-# needs no further record. docs/patterns.md has a timeline.
+# needs no further record. docs/jobs/patterns.md has a timeline.
 #
 # To try it:
 #

@@ -1,7 +1,7 @@
 # Cards with five payments within two minutes.
 #
 # Unlike a window, the two minutes begin with any payment, and the match comes with the fifth one.
-# docs/patterns.md has a timeline.
+# docs/jobs/patterns.md has a timeline.
 #
 # To try it:
 #

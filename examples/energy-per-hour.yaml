@@ -5,7 +5,7 @@
 #   2026-01-01T12:15:00Z;Office;0.1;false
 #
 # The job registers the schema of its results as energy-per-hour-value. The casts give each column
-# a single type there; see docs/formats.md.
+# a single type there; see docs/jobs/formats.md.
 #
 # To try it:
 #

@@ -1,7 +1,7 @@
 # Cards that moved faster than a plane between two payments in a row.
 #
 # Payments without a place are left out. `geo_distance` gives kilometres, and `_time` milliseconds.
-# docs/patterns.md has a timeline.
+# docs/jobs/patterns.md has a timeline.
 #
 # To try it:
 #

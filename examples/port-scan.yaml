@@ -1,7 +1,7 @@
 # Addresses that were refused at five ports or more, and then logged in.
 #
-# Other events of the address, such as failed logins, may lie between the steps. docs/patterns.md
-# has a timeline.
+# Other events of the address, such as failed logins, may lie between the steps.
+# docs/jobs/patterns.md has a timeline.
 #
 # To try it:
 #

@@ -1,7 +1,7 @@
 # Purchases of each hour, by the campaign that led to them and by country.
 #
 # A purchase counts for a campaign if its session came from there at most 30 minutes before. The
-# country is looked up in a table. docs/joins.md has a timeline.
+# country is looked up in a table. docs/jobs/joins.md has a timeline.
 #
 # To try it:
 #

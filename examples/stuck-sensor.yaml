@@ -1,7 +1,7 @@
 # Sensors that sent the same value five times in a row.
 #
-# The pattern is strict: any other value between them ends the partial match. docs/patterns.md has a
-# timeline.
+# The pattern is strict: any other value between them ends the partial match. docs/jobs/patterns.md
+# has a timeline.
 #
 # To try it:
 #

@@ -1,6 +1,6 @@
-//! Tests the guide for operators, docs/cluster.md.
+//! Tests the guide for operators, docs/operations/cluster.md.
 
 #[test]
 fn every_step_of_the_guide_works() {
-    streamgauge_tests::guide::follow("cluster.md");
+    streamgauge_tests::guide::follow("operations/cluster.md");
 }

@@ -13,7 +13,7 @@ const TIME_MAX: Duration = Duration::from_secs(60);
 
 #[test]
 fn every_step_of_the_guide_works() {
-    streamgauge_tests::guide::follow("recovery.md");
+    streamgauge_tests::guide::follow("operations/recovery.md");
 }
 
 /// Broker 3 is lost first. So broker 1 has all that is acknowledged, and nothing may be missing.

@@ -1,8 +1,8 @@
 //! Random jobs on random streams, in the broker and in Apache Flink: the results must be equal.
 //!
 //! Both read the same topics. `job.rs` writes each job as a declaration, and `sql.rs` as Flink's
-//! SQL. What is different on purpose (`docs/semantics.md`) is left out here, or put right in the
-//! SQL. `flows/` does the same for joins and patterns.
+//! SQL. What is different on purpose (`docs/jobs/semantics.md`) is left out here, or put right in
+//! the SQL. `flows/` does the same for joins and patterns.
 //!
 //! - `FLINK_SEED`: runs this seed alone;
 //! - `FLINK_SEEDS`: how many seeds to run, by default 12;

@@ -269,9 +269,13 @@ fn the_page_shows_the_table_and_no_api_is_missing() {
         lines.insert(format!("| {} | {needs} | {} |\n", row.api.name, row.remark));
     }
     let table: String = lines.into_iter().collect();
-    let page = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/acls.md")).unwrap();
+    let page = fs::read_to_string(concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../docs/reference/acls.md"
+    ))
+    .unwrap();
     assert!(
         page.ends_with(&format!("|---|\n{table}")),
-        "docs/acls.md must end with:\n{table}"
+        "docs/reference/acls.md must end with:\n{table}"
     );
 }

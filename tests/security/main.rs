@@ -13,5 +13,5 @@ mod table;
 
 #[test]
 fn every_step_of_the_guide_works() {
-    streamgauge_tests::guide::follow("security.md");
+    streamgauge_tests::guide::follow("operations/security.md");
 }

@@ -1,4 +1,5 @@
-//! A request for each API, with the rights that it needs. docs/acls.md is made from this table.
+//! A request for each API, with the rights that it needs. docs/reference/acls.md is made from this
+//! table.
 //!
 //! The requests change nothing that another one could notice. Those that would, fail for another
 //! reason once they have passed the check of rights.

@@ -1,6 +1,6 @@
 //! The Kafka APIs, one file for each: validate, act, answer. The table of versions is
 //! `streamgauge_protocol::versions`. Each handler checks its client's rights, as listed in
-//! `docs/acls.md`.
+//! `docs/reference/acls.md`.
 
 mod account;
 pub mod acls;

@@ -87,7 +87,9 @@ fn on_security(config: &BrokerConfig) -> Vec<String> {
             true if shows_secrets => "has no TLS: passwords and tokens can be read on their way",
             _ => continue,
         };
-        advice.push(format!("{listener} {danger}; see docs/security.md"));
+        advice.push(format!(
+            "{listener} {danger}; see docs/operations/security.md"
+        ));
     }
     if let Some(address) = &config.peer_address
         && address

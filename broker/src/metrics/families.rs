@@ -1,4 +1,4 @@
-//! Every metric that `/metrics` has. A test compares `docs/metrics.md` with this table.
+//! Every metric that `/metrics` has. A test compares `docs/reference/metrics.md` with this table.
 //!
 //! The names of the first group are those of kafka_exporter, and the names of the second those that
 //! the usual rules of Prometheus' JMX exporter give to Kafka's own metrics. Dashboards for these
@@ -177,7 +177,7 @@ mod tests {
 
     use super::*;
 
-    const DOCUMENTATION: &str = include_str!("../../../docs/metrics.md");
+    const DOCUMENTATION: &str = include_str!("../../../docs/reference/metrics.md");
 
     /// The tables as they have to stand in the documentation.
     fn tables() -> String {
@@ -220,7 +220,7 @@ mod tests {
         let tables = tables();
         assert!(
             DOCUMENTATION.contains(tables.trim_end()),
-            "docs/metrics.md should have these tables:\n\n{tables}"
+            "docs/reference/metrics.md should have these tables:\n\n{tables}"
         );
     }
 

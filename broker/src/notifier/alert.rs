@@ -1,7 +1,7 @@
 //! The records of alert topics. Each says how the state of one alert has changed.
 //!
 //! The key is a JSON object: the alert's name as `alert`, and the columns of its group. The value
-//! has the form of [`Change`]; docs/alerts.md describes it.
+//! has the form of [`Change`]; docs/jobs/alerts.md describes it.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,5 +1,5 @@
 //! Restores a cluster that has lost a majority for good, from the data directories that are left.
-//! No broker runs meanwhile. docs/recovery.md is the guide.
+//! No broker runs meanwhile. docs/operations/recovery.md is the guide.
 //!
 //! In each group that had a lost member, the copy that has come furthest becomes the only voter
 //! ([`group`]). The metadata then assigns the partition to the remaining brokers, and the running

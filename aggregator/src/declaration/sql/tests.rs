@@ -36,10 +36,10 @@ fn same(statement: &str, fields: &str) {
     assert_eq!(by_sql.source.topic, by_fields.source.topic);
 }
 
-/// docs/sql.md promises that a running job may change from one form to the other.
+/// docs/jobs/sql.md promises that a running job may change from one form to the other.
 #[test]
 fn the_two_forms_on_the_page_for_users_are_one_job() {
-    let page = include_str!("../../../../docs/sql.md");
+    let page = include_str!("../../../../docs/jobs/sql.md");
     let mut forms = page.split("\n\n").filter_map(|block| {
         let lines: Option<Vec<&str>> = block
             .lines()

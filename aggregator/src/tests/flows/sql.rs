@@ -274,8 +274,8 @@ fn other_parts_of_match_recognize_are_refused_by_name() {
 /// The declarations with statements on the pages for users.
 fn documented() -> Vec<&'static str> {
     let pages = [
-        include_str!("../../../../docs/joins.md"),
-        include_str!("../../../../docs/patterns.md"),
+        include_str!("../../../../docs/jobs/joins.md"),
+        include_str!("../../../../docs/jobs/patterns.md"),
     ];
     let blocks = pages.iter().flat_map(|page| page.split("\n\n"));
     blocks

@@ -1,5 +1,5 @@
-//! Reads a PromQL expression. What is understood is listed in docs/results.md; for everything else
-//! the error says what is missing.
+//! Reads a PromQL expression. What is understood is listed in docs/jobs/results.md; for everything
+//! else the error says what is missing.
 
 use regex::{Regex, RegexBuilder};
 
