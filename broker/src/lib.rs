@@ -65,5 +65,7 @@ pub mod fatal;
 pub mod ids;
 pub mod meters;
 
+pub mod logging;
+
 #[cfg(test)]
 mod layers;

@@ -20,6 +20,7 @@ use super::kafka::{
 use super::{Context, told};
 use crate::controller::decide::Refusal;
 use crate::group::coordinator::text;
+use crate::logging;
 use crate::security::acl::{
     ANY, Acl, AclFilter, CLUSTER_NAME, MATCH, PatternType, Permission, ResourceType, WILDCARD,
 };
@@ -154,7 +155,7 @@ fn acl(creation: &AclCreation) -> Result<Acl, Refusal> {
     }
     if acl.host != WILDCARD && acl.host.parse::<IpAddr>().is_err() {
         // Kafka takes such an ACL, too.
-        tracing::warn!(
+        logging::warn!(
             host = acl.host,
             "an ACL applies to nobody: its host is not an IP address"
         );

@@ -6,6 +6,7 @@ use streamgauge_protocol::error::{ErrorCode, code_of};
 
 use super::Context;
 use super::kafka::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
+use crate::logging;
 use crate::security::{Operation, Resource};
 use crate::topics::GROUP_METADATA_TOPIC;
 use crate::transaction::coordinator::Producer;
@@ -41,7 +42,7 @@ pub async fn handle(context: Context, request: AddOffsetsToTxnRequest) -> AddOff
             added.await
         }
         Err(refusal) => {
-            tracing::warn!(%refusal, "the offsets topic could not be created");
+            logging::warn!(%refusal, "the offsets topic could not be created");
             Err(ErrorCode::CoordinatorNotAvailable)
         }
     };

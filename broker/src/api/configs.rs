@@ -23,6 +23,7 @@ use crate::config::{AGGREGATION, AGGREGATION_RESET, BrokerConfig, ConfigMap, adv
 use crate::controller::decide::Refusal;
 use crate::controller::image::Image;
 use crate::controller::record::MetadataRecord;
+use crate::logging;
 use crate::security::{Operation, Resource};
 use streamgauge_protocol::codec::StrBytes;
 
@@ -250,7 +251,7 @@ async fn write<R: Send + 'static>(
     });
     let decided = decided
         .await
-        .inspect_err(|refusal| tracing::warn!(%refusal, "configs were not altered"))?;
+        .inspect_err(|refusal| logging::warn!(%refusal, "configs were not altered"))?;
     advise(&context.broker.node, &decided.changes);
     Ok(decided.response)
 }
@@ -292,7 +293,7 @@ fn advise(node: &Node, changes: &[ConfigChange]) {
             ConfigResource::ClientMetrics(_) => continue,
             ConfigResource::Broker(_) | ConfigResource::BrokerDefault => {
                 for advice in advice::on_defaults(&change.overrides) {
-                    tracing::warn!("{advice}");
+                    logging::warn!("{advice}");
                 }
                 continue;
             }

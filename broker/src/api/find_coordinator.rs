@@ -8,6 +8,7 @@ use streamgauge_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoord
 
 use super::Context;
 use crate::controller::image::BrokerAddress;
+use crate::logging;
 use crate::security::{Operation, Resource, Rights};
 use crate::topics::{GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC};
 
@@ -40,7 +41,7 @@ pub async fn handle(context: Context, request: FindCoordinatorRequest) -> FindCo
         _ => broker.coordinate_groups().await,
     };
     if let Err(refusal) = coordinated {
-        tracing::warn!(%refusal, "the topic of the coordinators could not be created");
+        logging::warn!(%refusal, "the topic of the coordinators could not be created");
     }
     answer(&context, &request, |kind, key| {
         let (topic, partition) = match kind {

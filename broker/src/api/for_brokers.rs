@@ -12,6 +12,7 @@ use crate::controller::command::CommandAnswer;
 use crate::controller::decide::Refusal;
 use crate::controller::levels;
 use crate::jobs::{overview, partition_request};
+use crate::logging;
 use crate::monitoring;
 use crate::security::Caller;
 use crate::services::{Broker, lag, markers, verify};
@@ -20,7 +21,7 @@ use crate::services::{Broker, lag, markers, verify};
 pub async fn serve(broker: Arc<Broker>, from: i32, payload: Bytes) -> Bytes {
     let node = &broker.node;
     let request = ClusterRequest::decode(payload).inspect_err(|error| {
-        tracing::warn!(from, %error, "a request of another broker is not served");
+        logging::warn!(from, %error, "a request of another broker is not served");
     });
     match request {
         Ok(ClusterRequest::HandOver(hand_over)) => {

@@ -6,6 +6,7 @@ use streamgauge_protocol::error::ErrorCode;
 
 use super::Context;
 use super::kafka::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
+use crate::logging;
 use crate::security::{Operation, Resource};
 use crate::transaction::coordinator::Producer;
 use crate::transaction::state::{NO_PRODUCER_EPOCH, NO_PRODUCER_ID};
@@ -57,7 +58,7 @@ async fn produce(
     match broker.node.producer_ids.next(&broker.node).await {
         Ok(id) => Ok(Producer { id, epoch: 0 }),
         Err(refusal) => {
-            tracing::warn!(%refusal, "no producer ids");
+            logging::warn!(%refusal, "no producer ids");
             Err(ErrorCode::CoordinatorLoadInProgress)
         }
     }

@@ -16,6 +16,7 @@ use super::kafka::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsResponse, ListOffsetsTopicResponse,
 };
 use super::kafka::{ListOffsetsRequest, TopicName};
+use crate::logging;
 use crate::security::Operation;
 
 const LATEST: i64 = -1;
@@ -121,11 +122,11 @@ async fn search(
     match tokio::task::spawn_blocking(move || look(&reader)).await {
         Ok(Ok(found)) => Ok(found),
         Ok(Err(error)) => {
-            tracing::error!(%error, "log cannot be searched by time");
+            logging::error!(%error, "log cannot be searched by time");
             Err(ErrorCode::KafkaStorageError)
         }
         Err(error) => {
-            tracing::error!(%error, "search by time failed");
+            logging::error!(%error, "search by time failed");
             Err(ErrorCode::KafkaStorageError)
         }
     }

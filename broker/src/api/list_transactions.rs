@@ -11,6 +11,7 @@ use super::kafka::{
 };
 use crate::clock;
 use crate::group::coordinator::text;
+use crate::logging;
 use crate::security::{Operation, Resource};
 use crate::transaction::coordinator::Listed;
 use crate::transaction::state::State;
@@ -26,7 +27,7 @@ pub async fn handle(
     let pattern = match pattern(&request) {
         Ok(pattern) => pattern,
         Err(error) => {
-            tracing::debug!(%error, "transactions were asked for by an unreadable pattern");
+            logging::debug!(%error, "transactions were asked for by an unreadable pattern");
             return response.with_error_code(ErrorCode::InvalidRegularExpression.code());
         }
     };

@@ -68,6 +68,7 @@ use streamgauge_protocol::versions::{Api, MONITORING};
 use crate::cluster::ClusterRequest;
 use crate::controller::decide::Refusal;
 use crate::controller::levels::Format;
+use crate::logging;
 use crate::security::Caller;
 use crate::services::Broker;
 use crate::shard::event::Held;
@@ -155,7 +156,7 @@ pub fn handle(
         }
         // This broker refuses the request with NOT_CONTROLLER. Most clients then turn to the
         // controller themselves.
-        tracing::debug!(
+        logging::debug!(
             bytes = frame.len(),
             "a request is too large to be forwarded"
         );
@@ -220,7 +221,7 @@ fn hand_on(broker: &Arc<Broker>, peer: &Peer, frame: Bytes, memory: Held) -> Han
                 match broker.node.ask_controller(&request).await {
                     Ok(answer) => return Some(answer),
                     Err(refusal) => {
-                        tracing::debug!(%refusal, "a request did not reach the controller");
+                        logging::debug!(%refusal, "a request did not reach the controller");
                     }
                 }
                 tokio::select! {

@@ -19,6 +19,7 @@ use super::kafka::{
 };
 use crate::clock;
 use crate::ids::new_id;
+use crate::logging;
 use crate::telemetry::{Client, Push, Subscriptions, otlp};
 
 /// In Kafka's order: clients take the first that they have.
@@ -71,7 +72,7 @@ pub async fn push(context: Context, request: PushTelemetryRequest) -> PushTeleme
         Ok(()) => response,
         Err(error) => {
             let client_id = context.client_id.as_deref().unwrap_or_default();
-            tracing::debug!(client_id, ?error, "metrics of a client were refused");
+            logging::debug!(client_id, ?error, "metrics of a client were refused");
             response.with_error_code(error.code())
         }
     }

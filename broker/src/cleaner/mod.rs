@@ -23,6 +23,7 @@ use tokio::time::Instant;
 use crate::clock;
 use crate::config::{BrokerConfig, TopicConfig};
 use crate::fatal::Failures;
+use crate::logging;
 use crate::meters::{Counter, Gauge};
 use crate::replication::log_storage::fate_of_internal;
 use crate::shard::view::{PartitionKey, PartitionView};
@@ -174,7 +175,7 @@ impl Cleaner {
         if !(self.is_allowed)() {
             // At first, this broker may not have heard of the cluster's level yet.
             if self.refusals.fetch_add(1, Ordering::Relaxed) == 1 {
-                tracing::info!("no log is compacted until metadata.version is raised");
+                logging::info!("no log is compacted until metadata.version is raised");
             }
             return false;
         }
@@ -206,12 +207,12 @@ impl Cleaner {
             // takes no writes now.
             Ok(None) => drop(self.logs().passed_over.insert(key)),
             Err(error @ StorageError::DiskFull { .. }) => {
-                tracing::warn!(partition = %candidate, %error, "the log could not be compacted");
+                logging::warn!(partition = %candidate, %error, "the log could not be compacted");
                 // Another log may need less room, and leave more of it.
                 self.logs().passed_over.insert(key);
             }
             Err(error) => {
-                tracing::error!(
+                logging::error!(
                     partition = %candidate,
                     %error,
                     "the log cannot be compacted, and grows until the broker is started again"
@@ -268,7 +269,7 @@ impl Cleaner {
             key_utilization,
         } = *outcome;
         let run_ms = i64::try_from(took.as_millis()).unwrap_or(i64::MAX);
-        tracing::info!(
+        logging::info!(
             partition = %candidate,
             compacted_to,
             bytes_before,

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::node::Node;
 use crate::controller::command::Command;
+use crate::logging;
 
 /// Time between two searches for damaged replicas. A search follows a change of partitions, and
 /// the last one if it found any: the controller knows which replacements are under way.
@@ -25,7 +26,7 @@ pub async fn report(node: Arc<Node>) {
                     broker: node.id(),
                 };
                 if let Err(refusal) = node.command(command).await {
-                    tracing::debug!(%refusal, "a damaged replica could not be told of yet");
+                    logging::debug!(%refusal, "a damaged replica could not be told of yet");
                 }
             }
         }

@@ -35,6 +35,7 @@ use uuid::Uuid;
 pub use request::{ClusterAnswer, ClusterRequest, HandOver, UnreadableRequest};
 
 use crate::clock;
+use crate::logging;
 use crate::peers::{GroupMessage, PeerError, Peers};
 use crate::replication::hibernation::Mark;
 use crate::replication::throttle::ReplicationQuotas;
@@ -232,7 +233,7 @@ impl Cluster {
     ) -> Result<(), ErrorCode> {
         let answer = self.ask(broker, request, time_max).await;
         let mut answer = answer.map_err(|error| {
-            tracing::debug!(broker, %error, "another broker was not reached");
+            logging::debug!(broker, %error, "another broker was not reached");
             ErrorCode::NetworkException
         })?;
         match answer.try_get_i16() {

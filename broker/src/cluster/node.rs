@@ -23,6 +23,7 @@ use crate::controller::command::{self, Command, CommandAnswer};
 use crate::controller::decide::{Placement, Refusal};
 use crate::controller::image::{BrokerAddress, BrokerInfo, Image, Topic};
 use crate::controller::levels::{Format, Levels};
+use crate::logging;
 use crate::security::Caller;
 use crate::security::audit::Audit;
 use crate::shard::handle::PartitionHandle;
@@ -160,7 +161,7 @@ impl Node {
         }
         let request = ClusterRequest::HandOver(hand_over);
         if let Err(error) = self.cluster.ask(from, &request, HAND_OVER_PATIENCE).await {
-            tracing::debug!(from, %error, "a leader was not reached to hand over");
+            logging::debug!(from, %error, "a leader was not reached to hand over");
         }
     }
 
@@ -191,7 +192,7 @@ impl Node {
                 () = tokio::time::sleep(interval) => {}
             }
             for (preferred, partition) in self.led_for_others() {
-                tracing::info!(partition = ?partition.view().key(), preferred, "leadership goes back");
+                logging::info!(partition = ?partition.view().key(), preferred, "leadership goes back");
                 partition.transfer(Some(preferred));
             }
         }
@@ -239,7 +240,7 @@ impl Node {
             .zip(&topic.partitions)
             .map(|(index, replicas)| replicas.len() + usize::from(topic.witness(index).is_some()));
         for advice in advice::on_topic(&topic.configs, voters.min().unwrap_or(0)) {
-            tracing::warn!(topic = topic.name, "{advice}");
+            logging::warn!(topic = topic.name, "{advice}");
         }
     }
 
@@ -419,7 +420,7 @@ impl Node {
             match self.command(command).await {
                 Ok(_) => return Ok(()),
                 Err(refusal) if refusal.is_of_registration() => return Err(refusal),
-                Err(refusal) => tracing::debug!(%refusal, "not registered yet"),
+                Err(refusal) => logging::debug!(%refusal, "not registered yet"),
             }
             tokio::select! {
                 biased;
@@ -438,7 +439,7 @@ impl Node {
             let known = self.registered(self.id());
             let differs = known.is_some_and(|known| known != info);
             if differs && let Err(refusal) = self.register(&info).await {
-                tracing::error!(%refusal, "this broker cannot be registered as it is");
+                logging::error!(%refusal, "this broker cannot be registered as it is");
             }
             tokio::select! {
                 biased;

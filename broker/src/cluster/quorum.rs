@@ -13,6 +13,7 @@ use crate::controller::Controller;
 use crate::controller::command::{Command, CommandAnswer};
 use crate::controller::decide::Refusal;
 use crate::controller::image::{BrokerInfo, Image};
+use crate::logging;
 use crate::replication::membership::Target;
 use crate::replication::raft_id;
 
@@ -88,7 +89,7 @@ pub async fn join(
         match answer.map(CommandAnswer::into_result) {
             Some(Ok(_)) => return Ok(()),
             Some(Err(refusal)) if refusal.is_of_registration() => return Err(refusal),
-            Some(Err(refusal)) => tracing::debug!(%refusal, "not joined yet"),
+            Some(Err(refusal)) => logging::debug!(%refusal, "not joined yet"),
             None => {}
         }
         tokio::time::sleep(RETRY_DELAY).await;

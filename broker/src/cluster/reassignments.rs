@@ -7,6 +7,7 @@ use uuid::Uuid;
 
 use super::node::Node;
 use crate::controller::command::Command;
+use crate::logging;
 
 /// Between two looks while anything moves.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
@@ -36,7 +37,7 @@ pub async fn report(node: Arc<Node>) {
                 epoch,
             };
             if let Err(refusal) = node.command(command).await {
-                tracing::debug!(%refusal, "the end of a move could not be told yet");
+                logging::debug!(%refusal, "the end of a move could not be told yet");
             }
         }
         tokio::select! {

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use super::node::Node;
 use crate::controller::image::Image;
 use crate::controller::witnesses::mend;
+use crate::logging;
 
 /// Brokers come and go without any change of the metadata.
 const LOOK_INTERVAL: Duration = Duration::from_secs(10);
@@ -56,7 +57,7 @@ async fn look(node: &Arc<Node>, absent: Vec<i32>) {
         return;
     }
     match node.controller.write(decide).await {
-        Ok(partitions) => tracing::info!(partitions, "partitions get new witnesses"),
-        Err(refusal) => tracing::debug!(%refusal, "witnesses stay as they are"),
+        Ok(partitions) => logging::info!(partitions, "partitions get new witnesses"),
+        Err(refusal) => logging::debug!(%refusal, "witnesses stay as they are"),
     }
 }

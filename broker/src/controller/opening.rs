@@ -8,6 +8,7 @@ use tokio::sync::oneshot;
 
 use super::image::Topic;
 use crate::config::{BrokerConfig, TopicConfig};
+use crate::logging;
 use crate::replication::membership::Target;
 use crate::replication::voter_ids;
 use crate::shard::event::{Event, OpenPartition, OpenedPartition, WitnessEvent};
@@ -182,7 +183,7 @@ impl Opening {
         match self.finish().await {
             Ok(opened) => Slot::Here(opened.handle),
             Err(error) => {
-                tracing::error!(%topic, partition = index, %error, "partition is offline");
+                logging::error!(%topic, partition = index, %error, "partition is offline");
                 match error {
                     OpeningError::Storage(StorageError::Corrupt(_)) => Slot::Damaged,
                     _ => Slot::Offline,

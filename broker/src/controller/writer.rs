@@ -17,6 +17,7 @@ use super::snapshot::{Contents, UnknownLevel};
 use super::{Controller, METADATA_TOPIC, METADATA_TOPIC_ID, QUEUE_LENGTH_MAX, Write};
 use crate::clock;
 use crate::config::{BrokerConfig, TopicConfig};
+use crate::logging;
 use crate::shard::event::{Acks, AppendError};
 use crate::shard::handle::PartitionHandle;
 use crate::shard::view::{PartitionKey, PartitionView};
@@ -168,7 +169,7 @@ impl Writer {
                 () = until_leading(&view, led_epoch) => {
                     let epoch = view.leader_epoch();
                     if self.take_over().await.is_ok() {
-                        tracing::info!(epoch, "this broker is the controller");
+                        logging::info!(epoch, "this broker is the controller");
                         self.say_level();
                         led_epoch = epoch;
                         self.shorten_log().await;
@@ -201,7 +202,7 @@ impl Writer {
         let level = self.image.read(|image| image.level());
         let newest = levels::KNOWN.max;
         if level < newest {
-            tracing::info!(
+            logging::info!(
                 "the cluster keeps the formats of {name} {level}; once all brokers run this version, \
                  `kafka-features upgrade --feature {name}={newest}` takes those of {newest}",
                 name = levels::METADATA_VERSION
@@ -219,7 +220,7 @@ impl Writer {
                 .read(|image| image.may_write(Format::MetadataSnapshot))
             && let Err(error) = self.write_snapshot().await
         {
-            tracing::warn!(%error, "no snapshot of the metadata was written");
+            logging::warn!(%error, "no snapshot of the metadata was written");
         }
         let snapshot = self.contents.borrow().snapshot;
         if let Some(begins_at) = snapshot
@@ -227,7 +228,7 @@ impl Writer {
             && self.log.view().is_serving()
             && let Err(error) = self.log.delete_records(begins_at).await
         {
-            tracing::warn!(%error, "metadata from before a snapshot was not removed");
+            logging::warn!(%error, "metadata from before a snapshot was not removed");
         }
     }
 
@@ -260,7 +261,7 @@ impl Writer {
         }
         // If the applier has stopped, it has logged an error.
         drop(self.applied.wait_for(|applied| *applied >= next).await);
-        tracing::info!(
+        logging::info!(
             begins_at,
             records = next - begins_at,
             "wrote a snapshot of the metadata"
@@ -290,7 +291,7 @@ impl Writer {
             return Ok(());
         }
         let failed = |error: String| {
-            tracing::error!(%error, "metadata could not be written");
+            logging::error!(%error, "metadata could not be written");
             Refusal::new(ErrorCode::KafkaStorageError, error)
         };
         let mut batch = BatchBuilder::new();

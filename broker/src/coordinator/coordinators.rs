@@ -10,6 +10,8 @@ use std::sync::{Arc, PoisonError, RwLock};
 use streamgauge_protocol::error::ErrorCode;
 use tokio::sync::{mpsc, oneshot};
 
+use crate::logging;
+
 /// Where requests to one partition's coordinator go.
 pub type Mailbox<M> = mpsc::Sender<Envelope<M>>;
 
@@ -39,7 +41,7 @@ impl<M: Machine> Coordinators<M> {
     pub fn set_partition_count(&self, count: i32) {
         let before = self.partition_count.swap(count, Ordering::Relaxed);
         if before != count {
-            tracing::warn!(
+            logging::warn!(
                 topic = count,
                 settings = before,
                 "the topic of the {}s has another number of partitions than the settings say; the topic's counts",

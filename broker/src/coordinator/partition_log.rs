@@ -10,6 +10,7 @@ use streamgauge_storage::producer_state::{AppendOrigin, VerificationGuard};
 
 use super::log::{CommittedBatches, CoordinatorLog};
 use super::machine::EndMarker;
+use crate::logging;
 use crate::shard::event::AppendError;
 use crate::shard::handle::{PartitionHandle, PendingAppend};
 use crate::shard::read;
@@ -58,7 +59,7 @@ async fn appended(pending: PendingAppend) -> Result<i64, ErrorCode> {
             | AppendError::TransactionCoordinatorFenced(_)),
         ) => Err(refused.code()),
         Err(error) => {
-            tracing::warn!(%error, "what a coordinator decided could not be appended");
+            logging::warn!(%error, "what a coordinator decided could not be appended");
             Err(ErrorCode::CoordinatorNotAvailable)
         }
     }
@@ -111,7 +112,7 @@ impl CoordinatorLog for PartitionLog {
             )
             .await
             .map_err(|error| {
-                tracing::error!(%error, "a coordinator's partition could not be read");
+                logging::error!(%error, "a coordinator's partition could not be read");
                 match error {
                     ReadError::Io(error) if error.kind() == std::io::ErrorKind::InvalidData => {
                         ErrorCode::CorruptMessage

@@ -17,6 +17,7 @@ use super::clock::Clock;
 use super::log::CoordinatorLog;
 use super::machine::{AppendAs, DecisionOf, Entry, LogRecord, Machine, Token};
 use crate::fatal;
+use crate::logging;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt, StreamExt};
@@ -173,7 +174,7 @@ impl<M: Machine> PartitionTask<M> {
     }
 
     fn on_panic(&mut self, reason: &str) {
-        tracing::error!(reason, "a {} has panicked", M::NAME);
+        logging::error!(reason, "a {} has panicked", M::NAME);
         let culprit = self.handling.take();
         if let Some(answer) = culprit.and_then(|token| self.waiting.remove(&token)) {
             // Sent again, the request would cause the next panic.
@@ -220,7 +221,7 @@ impl<M: Machine> PartitionTask<M> {
                 self.carry_out(decision, now_ms);
             }
             Err(error) => {
-                tracing::warn!(?error, "a {} could not load its partition", M::NAME);
+                logging::warn!(?error, "a {} could not load its partition", M::NAME);
                 self.phase = Phase::Deposed;
             }
         }
@@ -330,7 +331,7 @@ impl<M: Machine> PartitionTask<M> {
         let batches = match batches {
             Ok(batches) => batches,
             Err(error) => {
-                tracing::error!(%error, "a {} could not encode its records", M::NAME);
+                logging::error!(%error, "a {} could not encode its records", M::NAME);
                 let refused = Box::pin(std::future::ready(Err(ErrorCode::UnknownServerError)));
                 return self.await_commit(refused, held, now_ms);
             }
@@ -390,7 +391,7 @@ impl<M: Machine> PartitionTask<M> {
             // The decision was made on a state that is lost. Its callers have been told.
             Ok(_) => {}
             Err(error) => {
-                tracing::warn!(
+                logging::warn!(
                     ?error,
                     "an append of a {} failed; its state is read again",
                     M::NAME
@@ -492,14 +493,14 @@ async fn load<M: Machine>(
                 return Err(error);
             }
             Err(error) => {
-                tracing::warn!(?error, "a {} reads its partition again", M::NAME);
+                logging::warn!(?error, "a {} reads its partition again", M::NAME);
                 tokio::time::sleep(backoff).await;
                 backoff = (backoff * 2).min(RELOAD_BACKOFF_MAX);
                 continue;
             }
         };
         let entries = batch::decode::<M::Record>(piece.batches).map_err(|error| {
-            tracing::error!(%error, offset, "a batch of a {}'s partition is unreadable", M::NAME);
+            logging::error!(%error, offset, "a batch of a {}'s partition is unreadable", M::NAME);
             ErrorCode::CorruptMessage
         })?;
         let (now_ms, wall_ahead_ms) = (clock.now_ms(), clock.wall_ahead_ms());
@@ -520,7 +521,7 @@ async fn load<M: Machine>(
         // Ending here would forget records that have been committed, so read again.
         stalled_reads += 1;
         if stalled_reads > STALLED_READS_MAX {
-            tracing::error!(
+            logging::error!(
                 offset,
                 piece.high_watermark,
                 "the partition of a {} cannot be read on",

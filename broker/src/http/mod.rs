@@ -34,6 +34,7 @@ use tokio::task::JoinSet;
 use crate::admission::{Admission, Place};
 use crate::config::BrokerConfig;
 use crate::config::security::HTTPS;
+use crate::logging;
 use crate::login::Gate;
 use crate::monitoring::{self, Answer, Problem, Question};
 use crate::registry::is_registry_path;
@@ -71,7 +72,7 @@ pub async fn listen(config: &BrokerConfig) -> Result<Vec<TcpListener>, (String, 
             && error.kind() == io::ErrorKind::AddrInUse
             && config.http_port_may_change
         {
-            tracing::warn!(%listener, "the port of the page is taken; another one is used");
+            logging::warn!(%listener, "the port of the page is taken; another one is used");
             bound = TcpListener::bind((host, 0)).await;
         }
         listeners.push(bound.map_err(|error| (listener.to_string(), error))?);
@@ -127,13 +128,13 @@ async fn run_one(shared: Arc<Shared>, listener: TcpListener, has_tls: bool, plac
         let (stream, address) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                tracing::warn!(%error, "an HTTP connection could not be accepted");
+                logging::warn!(%error, "an HTTP connection could not be accepted");
                 tokio::time::sleep(ACCEPT_RETRY).await;
                 continue;
             }
         };
         let Some(place) = places.admit(address.ip()) else {
-            tracing::warn!(%address, "HTTP connection refused: too many connections");
+            logging::warn!(%address, "HTTP connection refused: too many connections");
             continue;
         };
         let shared = Arc::clone(&shared);
@@ -227,7 +228,7 @@ async fn serve(shared: Arc<Shared>, stream: Stream, visitor: Visitor, place: Pla
     };
     if let Err(error) = served {
         // Browsers come and go without goodbyes.
-        tracing::debug!(host = %visitor.host, %error, "HTTP connection lost");
+        logging::debug!(host = %visitor.host, %error, "HTTP connection lost");
     }
 }
 

@@ -30,6 +30,7 @@ use crate::controller::command::Command;
 use crate::controller::decide::NewTopic;
 use crate::controller::image::{Image, Topic};
 use crate::controller::levels::Format;
+use crate::logging;
 use crate::shard::derived_times::{DerivedTime, DerivedTimes};
 use crate::shard::event::{Acks, AppendError, DeleteRecordsError, TimeBound, TimeBoundError};
 use crate::shard::handle::PartitionHandle;
@@ -364,7 +365,7 @@ impl JobCluster for BrokerCluster {
             let attempt = self.catch_ups.fetch_add(1, Ordering::SeqCst) + 1;
             let has_failed = !self.await_metadata().await;
             if has_failed {
-                tracing::debug!("jobs go on with metadata that may be out of date");
+                logging::debug!("jobs go on with metadata that may be out of date");
             }
             *last = CaughtUp {
                 attempt,

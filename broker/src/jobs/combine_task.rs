@@ -33,6 +33,7 @@ use super::schemas;
 use super::shared_reads::{self, JobColumns, SharedReader};
 use super::source_time::{Answer, SourceTimes};
 use super::status::{CombineStatus, JobState, RecordExample, SourceStatus, StatusCell};
+use crate::logging;
 use crate::shard::derived_times::DerivedTimes;
 
 /// Reading pauses while more bytes of partials than this are unanswered.
@@ -125,13 +126,13 @@ impl CombineTask {
             match ended? {
                 End::Stopped => return Ok(()),
                 End::Outgrown => {
-                    tracing::info!(topic = %self.plan.topic, "aggregation waits to read new partitions");
+                    logging::info!(topic = %self.plan.topic, "aggregation waits to read new partitions");
                     // The supervisor restarts the job with them.
                     drop(stop.wait_for(|stop| *stop).await);
                     return Ok(());
                 }
                 End::StartAnew(reason) => {
-                    tracing::info!(topic = %self.plan.topic, reason, "combining starts anew");
+                    logging::info!(topic = %self.plan.topic, reason, "combining starts anew");
                 }
             }
             tokio::select! {
@@ -477,7 +478,7 @@ impl<'a> Running<'a> {
             Err(LogError::OutOfRange { start_offset, .. }) if start_offset > offset => {
                 let (input, index) = split_source(partition);
                 let source = self.task.plan.source_topics().get(input).copied();
-                tracing::warn!(
+                logging::warn!(
                     topic = %self.task.plan.topic, source, partition = index, offset, start_offset,
                     "records were deleted from the source before they were read"
                 );

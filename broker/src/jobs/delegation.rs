@@ -24,6 +24,7 @@ use super::guest::{self, Request};
 use super::job::{JobContext, JobSpec, TimeSpec};
 use super::log::JobLog;
 use super::source_time::SourceTimes;
+use crate::logging;
 
 /// The time over which traffic is measured, and after which leaders are looked up again.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -226,7 +227,7 @@ impl Delegation {
         match digest {
             Ok(digest) => worker.asked.as_mut()?.digest = Some(digest),
             Err(reason) => {
-                tracing::debug!(
+                logging::debug!(
                     topic = self.spec.name,
                     broker,
                     reason,

@@ -29,6 +29,7 @@ use super::source_time::{SourceTime, SourceTimes};
 use super::start_mark::start_mark;
 use super::status::{Askable, JobState, StatusCell};
 use super::steward::Steward;
+use crate::logging;
 use crate::topics::aggregation_topic;
 
 /// How long the other tasks of a job may take to end once one has ended.
@@ -124,7 +125,7 @@ pub async fn run_job(
     match ended.await {
         Err(JobError::Waits(reason)) => {
             if status.set(JobState::Waiting, Some(&reason)) {
-                tracing::warn!(topic, reason, "aggregation waits");
+                logging::warn!(topic, reason, "aggregation waits");
             }
             drop(stop.wait_for(|stop| *stop).await);
             Ok(())

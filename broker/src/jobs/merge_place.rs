@@ -14,6 +14,7 @@ use super::guest::merge::{HELD, MergeAnswer, MergeNews, MergeRequest};
 use super::guest::{self, Request};
 use super::job::JobContext;
 use super::merge_links::{MergeLinks, MergeLogs, MergeSetup, MergeState};
+use crate::logging;
 
 /// How often to check which broker leads the partition.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
@@ -156,7 +157,7 @@ impl MergePlace {
         for _ in 0..SILENCES_MAX {
             match guest::ask(&*self.job.cluster, broker, &request, HELD).await {
                 Ok(answer) => return serde_json::from_slice(&answer).ok(),
-                Err(reason) => tracing::debug!(
+                Err(reason) => logging::debug!(
                     topic = self.setup.spec.name,
                     broker,
                     reason,

@@ -35,6 +35,7 @@ use super::output::{OutputLogs, OutputWriter, output_counts};
 use super::scan::{Found, scan};
 use super::schemas::ResultSchema;
 use super::status::{MergeStatus, RecordExample};
+use crate::logging;
 use crate::shard::derived_times::DerivedTime;
 
 const READ_BYTES_MAX: usize = 256 * 1024;
@@ -473,7 +474,7 @@ impl Running {
         if let Some(refusal) = &outputs.refused
             && header.base_offset >= self.live_from
         {
-            tracing::debug!(
+            logging::debug!(
                 topic = %self.task.plan.topic, internal_partition = self.task.internal_partition, ?refusal,
                 "a batch of partials was refused"
             );

@@ -15,6 +15,7 @@ use super::log::JobLog;
 use super::merge_links::{MergeLogs, MergeSetup};
 use super::output::{OutputLogs, output_logs};
 use super::status::{JobState, StatusCell};
+use crate::logging;
 
 /// How often to check whether a partition has a leader.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
@@ -167,7 +168,7 @@ impl Opening<'_> {
                 let reason = format!("partition {partition} of topic '{name}' has no leader");
                 if self.status.set(JobState::Waiting, Some(&reason)) {
                     let topic = self.status.read().name;
-                    tracing::warn!(topic, reason, "aggregation waits");
+                    logging::warn!(topic, reason, "aggregation waits");
                 }
             }
             // Nobody is notified when a leader on another broker becomes known.

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::status::{JobState, StatusCell};
+use crate::logging;
 
 /// Why merge tasks of a job pause, by internal partition.
 pub struct Pauses {
@@ -58,12 +59,12 @@ impl Pauses {
         match reasons.values().next() {
             Some(reason) => {
                 if self.status.set(JobState::Waiting, Some(reason)) {
-                    tracing::warn!(topic = %self.topic, reason, "aggregation pauses");
+                    logging::warn!(topic = %self.topic, reason, "aggregation pauses");
                 }
             }
             None => {
                 if self.status.set(JobState::Running, None) {
-                    tracing::info!(topic = %self.topic, "aggregation runs");
+                    logging::info!(topic = %self.topic, "aggregation runs");
                 }
             }
         }

@@ -12,6 +12,7 @@ use super::log::LogError;
 use super::partition_request::{self, Operation};
 use super::reader::PartitionReader;
 use crate::cluster::job_start::UNKNOWN_END;
+use crate::logging;
 
 /// How long a declaration waits for source partitions without a leader. Elections take less.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -32,7 +33,7 @@ pub async fn source_ends(cluster: &dyn JobCluster, topics: BTreeSet<String>) -> 
             .collect()
             .await;
         if let Some(partition) = offsets.iter().position(|offset| *offset == UNKNOWN_END) {
-            tracing::warn!(
+            logging::warn!(
                 topic = name,
                 partition,
                 "a source partition has no leader, so latest means its end when the job starts"

@@ -21,6 +21,7 @@ use super::replan::replan;
 use super::status::{JobKey, JobState, StatusCell, StatusRegistry};
 use super::{JobsConfig, guest};
 use crate::cluster::append_times::without_append_times;
+use crate::logging;
 use crate::topics::{AGGREGATION_TOPIC_PREFIX, aggregation_topic, job_of};
 
 /// A version that is to end is given up once it has waited for something this long.
@@ -274,7 +275,7 @@ impl Supervisor {
             let Some(step) = replan(&*self.cluster, topic, plan, changelog, now_ms).await? else {
                 return Ok(false);
             };
-            tracing::info!(
+            logging::info!(
                 topic = topic.name,
                 ?step,
                 "a new version takes the source's revisions"
@@ -287,7 +288,7 @@ impl Supervisor {
             self.sweep_at = Some(Instant::now() + SWEEP_INTERVAL);
         }
         asked.unwrap_or_else(|reason| {
-            tracing::warn!(
+            logging::warn!(
                 topic = topic.name,
                 reason,
                 "no new version can take the source's revisions"
@@ -329,7 +330,7 @@ impl Supervisor {
                 .stuck_since
                 .is_some_and(|since| since.elapsed() >= ENDING_PATIENCE)
         {
-            tracing::warn!(
+            logging::warn!(
                 topic = topic.name,
                 version = version.number,
                 "a version that cannot run is given up"
@@ -339,7 +340,7 @@ impl Supervisor {
                 .step(topic.topic_id, version, Step::GiveUp)
                 .await
             {
-                tracing::warn!(
+                logging::warn!(
                     topic = topic.name,
                     reason,
                     "the controller does not take that"
@@ -459,7 +460,7 @@ impl Supervisor {
             if *running != spec {
                 // The changed job is started once this one has ended.
                 if !job.stop.send_replace(true) {
-                    tracing::info!(topic = %spec.name, "aggregation is handed over to a changed one");
+                    logging::info!(topic = %spec.name, "aggregation is handed over to a changed one");
                 }
             }
             return;
@@ -515,7 +516,7 @@ impl Supervisor {
             }
         };
         if is_news {
-            tracing::warn!(topic = %name, version, reason, "aggregation does not run");
+            logging::warn!(topic = %name, version, reason, "aggregation does not run");
         }
     }
 
@@ -564,7 +565,7 @@ impl Supervisor {
                 // retried.
                 job.retry_later();
                 job.dead = None;
-                tracing::info!(topic = %name, "deleting the state of an earlier topic of this name");
+                logging::info!(topic = %name, "deleting the state of an earlier topic of this name");
                 if let Some(spec) = spec {
                     let cluster = Arc::clone(&self.cluster);
                     let internal = spec.internal.topic_id;
@@ -579,7 +580,7 @@ impl Supervisor {
         }
         let reason = error.to_string();
         if status.fail(state, &reason, (self.config.clock)()) {
-            tracing::warn!(topic = %name, version, reason, "aggregation has stopped");
+            logging::warn!(topic = %name, version, reason, "aggregation has stopped");
         }
     }
 
@@ -622,7 +623,7 @@ impl Supervisor {
                 continue;
             }
             if let Err(reason) = self.cluster.delete_topic(topic_id).await {
-                tracing::warn!(
+                logging::warn!(
                     topic,
                     reason,
                     "internal topic of a deleted topic cannot be deleted"

@@ -11,6 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::clock;
 use crate::config::security::TokenConfig;
+use crate::logging;
 use crate::security::token::{Expected, KeySet, TokenError, Verified};
 use crate::tls::{Renewing, Trust, web};
 
@@ -95,7 +96,7 @@ async fn follow(url: Uri, refresh: Duration, keys: watch::Sender<KeySet>, wanted
                 refresh
             }
             Err(error) => {
-                tracing::error!(%url, %error, "the keys for tokens cannot be fetched");
+                logging::error!(%url, %error, "the keys for tokens cannot be fetched");
                 keys.send_modify(|_| ());
                 refresh.min(FETCH_RETRY)
             }

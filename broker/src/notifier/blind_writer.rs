@@ -25,6 +25,7 @@ use crate::clock;
 use crate::cluster::node::Node;
 use crate::jobs::cluster::JobCluster;
 use crate::jobs::{BrokerCluster, StatusRegistry, overview};
+use crate::logging;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a partition of an alert topic may take to answer.
@@ -157,6 +158,6 @@ impl Writer {
             Err(elapsed) => elapsed.to_string(),
         };
         let rule = change.label(blind::RULE);
-        tracing::warn!(rule, error, "the alert of a blind rule cannot be written");
+        logging::warn!(rule, error, "the alert of a blind rule cannot be written");
     }
 }

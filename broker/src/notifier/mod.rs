@@ -51,6 +51,7 @@ use crate::coordinator::coordinators::Coordinators;
 use crate::coordinator::partition_log::PartitionLog;
 use crate::coordinator::runtime::RuntimeSettings;
 use crate::jobs::{BrokerCluster, StatusRegistry};
+use crate::logging;
 use crate::shard::handle::PartitionHandle;
 use alert::{Change, State as AlertState, Time};
 use history::History;
@@ -277,7 +278,7 @@ async fn deliver(delivery: Delivery, receivers: Arc<Receivers>, mailbox: Mailbox
         })
     });
     if let Err(failure) = &result {
-        tracing::warn!(
+        logging::warn!(
             receiver = group.receiver,
             reason = failure.reason,
             "a message about alerts did not arrive, and will be sent again"
@@ -292,7 +293,7 @@ async fn deliver(delivery: Delivery, receivers: Arc<Receivers>, mailbox: Mailbox
         }))
     };
     if let Err(Resigned) = reader::ask(&mailbox, report).await {
-        tracing::debug!("another broker tells of alerts now");
+        logging::debug!("another broker tells of alerts now");
     }
 }
 
@@ -316,7 +317,7 @@ async fn read_alerts(
         ));
         match reading.join_next().await {
             Some(Err(panic)) if panic.is_panic() => {
-                tracing::error!(%panic, "the reader of alerts has failed, and begins again");
+                logging::error!(%panic, "the reader of alerts has failed, and begins again");
                 tokio::time::sleep(PANIC_DELAY).await;
             }
             _ => return,
@@ -350,7 +351,7 @@ async fn keep_log_short(mailbox: Mailbox, partition: PartitionHandle) {
             return;
         }
         if let Err(error) = partition.delete_records(end).await {
-            tracing::warn!(%error, "the old state of alerts cannot be deleted");
+            logging::warn!(%error, "the old state of alerts cannot be deleted");
         }
         (begin, written) = (view.high_watermark(), view.high_watermark() - end);
     }

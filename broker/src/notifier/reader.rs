@@ -24,6 +24,7 @@ use crate::coordinator::runtime::Envelope;
 use crate::jobs::BrokerCluster;
 use crate::jobs::cluster::JobCluster;
 use crate::jobs::log::{Chunk, JobLog, LogError};
+use crate::logging;
 
 const READ_BYTES_MAX: usize = 1 << 20;
 const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
@@ -59,7 +60,7 @@ pub async fn ask(mailbox: &Mailbox, request: impl Fn() -> Request) -> Result<Rep
         match coordinators::ask(Some(sender), request()).await {
             Ok(reply) => return Ok(reply),
             Err(error) => {
-                tracing::debug!(?error, "the notifier is asked again");
+                logging::debug!(?error, "the notifier is asked again");
                 tokio::time::sleep(RETRY_DELAY).await;
             }
         }
@@ -171,7 +172,7 @@ impl Reader {
             return false;
         };
         if let Err(error) = log.catch_up().await {
-            tracing::debug!(topic, place.partition, %error, "an alert topic cannot be read yet");
+            logging::debug!(topic, place.partition, %error, "an alert topic cannot be read yet");
             return false;
         }
         let start = log.start_offset();
@@ -205,7 +206,7 @@ impl Reader {
                     continue;
                 }
                 Err(error) => {
-                    tracing::debug!(topic = source.topic, %error, "an alert topic cannot be read");
+                    logging::debug!(topic = source.topic, %error, "an alert topic cannot be read");
                     tokio::time::sleep(RETRY_DELAY).await;
                     continue;
                 }
@@ -251,7 +252,7 @@ fn changes(topic: &str, chunk: &Chunk, from: i64) -> Vec<(i64, Change)> {
     let mut note = |offset: i64, reason: &dyn std::fmt::Display| {
         unreadable += 1;
         if unreadable == 1 {
-            tracing::warn!(topic, offset, %reason, "a record is no change of an alert, and is skipped");
+            logging::warn!(topic, offset, %reason, "a record is no change of an alert, and is skipped");
         }
     };
     for slice in &chunk.slices {

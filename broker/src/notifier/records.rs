@@ -22,6 +22,7 @@ use super::due::Told;
 use super::silence::Silence;
 use crate::coordinator::machine::{LogRecord, RecordError};
 use crate::ids::base64;
+use crate::logging;
 
 /// A partition of an alert topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -128,7 +129,7 @@ impl LogRecord for Record {
         };
         let record = read().inspect_err(|error| {
             let key = String::from_utf8_lossy(key);
-            tracing::warn!(%key, %error, "a record about alerts cannot be read, and is skipped");
+            logging::warn!(%key, %error, "a record about alerts cannot be read, and is skipped");
         });
         Ok(record.ok())
     }

@@ -19,6 +19,7 @@ use super::due::{Member, NEVER, Told, is_refreshed};
 use super::policy::{Manner, Policy, RESOLVED_KEPT_MS};
 use super::records::{Alert, GroupKey, Place, Record};
 use super::silence::{self, Silence};
+use crate::logging;
 
 /// The most alerts that are kept at a time. An alert takes about 2 KiB.
 pub const ALERTS_MAX: usize = if cfg!(test) { 50 } else { 20_000 };
@@ -322,7 +323,7 @@ impl State {
             }
             if before.is_none() && self.alerts.len() >= ALERTS_MAX {
                 if self.left_out == 0 {
-                    tracing::error!(
+                    logging::error!(
                         topic,
                         max = ALERTS_MAX,
                         "there are too many alerts; no more are told"
@@ -369,7 +370,7 @@ impl State {
     fn report_missing(&mut self, change: &Change) {
         for receiver in &change.notify {
             if !self.policies.contains_key(receiver) && self.reported.insert(receiver.clone()) {
-                tracing::warn!(
+                logging::warn!(
                     alert = change.alert,
                     receiver,
                     "the receiver of an alert is not in the file that alert.receivers.file names, \

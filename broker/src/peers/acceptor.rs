@@ -16,6 +16,7 @@ use super::frame::{Answer, Frame, OVERHEAD_BYTES_MAX};
 use super::handshake::{Hello, Received, Refusal, Verdict, judge};
 use super::{Shared, stopped};
 use crate::admission::{Admission, Place};
+use crate::logging;
 use crate::tls::{PeerTls, Stream};
 
 /// How long to wait after the system refused to hand out a connection (no file descriptors).
@@ -40,13 +41,13 @@ pub(super) async fn run(
         let (stream, address) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                tracing::warn!(%error, "a broker's connection could not be accepted");
+                logging::warn!(%error, "a broker's connection could not be accepted");
                 tokio::time::sleep(ACCEPT_RETRY).await;
                 continue;
             }
         };
         let Some(mut place) = places.admit(address.ip()) else {
-            tracing::warn!(%address, "a broker's connection refused: too many");
+            logging::warn!(%address, "a broker's connection refused: too many");
             continue;
         };
         let shared = Arc::clone(&shared);
@@ -60,7 +61,7 @@ pub(super) async fn run(
                 ended = serve(stream, address, &mut place, &shared, &registry) => ended,
             };
             // The broker that dialled logs the reason once. Here each attempt would be a line.
-            tracing::debug!(%address, why = %ended, "a broker's connection ended");
+            logging::debug!(%address, why = %ended, "a broker's connection ended");
             drop(place);
         });
     }
@@ -91,7 +92,7 @@ async fn serve(
         writer,
         mut turn,
     } = opened;
-    tracing::debug!(peer, %address, "a broker connected");
+    logging::debug!(peer, %address, "a broker connected");
     let limits = &shared.limits;
     let (answers, done) = mpsc::channel(limits.requests_in_flight_max.max(1));
     let (busy, refused) = mpsc::channel(limits.requests_in_flight_max.max(1));
@@ -210,7 +211,7 @@ async fn handle(shared: Arc<Shared>, from: i32, payload: Bytes, mut reply: Reply
     let answer = shared.inbox.request(from, payload).await;
     let bytes = answer.len();
     if bytes + OVERHEAD_BYTES_MAX > shared.limits.frame_bytes_max {
-        tracing::error!(peer = from, bytes, "an answer is too large to be sent");
+        logging::error!(peer = from, bytes, "an answer is too large to be sent");
         return;
     }
     reply.send(Answer::Done(answer));

@@ -14,6 +14,7 @@ use super::frame::Frame;
 use super::handshake::{Hello, Verdict};
 use super::link::Link;
 use super::{Shared, stopped};
+use crate::logging;
 use crate::tls::Stream;
 
 pub(super) struct Dialer {
@@ -80,7 +81,7 @@ impl Dialer {
             let why = ended.to_string();
             let peer = self.link.peer;
             if logged.as_ref() != Some(&why) {
-                tracing::warn!(peer, %address, %why, was_connected, "no connection to a broker");
+                logging::warn!(peer, %address, %why, was_connected, "no connection to a broker");
                 logged = Some(why);
             }
             let wait = backoff.next_wait(Uuid::new_v4().as_u64_pair().1);
@@ -121,7 +122,7 @@ async fn converse(link: &Link, shared: &Shared, address: &str) -> ConnectionErro
         Ok(Err(error)) => return error,
         Err(_) => return ConnectionError::NotOpened(time_max),
     };
-    tracing::info!(peer = link.peer, %address, "connected to a broker");
+    logging::info!(peer = link.peer, %address, "connected to a broker");
     link.connect();
     shared.inbox.connected(link.peer);
     let ended = tokio::select! {

@@ -11,6 +11,7 @@ use tokio::sync::{Notify, oneshot};
 use super::frame::{Answer, Frame, OVERHEAD_BYTES_MAX};
 use super::outbox::{Outbox, Refused, message_bytes};
 use super::{GroupMessage, Limits, PeerError};
+use crate::logging;
 use crate::replication::hibernation::Mark;
 use crate::replication::wire;
 use crate::shard::view::PartitionKey;
@@ -82,12 +83,12 @@ impl Link {
     fn is_sendable(&self, message: &GroupMessage) -> bool {
         let group = message.group;
         if let Err(error) = wire::check(&message.message) {
-            tracing::error!(peer = self.peer, ?group, %error, "a raft message is not sent");
+            logging::error!(peer = self.peer, ?group, %error, "a raft message is not sent");
             return false;
         }
         let bytes = message_bytes(message) + OVERHEAD_BYTES_MAX;
         if bytes > self.limits.frame_bytes_max {
-            tracing::error!(
+            logging::error!(
                 peer = self.peer,
                 ?group,
                 bytes,

@@ -32,6 +32,7 @@ use tokio::task::JoinHandle;
 use uuid::Uuid;
 
 use crate::fatal::Failures;
+use crate::logging;
 use crate::replication::hibernation::Mark;
 use crate::shard::view::PartitionKey;
 use crate::tls::PeerTls;
@@ -381,7 +382,7 @@ impl Peers {
         );
         for task in tasks {
             if let Err(error) = task.await {
-                tracing::error!(%error, "a task for other brokers failed");
+                logging::error!(%error, "a task for other brokers failed");
             }
         }
     }

@@ -20,6 +20,7 @@ use serde_json::{Value, json};
 use super::schema::Version;
 use super::settings::{Config, Mode};
 use crate::coordinator::machine::{LogRecord, RecordError};
+use crate::logging;
 use crate::topics::SCHEMAS_TOPIC;
 
 /// A subject, or `None` for the whole registry.
@@ -139,7 +140,7 @@ impl LogRecord for Record {
     fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<Record>, RecordError> {
         Ok(Record::read(key, value).unwrap_or_else(|error| {
             let key = String::from_utf8_lossy(key.get(..200).unwrap_or(key));
-            tracing::warn!(?key, %error, "an unreadable record of {SCHEMAS_TOPIC} is skipped");
+            logging::warn!(?key, %error, "an unreadable record of {SCHEMAS_TOPIC} is skipped");
             None
         }))
     }

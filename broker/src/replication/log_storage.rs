@@ -25,6 +25,7 @@ use streamgauge_storage::{RaftIndex, StorageError, Term};
 
 use super::backlog::{Backlog, Supply};
 use super::membership::Membership;
+use crate::logging;
 
 /// The kinds of internal frames in the log. The byte is stored on disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -405,7 +406,7 @@ impl Storage for LogStorage {
         let data = match super::start_here::encode(&self.log, &self.membership) {
             Ok(data) => data,
             Err(error) => {
-                tracing::warn!(%error, "a replica that is far behind cannot be told where to begin");
+                logging::warn!(%error, "a replica that is far behind cannot be told where to begin");
                 if matches!(error, StorageError::Corrupt(_)) {
                     self.unread.replace(Some(error));
                 }

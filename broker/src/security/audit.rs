@@ -16,6 +16,7 @@ use super::quota::Rate;
 use super::throttle::Throttles;
 use super::{Caller, Operation, Principal};
 use crate::clock;
+use crate::logging;
 
 /// Memory for events that wait to be written. Changes may take as much again.
 const WAITING_BYTES_MAX: usize = 8 << 20;
@@ -146,7 +147,7 @@ impl Audit {
             )
         };
         if count > 0 {
-            tracing::warn!(
+            logging::warn!(
                 count,
                 "events came too fast for the audit, and are missing in it"
             );
@@ -172,14 +173,14 @@ impl Audit {
         let (principal, host) = (caller.principal.to_string(), caller.host);
         match event {
             Event::Refused { listener, reason } => {
-                tracing::info!(%host, listener, reason, "a client is refused");
+                logging::info!(%host, listener, reason, "a client is refused");
             }
             Event::Denied {
                 request,
                 operation,
                 resource,
             } => {
-                tracing::info!(principal, %host, request, ?operation, resource, "access denied");
+                logging::info!(principal, %host, request, ?operation, resource, "access denied");
             }
             _ => {}
         }

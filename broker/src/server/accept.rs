@@ -16,6 +16,7 @@ use super::memory::MemoryBudget;
 use crate::admission::{Admission, Place};
 use crate::clock;
 use crate::config::BrokerConfig;
+use crate::logging;
 use crate::login::Gate;
 use crate::security::quota::{Quota, Rate};
 use crate::services::Broker;
@@ -109,17 +110,17 @@ async fn run_one(
         let (stream, address) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                tracing::warn!(%error, "a connection could not be accepted");
+                logging::warn!(%error, "a connection could not be accepted");
                 tokio::time::sleep(ACCEPT_RETRY).await;
                 continue;
             }
         };
         let Some(delay) = delay_of(&broker, address.ip()) else {
-            tracing::debug!(%address, "connection refused: over connection_creation_rate");
+            logging::debug!(%address, "connection refused: over connection_creation_rate");
             continue;
         };
         let Some(place) = admission.admit(address.ip()) else {
-            tracing::warn!(%address, "connection refused: too many connections");
+            logging::warn!(%address, "connection refused: too many connections");
             continue;
         };
         let serving = serve(
@@ -184,10 +185,10 @@ async fn serve(
     match connection::serve(broker, memory, stream, place, address, gate, stopping).await {
         Ok(()) => {}
         // Clients come and go without goodbyes.
-        Err(ConnectionError::Io(error)) => tracing::debug!(%address, %error, "connection lost"),
+        Err(ConnectionError::Io(error)) => logging::debug!(%address, %error, "connection lost"),
         // The gate has logged the reason.
         Err(ConnectionError::Refused) => {}
-        Err(error) => tracing::warn!(%address, %error, "connection closed"),
+        Err(error) => logging::warn!(%address, %error, "connection closed"),
     }
 }
 

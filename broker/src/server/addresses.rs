@@ -10,6 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::cluster::node::Node;
+use crate::logging;
 
 const FILE: &str = "peer-addresses";
 
@@ -40,7 +41,7 @@ pub async fn follow(node: Arc<Node>, mut written: Addresses) {
         match writing.await.map_err(io::Error::from).flatten() {
             Ok(known) => written = known,
             Err(error) => {
-                tracing::warn!(%error, "the addresses of other brokers could not be saved")
+                logging::warn!(%error, "the addresses of other brokers could not be saved")
             }
         }
     }

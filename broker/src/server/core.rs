@@ -31,6 +31,7 @@ use crate::group::service::GroupCoordinator;
 use crate::group::topics::ImageLookup;
 use crate::jobs::schemas::ExternalRegistry;
 use crate::jobs::{BrokerCluster, JobsConfig};
+use crate::logging;
 use crate::meters::Meters;
 use crate::metrics::SCRAPES_MAX;
 use crate::notifier::Notifier;
@@ -190,7 +191,7 @@ pub async fn start(
     let joins = !config.voters().contains(&config.node_id);
     let mut properties = properties;
     if joins && controller.read(|image| image.cluster_id().is_empty()) {
-        tracing::info!(voters = ?config.voters(), "joining the cluster");
+        logging::info!(voters = ?config.voters(), "joining the cluster");
         if properties.is_none() {
             // Saved before this broker registers. Otherwise a second start would come with another
             // directory id, and be refused.
@@ -360,7 +361,7 @@ async fn joined_cluster(
         }
         if !said {
             said = true;
-            tracing::info!(
+            logging::info!(
                 voters = ?config.voters(),
                 "waiting for a majority of the voters to form the cluster"
             );

@@ -25,6 +25,7 @@ use crate::cluster::node::Node;
 use crate::controller::command::Command;
 use crate::controller::decide::{NewTopic, Refusal};
 use crate::jobs::declared::{Declared, changes_to, configs_of};
+use crate::logging;
 use crate::security::Caller;
 use crate::services::Broker;
 
@@ -52,7 +53,7 @@ pub async fn apply_directory(broker: Arc<Broker>) {
     let reading = tokio::task::spawn_blocking(move || Declared::read(&[directory]));
     let Ok(declared) = reading.await else { return };
     for mistake in &declared.mistakes {
-        tracing::error!(mistake, "a declaration is not applied");
+        logging::error!(mistake, "a declaration is not applied");
     }
     for (file, dashboard) in declared.dashboards {
         apply_dashboard(&broker, &file, dashboard).await;
@@ -73,7 +74,7 @@ pub async fn apply_directory(broker: Arc<Broker>) {
             };
             let (file, topic) = (&next.file, &next.declaration.topic);
             if !may_pass(refusal.code) {
-                tracing::error!(
+                logging::error!(
                     file,
                     topic,
                     reason = refusal.message,
@@ -84,7 +85,7 @@ pub async fn apply_directory(broker: Arc<Broker>) {
             // Another broker may just have created the topic, which is no news.
             let is_news = refusal.code != ErrorCode::TopicAlreadyExists;
             if is_news && next.reason != refusal.message {
-                tracing::warn!(
+                logging::warn!(
                     file,
                     topic,
                     reason = refusal.message,
@@ -124,7 +125,7 @@ async fn apply_dashboard(broker: &Arc<Broker>, file: &str, dashboard: Dashboard)
                 };
                 match broker.node.command(command).await {
                     Ok(_) => {
-                        tracing::info!(file, dashboard = name, "applied a dashboard");
+                        logging::info!(file, dashboard = name, "applied a dashboard");
                         return;
                     }
                     Err(refusal) => refusal,
@@ -133,7 +134,7 @@ async fn apply_dashboard(broker: &Arc<Broker>, file: &str, dashboard: Dashboard)
         };
         if !may_pass(refusal.code) {
             let reason = refusal.message;
-            tracing::error!(file, dashboard = name, reason, "a dashboard is refused");
+            logging::error!(file, dashboard = name, reason, "a dashboard is refused");
             return;
         }
         tokio::select! {
@@ -172,13 +173,13 @@ async fn apply(broker: &Arc<Broker>, file: &str, declared: &Declaration) -> Resu
             internal: false,
         };
         broker.node.command(Command::CreateTopic(new)).await?;
-        tracing::info!(file, topic, "created the topic of a declaration");
+        logging::info!(file, topic, "created the topic of a declaration");
         return Ok(());
     };
     let changes = changes_to(declared, &in_force);
     if !changes.is_empty() {
         alter(broker, topic, changes).await?;
-        tracing::info!(file, topic, "changed the topic of a declaration");
+        logging::info!(file, topic, "changed the topic of a declaration");
     }
     Ok(())
 }

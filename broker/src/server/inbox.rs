@@ -9,6 +9,7 @@ use uuid::Uuid;
 use crate::api::for_brokers;
 use crate::cluster::{Cluster, ClusterAnswer};
 use crate::controller::{Controller, Placed};
+use crate::logging;
 use crate::peers::{GroupMessage, Inbox};
 use crate::replication::hibernation::Mark;
 use crate::services::Broker;
@@ -97,17 +98,17 @@ impl Inbox for ClusterInbox {
     }
 
     fn disowned(&self, by: i32, reason: &str) {
-        tracing::error!(by, %reason, "the cluster refuses this broker");
+        logging::error!(by, %reason, "the cluster refuses this broker");
         self.cluster.disown(reason);
     }
 
     fn connected(&self, peer: i32) {
-        tracing::info!(peer, "connected to another broker");
+        logging::info!(peer, "connected to another broker");
         self.cluster.reaches(peer, true);
     }
 
     fn disconnected(&self, peer: i32) {
-        tracing::info!(peer, "connection to another broker lost");
+        logging::info!(peer, "connection to another broker lost");
         self.cluster.reaches(peer, false);
         for shard in &self.placed.shards {
             shard.send(Event::Disconnected { broker: peer });

@@ -28,6 +28,7 @@ use crate::controller::image::Endpoint;
 use crate::fatal::{Failure, Failures};
 use crate::http;
 use crate::jobs::{self, BrokerCluster, JobsHandle};
+use crate::logging;
 use crate::login::Gate;
 use crate::metrics::sampler;
 use crate::notifier::receivers::Receivers;
@@ -119,7 +120,7 @@ async fn serve_until_told(config: BrokerConfig, failures: &Failures) -> Result<(
         () = told_to_stop() => return Ok(()),
     };
     told_to_stop().await;
-    tracing::info!("stopping");
+    logging::info!("stopping");
     running.stop().await;
     Ok(())
 }
@@ -150,7 +151,7 @@ async fn start_guarded(
 ) -> Result<RunningBroker, ServeError> {
     let config = Arc::new(config);
     for advice in advice::on_broker(&config) {
-        tracing::warn!("{advice}");
+        logging::warn!("{advice}");
     }
     let directory = data_directory(&config)?;
     let disk: Arc<dyn Disk> = Arc::new(ReclaimingDisk::start().map_err(ServeError::Threads)?);
@@ -292,7 +293,7 @@ async fn start_guarded(
     tasks.push(failures.spawn("the HTTP listeners", serving_http));
     let accepting = accept::run(Arc::clone(&broker), listeners, stop.subscribe());
     let accepting = failures.spawn("the listeners for clients", accepting);
-    tracing::info!(
+    logging::info!(
         %address,
         listeners = %names(&config.listeners),
         advertised = %names(&config.advertised_listeners),
@@ -302,7 +303,7 @@ async fn start_guarded(
         "listening"
     );
     for (scheme, address) in schemes().zip(&http_addresses) {
-        tracing::info!("the page is at {scheme}://{address}");
+        logging::info!("the page is at {scheme}://{address}");
     }
     Ok(RunningBroker {
         auditing: failures.spawn("the writer of the audit", Arc::clone(&broker).keep_audit()),
@@ -370,7 +371,7 @@ impl RunningBroker {
             .await
             .is_err()
         {
-            tracing::warn!("the last audit events could not be written");
+            logging::warn!("the last audit events could not be written");
             self.auditing.abort();
         }
         self.hand_over().await;
@@ -381,14 +382,14 @@ impl RunningBroker {
             .await
             .is_err()
         {
-            tracing::warn!("connections did not end in time");
+            logging::warn!("connections did not end in time");
         }
         // Aggregations leave checkpoints, for which the partitions have to be there.
         if tokio::time::timeout(patience, self.jobs.stop())
             .await
             .is_err()
         {
-            tracing::warn!("aggregations did not end in time");
+            logging::warn!("aggregations did not end in time");
         }
         for task in &self.tasks {
             task.abort();
@@ -416,7 +417,7 @@ impl RunningBroker {
             drop(thread.join());
         }
         drop(self.lock);
-        tracing::info!("stopped");
+        logging::info!("stopped");
     }
 }
 
@@ -451,7 +452,7 @@ fn raise_file_limit() {
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
     if let Err(error) = setrlimit(Resource::Nofile, limit) {
-        tracing::debug!(%error, "the limit on open files was not raised");
+        logging::debug!(%error, "the limit on open files was not raised");
     }
 }
 
@@ -508,7 +509,7 @@ fn shards_count(
     if existing == 0 || existing == wanted {
         return Ok(wanted);
     }
-    tracing::warn!(
+    logging::warn!(
         existing,
         wanted,
         "the data directory keeps the number of shards that it was created with"

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::Broker;
 use super::coordinators::internal_topic;
 use crate::controller::decide::{NewTopic, Refusal};
+use crate::logging;
 use crate::notifier::topics::alert_topics;
 use crate::topics::ALERT_STATE_TOPIC;
 
@@ -47,7 +48,7 @@ impl Broker {
         let broker = Arc::clone(self);
         drop(tokio::spawn(async move {
             if let Err(refusal) = broker.create_notifier().await {
-                tracing::warn!(%refusal, "nobody is told of alerts: the topic {ALERT_STATE_TOPIC} is missing");
+                logging::warn!(%refusal, "nobody is told of alerts: the topic {ALERT_STATE_TOPIC} is missing");
             }
         }));
     }

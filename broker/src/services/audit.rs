@@ -13,6 +13,7 @@ use super::coordinators::internal_topic;
 use crate::clock;
 use crate::jobs::BrokerCluster;
 use crate::jobs::cluster::JobCluster;
+use crate::logging;
 use crate::topics::AUDIT_TOPIC;
 
 const BATCH_BYTES: usize = 512 << 10;
@@ -42,7 +43,7 @@ impl Broker {
                 let mut logged = String::new();
                 while let Err(reason) = self.append_audit(&batch).await {
                     if reason != logged {
-                        tracing::warn!(reason, "audit events wait to be written");
+                        logging::warn!(reason, "audit events wait to be written");
                         logged = reason;
                     }
                     tokio::time::sleep(RETRY).await;

@@ -15,6 +15,7 @@ use uuid::Uuid;
 use super::Broker;
 use crate::controller::command::Command;
 use crate::controller::decide::{NewTopic, Refusal, create_topic};
+use crate::logging;
 use crate::security::Caller;
 use crate::security::audit::Event;
 use crate::topics::{GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC};
@@ -119,7 +120,7 @@ async fn create(broker: Arc<Broker>, place: Place, caller: Arc<Caller>) {
         created = broker.create_for_client(&place.topic) => created,
     };
     if let Err(refusal) = created {
-        tracing::warn!(topic = place.topic, %refusal, "a topic that a client asked for was not created");
+        logging::warn!(topic = place.topic, %refusal, "a topic that a client asked for was not created");
         return;
     }
     let change = serde_json::json!({ "type": "topic-asked-for", "name": place.topic });

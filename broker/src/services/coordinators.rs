@@ -12,6 +12,7 @@ use crate::controller::decide::{NewTopic, Refusal};
 use crate::coordinator::leadership::Taken;
 use crate::coordinator::partition_log::PartitionLog;
 use crate::group::coordinator::DeletedTopic;
+use crate::logging;
 use crate::shard::handle::PartitionHandle;
 use crate::topics::{ALERT_STATE_TOPIC, GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC};
 use crate::transaction::ending::{Marker, Surroundings};
@@ -203,7 +204,7 @@ impl Broker {
     ) -> Result<(), Refusal> {
         let (topic, replicas) = (new.name.clone(), new.replication_factor);
         match self.node.command(Command::CreateTopic(new)).await {
-            Ok(_) if replicas < wanted => tracing::warn!(
+            Ok(_) if replicas < wanted => logging::warn!(
                 topic,
                 replicas,
                 wanted,
@@ -257,7 +258,7 @@ impl Surroundings for TransactionSurroundings {
             let broker = broker.ok_or(ErrorCode::NotCoordinator)?;
             let new = broker.node.producer_ids.next(&broker.node).await;
             new.map_err(|refusal| {
-                tracing::warn!(%refusal, "no producer ids");
+                logging::warn!(%refusal, "no producer ids");
                 ErrorCode::CoordinatorLoadInProgress
             })
         })

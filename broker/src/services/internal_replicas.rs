@@ -11,6 +11,7 @@ use super::Broker;
 use crate::cluster::replica_count::replicas_at_most;
 use crate::controller::image::{Image, Topic};
 use crate::controller::reassign;
+use crate::logging;
 use crate::topics::{
     ALERT_STATE_TOPIC, AUDIT_TOPIC, GROUP_METADATA_TOPIC, SCHEMAS_TOPIC, TRANSACTION_STATE_TOPIC,
     is_internal, job_of,
@@ -47,9 +48,9 @@ impl Broker {
                 match self.node.controller.write(decide).await {
                     Ok(0) => {}
                     Ok(partitions) => {
-                        tracing::info!(partitions, "internal topics get more replicas");
+                        logging::info!(partitions, "internal topics get more replicas");
                     }
-                    Err(refusal) => tracing::debug!(%refusal, "internal topics stay as they are"),
+                    Err(refusal) => logging::debug!(%refusal, "internal topics stay as they are"),
                 }
             }
             tokio::select! {

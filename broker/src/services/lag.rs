@@ -23,6 +23,7 @@ use super::Broker;
 use crate::cluster::ClusterRequest;
 use crate::group::classic::GroupState;
 use crate::group::coordinator::GroupReport;
+use crate::logging;
 use crate::shard::view::{PartitionKey, PartitionView};
 
 /// How long another broker may take to answer.
@@ -146,7 +147,7 @@ async fn ask(
     let request = ClusterRequest::Lag(question.freeze());
     let answer = broker.node.cluster.ask(leader, &request, PATIENCE).await;
     let answer = answer.unwrap_or_else(|error| {
-        tracing::debug!(leader, %error, "a leader did not tell the ends of its partitions");
+        logging::debug!(leader, %error, "a leader did not tell the ends of its partitions");
         Bytes::new()
     });
     let places = wanted.iter().map(|(place, _)| *place);

@@ -23,6 +23,7 @@ use super::Broker;
 use crate::clock;
 use crate::cluster::ClusterRequest;
 use crate::coordinator::machine::EndMarker;
+use crate::logging;
 use crate::shard::handle::PartitionHandle;
 use crate::shard::view::PartitionKey;
 use crate::topics::GROUP_METADATA_TOPIC;
@@ -134,7 +135,7 @@ pub async fn append(
     match pending.answer().await {
         Ok(_) => Ok(()),
         Err(error) => {
-            tracing::debug!(partition = ?partition.view().key(), ?marker, %error, "marker refused");
+            logging::debug!(partition = ?partition.view().key(), ?marker, %error, "marker refused");
             Err(error.code())
         }
     }

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use arc_swap::ArcSwap;
 
 use crate::clock;
+use crate::logging;
 
 /// The files are looked at when the value is needed, but not more often than this.
 const LOOK_INTERVAL_MS: i64 = 1_000;
@@ -70,10 +71,10 @@ impl<T> Shared<T> {
         match (self.make)() {
             Ok(value) => {
                 self.value.store(Arc::new(value));
-                tracing::info!(?files, "changed keys are in use");
+                logging::info!(?files, "changed keys are in use");
             }
             Err(reason) => {
-                tracing::error!(reason, "changed keys cannot be used; the old ones stay")
+                logging::error!(reason, "changed keys cannot be used; the old ones stay")
             }
         }
     }

@@ -18,6 +18,7 @@ use super::state::{
     is_epoch_exhausted,
 };
 use crate::coordinator::machine::{self, Entry, Machine, Token};
+use crate::logging;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -311,7 +312,7 @@ impl Machine for TransactionMachine {
                 if !is_timed_out(transaction, now_ms) {
                     continue;
                 }
-                tracing::info!(%transactional_id, "a transaction has timed out");
+                logging::info!(%transactional_id, "a transaction has timed out");
                 if transaction.is_epoch_exhausted() {
                     decision.effects.push(Effect::TimeOut {
                         transactional_id: transactional_id.clone(),
@@ -618,7 +619,7 @@ impl TransactionMachine {
 }
 
 fn invalid_end(transactional_id: &str, current: &Transaction, committed: bool) -> Decided {
-    tracing::warn!(%transactional_id, state = current.state.name(), committed, "a transaction cannot end so");
+    logging::warn!(%transactional_id, state = current.state.name(), committed, "a transaction cannot end so");
     Decided::refused(ErrorCode::InvalidTxnState)
 }
 

@@ -5,6 +5,7 @@ use super::coordinator::{Effect, Request, TransactionMachine};
 use super::state::TopicPartition;
 use crate::coordinator::coordinators;
 use crate::coordinator::runtime::Envelope;
+use crate::logging;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -154,7 +155,7 @@ async fn tell(
         match coordinators::ask(mailbox.upgrade(), request).await {
             Ok(_) | Err(ErrorCode::NotCoordinator) => return,
             // A coordinator that has read its log again has these markers written once more.
-            Err(error) => tracing::debug!(?error, "a coordinator did not hear of markers"),
+            Err(error) => logging::debug!(?error, "a coordinator did not hear of markers"),
         }
         tokio::time::sleep(backoff).await;
         backoff = (backoff * 2).min(RETRY_BACKOFF_MAX);
@@ -196,7 +197,7 @@ async fn write(
         match written {
             Ok(()) => return true,
             Err(ErrorCode::TransactionCoordinatorFenced) => {
-                tracing::info!(
+                logging::info!(
                     ?partition,
                     ?marker,
                     "another coordinator ends this transaction"
@@ -206,7 +207,7 @@ async fn write(
             Err(ErrorCode::InvalidProducerEpoch) => {
                 // The partition has seen a later epoch of the producer, so the transaction cannot
                 // be open there.
-                tracing::info!(?partition, ?marker, "the producer has gone on already");
+                logging::info!(?partition, ?marker, "the producer has gone on already");
                 return true;
             }
             Err(ErrorCode::UnknownTopicOrPartition)
@@ -215,7 +216,7 @@ async fn write(
                 return true;
             }
             Err(error) => {
-                tracing::debug!(?partition, ?marker, ?error, "a marker is tried again");
+                logging::debug!(?partition, ?marker, ?error, "a marker is tried again");
             }
         }
         tokio::time::sleep(backoff).await;

@@ -37,6 +37,7 @@ use super::kafka::FetchRequest;
 use super::produce::is_misdirected;
 use super::{Answer, Context, Handling, Request, RequestError};
 use crate::clock;
+use crate::logging;
 use crate::security::Operation;
 use crate::security::quota::Quota;
 use crate::services::fetch_sessions::{
@@ -390,7 +391,7 @@ async fn read_part(
         }
         Err(ReadError::OffsetOutOfRange { .. }) => failed_part(key.1, ErrorCode::OffsetOutOfRange),
         Err(ReadError::Io(error)) => {
-            tracing::error!(?key, %error, "partition cannot be read");
+            logging::error!(?key, %error, "partition cannot be read");
             failed_part(key.1, ErrorCode::KafkaStorageError)
         }
     };

@@ -21,6 +21,7 @@ use super::shared_image::SharedImage;
 use super::snapshot::{Contents, Step};
 use super::writer::ControllerError;
 use crate::config::{BrokerLayers, TopicConfig};
+use crate::logging;
 use crate::shard::event::{Event, WitnessEvent};
 use crate::shard::handle::PartitionHandle;
 use crate::shard::view::PartitionKey;
@@ -130,7 +131,7 @@ impl Applier {
             let steps = match self.log.read() {
                 Ok(steps) => steps,
                 Err(ControllerError::Read { offset, reason }) if attempts < READ_ATTEMPTS_MAX => {
-                    tracing::debug!(offset, reason, "the metadata log is read once more");
+                    logging::debug!(offset, reason, "the metadata log is read once more");
                     attempts += 1;
                     tokio::time::sleep(READ_RETRY).await;
                     continue;
@@ -155,7 +156,7 @@ impl Applier {
             {
                 // The disk is full. The records take effect now, and perhaps once more after a
                 // restart.
-                tracing::warn!(%error, "what is committed of the metadata could not be saved");
+                logging::warn!(%error, "what is committed of the metadata could not be saved");
             }
             for step in steps {
                 self.take(step).await;
@@ -181,7 +182,7 @@ impl Applier {
                 let is_same = self.image.read(|known| *known == image);
                 debug_assert!(is_same, "a snapshot is the image");
                 if !is_same {
-                    tracing::error!(
+                    logging::error!(
                         "the metadata of this broker was not that of the controller; it goes on \
                          with the controller's"
                     );
@@ -492,7 +493,7 @@ impl Applier {
         }
         self.topics.set_slot(&handle, index, Slot::Elsewhere);
         if let Some(partition) = partition {
-            tracing::info!(topic = %handle.name, partition = index, "replica moved away");
+            logging::info!(topic = %handle.name, partition = index, "replica moved away");
             partition.delete(Some(epoch)).await;
         } else {
             // The replica could not be opened. The shard removes the files before it is asked to
@@ -527,7 +528,7 @@ impl Applier {
             TopicConfig::resolve_valid(&topic.configs, &layers)
         });
         for error in refused {
-            tracing::warn!(topic = %topic.name, %error, "a topic's setting is ignored");
+            logging::warn!(topic = %topic.name, %error, "a topic's setting is ignored");
         }
         Arc::new(resolved)
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::{Applier, Members, target_of};
 use crate::controller::image::{Image, Topic};
 use crate::controller::record::MetadataRecord;
+use crate::logging;
 use crate::shard::view::PartitionKey;
 use crate::topics::Slot;
 
@@ -15,7 +16,7 @@ impl Applier {
     /// A replica may have been removed and added again meanwhile. It stays: it has forgotten
     /// nothing, and the group's leader heeds it from the new assignment on.
     pub(super) async fn go_on_from(&mut self, image: Image) {
-        tracing::info!("the metadata log begins later than what is known here; taking a snapshot");
+        logging::info!("the metadata log begins later than what is known here; taking a snapshot");
         for gone in self.topics.all() {
             if image.topic_by_id(gone.topic_id).is_none() {
                 let topic_id = gone.topic_id;

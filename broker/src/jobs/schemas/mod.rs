@@ -16,6 +16,7 @@ use streamgauge_aggregator::plan::Plan;
 use streamgauge_aggregator::schema::SchemaText;
 
 use super::status::{JobState, StatusCell};
+use crate::logging;
 use crate::registry::Registry;
 
 pub use external::ExternalRegistry;
@@ -67,7 +68,7 @@ pub async fn fetch(
     let parsed = tokio::task::spawn_blocking(move || WriterSchema::parse(&text)).await;
     let parsed = parsed.map_err(|error| failed(error.to_string()))?;
     if let Err(reason) = &parsed {
-        tracing::warn!(id, %reason, "schema cannot be parsed, so its records are unreadable");
+        logging::warn!(id, %reason, "schema cannot be parsed, so its records are unreadable");
     }
     schemas.insert(id, parsed);
     Ok(())
@@ -97,7 +98,7 @@ pub(super) async fn register_results(
             ),
         };
         if status.set(JobState::Waiting, Some(&reason)) {
-            tracing::warn!(topic = %plan.topic, reason, "aggregation waits");
+            logging::warn!(topic = %plan.topic, reason, "aggregation waits");
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }

@@ -30,6 +30,8 @@ use super::merge_task::UsualQuestion;
 use super::reminder::{Reminder, Reminding};
 use health::Health;
 
+use crate::logging;
+
 pub use health::Blindness;
 
 /// Whether a job runs.
@@ -517,10 +519,10 @@ impl StatusCell {
             return;
         };
         if let Some(Reminding { count, reasons }) = unreadable {
-            tracing::warn!(topic, source, count, reasons, "records cannot be read");
+            logging::warn!(topic, source, count, reasons, "records cannot be read");
         }
         if let Some(Reminding { count, reasons }) = late {
-            tracing::warn!(
+            logging::warn!(
                 topic,
                 source,
                 count,

@@ -17,6 +17,7 @@ use tokio::sync::watch;
 
 use super::policy::Policy;
 use super::state::Policies;
+use crate::logging;
 use crate::tls::Trust;
 
 /// How often the file and those that it names are read again.
@@ -165,7 +166,7 @@ pub async fn follow(
             Ok(new) if new.digest == receivers.borrow().digest => None,
             Ok(new) => {
                 let count = new.by_name.len();
-                tracing::info!(receivers = count, "the receivers of alerts have changed");
+                logging::info!(receivers = count, "the receivers of alerts have changed");
                 receivers.send_replace(Arc::new(new));
                 None
             }
@@ -175,7 +176,7 @@ pub async fn follow(
             continue;
         }
         if let Some(mistakes) = &mistakes {
-            tracing::error!(
+            logging::error!(
                 "the receivers of alerts stay as they were, because of mistakes:\n{mistakes}"
             );
         }

@@ -7,6 +7,7 @@ use tokio::net::TcpStream;
 
 use super::mail::HOST;
 use super::post::{Stream, doubtful, refused};
+use crate::logging;
 use crate::notifier::receivers::Email;
 use crate::notifier::state::Failure;
 use crate::tls::web;
@@ -91,7 +92,7 @@ impl<S: Stream> Session<S> {
             match self.command(&format!("RCPT TO:<{to}>"), 250).await {
                 Ok(_) => taken += 1,
                 Err(failure) => {
-                    tracing::warn!(
+                    logging::warn!(
                         to,
                         reason = failure.reason,
                         "an address does not hear of an alert"

@@ -24,6 +24,7 @@ use super::membership::{Membership, Target};
 use super::relief::Relief;
 use super::start_here::{StartHere, StartHereError};
 use super::{is_witness, raft_logger};
+use crate::logging;
 
 mod assignment;
 mod catch_up;
@@ -379,7 +380,7 @@ impl RaftGroup {
         }
         if kind == MessageType::MsgAppend && !has_sound_batches(&message) {
             // The records were damaged on their way; the leader sends them again.
-            tracing::warn!("damaged records from another broker were refused");
+            logging::warn!("damaged records from another broker were refused");
             return Ok(());
         }
         if kind == MessageType::MsgHeartbeat && message.commit > last {

@@ -10,6 +10,7 @@ use super::super::log_storage::{
 use super::super::membership::Membership;
 use super::super::start_here::StartHere;
 use super::{GroupError, Progress, RaftGroup, Replicated};
+use crate::logging;
 
 impl RaftGroup {
     /// Whether [`Self::process_ready`] has anything to do.
@@ -111,7 +112,7 @@ impl RaftGroup {
             return Ok(());
         };
         if self.membership().is_sole_voter(self.raw.raft.id) {
-            tracing::error!(%error, "the log cannot be read for a follower");
+            logging::error!(%error, "the log cannot be read for a follower");
             return Ok(());
         }
         Err(GroupError::Unreadable(error))
@@ -230,7 +231,7 @@ impl RaftGroup {
                 let (index, members) = (entry.index, self.membership());
                 GroupError::ConfChange(format!("entry {index} after {members:?}: {error}"))
             })?;
-            tracing::info!(
+            logging::info!(
                 ?conf_state,
                 index = entry.index,
                 "the group's members changed"

@@ -7,6 +7,7 @@
 use std::sync::atomic::Ordering;
 
 use super::{PartitionId, RECOVERY_POINT_INTERVAL_MS, Shard, group_key};
+use crate::logging;
 use crate::replication::hibernation::{Mark, Reliance};
 use crate::replication::{broker_id, raft_id};
 
@@ -264,7 +265,7 @@ impl Shard {
             && self.hard_states.get(group) != Some(&state)
             && let Err(error) = self.hard_states.put(group, state)
         {
-            tracing::warn!(%error, "commit indexes could not be noted");
+            logging::warn!(%error, "commit indexes could not be noted");
             for id in self.to_note.drain(..).chain([id]) {
                 self.touched.insert(id);
             }

@@ -15,6 +15,7 @@ use streamgauge_storage::log::{Log, LogStart};
 use tokio::sync::oneshot;
 
 use super::{Lane, Shard, ShardSettings, group_key};
+use crate::logging;
 use crate::replication::group::{Parts, RaftGroup};
 use crate::replication::membership::Membership;
 use crate::replication::{raft_id, voter_ids};
@@ -154,7 +155,7 @@ impl Shard {
         let names = match self.disk.list(directory) {
             Ok(names) => names,
             Err(error) => {
-                tracing::warn!(directory = %directory.display(), %error, "it cannot be tidied up");
+                logging::warn!(directory = %directory.display(), %error, "it cannot be tidied up");
                 return;
             }
         };
@@ -168,9 +169,9 @@ impl Shard {
                 continue;
             }
             match Log::remove(&*self.disk, &path) {
-                Ok(()) => tracing::info!(partition = name, "removed the files of a deleted topic"),
+                Ok(()) => logging::info!(partition = name, "removed the files of a deleted topic"),
                 Err(error) => {
-                    tracing::warn!(partition = name, %error, "a deleted topic's files remain");
+                    logging::warn!(partition = name, %error, "a deleted topic's files remain");
                 }
             }
         }
@@ -194,7 +195,7 @@ impl Shard {
             None => self.hard_states.remove(group_key(key)),
         };
         if let Err(error) = &saved {
-            tracing::error!(directory = %directory.display(), %error, "a replica's files remain");
+            logging::error!(directory = %directory.display(), %error, "a replica's files remain");
         }
         saved.is_ok()
     }
@@ -208,7 +209,7 @@ fn remove_files(disk: &dyn Disk, directory: &Path, lives_on: Option<u64>) -> boo
         None => disk.remove_dir_all(directory).map_err(StorageError::from),
     };
     if let Err(error) = &removed {
-        tracing::warn!(directory = %directory.display(), %error, "deleted partition's files remain");
+        logging::warn!(directory = %directory.display(), %error, "deleted partition's files remain");
     }
     removed.is_ok()
 }
@@ -244,7 +245,7 @@ impl Opening {
             // The files are from an older topic of the same name, from a creation that a crash
             // interrupted, or from a replica that was moved away. This one has written nothing
             // here.
-            tracing::warn!(
+            logging::warn!(
                 %topic,
                 partition = key.index,
                 was_removed,
@@ -258,7 +259,7 @@ impl Opening {
             let (mut log, report) =
                 Log::open(Arc::clone(&self.disk), directory, log_config, now_ms)?;
             if report.truncated_bytes > 0 {
-                tracing::warn!(
+                logging::warn!(
                     %topic,
                     partition = key.index,
                     bytes = report.truncated_bytes,

@@ -32,6 +32,7 @@ use super::event::{
 };
 use super::partition::{Partition, Turn};
 use super::view::PartitionKey;
+use crate::logging;
 use crate::replication::hibernation::{Mark, Watch};
 use crate::replication::throttle::ReplicationQuotas;
 use crate::replication::{broker_id, raft_id, witness_id};
@@ -145,7 +146,7 @@ impl Shard {
             .map_err(|error| error.to_string()),
         };
         if let Err(error) = &journal {
-            tracing::warn!(
+            logging::warn!(
                 error,
                 "no journal until the next start; each log is synced on its own"
             );
@@ -521,7 +522,7 @@ impl Shard {
             if let Some(partition) = self.partition(id)
                 && let Err(error) = partition.close()
             {
-                tracing::warn!(topic = %partition.topic, %error, "log could not be closed cleanly");
+                logging::warn!(topic = %partition.topic, %error, "log could not be closed cleanly");
             }
         }
         if let Phase::Closing(reply) = std::mem::replace(&mut self.phase, Phase::Closed) {

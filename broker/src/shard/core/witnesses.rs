@@ -13,6 +13,7 @@ use streamgauge_storage::hard_state::GroupKey;
 use uuid::Uuid;
 
 use super::{Shard, group_key};
+use crate::logging;
 use crate::replication::witness::{Testimony, Witness};
 use crate::shard::event::WitnessEvent;
 use crate::shard::view::PartitionKey;
@@ -97,7 +98,7 @@ impl Shard {
             let was_failing = std::mem::replace(&mut all.is_failing, saved.is_err());
             if let Err(error) = saved {
                 if !was_failing {
-                    tracing::error!(%error, "witnesses cannot vote until the disk takes writes");
+                    logging::error!(%error, "witnesses cannot vote until the disk takes writes");
                 }
                 return;
             }
@@ -135,7 +136,7 @@ impl Shard {
         }
         let mut keys = keys.into_iter();
         if let Err(error) = keys.try_for_each(|key| self.hard_states.remove(key)) {
-            tracing::warn!(%error, "a deleted topic's Raft states remain until the next start");
+            logging::warn!(%error, "a deleted topic's Raft states remain until the next start");
         }
     }
 }

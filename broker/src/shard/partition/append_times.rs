@@ -23,6 +23,7 @@ use tokio::sync::oneshot;
 
 use super::{EARLIER_FAILURE, Life, Partition};
 use crate::config::TimestampType;
+use crate::logging;
 use crate::replication::group::GroupError;
 use crate::replication::log_storage::logged_time;
 use crate::shard::event::{TimeBound, TimeBoundError};
@@ -107,7 +108,7 @@ pub(super) fn last_time(log: &Log, up_to: RaftIndex) -> Option<i64> {
         let entries = match log.entries(RaftIndex(index), RaftIndex(index + 1), 1) {
             Ok(entries) => entries,
             Err(error) => {
-                tracing::warn!(%error, "the last append time cannot be read; the clock counts");
+                logging::warn!(%error, "the last append time cannot be read; the clock counts");
                 return None;
             }
         };

@@ -10,6 +10,7 @@ use streamgauge_storage::log::compaction::{
 };
 
 use super::{Life, Partition};
+use crate::logging;
 use crate::replication::group::GroupError;
 
 impl Partition {
@@ -60,7 +61,7 @@ impl Partition {
             && let Err(error) = log.note_compaction(up_to)
         {
             // The next compaction reads more than it needs.
-            tracing::warn!(%topic, %error, "how far the log is compacted could not be noted");
+            logging::warn!(%topic, %error, "how far the log is compacted could not be noted");
         }
     }
 }

@@ -6,6 +6,7 @@ use streamgauge_storage::log::Log;
 
 use super::turn::saved_state;
 use super::{Life, Partition, RETRY_AFTER_MS};
+use crate::logging;
 use crate::replication::broker_id;
 use crate::replication::group::{GroupError, RaftGroup};
 use crate::shard::event::{AppendError, DeleteRecordsError, TimeBoundError};
@@ -77,7 +78,7 @@ impl Partition {
             self.fail(&error.to_string());
             return;
         }
-        tracing::error!(
+        logging::error!(
             topic = %self.topic,
             partition = self.view.key().index,
             %error,
@@ -164,7 +165,7 @@ impl Partition {
     /// Ends all writes for good, for instance after a failed sync: what the files hold is unknown
     /// from here on.
     pub fn fail(&mut self, reason: &str) {
-        tracing::error!(
+        logging::error!(
             topic = %self.topic,
             partition = self.view.key().index,
             reason,

@@ -24,6 +24,7 @@ use self::refusals::Refusals;
 use super::event::{AppendError, Appended, DeleteRecordsError, EpochEnd, Held, ReplicaPosition};
 use super::view::PartitionView;
 use crate::config::{Flush, TopicConfig};
+use crate::logging;
 use crate::replication::broker_id;
 use crate::replication::group::{GroupError, MESSAGE_BYTES_MAX, Parts, RaftGroup, Throttle};
 use crate::replication::hibernation::{Mark, Reliance};
@@ -331,7 +332,7 @@ impl Partition {
             return;
         };
         if let Err(error) = group.pursue() {
-            tracing::warn!(topic = %self.topic, %error, "the group's members could not be changed");
+            logging::warn!(topic = %self.topic, %error, "the group's members could not be changed");
         }
         group.allow_rest(may_rest.then_some(own));
         if !group.has_peers() && group.is_leader() {

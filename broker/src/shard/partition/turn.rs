@@ -8,6 +8,7 @@ use streamgauge_storage::{RaftIndex, StorageError};
 
 use super::{Life, Partition, ReadyToken, Turn};
 use crate::config::Flush;
+use crate::logging;
 use crate::replication::group::{GroupError, Progress, RaftGroup, Replicated};
 use crate::replication::membership::Membership;
 use crate::shard::event::AppendError;
@@ -123,7 +124,7 @@ impl Partition {
     /// lead, it has to tell duplicates from new batches.
     fn take_replicated(&mut self, progress: &Progress) {
         if let Some(start) = &progress.started_anew {
-            tracing::info!(
+            logging::info!(
                 topic = %self.topic,
                 partition = self.view.key().index,
                 offset = start.start.offset,

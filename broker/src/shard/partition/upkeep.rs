@@ -8,6 +8,7 @@ use streamgauge_storage::{RaftIndex, StorageError};
 use super::append_times::last_time;
 use super::{DeleteReply, EARLIER_FAILURE, Life, Partition};
 use crate::config::TimestampType;
+use crate::logging;
 use crate::replication::group::GroupError;
 use crate::shard::event::DeleteRecordsError;
 
@@ -18,7 +19,7 @@ impl Partition {
         if let Some(log) = self.log_mut()
             && let Err(error) = log.write_recovery_point()
         {
-            tracing::warn!(%topic, %error, "recovery point could not be written");
+            logging::warn!(%topic, %error, "recovery point could not be written");
         }
     }
 
@@ -98,12 +99,12 @@ impl Partition {
                 let committed = group.committed();
                 let log = group.log_mut();
                 if let Err(error) = log.roll_if_postponed(now_ms) {
-                    tracing::warn!(%topic, %error, "an old segment could not be ended");
+                    logging::warn!(%topic, %error, "an old segment could not be ended");
                 }
                 if self.config.cleanup_policy.compact
                     && let Err(error) = log.roll_if_old(now_ms)
                 {
-                    tracing::warn!(%topic, %error, "a segment could not be ended for compaction");
+                    logging::warn!(%topic, %error, "a segment could not be ended for compaction");
                 }
                 let expires = log.expired_count(now_ms, limit, committed) > 0;
                 // The producer state must outlast the batches that it comes from, and a restart
@@ -112,7 +113,7 @@ impl Partition {
                     && self.snapshot_offset < limit
                 {
                     if let Err(error) = log.write_producer_snapshot(&self.producers, limit) {
-                        tracing::warn!(%topic, %error, "producer snapshot could not be written");
+                        logging::warn!(%topic, %error, "producer snapshot could not be written");
                         return;
                     }
                     self.snapshot_offset = limit;
@@ -128,10 +129,10 @@ impl Partition {
         match expired {
             Ok(deleted) if deleted.is_empty() => {}
             Ok(deleted) => {
-                tracing::info!(%topic, segments = deleted.len(), "retention removed segments");
+                logging::info!(%topic, segments = deleted.len(), "retention removed segments");
                 self.view.publish_change();
             }
-            Err(error) => tracing::warn!(%topic, %error, "retention could not remove segments"),
+            Err(error) => logging::warn!(%topic, %error, "retention could not remove segments"),
         }
     }
 
