@@ -1,71 +1,33 @@
-//! Everything that runs: network, Raft host, controller, coordinators, aggregation runtime,
-//! configuration and the command line.
-//!
-//! A folder imports only folders that stand below it in this list; the test `layers` checks that.
-//! ARCHITECTURE.md says what each is for.
+//! The command line, and the broker as one library: the crates below `broker/` are re-exported
+//! here. ARCHITECTURE.md says what each is for.
 
 pub mod cli;
 
 pub mod recover;
 
-pub mod server;
+pub use streamgauge_alerting as notifier;
+pub use streamgauge_client as client;
+pub use streamgauge_cluster::{cluster, controller};
+pub use streamgauge_config as config;
+pub use streamgauge_coordinators::{coordinator, transaction};
+pub use streamgauge_jobs as jobs;
+pub use streamgauge_node::{login, services, telemetry};
+pub use streamgauge_process::{clock, fatal, heap, ids, meters};
+pub use streamgauge_registry as registry;
+pub use streamgauge_replica::{cleaner, peers, replication, shard, topics};
+pub use streamgauge_results as results;
+pub use streamgauge_security as security;
+pub use streamgauge_server::{api, server};
+pub use streamgauge_transport::{admission, tls};
+pub use streamgauge_web::{http, metrics, monitoring};
 
-pub mod http;
+/// Consumer groups.
+pub mod group {
+    pub use streamgauge_coordinators::group::*;
 
-pub mod login;
-
-pub mod api;
-
-pub mod monitoring;
-
-pub mod metrics;
-
-pub mod services;
-
-pub mod notifier;
-pub mod results;
-
-pub mod jobs;
-
-pub mod registry;
-
-pub mod group;
-pub mod transaction;
-
-pub mod coordinator;
-
-pub mod cluster;
-
-pub mod controller;
-
-pub mod cleaner;
-
-pub mod topics;
-
-pub mod peers;
-
-pub mod shard;
-
-pub mod replication;
-
-pub mod client;
-pub mod telemetry;
-
-pub mod admission;
-pub mod tls;
-
-pub mod config;
-
-pub mod security;
-
-pub mod heap;
-
-pub mod clock;
-pub mod fatal;
-pub mod ids;
-pub mod meters;
-
-pub mod logging;
-
-#[cfg(test)]
-mod layers;
+    /// How the group coordinator looks up topics.
+    pub mod topics {
+        pub use streamgauge_coordinators::group::topics::*;
+        pub use streamgauge_node::services::coordinators::ImageLookup;
+    }
+}

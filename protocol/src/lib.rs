@@ -12,6 +12,7 @@ pub mod frame;
 pub mod guard;
 pub mod monitoring;
 pub mod newer;
+pub mod partitioner;
 pub mod throttled;
 pub mod versions;
 

@@ -64,7 +64,6 @@ mod fold;
 mod idleness;
 mod observed;
 mod open_panes;
-pub mod partitioner;
 pub mod pending;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -80,6 +79,8 @@ use crate::partial::{PartialBatch, PartialBatchBuilder, RowTime};
 use crate::version::Scope;
 use crate::watermark::{SourceWatermark, WATERMARK_MIN};
 use crate::window::{Window, WindowAssigner};
+
+pub use streamgauge_protocol::partitioner;
 
 pub use counters::{BAD_REASONS_MAX, BAD_VALUE_BYTES_MAX, BadRecord, BadRecords, CombinerCounters};
 use fold::known_rows::KnownRows;

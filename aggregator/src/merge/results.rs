@@ -1,10 +1,10 @@
 //! Turns what an operator reports into numbered outputs.
 
 use bytes::{Bytes, BytesMut};
+use streamgauge_protocol::partitioner::partition_for_key;
 
 use super::operator::{Operator, Report, Reported, Reporter};
 use super::{DeadLetterRecord, MergeObserved, Merger, MergerCounters, Outputs, ResultRecord};
-use crate::combine::partitioner::partition_for_key;
 use crate::flow::Written;
 use crate::job::{Job, ResultText};
 use crate::partial::{DeadLetter, SourceRecord};

@@ -1,13 +1,13 @@
 //! `acl list|add|remove`.
 
 use clap::{ArgGroup, Args, Subcommand};
+use streamgauge_security::acl::{Acl, PatternType, Permission, WILDCARD};
+use streamgauge_security::{Operation, Principal, Resource};
 
 use super::ConnectArgs;
 use super::error::CommandError;
 use super::terminal::{print, printable, table};
 use super::topic::row;
-use crate::security::acl::{Acl, PatternType, Permission, WILDCARD};
-use crate::security::{Operation, Principal, Resource};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum AclCommand {

@@ -6,15 +6,15 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use serde::Deserialize;
 use serde_json::{Value, json};
+use streamgauge_alerting::alert::ALERT;
+use streamgauge_alerting::matcher::Matcher;
+use streamgauge_process::clock;
 
 use super::ask::{self, AnswerArgs, Format, parse, print_json};
 use super::error::CommandError;
 use super::terminal::{duration_text, or_dash, print, printable, table, time_text};
 use super::topic::row;
 use super::{ConnectArgs, backtest};
-use crate::clock;
-use crate::notifier::alert::ALERT;
-use crate::notifier::matcher::Matcher;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum AlertCommand {

@@ -12,16 +12,16 @@ use serde_json::{Value, json};
 use streamgauge_aggregator::check::{compile, parse, parts_for_new_version};
 use streamgauge_aggregator::declaration::{Clock, Dashboard, Declaration, Documents};
 use streamgauge_aggregator::version::{Position, is_cut_by_time};
+use streamgauge_client::admin::NewTopic;
+use streamgauge_client::{Client, ClientError};
+use streamgauge_config::{AGGREGATION, AGGREGATION_RESET};
+use streamgauge_jobs::declared::{Declared, changes_to, configs_of};
 use streamgauge_protocol::error::ErrorCode;
 
 use super::error::CommandError;
 use super::statement::StatementArgs;
 use super::terminal::print;
 use super::{ConnectArgs, ask, diagnosis, life, notes};
-use crate::client::admin::NewTopic;
-use crate::client::{Client, ClientError};
-use crate::config::{AGGREGATION, AGGREGATION_RESET};
-use crate::jobs::declared::{Declared, changes_to, configs_of};
 
 #[derive(Debug, Args)]
 pub(super) struct ApplyArgs {

@@ -4,11 +4,11 @@ use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use streamgauge_client::Client;
 
 use super::ConnectArgs;
 use super::error::CommandError;
 use super::terminal::print;
-use crate::client::Client;
 
 /// How to print.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]

@@ -14,6 +14,11 @@ use streamgauge_aggregator::check::compile_rules;
 use streamgauge_aggregator::declaration::Declaration;
 use streamgauge_aggregator::health::{self, Warning};
 use streamgauge_aggregator::plan::{Plan, read_timestamp};
+use streamgauge_alerting::alert::{Change, State};
+use streamgauge_client::{Client, Consumer, ConsumerOptions, StartOffset};
+use streamgauge_config::AGGREGATION;
+use streamgauge_jobs::status::JobStatus;
+use streamgauge_process::clock;
 use streamgauge_protocol::error::ErrorCode;
 
 use super::alert::{labels_text, value_text};
@@ -23,11 +28,6 @@ use super::diagnosis::warn;
 use super::error::CommandError;
 use super::terminal::{duration_text, print, printable, table, time_text};
 use super::topic::row;
-use crate::client::{Client, Consumer, ConsumerOptions, StartOffset};
-use crate::clock;
-use crate::config::AGGREGATION;
-use crate::jobs::status::JobStatus;
-use crate::notifier::alert::{Change, State};
 
 const POLL_WAIT_MAX: Duration = Duration::from_millis(500);
 /// How long to keep trying if brokers do not answer.

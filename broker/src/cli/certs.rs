@@ -1,12 +1,13 @@
-//! `certs`: issues certificates for brokers and clients, see [`crate::tls::authority`].
+//! `certs`: issues certificates for brokers and clients, see
+//! [`streamgauge_transport::tls::authority`].
 
 use std::path::PathBuf;
 
 use clap::Args;
+use streamgauge_transport::tls::authority::{AUTHORITY_FILE, Authority, AuthorityError};
 
 use super::error::CommandError;
 use super::terminal::print;
-use crate::tls::authority::{AUTHORITY_FILE, Authority, AuthorityError};
 
 #[derive(Debug, Args)]
 pub(super) struct CertsArgs {

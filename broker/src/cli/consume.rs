@@ -5,6 +5,10 @@ use std::time::Duration;
 
 use clap::Args;
 use streamgauge_aggregator::decode::Schemas;
+use streamgauge_client::{
+    ClientError, ConsumedRecord, Consumer, ConsumerOptions, GroupConsumer, GroupOptions,
+    StartOffset, TopicPartition,
+};
 use tokio::time::Instant;
 
 use super::ConnectArgs;
@@ -13,10 +17,6 @@ use super::error::CommandError;
 use super::produce::Format;
 use super::record_line::{write_json, write_plain};
 use super::terminal::stop_signal;
-use crate::client::{
-    ClientError, ConsumedRecord, Consumer, ConsumerOptions, GroupConsumer, GroupOptions,
-    StartOffset, TopicPartition,
-};
 
 const POLL_WAIT_MAX: Duration = Duration::from_millis(500);
 /// How long a consumer keeps trying if brokers do not answer.

@@ -2,12 +2,12 @@
 
 use clap::{Args, Subcommand};
 use serde_json::Value;
+use streamgauge_web::monitoring::Listed;
 
 use super::error::CommandError;
 use super::terminal::{print, table};
 use super::topic::row;
 use super::{ConnectArgs, ask};
-use crate::monitoring::Listed;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum DashboardCommand {

@@ -2,10 +2,10 @@
 
 use streamgauge_aggregator::decode::{DecodeError, Schemas, WriterSchema, split_schema_id};
 use streamgauge_aggregator::schema::SchemaText;
+use streamgauge_client::ConsumedRecord;
 
 use super::error::CommandError;
 use super::{ConnectArgs, ask};
-use crate::client::ConsumedRecord;
 
 const JSON_BYTES_MAX: usize = 64 << 20;
 

@@ -12,6 +12,8 @@ use streamgauge_aggregator::health::{self, Warning, WarningKind};
 use streamgauge_aggregator::plan::Plan;
 use streamgauge_aggregator::remedy::remedy;
 use streamgauge_aggregator::trial::Outcome;
+use streamgauge_client::Client;
+use streamgauge_config::AGGREGATION;
 use streamgauge_protocol::error::ErrorCode;
 use tokio::time::{Instant, timeout_at};
 
@@ -19,8 +21,6 @@ use super::ConnectArgs;
 use super::error::CommandError;
 use super::sample::{self, Bounds};
 use super::terminal::printable;
-use crate::client::Client;
-use crate::config::AGGREGATION;
 
 /// What `apply` reads of each source.
 const QUICK: Bounds = Bounds {

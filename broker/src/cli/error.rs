@@ -2,9 +2,8 @@
 
 use std::io;
 
+use streamgauge_client::ClientError;
 use thiserror::Error;
-
-use crate::client::ClientError;
 
 #[derive(Debug, Error)]
 pub(super) enum CommandError {

@@ -1,12 +1,12 @@
 //! `group list|describe`.
 
 use clap::{Args, Subcommand};
+use streamgauge_client::{Consumer, ConsumerOptions};
 
 use super::ConnectArgs;
 use super::error::CommandError;
 use super::terminal::{print, table};
 use super::topic::row;
-use crate::client::{Consumer, ConsumerOptions};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum GroupCommand {

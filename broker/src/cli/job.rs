@@ -5,15 +5,15 @@ use std::fmt::Write;
 
 use clap::{Args, Subcommand};
 use serde_json::Value;
+use streamgauge_jobs::limits::{Usage, usages};
+use streamgauge_jobs::status::{JobState, JobStatus, JobSummary, SourceStatus};
+use streamgauge_web::monitoring::Listed;
 
 use super::ask::{self, AnswerArgs, Format, parse, print_json};
 use super::error::CommandError;
 use super::terminal::{duration_text, or_dash, print, printable, table, time_text};
 use super::topic::row;
 use super::{life, trial};
-use crate::jobs::limits::{Usage, usages};
-use crate::jobs::status::{JobState, JobStatus, JobSummary, SourceStatus};
-use crate::monitoring::Listed;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum JobCommand {
@@ -378,7 +378,7 @@ fn indented(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::jobs::status::{MergeStatus, RecordExample, UnreadableRecords};
+    use streamgauge_jobs::status::{MergeStatus, RecordExample, UnreadableRecords};
 
     fn job() -> JobStatus {
         let source = SourceStatus {

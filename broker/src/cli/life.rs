@@ -7,15 +7,15 @@ use clap::Args;
 use serde_json::Value;
 use streamgauge_aggregator::declaration::{Dashboard, Declaration};
 use streamgauge_aggregator::version::Position;
+use streamgauge_client::Client;
+use streamgauge_cluster::cluster::job_versions::FORCE;
+use streamgauge_config::{AGGREGATION, AGGREGATION_PAUSED, AGGREGATION_RESET};
+use streamgauge_jobs::status::{JobState, JobStatus};
+use streamgauge_web::monitoring::Listed;
 
 use super::error::CommandError;
 use super::terminal::print;
 use super::{ConnectArgs, ask};
-use crate::client::Client;
-use crate::cluster::job_versions::FORCE;
-use crate::config::{AGGREGATION, AGGREGATION_PAUSED, AGGREGATION_RESET};
-use crate::jobs::status::{JobState, JobStatus};
-use crate::monitoring::Listed;
 
 #[derive(Debug, Args)]
 pub(super) struct JobArgs {
@@ -47,7 +47,9 @@ pub(super) fn position(text: &str) -> Result<Position, String> {
         let ago = humantime::parse_duration(text).map_err(|_| reason)?;
         let ago_ms = i64::try_from(ago.as_millis()).unwrap_or(i64::MAX);
         Ok(Position::Time(
-            crate::clock::now_ms().saturating_sub(ago_ms).max(0),
+            streamgauge_process::clock::now_ms()
+                .saturating_sub(ago_ms)
+                .max(0),
         ))
     })
 }

@@ -42,9 +42,9 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
+use streamgauge_client::{Client, ClientError, ClientOptions, ClientSecurity};
 use tracing_subscriber::EnvFilter;
 
-use crate::client::{Client, ClientError, ClientOptions, ClientSecurity};
 use error::CommandError;
 
 /// A Kafka-compatible broker with built-in windowed aggregation.
@@ -218,7 +218,7 @@ fn on_threads(
         builder.worker_threads(threads);
     }
     let runtime = builder
-        .on_thread_park(crate::heap::trim)
+        .on_thread_park(streamgauge_process::heap::trim)
         .enable_all()
         .build()
         .map_err(CommandError::io("starting threads"))?;

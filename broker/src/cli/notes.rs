@@ -2,12 +2,11 @@
 //! seem to, and what its aggregation waits for. They go to stderr.
 
 use streamgauge_aggregator::declaration::{Clock, Declaration, Within};
+use streamgauge_client::admin::ConfigEntry;
+use streamgauge_client::{Client, ClientError, TopicMetadata};
+use streamgauge_cluster::cluster::append_times::without_append_times;
+use streamgauge_config::{AGGREGATION, ConfigMap, advice};
 use streamgauge_protocol::error::ErrorCode;
-
-use crate::client::admin::ConfigEntry;
-use crate::client::{Client, ClientError, TopicMetadata};
-use crate::cluster::append_times::without_append_times;
-use crate::config::{AGGREGATION, ConfigMap, advice};
 
 /// Prints the notes on a topic as it is now. The command has done its work already, so that an
 /// error is only told.

@@ -10,8 +10,7 @@
 //! tombstone.
 
 use serde_json::{Map, Value, json};
-
-use crate::client::ConsumedRecord;
+use streamgauge_client::ConsumedRecord;
 
 /// A header's key and value.
 pub(super) type ParsedHeader = (String, Option<Vec<u8>>);

@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use streamgauge_process::clock;
 use tracing_subscriber::EnvFilter;
 
 use super::error::CommandError;
 use super::terminal::{log_to_stderr, print, table};
-use crate::clock;
 use crate::recover::{self, Fate, Mode};
 
 #[derive(Debug, Args)]

@@ -10,11 +10,11 @@ use streamgauge_aggregator::flow::source_id;
 use streamgauge_aggregator::plan::Plan;
 use streamgauge_aggregator::schema::SchemaText;
 use streamgauge_aggregator::trial::{Outcome, Trial};
+use streamgauge_client::{ConsumedRecord, Consumer, ConsumerOptions, StartOffset};
 use streamgauge_protocol::batch::{BatchBuilder, Header};
 
 use super::error::CommandError;
 use super::{ConnectArgs, ask, decoding};
-use crate::client::{ConsumedRecord, Consumer, ConsumerOptions, StartOffset};
 
 /// How much is read of each topic.
 #[derive(Debug, Clone, Copy)]
@@ -160,7 +160,7 @@ fn keep_newest(records: &mut Records, wanted: usize) {
 /// Runs a job over records, and ends all its windows after them.
 pub(super) fn run(plan: &Plan, mut sources: Records) -> Result<Outcome, String> {
     let mut unread: Vec<i32> = sources.keys().copied().collect();
-    let mut trial = Trial::new(plan.clone(), &unread, crate::clock::now_ms());
+    let mut trial = Trial::new(plan.clone(), &unread, streamgauge_process::clock::now_ms());
     while let Some(source) = trial.pick(&unread) {
         match sources.get_mut(&source).and_then(VecDeque::pop_front) {
             Some(record) => trial.add(source, &batch_of(&record)?)?,

@@ -8,13 +8,13 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 use rustix::fs::Mode;
+use streamgauge_config::{BrokerConfig, ConfigLoader, LogFormat, local_hostname};
+use streamgauge_process::fatal::Failure;
+use streamgauge_server::server::{self, ServeError};
 use tracing_subscriber::EnvFilter;
 
 use super::error::CommandError;
 use super::topic::key_value;
-use crate::config::{BrokerConfig, ConfigLoader, LogFormat, local_hostname};
-use crate::fatal::Failure;
-use crate::server::{self, ServeError};
 
 /// The exit code of a broker that has lost a part of itself (`EX_SOFTWARE` of sysexits.h).
 const BROKER_FAILED: i32 = 70;

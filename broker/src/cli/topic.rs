@@ -3,11 +3,11 @@
 use std::fmt::Write;
 
 use clap::{Args, Subcommand};
+use streamgauge_client::admin::NewTopic;
 
 use super::error::CommandError;
 use super::terminal::{print, table};
 use super::{ConnectArgs, notes, window};
-use crate::client::admin::NewTopic;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum TopicCommand {

@@ -3,14 +3,14 @@
 use std::io::{self, IsTerminal};
 
 use clap::{Args, Subcommand};
+use streamgauge_security::Secret;
+use streamgauge_security::sasl::Mechanism;
+use streamgauge_security::scram::Hash;
 
 use super::ConnectArgs;
 use super::error::CommandError;
 use super::terminal::{print, printable, table};
 use super::topic::row;
-use crate::security::Secret;
-use crate::security::sasl::Mechanism;
-use crate::security::scram::Hash;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum UserCommand {

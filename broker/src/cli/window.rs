@@ -3,13 +3,13 @@
 use clap::Args;
 use serde::Deserialize;
 use serde_json::{Map, Value};
+use streamgauge_node::services::records::ShownRecord;
 
 use super::ask::{self, AnswerArgs, Format, parse, print_json};
 use super::backtest::timestamp;
 use super::error::CommandError;
 use super::terminal::{print, printable, table, time_text};
 use super::topic::{key_value, row};
-use crate::services::records::ShownRecord;
 
 #[derive(Debug, Args)]
 pub(super) struct WindowArgs {
@@ -116,7 +116,8 @@ mod tests {
         let line = "window sums --start 2025-11-22T10:00:00.000Z -g shop=a&b -g country=DE";
         let Line { args } = Line::try_parse_from(line.split(' ')).unwrap();
         let target = args.target();
-        let question = crate::monitoring::Question::new("GET", &target, Default::default());
+        let question =
+            streamgauge_web::monitoring::Question::new("GET", &target, Default::default());
         let question = question.unwrap();
         assert_eq!(question.path, ["api", "topics", "sums", "window"]);
         assert_eq!(question.parameter("start"), Some("1763805600000"));

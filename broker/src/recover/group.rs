@@ -12,6 +12,10 @@ use bytes::Bytes;
 use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2};
 use streamgauge_protocol::batch::StampedBatch;
+use streamgauge_replica::replication::log_storage::InternalKind;
+use streamgauge_replica::replication::witness::Testimony;
+use streamgauge_replica::replication::{broker_id, membership, raft_id, witness_id};
+use streamgauge_replica::shard::view::PartitionKey;
 use streamgauge_storage::disk::real::RealDisk;
 use streamgauge_storage::hard_state::SavedState;
 use streamgauge_storage::log::{Entry, Log, LogConfig, LogStart};
@@ -20,10 +24,6 @@ use uuid::Uuid;
 
 use super::survivor::Survivor;
 use super::{Fate, RecoverError, refused};
-use crate::replication::log_storage::InternalKind;
-use crate::replication::witness::Testimony;
-use crate::replication::{broker_id, membership, raft_id, witness_id};
-use crate::shard::view::PartitionKey;
 
 /// The lost brokers may have had later terms. Clients ignore a leader whose epoch is below one that
 /// they have seen.
@@ -88,7 +88,7 @@ impl Group {
 
     fn open_copy(&self, survivor: &Survivor) -> Result<Option<Replica>, RecoverError> {
         let (path, state) = (survivor.path(&self.name), survivor.state(self.key));
-        let topic_id = crate::ids::to_base64(self.key.topic_id);
+        let topic_id = streamgauge_process::ids::to_base64(self.key.topic_id);
         if state.is_some_and(was_removed) || Log::topic_id(&RealDisk, &path)? != Some(topic_id) {
             return Ok(None);
         }
@@ -156,7 +156,7 @@ impl Group {
             }
             let (start, topic_id) = (
                 LogStart::of_new_partition(),
-                crate::ids::to_base64(self.key.topic_id),
+                streamgauge_process::ids::to_base64(self.key.topic_id),
             );
             let log = Log::create(
                 Arc::new(RealDisk),
@@ -368,7 +368,7 @@ mod tests {
     use streamgauge_storage::disk::sim::SimDisk;
 
     use super::*;
-    use crate::replication::membership::{Step, Target, next_step};
+    use streamgauge_replica::replication::membership::{Step, Target, next_step};
 
     /// A copy with one entry for each term, of which the first `committed` are known to be.
     fn copy(broker: i32, terms: &[u64], committed: u64) -> Replica {

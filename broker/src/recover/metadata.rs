@@ -1,14 +1,14 @@
 //! Reads the metadata from a log that no broker has open, and makes the records of a recovery.
 
 use bytes::Bytes;
+use streamgauge_cluster::controller::image::{BrokerInfo, Image};
+use streamgauge_cluster::controller::record::MetadataRecord;
+use streamgauge_cluster::controller::snapshot::{Replay, Step};
 use streamgauge_protocol::batch::validate::UNPACK_BYTES_MAX;
 use streamgauge_protocol::batch::{BatchBuilder, BatchIter, BatchRecords};
 use streamgauge_storage::log::Log;
 
 use super::{RecoverError, refused};
-use crate::controller::image::{BrokerInfo, Image};
-use crate::controller::record::MetadataRecord;
-use crate::controller::snapshot::{Replay, Step};
 
 /// The lost brokers may have given out producer ids that the remaining metadata does not know.
 const SKIPPED_PRODUCER_IDS: i64 = 1_000_000_000;
@@ -66,7 +66,7 @@ pub fn without(image: &Image, lost: &[i32], voters: Vec<i32>) -> Vec<MetadataRec
         // The broker's id now belongs to a directory that nobody has. So the broker is refused if
         // its disk turns up again.
         records.push(MetadataRecord::Broker(BrokerInfo {
-            directory_id: crate::ids::new_id(),
+            directory_id: streamgauge_process::ids::new_id(),
             ..known.clone()
         }));
         records.push(MetadataRecord::BrokerRemoved {

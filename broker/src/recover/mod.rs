@@ -13,14 +13,14 @@ mod survivor;
 
 use std::path::PathBuf;
 
+use streamgauge_cluster::controller::image::{Image, Topic};
+use streamgauge_cluster::controller::record::MetadataRecord;
+use streamgauge_cluster::controller::{METADATA_TOPIC, METADATA_TOPIC_ID};
+use streamgauge_replica::replication::voter_ids;
 use streamgauge_storage::StorageError;
 use streamgauge_storage::checkpoint::CheckpointError;
 use streamgauge_storage::lock::LockError;
 
-use crate::controller::image::{Image, Topic};
-use crate::controller::record::MetadataRecord;
-use crate::controller::{METADATA_TOPIC, METADATA_TOPIC_ID};
-use crate::replication::voter_ids;
 use group::Group;
 use survivor::Survivor;
 

@@ -3,6 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use streamgauge_replica::replication::witness::Testimony;
+use streamgauge_replica::shard::core::group_key;
+use streamgauge_replica::shard::view::PartitionKey;
+use streamgauge_server::server::core::shard_directory;
 use streamgauge_storage::checkpoint::MetaProperties;
 use streamgauge_storage::disk::real::RealDisk;
 use streamgauge_storage::hard_state::{HardStates, SavedState};
@@ -11,10 +15,6 @@ use streamgauge_storage::lock::DirectoryLock;
 use uuid::Uuid;
 
 use super::{RecoverError, refused};
-use crate::replication::witness::Testimony;
-use crate::server::core::shard_directory;
-use crate::shard::core::group_key;
-use crate::shard::view::PartitionKey;
 
 pub struct Survivor {
     pub id: i32,
@@ -62,7 +62,7 @@ impl Survivor {
         let states = shards.map(|shard| HardStates::open(Arc::new(RealDisk), &shard));
         Ok(Self {
             id: properties.node_id,
-            directory_id: crate::ids::from_base64(&properties.directory_id),
+            directory_id: streamgauge_process::ids::from_base64(&properties.directory_id),
             cluster_id: properties.cluster_id,
             states: states.collect::<Result<_, _>>()?,
             unrestored: unrestored.collect::<Result<_, _>>()?,

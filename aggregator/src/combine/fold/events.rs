@@ -3,11 +3,11 @@
 use std::borrow::Cow;
 
 use streamgauge_protocol::batch::RecordRef;
+use streamgauge_protocol::partitioner::partition_for_key;
 
 use super::{EVENT_TIMES, FROM_THE_FUTURE, Fold, source_record};
 use crate::accumulator::Position;
 use crate::combine::Combiner;
-use crate::combine::partitioner::partition_for_key;
 use crate::job::Job;
 use crate::partial::{Event, Straggler};
 

@@ -13,9 +13,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use streamgauge_protocol::batch::{BatchRecords, RecordError, RecordRef};
+use streamgauge_protocol::partitioner::partition_for_key;
 
 use super::Combiner;
-use super::partitioner::partition_for_key;
 use super::pending::RowIndex;
 use crate::accumulator::{Accumulator, encode_all};
 use crate::decode::columns::is_large;

@@ -17,7 +17,14 @@ use std::time::Duration;
 
 use clap::Args;
 use streamgauge_aggregator::declaration::{Dashboard, Declaration, Documents};
+use streamgauge_client::admin::NewTopic;
+use streamgauge_client::{
+    Client, ClientError, ClientOptions, Consumer, ConsumerOptions, GroupConsumer, GroupOptions,
+    Producer, ProducerOptions, ProducerRecord, StartOffset,
+};
+use streamgauge_config::{BrokerConfig, ConfigLoader};
 use streamgauge_protocol::error::ErrorCode;
+use streamgauge_server::server;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tracing_subscriber::EnvFilter;
 
@@ -26,13 +33,6 @@ use super::error::CommandError;
 use super::produce::now_ms;
 use super::serve::{environment, finish, listener};
 use super::terminal::{log_through, print, stop_signal};
-use crate::client::admin::NewTopic;
-use crate::client::{
-    Client, ClientError, ClientOptions, Consumer, ConsumerOptions, GroupConsumer, GroupOptions,
-    Producer, ProducerOptions, ProducerRecord, StartOffset,
-};
-use crate::config::{BrokerConfig, ConfigLoader};
-use crate::server;
 use brokers::Brokers;
 use events::{EventGenerator, Stream};
 use held_log::HeldLog;

@@ -6,8 +6,7 @@
 //! ```
 
 use serde_json::{Map, Value};
-
-use crate::client::ConsumedRecord;
+use streamgauge_client::ConsumedRecord;
 
 /// How often a record of a side topic is shown; the others are only counted.
 const SIDE_INTERVAL_MS: i64 = 2_000;

@@ -8,6 +8,7 @@ mod lines;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::{Args, ValueEnum};
+use streamgauge_client::{Acks, Producer, ProducerOptions, ProducerRecord};
 use streamgauge_protocol::batch::Header;
 use streamgauge_protocol::compression::Compression;
 use tokio::sync::mpsc;
@@ -16,7 +17,6 @@ use super::ConnectArgs;
 use super::error::CommandError;
 use super::record_line::{ParsedRecord, parse_json, parse_plain};
 use super::terminal::stop_signal;
-use crate::client::{Acks, Producer, ProducerOptions, ProducerRecord};
 use lines::Lines;
 
 const LINES_WAITING_MAX: usize = 1024;

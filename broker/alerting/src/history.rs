@@ -1,0 +1,172 @@
+//! When alerts fired, as far as the alert topics and memory have it.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use super::alert::{AlertId, Change, State};
+
+/// The most changes that are remembered. Each takes about 2 KiB.
+pub const CHANGES_MAX: usize = if cfg!(test) { 5 } else { 10_000 };
+
+/// What matters in the history of an alert.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Phase {
+    Pending,
+    Firing,
+    Over,
+}
+
+impl Phase {
+    pub fn of(state: State) -> Phase {
+        match state {
+            State::Pending => Self::Pending,
+            State::Firing | State::Recovering => Self::Firing,
+            State::Resolved | State::Inactive => Self::Over,
+        }
+    }
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Pending => "pending",
+            Self::Firing => "firing",
+            Self::Over => "resolved",
+        }
+    }
+}
+
+#[derive(Debug, Clone)]
+struct Entry {
+    id: AlertId,
+    topic: String,
+    change: Arc<Change>,
+}
+
+/// The latest changes of all alerts, in the order in which they were read.
+#[derive(Debug, Default)]
+pub struct History {
+    entries: VecDeque<Entry>,
+    /// The phases of alerts that go on.
+    phases: BTreeMap<AlertId, Phase>,
+}
+
+/// A stretch of time in which an alert was pending or firing. Times are in milliseconds since the
+/// epoch.
+#[derive(Debug, Clone)]
+pub struct Span {
+    pub topic: String,
+    pub phase: Phase,
+    pub from: i64,
+    /// `None` while it goes on.
+    pub to: Option<i64>,
+    /// The change that began it, and the one that ended it.
+    pub first: Arc<Change>,
+    pub last: Option<Arc<Change>>,
+}
+
+impl History {
+    pub fn note(&mut self, topic: &str, change: &Arc<Change>) {
+        let id = AlertId::new(topic, change);
+        let phase = Phase::of(change.state);
+        let before = match phase {
+            Phase::Over => self.phases.remove(&id),
+            phase => self.phases.insert(id, phase),
+        };
+        if before.unwrap_or(Phase::Over) == phase {
+            return;
+        }
+        if self.entries.len() >= CHANGES_MAX {
+            self.entries.pop_front();
+        }
+        self.entries.push_back(Entry {
+            id,
+            topic: topic.to_owned(),
+            change: Arc::clone(change),
+        });
+    }
+
+    /// The spans that touch the time from `from` to `to`, by topic and name of the alert, in the
+    /// order in which they began.
+    pub fn spans(&self, from: i64, to: i64) -> BTreeMap<(String, String), Vec<Span>> {
+        let mut open: BTreeMap<AlertId, Span> = BTreeMap::new();
+        let mut spans = Vec::new();
+        for entry in &self.entries {
+            let change = &entry.change;
+            let at = change.window_end.milliseconds();
+            if let Some(mut span) = open.remove(&entry.id) {
+                span.to = Some(at.max(span.from));
+                span.last = Some(Arc::clone(change));
+                spans.push(span);
+            }
+            let phase = Phase::of(change.state);
+            if phase != Phase::Over {
+                let span = Span {
+                    topic: entry.topic.clone(),
+                    phase,
+                    from: at,
+                    to: None,
+                    first: Arc::clone(change),
+                    last: None,
+                };
+                open.insert(entry.id, span);
+            }
+        }
+        spans.extend(open.into_values());
+        spans.retain(|span| span.from <= to && span.to.is_none_or(|end| end >= from));
+        spans.sort_by_key(|span| span.from);
+        let mut by_name: BTreeMap<(String, String), Vec<Span>> = BTreeMap::new();
+        for span in spans {
+            let name = (span.topic.clone(), span.first.alert.clone());
+            by_name.entry(name).or_default().push(span);
+        }
+        by_name
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::alert::Time;
+    use crate::alert::tests::change;
+
+    fn note(history: &mut History, shop: &str, state: State, minute: i64) {
+        let change = Change {
+            window_end: Time::new(minute * 60_000),
+            ..change(shop, state)
+        };
+        history.note("alerts", &Arc::new(change));
+    }
+
+    #[test]
+    fn spans_begin_and_end_with_the_state_and_not_with_reminders() {
+        let mut history = History::default();
+        note(&mut history, "amber", State::Pending, 1);
+        note(&mut history, "amber", State::Firing, 3);
+        note(&mut history, "amber", State::Firing, 4);
+        note(&mut history, "amber", State::Recovering, 5);
+        note(&mut history, "elm", State::Firing, 6);
+        note(&mut history, "amber", State::Resolved, 7);
+        let spans = |from: i64, to: i64| -> Vec<(Phase, i64, Option<i64>)> {
+            let spans = history.spans(from * 60_000, to * 60_000);
+            let spans = spans.into_values().flatten();
+            let minutes = |time| time / 60_000;
+            spans
+                .map(|span| (span.phase, minutes(span.from), span.to.map(minutes)))
+                .collect()
+        };
+        let pending = (Phase::Pending, 1, Some(3));
+        let (amber, elm) = ((Phase::Firing, 3, Some(7)), (Phase::Firing, 6, None));
+        assert_eq!(spans(0, 9), [pending, amber, elm]);
+        assert_eq!(spans(8, 9), [elm]);
+        assert_eq!(spans(4, 5), [amber]);
+    }
+
+    #[test]
+    fn old_changes_make_room() {
+        let mut history = History::default();
+        for minute in 0..50 {
+            note(&mut history, "amber", State::Firing, 2 * minute);
+            note(&mut history, "amber", State::Resolved, 2 * minute + 1);
+        }
+        assert_eq!(history.entries.len(), CHANGES_MAX);
+    }
+}

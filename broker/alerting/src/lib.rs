@@ -1,0 +1,358 @@
+//! Tells people of alerts.
+//!
+//! ```text
+//! alert topics -> reader -> state -> messages -> receivers
+//!                            │ ▲
+//!                            ▼ │
+//!                       __alert_state
+//! ```
+//!
+//! One broker of the cluster does this: the leader of the only partition of `__alert_state`. The
+//! topic is created with the first alert topic or silence. It has the positions in the alert
+//! topics, what each receiver has been told, and the silences. [`machine`] runs [`state`] over it,
+//! as [`streamgauge_coordinators::coordinator`] runs the coordinators of groups, so that a new
+//! leader goes on where the last one was.
+//!
+//! [`state`] decides by the rules of [`due`] and [`policy`]. [`send`] puts messages into the
+//! formats of the receivers, which [`receivers`] reads from the operator's file. [`blind`]
+//! adds an alert to the alert topics for each rule that cannot see its records.
+
+pub mod alert;
+pub mod blind;
+mod blind_writer;
+pub mod due;
+pub mod history;
+pub mod machine;
+pub mod matcher;
+pub mod message;
+pub mod overview;
+pub mod policy;
+pub mod reader;
+pub mod receivers;
+pub mod records;
+mod send;
+pub mod silence;
+pub mod state;
+pub mod topics;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use streamgauge_cluster::cluster::node::Node;
+use streamgauge_coordinators::coordinator::clock::Clock;
+use streamgauge_coordinators::coordinator::coordinators::Coordinators;
+use streamgauge_coordinators::coordinator::partition_log::PartitionLog;
+use streamgauge_coordinators::coordinator::runtime::RuntimeSettings;
+use streamgauge_jobs::{BrokerCluster, StatusRegistry};
+use streamgauge_process::logging;
+use streamgauge_protocol::error::ErrorCode;
+use streamgauge_replica::shard::handle::PartitionHandle;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use alert::{Change, State as AlertState, Time};
+use history::History;
+use machine::{NotifierMachine, Reply, Request};
+use message::Message;
+use overview::Overview;
+use reader::{Mailbox, Resigned, Surroundings};
+use receivers::{Receivers, Target};
+use silence::Silence;
+use state::{Delivery, Event, Outcome, Reported};
+
+/// The notifier's topic has one partition.
+const PARTITION: i32 = 0;
+/// The log is written anew once it has grown by this many records, and by twice what the state
+/// takes.
+const GROWTH_MIN: i64 = 10_000;
+const GROWTH_LOOK_INTERVAL: Duration = Duration::from_secs(60);
+/// How long to wait before the reader is started again after a panic.
+const PANIC_DELAY: Duration = Duration::from_secs(10);
+
+/// The notifier of this broker. It does something only while the broker leads its partition.
+pub struct Notifier {
+    coordinators: Coordinators<NotifierMachine>,
+    receivers: watch::Sender<Arc<Receivers>>,
+    /// What is wrong with the receivers' file since it was last read.
+    problem: watch::Sender<Option<String>>,
+    /// What the present leadership has read.
+    history: ArcSwap<Mutex<History>>,
+    /// The jobs of this broker; see [`Notifier::watch_jobs`].
+    jobs: OnceLock<Arc<StatusRegistry>>,
+    /// The tasks of the present leadership.
+    tasks: Mutex<JoinSet<()>>,
+}
+
+/// Why a receiver could not be tested.
+#[derive(Debug)]
+pub enum TestError {
+    Unknown,
+    Failed(String),
+}
+
+impl Notifier {
+    pub fn new(receivers: Receivers, clock: impl Into<Clock>) -> Notifier {
+        let settings = RuntimeSettings {
+            append_bytes_max: 512 << 10,
+            commit_timeout_ms: 10_000,
+            mailbox_requests_max: 1_000,
+        };
+        Notifier {
+            coordinators: Coordinators::new(settings, clock, 1),
+            receivers: watch::Sender::new(Arc::new(receivers)),
+            problem: watch::Sender::new(None),
+            history: ArcSwap::default(),
+            jobs: OnceLock::new(),
+            tasks: Mutex::default(),
+        }
+    }
+
+    pub fn receivers(&self) -> Arc<Receivers> {
+        Arc::clone(&self.receivers.borrow())
+    }
+
+    pub fn receivers_changes(&self) -> watch::Receiver<Arc<Receivers>> {
+        self.receivers.subscribe()
+    }
+
+    /// What is wrong with the receivers' file since it was last read.
+    pub fn problem(&self) -> Option<String> {
+        self.problem.borrow().clone()
+    }
+
+    /// Keeps the receivers in step with their file, until the broker stops.
+    pub async fn follow_receivers(&self, path: PathBuf, page_url: String) {
+        receivers::follow(path, page_url, &self.receivers, &self.problem).await;
+    }
+
+    /// From the next leadership on, rules whose jobs are blind raise an alert. `jobs` has those of
+    /// this broker; the other brokers are asked for theirs.
+    pub fn watch_jobs(&self, jobs: &Arc<StatusRegistry>) {
+        self.jobs.get_or_init(|| Arc::clone(jobs));
+    }
+
+    /// Called when this broker becomes the leader of the notifier's partition. Must be called
+    /// within a tokio runtime.
+    pub fn become_leader(&self, partition: PartitionHandle, leader_epoch: i32, node: Arc<Node>) {
+        let history = Arc::new(Mutex::default());
+        self.history.store(Arc::clone(&history));
+        let log = Arc::new(PartitionLog::new(partition.clone(), leader_epoch));
+        let receivers = self.receivers.subscribe();
+        let effects = |mailbox: Mailbox| -> Box<dyn FnMut(Delivery) + Send> {
+            let mut tasks = JoinSet::new();
+            if let Some(jobs) = self.jobs.get() {
+                let (node, jobs) = (Arc::clone(&node), Arc::clone(jobs));
+                tasks.spawn(blind_writer::run(node, jobs, mailbox.clone()));
+            }
+            tasks.spawn(read_alerts(
+                node,
+                mailbox.clone(),
+                receivers.clone(),
+                history,
+            ));
+            tasks.spawn(pass_on_policies(mailbox.clone(), receivers.clone()));
+            tasks.spawn(keep_log_short(mailbox.clone(), partition));
+            *self.tasks.lock().unwrap_or_else(PoisonError::into_inner) = tasks;
+            Box::new(move |delivery| {
+                let receivers = Arc::clone(&receivers.borrow());
+                drop(tokio::spawn(deliver(delivery, receivers, mailbox.clone())));
+            })
+        };
+        let settings = self.receivers.subscribe();
+        self.coordinators
+            .become_leader(PARTITION, log, settings, effects);
+    }
+
+    /// Called when this broker no longer leads the notifier's partition.
+    pub fn resign(&self) {
+        self.coordinators.resign(PARTITION);
+        let mut tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
+        *tasks = JoinSet::new();
+    }
+
+    /// The alerts of the moment, at most so many.
+    pub async fn overview(&self, alerts_max: usize) -> Result<Overview, ErrorCode> {
+        match self.ask(Request::Overview(alerts_max)).await? {
+            Reply::Overview(overview) => Ok(*overview),
+            _ => Err(ErrorCode::UnknownServerError),
+        }
+    }
+
+    /// Returns the silence's id; `None` if there are too many.
+    pub async fn silence(&self, silence: Silence) -> Result<Option<u64>, ErrorCode> {
+        match self.ask(Request::Silence(silence)).await? {
+            Reply::Silenced(id) => Ok(id),
+            _ => Err(ErrorCode::UnknownServerError),
+        }
+    }
+
+    /// Returns whether there was such a silence.
+    pub async fn end_silence(&self, id: u64) -> Result<bool, ErrorCode> {
+        match self.ask(Request::EndSilence(id)).await? {
+            Reply::Ended(was_there) => Ok(was_there),
+            _ => Err(ErrorCode::UnknownServerError),
+        }
+    }
+
+    async fn ask(&self, request: Request) -> Result<Reply, ErrorCode> {
+        self.coordinators.ask(PARTITION, request).await
+    }
+
+    /// Looks something up in the history.
+    pub fn look_back<T>(&self, look: impl FnOnce(&History) -> T) -> T {
+        let history = self.history.load();
+        look(&history.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Sends a message to a receiver that says it is a test.
+    pub async fn test(&self, receiver: &str, now_ms: i64) -> Result<(), TestError> {
+        let receivers = self.receivers();
+        let found = receivers.by_name.get(receiver).ok_or(TestError::Unknown)?;
+        let message = |is_firing| test_message(receiver, &receivers, is_firing, now_ms);
+        let mut sent = send::send(&found.target, &message(true), now_ms).await;
+        if matches!(found.target, Target::PagerDuty(_)) && sent.is_ok() {
+            // No incident is to stay open.
+            sent = send::send(&found.target, &message(false), now_ms).await;
+        }
+        sent.map_err(|failure| TestError::Failed(failure.reason))
+    }
+}
+
+fn test_message(receiver: &str, receivers: &Receivers, is_firing: bool, now_ms: i64) -> Message {
+    let text = format!("This is a test of receiver {receiver}. Nothing is wrong.");
+    let state = match is_firing {
+        true => AlertState::Firing,
+        false => AlertState::Resolved,
+    };
+    let now = Time::new(now_ms);
+    let change = Change {
+        alert: "Test".to_owned(),
+        state,
+        labels: BTreeMap::from([("severity".to_owned(), "info".to_owned())]),
+        annotations: BTreeMap::from([("summary".to_owned(), text)]),
+        value: serde_json::Value::Null,
+        values: serde_json::Map::new(),
+        expr: String::new(),
+        source: String::new(),
+        window_start: now,
+        window_end: now,
+        since: now,
+        fired_at: Some(now),
+        reason: None,
+        notify: Vec::new(),
+        group: BTreeMap::new(),
+    };
+    Message {
+        receiver: receiver.to_owned(),
+        group: BTreeMap::from([(alert::ALERT_NAME.to_owned(), "Test".to_owned())]),
+        alerts: vec![Reported {
+            change: Arc::new(change),
+            is_firing,
+        }],
+        left_out: 0,
+        external_url: receivers.external_url.clone(),
+    }
+}
+
+/// Sends a message once, and reports what became of it.
+async fn deliver(delivery: Delivery, receivers: Arc<Receivers>, mailbox: Mailbox) {
+    let (group, tried_at) = (delivery.group.clone(), delivery.tried_at);
+    let content = delivery.content.clone();
+    let sending = tokio::spawn(async move {
+        let Some(receiver) = receivers.by_name.get(&delivery.group.receiver) else {
+            return Err(state::Failure {
+                reason: "the receiver is not configured any more".to_owned(),
+                is_doubtful: false,
+            });
+        };
+        let message = Message::new(delivery, receivers.external_url.clone());
+        send::send(&receiver.target, &message, tried_at).await
+    });
+    let result = sending.await.unwrap_or_else(|panic| {
+        Err(state::Failure {
+            reason: format!("the message could not be written: {panic}"),
+            is_doubtful: true,
+        })
+    });
+    if let Err(failure) = &result {
+        logging::warn!(
+            receiver = group.receiver,
+            reason = failure.reason,
+            "a message about alerts did not arrive, and will be sent again"
+        );
+    }
+    let report = || {
+        Request::Event(Event::Sent(Outcome {
+            group: group.clone(),
+            tried_at,
+            content: content.clone(),
+            result: result.clone(),
+        }))
+    };
+    if let Err(Resigned) = reader::ask(&mailbox, report).await {
+        logging::debug!("another broker tells of alerts now");
+    }
+}
+
+async fn read_alerts(
+    node: Arc<Node>,
+    mailbox: Mailbox,
+    receivers: watch::Receiver<Arc<Receivers>>,
+    history: Arc<Mutex<History>>,
+) {
+    loop {
+        let surroundings = Surroundings {
+            node: Arc::clone(&node),
+            cluster: BrokerCluster::new(Arc::clone(&node)),
+            receivers: receivers.clone(),
+        };
+        let mut reading = JoinSet::new();
+        reading.spawn(reader::read(
+            surroundings,
+            mailbox.clone(),
+            Arc::clone(&history),
+        ));
+        match reading.join_next().await {
+            Some(Err(panic)) if panic.is_panic() => {
+                logging::error!(%panic, "the reader of alerts has failed, and begins again");
+                tokio::time::sleep(PANIC_DELAY).await;
+            }
+            _ => return,
+        }
+    }
+}
+
+async fn pass_on_policies(mailbox: Mailbox, mut receivers: watch::Receiver<Arc<Receivers>>) {
+    while receivers.changed().await.is_ok() {
+        let policies = Arc::new(receivers.borrow_and_update().policies());
+        let event = || Request::Event(Event::Policies(Arc::clone(&policies)));
+        if let Err(Resigned) = reader::ask(&mailbox, event).await {
+            return;
+        }
+    }
+}
+
+/// Has the state written anew from time to time, and deletes the log before it. Otherwise the log
+/// would grow with every change of an alert.
+async fn keep_log_short(mailbox: Mailbox, partition: PartitionHandle) {
+    let view = Arc::clone(partition.view());
+    let (mut begin, mut written) = (view.log_start_offset(), 0);
+    loop {
+        tokio::time::sleep(GROWTH_LOOK_INTERVAL).await;
+        // What comes before this offset is in the state that is written next.
+        let end = view.high_watermark();
+        if end - begin < GROWTH_MIN.max(2 * written) {
+            continue;
+        }
+        if let Err(Resigned) = reader::ask(&mailbox, || Request::WriteAll).await {
+            return;
+        }
+        if let Err(error) = partition.delete_records(end).await {
+            logging::warn!(%error, "the old state of alerts cannot be deleted");
+        }
+        (begin, written) = (view.high_watermark(), view.high_watermark() - end);
+    }
+}

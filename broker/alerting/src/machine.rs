@@ -1,0 +1,136 @@
+//! The notifier's [`State`] as a coordinator: requests come in, and messages leave once what they
+//! rest on is committed.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use streamgauge_coordinators::coordinator::machine::{Decision, DecisionOf, Entry, Machine, Token};
+use tokio::sync::watch;
+use uuid::Uuid;
+
+use super::alert::Change;
+use super::overview::Overview;
+use super::receivers::Receivers;
+use super::records::{Place, Record};
+use super::silence::Silence;
+use super::state::{Delivery, Event, State, Step};
+
+#[derive(Debug)]
+pub enum Request {
+    Event(Event),
+    /// Asks where to read the alert topics on.
+    Positions,
+    Silence(Silence),
+    EndSilence(u64),
+    /// Asks for so many alerts at most.
+    Overview(usize),
+    /// Writes everything anew, so that the log before can be deleted.
+    WriteAll,
+    /// Asks for the alerts of blind rules that fire.
+    BlindAlerts,
+}
+
+#[derive(Debug)]
+pub enum Reply {
+    Done,
+    Positions(BTreeMap<Place, i64>),
+    /// The id of the new silence; `None` if there are too many.
+    Silenced(Option<u64>),
+    /// Whether there was such a silence.
+    Ended(bool),
+    Overview(Box<Overview>),
+    /// By the id of their alert topic.
+    BlindAlerts(BTreeMap<Uuid, Vec<Arc<Change>>>),
+}
+
+/// Runs on the broker that leads the partition of the notifier's topic.
+pub struct NotifierMachine {
+    state: State,
+}
+
+impl Machine for NotifierMachine {
+    const NAME: &'static str = "notifier";
+    type Settings = watch::Receiver<Arc<Receivers>>;
+    type Request = Request;
+    type Reply = Reply;
+    type Record = Record;
+    type Effect = Delivery;
+
+    fn new(receivers: Self::Settings, _now_ms: i64) -> Self {
+        let policies = receivers.borrow().policies();
+        Self {
+            state: State::new(Arc::new(policies)),
+        }
+    }
+
+    fn replay(&mut self, entry: Entry<Record>, _now_ms: i64) {
+        // The log has no transactions.
+        if let Entry::Record(record) = entry {
+            self.state.apply(record);
+        }
+    }
+
+    fn loaded(&mut self, now_ms: i64) -> DecisionOf<Self> {
+        self.state.begin(now_ms);
+        Decision::default()
+    }
+
+    fn handle(&mut self, request: Request, token: Token, now_ms: i64) -> DecisionOf<Self> {
+        let state = &mut self.state;
+        let (step, reply) = match request {
+            Request::Event(event) => (state.step(event, now_ms), Reply::Done),
+            Request::Positions => {
+                let positions = state.positions().clone();
+                (Step::default(), Reply::Positions(positions))
+            }
+            Request::Silence(silence) if state.takes_silences() => {
+                let id = state.next_silence_id();
+                let step = state.step(Event::Silence(silence), now_ms);
+                (step, Reply::Silenced(Some(id)))
+            }
+            Request::Silence(_) => (Step::default(), Reply::Silenced(None)),
+            Request::EndSilence(id) => {
+                let is_there = state.silences.get(&id);
+                let is_there = is_there.is_some_and(|silence| now_ms < silence.ends_at);
+                let step = state.step(Event::EndSilence(id), now_ms);
+                (step, Reply::Ended(is_there))
+            }
+            Request::Overview(alerts_max) => {
+                let overview = state.overview(alerts_max, now_ms);
+                (Step::default(), Reply::Overview(Box::new(overview)))
+            }
+            Request::BlindAlerts => (Step::default(), Reply::BlindAlerts(state.blind_alerts())),
+            Request::WriteAll => {
+                let step = Step {
+                    records: state.all_records(),
+                    deliveries: Vec::new(),
+                };
+                (step, Reply::Done)
+            }
+        };
+        Decision {
+            replies: vec![(token, reply)],
+            ..decided(step)
+        }
+    }
+
+    fn tick(&mut self, now_ms: i64) -> DecisionOf<Self> {
+        decided(self.state.step(Event::Tick, now_ms))
+    }
+
+    fn next_deadline(&self) -> i64 {
+        self.state.next_due()
+    }
+
+    fn waits_for_loading(_request: &Request) -> bool {
+        true
+    }
+}
+
+fn decided(step: Step) -> DecisionOf<NotifierMachine> {
+    Decision {
+        records: step.records,
+        effects: step.deliveries,
+        ..Decision::default()
+    }
+}

@@ -1,0 +1,209 @@
+//! Conditions on labels, written as in Alertmanager: `shop="amber"`, `shop!=amber`,
+//! `severity=~"page|ticket"`, `shop!~"test-.*"`.
+//!
+//! A label that an alert lacks counts as empty. A pattern must match the whole value.
+
+use std::fmt;
+
+use regex::{Regex, RegexBuilder};
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::alert::{ALERT, ALERT_NAME, Change};
+
+/// The most memory that a compiled pattern may take.
+const PATTERN_BYTES_MAX: usize = 1 << 20;
+
+#[derive(Debug, Clone)]
+pub struct Matcher {
+    pub name: String,
+    pub value: String,
+    test: Test,
+}
+
+#[derive(Debug, Clone)]
+enum Test {
+    Equal,
+    NotEqual,
+    Like(Regex),
+    NotLike(Regex),
+}
+
+impl Matcher {
+    /// The label has exactly this value.
+    pub fn equal(name: &str, value: &str) -> Matcher {
+        Matcher {
+            name: known_name(name).to_owned(),
+            value: value.to_owned(),
+            test: Test::Equal,
+        }
+    }
+
+    pub fn parse(text: &str) -> Result<Matcher, String> {
+        let expected = || format!("{text:?} is no condition on a label, such as shop=\"amber\"");
+        let at = text.find(['=', '!']).ok_or_else(expected)?;
+        let (name, rest) = text.split_at(at);
+        let name = name.trim();
+        let operators = ["=~", "!~", "!=", "="];
+        let operator = operators.into_iter().find(|sign| rest.starts_with(sign));
+        let operator = operator.ok_or_else(expected)?;
+        if name.is_empty() {
+            return Err(expected());
+        }
+        let value = unquoted(rest[operator.len()..].trim()).ok_or_else(expected)?;
+        let pattern = || {
+            let anchored = format!("^(?:{value})$");
+            let pattern = RegexBuilder::new(&anchored)
+                .size_limit(PATTERN_BYTES_MAX)
+                .build();
+            pattern.map_err(|error| format!("{text:?}: {error}"))
+        };
+        let test = match operator {
+            "=~" => Test::Like(pattern()?),
+            "!~" => Test::NotLike(pattern()?),
+            "!=" => Test::NotEqual,
+            _ => Test::Equal,
+        };
+        Ok(Matcher {
+            name: known_name(name).to_owned(),
+            value,
+            test,
+        })
+    }
+
+    pub fn matches(&self, change: &Change) -> bool {
+        self.matches_value(change.label(&self.name).unwrap_or_default())
+    }
+
+    /// Whether alerts without the label match.
+    pub fn matches_nothing(&self) -> bool {
+        self.matches_value("")
+    }
+
+    fn matches_value(&self, value: &str) -> bool {
+        match &self.test {
+            Test::Equal => value == self.value,
+            Test::NotEqual => value != self.value,
+            Test::Like(pattern) => pattern.is_match(value),
+            Test::NotLike(pattern) => !pattern.is_match(value),
+        }
+    }
+
+    pub fn operator(&self) -> &'static str {
+        match self.test {
+            Test::Equal => "=",
+            Test::NotEqual => "!=",
+            Test::Like(_) => "=~",
+            Test::NotLike(_) => "!~",
+        }
+    }
+}
+
+/// The alert's name has two names.
+fn known_name(name: &str) -> &str {
+    match name {
+        ALERT_NAME => ALERT,
+        name => name,
+    }
+}
+
+/// Takes the quotes off a value, if it has any.
+fn unquoted(text: &str) -> Option<String> {
+    let Some(inner) = text.strip_prefix('"') else {
+        return Some(text.to_owned());
+    };
+    let mut value = String::new();
+    let mut letters = inner.chars();
+    loop {
+        match letters.next()? {
+            '"' => break,
+            '\\' => match letters.next()? {
+                'n' => value.push('\n'),
+                // A pattern has escapes of its own.
+                letter if !matches!(letter, '"' | '\\') => value.extend(['\\', letter]),
+                letter => value.push(letter),
+            },
+            letter => value.push(letter),
+        }
+    }
+    letters.next().is_none().then_some(value)
+}
+
+impl fmt::Display for Matcher {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let value = self.value.replace('\\', r"\\");
+        let value = value.replace('"', "\\\"").replace('\n', r"\n");
+        write!(formatter, "{}{}\"{value}\"", self.name, self.operator())
+    }
+}
+
+impl PartialEq for Matcher {
+    fn eq(&self, other: &Matcher) -> bool {
+        (&self.name, self.operator(), &self.value) == (&other.name, other.operator(), &other.value)
+    }
+}
+
+impl Serialize for Matcher {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+impl<'de> Deserialize<'de> for Matcher {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Matcher, D::Error> {
+        let text = String::deserialize(deserializer)?;
+        Matcher::parse(&text).map_err(D::Error::custom)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::alert::State;
+    use crate::alert::tests::change;
+
+    #[test]
+    fn all_four_kinds_match_as_in_alertmanager() {
+        let amber = change("amber", State::Firing);
+        for (text, expected) in [
+            ("shop=amber", true),
+            ("shop = \"amber\"", true),
+            ("shop!=amber", false),
+            ("shop=~am.*", true),
+            ("shop=~am", false),
+            ("shop=~\"elm|amber\"", true),
+            ("shop!~elm|birch", true),
+            ("team=\"\"", true),
+            ("team!=\"\"", false),
+            ("alert=RevenueDropped", true),
+            ("alertname=~Revenue.+", true),
+        ] {
+            let matcher = Matcher::parse(text).unwrap();
+            assert_eq!(matcher.matches(&amber), expected, "{text}");
+            assert_eq!(Matcher::parse(&matcher.to_string()).unwrap(), matcher);
+        }
+    }
+
+    #[test]
+    fn values_keep_their_quotes_and_patterns_their_escapes() {
+        let matcher = Matcher::parse(r#"name="a \"b\" \\ c""#).unwrap();
+        assert_eq!(matcher.value, r#"a "b" \ c"#);
+        assert_eq!(Matcher::parse(r#"name=~"1\.5""#).unwrap().value, r"1\.5");
+    }
+
+    #[test]
+    fn what_is_no_condition_is_refused() {
+        for text in [
+            "",
+            "shop",
+            "=x",
+            "shop!amber",
+            "shop=\"a",
+            "shop=\"a\"b",
+            "a=~(",
+        ] {
+            assert!(Matcher::parse(text).is_err(), "{text}");
+        }
+        assert!(Matcher::parse("a=~(((x{99}){99}){99}){99}").is_err());
+    }
+}

@@ -1,0 +1,246 @@
+//! A message about a group of alerts, and the words that people read in it.
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+
+use super::alert::{ALERT_NAME, Change, Time};
+use super::state::{Delivery, Reported};
+
+/// What a receiver is told. The formats of the receivers are made from this.
+pub struct Message {
+    pub receiver: String,
+    /// What the alerts have in common by the receiver's `group_by`.
+    pub group: BTreeMap<String, String>,
+    /// The firing ones come first.
+    pub alerts: Vec<Reported>,
+    /// Alerts that are not named.
+    pub left_out: usize,
+    /// Where people find the page.
+    pub external_url: String,
+}
+
+impl Message {
+    pub fn new(delivery: Delivery, external_url: String) -> Message {
+        Message {
+            receiver: delivery.group.receiver,
+            group: delivery.group.labels,
+            alerts: delivery.alerts,
+            left_out: delivery.left_out,
+            external_url,
+        }
+    }
+
+    pub fn is_firing(&self) -> bool {
+        self.alerts.iter().any(|alert| alert.is_firing)
+    }
+
+    /// Stays the same for all messages about a group.
+    pub fn group_key(&self) -> String {
+        let labels = self.group.iter();
+        let labels: Vec<String> = labels
+            .map(|(name, value)| format!("{name}={value:?}"))
+            .collect();
+        format!("{}:{{{}}}", self.receiver, labels.join(","))
+    }
+
+    /// The entries that are the same in the labels or annotations of all alerts.
+    pub fn common<'m>(
+        &'m self,
+        entries: impl Fn(&'m Change) -> BTreeMap<&'m str, &'m str>,
+    ) -> BTreeMap<&'m str, &'m str> {
+        let mut alerts = self.alerts.iter().map(|alert| entries(&alert.change));
+        let mut common = alerts.next().unwrap_or_default();
+        for other in alerts {
+            common.retain(|name, value| other.get(name) == Some(value));
+        }
+        common
+    }
+
+    pub fn common_labels(&self) -> BTreeMap<&str, &str> {
+        self.common(Change::all_labels)
+    }
+
+    /// The page's section of alerts.
+    pub fn link(&self) -> String {
+        format!("{}/#/alerts", self.external_url)
+    }
+
+    /// What happened, in a line: `RevenueDropped (shop amber) is firing`.
+    pub fn title(&self) -> String {
+        let firing = self.alerts.iter().filter(|alert| alert.is_firing).count();
+        let over = self.alerts.len() - firing;
+        let labels = self.common_labels();
+        let name = labels.get(ALERT_NAME).copied().unwrap_or("Alerts");
+        let named = self.group.iter().filter(|(label, _)| *label != ALERT_NAME);
+        let mut whose: Vec<String> = named
+            .map(|(label, value)| format!("{label} {value}"))
+            .collect();
+        if let [alert] = self.alerts.as_slice() {
+            whose = columns(&alert.change);
+        }
+        let whose = match whose.is_empty() {
+            true => String::new(),
+            false => format!(" ({})", whose.join(", ")),
+        };
+        let state = match (firing, over) {
+            (_, 0) if self.left_out > 0 => format!("{} firing", firing + self.left_out),
+            (1, 0) => "is firing".to_owned(),
+            (0, 1) => "is resolved".to_owned(),
+            (firing, 0) => format!("{firing} firing"),
+            (0, over) => format!("{over} resolved"),
+            (firing, over) => format!("{firing} firing, {over} resolved"),
+        };
+        match state.starts_with("is") {
+            true => format!("{name}{whose} {state}"),
+            false => format!("{name}{whose}: {state}"),
+        }
+    }
+
+    /// The message as plain text.
+    pub fn text(&self) -> String {
+        let mut text = String::new();
+        for alert in &self.alerts {
+            let Reported { change, is_firing } = alert;
+            // Writing to a string cannot fail.
+            let _ = writeln!(
+                text,
+                "{}\n  {}",
+                change.summary(),
+                details(change, *is_firing)
+            );
+            if !change.expr.is_empty() {
+                let _ = writeln!(text, "  {}", condition(change));
+            }
+            if let Some(reason) = change.reason.as_ref().filter(|_| !is_firing) {
+                let _ = writeln!(text, "  {reason}");
+            }
+            text.push('\n');
+        }
+        if self.left_out > 0 {
+            let _ = writeln!(text, "and {} more\n", self.left_out);
+        }
+        let _ = writeln!(text, "{}", self.link());
+        text
+    }
+}
+
+/// The columns of the alert's group, or all its labels if the record does not say which these are.
+fn columns(change: &Change) -> Vec<String> {
+    let labels = match change.group.is_empty() {
+        true => &change.labels,
+        false => &change.group,
+    };
+    let labels = labels.iter();
+    labels
+        .map(|(name, value)| format!("{name} {value}"))
+        .collect()
+}
+
+/// State, time and labels in a line.
+pub fn details(change: &Change, is_firing: bool) -> String {
+    let (state, since) = match is_firing {
+        true => ("firing since", change.began_at()),
+        false => ("resolved at", ended_at(change)),
+    };
+    let labels = change.labels.iter();
+    let labels: Vec<String> = labels
+        .map(|(name, value)| format!("{name}={value}"))
+        .collect();
+    format!("{} {state} {since}  {}", change.alert, labels.join(" "))
+        .trim_end()
+        .to_owned()
+}
+
+/// The rule's condition, and what it sees now.
+pub fn condition(change: &Change) -> String {
+    match change.value.is_null() {
+        true => change.expr.clone(),
+        false => format!(
+            "{}, now {}",
+            change.expr,
+            super::alert::text(change.value.clone())
+        ),
+    }
+}
+
+/// When the alert was over: at the end of the window that showed it.
+pub fn ended_at(change: &Change) -> Time {
+    change.window_end.max(change.began_at())
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::alert::State;
+    use crate::alert::tests::change;
+
+    pub fn message(alerts: &[(&str, bool)]) -> Message {
+        let alerts = alerts.iter().map(|(shop, is_firing)| Reported {
+            change: Arc::new(change(
+                shop,
+                match is_firing {
+                    true => State::Firing,
+                    false => State::Resolved,
+                },
+            )),
+            is_firing: *is_firing,
+        });
+        Message {
+            receiver: "ops".to_owned(),
+            group: [(ALERT_NAME.to_owned(), "RevenueDropped".to_owned())].into(),
+            alerts: alerts.collect(),
+            left_out: 0,
+            external_url: "http://gauge.example:9644".to_owned(),
+        }
+    }
+
+    #[test]
+    fn a_title_says_what_happened() {
+        for (alerts, expected) in [
+            (
+                &[("amber", true)][..],
+                "RevenueDropped (shop amber) is firing",
+            ),
+            (
+                &[("amber", false)],
+                "RevenueDropped (shop amber) is resolved",
+            ),
+            (
+                &[("amber", true), ("elm", true)],
+                "RevenueDropped: 2 firing",
+            ),
+            (
+                &[("amber", true), ("elm", false)],
+                "RevenueDropped: 1 firing, 1 resolved",
+            ),
+        ] {
+            assert_eq!(message(alerts).title(), expected);
+        }
+    }
+
+    #[test]
+    fn the_text_has_the_summary_the_condition_and_the_time() {
+        let text = message(&[("amber", true), ("elm", false)]).text();
+        for part in [
+            "amber took 12 in a minute\n  RevenueDropped firing since 2026-12-17T10:01:00.000Z  severity=page shop=amber\n",
+            "  revenue < 100, now 12.3\n",
+            "RevenueDropped resolved at 2026-12-17T10:01:00.000Z",
+            "http://gauge.example:9644/#/alerts\n",
+        ] {
+            assert!(text.contains(part), "{part} in\n{text}");
+        }
+    }
+
+    #[test]
+    fn only_what_all_alerts_share_is_common() {
+        let message = message(&[("amber", true), ("elm", false)]);
+        let common = message.common_labels();
+        assert_eq!(
+            common,
+            [(ALERT_NAME, "RevenueDropped"), ("severity", "page")].into()
+        );
+        assert_eq!(message.group_key(), "ops:{alertname=\"RevenueDropped\"}");
+    }
+}

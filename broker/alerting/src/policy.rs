@@ -1,0 +1,99 @@
+//! When a receiver is told, with the names, meaning and defaults of Alertmanager's settings.
+
+use std::collections::BTreeMap;
+
+use super::alert::{ALERT, ALERT_NAME, Change};
+
+/// An Alertmanager hears of its alerts again at this interval. It takes an alert for resolved if it
+/// has heard nothing for [`REFRESHED_FOR_MS`].
+pub const REFRESH_INTERVAL_MS: i64 = 60_000;
+pub const REFRESHED_FOR_MS: i64 = 4 * REFRESH_INTERVAL_MS;
+/// An Alertmanager hears of a resolved alert for this long, in case that it was not there.
+pub const RESOLVED_KEPT_MS: i64 = 15 * 60_000;
+
+/// How one receiver wants to be told.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Policy {
+    pub manner: Manner,
+    /// Alerts that agree in these labels share a message.
+    pub group_by: GroupBy,
+    /// How long the first message of a group waits for more alerts.
+    pub group_wait_ms: i64,
+    /// The least time between two messages of a group, unless they repeat each other.
+    pub group_interval_ms: i64,
+    /// The time after which a message is repeated if nothing has changed.
+    pub repeat_interval_ms: i64,
+    pub send_resolved: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Manner {
+    /// The receiver gets a message about what has changed in a group.
+    Messages,
+    /// The receiver hears of all alerts again and again, and groups them itself. This is what an
+    /// Alertmanager expects.
+    Refreshed,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum GroupBy {
+    Labels(Vec<String>),
+    /// Every alert is a group of its own. Written as `...`.
+    Everything,
+}
+
+impl Default for Policy {
+    fn default() -> Policy {
+        Policy {
+            manner: Manner::Messages,
+            group_by: GroupBy::Labels(Vec::new()),
+            group_wait_ms: 30_000,
+            group_interval_ms: 5 * 60_000,
+            repeat_interval_ms: 4 * 3_600_000,
+            send_resolved: true,
+        }
+    }
+}
+
+impl Policy {
+    /// The labels that the alert's group has in common. The alert's name is called `alertname`.
+    pub fn group_of(&self, change: &Change) -> BTreeMap<String, String> {
+        let named = |name: &String| {
+            let value = change.label(name)?.to_owned();
+            let name = if name == ALERT { ALERT_NAME } else { name };
+            Some((name.to_owned(), value))
+        };
+        match (self.manner, &self.group_by) {
+            (Manner::Refreshed, _) => BTreeMap::new(),
+            (_, GroupBy::Labels(labels)) => labels.iter().filter_map(named).collect(),
+            (_, GroupBy::Everything) => {
+                let labels = change.all_labels().into_iter();
+                let owned = labels.map(|(name, value)| (name.to_owned(), value.to_owned()));
+                owned.collect()
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::alert::State;
+    use crate::alert::tests::change;
+
+    #[test]
+    fn alerts_are_grouped_by_the_labels_that_they_have() {
+        let by = |labels: &[&str]| {
+            let labels = labels.iter().map(|&label| label.to_owned()).collect();
+            let policy = Policy {
+                group_by: GroupBy::Labels(labels),
+                ..Policy::default()
+            };
+            policy.group_of(&change("amber", State::Firing))
+        };
+        assert!(by(&[]).is_empty());
+        let expected = [("alertname", "RevenueDropped"), ("shop", "amber")];
+        let expected = expected.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        assert_eq!(by(&["alert", "shop", "team"]), expected.into());
+    }
+}

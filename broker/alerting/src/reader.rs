@@ -1,0 +1,296 @@
+//! Reads the alert topics, and hands what they say to the notifier and to the history.
+//!
+//! The notifier's state has the offsets from which reading goes on. The history is only in memory,
+//! so that after a change of leader the latest changes are read once more for it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use streamgauge_cluster::cluster::node::Node;
+use streamgauge_coordinators::coordinator::coordinators;
+use streamgauge_coordinators::coordinator::runtime::Envelope;
+use streamgauge_jobs::BrokerCluster;
+use streamgauge_jobs::cluster::JobCluster;
+use streamgauge_jobs::log::{Chunk, JobLog, LogError};
+use streamgauge_process::logging;
+use streamgauge_protocol::batch::{BatchIter, BatchRecords};
+use tokio::sync::{Notify, mpsc, watch};
+use uuid::Uuid;
+
+use super::alert::Change;
+use super::history::{CHANGES_MAX, History};
+use super::machine::{NotifierMachine, Reply, Request};
+use super::receivers::Receivers;
+use super::records::Place;
+use super::state::Event;
+use super::topics::{AlertTopic, alert_topics};
+
+const READ_BYTES_MAX: usize = 1 << 20;
+const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
+/// How long to wait after an error.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// Partitions that could not be opened are tried again at this interval.
+const LOOK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// What the reader sees of the cluster.
+pub struct Surroundings {
+    pub node: Arc<Node>,
+    pub cluster: BrokerCluster,
+    pub receivers: watch::Receiver<Arc<Receivers>>,
+}
+
+impl Surroundings {
+    fn alert_topics(&self) -> Vec<AlertTopic> {
+        alert_topics(&self.node, &self.receivers.borrow().topics)
+    }
+}
+
+/// The mailbox of the notifier. It does not keep the notifier alive.
+pub type Mailbox = mpsc::WeakSender<Envelope<NotifierMachine>>;
+
+/// The notifier no longer runs on this broker.
+#[derive(Debug)]
+pub struct Resigned;
+
+/// Asks the notifier, and again as long as it cannot answer.
+pub async fn ask(mailbox: &Mailbox, request: impl Fn() -> Request) -> Result<Reply, Resigned> {
+    loop {
+        let sender = mailbox.upgrade().ok_or(Resigned)?;
+        match coordinators::ask(Some(sender), request()).await {
+            Ok(reply) => return Ok(reply),
+            Err(error) => {
+                logging::debug!(?error, "the notifier is asked again");
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
+        }
+    }
+}
+
+struct Source {
+    topic: String,
+    log: Arc<dyn JobLog>,
+    next_offset: i64,
+    /// The notifier has everything before this offset.
+    known_offset: i64,
+}
+
+/// Runs as long as the notifier does.
+pub async fn read(
+    surroundings: Surroundings,
+    mailbox: Mailbox,
+    history: Arc<Mutex<History>>,
+) -> Result<(), Resigned> {
+    let Reply::Positions(positions) = ask(&mailbox, || Request::Positions).await? else {
+        return Err(Resigned);
+    };
+    let mut metadata = surroundings.cluster.changes();
+    let mut reader = Reader {
+        surroundings,
+        mailbox,
+        history,
+        positions,
+        sources: BTreeMap::new(),
+        topics: None,
+    };
+    let changed = Arc::new(Notify::new());
+    let mut has_caught_up = false;
+    loop {
+        metadata.borrow_and_update();
+        let are_all_open = reader.follow_topics().await?;
+        for source in reader.sources.values() {
+            source.log.wake(&changed);
+        }
+        if reader.read_on().await? {
+            continue;
+        }
+        if are_all_open && !has_caught_up {
+            has_caught_up = true;
+            ask(&reader.mailbox, || Request::Event(Event::CaughtUp)).await?;
+        }
+        tokio::select! {
+            biased;
+            () = changed.notified() => {}
+            changed = metadata.changed() => changed.map_err(|_| Resigned)?,
+            () = tokio::time::sleep(LOOK_INTERVAL) => {}
+        }
+    }
+}
+
+struct Reader {
+    surroundings: Surroundings,
+    mailbox: Mailbox,
+    history: Arc<Mutex<History>>,
+    positions: BTreeMap<Place, i64>,
+    sources: BTreeMap<Place, Source>,
+    /// The topics that the notifier was told of.
+    topics: Option<BTreeSet<Uuid>>,
+}
+
+impl Reader {
+    /// Opens the partitions of new alert topics, and closes those of deleted ones. Returns whether
+    /// all partitions are open.
+    async fn follow_topics(&mut self) -> Result<bool, Resigned> {
+        let mut topics = self.surroundings.alert_topics();
+        let ids = |topics: &[AlertTopic]| -> BTreeSet<Uuid> {
+            topics.iter().map(|topic| topic.topic_id).collect()
+        };
+        let mut there = ids(&topics);
+        if self.topics.as_ref() != Some(&there) {
+            // A broker that lags may not know yet of a topic that its predecessor has read. Its
+            // alerts must not be taken for resolved.
+            if self.surroundings.node.catch_up().await.is_ok() {
+                topics = self.surroundings.alert_topics();
+                there = ids(&topics);
+                ask(&self.mailbox, || {
+                    Request::Event(Event::Topics(there.clone()))
+                })
+                .await?;
+                self.topics = Some(there.clone());
+            }
+        }
+        self.sources
+            .retain(|place, source| there.contains(&place.topic) && source.log.check().is_ok());
+        let mut are_all_open = true;
+        for topic in &topics {
+            for partition in 0..topic.partitions {
+                let place = Place {
+                    topic: topic.topic_id,
+                    partition,
+                };
+                if !self.sources.contains_key(&place) {
+                    are_all_open &= self.open(place, &topic.name).await;
+                }
+            }
+        }
+        Ok(are_all_open)
+    }
+
+    async fn open(&mut self, place: Place, topic: &str) -> bool {
+        let cluster = &self.surroundings.cluster;
+        let Some(log) = cluster.log(place.topic, place.partition) else {
+            return false;
+        };
+        if let Err(error) = log.catch_up().await {
+            logging::debug!(topic, place.partition, %error, "an alert topic cannot be read yet");
+            return false;
+        }
+        let start = log.start_offset();
+        let of_history = log.stable_offset() - i64::try_from(CHANGES_MAX).unwrap_or(i64::MAX);
+        let of_history = of_history.max(start);
+        let known_offset = self.positions.get(&place).copied().unwrap_or(of_history);
+        let source = Source {
+            topic: topic.to_owned(),
+            log,
+            next_offset: known_offset.clamp(start, of_history),
+            known_offset,
+        };
+        self.sources.insert(place, source);
+        true
+    }
+
+    /// Reads a piece of each partition. Returns whether there was anything to read.
+    async fn read_on(&mut self) -> Result<bool, Resigned> {
+        let mut has_read = false;
+        for (place, source) in &mut self.sources {
+            if source.next_offset >= source.log.stable_offset() {
+                continue;
+            }
+            let chunk = match source.log.read(source.next_offset, READ_BYTES_MAX).await {
+                Ok(chunk) => chunk,
+                Err(LogError::OutOfRange { start_offset, .. })
+                    if start_offset > source.next_offset =>
+                {
+                    source.next_offset = start_offset;
+                    has_read = true;
+                    continue;
+                }
+                Err(error) => {
+                    logging::debug!(topic = source.topic, %error, "an alert topic cannot be read");
+                    tokio::time::sleep(RETRY_DELAY).await;
+                    continue;
+                }
+            };
+            if chunk.next_offset <= source.next_offset {
+                continue;
+            }
+            has_read = true;
+            let changes = changes(&source.topic, &chunk, source.next_offset);
+            {
+                let mut history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
+                for (_, change) in &changes {
+                    history.note(&source.topic, &Arc::new(change.clone()));
+                }
+            }
+            source.next_offset = chunk.next_offset;
+            if chunk.next_offset <= source.known_offset {
+                continue;
+            }
+            let changes = changes.into_iter();
+            let new = changes.filter(|(offset, _)| *offset >= source.known_offset);
+            let new: Vec<Change> = new.map(|(_, change)| change).collect();
+            ask(&self.mailbox, || {
+                Request::Event(Event::Read {
+                    topic: source.topic.clone(),
+                    place: *place,
+                    next_offset: chunk.next_offset,
+                    changes: new.clone(),
+                })
+            })
+            .await?;
+            source.known_offset = chunk.next_offset;
+            self.positions.insert(*place, chunk.next_offset);
+        }
+        Ok(has_read)
+    }
+}
+
+/// The changes in a piece of an alert topic, from an offset on.
+fn changes(topic: &str, chunk: &Chunk, from: i64) -> Vec<(i64, Change)> {
+    let mut changes = Vec::new();
+    let mut unreadable = 0;
+    let mut note = |offset: i64, reason: &dyn std::fmt::Display| {
+        unreadable += 1;
+        if unreadable == 1 {
+            logging::warn!(topic, offset, %reason, "a record is no change of an alert, and is skipped");
+        }
+    };
+    for slice in &chunk.slices {
+        for batch in BatchIter::new(slice.clone()) {
+            let (header, batch) = match batch {
+                Ok(batch) => batch,
+                Err(error) => {
+                    note(from, &error);
+                    break;
+                }
+            };
+            if header.is_control() || header.is_internal() {
+                continue;
+            }
+            let records = match BatchRecords::open(&batch, DECOMPRESSED_BYTES_MAX) {
+                Ok(records) => records,
+                Err(error) => {
+                    note(header.base_offset, &error);
+                    continue;
+                }
+            };
+            for record in records.iter() {
+                let record = match record {
+                    Ok(record) => record,
+                    Err(error) => {
+                        note(header.base_offset, &error);
+                        break;
+                    }
+                };
+                if record.offset < from {
+                    continue;
+                }
+                match Change::read(record.key, record.value) {
+                    Ok(change) => changes.extend(change.map(|change| (record.offset, change))),
+                    Err(reason) => note(record.offset, &reason),
+                }
+            }
+        }
+    }
+    changes
+}

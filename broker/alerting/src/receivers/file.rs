@@ -1,0 +1,587 @@
+//! Reads the text of the receivers' file.
+//!
+//! ```yaml
+//! receivers:
+//!   ops:
+//!     slack: { url_file: slack-url }
+//!     group_by: [alert]
+//! ```
+
+use std::collections::BTreeSet;
+
+use hyper::Uri;
+use hyper::header::HeaderValue;
+use serde::de::{DeserializeOwned, Error as _};
+use serde::{Deserialize, Deserializer};
+use serde_json::Value;
+use streamgauge_aggregator::declaration::yaml::{self, Kind, Node};
+use streamgauge_transport::tls::Trust;
+
+use super::{Email, Endpoint, PagerDuty, Receiver, Receivers, Slack, Target};
+use crate::policy::{GroupBy, Manner, Policy};
+
+const PAGERDUTY_URL: &str = "https://events.pagerduty.com/v2/enqueue";
+const RECEIVERS_MAX: usize = 200;
+/// The port on which mail servers take messages of their users.
+const SUBMISSION_PORT: u16 = 587;
+
+/// Reads a file that another setting names.
+trait ReadSecret: FnMut(&str) -> Result<String, String> {}
+impl<F: FnMut(&str) -> Result<String, String>> ReadSecret for F {}
+
+/// `file` names the text in mistakes, of which there is at least one in an error.
+pub(super) fn parse(
+    file: &str,
+    text: &str,
+    mut read_secret: impl FnMut(&str) -> Result<String, String>,
+) -> Result<Receivers, Vec<String>> {
+    let wrong = |line: usize, reason: String| vec![format!("{file}:{line}: {reason}")];
+    let documents = yaml::documents(text).map_err(|error| wrong(error.place.line, error.reason))?;
+    let root = match documents.as_slice() {
+        [] => return Ok(Receivers::default()),
+        [document] => &document.root,
+        [_, second, ..] => {
+            return Err(wrong(
+                second.first_line,
+                "the file holds one document".into(),
+            ));
+        }
+    };
+    let entries = entries(root).ok_or_else(|| wrong(1, "expected `receivers:`".to_owned()))?;
+    let mut receivers = Receivers::default();
+    let mut mistakes = Vec::new();
+    for (key, node) in entries {
+        let mut mistake = |line, reason| mistakes.extend(wrong(line, reason));
+        match key.text.as_str() {
+            "external_url" => match read::<Address>(node) {
+                Ok(Address(url)) => {
+                    receivers.external_url = url.to_string().trim_end_matches('/').to_owned();
+                }
+                Err(reason) => mistake(key.line, format!("external_url: {reason}")),
+            },
+            "topics" => match read::<List>(node) {
+                Ok(List(topics)) => receivers.topics = topics,
+                Err(reason) => mistake(key.line, format!("topics: {reason}")),
+            },
+            "receivers" => {
+                let Some(named) = self::entries(node) else {
+                    mistake(
+                        key.line,
+                        "receivers: expected names with settings".to_owned(),
+                    );
+                    continue;
+                };
+                if named.len() > RECEIVERS_MAX {
+                    mistake(
+                        key.line,
+                        format!("there are more than {RECEIVERS_MAX} receivers"),
+                    );
+                }
+                let mut seen = BTreeSet::new();
+                for (name, node) in named {
+                    if !seen.insert(&name.text) {
+                        mistake(name.line, format!("receiver {} is there twice", name.text));
+                    }
+                    match receiver(node, &mut read_secret) {
+                        Ok(receiver) => {
+                            receivers.by_name.insert(name.text.clone(), receiver);
+                        }
+                        Err(reason) => {
+                            mistake(name.line, format!("receiver {}: {reason}", name.text));
+                        }
+                    }
+                }
+            }
+            other => mistake(
+                key.line,
+                format!("unknown setting {other}; there are receivers, topics and external_url"),
+            ),
+        }
+    }
+    match mistakes.is_empty() {
+        true => Ok(receivers),
+        false => Err(mistakes),
+    }
+}
+
+type Entries = [(streamgauge_aggregator::declaration::Text, Node)];
+
+/// The entries of a mapping; nothing counts as an empty one.
+fn entries(node: &Node) -> Option<&Entries> {
+    match &node.kind {
+        Kind::Map(entries) => Some(entries),
+        Kind::Null => Some(&[]),
+        Kind::Scalar | Kind::List(_) => None,
+    }
+}
+
+fn read<T: DeserializeOwned>(node: &Node) -> Result<T, String> {
+    serde_json::from_value(node.to_json()).map_err(|error| error.to_string())
+}
+
+/// The settings of a receiver as they are written. All scalars are texts.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Written {
+    webhook: Option<WrittenEndpoint>,
+    alertmanager: Option<WrittenEndpoint>,
+    slack: Option<WrittenSlack>,
+    pagerduty: Option<WrittenPagerDuty>,
+    email: Option<WrittenEmail>,
+    group_by: Option<List>,
+    group_wait: Option<Span>,
+    group_interval: Option<Span>,
+    repeat_interval: Option<Span>,
+    send_resolved: Option<Flag>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct WrittenEndpoint {
+    url: Option<Address>,
+    url_file: Option<String>,
+    authorization: Option<String>,
+    authorization_file: Option<String>,
+    ca_file: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct WrittenSlack {
+    url: Option<Address>,
+    url_file: Option<String>,
+    channel: Option<String>,
+    ca_file: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct WrittenPagerDuty {
+    routing_key: Option<String>,
+    routing_key_file: Option<String>,
+    url: Option<Address>,
+    ca_file: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct WrittenEmail {
+    server: String,
+    from: Mailbox,
+    to: List,
+    user: Option<String>,
+    password: Option<String>,
+    password_file: Option<String>,
+    require_tls: Option<Flag>,
+    ca_file: Option<String>,
+}
+
+fn receiver(node: &Node, read_secret: &mut impl ReadSecret) -> Result<Receiver, String> {
+    let mut value = node.to_json();
+    // `webhook: http://…` is short for `webhook: { url: http://… }`.
+    for kind in ["webhook", "alertmanager", "slack"] {
+        if let Some(address) = value.get_mut(kind).filter(|address| address.is_string()) {
+            *address = serde_json::json!({ "url": address.take() });
+        }
+    }
+    if !matches!(value, Value::Object(_)) {
+        return Err("expected settings, such as `webhook: http://…`".to_owned());
+    }
+    let written: Written = serde_json::from_value(value).map_err(|error| error.to_string())?;
+    let Written {
+        webhook,
+        alertmanager,
+        slack,
+        pagerduty,
+        email,
+        group_by,
+        group_wait,
+        group_interval,
+        repeat_interval,
+        send_resolved,
+    } = written;
+    let targets = [
+        webhook.map(|written| Ok(Target::Webhook(endpoint(written, read_secret)?))),
+        alertmanager.map(|written| {
+            Ok(Target::Alertmanager(alerts_of(endpoint(
+                written,
+                read_secret,
+            )?)?))
+        }),
+        slack.map(|written| slack_of(written, read_secret)),
+        pagerduty.map(|written| pagerduty_of(written, read_secret)),
+        email.map(|written| email_of(written, read_secret)),
+    ];
+    let mut targets = targets.into_iter().flatten();
+    let (Some(target), None) = (targets.next(), targets.next()) else {
+        let kinds = "webhook, alertmanager, slack, pagerduty and email";
+        return Err(format!("needs exactly one of {kinds}"));
+    };
+    let target: Target = target?;
+
+    // As in Alertmanager, these two are told that an alert is over only if that is asked for.
+    let is_brief = matches!(target, Target::Slack(_) | Target::Email(_));
+    let defaults = Policy::default();
+    let or = |span: &Option<Span>, default: i64| span.as_ref().map_or(default, |span| span.0);
+    let mut policy = Policy {
+        manner: Manner::Messages,
+        group_by: match &group_by {
+            Some(List(labels)) if *labels == ["..."] => GroupBy::Everything,
+            Some(List(labels)) => GroupBy::Labels(labels.clone()),
+            None => defaults.group_by,
+        },
+        group_wait_ms: or(&group_wait, defaults.group_wait_ms),
+        group_interval_ms: or(&group_interval, defaults.group_interval_ms),
+        repeat_interval_ms: or(&repeat_interval, defaults.repeat_interval_ms),
+        send_resolved: send_resolved.as_ref().map_or(!is_brief, |flag| flag.0),
+    };
+    if matches!(target, Target::Alertmanager(_)) {
+        let spans = [group_wait, group_interval, repeat_interval];
+        if group_by.is_some() || send_resolved.is_some() || spans.iter().any(Option::is_some) {
+            return Err(
+                "an Alertmanager groups alerts itself; leave out the group's settings, \
+                        repeat_interval and send_resolved"
+                    .to_owned(),
+            );
+        }
+        policy.manner = Manner::Refreshed;
+    }
+    Ok(Receiver { policy, target })
+}
+
+/// A text that is written here or in a file of its own.
+fn secret(
+    name: &str,
+    here: Option<String>,
+    file: Option<String>,
+    read_secret: &mut impl ReadSecret,
+) -> Result<Option<String>, String> {
+    match (here, file) {
+        (Some(_), Some(_)) => Err(format!("has both {name} and {name}_file")),
+        (None, Some(file)) => {
+            let text = read_secret(&file).map_err(|reason| format!("{name}_file: {reason}"))?;
+            Ok(Some(text.trim().to_owned()))
+        }
+        (here, None) => Ok(here),
+    }
+}
+
+fn needed<T>(name: &str, value: Option<T>) -> Result<T, String> {
+    value.ok_or_else(|| format!("needs {name} or {name}_file"))
+}
+
+fn trust(ca_file: Option<String>, read_secret: &mut impl ReadSecret) -> Result<Trust, String> {
+    let Some(file) = ca_file else {
+        return Ok(Trust::System);
+    };
+    let certificates = read_secret(&file).and_then(|text| Trust::only(&text));
+    certificates.map_err(|reason| format!("ca_file: {reason}"))
+}
+
+fn url(
+    here: Option<Address>,
+    file: Option<String>,
+    read_secret: &mut impl ReadSecret,
+) -> Result<Uri, String> {
+    let here = here.map(|Address(url)| url.to_string());
+    let text = needed("url", secret("url", here, file, read_secret)?)?;
+    address(&text)
+}
+
+fn endpoint(
+    written: WrittenEndpoint,
+    read_secret: &mut impl ReadSecret,
+) -> Result<Endpoint, String> {
+    let (here, file) = (written.authorization, written.authorization_file);
+    let authorization = secret("authorization", here, file, read_secret)?;
+    let authorization = authorization.map(|text| {
+        let mut header = HeaderValue::try_from(text)
+            .map_err(|_| "authorization is no value of a header, such as `Bearer …`")?;
+        header.set_sensitive(true);
+        Ok::<_, String>(header)
+    });
+    Ok(Endpoint {
+        url: url(written.url, written.url_file, read_secret)?,
+        authorization: authorization.transpose()?,
+        trust: trust(written.ca_file, read_secret)?,
+    })
+}
+
+/// The address at which an Alertmanager takes alerts.
+fn alerts_of(mut endpoint: Endpoint) -> Result<Endpoint, String> {
+    const PATH: &str = "/api/v2/alerts";
+    let base = endpoint.url.to_string();
+    let base = base.trim_end_matches('/');
+    if !base.ends_with(PATH) {
+        endpoint.url = address(&format!("{base}{PATH}"))?;
+    }
+    Ok(endpoint)
+}
+
+fn slack_of(written: WrittenSlack, read_secret: &mut impl ReadSecret) -> Result<Target, String> {
+    Ok(Target::Slack(Slack {
+        endpoint: Endpoint {
+            url: url(written.url, written.url_file, read_secret)?,
+            authorization: None,
+            trust: trust(written.ca_file, read_secret)?,
+        },
+        channel: written.channel,
+    }))
+}
+
+fn pagerduty_of(
+    written: WrittenPagerDuty,
+    read_secret: &mut impl ReadSecret,
+) -> Result<Target, String> {
+    let (here, file) = (written.routing_key, written.routing_key_file);
+    let routing_key = secret("routing_key", here, file, read_secret)?;
+    let url = match written.url {
+        Some(Address(url)) => url,
+        None => address(PAGERDUTY_URL)?,
+    };
+    Ok(Target::PagerDuty(PagerDuty {
+        endpoint: Endpoint {
+            url,
+            authorization: None,
+            trust: trust(written.ca_file, read_secret)?,
+        },
+        routing_key: needed("routing_key", routing_key)?,
+    }))
+}
+
+fn email_of(written: WrittenEmail, read_secret: &mut impl ReadSecret) -> Result<Target, String> {
+    let (host, port) = match written.server.rsplit_once(':') {
+        Some((host, port)) => (host, port.parse().ok()),
+        None => (written.server.as_str(), Some(SUBMISSION_PORT)),
+    };
+    let Some(port) = port.filter(|_| !host.is_empty()) else {
+        return Err(format!(
+            "server is {:?}, expected host:port",
+            written.server
+        ));
+    };
+    let to: Result<Vec<String>, String> = written
+        .to
+        .0
+        .into_iter()
+        .map(|address| mailbox(&address).map(|()| address))
+        .collect();
+    let to = to?;
+    if to.is_empty() {
+        return Err("to names nobody".to_owned());
+    }
+    let (here, file) = (written.password, written.password_file);
+    let password = secret("password", here, file, read_secret)?;
+    let login = match (written.user, password) {
+        (Some(user), Some(password)) => Some((user, password)),
+        (None, None) => None,
+        (Some(_), None) => return Err("has a user and no password".to_owned()),
+        (None, Some(_)) => return Err("has a password and no user".to_owned()),
+    };
+    Ok(Target::Email(Email {
+        host: host.trim_matches(['[', ']']).to_owned(),
+        port,
+        from: written.from.0,
+        to,
+        login,
+        require_tls: written.require_tls.is_none_or(|flag| flag.0),
+        trust: trust(written.ca_file, read_secret)?,
+    }))
+}
+
+/// An address of a web server.
+struct Address(Uri);
+
+fn address(text: &str) -> Result<Uri, String> {
+    // The text may be a secret, so it is not repeated.
+    let expected = "a url is no address such as https://host/path";
+    let url: Uri = text.parse().map_err(|_| expected.to_owned())?;
+    let is_web = matches!(url.scheme_str(), Some("http" | "https"));
+    match url.authority() {
+        Some(authority) if authority.as_str().contains('@') => {
+            Err("a url has a user and password in it; put them into `authorization`".to_owned())
+        }
+        Some(_) if is_web => Ok(url),
+        _ => Err(expected.to_owned()),
+    }
+}
+
+impl<'de> Deserialize<'de> for Address {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Address, D::Error> {
+        let text = String::deserialize(deserializer)?;
+        address(&text).map(Address).map_err(D::Error::custom)
+    }
+}
+
+/// The address of a person or program, as `name@host`.
+struct Mailbox(String);
+
+fn mailbox(text: &str) -> Result<(), String> {
+    let is_plain = |letter: char| !letter.is_whitespace() && !letter.is_control();
+    let is_address = text.split_once('@').is_some_and(|(name, host)| {
+        !name.is_empty()
+            && !host.is_empty()
+            && !text.contains(['<', '>', ','])
+            && text.chars().all(is_plain)
+    });
+    match is_address {
+        true => Ok(()),
+        false => Err(format!("{text:?} is no address such as name@host")),
+    }
+}
+
+impl<'de> Deserialize<'de> for Mailbox {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Mailbox, D::Error> {
+        let text = String::deserialize(deserializer)?;
+        mailbox(&text).map_err(D::Error::custom)?;
+        Ok(Mailbox(text))
+    }
+}
+
+/// One text or several.
+struct List(Vec<String>);
+
+impl<'de> Deserialize<'de> for List {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<List, D::Error> {
+        match Value::deserialize(deserializer)? {
+            Value::String(text) => Ok(List(vec![text])),
+            list => serde_json::from_value(list)
+                .map(List)
+                .map_err(|_| D::Error::custom("expected a list of texts")),
+        }
+    }
+}
+
+/// A length of time in milliseconds.
+struct Span(i64);
+
+impl<'de> Deserialize<'de> for Span {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Span, D::Error> {
+        let text = String::deserialize(deserializer)?;
+        let span = humantime::parse_duration(&text);
+        let span = span
+            .ok()
+            .and_then(|span| i64::try_from(span.as_millis()).ok());
+        // A year is long enough, and no sum of times overflows.
+        let span = span.filter(|span| *span <= 366 * 86_400_000).map(Span);
+        let wrong = || D::Error::custom(format!("{text:?} is no time such as 30s, 5m or 4h"));
+        span.ok_or_else(wrong)
+    }
+}
+
+struct Flag(bool);
+
+impl<'de> Deserialize<'de> for Flag {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Flag, D::Error> {
+        match String::deserialize(deserializer)?.as_str() {
+            "true" => Ok(Flag(true)),
+            "false" => Ok(Flag(false)),
+            other => Err(D::Error::custom(format!(
+                "{other:?} is neither true nor false"
+            ))),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parsed(text: &str) -> Result<Receivers, Vec<String>> {
+        parse("r.yaml", text, |name| match name {
+            "slack-url" => Ok("https://hooks.slack.example/T/B/x\n".to_owned()),
+            "password" => Ok("12345".to_owned()),
+            _ => Err(format!("{name}: not there")),
+        })
+    }
+
+    #[test]
+    fn the_example_is_right() {
+        let example = include_str!("../../../../examples/settings/receivers.yaml");
+        let receivers = parse("receivers.yaml", example, |_| {
+            Ok("https://a.example".to_owned())
+        });
+        let receivers = receivers
+            .map_err(|mistakes| mistakes.join("\n"))
+            .unwrap_or_default();
+        assert_eq!(receivers.by_name.len(), 5);
+    }
+
+    #[test]
+    fn defaults_are_alertmanagers() {
+        let receivers = parsed(
+            "receivers:\n  hook: { webhook: http://a }\n  ops: { slack: { url_file: slack-url } }\n  \
+             am: { alertmanager: http://am:9093/base/ }\n",
+        );
+        let receivers = receivers
+            .map_err(|mistakes| mistakes.join("\n"))
+            .unwrap_or_default();
+        assert_eq!(receivers.by_name["hook"].policy, Policy::default());
+        assert!(!receivers.by_name["ops"].policy.send_resolved);
+        let Target::Alertmanager(endpoint) = &receivers.by_name["am"].target else {
+            panic!("not an Alertmanager");
+        };
+        assert_eq!(endpoint.url, "http://am:9093/base/api/v2/alerts");
+    }
+
+    #[test]
+    fn a_password_that_looks_like_a_number_stays_a_text() {
+        let receivers = parsed(
+            "receivers:\n  a:\n    email: { server: 'mail:25', from: a@b, to: c@d, user: 1, password: 007 }\n",
+        );
+        let receivers = receivers
+            .map_err(|mistakes| mistakes.join("\n"))
+            .unwrap_or_default();
+        let Target::Email(email) = &receivers.by_name["a"].target else {
+            panic!("not an e-mail");
+        };
+        assert_eq!(email.login, Some(("1".to_owned(), "007".to_owned())));
+        assert!(email.require_tls);
+    }
+
+    #[test]
+    fn all_mistakes_are_reported_by_name() {
+        let Err(mistakes) = parsed(
+            "receivers:\n  none: {}\n  two: { webhook: http://a, slack: http://b }\n  \
+             field: { webhook: { uri: http://a } }\n  wait: { webhook: http://a, group_wait: soon }\n  \
+             gone: { slack: { url_file: nowhere } }\n  ftp: { webhook: ftp://a }\n  \
+             am: { alertmanager: http://a, group_by: [shop] }\n  \
+             mail: { email: { server: 'mail', from: 'a@b, e@f', to: c@d } }\nmore: 1\n",
+        ) else {
+            panic!("no mistake was found");
+        };
+        let expected = [
+            "r.yaml:2: receiver none: needs exactly one of",
+            "r.yaml:3: receiver two: needs exactly one of",
+            "r.yaml:4: receiver field: unknown field `uri`, expected one of `url`",
+            "r.yaml:5: receiver wait: \"soon\" is no time",
+            "r.yaml:6: receiver gone: url_file: nowhere: not there",
+            "r.yaml:7: receiver ftp: a url is no address",
+            "r.yaml:8: receiver am: an Alertmanager groups alerts itself",
+            "r.yaml:9: receiver mail: ",
+            "r.yaml:10: unknown setting more",
+        ];
+        assert_eq!(mistakes.len(), expected.len(), "{mistakes:#?}");
+        for (mistake, expected) in mistakes.iter().zip(expected) {
+            assert!(mistake.starts_with(expected), "{mistake}\n{expected}");
+        }
+        for text in [
+            "receivers: 5",
+            "- a",
+            "a: [",
+            "receivers: {}\n---\nreceivers: {}",
+        ] {
+            assert!(parsed(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn an_empty_file_has_no_receivers() {
+        for text in ["", "receivers:\n", "# nothing yet\n"] {
+            assert!(
+                parsed(text).is_ok_and(|receivers| receivers.by_name.is_empty()),
+                "{text}"
+            );
+        }
+    }
+}

@@ -1,0 +1,185 @@
+//! The receivers of alerts, from the file that the setting `alert.receivers.file` names.
+//!
+//! The file belongs to the operator. A declaration only names a receiver, since every client that
+//! may create topics could otherwise make the broker call addresses and read files.
+
+mod file;
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::Uri;
+use hyper::header::HeaderValue;
+use streamgauge_process::logging;
+use streamgauge_transport::tls::Trust;
+use tokio::sync::watch;
+
+use super::policy::Policy;
+use super::state::Policies;
+
+/// How often the file and those that it names are read again.
+const LOOK_INTERVAL: Duration = Duration::from_secs(5);
+/// The largest file that is read.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// Everything that the file says.
+#[derive(Clone, Default)]
+pub struct Receivers {
+    pub by_name: BTreeMap<String, Receiver>,
+    /// Topics with alerts that other programs judge and write in our form.
+    pub topics: Vec<String>,
+    /// Where people find the page; empty if it is nowhere.
+    pub external_url: String,
+    /// Changes with the file and with those that it names.
+    digest: u64,
+}
+
+#[derive(Clone)]
+pub struct Receiver {
+    pub policy: Policy,
+    pub target: Target,
+}
+
+/// Where messages go.
+#[derive(Clone)]
+pub enum Target {
+    Webhook(Endpoint),
+    Alertmanager(Endpoint),
+    Slack(Slack),
+    PagerDuty(PagerDuty),
+    Email(Email),
+}
+
+/// An address that takes POST requests.
+#[derive(Clone)]
+pub struct Endpoint {
+    pub url: Uri,
+    /// The header of this name.
+    pub authorization: Option<HeaderValue>,
+    pub trust: Trust,
+}
+
+#[derive(Clone)]
+pub struct Slack {
+    pub endpoint: Endpoint,
+    pub channel: Option<String>,
+}
+
+#[derive(Clone)]
+pub struct PagerDuty {
+    pub endpoint: Endpoint,
+    pub routing_key: String,
+}
+
+#[derive(Clone)]
+pub struct Email {
+    pub host: String,
+    pub port: u16,
+    pub from: String,
+    pub to: Vec<String>,
+    /// User and password.
+    pub login: Option<(String, String)>,
+    /// Without TLS, messages and passwords can be read on the way.
+    pub require_tls: bool,
+    pub trust: Trust,
+}
+
+impl Target {
+    /// For people.
+    pub fn kind(&self) -> &'static str {
+        match self {
+            Self::Webhook(_) => "webhook",
+            Self::Alertmanager(_) => "Alertmanager",
+            Self::Slack(_) => "Slack",
+            Self::PagerDuty(_) => "PagerDuty",
+            Self::Email(_) => "e-mail",
+        }
+    }
+}
+
+impl Receivers {
+    /// Nobody is told.
+    pub fn none(page_url: String) -> Receivers {
+        Receivers {
+            external_url: page_url,
+            ..Receivers::default()
+        }
+    }
+
+    /// Reads the file. `page_url` is where the page is, unless the file says otherwise. The error
+    /// names all mistakes, a line each.
+    pub fn load(path: &Path, page_url: &str) -> Result<Receivers, String> {
+        let mut hasher = DefaultHasher::new();
+        let directory = path.parent().unwrap_or(Path::new(""));
+        let text = read(path)?;
+        text.hash(&mut hasher);
+        let read_secret = |name: &str| {
+            let text = read(&directory.join(name))?;
+            text.hash(&mut hasher);
+            Ok(text)
+        };
+        let mut receivers = file::parse(&path.display().to_string(), &text, read_secret)
+            .map_err(|mistakes| mistakes.join("\n"))?;
+        receivers.digest = hasher.finish();
+        if receivers.external_url.is_empty() {
+            receivers.external_url = page_url.to_owned();
+        }
+        Ok(receivers)
+    }
+
+    pub fn policies(&self) -> Policies {
+        let receivers = self.by_name.iter();
+        let policies = receivers.map(|(name, receiver)| (name.clone(), receiver.policy.clone()));
+        policies.collect()
+    }
+}
+
+fn read(path: &Path) -> Result<String, String> {
+    let failed = |error: std::io::Error| format!("{}: {error}", path.display());
+    let length = std::fs::metadata(path).map_err(failed)?.len();
+    if length > FILE_BYTES_MAX {
+        return Err(format!(
+            "{}: is longer than {FILE_BYTES_MAX} bytes",
+            path.display()
+        ));
+    }
+    std::fs::read_to_string(path).map_err(failed)
+}
+
+/// Reads the file again and again, and passes on what has changed. Mistakes leave the receivers as
+/// they were; `problem` has them until they are mended.
+pub async fn follow(
+    path: PathBuf,
+    page_url: String,
+    receivers: &watch::Sender<Arc<Receivers>>,
+    problem: &watch::Sender<Option<String>>,
+) {
+    loop {
+        tokio::time::sleep(LOOK_INTERVAL).await;
+        let (path, page_url) = (path.clone(), page_url.clone());
+        let loading = tokio::task::spawn_blocking(move || Receivers::load(&path, &page_url));
+        let loaded = loading.await.unwrap_or_else(|error| Err(error.to_string()));
+        let mistakes = match loaded {
+            Ok(new) if new.digest == receivers.borrow().digest => None,
+            Ok(new) => {
+                let count = new.by_name.len();
+                logging::info!(receivers = count, "the receivers of alerts have changed");
+                receivers.send_replace(Arc::new(new));
+                None
+            }
+            Err(mistakes) => Some(mistakes),
+        };
+        if *problem.borrow() == mistakes {
+            continue;
+        }
+        if let Some(mistakes) = &mistakes {
+            logging::error!(
+                "the receivers of alerts stay as they were, because of mistakes:\n{mistakes}"
+            );
+        }
+        problem.send_replace(mistakes);
+    }
+}

@@ -1,0 +1,196 @@
+//! The records of the notifier's log. Key and value are JSON, and the last value of a key counts.
+//!
+//! ```text
+//! {"alert":"81ac9c0d3f5b7e12"}                              an alert that fires, is pending, or is
+//!                                                           over and somebody is still to be told
+//! {"told":{"receiver":"ops","labels":{"alertname":"…"}}}    what a receiver knows of a group
+//! {"position":{"topic":"…","partition":0}}                  the next offset of an alert topic
+//! {"silence":3}
+//! {"sent":"ops"}                                            when a message last reached a receiver
+//! ```
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use streamgauge_coordinators::coordinator::machine::{LogRecord, RecordError};
+use streamgauge_process::ids::base64;
+use streamgauge_process::logging;
+use uuid::Uuid;
+
+use super::alert::{AlertId, Change};
+use super::due::Told;
+use super::silence::Silence;
+
+/// A partition of an alert topic.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Place {
+    #[serde(with = "base64")]
+    pub topic: Uuid,
+    pub partition: i32,
+}
+
+/// The alerts that share messages to one receiver.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct GroupKey {
+    pub receiver: String,
+    /// What the alerts have in common.
+    pub labels: BTreeMap<String, String>,
+}
+
+/// An alert as it was last heard of.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Alert {
+    pub topic: String,
+    #[serde(with = "base64")]
+    pub topic_id: Uuid,
+    /// When it was seen that the alert began or ceased to fire, in milliseconds since the epoch.
+    pub changed_at: i64,
+    #[serde(with = "shared")]
+    pub change: Arc<Change>,
+}
+
+/// `None` removes what the log has.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Record {
+    Alert(AlertId, Option<Alert>),
+    Told(GroupKey, Option<Told>),
+    Position(Place, Option<i64>),
+    Silence(u64, Option<Silence>),
+    /// In milliseconds since the epoch.
+    Sent(String, Option<i64>),
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Key {
+    Alert(AlertId),
+    Told(GroupKey),
+    Position(Place),
+    Silence(u64),
+    Sent(String),
+}
+
+/// A change as if it were not shared.
+mod shared {
+    use super::{Arc, Change};
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    pub fn serialize<S: Serializer>(change: &Change, serializer: S) -> Result<S::Ok, S::Error> {
+        change.serialize(serializer)
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Arc<Change>, D::Error> {
+        Change::deserialize(deserializer).map(Arc::new)
+    }
+}
+
+fn json(value: &impl Serialize) -> Bytes {
+    // Nothing in these types can fail to serialise.
+    Bytes::from(serde_json::to_vec(value).unwrap_or_default())
+}
+
+impl LogRecord for Record {
+    fn encode_key(&self) -> Bytes {
+        json(&match self {
+            Self::Alert(id, _) => Key::Alert(*id),
+            Self::Told(group, _) => Key::Told(group.clone()),
+            Self::Position(place, _) => Key::Position(*place),
+            Self::Silence(id, _) => Key::Silence(*id),
+            Self::Sent(receiver, _) => Key::Sent(receiver.clone()),
+        })
+    }
+
+    fn encode_value(&self) -> Option<Bytes> {
+        match self {
+            Self::Alert(_, value) => value.as_ref().map(json),
+            Self::Told(_, value) => value.as_ref().map(json),
+            Self::Position(_, value) => value.as_ref().map(json),
+            Self::Silence(_, value) => value.as_ref().map(json),
+            Self::Sent(_, value) => value.as_ref().map(json),
+        }
+    }
+
+    /// A record that cannot be read is skipped. People would rather hear of an alert twice than of
+    /// none.
+    fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<Self>, RecordError> {
+        let read = || -> Result<Record, serde_json::Error> {
+            Ok(match serde_json::from_slice(key)? {
+                Key::Alert(id) => Record::Alert(id, read_value(value)?),
+                Key::Told(group) => Record::Told(group, read_value(value)?),
+                Key::Position(place) => Record::Position(place, read_value(value)?),
+                Key::Silence(id) => Record::Silence(id, read_value(value)?),
+                Key::Sent(receiver) => Record::Sent(receiver, read_value(value)?),
+            })
+        };
+        let record = read().inspect_err(|error| {
+            let key = String::from_utf8_lossy(key);
+            logging::warn!(%key, %error, "a record about alerts cannot be read, and is skipped");
+        });
+        Ok(record.ok())
+    }
+}
+
+fn read_value<T: DeserializeOwned>(value: Option<&[u8]>) -> Result<Option<T>, serde_json::Error> {
+    value.map(serde_json::from_slice).transpose()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::alert::State;
+    use crate::alert::tests::change;
+    use crate::matcher::Matcher;
+
+    #[test]
+    fn records_read_back_as_they_were_written() {
+        let change = change("amber", State::Firing);
+        let id = AlertId::new("shop-alerts", &change);
+        let group = GroupKey {
+            receiver: "ops".to_owned(),
+            labels: [("shop".to_owned(), "amber".to_owned())].into(),
+        };
+        let place = Place {
+            topic: Uuid::from_u128(7),
+            partition: 3,
+        };
+        let alert = Alert {
+            topic: "shop-alerts".to_owned(),
+            topic_id: place.topic,
+            changed_at: 5,
+            change: Arc::new(change),
+        };
+        let told = Told {
+            firing: [id].into(),
+            at: 6,
+            error: Some("down".to_owned()),
+            ..Told::default()
+        };
+        let silence = Silence {
+            matchers: vec![Matcher::parse("shop=~\"a|b\"").unwrap()],
+            starts_at: 1,
+            ends_at: 2,
+            by: "mara".to_owned(),
+            comment: String::new(),
+        };
+        for record in [
+            Record::Alert(id, Some(alert)),
+            Record::Alert(id, None),
+            Record::Told(group.clone(), Some(told)),
+            Record::Told(group, None),
+            Record::Position(place, Some(9)),
+            Record::Silence(3, Some(silence)),
+            Record::Sent("ops".to_owned(), Some(8)),
+        ] {
+            let (key, value) = (record.encode_key(), record.encode_value());
+            let read = Record::decode(&key, value.as_deref());
+            assert_eq!(read, Ok(Some(record)));
+        }
+        assert_eq!(Record::decode(b"{\"newer\":1}", Some(b"{}")), Ok(None));
+        assert_eq!(Record::decode(b"{\"silence\":1}", Some(b"{}")), Ok(None));
+    }
+}

@@ -1,0 +1,112 @@
+//! Silences: for some time, nobody is told of the alerts that they match. The alerts are judged and
+//! listed all the same.
+
+use serde::{Deserialize, Serialize};
+
+use super::alert::Change;
+use super::matcher::Matcher;
+
+/// For how long a silence is remembered after its end. An alert that was silenced and still fires
+/// is told again when the silence ends, also if another broker has taken over meanwhile.
+pub const KEPT_MS: i64 = 24 * 3_600_000;
+
+/// Times are in milliseconds since the epoch.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Silence {
+    /// All of them must match.
+    pub matchers: Vec<Matcher>,
+    pub starts_at: i64,
+    pub ends_at: i64,
+    pub by: String,
+    pub comment: String,
+}
+
+/// What the silences say about an alert at a moment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Hush {
+    /// The alert may be told. The last silence over it ended at that time, if there was any.
+    Over(Option<i64>),
+    /// The alert is silenced between these times.
+    Lasts { since: i64, until: i64 },
+}
+
+impl Silence {
+    pub fn is_active(&self, now_ms: i64) -> bool {
+        self.starts_at <= now_ms && now_ms < self.ends_at
+    }
+
+    pub fn matches(&self, change: &Change) -> bool {
+        self.matchers.iter().all(|matcher| matcher.matches(change))
+    }
+
+    /// Whether it would silence alerts that have none of its labels, and so perhaps all.
+    pub fn is_boundless(&self) -> bool {
+        self.matchers.iter().all(Matcher::matches_nothing)
+    }
+}
+
+/// Puts together what several silences say.
+pub fn hush<'s>(silences: impl Iterator<Item = &'s Silence>, change: &Change, now_ms: i64) -> Hush {
+    let mut hush = Hush::Over(None);
+    for silence in silences {
+        let has_begun = silence.starts_at <= now_ms && silence.starts_at < silence.ends_at;
+        if !has_begun || !silence.matches(change) {
+            continue;
+        }
+        let (since, until) = (silence.starts_at, silence.ends_at);
+        hush = match hush {
+            Hush::Over(_) if silence.is_active(now_ms) => Hush::Lasts { since, until },
+            Hush::Over(before) => Hush::Over(before.max(Some(until))),
+            Hush::Lasts {
+                since: first,
+                until: last,
+            } if silence.is_active(now_ms) => Hush::Lasts {
+                since: first.min(since),
+                until: last.max(until),
+            },
+            lasting => lasting,
+        };
+    }
+    hush
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::alert::State;
+    use crate::alert::tests::change;
+
+    fn silence(text: &str, starts_at: i64, ends_at: i64) -> Silence {
+        Silence {
+            matchers: vec![Matcher::parse(text).unwrap()],
+            starts_at,
+            ends_at,
+            by: String::new(),
+            comment: String::new(),
+        }
+    }
+
+    #[test]
+    fn several_silences_add_up() {
+        let amber = change("amber", State::Firing);
+        let silences = [
+            silence("shop=amber", 10, 20),
+            silence("severity=page", 15, 30),
+            silence("shop=elm", 0, 99),
+        ];
+        let at = |now_ms| hush(silences.iter(), &amber, now_ms);
+        assert_eq!(at(9), Hush::Over(None));
+        let lasts = |since, until| Hush::Lasts { since, until };
+        assert_eq!(at(10), lasts(10, 20));
+        assert_eq!(at(16), lasts(10, 30));
+        assert_eq!(at(20), lasts(15, 30));
+        assert_eq!(at(30), Hush::Over(Some(30)));
+    }
+
+    #[test]
+    fn a_silence_that_matches_everything_is_recognised() {
+        assert!(silence("shop=~.*", 0, 1).is_boundless());
+        assert!(silence("shop!=amber", 0, 1).is_boundless());
+        assert!(!silence("shop=~.+", 0, 1).is_boundless());
+    }
+}

@@ -1,0 +1,662 @@
+//! What the notifier knows, and how it decides whom to tell of what.
+//!
+//! [`State::step`] takes an event and gives records for the log and messages to send. It changes
+//! the state only through these records ([`State::apply`]), so that reading them back from the log
+//! leads to the same state. A message may leave once the records beside it are committed. So a
+//! broker that no longer leads, and does not know it yet, sends none.
+//!
+//! No message waits in a queue. A message is put together when it is due, from what is true at that
+//! moment, and again for each attempt. Each receiver takes only some at a time, and does not hold
+//! up others.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use streamgauge_process::logging;
+use uuid::Uuid;
+
+use super::alert::{AlertId, Change, State as AlertState};
+use super::due::{Member, NEVER, Told, is_refreshed};
+use super::policy::{Manner, Policy, RESOLVED_KEPT_MS};
+use super::records::{Alert, GroupKey, Place, Record};
+use super::silence::{self, Silence};
+
+/// The most alerts that are kept at a time. An alert takes about 2 KiB.
+pub const ALERTS_MAX: usize = if cfg!(test) { 50 } else { 20_000 };
+/// The most silences that are kept at a time.
+const SILENCES_MAX: usize = 1_000;
+/// The most messages that are under way to one receiver.
+const MESSAGES_MAX: usize = 4;
+/// A message names this many alerts, and the number of those that it leaves out.
+const ALERTS_PER_MESSAGE_MAX: usize = 200;
+/// After a change of leader, nothing is sent until the alert topics have been read to their end:
+/// some alerts may be over. If a topic cannot be read, the others do not wait longer than this.
+const CATCH_UP_MS_MAX: i64 = 30_000;
+
+/// The receivers that the configuration names.
+pub type Policies = BTreeMap<String, Policy>;
+
+#[derive(Debug)]
+pub enum Event {
+    /// What was read from an alert topic.
+    Read {
+        topic: String,
+        place: Place,
+        next_offset: i64,
+        changes: Vec<Change>,
+    },
+    /// All alert topics have been read to their end.
+    CaughtUp,
+    /// The alert topics that there are. Alerts of others are over.
+    Topics(BTreeSet<Uuid>),
+    Policies(Arc<Policies>),
+    Sent(Outcome),
+    Silence(Silence),
+    EndSilence(u64),
+    /// Time has passed.
+    Tick,
+}
+
+/// What follows from an event.
+#[derive(Debug, Default)]
+pub struct Step {
+    pub records: Vec<Record>,
+    pub deliveries: Vec<Delivery>,
+}
+
+/// A message to be sent.
+#[derive(Debug, Clone)]
+pub struct Delivery {
+    pub group: GroupKey,
+    /// Names the attempt.
+    pub tried_at: i64,
+    pub content: Content,
+    /// The firing ones come first.
+    pub alerts: Vec<Reported>,
+    /// Alerts that the message counts but does not name.
+    pub left_out: usize,
+}
+
+/// The alerts of a message, each list in order.
+#[derive(Debug, Clone, Default)]
+pub struct Content {
+    pub firing: Vec<AlertId>,
+    pub over: Vec<AlertId>,
+    /// Of the firing ones, those of which the receiver can know from no earlier attempt.
+    pub new: Vec<AlertId>,
+    /// Of those that are over, the ones that the receiver surely took for firing before.
+    pub known: Vec<AlertId>,
+}
+
+#[derive(Debug, Clone)]
+pub struct Reported {
+    pub change: Arc<Change>,
+    pub is_firing: bool,
+}
+
+/// What became of a [`Delivery`].
+#[derive(Debug)]
+pub struct Outcome {
+    pub group: GroupKey,
+    pub tried_at: i64,
+    pub content: Content,
+    pub result: Result<(), Failure>,
+}
+
+/// Why a message did not arrive, or seems not to have.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Failure {
+    pub reason: String,
+    /// Whether the receiver may have taken the message all the same.
+    pub is_doubtful: bool,
+}
+
+/// The alerts that share messages to one receiver.
+#[derive(Debug, Default)]
+pub(super) struct Group {
+    members: BTreeSet<AlertId>,
+    pub(super) told: Told,
+    pub(super) due_at: i64,
+}
+
+/// See the top of this file. All times are in milliseconds since the epoch.
+#[derive(Debug)]
+pub struct State {
+    pub(super) policies: Arc<Policies>,
+    pub(super) alerts: BTreeMap<AlertId, Alert>,
+    pub(super) silences: BTreeMap<u64, Silence>,
+    pub(super) groups: BTreeMap<GroupKey, Group>,
+    pub(super) sent: BTreeMap<String, i64>,
+    positions: BTreeMap<Place, i64>,
+    /// The messages under way, each with the time of the attempt.
+    sending: BTreeMap<GroupKey, i64>,
+    /// Groups that have changed since they were last looked at.
+    changed: BTreeSet<GroupKey>,
+    /// Nothing is sent before that time.
+    held_until: i64,
+    next_due: i64,
+    /// Receivers that are not configured, and have been reported in the log.
+    reported: BTreeSet<String>,
+    /// Alerts that found no room.
+    pub(super) left_out: u64,
+}
+
+impl State {
+    pub fn new(policies: Arc<Policies>) -> State {
+        State {
+            policies,
+            alerts: BTreeMap::new(),
+            silences: BTreeMap::new(),
+            groups: BTreeMap::new(),
+            sent: BTreeMap::new(),
+            positions: BTreeMap::new(),
+            sending: BTreeMap::new(),
+            changed: BTreeSet::new(),
+            held_until: i64::MIN,
+            next_due: NEVER,
+            reported: BTreeSet::new(),
+            left_out: 0,
+        }
+    }
+
+    /// Called once the log has been read.
+    pub fn begin(&mut self, now_ms: i64) {
+        self.held_until = now_ms + CATCH_UP_MS_MAX;
+        self.next_due = self.held_until;
+    }
+
+    /// When the next [`Event::Tick`] is needed.
+    pub fn next_due(&self) -> i64 {
+        self.next_due
+    }
+
+    /// The offsets from which the alert topics are to be read on.
+    pub fn positions(&self) -> &BTreeMap<Place, i64> {
+        &self.positions
+    }
+
+    /// Applies a record: one that was just decided, or one from the log.
+    pub fn apply(&mut self, record: Record) {
+        match record {
+            Record::Alert(id, alert) => {
+                if let Some(before) = self.alerts.remove(&id) {
+                    for key in self.groups_of(&before.change) {
+                        let group = self.groups.entry(key.clone()).or_default();
+                        group.members.remove(&id);
+                        self.changed.insert(key);
+                    }
+                }
+                if let Some(alert) = alert {
+                    for key in self.groups_of(&alert.change) {
+                        let group = self.groups.entry(key.clone()).or_default();
+                        group.members.insert(id);
+                        self.changed.insert(key);
+                    }
+                    self.alerts.insert(id, alert);
+                }
+            }
+            Record::Told(key, told) => {
+                let group = self.groups.entry(key.clone()).or_default();
+                group.told = told.unwrap_or_default();
+                self.changed.insert(key);
+            }
+            Record::Position(place, offset) => set(&mut self.positions, place, offset),
+            Record::Silence(id, silence) => {
+                set(&mut self.silences, id, silence);
+                self.changed.extend(self.groups.keys().cloned());
+            }
+            Record::Sent(receiver, at) => set(&mut self.sent, receiver, at),
+        }
+    }
+
+    pub fn step(&mut self, event: Event, now_ms: i64) -> Step {
+        let mut step = Step::default();
+        match event {
+            Event::Read {
+                topic,
+                place,
+                next_offset,
+                changes,
+            } => {
+                self.take(&topic, place.topic, changes, now_ms, &mut step);
+                self.write(Record::Position(place, Some(next_offset)), &mut step);
+            }
+            Event::CaughtUp => self.held_until = i64::MIN,
+            Event::Topics(topics) => self.keep_topics(&topics, now_ms, &mut step),
+            Event::Policies(policies) => self.set_policies(policies),
+            Event::Sent(outcome) => self.note(outcome, &mut step),
+            Event::Silence(silence) => {
+                let id = self.next_silence_id();
+                self.write(Record::Silence(id, Some(silence)), &mut step);
+            }
+            Event::EndSilence(id) => {
+                if let Some(silence) = self.silences.get(&id) {
+                    let ended = Silence {
+                        ends_at: silence.ends_at.min(now_ms),
+                        ..silence.clone()
+                    };
+                    self.write(Record::Silence(id, Some(ended)), &mut step);
+                }
+            }
+            Event::Tick => self.forget_silences(now_ms, &mut step),
+        }
+        self.look_at_changed(now_ms, &mut step);
+        if now_ms >= self.held_until {
+            self.send_due(now_ms, &mut step);
+            self.look_at_changed(now_ms, &mut step);
+        }
+        let waiting = self.groups.iter();
+        let waiting = waiting.filter(|(key, _)| self.has_room(key));
+        let next_due = waiting.map(|(_, group)| group.due_at).min();
+        self.next_due = next_due.unwrap_or(NEVER).max(self.held_until);
+        step
+    }
+
+    /// The id that the next silence gets.
+    pub fn next_silence_id(&self) -> u64 {
+        self.silences.keys().next_back().map_or(1, |last| last + 1)
+    }
+
+    /// Whether there is room for one more silence.
+    pub fn takes_silences(&self) -> bool {
+        self.silences.len() < SILENCES_MAX
+    }
+
+    /// Everything as records, to begin the log anew.
+    pub fn all_records(&self) -> Vec<Record> {
+        let alerts = self.alerts.iter();
+        let alerts = alerts.map(|(id, alert)| Record::Alert(*id, Some(alert.clone())));
+        let told = self.groups.iter().filter(|(key, group)| {
+            self.manner(key) == Some(Manner::Messages) && group.told != Told::default()
+        });
+        let told = told.map(|(key, group)| Record::Told(key.clone(), Some(group.told.clone())));
+        let silences = self.silences.iter();
+        let silences = silences.map(|(id, silence)| Record::Silence(*id, Some(silence.clone())));
+        let sent = self.sent.iter();
+        let sent = sent.map(|(receiver, at)| Record::Sent(receiver.clone(), Some(*at)));
+        let positions = self.positions.iter();
+        // The positions come last: if the rest is cut off, the topics are read again.
+        let positions = positions.map(|(place, offset)| Record::Position(*place, Some(*offset)));
+        let records = alerts.chain(told).chain(silences).chain(sent);
+        records.chain(positions).collect()
+    }
+
+    fn write(&mut self, record: Record, step: &mut Step) {
+        self.apply(record.clone());
+        step.records.push(record);
+    }
+
+    fn manner(&self, key: &GroupKey) -> Option<Manner> {
+        Some(self.policies.get(&key.receiver)?.manner)
+    }
+
+    /// The groups that the alert belongs to, one for each receiver that is configured.
+    pub(super) fn groups_of(&self, change: &Change) -> BTreeSet<GroupKey> {
+        let receivers = change.notify.iter();
+        let groups = receivers.filter_map(|receiver| {
+            let policy = self.policies.get(receiver)?;
+            Some(GroupKey {
+                receiver: receiver.clone(),
+                labels: policy.group_of(change),
+            })
+        });
+        groups.collect()
+    }
+
+    fn take(
+        &mut self,
+        topic: &str,
+        topic_id: Uuid,
+        changes: Vec<Change>,
+        now_ms: i64,
+        step: &mut Step,
+    ) {
+        // Of several changes that are read together, only the last counts.
+        let latest: BTreeMap<AlertId, Change> = changes
+            .into_iter()
+            .map(|change| (AlertId::new(topic, &change), change))
+            .collect();
+        for (id, change) in latest {
+            let before = self.alerts.get(&id);
+            if before.is_none() && change.state.is_over() {
+                continue;
+            }
+            if before.is_none() && self.alerts.len() >= ALERTS_MAX {
+                if self.left_out == 0 {
+                    logging::error!(
+                        topic,
+                        max = ALERTS_MAX,
+                        "there are too many alerts; no more are told"
+                    );
+                }
+                self.left_out += 1;
+                continue;
+            }
+            if self.alerts.len() < ALERTS_MAX {
+                // Those that were left out are written again within the hour.
+                self.left_out = 0;
+            }
+            let is_firing = change.state.is_firing();
+            let changed_at = match before {
+                Some(before) if before.change.state.is_firing() == is_firing => before.changed_at,
+                // An alert that has never fired has ceased to do so long ago.
+                None if !is_firing => 0,
+                _ => now_ms,
+            };
+            self.report_missing(&change);
+            let alert = Alert {
+                topic: topic.to_owned(),
+                topic_id,
+                changed_at,
+                change: Arc::new(change),
+            };
+            let is_kept = self.is_kept(id, &alert, now_ms);
+            self.write(Record::Alert(id, is_kept.then_some(alert)), step);
+        }
+    }
+
+    /// Whether the alert goes on, or somebody is still to be told that it is over.
+    fn is_kept(&self, id: AlertId, alert: &Alert, now_ms: i64) -> bool {
+        let is_awaited = |key: GroupKey| match self.manner(&key) {
+            Some(Manner::Refreshed) => now_ms < alert.changed_at + RESOLVED_KEPT_MS,
+            _ => {
+                let group = self.groups.get(&key);
+                group.is_some_and(|group| group.told.awaits_end(id))
+            }
+        };
+        !alert.change.state.is_over() || self.groups_of(&alert.change).into_iter().any(is_awaited)
+    }
+
+    fn report_missing(&mut self, change: &Change) {
+        for receiver in &change.notify {
+            if !self.policies.contains_key(receiver) && self.reported.insert(receiver.clone()) {
+                logging::warn!(
+                    alert = change.alert,
+                    receiver,
+                    "the receiver of an alert is not in the file that alert.receivers.file names, \
+                     so nobody is told"
+                );
+            }
+        }
+    }
+
+    fn keep_topics(&mut self, topics: &BTreeSet<Uuid>, now_ms: i64, step: &mut Step) {
+        let places = self.positions.keys().copied();
+        let gone: Vec<Place> = places
+            .filter(|place| !topics.contains(&place.topic))
+            .collect();
+        for place in gone {
+            self.write(Record::Position(place, None), step);
+        }
+        let alerts = self.alerts.iter();
+        let gone: Vec<AlertId> = alerts
+            .filter(|(_, alert)| !topics.contains(&alert.topic_id) && !alert.change.state.is_over())
+            .map(|(id, _)| *id)
+            .collect();
+        for id in gone {
+            let Some(mut alert) = self.alerts.get(&id).cloned() else {
+                continue;
+            };
+            if alert.change.state.is_firing() {
+                alert.changed_at = now_ms;
+            }
+            Arc::make_mut(&mut alert.change).state = AlertState::Resolved;
+            let is_kept = self.is_kept(id, &alert, now_ms);
+            self.write(Record::Alert(id, is_kept.then_some(alert)), step);
+        }
+    }
+
+    fn set_policies(&mut self, policies: Arc<Policies>) {
+        self.policies = policies;
+        self.reported.clear();
+        for group in self.groups.values_mut() {
+            group.members.clear();
+        }
+        let alerts: Vec<(AlertId, Arc<Change>)> = self
+            .alerts
+            .iter()
+            .map(|(id, alert)| (*id, Arc::clone(&alert.change)))
+            .collect();
+        for (id, change) in alerts {
+            self.report_missing(&change);
+            for key in self.groups_of(&change) {
+                self.groups.entry(key).or_default().members.insert(id);
+            }
+        }
+        self.changed.extend(self.groups.keys().cloned());
+    }
+
+    fn forget_silences(&mut self, now_ms: i64, step: &mut Step) {
+        let silences = self.silences.iter();
+        let old = silences.filter(|(_, silence)| silence.ends_at + silence::KEPT_MS <= now_ms);
+        let old: Vec<u64> = old.map(|(id, _)| *id).collect();
+        for id in old {
+            self.write(Record::Silence(id, None), step);
+        }
+    }
+
+    /// Takes in what became of a message.
+    fn note(&mut self, outcome: Outcome, step: &mut Step) {
+        let key = outcome.group;
+        if self.sending.get(&key) == Some(&outcome.tried_at) {
+            self.sending.remove(&key);
+        }
+        let group = self.groups.get(&key);
+        let mut told = group.map_or_else(Told::default, |group| group.told.clone());
+        let is_latest = told.tried_at <= outcome.tried_at;
+        let Content {
+            firing,
+            over,
+            new,
+            known,
+        } = outcome.content;
+        match outcome.result {
+            Ok(()) => {
+                told.retain(|id| !has(&over, id));
+                told.maybe.retain(|id| !has(&firing, id));
+                told.firing.extend(firing);
+                told.at = told.at.max(outcome.tried_at);
+                if is_latest {
+                    (told.tries, told.error) = (0, None);
+                }
+                let sent = Record::Sent(key.receiver.clone(), Some(told.at));
+                self.write_for(&key, sent, step);
+            }
+            Err(failure) => {
+                if !failure.is_doubtful {
+                    told.maybe.retain(|id| !has(&new, id) && !has(&known, id));
+                    told.firing.extend(known);
+                }
+                if is_latest {
+                    told.error = Some(failure.reason);
+                }
+            }
+        }
+        self.set_told(key, told, step);
+    }
+
+    fn set_told(&mut self, key: GroupKey, told: Told, step: &mut Step) {
+        let is_needed = !told.is_empty() || self.manner(&key) == Some(Manner::Refreshed);
+        let record = Record::Told(key.clone(), is_needed.then_some(told));
+        self.write_for(&key, record, step);
+    }
+
+    /// Writes a record about a group. What an Alertmanager knows is not logged: after a change of
+    /// leader it hears of everything again anyway.
+    fn write_for(&mut self, key: &GroupKey, record: Record, step: &mut Step) {
+        match self.manner(key) {
+            Some(Manner::Refreshed) => self.apply(record),
+            _ => self.write(record, step),
+        }
+    }
+
+    pub(super) fn members<'s>(
+        &'s self,
+        group: &'s Group,
+        now_ms: i64,
+    ) -> impl Iterator<Item = Member> + 's {
+        group.members.iter().filter_map(move |id| {
+            let alert = self.alerts.get(id)?;
+            Some(Member {
+                id: *id,
+                is_firing: alert.change.state.is_firing(),
+                changed_at: alert.changed_at,
+                hush: silence::hush(self.silences.values(), &alert.change, now_ms),
+            })
+        })
+    }
+
+    /// Finds out when the groups that have changed are due, and drops what is no longer needed.
+    fn look_at_changed(&mut self, now_ms: i64, step: &mut Step) {
+        while let Some(key) = self.changed.pop_first() {
+            let (Some(group), Some(policy)) =
+                (self.groups.get(&key), self.policies.get(&key.receiver))
+            else {
+                // The receiver may come back.
+                if let Some(group) = self.groups.get_mut(&key) {
+                    group.due_at = NEVER;
+                }
+                continue;
+            };
+            let members = group.members.iter().copied();
+            let done = members.filter(|id| {
+                let alert = self.alerts.get(id);
+                alert.is_none_or(|alert| !self.is_kept(*id, alert, now_ms))
+            });
+            let done: Vec<AlertId> = done.collect();
+            let mut told = group.told.clone();
+            told.retain(|id| group.members.contains(id));
+            if group.members.is_empty() && !self.sending.contains_key(&key) {
+                told = Told::default();
+            }
+            if told != group.told {
+                self.set_told(key, told, step);
+                continue;
+            }
+            if !done.is_empty() {
+                // This changes the group, so that it is looked at again.
+                for id in done {
+                    self.write(Record::Alert(id, None), step);
+                }
+                continue;
+            }
+            let due_at = group
+                .told
+                .due_at(policy, self.members(group, now_ms), now_ms);
+            if group.members.is_empty() && group.told == Told::default() {
+                self.groups.remove(&key);
+            } else if let Some(group) = self.groups.get_mut(&key) {
+                group.due_at = due_at;
+            }
+        }
+    }
+
+    /// Whether a message of the group may leave now.
+    fn has_room(&self, key: &GroupKey) -> bool {
+        let sending = self.sending.keys();
+        let to_receiver = sending.filter(|other| other.receiver == key.receiver);
+        !self.sending.contains_key(key) && to_receiver.count() < MESSAGES_MAX
+    }
+
+    fn send_due(&mut self, now_ms: i64, step: &mut Step) {
+        let due = self
+            .groups
+            .iter()
+            .filter(|(_, group)| group.due_at <= now_ms);
+        let mut due: Vec<(i64, GroupKey)> = due
+            .map(|(key, group)| (group.due_at, key.clone()))
+            .collect();
+        due.sort();
+        for (_, key) in due {
+            if self.has_room(&key) {
+                self.send(key, now_ms, step);
+            }
+        }
+    }
+
+    fn send(&mut self, key: GroupKey, now_ms: i64, step: &mut Step) {
+        let (Some(group), Some(policy)) = (self.groups.get(&key), self.policies.get(&key.receiver))
+        else {
+            return;
+        };
+        let told = &group.told;
+        let members: Vec<Member> = self.members(group, now_ms).collect();
+        if told.due_at(policy, members.iter().copied(), now_ms) > now_ms {
+            // A silence has begun or ended since, so that the group is to be looked at again.
+            self.changed.insert(key);
+            return;
+        }
+        let is_told = |member: &&Member| match policy.manner {
+            Manner::Messages => {
+                let is_hushed = matches!(member.hush, silence::Hush::Lasts { .. });
+                !is_hushed && (member.is_firing || told.awaits_end(member.id))
+            }
+            Manner::Refreshed => is_refreshed(member, now_ms),
+        };
+        let chosen = members.iter().filter(is_told);
+        let (firing, over): (Vec<&Member>, Vec<&Member>) =
+            chosen.partition(|member| member.is_firing);
+        let ids = |members: &[&Member]| members.iter().map(|member| member.id).collect();
+        let mut content = Content {
+            firing: ids(&firing),
+            over: ids(&over),
+            ..Content::default()
+        };
+        let mut told = told.clone();
+        if !policy.send_resolved {
+            let firing = firing.iter().map(|member| **member);
+            if told.due_at(policy, firing, now_ms) > now_ms {
+                // The receiver does not want to know that alerts are over, and there is no other
+                // news.
+                told.retain(|id| !has(&content.over, id));
+                return self.set_told(key, told, step);
+            }
+        }
+        let ids = content.firing.iter().copied();
+        content.new = ids.filter(|id| !told.awaits_end(*id)).collect();
+        let ids = content.over.iter().copied();
+        content.known = ids.filter(|id| told.firing.contains(id)).collect();
+        let named_max = match policy.manner {
+            Manner::Messages => ALERTS_PER_MESSAGE_MAX,
+            Manner::Refreshed => ALERTS_MAX,
+        };
+        let over = over.into_iter().filter(|_| policy.send_resolved);
+        let named: Vec<&Member> = firing.into_iter().chain(over).collect();
+        let alerts = named.iter().take(named_max).filter_map(|member| {
+            Some(Reported {
+                change: Arc::clone(&self.alerts.get(&member.id)?.change),
+                is_firing: member.is_firing,
+            })
+        });
+        step.deliveries.push(Delivery {
+            group: key.clone(),
+            tried_at: now_ms,
+            content: content.clone(),
+            alerts: alerts.collect(),
+            left_out: named.len().saturating_sub(named_max),
+        });
+        self.sending.insert(key.clone(), now_ms);
+        // Until there is an answer, the receiver may have heard all this or nothing.
+        told.firing.retain(|id| !has(&content.over, id));
+        told.maybe
+            .extend(content.new.into_iter().chain(content.known));
+        told.tries = told.tries.saturating_add(1);
+        told.tried_at = now_ms;
+        self.set_told(key, told, step);
+    }
+}
+
+fn has(content: &[AlertId], id: &AlertId) -> bool {
+    content.binary_search(id).is_ok()
+}
+
+fn set<K: Ord, V>(map: &mut BTreeMap<K, V>, key: K, value: Option<V>) {
+    match value {
+        Some(value) => drop(map.insert(key, value)),
+        None => drop(map.remove(&key)),
+    }
+}
+
+#[cfg(test)]
+#[path = "state_tests.rs"]
+mod tests;

@@ -1,0 +1,49 @@
+//! A small Kafka client for the command line, the demonstration and checks. It speaks Kafka's
+//! protocol and nothing else.
+//!
+//! `connection` is one socket. `cluster` finds the broker for a request, and retries. `producer`,
+//! `consumer`, `group` and `admin` are the operations. Everything takes `&mut self`: to do two
+//! things at once, open two clients.
+
+mod access;
+pub mod admin;
+pub mod cluster;
+pub mod connection;
+pub mod consumer;
+pub mod error;
+pub mod group;
+mod monitoring;
+pub mod producer;
+mod range_assignor;
+pub mod retry;
+mod security;
+
+pub use cluster::{Client, ClientOptions, TopicMetadata};
+pub use consumer::{ConsumedRecord, Consumer, ConsumerOptions, StartOffset};
+pub use error::ClientError;
+pub use group::{GroupConsumer, GroupOptions};
+pub use producer::{Acks, Producer, ProducerOptions, ProducerRecord};
+pub use range_assignor::decode_assignment;
+pub use security::ClientSecurity;
+
+/// A partition of a topic.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct TopicPartition {
+    pub topic: String,
+    pub partition: i32,
+}
+
+impl TopicPartition {
+    pub fn new(topic: &str, partition: i32) -> TopicPartition {
+        TopicPartition {
+            topic: topic.to_owned(),
+            partition,
+        }
+    }
+}
+
+impl std::fmt::Display for TopicPartition {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(formatter, "{}-{}", self.topic, self.partition)
+    }
+}

@@ -1,0 +1,45 @@
+//! Whether a topic gives its records the time of their append, which aggregations with
+//! `time: append` depend on.
+
+use streamgauge_aggregator::check::compile;
+use streamgauge_aggregator::plan::EventTime;
+use streamgauge_config::{BrokerConfig, BrokerLayers, TimestampType, TopicConfig};
+
+use crate::controller::image::Image;
+
+/// `None` if the topic does not exist.
+pub fn has_append_times(image: &Image, config: &BrokerConfig, topic: &str) -> Option<bool> {
+    let topic = image.topic(topic)?;
+    let layers = BrokerLayers::new(image, config.node_id, &config.settings);
+    let (config, _) = TopicConfig::resolve_valid(&topic.configs, &layers);
+    Some(config.message_timestamp_type == TimestampType::LogAppendTime)
+}
+
+/// Says what a source topic lacks, and how to mend that.
+pub fn without_append_times(source: &str) -> String {
+    format!(
+        "time: append needs message.timestamp.type=LogAppendTime on the source topic '{source}'; \
+         to set it: streamgauge topic alter {source} --config message.timestamp.type=LogAppendTime"
+    )
+}
+
+/// Refuses a declaration that needs append times which its source topic does not have. A source
+/// topic that does not exist yet is waited for.
+pub fn check_source_times(
+    image: &Image,
+    config: &BrokerConfig,
+    topic: &str,
+    declaration: &str,
+) -> Result<(), String> {
+    let Ok(plan) = compile(topic, declaration) else {
+        return Ok(());
+    };
+    for (source, time) in plan.inputs() {
+        if matches!(time, Some(EventTime::Append))
+            && has_append_times(image, config, &source.topic) == Some(false)
+        {
+            return Err(without_append_times(&source.topic));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,148 @@
+//! Creates topics on the controller: checks their configs and declarations, places their replicas,
+//! and waits until they have leaders.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use streamgauge_aggregator::check::{SourceTopic, check_aggregation};
+use streamgauge_aggregator::version::Offsets;
+use streamgauge_config::{AGGREGATION, BrokerConfig, BrokerLayers, TopicConfig};
+use streamgauge_protocol::error::ErrorCode;
+use streamgauge_security::Caller;
+use tokio::time::Instant;
+
+use super::append_times::check_source_times;
+use super::job_level::check_job_level;
+use super::job_start::with_latest;
+use super::job_versions::with_versions;
+use super::node::Node;
+use crate::controller::decide::{NewTopic, Placement, Refusal, create_topic};
+use crate::controller::image::{Image, Topic};
+use crate::controller::record::MetadataRecord;
+
+/// How long the creation of a topic waits until its partitions are led, and how often it looks.
+const LEADER_PATIENCE: Duration = Duration::from_secs(5);
+const LEADER_LOOK_INTERVAL: Duration = Duration::from_millis(5);
+
+/// The outcome for one topic: the topic as it will be, or why it is not created.
+pub type Decided = Result<Arc<Topic>, Refusal>;
+
+/// Creates topics on this broker, which must be the controller. Each topic has its own outcome.
+/// Returns when the partitions of the new topics have leaders. See [`with_latest`] for `ends`.
+pub async fn create_here(
+    node: &Arc<Node>,
+    caller: &Arc<Caller>,
+    wanted: Vec<NewTopic>,
+    ends: Option<Offsets>,
+    validate_only: bool,
+) -> Vec<(String, Decided)> {
+    let names: Vec<String> = wanted.iter().map(|topic| topic.name.clone()).collect();
+    let deciding = Arc::clone(node);
+    let decided = node
+        .write_for(caller, move |image| {
+            let placement = deciding.placement(image);
+            let (config, ends) = (&deciding.config, ends.as_ref());
+            decide(image, config, &placement, wanted, ends, validate_only)
+        })
+        .await;
+    match decided {
+        Ok(decided) => {
+            if !validate_only {
+                for topic in decided
+                    .iter()
+                    .filter_map(|(_, decided)| decided.as_ref().ok())
+                {
+                    node.advise_on(topic);
+                    await_leaders(node, topic).await;
+                }
+            }
+            decided
+        }
+        Err(refusal) => names
+            .into_iter()
+            .map(|name| (name, Err(refusal.clone())))
+            .collect(),
+    }
+}
+
+/// Waits until the partitions of a topic have leaders, so that its creator need not ask twice.
+async fn await_leaders(node: &Node, topic: &Topic) {
+    let deadline = Instant::now() + LEADER_PATIENCE;
+    for index in 0..i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX) {
+        while node.leadership(topic.topic_id, index).is_none() && Instant::now() < deadline {
+            tokio::time::sleep(LEADER_LOOK_INTERVAL).await;
+        }
+    }
+}
+
+fn decide(
+    image: &Image,
+    config: &BrokerConfig,
+    placement: &Placement,
+    wanted: Vec<NewTopic>,
+    ends: Option<&Offsets>,
+    validate_only: bool,
+) -> (Vec<MetadataRecord>, Vec<(String, Decided)>) {
+    // Topics of one request must not collide with each other either.
+    let mut after = image.clone();
+    let mut next_producer_id = image.next_producer_id();
+    let mut records = Vec::new();
+    let mut outcomes = Vec::with_capacity(wanted.len());
+    for new in wanted {
+        let outcome = check_configs(image, config, &new)
+            .and_then(|()| {
+                create_topic(&after, placement, &new, streamgauge_process::ids::new_id())
+            })
+            .and_then(|record| {
+                after.apply(record.clone());
+                let topic = after.topic(&new.name).cloned().ok_or_else(|| {
+                    Refusal::new(ErrorCode::UnknownTopicOrPartition, "the topic was not made")
+                })?;
+                let all = check_declaration(&after, config, &topic).and_then(|()| {
+                    let all = with_versions(image, placement, record, &mut next_producer_id);
+                    all.map_err(|reason| Refusal::new(ErrorCode::InvalidConfig, reason))
+                });
+                let all = all.inspect_err(|_| {
+                    after.apply(MetadataRecord::TopicRemoved {
+                        topic_id: topic.topic_id,
+                    });
+                })?;
+                records.extend(with_latest(image, ends, all, &mut next_producer_id));
+                Ok(topic)
+            });
+        outcomes.push((new.name, outcome));
+    }
+    if validate_only {
+        records.clear();
+    }
+    (records, outcomes)
+}
+
+fn check_configs(image: &Image, config: &BrokerConfig, new: &NewTopic) -> Result<(), Refusal> {
+    let layers = BrokerLayers::new(image, config.node_id, &config.settings);
+    TopicConfig::resolve(&new.configs, &layers)
+        .map_err(|error| Refusal::new(ErrorCode::InvalidConfig, error.to_string()))?;
+    Ok(())
+}
+
+/// A topic as the rules of alerts see it that are judged on its records.
+pub fn declaration_of(image: &Image, topic: &str) -> SourceTopic {
+    let topic = image.topic(topic);
+    topic.map_or(SourceTopic::Missing, |topic| {
+        SourceTopic::of(topic.configs.get(AGGREGATION).map(String::as_str))
+    })
+}
+
+/// A derived topic is created only if its declaration can run.
+fn check_declaration(image: &Image, config: &BrokerConfig, topic: &Topic) -> Result<(), Refusal> {
+    let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
+    let declared = topic.configs.get(AGGREGATION).map(String::as_str);
+    let find = |source: &str| declaration_of(image, source);
+    check_aggregation(&topic.name, None, declared, partitions, find)
+        .and_then(|()| check_job_level(image, &topic.configs))
+        .and_then(|()| match declared {
+            Some(text) => check_source_times(image, config, &topic.name, text),
+            None => Ok(()),
+        })
+        .map_err(|reason| Refusal::new(ErrorCode::InvalidConfig, reason))
+}

@@ -1,0 +1,117 @@
+//! Fixes the offsets that `latest` means for a job, in the same metadata write that declares it.
+//!
+//! The job may start much later: its source may not exist yet, or its broker may be busy or down.
+//! All records that are produced after the declaration count nevertheless.
+
+use streamgauge_aggregator::check::parse;
+use streamgauge_aggregator::declaration::Start;
+use streamgauge_aggregator::version::{Begin, Offsets, Position, Versions};
+use streamgauge_config::{AGGREGATION, ConfigMap};
+
+use super::job_versions::producer_ids;
+use crate::controller::image::Image;
+use crate::controller::levels::Format;
+use crate::controller::record::MetadataRecord;
+
+/// Stands for an end offset that is not known. The job then begins at the end that it finds.
+pub const UNKNOWN_END: i64 = i64::MAX;
+
+/// The source topics that a version with this declaration reads from their ends.
+pub fn latest_sources(declaration: &str, reset: Option<&Position>) -> Vec<String> {
+    let Ok(declared) = parse(declaration) else {
+        return Vec::new();
+    };
+    let sources = declared.sources().filter(|source| match reset {
+        Some(position) => *position == Position::Latest,
+        None => source.start == Start::Latest,
+    });
+    sources.map(|source| source.topic.clone()).collect()
+}
+
+/// Takes the records of [`super::job_versions::with_versions`]. If they declare a version that
+/// starts at `latest`, adds the end offsets of its sources to it.
+///
+/// `ends` were fetched just before. Without them, only the topics and partitions that are created
+/// later have a fixed start.
+pub fn with_latest(
+    image: &Image,
+    ends: Option<&Offsets>,
+    mut records: Vec<MetadataRecord>,
+    next_producer_id: &mut i64,
+) -> Vec<MetadataRecord> {
+    let (topic_id, partitions, configs) = match records.last() {
+        _ if !image.may_write(Format::Upserts) => return records,
+        Some(MetadataRecord::Topic {
+            topic_id,
+            partitions,
+            configs,
+            ..
+        }) => (*topic_id, partitions.len(), configs),
+        Some(MetadataRecord::TopicConfigs { topic_id, configs }) => {
+            let topic = image.topic_by_id(*topic_id);
+            let partitions = topic.map_or(0, |topic| topic.partitions.len());
+            (*topic_id, partitions, configs)
+        }
+        _ => return records,
+    };
+    let Some(declaration) = declaration_in(configs).cloned() else {
+        return records;
+    };
+    let latest = |reset: Option<&Position>| {
+        let sources = latest_sources(&declaration, reset);
+        (!sources.is_empty()).then(|| ends_of(image, &sources, ends))
+    };
+    let changed = records.iter_mut().find_map(|record| match record {
+        MetadataRecord::JobVersions { versions, .. } => versions.newest_mut(),
+        _ => None,
+    });
+    if let Some(newest) = changed {
+        // A version that was only amended keeps its start.
+        let stored = image.versions_of(topic_id);
+        if stored.is_none_or(|stored| stored.get(newest.number).is_none()) {
+            newest.latest = match &newest.begin {
+                Begin::Reset(position) => latest(Some(position)),
+                _ => latest(None),
+            };
+        }
+        return records;
+    }
+    let topic = image.topic_by_id(topic_id);
+    let is_first = topic.is_none_or(|topic| declaration_in(&topic.configs).is_none());
+    let Some(latest) = is_first.then(|| latest(None)).flatten() else {
+        return records;
+    };
+    // A first version is stored only for this. Like every stored one, it has its own producer ids.
+    let partitions = i32::try_from(partitions).unwrap_or(i32::MAX);
+    let mut versions = Versions::first(declaration, partitions);
+    if let Some(first) = versions.newest_mut() {
+        first.producer_id = Some(*next_producer_id);
+        first.latest = Some(latest);
+    }
+    *next_producer_id = next_producer_id.saturating_add(producer_ids(partitions));
+    let first = [
+        MetadataRecord::ProducerIds {
+            next_producer_id: *next_producer_id,
+        },
+        MetadataRecord::JobVersions { topic_id, versions },
+    ];
+    first.into_iter().chain(records).collect()
+}
+
+fn declaration_in(configs: &ConfigMap) -> Option<&String> {
+    let declaration = configs.get(AGGREGATION);
+    declaration.filter(|text| !text.trim().is_empty())
+}
+
+fn ends_of(image: &Image, sources: &[String], ends: Option<&Offsets>) -> Offsets {
+    let topics = sources.iter().filter_map(|source| image.topic(source));
+    let known = topics.filter_map(|topic| {
+        let topic_id = topic.topic_id.to_string();
+        let offsets = match ends {
+            Some(ends) => ends.0.get(&topic_id)?.clone(),
+            None => vec![UNKNOWN_END; topic.partitions.len()],
+        };
+        Some((topic_id, offsets))
+    });
+    Offsets(known.collect())
+}

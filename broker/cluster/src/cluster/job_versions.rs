@@ -1,0 +1,245 @@
+//! Decides what a change of a derived topic's configs means for the versions of its job.
+
+use streamgauge_aggregator::changelog::Changelog;
+use streamgauge_aggregator::check::{compile, parse, parts_for_new_version};
+use streamgauge_aggregator::declaration::{Clock, Declaration};
+use streamgauge_aggregator::version::{Begin, Position, Revisions, Version, Versions};
+use streamgauge_config::{AGGREGATION, AGGREGATION_RESET};
+use streamgauge_process::clock;
+
+use super::create_topics::declaration_of;
+use crate::controller::decide::{Placement, create_partitions};
+use crate::controller::image::{Image, Topic};
+pub use crate::controller::job_steps::{OUTPUT_KINDS, producer_ids};
+use crate::controller::levels::{Format, METADATA_VERSION};
+use crate::controller::record::MetadataRecord;
+
+/// Precedes the position of a reset that is wanted although other jobs read the results.
+pub const FORCE: &str = "force ";
+
+/// The number of partitions that a declaration adds to its topic, if any.
+pub fn added_partitions(topic: &Topic, declaration: &str) -> Option<usize> {
+    let declared = usize::try_from(parse(declaration).ok()?.partitions?).ok()?;
+    declared
+        .checked_sub(topic.partitions.len())
+        .filter(|added| *added > 0)
+}
+
+/// Returns a record that creates a topic or sets its configs, after those that must precede it.
+pub fn with_versions(
+    image: &Image,
+    placement: &Placement,
+    mut record: MetadataRecord,
+    next_producer_id: &mut i64,
+) -> Result<Vec<MetadataRecord>, String> {
+    let (name, topic_id, partitions, configs) = match &mut record {
+        MetadataRecord::Topic {
+            name,
+            topic_id,
+            partitions,
+            configs,
+            ..
+        } => (&*name, *topic_id, partitions.len(), configs),
+        MetadataRecord::TopicConfigs { topic_id, configs } => {
+            let topic = image
+                .topic_by_id(*topic_id)
+                .ok_or("the topic was deleted")?;
+            (&topic.name, *topic_id, topic.partitions.len(), configs)
+        }
+        _ => return Ok(vec![record]),
+    };
+    let partitions = i32::try_from(partitions).unwrap_or(i32::MAX);
+    let reset = configs
+        .remove(AGGREGATION_RESET)
+        .filter(|text| !text.trim().is_empty());
+    let is_forced = reset.as_ref().is_some_and(|text| text.starts_with(FORCE));
+    let reset = reset
+        .map(|text| text.trim_start_matches(FORCE).parse::<Position>())
+        .transpose()?;
+    let Some(new) = configs
+        .get(AGGREGATION)
+        .filter(|text| !text.trim().is_empty())
+    else {
+        return match reset {
+            Some(_) => Err(format!("no job makes topic '{name}'")),
+            None => Ok(vec![record]),
+        };
+    };
+    let topic = image.topic_by_id(topic_id);
+    let old = topic
+        .and_then(|topic| topic.configs.get(AGGREGATION))
+        .filter(|text| !text.trim().is_empty())
+        .unwrap_or(new);
+    let stored = image.versions_of(topic_id);
+    let mut versions = stored.map_or_else(
+        || Versions::first(old.clone(), partitions),
+        |stored| Versions::clone(stored),
+    );
+    if let (None, None, Some(revisions)) = (topic, &reset, revisions_of(image, name, new)) {
+        let begin = Begin::Declared;
+        let mut first = Version::new(new.clone(), partitions, Some(*next_producer_id), begin);
+        first.revisions = Some(revisions);
+        *next_producer_id = next_producer_id.saturating_add(producer_ids(partitions));
+        let (next_producer_id, versions) = (*next_producer_id, Versions::of(first));
+        return Ok(vec![
+            MetadataRecord::ProducerIds { next_producer_id },
+            MetadataRecord::JobVersions { topic_id, versions },
+            record,
+        ]);
+    }
+    if reset.is_none()
+        && (old == new || parts_for_new_version(name, old, new, partitions).is_empty())
+    {
+        versions.amend(new.clone());
+        let amended = (stored.is_some() && old != new)
+            .then_some(MetadataRecord::JobVersions { topic_id, versions });
+        return Ok(amended.into_iter().chain([record]).collect());
+    }
+    if !image.may_write(Format::JobVersions) {
+        return Err(format!(
+            "{METADATA_VERSION} is too low for a new version of a job; raise it with kafka-features"
+        ));
+    }
+    let declared = parse(new).map_err(|mistakes| mistakes.to_string())?;
+    // The change would begin the reset again, which nobody has asked for.
+    if let (None, [_, .., newest]) = (&reset, versions.all())
+        && let Begin::Reset(from) = &newest.begin
+    {
+        return Err(format!(
+            "a reset from {from} is under way; wait until it has caught up, or add --from"
+        ));
+    }
+    let changed = parts_for_new_version(name, old, new, partitions);
+    let changes_keys = changed
+        .iter()
+        .any(|part| matches!(&**part, "group_by" | "window" | "key"));
+    if let Some(position) = &reset {
+        check_position(image, &declared, position)?;
+        if !is_forced && topic.is_some() && *position != Position::Latest {
+            check_readers(image, name, changes_keys || versions.has_changed_keys)?;
+        }
+    }
+    let wanted = declared.partitions.unwrap_or(partitions);
+    let growth = topic
+        .filter(|_| wanted > partitions)
+        .map(|topic| create_partitions(image, topic, placement, wanted, None));
+    let growth = growth.transpose().map_err(|refusal| refusal.message)?;
+    let mut revisions = revisions_of(image, name, new);
+    if let (None, Some(revisions)) = (&reset, &mut revisions) {
+        // A cut computes nothing anew, so it does not make up for a reset of the source.
+        let before = versions.all().last().and_then(|old| old.revisions);
+        revisions.origin_version =
+            before.map_or(revisions.origin_version, |old| old.origin_version);
+    }
+    let mut version = Version::new(
+        new.clone(),
+        wanted,
+        Some(*next_producer_id),
+        reset.map_or(Begin::Pending, Begin::Reset),
+    );
+    version.revisions = revisions;
+    versions.add(version, compile(name, new).ok().as_ref())?;
+    if image.may_write(Format::Upserts) {
+        versions.note_reset();
+        versions.has_changed_keys |= changes_keys;
+    }
+    if stored.is_none() && topic.is_none_or(|topic| topic.aggregation_producer_id.is_none()) {
+        versions.forget_earlier();
+    }
+    *next_producer_id = next_producer_id.saturating_add(producer_ids(wanted));
+    // The versions come first: without them, the old state would be taken for the new
+    // declaration's.
+    let first = [
+        MetadataRecord::ProducerIds {
+            next_producer_id: *next_producer_id,
+        },
+        MetadataRecord::JobVersions { topic_id, versions },
+    ];
+    Ok(first.into_iter().chain(growth).chain([record]).collect())
+}
+
+fn check_position(
+    image: &Image,
+    declared: &Declaration,
+    position: &Position,
+) -> Result<(), String> {
+    let source = &declared.from.topic;
+    let count = image
+        .topic(source)
+        .map_or(usize::MAX, |source| source.partitions.len());
+    Err(match position {
+        _ if !declared.rules.is_empty() => {
+            "people would be told of past alerts; to try rules on the past, use alert test"
+                .to_owned()
+        }
+        Position::Latest => return Ok(()),
+        _ if declared.time.clock == Some(Clock::Processing) => {
+            "with time: processing, all earlier records would count as arriving now".to_owned()
+        }
+        Position::Time(time_ms) if *time_ms > clock::now_ms() => {
+            format!("{position} is in the future")
+        }
+        Position::Offsets(offsets) => match offsets
+            .iter()
+            .map(|(partition, _)| partition.unsigned_abs() as usize)
+            .max()
+        {
+            Some(last) if last >= count => format!("topic '{source}' has no partition {last}"),
+            _ => return Ok(()),
+        },
+        _ => return Ok(()),
+    })
+}
+
+/// How a new version of a job takes the revisions of its source; `None` if it appends.
+fn revisions_of(image: &Image, topic: &str, declaration: &str) -> Option<Revisions> {
+    if !image.may_write(Format::Upserts) {
+        return None;
+    }
+    let plan = compile(topic, declaration).ok()?;
+    let changelog = Changelog::of(&plan.source.topic, &|source| declaration_of(image, source))?;
+    let origin = image.topic(changelog.chain.first()?)?;
+    let versions = image.versions_of(origin.topic_id);
+    Some(Revisions {
+        upserts: changelog.upserts_for(&plan)?,
+        origin_version: versions.map_or(1, |versions| versions.front().number),
+    })
+}
+
+/// Fails if a job would count the results of a reset beside those that they replace. Alert rules
+/// do not. Nor do jobs that take revisions, unless the new results have other keys; but these jobs
+/// then write their own results again.
+fn check_readers(image: &Image, topic: &str, has_other_keys: bool) -> Result<(), String> {
+    let mut rewritten = vec![topic.to_owned()];
+    let mut next = 0;
+    while let Some(source) = rewritten.get(next).cloned() {
+        next += 1;
+        let texts = image
+            .topics()
+            .filter_map(|other| other.configs.get(AGGREGATION));
+        let jobs = texts
+            .filter(|text| text.contains(&source))
+            .filter_map(|text| parse(text).ok());
+        for job in jobs.filter(|job| job.rules.is_empty()) {
+            if job.sources().all(|read| read.topic != source) || rewritten.contains(&job.topic) {
+                continue;
+            }
+            // By a clock, a recomputed result falls into another window than the one before it.
+            let takes_revisions = revisions_of(image, &job.topic, &job.text).is_some()
+                && (job.select.is_some() || job.time.clock.is_none());
+            if has_other_keys || !takes_revisions {
+                let why = match has_other_keys {
+                    true => ", since those of earlier groups or windows stay",
+                    false => "",
+                };
+                return Err(format!(
+                    "the job of '{}' reads these results and would count them twice{why}; if that \
+                     does no harm, add --force",
+                    job.topic
+                ));
+            }
+            rewritten.push(job.topic);
+        }
+    }
+    Ok(())
+}

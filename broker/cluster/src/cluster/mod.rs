@@ -1,0 +1,289 @@
+//! This broker among the others: which brokers lead, which are alive, and the requests between
+//! them.
+//!
+//! A broker alone is a cluster of one. It takes the same paths, but has no other broker to send to.
+
+pub mod append_times;
+mod callers;
+pub mod create_topics;
+pub mod damage;
+pub mod job_level;
+pub mod job_start;
+pub mod job_versions;
+pub mod leaders;
+mod losses;
+pub mod news;
+pub mod node;
+pub mod producer_ids;
+pub mod quorum;
+pub mod reassignments;
+mod relay;
+pub mod replica_count;
+mod request;
+pub mod throttle;
+pub mod witnesses;
+
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
+use std::time::Duration;
+
+use bytes::{Buf, Bytes};
+use futures_util::future::BoxFuture;
+use tokio::sync::watch;
+use uuid::Uuid;
+
+pub use request::{ClusterAnswer, ClusterRequest, HandOver, UnreadableRequest};
+
+use leaders::{Copies, Leadership, Table};
+use losses::Losses;
+use streamgauge_process::clock;
+use streamgauge_process::logging;
+use streamgauge_protocol::error::{ErrorCode, NO_ERROR};
+use streamgauge_replica::peers::{GroupMessage, PeerError, Peers};
+use streamgauge_replica::replication::hibernation::Mark;
+use streamgauge_replica::replication::throttle::ReplicationQuotas;
+use streamgauge_replica::shard::backlogs::Backlogs;
+use streamgauge_replica::shard::changes::Changes;
+use streamgauge_replica::shard::view::PartitionKey;
+
+/// Carries messages to the other brokers: [`Peers`] over sockets, the simulator in memory. Messages
+/// from them go to the [`streamgauge_replica::peers::Inbox`].
+pub trait Transport: Send + Sync {
+    /// See [`Peers::send`].
+    fn send(&self, to: i32, messages: Vec<GroupMessage>);
+
+    /// See [`Peers::pulse`].
+    fn pulse(&self, to: i32, mark: Mark);
+
+    /// See [`Peers::request`].
+    fn request(
+        &self,
+        to: i32,
+        payload: Bytes,
+        time_max: Duration,
+    ) -> BoxFuture<'static, Result<Bytes, PeerError>>;
+
+    /// Whether there is a connection to the peer.
+    fn is_connected(&self, peer: i32) -> bool;
+
+    /// Adds a peer, or changes its address.
+    fn set_peer(&self, id: i32, address: String);
+
+    /// Called when the broker has learned the id of its cluster.
+    fn set_cluster_id(&self, id: String);
+}
+
+impl Transport for Peers {
+    fn send(&self, to: i32, messages: Vec<GroupMessage>) {
+        Peers::send(self, to, messages);
+    }
+
+    fn pulse(&self, to: i32, mark: Mark) {
+        Peers::pulse(self, to, mark);
+    }
+
+    fn request(
+        &self,
+        to: i32,
+        payload: Bytes,
+        time_max: Duration,
+    ) -> BoxFuture<'static, Result<Bytes, PeerError>> {
+        let peers = self.clone();
+        Box::pin(async move { Peers::request(&peers, to, payload, time_max).await })
+    }
+
+    fn is_connected(&self, peer: i32) -> bool {
+        Peers::is_connected(self, peer)
+    }
+
+    fn set_peer(&self, id: i32, address: String) {
+        Peers::set_peer(self, id, address);
+    }
+
+    fn set_cluster_id(&self, id: String) {
+        Peers::set_cluster_id(self, id);
+    }
+}
+
+/// The other brokers, as this one reaches them.
+pub struct Cluster {
+    node_id: i32,
+    peers: OnceLock<Arc<dyn Transport>>,
+    /// This broker's table, which the others copy.
+    table: watch::Sender<Table>,
+    /// Copies of the other brokers' tables.
+    copies: RwLock<Copies>,
+    losses: Mutex<Losses>,
+    /// The changes of partitions on this broker, from which the table is kept up to date.
+    pub changes: Arc<Changes>,
+    /// The bounds on what the shards send to lagging replicas.
+    pub quotas: Arc<ReplicationQuotas>,
+    pub backlogs: Arc<Backlogs>,
+    /// Tells the shards that the cluster's level allows their journals.
+    pub may_journal: Arc<AtomicBool>,
+    /// The reason for which the other brokers refuse this one for good.
+    disowned: watch::Sender<Option<String>>,
+}
+
+impl Cluster {
+    pub fn new(node_id: i32) -> Self {
+        Self {
+            node_id,
+            peers: OnceLock::new(),
+            table: watch::Sender::new(Table::new(Uuid::new_v4())),
+            copies: RwLock::default(),
+            losses: Mutex::new(Losses::new(clock::steady_ms())),
+            changes: Arc::default(),
+            quotas: Arc::default(),
+            backlogs: Arc::default(),
+            may_journal: Arc::default(),
+            disowned: watch::Sender::new(None),
+        }
+    }
+
+    /// Gives access to the other brokers. Called once, at start; before that no message leaves.
+    pub fn connect(&self, peers: Arc<dyn Transport>) {
+        let _ = self.peers.set(peers);
+    }
+
+    pub fn peers(&self) -> Option<&Arc<dyn Transport>> {
+        self.peers.get()
+    }
+
+    /// Called when another broker says that this one's node id belongs to another data directory.
+    pub fn disown(&self, reason: &str) {
+        self.disowned.send_replace(Some(reason.to_owned()));
+    }
+
+    /// Waits until [`Self::disown`] is called, and returns the reason.
+    pub async fn disowned(&self) -> String {
+        let mut told = self.disowned.subscribe();
+        loop {
+            if let Some(reason) = told.borrow_and_update().clone() {
+                return reason;
+            }
+            // The sender lives as long as this does.
+            drop(told.changed().await);
+        }
+    }
+
+    /// Whether this broker reaches the other one.
+    pub fn is_alive(&self, broker: i32) -> bool {
+        broker == self.node_id
+            || self
+                .peers
+                .get()
+                .is_some_and(|peers| peers.is_connected(broker))
+    }
+
+    /// Whether this broker reaches the other one, or reaches a third one that does.
+    pub fn is_there(&self, broker: i32) -> bool {
+        self.is_alive(broker) || self.way_to(broker).is_some()
+    }
+
+    /// Whether this broker has reached the other one within that time, or has started within it.
+    pub fn was_alive_within(&self, broker: i32, time_ms: i64) -> bool {
+        let losses = self.losses.lock().unwrap_or_else(PoisonError::into_inner);
+        losses.away_ms(broker, clock::steady_ms()) < time_ms
+    }
+
+    /// Whether only a third broker reaches the other one.
+    pub fn is_there_for_others(&self, broker: i32) -> bool {
+        !self.is_alive(broker) && self.way_to(broker).is_some()
+    }
+
+    /// A third broker through which the other one can be reached.
+    fn way_to(&self, broker: i32) -> Option<i32> {
+        self.read_copies(|copies| {
+            let mut by = copies.who_reach(broker);
+            by.find(|by| *by != broker && self.is_alive(*by))
+        })
+    }
+
+    /// Sends a request to another broker. If the link between the two is cut, a third broker passes
+    /// the request on.
+    pub async fn ask(
+        &self,
+        broker: i32,
+        request: &ClusterRequest,
+        time_max: Duration,
+    ) -> Result<Bytes, PeerError> {
+        let Some(peers) = self.peers.get() else {
+            return Err(PeerError::Unknown { peer: broker });
+        };
+        let by = match self.is_alive(broker) {
+            true => None,
+            false => self.way_to(broker),
+        };
+        let Some(by) = by else {
+            return peers.request(broker, request.encode(), time_max).await;
+        };
+        let relayed = relay::request(broker, time_max, &request.encode());
+        let answer = peers.request(by, relayed, time_max).await?;
+        relay::answer(answer).ok_or(PeerError::Failed { peer: broker })
+    }
+
+    /// Like [`Self::ask`], for requests whose answer is only an error code of Kafka.
+    /// NETWORK_EXCEPTION means that it is unknown whether the request was carried out.
+    pub async fn ask_code(
+        &self,
+        broker: i32,
+        request: &ClusterRequest,
+        time_max: Duration,
+    ) -> Result<(), ErrorCode> {
+        let answer = self.ask(broker, request, time_max).await;
+        let mut answer = answer.map_err(|error| {
+            logging::debug!(broker, %error, "another broker was not reached");
+            ErrorCode::NetworkException
+        })?;
+        match answer.try_get_i16() {
+            Ok(NO_ERROR) => Ok(()),
+            Ok(code) => {
+                Err(ErrorCode::try_from_code(code).unwrap_or(ErrorCode::UnknownServerError))
+            }
+            Err(_) => Err(ErrorCode::UnknownServerError),
+        }
+    }
+
+    /// Passes on a request of another broker to a third one.
+    pub async fn relay(&self, request: Bytes) -> Bytes {
+        let asked = match (self.peers.get(), relay::decode(request)) {
+            (Some(peers), Some((to, time_max, payload))) => {
+                peers.request(to, payload, time_max).await.ok()
+            }
+            _ => None,
+        };
+        relay::answered(asked)
+    }
+
+    /// The leader of a partition, as the other brokers have told.
+    pub fn told_leader(&self, partition: PartitionKey) -> Option<Leadership> {
+        self.read_copies(|copies| copies.leader(partition))
+    }
+
+    /// Whether that other broker has told that its replica of the partition is offline.
+    pub fn told_offline(&self, broker: i32, partition: PartitionKey) -> bool {
+        self.read_copies(|copies| copies.is_offline(broker, partition))
+    }
+
+    /// Notes that the connection to a broker has been opened or lost.
+    pub fn reaches(&self, broker: i32, is_reached: bool) {
+        self.losses
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .set_reached(broker, is_reached, clock::steady_ms());
+        self.table
+            .send_if_modified(|table| table.set_reached(broker, is_reached));
+    }
+
+    fn read_copies<T>(&self, look: impl FnOnce(&Copies) -> T) -> T {
+        look(&self.copies.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    fn write_copies(&self, change: impl FnOnce(&mut Copies)) {
+        change(&mut self.copies.write().unwrap_or_else(PoisonError::into_inner));
+    }
+}
+
+#[cfg(test)]
+mod tests;

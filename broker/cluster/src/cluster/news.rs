@@ -1,0 +1,131 @@
+//! Carries news of leaders between brokers. [`super::leaders`] explains the tables behind it.
+//!
+//! Each broker keeps a question open at every other broker, which answers as soon as it has news.
+//! So news travels at once, and idle brokers exchange one question and answer each [`WAIT_MAX`].
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use streamgauge_config::BrokerConfig;
+use streamgauge_replica::shard::view::PartitionKey;
+use streamgauge_replica::topics::TopicRegistry;
+
+use super::leaders::{Page, Position, State};
+use super::{Cluster, ClusterRequest};
+use crate::controller::Controller;
+
+/// A broker without news answers a question after this time.
+const WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// A question without an answer is asked again after this time. Lost connections show at once.
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(15);
+
+/// Time until a broker that could not answer is asked again.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+
+/// Keeps this broker's table up to date with its partitions. Never ends.
+pub async fn announce(cluster: Arc<Cluster>, topics: Arc<TopicRegistry>) {
+    let mut changes = cluster.changes.subscribe();
+    loop {
+        changes.mark_unchanged();
+        let changed = cluster.changes.take().into_iter();
+        let states: Vec<_> = changed.map(|key| (key, state(&topics, key))).collect();
+        cluster.table.send_if_modified(|table| {
+            let mut has_changed = false;
+            for (key, state) in states {
+                has_changed |= table.set(key, state);
+            }
+            has_changed
+        });
+        // The sender lives as long as the cluster does.
+        drop(changes.changed().await);
+    }
+}
+
+/// The state of a partition that the other brokers are told.
+fn state(topics: &TopicRegistry, key: PartitionKey) -> Option<State> {
+    let topic = topics.by_id(key.topic_id)?;
+    if topic.is_closed(key.index) {
+        return Some(State::Offline);
+    }
+    let partition = topic.partition(key.index)?;
+    let view = partition.view();
+    view.is_serving().then(|| State::Led {
+        epoch: view.leader_epoch(),
+        in_sync: view.in_sync().as_ref().clone(),
+    })
+}
+
+/// Keeps copies of the tables of all other brokers. Ends with the controller.
+pub async fn listen(cluster: Arc<Cluster>, controller: Controller, config: Arc<BrokerConfig>) {
+    let mut metadata = controller.changes();
+    let mut asked = BTreeSet::new();
+    let mut answers = FuturesUnordered::new();
+    loop {
+        metadata.borrow_and_update();
+        // A new cluster has founders before it has registered brokers.
+        let mut others = BTreeSet::from_iter(config.voters());
+        others.extend(controller.read(|image| image.broker_ids()));
+        others.remove(&config.node_id);
+        for other in &others {
+            if asked.insert(*other) {
+                answers.push(ask(&cluster, *other));
+            }
+        }
+        loop {
+            tokio::select! {
+                biased;
+                changed = metadata.changed() => match changed {
+                    Ok(()) => break,
+                    Err(_) => return,
+                },
+                Some((other, page)) = answers.next() => {
+                    if !others.contains(&other) {
+                        asked.remove(&other);
+                        cluster.write_copies(|copies| copies.forget(other));
+                        continue;
+                    }
+                    if let Some(page) = page {
+                        cluster.write_copies(|copies| copies.take(other, page));
+                    }
+                    answers.push(ask(&cluster, other));
+                }
+            }
+        }
+    }
+}
+
+/// Asks a broker for news. Returns without a page when the broker should be asked once more.
+async fn ask(cluster: &Cluster, broker: i32) -> (i32, Option<Page>) {
+    let mut own = cluster.table.subscribe();
+    let known = cluster.read_copies(|copies| copies.position(broker));
+    // Numbers and strings cannot fail to serialise.
+    let known = serde_json::to_vec(&known).unwrap_or_default();
+    let question = ClusterRequest::News(known.into());
+    let answer = cluster.ask(broker, &question, ANSWER_TIME_MAX).await;
+    let page = answer
+        .ok()
+        .and_then(|page| serde_json::from_slice(&page).ok());
+    if page.is_none() {
+        // A new connection changes this broker's own table.
+        drop(tokio::time::timeout(RETRY_DELAY, own.changed()).await);
+    }
+    (broker, page)
+}
+
+impl Cluster {
+    /// Answers another broker's question for news. `known` is a [`Position`] in JSON.
+    pub async fn news(&self, known: &[u8]) -> Bytes {
+        // Without a readable position the other broker gets the whole table.
+        let known: Position = serde_json::from_slice(known).unwrap_or_default();
+        let mut table = self.table.subscribe();
+        let newer = table.wait_for(|table| table.is_newer_than(known));
+        drop(tokio::time::timeout(WAIT_MAX, newer).await);
+        let page = self.table.borrow().newer_than(known);
+        serde_json::to_vec(&page).unwrap_or_default().into()
+    }
+}

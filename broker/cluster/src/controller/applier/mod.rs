@@ -1,0 +1,538 @@
+//! Follows the metadata log on every broker: keeps image, registry and shards in step with it.
+
+mod read;
+mod snapshot;
+
+use std::collections::{BTreeMap, HashSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use streamgauge_config::{BrokerLayers, TopicConfig};
+use streamgauge_process::logging;
+use streamgauge_replica::shard::event::{Event, WitnessEvent};
+use streamgauge_replica::shard::handle::PartitionHandle;
+use streamgauge_replica::shard::view::PartitionKey;
+use streamgauge_replica::topics::{Slot, TopicHandle, TopicRegistry};
+use tokio::sync::{Notify, oneshot, watch};
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use self::read::MetadataReader;
+use super::METADATA_TOPIC;
+use super::image::{Image, Topic};
+use super::opening::{Members, Placed, finish, finish_all, target_of};
+use super::record::MetadataRecord;
+use super::reopen::Reopen;
+use super::shared_image::SharedImage;
+use super::snapshot::{Contents, Step};
+use super::writer::ControllerError;
+
+/// How often a read of the metadata log is tried that fails. A log that is being replaced cannot be
+/// read for a moment.
+const READ_ATTEMPTS_MAX: u32 = 10;
+const READ_RETRY: Duration = Duration::from_millis(200);
+
+/// Maximum number of partitions per shard that are being opened at the same time.
+const OPENINGS_PER_SHARD_MAX: usize = 32;
+
+/// Whether a record makes or removes files. Such a record must be saved as committed before it
+/// takes effect. Otherwise, after a restart, an earlier record could be applied again and take the
+/// wrong files for its own: a topic may have the name of a deleted one, and a replica may have come
+/// back.
+fn has_effects(step: &Step) -> bool {
+    match step {
+        Step::Apply(record) => matches!(
+            record,
+            MetadataRecord::Topic { .. }
+                | MetadataRecord::PartitionsAdded { .. }
+                | MetadataRecord::TopicRemoved { .. }
+                | MetadataRecord::PartitionReassigning { .. }
+                | MetadataRecord::PartitionReassigned { .. }
+        ),
+        // The records before a snapshot are about to be removed.
+        Step::Replace(_) | Step::Confirm(_) => true,
+        Step::Pass => false,
+    }
+}
+
+/// Applies the metadata log; run by one task.
+pub struct Applier {
+    log: MetadataReader,
+    image: SharedImage,
+    topics: Arc<TopicRegistry>,
+    placed: Placed,
+    version: watch::Sender<u64>,
+    applied: watch::Sender<i64>,
+    contents: watch::Sender<Contents>,
+    /// Asks for the files of deleted topics to be removed.
+    pub(super) tidying: Arc<Notify>,
+}
+
+impl Applier {
+    pub(super) fn new(
+        log: PartitionHandle,
+        image: SharedImage,
+        topics: Arc<TopicRegistry>,
+        placed: Placed,
+        version: watch::Sender<u64>,
+        applied: watch::Sender<i64>,
+        contents: watch::Sender<Contents>,
+    ) -> Self {
+        Self {
+            log: MetadataReader::new(log),
+            image,
+            topics,
+            placed,
+            version,
+            applied,
+            contents,
+            tidying: Arc::default(),
+        }
+    }
+
+    /// Builds the image from what is known to be committed. The partitions that it names are opened
+    /// later, by `run`, so that the metadata's own group can answer other brokers meanwhile.
+    ///
+    /// Returns the offset up to which the image is complete. That is 0 if this broker has taken up
+    /// a log that begins with a snapshot, and does not have the whole snapshot yet.
+    pub(super) fn read_image(&mut self) -> Result<i64, ControllerError> {
+        loop {
+            let steps = self.log.read()?;
+            if steps.is_empty() {
+                return Ok(self.log.complete_to().unwrap_or(0));
+            }
+            self.image.change(|image| {
+                for step in steps {
+                    match step {
+                        Step::Apply(record) => image.apply(record),
+                        Step::Replace(snapshot) => *image = snapshot,
+                        Step::Confirm(_) | Step::Pass => {}
+                    }
+                }
+            });
+        }
+    }
+
+    /// Applies records as they are committed, until the log is removed. Fails if a record cannot be
+    /// read: later records cannot be applied without it.
+    pub async fn run(mut self) -> Result<(), ControllerError> {
+        self.open_all().await;
+        self.publish();
+        let changed = Arc::new(Notify::new());
+        let tidying = Arc::clone(&self.tidying);
+        let mut reopen = Reopen::new(Instant::now());
+        let mut attempts = 0;
+        loop {
+            let view = Arc::clone(self.log.log().view());
+            view.wake(&changed);
+            if view.is_deleted() {
+                return Ok(());
+            }
+            let steps = match self.log.read() {
+                Ok(steps) => steps,
+                Err(ControllerError::Read { offset, reason }) if attempts < READ_ATTEMPTS_MAX => {
+                    logging::debug!(offset, reason, "the metadata log is read once more");
+                    attempts += 1;
+                    tokio::time::sleep(READ_RETRY).await;
+                    continue;
+                }
+                Err(error) => return Err(error),
+            };
+            attempts = 0;
+            if steps.is_empty() {
+                tokio::select! {
+                    biased;
+                    () = tokio::time::sleep_until(reopen.at()), if self.has_offline() => {
+                        self.open_offline().await;
+                        reopen.tried(self.has_offline(), Instant::now());
+                    }
+                    () = changed.notified() => {}
+                    () = tidying.notified() => self.remove_strays().await,
+                }
+                continue;
+            }
+            if steps.iter().any(has_effects)
+                && let Err(error) = self.log.log().save_commit().await
+            {
+                // The disk is full. The records take effect now, and perhaps once more after a
+                // restart.
+                logging::warn!(%error, "what is committed of the metadata could not be saved");
+            }
+            for step in steps {
+                self.take(step).await;
+            }
+            self.version.send_modify(|version| *version += 1);
+            self.publish();
+        }
+    }
+
+    /// Says how far the image goes and what the log holds.
+    fn publish(&self) {
+        if let Some(offset) = self.log.complete_to() {
+            self.applied.send_replace(offset);
+        }
+        self.contents.send_replace(self.log.contents());
+    }
+
+    async fn take(&mut self, step: Step) {
+        match step {
+            Step::Apply(record) => self.take_effect(record).await,
+            Step::Replace(image) => self.go_on_from(image).await,
+            Step::Confirm(image) => {
+                let is_same = self.image.read(|known| *known == image);
+                debug_assert!(is_same, "a snapshot is the image");
+                if !is_same {
+                    logging::error!(
+                        "the metadata of this broker was not that of the controller; it goes on \
+                         with the controller's"
+                    );
+                    self.go_on_from(image).await;
+                }
+            }
+            Step::Pass => {}
+        }
+    }
+
+    /// Applies one committed record: what it names is opened before the image shows it, and
+    /// removed after the image has forgotten it.
+    async fn take_effect(&mut self, record: MetadataRecord) {
+        let removed = match &record {
+            MetadataRecord::Topic {
+                name,
+                topic_id,
+                partitions,
+                witnesses,
+                configs,
+            } => {
+                let topic = Topic {
+                    name: name.clone(),
+                    topic_id: *topic_id,
+                    partitions: partitions.clone(),
+                    founding_witnesses: witnesses.clone(),
+                    configs: configs.clone(),
+                    aggregation_producer_id: None,
+                    moved: BTreeMap::new(),
+                };
+                self.open_topics(&[Arc::new(topic)]).await;
+                None
+            }
+            MetadataRecord::PartitionsAdded {
+                topic_id,
+                partitions,
+                witnesses,
+            } => {
+                self.grow_topic(*topic_id, partitions, witnesses).await;
+                None
+            }
+            MetadataRecord::PartitionReassigning {
+                topic_id,
+                partition,
+                target,
+                witness,
+                ..
+            } => {
+                self.take_up(*topic_id, *partition, target, *witness).await;
+                None
+            }
+            MetadataRecord::TopicRemoved { topic_id } => Some(*topic_id),
+            _ => None,
+        };
+        let moved = match &record {
+            MetadataRecord::PartitionReassigned {
+                topic_id,
+                partition,
+                ..
+            } => Some((*topic_id, *partition)),
+            _ => None,
+        };
+        let reconfigured = match &record {
+            MetadataRecord::TopicConfigs { topic_id, .. } => Some(*topic_id),
+            _ => None,
+        };
+        let all_reconfigured = matches!(record, MetadataRecord::BrokerConfigs { .. });
+        self.image.change(|image| image.apply(record));
+        if let Some(topic_id) = removed {
+            self.remove_topic(topic_id).await;
+        }
+        if let Some((topic_id, partition)) = moved {
+            self.give_up(topic_id, partition).await;
+        }
+        if let Some(topic_id) = reconfigured {
+            self.reconfigure(topic_id);
+        }
+        if all_reconfigured {
+            for topic in self.topics.all() {
+                self.reconfigure(topic.topic_id);
+            }
+        }
+    }
+
+    async fn open_all(&mut self) {
+        let topics: Vec<Arc<Topic>> = self.image.read(|image| image.topics().cloned().collect());
+        for topic in &topics {
+            self.remove_leftovers(topic);
+        }
+        self.open_topics(&topics).await;
+    }
+
+    /// Opens the replicas of these topics that belong to this broker, a bounded number of
+    /// partitions at a time: enough for the shards to work side by side, and few enough that they
+    /// also get to the messages of other brokers.
+    async fn open_topics(&self, topics: &[Arc<Topic>]) {
+        for topic_id in topics.iter().map(|topic| topic.topic_id) {
+            self.placed
+                .tell_witnesses(|| WitnessEvent::Admit { topic_id });
+        }
+        let at_once = OPENINGS_PER_SHARD_MAX * self.placed.shards.len().max(1);
+        let mut under_way = VecDeque::new();
+        let mut finishing = topics.iter();
+        let mut slots = Vec::new();
+        for topic in topics {
+            let config = self.topic_config(topic);
+            let name: Arc<str> = Arc::from(topic.name.as_str());
+            for (index, replicas) in (0..).zip(&topic.partitions) {
+                let here = replicas.contains(&self.placed.config.node_id);
+                let key = PartitionKey {
+                    topic_id: topic.topic_id,
+                    index,
+                };
+                under_way.push_back(here.then(|| {
+                    let members = Members::of(topic, index);
+                    self.placed.open(&name, key, Arc::clone(&config), members)
+                }));
+                if under_way.len() >= at_once
+                    && let Some(opening) = under_way.pop_front()
+                {
+                    slots.push(finish(opening).await);
+                    self.register_opened(&mut finishing, &mut slots);
+                }
+            }
+        }
+        for opening in under_way {
+            slots.push(finish(opening).await);
+            self.register_opened(&mut finishing, &mut slots);
+        }
+    }
+
+    /// Registers the next topic if all of its slots are there.
+    fn register_opened(&self, next: &mut std::slice::Iter<'_, Arc<Topic>>, slots: &mut Vec<Slot>) {
+        let is_complete = |topic: &Arc<Topic>| topic.partitions.len() <= slots.len();
+        let Some(topic) = next.as_slice().first().filter(|topic| is_complete(topic)) else {
+            return;
+        };
+        next.next();
+        let handle = TopicHandle::new(
+            Arc::from(topic.name.as_str()),
+            topic.topic_id,
+            self.topic_config(topic),
+            std::mem::take(slots),
+        );
+        self.topics.insert(Arc::new(handle));
+    }
+
+    /// Removes what is left of replicas that were moved away, if their removal was interrupted.
+    fn remove_leftovers(&self, topic: &Topic) {
+        for index in topic.moved.keys().copied() {
+            let replicas = usize::try_from(index)
+                .ok()
+                .and_then(|at| topic.partitions.get(at));
+            let key = PartitionKey {
+                topic_id: topic.topic_id,
+                index,
+            };
+            if replicas.is_some_and(|replicas| !replicas.contains(&self.placed.config.node_id)) {
+                self.remove_files(topic, key);
+            }
+        }
+    }
+
+    /// Removes the files of topics that are gone. This is left to the applier, because it opens a
+    /// topic's partitions before the image shows the topic. It waits, because the files of a topic
+    /// that is opened meanwhile would be taken for strays.
+    async fn remove_strays(&self) {
+        // The metadata log is no topic of the image, but its votes must stay.
+        let topic_id = super::METADATA_TOPIC_ID;
+        self.placed
+            .tell_witnesses(|| WitnessEvent::Admit { topic_id });
+        self.placed.tell_witnesses(|| WitnessEvent::ForgetStrays);
+        let names = |image: &Image| image.topics().map(|topic| topic.name.clone()).collect();
+        let mut topics: HashSet<String> = self.image.read(names);
+        topics.insert(METADATA_TOPIC.to_owned());
+        if let Some(shard) = self.placed.shards.first() {
+            let (reply, done) = oneshot::channel();
+            shard.send(Event::RemoveStrays {
+                directory: self.placed.directory.clone(),
+                topics,
+                reply,
+            });
+            drop(done.await);
+        }
+    }
+
+    /// Removes the files of a replica that is not open and no longer belongs here.
+    fn remove_files(&self, topic: &Topic, key: PartitionKey) {
+        if let Some(shard) = self.placed.shard(key) {
+            shard.send(Event::RemoveLeftovers {
+                key,
+                directory: self.placed.directory(&topic.name, key.index),
+                epoch: topic.settled(key.index),
+            });
+        }
+    }
+
+    async fn grow_topic(&self, topic_id: Uuid, added: &[Vec<i32>], witnesses: &[Option<i32>]) {
+        let Some(topic) = self.topics.by_id(topic_id) else {
+            return;
+        };
+        let first = topic.partition_count();
+        let openings = (first..)
+            .zip(added.iter().enumerate())
+            .map(|(index, (at, replicas))| {
+                if !replicas.contains(&self.placed.config.node_id) {
+                    return None;
+                }
+                let key = PartitionKey { topic_id, index };
+                Some(self.placed.open(
+                    &topic.name,
+                    key,
+                    topic.config(),
+                    Members::of_founders(replicas.clone(), witnesses.get(at).copied().flatten()),
+                ))
+            })
+            .collect();
+        let added = finish_all(openings).await;
+        self.topics.add_partitions(&topic, added);
+    }
+
+    async fn remove_topic(&self, topic_id: Uuid) {
+        let Some(topic) = self.topics.remove(topic_id) else {
+            return;
+        };
+        self.placed.tell_witnesses(|| WitnessEvent::Forget {
+            topic_id,
+            partitions: topic.partition_count(),
+        });
+        // One at a time, so that the file system keeps serving others. Only the names are waited
+        // for; the disk frees large files later.
+        for partition in topic.handles() {
+            partition.delete(None).await;
+        }
+    }
+
+    /// A partition is to get other replicas. An open replica here is told so. If there is none and
+    /// this broker is among the new replicas, one is opened.
+    async fn take_up(&self, topic_id: Uuid, index: i32, target: &[i32], witness: Option<i32>) {
+        let (Some(mut topic), Some(handle)) =
+            (self.declared(topic_id), self.topics.by_id(topic_id))
+        else {
+            return;
+        };
+        topic.reassign(index, target.to_vec(), witness, None);
+        if let Some(partition) = handle.partition(index) {
+            partition.assign(target_of(&topic, index));
+            return;
+        }
+        // There is no open replica here; perhaps it failed to open earlier, and is tried again now.
+        if !target.contains(&self.placed.config.node_id) {
+            return;
+        }
+        let key = PartitionKey { topic_id, index };
+        let members = Members::of(&topic, index);
+        let opening = self
+            .placed
+            .open(&handle.name, key, handle.config(), members);
+        let slot = opening.finish_or_offline().await;
+        self.topics.set_slot(&handle, index, slot);
+    }
+
+    fn has_offline(&self) -> bool {
+        let all = self.topics.all();
+        all.iter().any(|topic| !topic.offline().is_empty())
+    }
+
+    /// Tries again to open partitions that are offline: the disk may have room by now, or the
+    /// process may be able to open more files.
+    async fn open_offline(&self) {
+        for handle in self.topics.all() {
+            let Some(topic) = self.declared(handle.topic_id) else {
+                continue;
+            };
+            for index in handle.offline() {
+                let key = PartitionKey {
+                    topic_id: handle.topic_id,
+                    index,
+                };
+                let members = Members::of(&topic, index);
+                let opening = self
+                    .placed
+                    .open(&handle.name, key, handle.config(), members);
+                let slot = opening.finish_or_offline().await;
+                self.topics.set_slot(&handle, index, slot);
+            }
+        }
+    }
+
+    /// A partition has its new replicas. If the one here is not among them, it is removed.
+    async fn give_up(&self, topic_id: Uuid, index: i32) {
+        let (Some(topic), Some(handle)) = (self.declared(topic_id), self.topics.by_id(topic_id))
+        else {
+            return;
+        };
+        if topic.target(index).1.contains(&self.placed.config.node_id) {
+            return;
+        }
+        let partition = handle.partition(index);
+        let epoch = topic.settled(index);
+        if let Some(partition) = &partition
+            && partition.view().has_come_after(epoch)
+        {
+            // This broker applies the record once more, because it had not saved before a restart
+            // that the record was committed. The replica here is newer: a later record brings it
+            // back.
+            return;
+        }
+        self.topics.set_slot(&handle, index, Slot::Elsewhere);
+        if let Some(partition) = partition {
+            logging::info!(topic = %handle.name, partition = index, "replica moved away");
+            partition.delete(Some(epoch)).await;
+        } else {
+            // The replica could not be opened. The shard removes the files before it is asked to
+            // open another replica.
+            self.remove_files(&topic, PartitionKey { topic_id, index });
+        }
+    }
+
+    fn declared(&self, topic_id: Uuid) -> Option<Topic> {
+        let topic = self
+            .image
+            .read(|image| image.topic_by_id(topic_id).cloned());
+        topic.map(|topic| topic.as_ref().clone())
+    }
+
+    fn reconfigure(&self, topic_id: Uuid) {
+        let declared = self
+            .image
+            .read(|image| image.topic_by_id(topic_id).cloned());
+        if let (Some(declared), Some(handle)) = (declared, self.topics.by_id(topic_id)) {
+            handle.configure(self.topic_config(&declared));
+        }
+    }
+
+    /// The topic's effective config. Settings are checked before they are logged, but another
+    /// version of the program may have accepted what this one refuses. Such a setting is left out
+    /// with a warning, and all others stay in force.
+    fn topic_config(&self, topic: &Topic) -> Arc<TopicConfig> {
+        let config = &self.placed.config;
+        let (resolved, refused) = self.image.read(|image| {
+            let layers = BrokerLayers::new(image, config.node_id, &config.settings);
+            TopicConfig::resolve_valid(&topic.configs, &layers)
+        });
+        for error in refused {
+            logging::warn!(topic = %topic.name, %error, "a topic's setting is ignored");
+        }
+        Arc::new(resolved)
+    }
+}
+
+#[cfg(test)]
+mod tests;

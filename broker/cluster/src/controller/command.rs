@@ -1,0 +1,321 @@
+//! The commands that brokers send to the controller on their own behalf. Clients' requests are
+//! forwarded as they are.
+
+use serde::{Deserialize, Serialize};
+use streamgauge_aggregator::version::Step;
+use streamgauge_process::ids::base64;
+use streamgauge_protocol::error::ErrorCode;
+use uuid::Uuid;
+
+use super::decide::{NewTopic, Refusal};
+use super::image::{BrokerInfo, Image};
+use super::job_steps;
+use super::levels;
+use super::reassign;
+use super::record::MetadataRecord;
+
+/// A change of the metadata that a broker wants.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Command {
+    /// A topic that a client's request implies, or that the brokers keep for themselves.
+    CreateTopic(NewTopic),
+    /// Deletes the topic with this id, and not another one that has its name by now.
+    DeleteTopic {
+        #[serde(with = "base64")]
+        topic_id: Uuid,
+    },
+    /// Producer ids that nobody else has or will have.
+    AllocateProducerIds { count: i64 },
+    /// The producer ids of an aggregation; every request gets the same ones.
+    AssignAggregationProducers {
+        #[serde(with = "base64")]
+        topic_id: Uuid,
+        count: i64,
+    },
+    /// A version of a job has done the duty that it has in this epoch.
+    JobStep {
+        #[serde(with = "base64")]
+        topic_id: Uuid,
+        version: u32,
+        epoch: u64,
+        step: Step,
+    },
+    /// The partition's group has reached the members of the assignment with this epoch.
+    PartitionSettled {
+        #[serde(with = "base64")]
+        topic_id: Uuid,
+        partition: i32,
+        epoch: u64,
+    },
+    /// The files of the replica on `broker` are damaged.
+    ReplicaDamaged {
+        #[serde(with = "base64")]
+        topic_id: Uuid,
+        partition: i32,
+        broker: i32,
+    },
+    /// Asks for the cluster's id.
+    TellCluster,
+    /// Registers a broker, or its new address.
+    RegisterBroker(BrokerInfo),
+    /// Creates or changes a dashboard; without a declaration, deletes it.
+    SetDashboard {
+        name: String,
+        declaration: Option<String>,
+    },
+}
+
+/// The most dashboards of a cluster. Every broker keeps all of them in memory.
+const DASHBOARDS_MAX: usize = 1_000;
+
+/// The outcome of a command.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum CommandAnswer {
+    Done,
+    Cluster {
+        cluster_id: String,
+    },
+    /// The first of the ids; the others follow it.
+    ProducerIds {
+        first: i64,
+    },
+    Refused {
+        code: i16,
+        message: String,
+    },
+}
+
+impl CommandAnswer {
+    pub fn refused(refusal: Refusal) -> Self {
+        Self::Refused {
+            code: refusal.code.code(),
+            message: refusal.message,
+        }
+    }
+
+    pub fn into_result(self) -> Result<Option<i64>, Refusal> {
+        match self {
+            Self::Done | Self::Cluster { .. } => Ok(None),
+            Self::ProducerIds { first } => Ok(Some(first)),
+            Self::Refused { code, message } => {
+                let code = ErrorCode::try_from_code(code).unwrap_or(ErrorCode::UnknownServerError);
+                Err(Refusal::new(code, message))
+            }
+        }
+    }
+}
+
+/// Decides about all commands except `CreateTopic`, which also depends on the brokers'
+/// configuration.
+pub fn decide(image: &Image, command: Command) -> (Vec<MetadataRecord>, CommandAnswer) {
+    match command {
+        Command::CreateTopic(_) => (Vec::new(), CommandAnswer::Done),
+        Command::DeleteTopic { topic_id } => {
+            let removed = image
+                .topic_by_id(topic_id)
+                .map(|_| MetadataRecord::TopicRemoved { topic_id });
+            (removed.into_iter().collect(), CommandAnswer::Done)
+        }
+        Command::AllocateProducerIds { count } => {
+            let first = image.next_producer_id();
+            let record = MetadataRecord::ProducerIds {
+                next_producer_id: first.saturating_add(count.max(0)),
+            };
+            (vec![record], CommandAnswer::ProducerIds { first })
+        }
+        Command::AssignAggregationProducers { topic_id, count } => {
+            let Some(topic) = image.topic_by_id(topic_id) else {
+                let refusal = Refusal::new(ErrorCode::UnknownTopicId, "the topic was deleted");
+                return (Vec::new(), CommandAnswer::refused(refusal));
+            };
+            if let Some(first) = topic.aggregation_producer_id {
+                return (Vec::new(), CommandAnswer::ProducerIds { first });
+            }
+            if image.versions_of(topic_id).is_some() {
+                let refusal = Refusal::new(
+                    ErrorCode::InvalidRequest,
+                    "the job was replaced before it began",
+                );
+                return (Vec::new(), CommandAnswer::refused(refusal));
+            }
+            let producer_id = image.next_producer_id();
+            let records = vec![
+                MetadataRecord::ProducerIds {
+                    next_producer_id: producer_id.saturating_add(count.max(0)),
+                },
+                MetadataRecord::AggregationProducer {
+                    topic_id,
+                    producer_id,
+                },
+            ];
+            (records, CommandAnswer::ProducerIds { first: producer_id })
+        }
+        Command::JobStep {
+            topic_id,
+            version,
+            epoch,
+            step,
+        } => match job_steps::take_step(image, topic_id, (version, epoch), step) {
+            Ok(records) => (records, CommandAnswer::Done),
+            Err(reason) => {
+                let refusal = Refusal::new(ErrorCode::InvalidRequest, reason);
+                (Vec::new(), CommandAnswer::refused(refusal))
+            }
+        },
+        Command::PartitionSettled {
+            topic_id,
+            partition,
+            epoch,
+        } => {
+            let records = reassign::settled(image, topic_id, partition, epoch);
+            (records, CommandAnswer::Done)
+        }
+        Command::ReplicaDamaged {
+            topic_id,
+            partition,
+            broker,
+        } => {
+            let records = reassign::replace(image, topic_id, partition, broker);
+            (records, CommandAnswer::Done)
+        }
+        Command::TellCluster => {
+            let cluster_id = image.cluster_id().to_owned();
+            (Vec::new(), CommandAnswer::Cluster { cluster_id })
+        }
+        Command::RegisterBroker(info) => register(image, info),
+        Command::SetDashboard { name, declaration } => {
+            match check_dashboard(image, &name, &declaration) {
+                Ok(()) => {
+                    let record = MetadataRecord::Dashboard { name, declaration };
+                    (vec![record], CommandAnswer::Done)
+                }
+                Err(refusal) => (Vec::new(), CommandAnswer::refused(refusal)),
+            }
+        }
+    }
+}
+
+fn check_dashboard(image: &Image, name: &str, declaration: &Option<String>) -> Result<(), Refusal> {
+    match (image.dashboard(name), declaration) {
+        (None, None) => Err(Refusal::new(
+            ErrorCode::ResourceNotFound,
+            format!("there is no dashboard {name}"),
+        )),
+        (None, Some(_)) if image.dashboards().len() >= DASHBOARDS_MAX => Err(Refusal::new(
+            ErrorCode::PolicyViolation,
+            format!("there are {DASHBOARDS_MAX} dashboards, which is the limit; delete one first"),
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// A node id belongs to the data directory that it was first registered with. A broker with an
+/// empty disk has forgotten its votes and what it acknowledged, and must not pass for its former
+/// self.
+fn register(image: &Image, info: BrokerInfo) -> (Vec<MetadataRecord>, CommandAnswer) {
+    if let Err(refusal) = levels::check(image, &info) {
+        return (Vec::new(), CommandAnswer::refused(refusal));
+    }
+    let directory_id = image.directory_of(info.node_id);
+    if directory_id.is_some_and(|known| known != info.directory_id) {
+        let refusal = Refusal::new(
+            ErrorCode::DuplicateBrokerRegistration,
+            format!(
+                "broker {} is known with another data directory; if its disk is lost, give the new broker \
+                 another node.id",
+                info.node_id
+            ),
+        );
+        return (Vec::new(), CommandAnswer::refused(refusal));
+    }
+    let is_known = image.broker(info.node_id) == Some(&info);
+    let record = (!is_known).then_some(MetadataRecord::Broker(info));
+    (record.into_iter().collect(), CommandAnswer::Done)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::controller::decide::unregister_broker;
+
+    fn info(directory: u128) -> BrokerInfo {
+        BrokerInfo {
+            node_id: 2,
+            directory_id: Uuid::from_u128(directory),
+            host: "b".into(),
+            port: 9092,
+            endpoints: Vec::new(),
+            rack: None,
+            peer: None,
+            levels: None,
+        }
+    }
+
+    #[test]
+    fn a_broker_that_comes_back_with_another_disk_is_refused() {
+        let mut image = Image::default();
+        let (records, answer) = decide(&image, Command::RegisterBroker(info(1)));
+        assert_eq!(answer, CommandAnswer::Done);
+        for record in records {
+            image.apply(record);
+        }
+        let (records, _) = decide(&image, Command::RegisterBroker(info(1)));
+        assert!(records.is_empty(), "nothing new");
+        let (records, answer) = decide(&image, Command::RegisterBroker(info(9)));
+        assert!(records.is_empty());
+        assert!(matches!(answer, CommandAnswer::Refused { .. }));
+    }
+
+    #[test]
+    fn a_dashboard_is_kept_until_it_is_deleted() {
+        let mut image = Image::default();
+        let mut set = |declaration: Option<&str>| {
+            let command = Command::SetDashboard {
+                name: "shop".into(),
+                declaration: declaration.map(str::to_owned),
+            };
+            let (records, answer) = decide(&image, command);
+            records.into_iter().for_each(|record| image.apply(record));
+            (image.dashboard("shop").map(|text| text.to_string()), answer)
+        };
+        let (none, refused) = set(None);
+        assert!(none.is_none() && refused.into_result().is_err());
+        assert_eq!(set(Some("a")).0.as_deref(), Some("a"));
+        assert_eq!(set(Some("b")).0.as_deref(), Some("b"));
+        assert_eq!(set(None), (None, CommandAnswer::Done));
+    }
+
+    #[test]
+    fn a_broker_that_was_unregistered_comes_back_with_its_own_disk_only() {
+        let mut image = Image::default();
+        image.apply(MetadataRecord::Broker(info(1)));
+        let removed = unregister_broker(&image, 2, false).unwrap();
+        image.apply(removed);
+        assert!(image.broker(2).is_none());
+        let (records, _) = decide(&image, Command::RegisterBroker(info(9)));
+        assert!(records.is_empty());
+        let (records, _) = decide(&image, Command::RegisterBroker(info(1)));
+        assert_eq!(records.len(), 1);
+    }
+
+    #[test]
+    fn a_broker_that_is_there_or_holds_replicas_is_not_unregistered() {
+        let mut image = Image::default();
+        let code =
+            |image: &Image, is_alive| unregister_broker(image, 2, is_alive).unwrap_err().code;
+        assert_eq!(code(&image, false), ErrorCode::BrokerIdNotRegistered);
+        image.apply(MetadataRecord::Broker(info(1)));
+        assert_eq!(code(&image, true), ErrorCode::InvalidRequest);
+        image.apply(MetadataRecord::Topic {
+            name: "t".into(),
+            topic_id: Uuid::from_u128(4),
+            partitions: vec![vec![1, 3], vec![3, 2]],
+            witnesses: Vec::new(),
+            configs: Default::default(),
+        });
+        let refusal = unregister_broker(&image, 2, false).unwrap_err();
+        assert!(refusal.message.contains("t-1"), "{refusal}");
+    }
+}

@@ -1,0 +1,622 @@
+//! The cluster's metadata at one offset of the metadata log: its topics, configs and ids.
+//!
+//! The image changes only by [`Image::apply`], both on a live broker and after a restart.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use streamgauge_aggregator::version::Versions;
+use streamgauge_config::{ConfigImage, ConfigMap};
+use streamgauge_process::ids::base64;
+use streamgauge_security::policy::Change;
+use streamgauge_security::{Caller, Policy};
+use uuid::Uuid;
+
+use super::assignment::Moved;
+use super::levels::{self, Format, Levels};
+use super::record::MetadataRecord;
+
+/// A topic as the metadata log declares it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Topic {
+    pub name: String,
+    #[serde(with = "base64")]
+    pub topic_id: Uuid,
+    /// The replicas (broker ids) of each partition; the index is the partition's number.
+    pub partitions: Vec<Vec<i32>>,
+    /// The witnesses that the partitions were created with. The list may end early.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub founding_witnesses: Vec<Option<i32>>,
+    /// The configs set on this topic; what is absent follows the broker's default.
+    pub configs: BTreeMap<String, String>,
+    /// The producer id of the merge stage, if the topic is derived.
+    pub aggregation_producer_id: Option<i64>,
+    /// The partitions that move or have moved, by index.
+    #[serde(default, with = "pairs")]
+    pub moved: BTreeMap<i32, Moved>,
+}
+
+/// A broker as it registered.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BrokerInfo {
+    pub node_id: i32,
+    /// Id of the broker's data directory. It distinguishes a broker that comes back from one with
+    /// an empty disk.
+    #[serde(with = "base64")]
+    pub directory_id: Uuid,
+    /// Address for clients of the first listener. Records of earlier versions have no other.
+    pub host: String,
+    pub port: u16,
+    /// Addresses for clients, one for each listener (KIP-103).
+    #[serde(default)]
+    pub endpoints: Vec<Endpoint>,
+    #[serde(default)]
+    pub rack: Option<String>,
+    /// Address for other brokers; absent on a broker that is alone.
+    #[serde(default)]
+    pub peer: Option<String>,
+    /// See [`BrokerInfo::known_levels`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub levels: Option<Levels>,
+}
+
+/// The address of a broker for clients that use a listener of that name.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Endpoint {
+    pub listener: String,
+    pub host: String,
+    pub port: u16,
+}
+
+/// A broker as clients of one listener are told of it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BrokerAddress {
+    pub node_id: i32,
+    pub host: String,
+    pub port: u16,
+    pub rack: Option<String>,
+}
+
+impl BrokerInfo {
+    /// The broker's address for clients of that listener; `None` if it does not have the listener.
+    pub fn address_for(&self, listener: &str) -> Option<BrokerAddress> {
+        let (host, port) = match self.endpoints.as_slice() {
+            [] => (&self.host, self.port),
+            endpoints => endpoints
+                .iter()
+                .find(|endpoint| endpoint.listener == listener)
+                .map(|endpoint| (&endpoint.host, endpoint.port))?,
+        };
+        Some(BrokerAddress {
+            node_id: self.node_id,
+            host: host.clone(),
+            port,
+            rack: self.rack.clone(),
+        })
+    }
+}
+
+/// The state that is built from the metadata log.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Image {
+    cluster_id: String,
+    /// `None` until the cluster has set one.
+    level: Option<i16>,
+    topics: BTreeMap<String, Arc<Topic>>,
+    names: HashMap<Uuid, String>,
+    brokers: BTreeMap<i32, BrokerInfo>,
+    /// The data directories of brokers that are gone for good. These brokers have voted, so no
+    /// other broker may vote under their node ids.
+    former: BTreeMap<i32, Uuid>,
+    /// The brokers that vote on the metadata; `None` while these are the cluster's founders.
+    voters: Option<Vec<i32>>,
+    /// Counts the changes of the set of brokers that follow the metadata log.
+    quorum_epoch: u64,
+    broker_configs: BTreeMap<Option<i32>, BTreeMap<String, String>>,
+    /// The settings of the subscriptions to client metrics, by name.
+    client_metrics: Arc<BTreeMap<String, ConfigMap>>,
+    next_producer_id: i64,
+    /// By name, in YAML.
+    dashboards: BTreeMap<String, Arc<str>>,
+    policy: Arc<Policy>,
+    /// By derived topic.
+    owners: BTreeMap<Uuid, Arc<Caller>>,
+    /// By derived topic. A job that has only ever had one version has no entry.
+    job_versions: BTreeMap<Uuid, Arc<Versions>>,
+}
+
+/// A part of the image, as snapshots hold it; see [`super::snapshot`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Piece {
+    /// What there is one of. It comes first, so that a broker that does not know the level reads no
+    /// further.
+    Cluster {
+        cluster_id: String,
+        level: Option<i16>,
+        voters: Option<Vec<i32>>,
+        quorum_epoch: u64,
+        next_producer_id: i64,
+    },
+    Broker(BrokerInfo),
+    FormerBroker {
+        node_id: i32,
+        #[serde(with = "base64")]
+        directory_id: Uuid,
+    },
+    BrokerConfigs {
+        broker_id: Option<i32>,
+        configs: BTreeMap<String, String>,
+    },
+    Topic(Topic),
+    Dashboard {
+        name: String,
+        declaration: String,
+    },
+    ClientMetrics {
+        name: String,
+        configs: ConfigMap,
+    },
+    Owner {
+        #[serde(with = "base64")]
+        topic_id: Uuid,
+        owner: Caller,
+    },
+    JobVersions {
+        #[serde(with = "base64")]
+        topic_id: Uuid,
+        versions: Versions,
+    },
+    Policy(Change),
+    /// The last piece.
+    End,
+}
+
+/// A map with numbers as keys, which JSON has no form for inside of a tagged record.
+mod pairs {
+    use std::collections::BTreeMap;
+
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    use super::Moved;
+
+    pub fn serialize<S: Serializer>(
+        map: &BTreeMap<i32, Moved>,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(map)
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<BTreeMap<i32, Moved>, D::Error> {
+        let pairs = Vec::<(i32, Moved)>::deserialize(deserializer)?;
+        Ok(pairs.into_iter().collect())
+    }
+}
+
+impl Image {
+    /// Applies one committed record. A record about a topic that is no longer there changes
+    /// nothing.
+    pub fn apply(&mut self, record: MetadataRecord) {
+        match record {
+            MetadataRecord::Cluster { cluster_id } => self.cluster_id = cluster_id,
+            MetadataRecord::Level { level } => self.level = Some(level),
+            // It describes the image as it is; see `snapshot`.
+            MetadataRecord::Snapshot { .. } => {}
+            MetadataRecord::Broker(info) => {
+                self.former.remove(&info.node_id);
+                if self.brokers.insert(info.node_id, info).is_none() {
+                    self.quorum_epoch += 1;
+                }
+            }
+            MetadataRecord::BrokerRemoved { node_id } => {
+                if let Some(gone) = self.brokers.remove(&node_id) {
+                    self.former.insert(node_id, gone.directory_id);
+                    self.quorum_epoch += 1;
+                }
+            }
+            MetadataRecord::Voters { voters } => {
+                self.voters = Some(voters);
+                self.quorum_epoch += 1;
+            }
+            MetadataRecord::Topic {
+                name,
+                topic_id,
+                partitions,
+                witnesses,
+                configs,
+            } => {
+                self.names.insert(topic_id, name.clone());
+                let topic = Topic {
+                    name: name.clone(),
+                    topic_id,
+                    partitions,
+                    founding_witnesses: witnesses,
+                    configs,
+                    aggregation_producer_id: None,
+                    moved: BTreeMap::new(),
+                };
+                self.topics.insert(name, Arc::new(topic));
+            }
+            MetadataRecord::PartitionsAdded {
+                topic_id,
+                partitions,
+                witnesses,
+            } => {
+                if let Some(topic) = self.topic_mut(topic_id) {
+                    if !witnesses.is_empty() {
+                        topic
+                            .founding_witnesses
+                            .resize(topic.partitions.len(), None);
+                        topic.founding_witnesses.extend(witnesses);
+                    }
+                    topic.partitions.extend(partitions);
+                }
+            }
+            MetadataRecord::PartitionReassigning {
+                topic_id,
+                partition,
+                target,
+                witness,
+                then,
+            } => {
+                if let Some(topic) = self.topic_mut(topic_id) {
+                    topic.reassign(partition, target, witness, then);
+                }
+            }
+            MetadataRecord::PartitionReassigned {
+                topic_id,
+                partition,
+                epoch,
+            } => {
+                if let Some(topic) = self.topic_mut(topic_id) {
+                    topic.reassigned(partition, epoch);
+                }
+            }
+            MetadataRecord::Owner { topic_id, owner } => self.add(Piece::Owner { topic_id, owner }),
+            MetadataRecord::JobVersions { topic_id, versions } => {
+                self.add(Piece::JobVersions { topic_id, versions })
+            }
+            MetadataRecord::Policy { changes } => {
+                for change in changes {
+                    self.add(Piece::Policy(change));
+                }
+            }
+            MetadataRecord::TopicRemoved { topic_id } => {
+                self.owners.remove(&topic_id);
+                self.job_versions.remove(&topic_id);
+                if let Some(name) = self.names.remove(&topic_id) {
+                    self.topics.remove(&name);
+                }
+            }
+            MetadataRecord::TopicConfigs { topic_id, configs } => {
+                if let Some(topic) = self.topic_mut(topic_id) {
+                    topic.configs = configs;
+                }
+            }
+            MetadataRecord::BrokerConfigs { broker_id, configs } => {
+                self.broker_configs.insert(broker_id, configs);
+            }
+            MetadataRecord::ClientMetricsConfigs { name, configs } => {
+                let subscriptions = Arc::make_mut(&mut self.client_metrics);
+                match configs.is_empty() {
+                    true => drop(subscriptions.remove(&name)),
+                    false => drop(subscriptions.insert(name, configs)),
+                }
+            }
+            MetadataRecord::ProducerIds { next_producer_id } => {
+                self.next_producer_id = self.next_producer_id.max(next_producer_id);
+            }
+            MetadataRecord::AggregationProducer {
+                topic_id,
+                producer_id,
+            } => {
+                if let Some(topic) = self.topic_mut(topic_id) {
+                    topic.aggregation_producer_id = Some(producer_id);
+                }
+            }
+            MetadataRecord::Dashboard { name, declaration } => match declaration {
+                Some(declaration) => drop(self.dashboards.insert(name, declaration.into())),
+                None => drop(self.dashboards.remove(&name)),
+            },
+        }
+    }
+
+    /// All pieces of the image. [`Self::add`] puts them together again.
+    pub fn pieces(&self) -> impl Iterator<Item = Piece> + '_ {
+        // All fields have names here, so that the compiler asks about a new one.
+        let Image {
+            cluster_id,
+            level,
+            topics,
+            names: _,
+            brokers,
+            former,
+            voters,
+            quorum_epoch,
+            broker_configs,
+            client_metrics,
+            next_producer_id,
+            dashboards,
+            policy,
+            owners,
+            job_versions,
+        } = self;
+        let job_versions = job_versions
+            .iter()
+            .map(|(topic_id, versions)| Piece::JobVersions {
+                topic_id: *topic_id,
+                versions: Versions::clone(versions),
+            });
+        let owners = owners.iter().map(|(topic_id, owner)| Piece::Owner {
+            topic_id: *topic_id,
+            owner: Caller::clone(owner),
+        });
+        let cluster = Piece::Cluster {
+            cluster_id: cluster_id.clone(),
+            level: *level,
+            voters: voters.clone(),
+            quorum_epoch: *quorum_epoch,
+            next_producer_id: *next_producer_id,
+        };
+        let brokers = brokers.values().cloned().map(Piece::Broker);
+        let former = former.iter().map(|(id, directory)| Piece::FormerBroker {
+            node_id: *id,
+            directory_id: *directory,
+        });
+        let configs = broker_configs
+            .iter()
+            .map(|(broker, configs)| Piece::BrokerConfigs {
+                broker_id: *broker,
+                configs: configs.clone(),
+            });
+        let topics = topics.values();
+        let topics = topics.map(|topic| Piece::Topic(topic.as_ref().clone()));
+        let subscriptions = client_metrics.iter();
+        let subscriptions = subscriptions.map(|(name, configs)| Piece::ClientMetrics {
+            name: name.clone(),
+            configs: configs.clone(),
+        });
+        let dashboards = dashboards
+            .iter()
+            .map(|(name, declaration)| Piece::Dashboard {
+                name: name.clone(),
+                declaration: declaration.to_string(),
+            });
+        std::iter::once(cluster)
+            .chain(brokers)
+            .chain(former)
+            .chain(configs)
+            .chain(topics)
+            .chain(dashboards)
+            .chain(subscriptions)
+            .chain(owners)
+            .chain(job_versions)
+            .chain(policy.changes().map(Piece::Policy))
+            .chain(std::iter::once(Piece::End))
+    }
+
+    /// Adds a piece to an image that is put together from a snapshot.
+    pub fn add(&mut self, piece: Piece) {
+        match piece {
+            Piece::Cluster {
+                cluster_id,
+                level,
+                voters,
+                quorum_epoch,
+                next_producer_id,
+            } => {
+                self.cluster_id = cluster_id;
+                self.level = level;
+                self.voters = voters;
+                self.quorum_epoch = quorum_epoch;
+                self.next_producer_id = next_producer_id;
+            }
+            Piece::Broker(info) => drop(self.brokers.insert(info.node_id, info)),
+            Piece::FormerBroker {
+                node_id,
+                directory_id,
+            } => drop(self.former.insert(node_id, directory_id)),
+            Piece::BrokerConfigs { broker_id, configs } => {
+                self.broker_configs.insert(broker_id, configs);
+            }
+            Piece::Topic(topic) => {
+                self.names.insert(topic.topic_id, topic.name.clone());
+                self.topics.insert(topic.name.clone(), Arc::new(topic));
+            }
+            Piece::Dashboard { name, declaration } => {
+                self.dashboards.insert(name, declaration.into());
+            }
+            Piece::ClientMetrics { name, configs } => {
+                Arc::make_mut(&mut self.client_metrics).insert(name, configs);
+            }
+            Piece::JobVersions { topic_id, versions } => {
+                drop(self.job_versions.insert(topic_id, Arc::new(versions)))
+            }
+            Piece::Owner { topic_id, owner } => drop(self.owners.insert(topic_id, Arc::new(owner))),
+            Piece::Policy(change) => Arc::make_mut(&mut self.policy).apply(change),
+            Piece::End => {}
+        }
+    }
+
+    /// Takes the settings of brokers from another image.
+    pub fn take_broker_configs(&mut self, other: &Image) {
+        self.broker_configs.clone_from(&other.broker_configs);
+    }
+
+    /// The level of the formats that brokers write; see [`levels`].
+    pub fn level(&self) -> i16 {
+        self.level.unwrap_or(levels::FIRST)
+    }
+
+    /// The cluster's id; empty before the first record of a new log.
+    pub fn cluster_id(&self) -> &str {
+        &self.cluster_id
+    }
+
+    /// The brokers that vote on the metadata; `None` while these are the cluster's founders.
+    pub fn voters(&self) -> Option<&Vec<i32>> {
+        self.voters.as_ref()
+    }
+
+    /// Counts the changes of the set of brokers that follow the metadata log.
+    pub fn quorum_epoch(&self) -> u64 {
+        self.quorum_epoch
+    }
+
+    pub fn broker(&self, node_id: i32) -> Option<&BrokerInfo> {
+        self.brokers.get(&node_id)
+    }
+
+    /// The data directory that this node id was first registered with, also if the broker is gone.
+    pub fn directory_of(&self, node_id: i32) -> Option<Uuid> {
+        let known = self.brokers.get(&node_id).map(|known| known.directory_id);
+        known.or_else(|| self.former.get(&node_id).copied())
+    }
+
+    /// All brokers that have registered, by id.
+    pub fn brokers(&self) -> impl Iterator<Item = &BrokerInfo> {
+        self.brokers.values()
+    }
+
+    pub fn broker_ids(&self) -> Vec<i32> {
+        self.brokers.keys().copied().collect()
+    }
+
+    pub fn topic(&self, name: &str) -> Option<&Arc<Topic>> {
+        self.topics.get(name)
+    }
+
+    pub fn topic_by_id(&self, topic_id: Uuid) -> Option<&Arc<Topic>> {
+        self.topics.get(self.names.get(&topic_id)?)
+    }
+
+    /// All topics in the order of their names.
+    pub fn topics(&self) -> impl Iterator<Item = &Arc<Topic>> {
+        self.topics.values()
+    }
+
+    /// All topics from `name` on, in the order of their names.
+    pub fn topics_from<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a Arc<Topic>> {
+        self.topics
+            .range::<str, _>((std::ops::Bound::Included(name), std::ops::Bound::Unbounded))
+            .map(|(_, topic)| topic)
+    }
+
+    /// The declaration of a dashboard, in YAML.
+    pub fn dashboard(&self, name: &str) -> Option<&Arc<str>> {
+        self.dashboards.get(name)
+    }
+
+    /// All dashboards in the order of their names.
+    pub fn dashboards(&self) -> impl ExactSizeIterator<Item = (&String, &Arc<str>)> {
+        self.dashboards.iter()
+    }
+
+    /// The settings of all subscriptions to client metrics. A change makes it another map.
+    pub fn client_metrics(&self) -> &Arc<BTreeMap<String, ConfigMap>> {
+        &self.client_metrics
+    }
+
+    pub fn policy(&self) -> &Arc<Policy> {
+        &self.policy
+    }
+
+    /// The caller who last changed a topic's declaration; anonymous for those of earlier versions.
+    pub fn owner_of(&self, topic_id: Uuid) -> Arc<Caller> {
+        self.owners
+            .get(&topic_id)
+            .cloned()
+            .unwrap_or_else(|| Caller::anonymous(Caller::NOWHERE))
+    }
+
+    pub fn versions_of(&self, topic_id: Uuid) -> Option<&Arc<Versions>> {
+        self.job_versions.get(&topic_id)
+    }
+
+    pub fn next_producer_id(&self) -> i64 {
+        self.next_producer_id
+    }
+
+    fn topic_mut(&mut self, topic_id: Uuid) -> Option<&mut Topic> {
+        let name = self.names.get(&topic_id)?;
+        self.topics.get_mut(name).map(Arc::make_mut)
+    }
+}
+
+impl ConfigImage for Image {
+    fn topic_overrides(&self, topic: &str) -> Option<&ConfigMap> {
+        self.topics.get(topic).map(|topic| &topic.configs)
+    }
+
+    fn knows_broker(&self, broker: i32) -> bool {
+        self.brokers.contains_key(&broker)
+    }
+
+    fn broker_overrides(&self, broker: Option<i32>) -> Option<&ConfigMap> {
+        self.broker_configs.get(&broker)
+    }
+
+    fn subscription_overrides(&self, subscription: &str) -> Option<&ConfigMap> {
+        self.client_metrics.get(subscription)
+    }
+
+    fn takes_subscriptions(&self) -> bool {
+        self.may_write(Format::ClientMetrics)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn topic(name: &str, id: u128) -> MetadataRecord {
+        MetadataRecord::Topic {
+            name: name.into(),
+            topic_id: Uuid::from_u128(id),
+            partitions: vec![vec![1]],
+            witnesses: Vec::new(),
+            configs: BTreeMap::new(),
+        }
+    }
+
+    #[test]
+    fn a_recreated_topic_has_its_new_id_only() {
+        let mut image = Image::default();
+        image.apply(topic("a", 1));
+        image.apply(MetadataRecord::TopicRemoved {
+            topic_id: Uuid::from_u128(1),
+        });
+        image.apply(topic("a", 2));
+        assert!(image.topic_by_id(Uuid::from_u128(1)).is_none());
+        assert_eq!(image.topic("a").unwrap().topic_id, Uuid::from_u128(2));
+    }
+
+    #[test]
+    fn configs_of_a_removed_topic_are_ignored() {
+        let mut image = Image::default();
+        image.apply(topic("a", 1));
+        image.apply(MetadataRecord::TopicRemoved {
+            topic_id: Uuid::from_u128(1),
+        });
+        image.apply(MetadataRecord::TopicConfigs {
+            topic_id: Uuid::from_u128(1),
+            configs: BTreeMap::new(),
+        });
+        assert_eq!(image.topics().count(), 0);
+    }
+
+    #[test]
+    fn producer_ids_never_go_back() {
+        let mut image = Image::default();
+        image.apply(MetadataRecord::ProducerIds {
+            next_producer_id: 2000,
+        });
+        image.apply(MetadataRecord::ProducerIds {
+            next_producer_id: 1000,
+        });
+        assert_eq!(image.next_producer_id(), 2000);
+    }
+}

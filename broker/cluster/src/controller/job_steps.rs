@@ -1,0 +1,95 @@
+//! Decides about the steps that the versions of a job report.
+
+use streamgauge_aggregator::check::compile;
+use streamgauge_aggregator::version::{Begin, Position, Revisions, Step, Version, Versions};
+use streamgauge_config::AGGREGATION;
+use streamgauge_replica::topics::aggregation_topic;
+use uuid::Uuid;
+
+use super::image::Image;
+use super::levels::{Format, METADATA_VERSION};
+use super::record::MetadataRecord;
+
+/// The number of kinds of output: results, late records and dead letters.
+pub const OUTPUT_KINDS: usize = 3;
+
+/// How many producer ids a version of a job needs.
+pub fn producer_ids(internal_partitions: i32) -> i64 {
+    i64::from(internal_partitions) * OUTPUT_KINDS as i64
+}
+
+/// The records for a step of the version with this number and epoch; none if it is outdated.
+pub(super) fn take_step(
+    image: &Image,
+    topic_id: Uuid,
+    (number, epoch): (u32, u64),
+    step: Step,
+) -> Result<Vec<MetadataRecord>, String> {
+    if let Step::Replan { revisions, from } = step {
+        return replan(image, topic_id, (number, epoch), revisions, from);
+    }
+    let record = image.versions_of(topic_id).and_then(|versions| {
+        let mut versions = Versions::clone(versions);
+        versions
+            .step(number, epoch, step)
+            .then_some(MetadataRecord::JobVersions { topic_id, versions })
+    });
+    Ok(record.into_iter().collect())
+}
+
+fn replan(
+    image: &Image,
+    topic_id: Uuid,
+    reporter: (u32, u64),
+    revisions: Revisions,
+    from: Option<Position>,
+) -> Result<Vec<MetadataRecord>, String> {
+    if !image.may_write(Format::Upserts) {
+        return Err(format!(
+            "{METADATA_VERSION} is too low for a job that takes revisions"
+        ));
+    }
+    let topic = image.topic_by_id(topic_id).ok_or("the topic was deleted")?;
+    let declaration = topic
+        .configs
+        .get(AGGREGATION)
+        .ok_or("no job makes the topic")?;
+    let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
+    let mut versions = image.versions_of(topic_id).map_or_else(
+        || Versions::first(declaration.clone(), partitions),
+        |stored| Versions::clone(stored),
+    );
+    let newest = versions.all().last();
+    let Some(old) = newest
+        .filter(|old| (old.number, old.epoch) == reporter)
+        .cloned()
+    else {
+        return Ok(Vec::new());
+    };
+    // A version creates its internal topic before it reads anything.
+    let has_begun = versions.all().len() > 1
+        || image
+            .topic(&aggregation_topic(&topic.name, old.number))
+            .is_some()
+        || matches!(old.begin, Begin::Cut(_));
+    let begin = match has_begun {
+        true => from.map_or(Begin::Pending, Begin::Reset),
+        false => old.begin,
+    };
+    let producer_id = image.next_producer_id();
+    let plan = compile(&topic.name, &old.declaration).ok();
+    let mut new = Version::new(old.declaration, old.partitions, Some(producer_id), begin);
+    new.revisions = Some(revisions);
+    new.latest = old.latest.filter(|_| !has_begun);
+    versions.add(new, plan.as_ref())?;
+    versions.note_reset();
+    if !has_begun {
+        versions.forget_earlier();
+    }
+    Ok(vec![
+        MetadataRecord::ProducerIds {
+            next_producer_id: producer_id.saturating_add(producer_ids(old.partitions)),
+        },
+        MetadataRecord::JobVersions { topic_id, versions },
+    ])
+}

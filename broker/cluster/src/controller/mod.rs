@@ -1,0 +1,171 @@
+//! The metadata of the cluster: a log of typed records, and the image that is built from it.
+//!
+//! The log is a Raft group like any partition; the broker that leads it is the controller. Its
+//! writer runs a decision on the image, appends the records to `__cluster_metadata` and waits until
+//! they are committed and applied. On every broker an applier follows the log: it opens or removes
+//! what the records name on this broker, and makes them part of the image. Everybody else reads the
+//! image.
+//!
+//! [`snapshot`] explains how the log is kept short, and [`levels`] how brokers of two versions read
+//! the same log.
+
+mod applier;
+pub mod assignment;
+pub mod command;
+pub mod decide;
+pub mod image;
+pub mod job_steps;
+pub mod levels;
+mod opening;
+pub mod reassign;
+pub mod record;
+mod reopen;
+mod shared_image;
+pub mod snapshot;
+pub mod witnesses;
+mod writer;
+
+use std::sync::Arc;
+
+use streamgauge_protocol::error::ErrorCode;
+use tokio::sync::{Notify, mpsc, oneshot, watch};
+use uuid::Uuid;
+
+use decide::Refusal;
+use image::Image;
+use record::MetadataRecord;
+use shared_image::SharedImage;
+use streamgauge_replica::shard::event::{Event, WitnessEvent};
+use streamgauge_replica::shard::handle::PartitionHandle;
+use streamgauge_replica::shard::view::PartitionKey;
+
+pub use applier::Applier;
+pub use opening::Placed;
+pub use writer::{ControllerError, Writer, open};
+
+/// The topic of the metadata log; clients do not see it in Metadata.
+pub const METADATA_TOPIC: &str = "__cluster_metadata";
+
+/// The id that Kafka gives to that topic (`Uuid.METADATA_TOPIC_ID`).
+pub const METADATA_TOPIC_ID: Uuid = Uuid::from_u128(1);
+
+/// Maximum number of decisions that may wait.
+const QUEUE_LENGTH_MAX: usize = 1024;
+
+type Decide = Box<dyn FnOnce(&Image) -> Vec<MetadataRecord> + Send>;
+
+/// A decision, and the sender that tells its caller when it is done.
+pub(crate) struct Write {
+    decide: Decide,
+    done: oneshot::Sender<Result<(), Refusal>>,
+}
+
+/// Reads the image and asks for changes.
+#[derive(Clone)]
+pub struct Controller {
+    image: SharedImage,
+    writes: mpsc::Sender<Write>,
+    changes: watch::Receiver<u64>,
+    log: PartitionHandle,
+    /// The offset after the last record in the image.
+    applied: watch::Receiver<i64>,
+    tidying: Arc<Notify>,
+    placed: Arc<Placed>,
+}
+
+impl Controller {
+    /// Whether this broker is the controller: it leads the metadata log.
+    pub fn is_active(&self) -> bool {
+        self.log.view().is_serving()
+    }
+
+    /// The broker that is the controller, as far as this broker knows; -1 if there is none.
+    pub fn leader(&self) -> i32 {
+        self.log.view().leader()
+    }
+
+    pub fn leader_epoch(&self) -> i32 {
+        self.log.view().leader_epoch()
+    }
+
+    /// This broker's replica of the metadata log.
+    pub fn log(&self) -> &PartitionHandle {
+        &self.log
+    }
+
+    /// The offset after the last record in the image.
+    pub fn applied_offset(&self) -> i64 {
+        *self.applied.borrow()
+    }
+
+    /// Has the files of deleted topics removed that are still here. To be called once the image is
+    /// not older than the files, or those of a new topic could be taken for strays.
+    pub fn remove_strays(&self) {
+        self.tidying.notify_one();
+    }
+
+    /// The latest leader epoch that this broker has heard of as a partition's witness.
+    pub async fn witnessed_epoch(&self, group: PartitionKey) -> Option<i32> {
+        let (reply, answer) = oneshot::channel();
+        let question = WitnessEvent::LeaderEpoch { group, reply };
+        self.placed.shard(group)?.send(Event::Witnesses(question));
+        answer.await.ok()
+    }
+
+    /// Waits until the image holds all records below that offset.
+    pub async fn wait_applied(&self, offset: i64) {
+        // A controller that has stopped applies nothing more.
+        drop(
+            self.applied
+                .clone()
+                .wait_for(|applied| *applied >= offset)
+                .await,
+        );
+    }
+
+    /// Looks at the image; see [`SharedImage::read`].
+    pub fn read<T>(&self, look: impl FnOnce(&Image) -> T) -> T {
+        self.image.read(look)
+    }
+
+    /// Receives a change whenever the image changes.
+    pub fn changes(&self) -> watch::Receiver<u64> {
+        self.changes.clone()
+    }
+
+    /// Runs a decision on the newest image and makes its records part of it.
+    ///
+    /// The answer that `decide` returns beside the records is returned here once the records are
+    /// committed and applied, and the partitions that they name are open.
+    pub fn write<T, F>(&self, decide: F) -> impl Future<Output = Result<T, Refusal>> + use<T, F>
+    where
+        T: Send + 'static,
+        F: FnOnce(&Image) -> (Vec<MetadataRecord>, T) + Send + 'static,
+    {
+        let (answer_tx, answer_rx) = oneshot::channel();
+        let (done_tx, done_rx) = oneshot::channel();
+        let decide: Decide = Box::new(move |image| {
+            let (records, answer) = decide(image);
+            drop(answer_tx.send(answer));
+            records
+        });
+        let stopping = || {
+            Refusal::new(
+                ErrorCode::NotController,
+                "the controller is stopping; ask again",
+            )
+        };
+        let writes = self.writes.clone();
+        async move {
+            writes
+                .send(Write {
+                    decide,
+                    done: done_tx,
+                })
+                .await
+                .map_err(|_| stopping())?;
+            done_rx.await.map_err(|_| stopping())??;
+            answer_rx.await.map_err(|_| stopping())
+        }
+    }
+}

@@ -1,0 +1,194 @@
+//! The records of the cluster's metadata log, `__cluster_metadata`.
+//!
+//! Each record is one JSON object in the value of a Kafka record, tagged by `type`. There are few
+//! records, they can be read with any Kafka tool (`kafka-dump-log`, a console consumer), and new
+//! fields can be added. The image ([`super::image::Image`]) is built by applying the records in
+//! order, and from nothing else.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use streamgauge_aggregator::version::Versions;
+use streamgauge_process::ids::base64;
+use streamgauge_security::Caller;
+use streamgauge_security::policy::Change;
+use uuid::Uuid;
+
+use super::image::{BrokerInfo, Piece};
+
+/// One change of the cluster's metadata.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "type", rename_all = "kebab-case")]
+pub enum MetadataRecord {
+    /// The identity of the cluster; the first record of a new log.
+    Cluster { cluster_id: String },
+    /// The formats that brokers may write from here on; see [`super::levels`].
+    Level { level: i16 },
+    /// A piece of the image as it was at the offset `begins_at`, where the snapshot has its first
+    /// record; see [`super::snapshot`].
+    Snapshot { begins_at: i64, piece: Piece },
+    /// A broker that is new, or has come back with another address.
+    Broker(BrokerInfo),
+    /// A broker is gone for good.
+    BrokerRemoved { node_id: i32 },
+    /// The brokers that vote on the metadata from here on (KIP-853). Before the first such record,
+    /// the founders vote.
+    Voters { voters: Vec<i32> },
+    /// A topic with its partitions and the configs that it was created with.
+    Topic {
+        name: String,
+        #[serde(with = "base64")]
+        topic_id: Uuid,
+        /// The replicas (broker ids) of each partition, in partition order.
+        partitions: Vec<Vec<i32>>,
+        /// The witness of each of these partitions; empty if none has one.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        witnesses: Vec<Option<i32>>,
+        #[serde(default)]
+        configs: BTreeMap<String, String>,
+    },
+    /// Partitions added to a topic, after those that it has.
+    PartitionsAdded {
+        #[serde(with = "base64")]
+        topic_id: Uuid,
+        partitions: Vec<Vec<i32>>,
+        /// The witness of each of these partitions; empty if none has one.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        witnesses: Vec<Option<i32>>,
+    },
+    /// A partition is to get other replicas (KIP-455). Until it has them, it keeps its old ones.
+    PartitionReassigning {
+        #[serde(with = "base64")]
+        topic_id: Uuid,
+        partition: i32,
+        target: Vec<i32>,
+        /// The witness that goes with `target`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        witness: Option<i32>,
+        /// The replicas that the partition is to get next, as soon as it has those of `target`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        then: Option<Vec<i32>>,
+    },
+    /// A partition has the replicas that the reassignment with this epoch asked for.
+    PartitionReassigned {
+        #[serde(with = "base64")]
+        topic_id: Uuid,
+        partition: i32,
+        epoch: u64,
+    },
+    /// A topic was deleted, with its partitions, configs and declaration.
+    TopicRemoved {
+        #[serde(with = "base64")]
+        topic_id: Uuid,
+    },
+    /// All dynamic configs of a topic, replacing those that it had.
+    TopicConfigs {
+        #[serde(with = "base64")]
+        topic_id: Uuid,
+        configs: BTreeMap<String, String>,
+    },
+    /// All dynamic configs of a broker, or of all brokers if `broker_id` is absent.
+    BrokerConfigs {
+        broker_id: Option<i32>,
+        configs: BTreeMap<String, String>,
+    },
+    /// All settings of a subscription to client metrics; without any, it is gone.
+    ClientMetricsConfigs {
+        name: String,
+        configs: BTreeMap<String, String>,
+    },
+    /// Producer ids below this one have been given out.
+    ProducerIds { next_producer_id: i64 },
+    /// The producer id with which the merge stage of a derived topic writes its results.
+    AggregationProducer {
+        #[serde(with = "base64")]
+        topic_id: Uuid,
+        producer_id: i64,
+    },
+    /// The versions of a derived topic's job, replacing those that it had.
+    JobVersions {
+        #[serde(with = "base64")]
+        topic_id: Uuid,
+        versions: Versions,
+    },
+    /// The caller with whose rights the job of a derived topic runs.
+    Owner {
+        #[serde(with = "base64")]
+        topic_id: Uuid,
+        owner: Caller,
+    },
+    /// Changes of ACLs, users and quotas, which take effect together.
+    Policy { changes: Vec<Change> },
+    /// A dashboard as it was written, in YAML; without a declaration it is gone.
+    Dashboard {
+        name: String,
+        declaration: Option<String>,
+    },
+}
+
+impl MetadataRecord {
+    /// The bytes of the record's value.
+    pub fn encode(&self) -> Vec<u8> {
+        // A tree of strings and integers with string keys cannot fail to serialise.
+        serde_json::to_vec(self).unwrap_or_default()
+    }
+
+    /// Reads a record's value; fails on bytes that no version of this program wrote.
+    pub fn decode(value: &[u8]) -> Result<Self, serde_json::Error> {
+        serde_json::from_slice(value)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::image::Endpoint;
+    use super::*;
+
+    #[test]
+    fn a_record_reads_back_as_it_was_written() {
+        let record = MetadataRecord::Topic {
+            name: "orders".into(),
+            topic_id: Uuid::from_u128(7),
+            partitions: vec![vec![1], vec![1]],
+            witnesses: vec![None, Some(3)],
+            configs: BTreeMap::from([("retention.ms".into(), "1000".into())]),
+        };
+        assert_eq!(MetadataRecord::decode(&record.encode()).unwrap(), record);
+    }
+
+    #[test]
+    fn a_broker_that_registered_without_endpoints_is_reached_there_by_all() {
+        let old = br#"{"type":"broker","node_id":1,"directory_id":"AAAAAAAAAAAAAAAAAAAAAQ","host":"a","port":9092}"#;
+        let Ok(MetadataRecord::Broker(known)) = MetadataRecord::decode(old) else {
+            panic!("a record of an earlier version");
+        };
+        let address = known.address_for("ANY").unwrap();
+        assert_eq!((address.host.as_str(), address.port), ("a", 9092));
+    }
+
+    #[test]
+    fn a_broker_is_seen_as_the_clients_listener_is_advertised() {
+        let endpoint = |listener: &str, port| Endpoint {
+            listener: listener.into(),
+            host: listener.to_lowercase(),
+            port,
+        };
+        let known = BrokerInfo {
+            node_id: 1,
+            directory_id: Uuid::from_u128(1),
+            host: "in".into(),
+            port: 1,
+            endpoints: vec![endpoint("IN", 1), endpoint("OUT", 2)],
+            rack: None,
+            peer: None,
+            levels: None,
+        };
+        let record = MetadataRecord::Broker(known.clone());
+        assert_eq!(MetadataRecord::decode(&record.encode()).unwrap(), record);
+        let port = |listener| known.address_for(listener).map(|address| address.port);
+        assert_eq!(
+            [port("IN"), port("OUT"), port("OTHER")],
+            [Some(1), Some(2), None]
+        );
+    }
+}

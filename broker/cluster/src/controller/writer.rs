@@ -1,0 +1,333 @@
+//! Writes the controller's decisions to the metadata log.
+
+use std::sync::Arc;
+
+use streamgauge_config::{BrokerConfig, TopicConfig};
+use streamgauge_process::clock;
+use streamgauge_process::logging;
+use streamgauge_protocol::batch::BatchBuilder;
+use streamgauge_protocol::error::ErrorCode;
+use streamgauge_replica::shard::event::{Acks, AppendError};
+use streamgauge_replica::shard::handle::PartitionHandle;
+use streamgauge_replica::shard::view::{PartitionKey, PartitionView};
+use streamgauge_replica::topics::TopicRegistry;
+use tokio::sync::{mpsc, watch};
+
+use super::applier::Applier;
+use super::decide::Refusal;
+use super::image::Image;
+use super::levels::{self, Format};
+use super::opening::{Members, Placed, wait_until_serving};
+use super::record::MetadataRecord;
+use super::shared_image::SharedImage;
+use super::snapshot::{Contents, UnknownLevel};
+use super::{Controller, METADATA_TOPIC, METADATA_TOPIC_ID, QUEUE_LENGTH_MAX, Write};
+
+/// A snapshot is written in batches of about this size.
+const SNAPSHOT_BATCH_BYTES: usize = 512 * 1024;
+
+/// The smallest segments of the metadata log.
+const SEGMENT_BYTES_MIN: i64 = 4 * 1024;
+
+/// The reason why the metadata log could not be opened.
+#[derive(Debug, thiserror::Error)]
+pub enum ControllerError {
+    #[error("the metadata log cannot be opened: {0}")]
+    Open(String),
+    #[error("the metadata log cannot be read at offset {offset}: {reason}")]
+    Read { offset: i64, reason: String },
+    #[error(transparent)]
+    UnknownLevel(#[from] UnknownLevel),
+    #[error(
+        "this data directory belongs to cluster {found}, but the configuration names {expected}"
+    )]
+    OtherCluster { found: String, expected: String },
+}
+
+/// Writes the metadata log while this broker leads it; run by one task.
+pub struct Writer {
+    log: PartitionHandle,
+    image: SharedImage,
+    config: Arc<BrokerConfig>,
+    writes: mpsc::Receiver<Write>,
+    applied: watch::Receiver<i64>,
+    contents: watch::Receiver<Contents>,
+}
+
+/// Opens the metadata log and builds the image from what is committed. The applier first opens the
+/// partitions of that image that belong to this broker; then it has applied everything up to the
+/// returned offset.
+pub async fn open(
+    placed: Placed,
+    topics: Arc<TopicRegistry>,
+) -> Result<(Controller, Writer, Applier, i64), ControllerError> {
+    let log = open_log(&placed).await?;
+    let image = SharedImage::default();
+    let (write_tx, writes) = mpsc::channel(QUEUE_LENGTH_MAX);
+    let (version, changes) = watch::channel(0);
+    let (applied_tx, applied) = watch::channel(0);
+    let (contents_tx, contents) = watch::channel(Contents::default());
+    let config = Arc::clone(&placed.config);
+    let mut applier = Applier::new(
+        log.clone(),
+        image.clone(),
+        topics,
+        placed.clone(),
+        version,
+        applied_tx,
+        contents_tx,
+    );
+    let controller = Controller {
+        image: image.clone(),
+        writes: write_tx,
+        changes,
+        log: log.clone(),
+        applied: applied.clone(),
+        tidying: Arc::clone(&applier.tidying),
+        placed: Arc::new(placed),
+    };
+    let writer = Writer {
+        log,
+        image,
+        config,
+        writes,
+        applied,
+        contents,
+    };
+    let read_to = applier.read_image()?;
+    Ok((controller, writer, applier, read_to))
+}
+
+async fn open_log(placed: &Placed) -> Result<PartitionHandle, ControllerError> {
+    let key = PartitionKey {
+        topic_id: METADATA_TOPIC_ID,
+        index: 0,
+    };
+    let config = Arc::new(metadata_log_config(&placed.config));
+    let voters = placed.config.voters();
+    let opened = placed
+        .open(
+            &Arc::from(METADATA_TOPIC),
+            key,
+            config,
+            Members::of_the_metadata(voters),
+        )
+        .finish()
+        .await
+        .map_err(|error| ControllerError::Open(error.to_string()))?;
+    let handle = opened.handle;
+    // The settings name the founders. Others may vote by now, and this broker reaches them only
+    // after the log is open.
+    if !opened.has_peers {
+        wait_until_serving(&handle).await;
+        if handle.view().has_failed() && !handle.view().is_serving() {
+            let reason = "its first entry could not be written";
+            return Err(ControllerError::Open(reason.to_owned()));
+        }
+    }
+    Ok(handle)
+}
+
+/// Nothing but a snapshot ends the life of a metadata record. The segments are small, so that those
+/// before a snapshot can be removed soon.
+fn metadata_log_config(broker: &BrokerConfig) -> TopicConfig {
+    let bytes = i64::from(broker.metadata_log_max_record_bytes_between_snapshots) / 4;
+    let segment_bytes_max = broker.topic_defaults.segment_bytes;
+    TopicConfig {
+        retention_ms: -1,
+        retention_bytes: -1,
+        segment_bytes: i32::try_from(bytes.max(SEGMENT_BYTES_MIN))
+            .unwrap_or(i32::MAX)
+            .min(segment_bytes_max),
+        // Raft needs a majority in any case, and the metadata needs no more than that.
+        min_insync_replicas: 1,
+        flush: streamgauge_config::Flush::BeforeAcknowledge,
+        max_message_bytes: i32::MAX,
+        message_timestamp_type: streamgauge_config::TimestampType::CreateTime,
+        ..broker.topic_defaults.clone()
+    }
+}
+
+impl Writer {
+    /// Handles decisions until nobody can ask for one any more.
+    pub async fn run(mut self) {
+        // The leader epoch for which `take_over` last succeeded.
+        let mut led_epoch = -1;
+        let view = Arc::clone(self.log.view());
+        loop {
+            tokio::select! {
+                // Requests come first: if a full disk prevents the take-over, the callers must
+                // still get their answers.
+                biased;
+                write = self.writes.recv() => {
+                    let Some(write) = write else { return };
+                    let result = self.write(write.decide).await;
+                    // The caller may have gone away.
+                    drop(write.done.send(result));
+                    self.shorten_log().await;
+                }
+                () = until_leading(&view, led_epoch) => {
+                    let epoch = view.leader_epoch();
+                    if self.take_over().await.is_ok() {
+                        logging::info!(epoch, "this broker is the controller");
+                        self.say_level();
+                        led_epoch = epoch;
+                        self.shorten_log().await;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Prepares a new term as the controller: all that was committed before must be in the image,
+    /// and a new log gets the cluster's id and the newest formats.
+    async fn take_over(&mut self) -> Result<(), Refusal> {
+        self.catch_up().await;
+        if self.image.read(|image| !image.cluster_id().is_empty()) {
+            return Ok(());
+        }
+        let configured = self.config.cluster_id.clone();
+        let cluster_id = configured.unwrap_or_else(|| {
+            streamgauge_process::ids::to_base64(streamgauge_process::ids::new_id())
+        });
+        let level = levels::KNOWN.max;
+        let first = [
+            MetadataRecord::Cluster { cluster_id },
+            MetadataRecord::Level { level },
+        ];
+        self.commit(first.to_vec()).await
+    }
+
+    /// Tells the operator if the cluster could have newer formats. As in Kafka, it does not take them
+    /// by itself, since there is no way back.
+    fn say_level(&self) {
+        let level = self.image.read(|image| image.level());
+        let newest = levels::KNOWN.max;
+        if level < newest {
+            logging::info!(
+                "the cluster keeps the formats of {name} {level}; once all brokers run this version, \
+                 `kafka-features upgrade --feature {name}={newest}` takes those of {newest}",
+                name = levels::METADATA_VERSION
+            );
+        }
+    }
+
+    /// Writes a snapshot if it is time for one, and removes what the last snapshot has replaced.
+    async fn shorten_log(&mut self) {
+        let bytes_max = self.config.metadata_log_max_record_bytes_between_snapshots;
+        let contents = *self.contents.borrow();
+        if contents.wants_snapshot(bytes_max.unsigned_abs().into())
+            && self
+                .image
+                .read(|image| image.may_write(Format::MetadataSnapshot))
+            && let Err(error) = self.write_snapshot().await
+        {
+            logging::warn!(%error, "no snapshot of the metadata was written");
+        }
+        let snapshot = self.contents.borrow().snapshot;
+        if let Some(begins_at) = snapshot
+            && begins_at > self.log.view().log_start_offset()
+            && self.log.view().is_serving()
+            && let Err(error) = self.log.delete_records(begins_at).await
+        {
+            logging::warn!(%error, "metadata from before a snapshot was not removed");
+        }
+    }
+
+    /// Writes the image into the log; see [`super::snapshot`].
+    async fn write_snapshot(&mut self) -> Result<(), AppendError> {
+        self.catch_up().await;
+        let begins_at = *self.applied.borrow();
+        let image = self.image.read(Image::clone);
+        let mut next = begins_at;
+        let mut pieces = image.pieces().peekable();
+        while pieces.peek().is_some() {
+            let mut batch = BatchBuilder::new();
+            let (now_ms, mut bytes) = (clock::now_ms(), 0);
+            while bytes < SNAPSHOT_BATCH_BYTES
+                && let Some(piece) = pieces.next()
+            {
+                let record = MetadataRecord::Snapshot { begins_at, piece }.encode();
+                batch.push(now_ms, None, Some(&record), &[]);
+                bytes += record.len();
+            }
+            let batch = batch
+                .build()
+                .map_err(|error| AppendError::InvalidRecord(error.to_string()))?;
+            let appended = self.log.append(batch, Acks::All).answer().await?;
+            if appended.base_offset != next {
+                // Something has come in between, so nobody will take this snapshot.
+                return Err(AppendError::NotLeader);
+            }
+            next = appended.last_offset + 1;
+        }
+        // If the applier has stopped, it has logged an error.
+        drop(self.applied.wait_for(|applied| *applied >= next).await);
+        logging::info!(
+            begins_at,
+            records = next - begins_at,
+            "wrote a snapshot of the metadata"
+        );
+        Ok(())
+    }
+
+    /// Waits until the image holds all that is committed.
+    async fn catch_up(&mut self) {
+        let end = self.log.view().high_watermark();
+        // If the applier has stopped, it has logged an error.
+        drop(self.applied.wait_for(|applied| *applied >= end).await);
+    }
+
+    async fn write(&mut self, decide: super::Decide) -> Result<(), Refusal> {
+        if !self.log.view().is_serving() {
+            return Err(not_controller());
+        }
+        // A new leader must not decide on an older image.
+        self.catch_up().await;
+        let records = self.image.read(decide);
+        self.commit(records).await
+    }
+
+    async fn commit(&mut self, records: Vec<MetadataRecord>) -> Result<(), Refusal> {
+        if records.is_empty() {
+            return Ok(());
+        }
+        let failed = |error: String| {
+            logging::error!(%error, "metadata could not be written");
+            Refusal::new(ErrorCode::KafkaStorageError, error)
+        };
+        let mut batch = BatchBuilder::new();
+        let now_ms = clock::now_ms();
+        for record in &records {
+            batch.push(now_ms, None, Some(&record.encode()), &[]);
+        }
+        let batch = batch.build().map_err(|error| failed(error.to_string()))?;
+        let appended = match self.log.append(batch, Acks::All).answer().await {
+            Ok(appended) => appended,
+            Err(AppendError::NotLeader) => return Err(not_controller()),
+            Err(error) => return Err(failed(error.to_string())),
+        };
+        let end = appended.last_offset + 1;
+        drop(self.applied.wait_for(|applied| *applied >= end).await);
+        Ok(())
+    }
+}
+
+/// Returns when this broker leads the log in another epoch than the given one.
+async fn until_leading(view: &PartitionView, epoch: i32) {
+    let changed = Arc::new(tokio::sync::Notify::new());
+    loop {
+        view.wake(&changed);
+        if view.is_serving() && view.leader_epoch() != epoch {
+            return;
+        }
+        changed.notified().await;
+    }
+}
+
+fn not_controller() -> Refusal {
+    Refusal::new(
+        ErrorCode::NotController,
+        "this broker is not the controller; ask again",
+    )
+}

@@ -1,0 +1,225 @@
+//! Warnings about settings that are valid and do not do what their user expects. The broker logs
+//! them, the command line prints them.
+
+use super::broker::BrokerConfig;
+use super::broker_table::{broker_definition, has_effect};
+use super::definition::Definition;
+use super::security::{HTTPS, is_public};
+use streamgauge_security::Principal;
+use streamgauge_security::sasl::Mechanism;
+
+use super::settings::ConfigMap;
+use super::topic_table::topic_definition;
+
+const NO_CLEANER: &str = "log.cleaner.enable is false or log.cleaner.threads is 0, so this broker \
+     compacts nothing: compacted topics, and the offsets of consumer groups, grow without bound here";
+const TWO_REPLICAS: &str = "a topic with 2 replicas stops when either of its brokers does, until a \
+     third broker is its witness; that happens by itself once the cluster has three brokers and \
+     metadata.version 30";
+
+/// Advice about the settings that a broker is started with.
+pub fn on_broker(config: &BrokerConfig) -> Vec<String> {
+    let said = config.settings.all();
+    let said = said.map(|(name, value)| (name, value.text.as_str()));
+    let mut advice: Vec<String> = without_effect(said, broker_definition)
+        .into_iter()
+        .collect();
+    advice.extend(on_security(config));
+    if !config.log_cleaner_enable || config.log_cleaner_threads == 0 {
+        advice.push(NO_CLEANER.to_owned());
+    }
+    for (name, replicas) in [
+        (
+            "default.replication.factor",
+            config.default_replication_factor,
+        ),
+        (
+            "offsets.topic.replication.factor",
+            config.offsets_topic_replication_factor,
+        ),
+        (
+            "transaction.state.log.replication.factor",
+            config.transaction_state_log_replication_factor,
+        ),
+    ] {
+        if replicas == 2 && config.voters().len() < 3 {
+            advice.push(format!("{name} is 2, but {TWO_REPLICAS}"));
+        }
+    }
+    advice
+}
+
+/// Warns of ports that other machines can reach and that are not protected.
+fn on_security(config: &BrokerConfig) -> Vec<String> {
+    let security = &config.security;
+    let is_open = security.authorizer.as_ref().is_none_or(|authorizer| {
+        authorizer.allows_without_acl || authorizer.super_users.contains(&Principal::anonymous())
+    });
+    let kafka = config
+        .listeners
+        .iter()
+        .zip(&security.listeners)
+        .map(|(listener, secured)| {
+            let sends_secrets = secured
+                .mechanisms
+                .keys()
+                .any(|one| !matches!(one, Mechanism::Scram(_)));
+            (
+                listener,
+                secured.admits_strangers(),
+                sends_secrets && secured.tls.is_none(),
+            )
+        });
+    let http = config.http_listeners.iter();
+    let http = http.map(|listener| {
+        (
+            listener,
+            !security.http_login_required,
+            listener.name != HTTPS,
+        )
+    });
+    let mut advice = Vec::new();
+    for (listener, admits_strangers, shows_secrets) in kafka.chain(http) {
+        let danger = match is_public(&listener.host) {
+            true if admits_strangers && is_open => {
+                "has no security: whoever reaches it may read and change data"
+            }
+            true if shows_secrets => "has no TLS: passwords and tokens can be read on their way",
+            _ => continue,
+        };
+        advice.push(format!(
+            "{listener} {danger}; see docs/operations/security.md"
+        ));
+    }
+    if let Some(address) = &config.peer_address
+        && address
+            .rsplit_once(':')
+            .is_some_and(|(host, _)| is_public(host))
+        && security.peer_certs_dir.is_none()
+    {
+        advice.push(format!(
+            "whoever reaches {address} can pass for a broker; set streamgauge.peer.certs.dir"
+        ));
+    }
+    if security.authorizer.is_none() && config.settings.get("super.users").is_some() {
+        advice.push(
+            "super.users is set, but without authorizer.class.name all users may do everything"
+                .to_owned(),
+        );
+    }
+    advice
+}
+
+/// Advice about a topic: the settings made on the topic itself, and the number of voters, which are
+/// its replicas and its witness.
+pub fn on_topic(own: &ConfigMap, voters: usize) -> Vec<String> {
+    let said = own
+        .iter()
+        .map(|(name, text)| (name.as_str(), text.as_str()));
+    let definition = |name: &str| topic_definition(name).map(|topic| &topic.definition);
+    let mut advice = Vec::new();
+    if voters == 2 {
+        advice.push(TWO_REPLICAS.to_owned());
+    }
+    advice.extend(without_effect(said, definition));
+    advice
+}
+
+/// Advice about topic defaults that are set while brokers run.
+pub fn on_defaults(set: &ConfigMap) -> Vec<String> {
+    let said = set
+        .iter()
+        .map(|(name, text)| (name.as_str(), text.as_str()));
+    without_effect(said, broker_definition)
+        .into_iter()
+        .collect()
+}
+
+/// Names the settings that differ from their defaults and have no effect, in one sentence.
+fn without_effect<'a>(
+    said: impl Iterator<Item = (&'a str, &'a str)>,
+    definition: impl Fn(&str) -> Option<&'static Definition>,
+) -> Option<String> {
+    let names: Vec<&str> = said
+        .filter(|(name, text)| {
+            definition(name).is_some_and(|definition| {
+                let default = definition.default.map(|default| definition.parse(default));
+                !has_effect(definition) && Some(definition.parse(text)) != default
+            })
+        })
+        .map(|(name, _)| name)
+        .collect();
+    match names.as_slice() {
+        [] => None,
+        [name] => Some(format!(
+            "this setting has no effect in this version: {name}"
+        )),
+        names => {
+            let names = names.join(", ");
+            Some(format!(
+                "these settings have no effect in this version: {names}"
+            ))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::ConfigLoader;
+    use super::*;
+
+    fn broker(yaml: &str) -> Vec<String> {
+        let mut loader = ConfigLoader::new();
+        loader.yaml("s.yaml", yaml);
+        on_broker(&loader.finish("here").unwrap())
+    }
+
+    fn topic(own: &[(&str, &str)], replicas: usize) -> Vec<String> {
+        let own: ConfigMap = own
+            .iter()
+            .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+            .collect();
+        on_topic(&own, replicas)
+    }
+
+    #[test]
+    fn settings_without_effect_are_named_once_if_they_were_changed() {
+        assert_eq!(
+            broker(
+                "log.preallocate: true\nlog.local.retention.ms: -2\n\
+                 log.segment.delete.delay.ms: 1\nlog.retention.ms: 1\n"
+            ),
+            [
+                "these settings have no effect in this version: log.preallocate, \
+              log.segment.delete.delay.ms"
+            ]
+        );
+        assert_eq!(broker("num.partitions: 7"), [""; 0]);
+        assert_eq!(
+            topic(
+                &[("preallocate", "true"), ("file.delete.delay.ms", "60000")],
+                1
+            ),
+            ["this setting has no effect in this version: preallocate"]
+        );
+    }
+
+    #[test]
+    fn a_broker_without_cleaner_is_told_what_that_means() {
+        for setting in ["log.cleaner.enable: false", "log.cleaner.threads: 0"] {
+            assert_eq!(broker(setting), [NO_CLEANER]);
+        }
+    }
+
+    #[test]
+    fn two_voters_are_advised_against_and_other_numbers_are_not() {
+        let advised = |replicas| !topic(&[], replicas).is_empty();
+        assert_eq!([1, 2, 3, 4].map(advised), [false, true, false, false]);
+        let advice = broker("default.replication.factor: 2");
+        assert!(
+            advice[0].starts_with("default.replication.factor is 2"),
+            "{advice:?}"
+        );
+        assert!(advice[0].contains("a third broker"), "{advice:?}");
+    }
+}

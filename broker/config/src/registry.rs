@@ -1,0 +1,67 @@
+//! The settings of an external schema registry. After their prefix they have the names that
+//! Confluent's clients use.
+
+use hyper::Uri;
+use streamgauge_security::Secret;
+
+use super::broker::Reader;
+use super::security::{Store, Stores};
+
+const REGISTRY_URL: &str = "streamgauge.schema.registry.url";
+const USER_INFO: &str = "streamgauge.schema.registry.basic.auth.user.info";
+
+#[derive(Clone, Debug)]
+pub struct RegistryConfig {
+    /// The servers of one registry, each without a slash at its end.
+    pub urls: Vec<String>,
+    /// `user:password`
+    pub user_info: Option<Secret>,
+    pub stores: Stores,
+}
+
+impl Reader<'_> {
+    /// `None` if jobs use the built-in registry.
+    pub(super) fn external_registry(&mut self) -> Option<RegistryConfig> {
+        let urls = self.list(REGISTRY_URL);
+        let user_info = self.text(USER_INFO);
+        let trusted = self.text("streamgauge.schema.registry.ssl.truststore.location");
+        let password = self.text("streamgauge.schema.registry.ssl.truststore.password");
+        let stores = Stores {
+            trusted: trusted.map(|path| Store::File(path.into())),
+            trusted_password: Secret::new(password.unwrap_or_default()),
+            ..Stores::default()
+        };
+        if urls.iter().any(|url| url.contains('@')) {
+            let reason = format!("is shown to clients; put user and password into {USER_INFO}");
+            self.conflict(Some(REGISTRY_URL), reason);
+        } else if let Some(url) = urls.iter().find(|url| !is_web_address(url)) {
+            self.conflict(
+                Some(REGISTRY_URL),
+                format!("'{url}' is no URL such as https://registry:8081"),
+            );
+        }
+        if user_info.as_ref().is_some_and(|text| !text.contains(':')) {
+            self.conflict(Some(USER_INFO), "must be user:password");
+        }
+        if urls.is_empty() && (user_info.is_some() || !stores.files().is_empty()) {
+            self.conflict(
+                None,
+                format!("the settings of an external registry need {REGISTRY_URL}"),
+            );
+        }
+        (!urls.is_empty()).then(|| RegistryConfig {
+            urls: urls
+                .iter()
+                .map(|url| url.trim_end_matches('/').to_owned())
+                .collect(),
+            user_info: user_info.map(Secret::new),
+            stores,
+        })
+    }
+}
+
+fn is_web_address(url: &str) -> bool {
+    url.parse::<Uri>().is_ok_and(|url| {
+        matches!(url.scheme_str(), Some("http" | "https")) && url.query().is_none()
+    })
+}

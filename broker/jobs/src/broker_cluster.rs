@@ -1,0 +1,563 @@
+//! The broker as jobs see it: partitions by their handles and views, metadata by the controller.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use streamgauge_aggregator::plan::Plan;
+use streamgauge_aggregator::version::{Step, Version, Versions};
+use streamgauge_cluster::cluster::append_times::has_append_times;
+use streamgauge_cluster::cluster::node::Node;
+use streamgauge_cluster::cluster::{ClusterAnswer, ClusterRequest};
+use streamgauge_cluster::controller::command::Command;
+use streamgauge_cluster::controller::decide::NewTopic;
+use streamgauge_cluster::controller::image::{Image, Topic};
+use streamgauge_cluster::controller::levels::Format;
+use streamgauge_config::{
+    AGGREGATION, AGGREGATION_PAUSED, AGGREGATION_STATE_BYTES_MAX, BrokerLayers, TopicConfig,
+    dynamic_long,
+};
+use streamgauge_process::logging;
+use streamgauge_protocol::error::ErrorCode;
+use streamgauge_replica::shard::derived_times::{DerivedTime, DerivedTimes};
+use streamgauge_replica::shard::event::{
+    Acks, AppendError, DeleteRecordsError, TimeBound, TimeBoundError,
+};
+use streamgauge_replica::shard::handle::PartitionHandle;
+use streamgauge_replica::shard::read;
+use streamgauge_replica::shard::view::PartitionKey;
+use streamgauge_storage::log::ReadError;
+use tokio::sync::{Mutex, Notify, OwnedSemaphorePermit, Semaphore, watch};
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use super::cluster::{DerivedTopic, JobCluster, NewJobTopic, TopicInfo};
+use super::cluster_log::{ClusterLog, PartitionPlace};
+use super::log::{Chunk, JobLog, LogError, NOT_STARTED};
+use super::partition_request::{self, Operation};
+use super::reader::PartitionReader;
+
+impl JobLog for PartitionHandle {
+    fn append(&self, batch: Bytes) -> BoxFuture<'static, Result<i64, LogError>> {
+        let pending = PartitionHandle::append(self, batch, Acks::All);
+        Box::pin(async move {
+            match pending.answer().await {
+                Ok(appended) => Ok(appended.base_offset),
+                Err(
+                    AppendError::NotLeader
+                    | AppendError::PredecessorRefused
+                    | AppendError::UnknownPartition,
+                ) => Err(LogError::NotLeader),
+                Err(error) => Err(LogError::Failed(error.to_string())),
+            }
+        })
+    }
+
+    fn read(&self, offset: i64, bytes_max: usize) -> BoxFuture<'static, Result<Chunk, LogError>> {
+        let partition = self.clone();
+        Box::pin(async move {
+            let view = partition.view();
+            let stable_offset = view.last_stable_offset();
+            let reader = view.reader().checking();
+            match read::read_committed(&reader, offset, bytes_max, stable_offset, true).await {
+                Ok(committed) => Ok(Chunk {
+                    next_offset: committed.read.next_offset,
+                    slices: committed.into_slices(),
+                    stable_offset,
+                }),
+                Err(ReadError::OffsetOutOfRange {
+                    offset,
+                    log_start_offset,
+                    ..
+                }) => Err(LogError::OutOfRange {
+                    offset,
+                    start_offset: log_start_offset,
+                }),
+                Err(error) => Err(LogError::Failed(error.to_string())),
+            }
+        })
+    }
+
+    fn offset_at(&self, time_ms: i64) -> BoxFuture<'static, Result<i64, LogError>> {
+        let partition = self.clone();
+        Box::pin(async move {
+            let view = partition.view();
+            let stable_offset = view.last_stable_offset();
+            match read::offset_at(view, time_ms, stable_offset).await {
+                Ok(found) => Ok(found.unwrap_or(stable_offset)),
+                Err(error) => Err(LogError::Failed(error.to_string())),
+            }
+        })
+    }
+
+    fn stable_offset(&self) -> i64 {
+        self.view().last_stable_offset()
+    }
+
+    fn high_watermark(&self) -> i64 {
+        self.view().high_watermark()
+    }
+
+    fn start_offset(&self) -> i64 {
+        self.view().log_start_offset()
+    }
+
+    fn leader_epoch(&self) -> i32 {
+        self.view().leader_epoch()
+    }
+
+    fn is_serving(&self) -> bool {
+        self.view().is_serving()
+    }
+
+    fn time_bound(&self, wanted_ms: i64) -> BoxFuture<'static, Result<TimeBound, LogError>> {
+        let partition = self.clone();
+        Box::pin(async move {
+            let bound = partition.bound_time(wanted_ms).await;
+            bound.map_err(|error| match error {
+                TimeBoundError::NotLeader => LogError::NotLeader,
+                other => LogError::Failed(other.to_string()),
+            })
+        })
+    }
+
+    fn derived_time(
+        &self,
+        derived_partition: i32,
+        wanted_ms: i64,
+    ) -> BoxFuture<'static, Result<DerivedTime, LogError>> {
+        let times = self.view().derived_times();
+        let time = times.ask(derived_partition, wanted_ms);
+        let time = time.ok_or_else(|| LogError::Failed(NOT_STARTED.to_owned()));
+        Box::pin(std::future::ready(time))
+    }
+
+    fn derived_times(&self) -> Option<Arc<DerivedTimes>> {
+        let view = self.view();
+        view.is_serving().then(|| Arc::clone(view.derived_times()))
+    }
+
+    fn wake(&self, waiter: &Arc<Notify>) {
+        self.view().wake(waiter);
+    }
+
+    fn delete_records(&self, before_offset: i64) -> BoxFuture<'static, Result<(), LogError>> {
+        let partition = self.clone();
+        Box::pin(async move {
+            match PartitionHandle::delete_records(&partition, before_offset).await {
+                Ok(_) => Ok(()),
+                Err(DeleteRecordsError::NotLeader) => Err(LogError::NotLeader),
+                Err(error) => Err(LogError::Failed(error.to_string())),
+            }
+        })
+    }
+
+    fn last_sequence(&self, producer_id: i64) -> BoxFuture<'static, Result<Option<i32>, LogError>> {
+        let partition = self.clone();
+        Box::pin(async move {
+            let producers = partition.producers().await.ok_or(LogError::NotLeader)?;
+            let found = producers
+                .iter()
+                .find(|producer| producer.producer_id == producer_id);
+            // The entry may come from batches without sequences.
+            Ok(found
+                .map(|producer| producer.last_sequence())
+                .filter(|last| *last >= 0))
+        })
+    }
+}
+
+/// A partition as a broker sees it.
+struct BrokerPartition {
+    node: Arc<Node>,
+    key: PartitionKey,
+    long_polls: Arc<Semaphore>,
+}
+
+impl PartitionPlace for BrokerPartition {
+    fn replica(&self) -> Option<Arc<dyn JobLog>> {
+        let topic = self.node.topics.by_id(self.key.topic_id)?;
+        Some(Arc::new(topic.partition(self.key.index)?))
+    }
+
+    fn leader(&self) -> Option<i32> {
+        let known = self.node.leadership(self.key.topic_id, self.key.index)?;
+        (known.leader != self.node.id()).then_some(known.leader)
+    }
+
+    fn ask(
+        &self,
+        leader: i32,
+        operation: &Operation,
+        time_max: Duration,
+    ) -> BoxFuture<'static, Result<Bytes, LogError>> {
+        let node = Arc::clone(&self.node);
+        let key = self.key;
+        let mut operation = operation.clone();
+        let long_polls = Arc::clone(&self.long_polls);
+        Box::pin(async move {
+            let mut long_poll = None;
+            if let Operation::Positions { wait_ms, .. } = &mut operation
+                && *wait_ms > 0
+            {
+                long_poll = long_polls.try_acquire().ok();
+                if long_poll.is_none() {
+                    tokio::time::sleep(SHORT_POLL_INTERVAL).await;
+                    *wait_ms = 0;
+                }
+            }
+            let request = ClusterRequest::Partition(partition_request::encode(key, &operation));
+            let answer = node.cluster.ask(leader, &request, time_max).await;
+            drop(long_poll);
+            answer.map_err(|error| LogError::Failed(error.to_string()))
+        })
+    }
+}
+
+/// The most questions that other brokers hold back until there is news. The bound leaves room for
+/// the other requests that a peer takes at the same time. Beyond it, the peer is polled instead.
+const LONG_POLLS_MAX: usize = 128;
+const SHORT_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The jobs' view of a node.
+pub struct BrokerCluster {
+    node: Arc<Node>,
+    long_polls: Arc<Semaphore>,
+    /// The number of attempts to catch up with the metadata that have begun.
+    catch_ups: AtomicU64,
+    /// Locked during an attempt, so that all jobs which wait meanwhile share the next one.
+    caught_up: Mutex<CaughtUp>,
+}
+
+#[derive(Default)]
+struct CaughtUp {
+    /// The number of the last attempt that has ended.
+    attempt: u64,
+    failed_at: Option<Instant>,
+}
+
+/// How long jobs wait for the controller to say where the metadata log ends.
+const CONTROLLER_PATIENCE: Duration = Duration::from_secs(1);
+/// How long they wait for this broker to apply the log up to there.
+const APPLY_PATIENCE: Duration = Duration::from_secs(10);
+/// After waiting in vain, jobs go by the metadata here for this long.
+const CATCH_UP_BACKOFF: Duration = Duration::from_secs(5);
+
+impl BrokerCluster {
+    pub fn new(node: Arc<Node>) -> BrokerCluster {
+        BrokerCluster {
+            node,
+            long_polls: Arc::new(Semaphore::new(LONG_POLLS_MAX)),
+            catch_ups: AtomicU64::new(0),
+            caught_up: Mutex::default(),
+        }
+    }
+
+    fn is_only_broker(&self) -> bool {
+        let brokers = self.node.controller.read(|image| image.brokers().count());
+        self.node.config.voters().len() == 1 && brokers <= 1
+    }
+
+    /// Returns false if the controller does not answer, or the image does not follow in time.
+    async fn await_metadata(&self) -> bool {
+        let (node, controller) = (&self.node, &self.node.controller);
+        let mut end_offset = controller.log().view().high_watermark();
+        let mut is_answered = true;
+        let leader = controller.leader();
+        if leader >= 0 && leader != node.id() {
+            let asking = node
+                .cluster
+                .ask(leader, &ClusterRequest::CatchUp, CONTROLLER_PATIENCE);
+            match asking.await.ok().and_then(ClusterAnswer::decode) {
+                Some(answer) => end_offset = end_offset.max(answer.metadata_offset),
+                None => is_answered = false,
+            }
+        }
+        let applying = tokio::time::timeout(APPLY_PATIENCE, controller.wait_applied(end_offset));
+        applying.await.is_ok() && is_answered
+    }
+
+    fn place(&self, key: PartitionKey) -> BrokerPartition {
+        BrokerPartition {
+            node: Arc::clone(&self.node),
+            key,
+            long_polls: Arc::clone(&self.long_polls),
+        }
+    }
+}
+
+fn partitions(topic: &Topic) -> i32 {
+    i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX)
+}
+
+fn derived(image: &Image, topic: &Topic) -> Option<DerivedTopic> {
+    let declaration = topic.configs.get(AGGREGATION)?;
+    if declaration.trim().is_empty() {
+        return None;
+    }
+    let replicas = topic.partitions.first().map_or(1, Vec::len);
+    Some(DerivedTopic {
+        name: topic.name.clone(),
+        topic_id: topic.topic_id,
+        partitions: partitions(topic),
+        replication_factor: i16::try_from(replicas).unwrap_or(i16::MAX),
+        declaration: declaration.clone(),
+        producer_id: topic.aggregation_producer_id,
+        versions: image
+            .versions_of(topic.topic_id)
+            .cloned()
+            .unwrap_or_else(|| Arc::new(Versions::first(declaration.clone(), partitions(topic)))),
+    })
+}
+
+impl JobCluster for BrokerCluster {
+    fn changes(&self) -> watch::Receiver<u64> {
+        self.node.controller.changes()
+    }
+
+    fn derived_topics(&self) -> Vec<DerivedTopic> {
+        self.node.controller.read(|image| {
+            image
+                .topics()
+                .filter_map(|topic| derived(image, topic))
+                .collect()
+        })
+    }
+
+    fn derived_topic(&self, name: &str) -> Option<DerivedTopic> {
+        let controller = &self.node.controller;
+        controller.read(|image| image.topic(name).and_then(|topic| derived(image, topic)))
+    }
+
+    fn topics_with_prefix(&self, prefix: &str) -> Vec<(String, Uuid)> {
+        self.node.controller.read(|image| {
+            image
+                .topics_from(prefix)
+                .take_while(|topic| topic.name.starts_with(prefix))
+                .map(|topic| (topic.name.clone(), topic.topic_id))
+                .collect()
+        })
+    }
+
+    fn topic(&self, name: &str) -> Option<TopicInfo> {
+        self.node.controller.read(|image| {
+            image.topic(name).map(|topic| TopicInfo {
+                topic_id: topic.topic_id,
+                partitions: partitions(topic),
+            })
+        })
+    }
+
+    fn catch_up(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            // Clients get their metadata from this broker's image.
+            if self.is_only_broker() {
+                return;
+            }
+            let begun_before = self.catch_ups.load(Ordering::SeqCst);
+            let mut last = self.caught_up.lock().await;
+            let backs_off = last
+                .failed_at
+                .is_some_and(|at| at.elapsed() < CATCH_UP_BACKOFF);
+            if last.attempt > begun_before || backs_off {
+                return;
+            }
+            let attempt = self.catch_ups.fetch_add(1, Ordering::SeqCst) + 1;
+            let has_failed = !self.await_metadata().await;
+            if has_failed {
+                logging::debug!("jobs go on with metadata that may be out of date");
+            }
+            *last = CaughtUp {
+                attempt,
+                failed_at: has_failed.then(Instant::now),
+            };
+        })
+    }
+
+    fn has_append_times(&self, topic: &str) -> bool {
+        let node = &self.node;
+        let found = node
+            .controller
+            .read(|image| has_append_times(image, &node.config, topic));
+        found == Some(true)
+    }
+
+    fn log(&self, topic_id: Uuid, partition: i32) -> Option<Arc<dyn JobLog>> {
+        let key = PartitionKey {
+            topic_id,
+            index: partition,
+        };
+        if self.is_only_broker() {
+            // No other broker can be the leader.
+            let handle = self.node.topics.by_id(topic_id)?.partition(partition)?;
+            return Some(Arc::new(handle));
+        }
+        self.node.topics.by_id(topic_id)?;
+        Some(Arc::new(ClusterLog::new(self.place(key))))
+    }
+
+    fn reader(&self, topic_id: Uuid, partition: i32) -> PartitionReader {
+        PartitionReader::new(self.place(PartitionKey {
+            topic_id,
+            index: partition,
+        }))
+    }
+
+    fn may_write_upserts(&self) -> bool {
+        let controller = &self.node.controller;
+        controller.read(|image| image.may_write(Format::Upserts))
+    }
+
+    fn is_compacted(&self, topic: &str) -> bool {
+        let node = &self.node;
+        node.controller.read(|image| {
+            image.topic(topic).is_some_and(|topic| {
+                let layers = BrokerLayers::new(image, node.id(), &node.config.settings);
+                let (config, _) = TopicConfig::resolve_valid(&topic.configs, &layers);
+                config.cleanup_policy.compact
+            })
+        })
+    }
+
+    fn is_paused(&self, topic: &str) -> bool {
+        self.node.controller.read(|image| {
+            let paused = image
+                .topic(topic)
+                .and_then(|topic| topic.configs.get(AGGREGATION_PAUSED));
+            paused.is_some_and(|paused| paused.trim().eq_ignore_ascii_case("true"))
+        })
+    }
+
+    fn check_owner(&self, topic_id: Uuid, plan: &Plan) -> Result<(), String> {
+        let node = &self.node;
+        let owner = node.controller.read(|image| image.owner_of(topic_id));
+        let written = [&plan.topic]
+            .into_iter()
+            .chain(&plan.late_topic)
+            .chain(&plan.dead_letter_topic);
+        let written: Vec<&str> = written.map(String::as_str).collect();
+        let checked = node.check_job(
+            &node.rights(&node.policy(), &owner, "job"),
+            &plan.source_topics(),
+            &written,
+        );
+        checked.map_err(|lack| format!("its owner {lack}; grant that with streamgauge acl add, or let another user change the declaration"))
+    }
+
+    fn runs_here(&self, internal_topic: &str) -> bool {
+        let node = &self.node;
+        match self.topic(internal_topic) {
+            Some(internal) => node
+                .leadership(internal.topic_id, 0)
+                .is_some_and(|known| known.leader == node.id()),
+            // The topic does not exist yet. The controller is to create it.
+            None => node.controller.is_active(),
+        }
+    }
+
+    fn worker(&self, topic_id: Uuid, partition: i32) -> Option<i32> {
+        let may_share = self
+            .node
+            .controller
+            .read(|image| image.may_write(Format::JobVersions));
+        self.node
+            .leadership(topic_id, partition)
+            .filter(|_| may_share)
+            .map(|known| known.leader)
+    }
+
+    fn ask(
+        &self,
+        broker: i32,
+        request: Bytes,
+        time_max: Duration,
+    ) -> BoxFuture<'static, Result<Bytes, String>> {
+        let (node, request) = (Arc::clone(&self.node), ClusterRequest::JobWork(request));
+        Box::pin(async move {
+            node.cluster
+                .ask(broker, &request, time_max)
+                .await
+                .map_err(|error| error.to_string())
+        })
+    }
+
+    fn hold_question(&self) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.long_polls).try_acquire_owned().ok()
+    }
+
+    fn step(
+        &self,
+        topic_id: Uuid,
+        version: &Version,
+        step: Step,
+    ) -> BoxFuture<'static, Result<(), String>> {
+        let node = Arc::clone(&self.node);
+        let command = Command::JobStep {
+            topic_id,
+            version: version.number,
+            epoch: version.epoch,
+            step,
+        };
+        Box::pin(async move {
+            node.command(command)
+                .await
+                .map(drop)
+                .map_err(|refusal| refusal.message)
+        })
+    }
+
+    fn state_bytes_max(&self) -> usize {
+        let node = &self.node;
+        let changed = node
+            .controller
+            .read(|image| dynamic_long(image, node.id(), AGGREGATION_STATE_BYTES_MAX));
+        let bytes = changed.unwrap_or(node.config.aggregation_state_bytes_max);
+        usize::try_from(bytes).unwrap_or(usize::MAX)
+    }
+
+    fn create_topic(&self, new: NewJobTopic) -> BoxFuture<'static, Result<(), String>> {
+        let node = Arc::clone(&self.node);
+        Box::pin(async move {
+            let new = NewTopic {
+                name: new.name,
+                partitions: new.partitions,
+                replication_factor: new.replication_factor,
+                assignments: Vec::new(),
+                configs: new.configs,
+                internal: new.internal,
+            };
+            match node.command(Command::CreateTopic(new)).await {
+                Err(refusal) if refusal.code != ErrorCode::TopicAlreadyExists => {
+                    Err(refusal.message)
+                }
+                _ => Ok(()),
+            }
+        })
+    }
+
+    fn delete_topic(&self, topic_id: Uuid) -> BoxFuture<'static, Result<(), String>> {
+        let node = Arc::clone(&self.node);
+        Box::pin(async move {
+            let done = node.command(Command::DeleteTopic { topic_id }).await;
+            done.map(|_| ()).map_err(|refusal| refusal.message)
+        })
+    }
+
+    fn assign_producer_ids(
+        &self,
+        topic_id: Uuid,
+        count: i64,
+    ) -> BoxFuture<'static, Result<i64, String>> {
+        let node = Arc::clone(&self.node);
+        Box::pin(async move {
+            let command = Command::AssignAggregationProducers { topic_id, count };
+            match node.command(command).await {
+                Ok(Some(first)) => Ok(first),
+                Ok(None) => Err("the controller gave no producer ids".to_owned()),
+                Err(refusal) => Err(refusal.message),
+            }
+        })
+    }
+}

@@ -1,0 +1,396 @@
+//! A partition's log, whichever broker leads the partition.
+//!
+//! Committed records are read from the replica on this broker if there is one, also if it is a
+//! follower. It may be a moment behind. Appends and questions go to the leader. Without a replica
+//! here, everything is asked of the leader, and a task follows the leader's high watermark: closely
+//! while somebody waits for it to move.
+//!
+//! Appends to a leader on another broker wait in a queue. They are sent one request at a time, each
+//! with everything that has gathered, so they arrive in order. After an error it is unknown what
+//! was appended: the caller must look.
+
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use streamgauge_replica::shard::derived_times::{DerivedTime, DerivedTimes};
+use streamgauge_replica::shard::event::TimeBound;
+use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::task::JoinHandle;
+
+use super::log::{Chunk, JobLog, LogError};
+use super::partition_request::{self, Operation, Positions};
+use super::reader::{PATIENCE, PartitionReader};
+
+/// An append request gets no more batches once it has this many bytes.
+const APPEND_BYTES_MAX: usize = 4 << 20;
+
+/// After this long without an answer, an append is given up.
+const APPEND_PATIENCE: Duration = Duration::from_secs(10);
+
+/// How long the leader may hold back its positions while they do not change.
+const WAIT_MS: u32 = 1_000;
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// How often the leader is asked for its positions while nobody waits for them to change.
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+
+type Queued = (Bytes, oneshot::Sender<Result<i64, LogError>>);
+
+/// A partition as one broker sees it.
+pub trait PartitionPlace: Send + Sync + 'static {
+    /// The replica on this broker. It is serving if it is the leader.
+    fn replica(&self) -> Option<Arc<dyn JobLog>>;
+
+    /// The broker that leads the partition, if it is another one.
+    fn leader(&self) -> Option<i32>;
+
+    /// Sends an operation to the leader. If there is no answer, the leader may have carried it out
+    /// all the same.
+    fn ask(
+        &self,
+        leader: i32,
+        operation: &Operation,
+        time_max: Duration,
+    ) -> BoxFuture<'static, Result<Bytes, LogError>>;
+}
+
+struct Shared {
+    reader: PartitionReader,
+    /// The positions that the leader reported last, or that the replica here had last.
+    told: Mutex<Option<Positions>>,
+    /// Appends below this offset have been acknowledged.
+    appended_end: AtomicI64,
+    waiters: Mutex<Vec<Arc<Notify>>>,
+    /// Notified when somebody begins to wait.
+    is_waited_for: Notify,
+}
+
+/// See the file's head.
+pub struct ClusterLog {
+    shared: Arc<Shared>,
+    queue: mpsc::UnboundedSender<Queued>,
+    tasks: [JoinHandle<()>; 2],
+}
+
+impl Drop for ClusterLog {
+    fn drop(&mut self) {
+        for task in &self.tasks {
+            task.abort();
+        }
+    }
+}
+
+impl ClusterLog {
+    /// Must be called within a runtime, which runs the log's tasks.
+    pub fn new(place: impl PartitionPlace) -> Self {
+        let shared = Arc::new(Shared {
+            reader: PartitionReader::new(place),
+            told: Mutex::default(),
+            appended_end: AtomicI64::new(0),
+            waiters: Mutex::default(),
+            is_waited_for: Notify::new(),
+        });
+        shared.tell(shared.positions());
+        let (queue, queued) = mpsc::unbounded_channel();
+        let tasks = [
+            tokio::spawn(send_appends(Arc::clone(&shared), queued)),
+            tokio::spawn(follow(Arc::clone(&shared))),
+        ];
+        Self {
+            shared,
+            queue,
+            tasks,
+        }
+    }
+}
+
+impl Shared {
+    fn local(&self) -> Option<Arc<dyn JobLog>> {
+        self.reader.replica()
+    }
+
+    fn led_here(&self) -> Option<Arc<dyn JobLog>> {
+        self.reader.led_here()
+    }
+
+    async fn ask(&self, operation: &Operation, time_max: Duration) -> Result<Bytes, LogError> {
+        self.reader.ask(operation, time_max).await
+    }
+
+    fn told(&self) -> Option<Positions> {
+        *self.told.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn tell(&self, positions: Option<Positions>) {
+        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_news = *told != positions;
+        *told = positions;
+        drop(told);
+        if is_news {
+            let waiters =
+                std::mem::take(&mut *self.waiters.lock().unwrap_or_else(PoisonError::into_inner));
+            for waiter in waiters {
+                waiter.notify_one();
+            }
+        }
+    }
+
+    fn has_waiters(&self) -> bool {
+        let waiters = self.waiters.lock().unwrap_or_else(PoisonError::into_inner);
+        waiters.iter().any(|waiter| Arc::strong_count(waiter) > 1)
+    }
+
+    fn positions(&self) -> Option<Positions> {
+        match self.local() {
+            Some(replica) => Some(Positions::of(&*replica)),
+            None => self.told(),
+        }
+    }
+
+    fn note_appended(&self, end: i64) {
+        self.appended_end.fetch_max(end, Ordering::AcqRel);
+    }
+
+    /// The current positions of the leader's log.
+    async fn fresh(&self) -> Result<Positions, LogError> {
+        if let Some(replica) = self.led_here() {
+            return Ok(Positions::of(&*replica));
+        }
+        let question = Operation::Positions {
+            high_watermark: -1,
+            leader_epoch: -1,
+            wait_ms: 0,
+        };
+        partition_request::positions(self.ask(&question, PATIENCE).await?)
+    }
+
+    async fn catch_up(&self) -> Result<(), LogError> {
+        let goal = self.fresh().await?;
+        let changed = Arc::new(Notify::new());
+        loop {
+            let Some(replica) = self.local() else {
+                self.tell(Some(goal));
+                return Ok(());
+            };
+            replica.wake(&changed);
+            if replica.stable_offset() >= goal.stable_offset {
+                return Ok(());
+            }
+            if !self.reader.has_leader_elsewhere() && !replica.is_serving() {
+                return Err(LogError::NotLeader);
+            }
+            // A replica that starts over notifies nobody; only its positions show it.
+            drop(tokio::time::timeout(RETRY_DELAY, changed.notified()).await);
+        }
+    }
+}
+
+async fn send_appends(shared: Arc<Shared>, mut queued: mpsc::UnboundedReceiver<Queued>) {
+    while let Some(first) = queued.recv().await {
+        let mut bytes = first.0.len();
+        let mut taken = vec![first];
+        while bytes < APPEND_BYTES_MAX
+            && let Ok(next) = queued.try_recv()
+        {
+            bytes += next.0.len();
+            taken.push(next);
+        }
+        let batches: Vec<Bytes> = taken.iter().map(|(batch, _)| batch.clone()).collect();
+        let count = batches.len();
+        let operation = Operation::Append(batches);
+        let answer = shared.ask(&operation, APPEND_PATIENCE).await;
+        let appended = answer.and_then(|answer| partition_request::appended(answer, count));
+        match appended {
+            Ok(offsets) => {
+                for ((_, reply), offset) in taken.into_iter().zip(offsets) {
+                    shared.note_appended(offset + 1);
+                    drop(reply.send(Ok(offset)));
+                }
+            }
+            Err(error) => {
+                // Appends queued in the meantime fail too: they would follow batches that may be
+                // missing.
+                while let Ok(next) = queued.try_recv() {
+                    taken.push(next);
+                }
+                for (_, reply) in taken {
+                    drop(reply.send(Err(error.clone())));
+                }
+            }
+        }
+    }
+}
+
+/// Keeps track of the leader's positions while there is no replica here.
+async fn follow(shared: Arc<Shared>) {
+    loop {
+        if let Some(replica) = shared.local() {
+            // Remember the positions for when the replica has been moved away.
+            shared.tell(Some(Positions::of(&*replica)));
+            tokio::time::sleep(RETRY_DELAY).await;
+            continue;
+        }
+        let known = shared.told();
+        let wait_ms = if shared.has_waiters() { WAIT_MS } else { 0 };
+        let question = Operation::Positions {
+            high_watermark: known.map_or(-1, |known| known.high_watermark),
+            leader_epoch: known.map_or(-1, |known| known.leader_epoch),
+            wait_ms,
+        };
+        let answer = shared.ask(&question, PATIENCE).await;
+        match answer.and_then(partition_request::positions) {
+            Ok(positions) => shared.tell(Some(positions)),
+            Err(_) => tokio::time::sleep(RETRY_DELAY).await,
+        }
+        if !shared.has_waiters() {
+            let waited_for = shared.is_waited_for.notified();
+            drop(tokio::time::timeout(LOOK_INTERVAL, waited_for).await);
+        }
+    }
+}
+
+impl JobLog for ClusterLog {
+    fn append(&self, batch: Bytes) -> BoxFuture<'static, Result<i64, LogError>> {
+        let shared = Arc::clone(&self.shared);
+        if let Some(here) = shared.led_here() {
+            let pending = here.append(batch);
+            return Box::pin(async move {
+                let offset = pending.await?;
+                shared.note_appended(offset + 1);
+                Ok(offset)
+            });
+        }
+        let (reply, answer) = oneshot::channel();
+        drop(self.queue.send((batch, reply)));
+        Box::pin(async move { answer.await.unwrap_or(Err(LogError::NotLeader)) })
+    }
+
+    fn read(&self, offset: i64, bytes_max: usize) -> BoxFuture<'static, Result<Chunk, LogError>> {
+        let shared = Arc::clone(&self.shared);
+        Box::pin(async move { shared.reader.read(offset, bytes_max).await })
+    }
+
+    fn catch_up(&self) -> BoxFuture<'static, Result<(), LogError>> {
+        let shared = Arc::clone(&self.shared);
+        Box::pin(async move {
+            tokio::time::timeout(PATIENCE, shared.catch_up())
+                .await
+                .unwrap_or_else(|_| {
+                    let reason = "the replica here does not catch up with its leader";
+                    Err(LogError::Failed(reason.to_owned()))
+                })
+        })
+    }
+
+    fn offset_at(&self, time_ms: i64) -> BoxFuture<'static, Result<i64, LogError>> {
+        let shared = Arc::clone(&self.shared);
+        Box::pin(async move { shared.reader.offset_at(time_ms).await })
+    }
+
+    fn stable_offset(&self) -> i64 {
+        let positions = self.shared.positions();
+        positions.map_or(0, |positions| positions.stable_offset)
+    }
+
+    fn appended_end(&self) -> i64 {
+        let appended = self.shared.appended_end.load(Ordering::Acquire);
+        appended.max(self.stable_offset())
+    }
+
+    fn high_watermark(&self) -> i64 {
+        let positions = self.shared.positions();
+        positions.map_or(0, |positions| positions.high_watermark)
+    }
+
+    fn start_offset(&self) -> i64 {
+        let positions = self.shared.positions();
+        positions.map_or(0, |positions| positions.start_offset)
+    }
+
+    fn leader_epoch(&self) -> i32 {
+        let positions = self.shared.positions();
+        positions.map_or(-1, |positions| positions.leader_epoch)
+    }
+
+    fn is_serving(&self) -> bool {
+        self.shared.led_here().is_some()
+            || (self.shared.reader.has_leader_elsewhere() && self.shared.positions().is_some())
+    }
+
+    fn time_bound(&self, wanted_ms: i64) -> BoxFuture<'static, Result<TimeBound, LogError>> {
+        let shared = Arc::clone(&self.shared);
+        Box::pin(async move {
+            if let Some(here) = shared.led_here() {
+                return here.time_bound(wanted_ms).await;
+            }
+            let operation = Operation::TimeBound { wanted_ms };
+            partition_request::time_bound(shared.ask(&operation, PATIENCE).await?)
+        })
+    }
+
+    fn derived_time(
+        &self,
+        derived_partition: i32,
+        wanted_ms: i64,
+    ) -> BoxFuture<'static, Result<DerivedTime, LogError>> {
+        let shared = Arc::clone(&self.shared);
+        Box::pin(async move {
+            let reader = &shared.reader;
+            reader.derived_time(derived_partition, wanted_ms).await
+        })
+    }
+
+    fn derived_times(&self) -> Option<Arc<DerivedTimes>> {
+        self.shared.led_here()?.derived_times()
+    }
+
+    fn check(&self) -> Result<(), LogError> {
+        // The tasks run as long as the log exists, unless they panic.
+        match self.tasks.iter().any(JoinHandle::is_finished) {
+            true => Err(LogError::Failed(
+                "a task that follows a partition has panicked".to_owned(),
+            )),
+            false => Ok(()),
+        }
+    }
+
+    fn wake(&self, waiter: &Arc<Notify>) {
+        if let Some(replica) = self.shared.local() {
+            replica.wake(waiter);
+        }
+        let mut waiters = self
+            .shared
+            .waiters
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        if !waiters.iter().any(|other| Arc::ptr_eq(other, waiter)) {
+            waiters.retain(|other| Arc::strong_count(other) > 1);
+            waiters.push(Arc::clone(waiter));
+            self.shared.is_waited_for.notify_one();
+        }
+    }
+
+    fn delete_records(&self, before_offset: i64) -> BoxFuture<'static, Result<(), LogError>> {
+        let shared = Arc::clone(&self.shared);
+        Box::pin(async move {
+            if let Some(here) = shared.led_here() {
+                return here.delete_records(before_offset).await;
+            }
+            let operation = Operation::Delete { before_offset };
+            partition_request::deleted(shared.ask(&operation, PATIENCE).await?)
+        })
+    }
+
+    fn last_sequence(&self, producer_id: i64) -> BoxFuture<'static, Result<Option<i32>, LogError>> {
+        let shared = Arc::clone(&self.shared);
+        Box::pin(async move {
+            if let Some(here) = shared.led_here() {
+                return here.last_sequence(producer_id).await;
+            }
+            let operation = Operation::LastSequence { producer_id };
+            partition_request::last_sequence(shared.ask(&operation, PATIENCE).await?)
+        })
+    }
+}

@@ -1,0 +1,149 @@
+//! The runtime of aggregations: it feeds jobs from partitions and appends their results.
+//!
+//! A topic with the config `aggregation` is a derived topic, and a job makes its records. The
+//! supervisor keeps the running jobs in step with the metadata. A job consists of one combine task
+//! over all source partitions, and one merge task for each partition of its internal topic
+//! `__aggregation-<derived topic>`, which has as many partitions as the derived topic:
+//!
+//! ```text
+//! source partitions -> combine task -> internal partitions -> merge tasks
+//!     -> derived, late and dead-letter partitions
+//! ```
+//!
+//! A job's *home* is the leader of its first internal partition. The combine task runs there, but
+//! lets the leaders of the source partitions fold their records (`delegation`). Each merge task
+//! runs where its partition is led (`merge_place`). `guest` is the other side of both. While a
+//! changed declaration takes over, each *version* runs like a job of its own (`steward`).
+//!
+//! Jobs see logs and metadata through two narrow traits ([`log::JobLog`], [`cluster::JobCluster`]).
+//! They run on threads of their own, because folding, decompressing and reading cold logs would
+//! hold up connections.
+
+mod advice;
+mod broker_cluster;
+mod checkpoint;
+pub mod cluster;
+mod cluster_log;
+mod combine_task;
+pub mod declared;
+mod delegation;
+mod error;
+mod guest;
+mod internal;
+mod job;
+pub mod limits;
+pub mod log;
+mod merge_links;
+mod merge_place;
+mod merge_task;
+mod opening;
+mod output;
+pub mod overview;
+pub mod partition_request;
+mod pauses;
+mod prepare;
+pub mod reader;
+mod reminder;
+mod replan;
+mod scan;
+pub mod schemas;
+mod shared_reads;
+pub mod source_ends;
+mod source_time;
+mod start_mark;
+pub mod status;
+mod steward;
+mod supervisor;
+#[cfg(any(test, feature = "test-util"))]
+pub mod test_util;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use streamgauge_aggregator::merge::MergerConfig;
+use streamgauge_process::fatal::Failures;
+use tokio::runtime::Runtime;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+pub use broker_cluster::BrokerCluster;
+pub use checkpoint::CheckpointPolicy;
+use cluster::JobCluster;
+pub use shared_reads::SharedReads;
+pub use status::StatusRegistry;
+pub use supervisor::supervise;
+
+/// Milliseconds since the epoch.
+pub type Clock = Arc<dyn Fn() -> i64 + Send + Sync>;
+
+/// Settings of the runtime.
+#[derive(Clone)]
+pub struct JobsConfig {
+    pub broker_id: i32,
+    /// For how long combine holds partial results back at most while records arrive. It passes them
+    /// on earlier when a window is over, and when they take much memory.
+    pub flush_interval_ms: i64,
+    /// Another broker folds the partitions that it leads if they have this many unread records, or
+    /// get this many in a second.
+    pub delegated_records_min: i64,
+    pub checkpoints: CheckpointPolicy,
+    /// Bounds of the state of one internal partition.
+    pub merger: MergerConfig,
+    pub clock: Clock,
+    pub registry: Arc<dyn schemas::SchemaRegistry>,
+    pub reads: SharedReads,
+}
+
+/// A handle to the runtime while it runs.
+pub struct JobsHandle {
+    stop: watch::Sender<bool>,
+    supervisor: JoinHandle<()>,
+    /// `None` only while the handle is being dropped.
+    runtime: Option<Runtime>,
+}
+
+/// Starts the runtime on its own threads. It reports what each job is doing in `statuses`. Fails if
+/// the system cannot create the threads.
+pub fn start(
+    cluster: Arc<dyn JobCluster>,
+    config: JobsConfig,
+    statuses: Arc<StatusRegistry>,
+    failures: &Failures,
+) -> std::io::Result<JobsHandle> {
+    let threads = std::thread::available_parallelism().map_or(1, |threads| threads.get());
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(threads)
+        .thread_name("jobs")
+        .on_thread_park(streamgauge_process::heap::trim)
+        .enable_all()
+        .build()?;
+    let (stop, stopped) = watch::channel(false);
+    let supervising = supervise(cluster, config, statuses, stopped);
+    let supervisor = runtime.spawn(failures.guarded("the supervisor of aggregations", supervising));
+    Ok(JobsHandle {
+        stop,
+        supervisor,
+        runtime: Some(runtime),
+    })
+}
+
+impl JobsHandle {
+    /// Stops all jobs cleanly: everything sent gets its answer, and a checkpoint is left. Call this
+    /// while the partitions still accept appends.
+    pub async fn stop(mut self) {
+        self.stop.send_replace(true);
+        // If it has failed, its guard has reported that.
+        drop((&mut self.supervisor).await);
+    }
+}
+
+impl Drop for JobsHandle {
+    /// Only tells the tasks to end: dropping a tokio runtime would wait for them, which async code
+    /// must not do.
+    fn drop(&mut self) {
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! The trait through which jobs use a partition's log. So they run over the broker's partitions and
+//! over logs in memory alike.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use streamgauge_replica::shard::derived_times::{DerivedTime, DerivedTimes};
+use streamgauge_replica::shard::event::TimeBound;
+use thiserror::Error;
+use tokio::sync::Notify;
+
+/// The log of one partition, whichever broker leads it.
+pub trait JobLog: Send + Sync + 'static {
+    /// Appends one record batch (magic v2, base offset 0). Batches enter the log in call order,
+    /// whether or not the futures are polled; each future resolves once its batch has committed, to
+    /// the batch's first offset.
+    fn append(&self, batch: Bytes) -> BoxFuture<'static, Result<i64, LogError>>;
+
+    /// Reads whole batches below [`JobLog::stable_offset`], from the one that holds `offset` on,
+    /// and leaves out aborted transactions. Returns about `bytes_max` bytes, but at least one
+    /// batch.
+    fn read(&self, offset: i64, bytes_max: usize) -> BoxFuture<'static, Result<Chunk, LogError>>;
+
+    /// The offset of the first record whose timestamp is at least `time_ms`;
+    /// [`JobLog::stable_offset`] if there is none.
+    fn offset_at(&self, time_ms: i64) -> BoxFuture<'static, Result<i64, LogError>>;
+
+    /// Resolves once the offsets known here are at least those that the leader has now.
+    fn catch_up(&self) -> BoxFuture<'static, Result<(), LogError>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+
+    /// The end of what can be read: all records below are committed, and no transaction among them
+    /// is open.
+    fn stable_offset(&self) -> i64;
+
+    /// The offset up to which the log certainly goes. This may include acknowledged appends that
+    /// [`JobLog::stable_offset`] does not show yet.
+    fn appended_end(&self) -> i64 {
+        self.stable_offset()
+    }
+
+    /// The offset after the last committed record.
+    fn high_watermark(&self) -> i64;
+
+    /// The first offset that is still in the log.
+    fn start_offset(&self) -> i64;
+
+    /// The partition's leader epoch.
+    fn leader_epoch(&self) -> i32;
+
+    /// True if the partition has a leader that can be asked.
+    fn is_serving(&self) -> bool;
+
+    /// A promise about the append times of records that are still to come: that they are later than
+    /// `wanted_ms`, or as much of that as the leader's clock allows.
+    fn time_bound(&self, wanted_ms: i64) -> BoxFuture<'static, Result<TimeBound, LogError>>;
+
+    /// If this is the first partition of a job's internal topic: how far the results in a derived
+    /// partition are complete. See [`DerivedTimes::ask`].
+    fn derived_time(
+        &self,
+        derived_partition: i32,
+        wanted_ms: i64,
+    ) -> BoxFuture<'static, Result<DerivedTime, LogError>>;
+
+    /// Where a job that runs here reports what others ask with [`JobLog::derived_time`]. `None`
+    /// unless this broker leads the partition.
+    fn derived_times(&self) -> Option<Arc<DerivedTimes>>;
+
+    /// Fails if something behind the log has ended, so that the log shows no more changes. It must
+    /// then be opened anew.
+    fn check(&self) -> Result<(), LogError> {
+        Ok(())
+    }
+
+    /// Registers `waiter` for one notification, at the next commit or change of state. Register
+    /// before you look at the log.
+    fn wake(&self, waiter: &Arc<Notify>);
+
+    /// Moves the start of the log up to `before_offset`.
+    fn delete_records(&self, before_offset: i64) -> BoxFuture<'static, Result<(), LogError>>;
+
+    /// The last committed sequence of a producer; `None` if the partition does not know the
+    /// producer.
+    fn last_sequence(&self, producer_id: i64) -> BoxFuture<'static, Result<Option<i32>, LogError>>;
+}
+
+/// A piece of a log.
+#[derive(Debug, Clone, Default)]
+pub struct Chunk {
+    /// Whole batches, one after another in each slice.
+    pub slices: Vec<Bytes>,
+    /// The offset to read next. If nothing was found, it is the offset asked for.
+    pub next_offset: i64,
+    /// The stable offset at the time of reading.
+    pub stable_offset: i64,
+}
+
+impl Chunk {
+    /// The offset at which to go on after a read from `offset`.
+    pub fn read_to(&self, offset: i64) -> i64 {
+        // If the read found nothing and did not advance, compaction has removed everything below
+        // the stable offset. (A read that did advance may have skipped aborted transactions.)
+        match self.slices.is_empty() && self.next_offset <= offset {
+            true => self.stable_offset.max(offset),
+            false => self.next_offset,
+        }
+    }
+}
+
+/// The reason of [`JobLog::derived_time`] while the job that makes the results does not run.
+pub(super) const NOT_STARTED: &str = "the aggregation that makes the source topic has not started";
+
+/// Why an operation on a log failed.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub enum LogError {
+    #[error("the partition has another leader, or none")]
+    NotLeader,
+    #[error("offset {offset} is outside the log, which starts at {start_offset}")]
+    OutOfRange { offset: i64, start_offset: i64 },
+    #[error("{0}")]
+    Failed(String),
+}

@@ -1,0 +1,248 @@
+//! A client of Confluent's HTTP API, for a registry outside of the cluster.
+
+use std::collections::HashSet;
+use std::error::Error;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use futures_util::future::BoxFuture;
+use http_body_util::{BodyExt, Limited};
+use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
+use hyper::{Method, StatusCode};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use streamgauge_aggregator::schema::{Reference, SchemaText, SchemaType};
+use streamgauge_config::registry::RegistryConfig;
+use streamgauge_transport::tls::{Trust, web};
+
+use super::SchemaRegistry;
+
+const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
+/// The error code for an id that no schema has. A bare 404 may come from a proxy or a wrong URL.
+const SCHEMA_NOT_FOUND: i64 = 40403;
+const REQUEST_TIME_MAX: Duration = Duration::from_secs(10);
+/// Bounds an answer, and a schema together with its references.
+const SCHEMA_BYTES_MAX: usize = 16 << 20;
+const REFERENCES_MAX: usize = 1000;
+/// How much of the registry's message becomes part of a reason.
+const MESSAGE_LETTERS_MAX: usize = 300;
+
+pub struct ExternalRegistry {
+    config: RegistryConfig,
+    trust: Trust,
+    /// The position of the URL that answered last.
+    preferred: AtomicUsize,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Stored {
+    schema: String,
+    /// Missing for Avro.
+    schema_type: Option<String>,
+    references: Option<Vec<Link>>,
+}
+
+#[derive(Deserialize)]
+struct Link {
+    name: String,
+    subject: String,
+    version: i32,
+}
+
+#[derive(Deserialize)]
+struct Registered {
+    id: i32,
+}
+
+impl SchemaRegistry for ExternalRegistry {
+    fn schema(&self, id: i32) -> BoxFuture<'_, Result<Option<SchemaText>, String>> {
+        Box::pin(async move {
+            let Some(stored) = self
+                .ask::<Stored>(&format!("/schemas/ids/{id}"), None)
+                .await?
+            else {
+                return Ok(None);
+            };
+            let name = stored.schema_type.as_deref().unwrap_or("AVRO");
+            Ok(Some(SchemaText {
+                schema_type: SchemaType::from_name(name)
+                    .ok_or_else(|| format!("its type {name} is unknown"))?,
+                references: self.resolve(stored.references.unwrap_or_default()).await?,
+                text: stored.schema,
+            }))
+        })
+    }
+
+    fn register<'a>(
+        &'a self,
+        subject: &'a str,
+        schema: &'a str,
+    ) -> BoxFuture<'a, Result<i32, String>> {
+        Box::pin(async move {
+            let body = json!({ "schema": schema });
+            let answer: Option<Registered> = self.ask(&versions(subject), Some(&body)).await?;
+            Ok(answer.ok_or("the registry has given no id")?.id)
+        })
+    }
+}
+
+impl ExternalRegistry {
+    /// Fails if the trust store cannot be read.
+    pub fn new(config: &RegistryConfig) -> Result<ExternalRegistry, String> {
+        let trust = match config.stores.files().is_empty() {
+            true => Trust::System,
+            false => Trust::of(&config.stores)?,
+        };
+        Ok(ExternalRegistry {
+            config: config.clone(),
+            trust,
+            preferred: AtomicUsize::new(0),
+        })
+    }
+
+    /// Fetches the schemas that the links lead to, and puts each after those that it needs.
+    async fn resolve(&self, links: Vec<Link>) -> Result<Vec<Reference>, String> {
+        enum Task {
+            Fetch(Link),
+            Keep(Reference),
+        }
+        let mut tasks: Vec<Task> = links.into_iter().rev().map(Task::Fetch).collect();
+        let (mut resolved, mut seen, mut bytes) = (Vec::new(), HashSet::new(), 0);
+        while let Some(task) = tasks.pop() {
+            match task {
+                Task::Keep(reference) => resolved.push(reference),
+                Task::Fetch(link) if !seen.insert(link.name.clone()) => {}
+                Task::Fetch(Link {
+                    name,
+                    subject,
+                    version,
+                }) => {
+                    let path = format!("{}/{version}?deleted=true", versions(&subject));
+                    let stored: Option<Stored> = self.ask(&path, None).await?;
+                    let stored =
+                        stored.ok_or_else(|| format!("its reference {name} is missing"))?;
+                    bytes += stored.schema.len();
+                    tasks.push(Task::Keep(Reference {
+                        name,
+                        text: stored.schema,
+                    }));
+                    tasks.extend(
+                        stored
+                            .references
+                            .into_iter()
+                            .flatten()
+                            .rev()
+                            .map(Task::Fetch),
+                    );
+                }
+            }
+            if seen.len().max(tasks.len()) > REFERENCES_MAX || bytes > SCHEMA_BYTES_MAX {
+                return Err("its references are too many or too large".to_owned());
+            }
+        }
+        Ok(resolved)
+    }
+
+    /// Tries each server once. Returns `None` if the registry says that it has no such schema.
+    async fn ask<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<Option<T>, String> {
+        let urls = &self.config.urls;
+        let first = self.preferred.load(Ordering::Relaxed);
+        let mut reasons = Vec::new();
+        for (at, url) in urls.iter().enumerate().cycle().skip(first).take(urls.len()) {
+            match tokio::time::timeout(REQUEST_TIME_MAX, self.send(format!("{url}{path}"), body))
+                .await
+            {
+                Ok(Ok(answer)) => {
+                    self.preferred.store(at, Ordering::Relaxed);
+                    return Ok(answer);
+                }
+                Ok(Err(reason)) => reasons.push(format!("{url}: {reason}")),
+                Err(_) => reasons.push(format!("{url} does not answer")),
+            }
+        }
+        Err(reasons.join("; "))
+    }
+
+    async fn send<T: DeserializeOwned>(
+        &self,
+        url: String,
+        body: Option<&Value>,
+    ) -> Result<Option<T>, Box<dyn Error + Send + Sync>> {
+        let (mut sender, mut request) = web::open(&url.parse()?, &self.trust).await?;
+        if let Some(user_info) = &self.config.user_info {
+            let encoded = BASE64_STANDARD.encode(user_info.expose());
+            request = request.header(AUTHORIZATION, format!("Basic {encoded}"));
+        }
+        if body.is_some() {
+            request = request
+                .method(Method::POST)
+                .header(CONTENT_TYPE, MEDIA_TYPE);
+        }
+        let body = body.map(Value::to_string).unwrap_or_default();
+        let request = request.header(ACCEPT, MEDIA_TYPE).body(body.into())?;
+        let (head, body) = sender.send_request(request).await?.into_parts();
+        let body = Limited::new(body, SCHEMA_BYTES_MAX).collect().await?;
+        Ok(read_answer(head.status, &body.to_bytes())?)
+    }
+}
+
+fn read_answer<T: DeserializeOwned>(status: StatusCode, body: &[u8]) -> Result<Option<T>, String> {
+    if status.is_success() {
+        let answer = serde_json::from_slice(body).map(Some);
+        return answer.map_err(|error| format!("the answer is not that of a registry: {error}"));
+    }
+    let problem: Value = serde_json::from_slice(body).unwrap_or_default();
+    if status == StatusCode::NOT_FOUND && problem["error_code"] == SCHEMA_NOT_FOUND {
+        return Ok(None);
+    }
+    Err(match problem["message"].as_str() {
+        Some(message) => format!("answered {status}: {message:.MESSAGE_LETTERS_MAX$}"),
+        None => format!("answered {status}"),
+    })
+}
+
+fn versions(subject: &str) -> String {
+    format!(
+        "/subjects/{}/versions",
+        utf8_percent_encode(subject, NON_ALPHANUMERIC)
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_registry_itself_can_say_that_an_id_is_unknown() {
+        let read = |status, body: &str| {
+            let status = StatusCode::from_u16(status).unwrap();
+            read_answer::<Stored>(status, body.as_bytes()).map(|stored| stored.is_some())
+        };
+        assert_eq!(
+            read(200, r#"{"schema":"\"int\"","references":null}"#),
+            Ok(true)
+        );
+        assert_eq!(read(404, r#"{"error_code":40403}"#), Ok(false));
+        assert_eq!(
+            read(401, r#"{"message":"Who?"}"#).unwrap_err(),
+            "answered 401 Unauthorized: Who?"
+        );
+        for (status, body) in [
+            (404, "<html>"),
+            (404, r#"{"error_code":404}"#),
+            (200, "null"),
+            (500, ""),
+        ] {
+            assert!(read(status, body).is_err(), "{status} {body}");
+        }
+    }
+}

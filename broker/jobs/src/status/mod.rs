@@ -1,0 +1,639 @@
+//! The status of each job, for operators: state and reason, watermarks, lag, counters, and examples
+//! of the records that are in no result.
+//!
+//! [`JobStatus`] is everything about one job, [`JobSummary`] a line about it. Both are also the
+//! JSON that brokers send to each other and to clients. Brokers of two versions may do so: fields
+//! are added and never change their meaning, and a reader ignores those that it does not know.
+
+mod health;
+pub mod recall;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
+
+use serde::{Deserialize, Serialize};
+use streamgauge_aggregator::alert::Usual;
+use streamgauge_aggregator::combine::partitioner::partition_for_key;
+use streamgauge_aggregator::combine::{BAD_REASONS_MAX, BadRecord, CombinerCounters};
+use streamgauge_aggregator::flow::split_source;
+use streamgauge_aggregator::health::{Counts, Sight, Warning, of_records, rows_in};
+use streamgauge_aggregator::job::Job;
+use streamgauge_aggregator::merge::{LateRecord, MergeObserved};
+use streamgauge_aggregator::plan::Plan;
+use streamgauge_aggregator::remedy::remedy;
+use tokio::sync::{Semaphore, mpsc, oneshot};
+
+use super::advice::advice;
+use super::guest::Inbox;
+use super::limits::LimitStatus;
+use super::merge_task::UsualQuestion;
+use super::reminder::{Reminder, Reminding};
+use health::Health;
+use streamgauge_process::logging;
+
+pub use health::Blindness;
+
+/// Whether a job runs.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum JobState {
+    Running,
+    /// The job has failed for the given reason, and is tried again by itself.
+    Restarting,
+    /// Something that the job needs is not there yet; the reason says what.
+    #[default]
+    Waiting,
+    /// The job has stopped for the given reason, until somebody changes something.
+    Failed,
+    /// An operator has stopped the job.
+    Paused,
+    /// The broker that runs the job does not answer.
+    Unknown,
+    /// Another broker runs the job: the leader of its internal topic's first partition.
+    Elsewhere,
+}
+
+/// The status of one job.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct JobStatus {
+    /// The derived topic.
+    #[serde(rename = "topic")]
+    pub name: String,
+    pub source_topic: String,
+    /// The topics of the job's joins. Wherever this status names a partition of the first of them,
+    /// its number is raised by 1,000,000; for the second by 2,000,000, and so on.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub joined_topics: Vec<String>,
+    pub late_topic: Option<String>,
+    pub dead_letter_topic: Option<String>,
+    /// The number of the version that this status is about.
+    pub version: u32,
+    /// The version's part in a change or a reset that is under way.
+    pub handover: Option<String>,
+    /// True unless the version writes the newest results.
+    pub is_aside: bool,
+    /// The versions that run beside this one.
+    pub other_versions: Vec<JobStatus>,
+    pub state: JobState,
+    /// Why the job does not run, or why a job that runs cannot end its windows.
+    pub reason: Option<String>,
+    /// The broker that has reported this, and its clock at that moment.
+    pub broker: Option<i32>,
+    pub reported_at_ms: i64,
+    /// How often the job was restarted after a failure.
+    pub restarts: u64,
+    pub last_failure: Option<Failure>,
+    /// By source partition.
+    pub sources: BTreeMap<i32, SourceStatus>,
+    /// By internal partition; the derived partition has the same number.
+    pub merges: BTreeMap<i32, MergeStatus>,
+    pub combine: CombineStatus,
+    /// The records that could not be read since this broker began to run the job, by reason.
+    pub unreadable: BTreeMap<String, UnreadableRecords>,
+    /// The latest record that came too late since this broker began to run the job.
+    pub latest_late: Option<LateExample>,
+    /// True while the job counts every revision of its source's results, because the cluster's
+    /// metadata.version is below 31.
+    pub appends_revisions: bool,
+    /// Whether the job can use its recent records. The alerts of blind rules go by this.
+    pub sight: Sight,
+    /// Set while most recent records are unreadable or late.
+    pub blindness: Option<Blindness>,
+    /// Why the results are probably not what the declaration means, the most serious first.
+    pub warnings: Vec<Warning>,
+    /// Advice for the operator.
+    pub advice: Vec<String>,
+}
+
+/// Why a job stopped.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Failure {
+    pub at_ms: i64,
+    pub reason: String,
+}
+
+/// The status of one source partition.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SourceStatus {
+    pub next_offset: i64,
+    /// The offset after the last committed record.
+    pub end_offset: i64,
+    /// Committed records that have not been read.
+    pub lag: i64,
+    /// The partition's own watermark; `i64::MIN`, in JSON null, before the first record.
+    #[serde(with = "watermark")]
+    pub watermark_ms: i64,
+    /// True if the partition does not hold back the job's watermark, because it has been quiet.
+    pub idle: bool,
+    /// True if the job's watermark waits for this partition, while another one is further.
+    pub holds_back: bool,
+    /// False while the partition has no leader, so that it cannot be read.
+    pub has_leader: bool,
+    /// True if the next records belong to a transaction that is still open, or follow it.
+    pub awaits_transaction: bool,
+}
+
+/// Counts of the combine stage since it was last started.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct CombineStatus {
+    pub records_in: u64,
+    pub filtered: u64,
+    /// Those of the filtered records that had no row: header lines, blank lines and empty lists.
+    pub skipped: u64,
+    pub late_candidates: u64,
+    pub rows_out: u64,
+    /// Values that `bad_values: null` has made NULL.
+    pub bad_values: u64,
+    /// How many of the records other brokers have folded, by broker.
+    pub delegated: BTreeMap<i32, u64>,
+    /// The job's watermark: the minimum over the active source partitions.
+    #[serde(with = "watermark")]
+    pub watermark_ms: i64,
+}
+
+/// The status of the merge stage for one internal partition.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MergeStatus {
+    /// The broker that merges the partition.
+    pub broker: Option<i32>,
+    #[serde(with = "watermark")]
+    pub watermark_ms: i64,
+    /// All windows that are over at this time have been reported, by the watermark or by the clock.
+    #[serde(with = "watermark")]
+    pub reported_to_ms: i64,
+    /// Internal records that have not been applied.
+    pub lag: i64,
+    pub windows_open: usize,
+    pub groups: usize,
+    pub state_bytes: usize,
+    pub limits: LimitStatus,
+    /// This and the following counters count from the job's creation.
+    pub results: u64,
+    pub late: u64,
+    pub dead_letters: u64,
+    pub rows_for_closed_windows: u64,
+    /// Counts since the merge task began.
+    pub observed: MergeObserved,
+}
+
+/// The records that could not be read for one reason.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct UnreadableRecords {
+    pub count: u64,
+    /// Advice for the operator about these records.
+    pub remedy: String,
+    pub latest: RecordExample,
+}
+
+/// A source record that is in no result.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RecordExample {
+    pub partition: i32,
+    pub offset: i64,
+    /// The record's Kafka timestamp.
+    pub timestamp_ms: i64,
+    /// The beginning of the value; `None` if there is none.
+    pub value: Option<String>,
+}
+
+/// A record that came after its window had closed.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LateExample {
+    pub partition: i32,
+    pub offset: i64,
+    pub event_time_ms: i64,
+    /// The watermark that had closed the record's window.
+    pub watermark_ms: i64,
+}
+
+/// A job in one line.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct JobSummary {
+    /// The derived topic.
+    pub topic: String,
+    pub state: JobState,
+    pub reason: Option<String>,
+    /// The broker that runs the job.
+    pub broker: Option<i32>,
+    pub source_topic: String,
+    /// Committed source records that have not been read.
+    pub lag: i64,
+    /// True if the broker has not begun to read the source, so that it does not know the lag.
+    pub lag_unknown: bool,
+    /// How far the job's watermark is behind its broker's clock; `None` before the first record.
+    pub watermark_delay_ms: Option<i64>,
+    /// True if the source has had no records for a while. The watermark then stays where it is, and
+    /// the clock reports the windows that are over.
+    pub is_quiet: bool,
+    /// Results since the job was created.
+    pub results: u64,
+    /// Unreadable records since the broker began to run the job.
+    pub unreadable: u64,
+    /// Late records since the job was created.
+    pub late: u64,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub joined_topics: Vec<String>,
+    pub sight: Sight,
+    pub blindness: Option<Blindness>,
+    /// The serious warnings, without what they quote of records: whoever may list a job need not
+    /// have the right to read its source.
+    pub warnings: Vec<Warning>,
+}
+
+impl JobStatus {
+    /// The status as this broker reports it now.
+    pub(super) fn reported(mut self, broker: i32, now_ms: i64) -> JobStatus {
+        self.broker = Some(broker);
+        self.reported_at_ms = now_ms;
+        self.advice = advice(&self);
+        self
+    }
+
+    /// The topic and the partition that a number in this status stands for.
+    pub fn source(&self, source: i32) -> (&str, i32) {
+        let (input, partition) = split_source(source);
+        let joined = input
+            .checked_sub(1)
+            .and_then(|join| self.joined_topics.get(join));
+        (joined.unwrap_or(&self.source_topic), partition)
+    }
+
+    /// A source partition for people: with its topic, if the job has several.
+    pub fn partition_text(&self, source: i32) -> String {
+        match (self.source(source), self.joined_topics.is_empty()) {
+            ((_, partition), true) => partition.to_string(),
+            ((topic, partition), false) => format!("{topic}-{partition}"),
+        }
+    }
+
+    pub fn summary(&self) -> JobSummary {
+        let merges = || self.merges.values();
+        let serious = self.warnings.iter().filter(|it| it.kind.is_serious());
+        let warnings = serious.map(|warning| Warning {
+            text: warning.summary.clone(),
+            ..warning.clone()
+        });
+        JobSummary {
+            topic: self.name.clone(),
+            state: self.state,
+            reason: self.reason.clone(),
+            broker: self.broker,
+            source_topic: self.source_topic.clone(),
+            lag: self.sources.values().map(|source| source.lag).sum(),
+            lag_unknown: self.sources.is_empty(),
+            watermark_delay_ms: self.delay_ms(self.combine.watermark_ms),
+            is_quiet: self.is_quiet(),
+            results: merges().map(|merge| merge.results).sum(),
+            unreadable: self.unreadable.values().map(|records| records.count).sum(),
+            late: merges().map(|merge| merge.late).sum(),
+            joined_topics: self.joined_topics.clone(),
+            sight: self.sight,
+            blindness: self.blindness.clone(),
+            warnings: warnings.collect(),
+        }
+    }
+
+    /// The counters behind the warnings, over all partitions.
+    pub fn counts(&self) -> Counts {
+        let counts = Counts {
+            results: self.merges.values().map(|merge| merge.results).sum(),
+            bad_values: self.combine.bad_values,
+            ..Counts::default()
+        };
+        let merges = self.merges.values();
+        merges.fold(counts, |counts, merge| counts.with(&merge.observed))
+    }
+
+    pub(super) fn is_quiet(&self) -> bool {
+        let mut sources = self.sources.values();
+        !self.sources.is_empty() && sources.all(|source| source.idle && source.lag == 0)
+    }
+
+    /// How far a watermark is behind the clock of the job's broker; `None` before the first record.
+    pub fn delay_ms(&self, watermark_ms: i64) -> Option<i64> {
+        let is_known = watermark_ms != i64::MIN && !self.sources.is_empty();
+        is_known.then(|| self.reported_at_ms.saturating_sub(watermark_ms))
+    }
+}
+
+impl From<&BadRecord> for RecordExample {
+    fn from(record: &BadRecord) -> RecordExample {
+        let value = record.value_bytes.map(|bytes| {
+            let mut text = String::from_utf8_lossy(&record.value).into_owned();
+            if bytes > record.value.len() {
+                // The cut may have gone through a character.
+                text.truncate(text.trim_end_matches(char::REPLACEMENT_CHARACTER).len());
+                text.push('…');
+            }
+            text
+        });
+        RecordExample {
+            partition: record.source_partition,
+            offset: record.offset,
+            timestamp_ms: record.timestamp,
+            value,
+        }
+    }
+}
+
+/// JSON has null for the watermark before the first record: few programs can read `i64::MIN` there.
+mod watermark {
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    // The signature is serde's.
+    #[allow(clippy::trivially_copy_pass_by_ref)]
+    pub fn serialize<S: Serializer>(watermark: &i64, serializer: S) -> Result<S::Ok, S::Error> {
+        let known = (*watermark != i64::MIN).then_some(*watermark);
+        known.serialize(serializer)
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<i64, D::Error> {
+        let known: Option<i64> = Deserialize::deserialize(deserializer)?;
+        Ok(known.unwrap_or(i64::MIN))
+    }
+}
+
+/// The merge tasks of a job that runs here, for questions that its status does not answer.
+#[derive(Debug, Clone)]
+pub(super) struct Askable {
+    pub plan: Arc<Plan>,
+    /// By internal partition.
+    pub merges: Vec<mpsc::Sender<UsualQuestion>>,
+}
+
+/// The status of a job, shared by its tasks.
+#[derive(Debug, Default)]
+pub struct StatusCell(Mutex<Kept>);
+
+#[derive(Debug, Default)]
+struct Kept {
+    status: JobStatus,
+    /// The records that the log has not mentioned yet.
+    unreadable: Reminder,
+    late: Reminder,
+    askable: Option<Askable>,
+    health: Health,
+}
+
+impl StatusCell {
+    pub fn read(&self) -> JobStatus {
+        self.change(|kept| {
+            let mut status = kept.status.clone();
+            if let Some(Askable { plan, .. }) = &kept.askable {
+                status.warnings = kept.health.warnings(&status, plan);
+            }
+            status
+        })
+    }
+
+    pub(super) fn update<T>(&self, change: impl FnOnce(&mut JobStatus) -> T) -> T {
+        self.change(|kept| change(&mut kept.status))
+    }
+
+    fn change<T>(&self, change: impl FnOnce(&mut Kept) -> T) -> T {
+        change(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    pub(super) fn name_topics(&self, plan: &Plan) {
+        self.update(|status| {
+            status.name.clone_from(&plan.topic);
+            status.source_topic.clone_from(&plan.source.topic);
+            status.joined_topics = plan
+                .source_topics()
+                .into_iter()
+                .skip(1)
+                .map(str::to_owned)
+                .collect();
+            status.late_topic.clone_from(&plan.late_topic);
+            status.dead_letter_topic.clone_from(&plan.dead_letter_topic);
+        });
+    }
+
+    pub(super) fn set_askable(&self, askable: Askable) {
+        self.change(|kept| kept.askable = Some(askable));
+    }
+
+    /// Sets state and reason. Returns true if either has changed.
+    pub(super) fn set(&self, state: JobState, reason: Option<&str>) -> bool {
+        self.update(|status| {
+            let news = status.state != state || status.reason.as_deref() != reason;
+            status.state = state;
+            status.reason = reason.map(str::to_owned);
+            news
+        })
+    }
+
+    /// Notes a failure, after which the job has the given state.
+    pub(super) fn fail(&self, state: JobState, reason: &str, at_ms: i64) -> bool {
+        self.update(|status| {
+            status.last_failure = Some(Failure {
+                at_ms,
+                reason: reason.to_owned(),
+            });
+        });
+        self.set(state, Some(reason))
+    }
+
+    /// Counts records that could not be read.
+    pub(super) fn note_unreadable(&self, reason: &str, count: u64, latest: RecordExample) {
+        self.change(|kept| {
+            let known = &mut kept.status.unreadable;
+            let has_room = known.len() < BAD_REASONS_MAX || known.contains_key(reason);
+            let reason = if has_room { reason } else { "other reasons" };
+            let place = (latest.partition, latest.offset);
+            kept.unreadable.note(reason, count, place);
+            kept.health.note_unreadable(reason, count);
+            let records = known.entry(reason.to_owned()).or_default();
+            if records.count == 0 {
+                remedy(reason).clone_into(&mut records.remedy);
+            }
+            records.count += count;
+            records.latest = latest;
+        });
+    }
+
+    /// Takes the counters of the job's combiner, which begin at 0 with each new combiner.
+    pub(super) fn note_observed(&self, plan: &Plan, counters: &CombinerCounters) {
+        let now_ms = streamgauge_process::clock::steady_ms();
+        let is_due = self.change(|kept| kept.health.is_examination_due(counters, now_ms));
+        // This decodes records, so it is done outside the lock.
+        let examined = is_due.then(|| of_records(plan, counters));
+        self.change(|Kept { status, health, .. }| {
+            if let Some(warnings) = examined {
+                health.note_examination(warnings, rows_in(counters), now_ms);
+            }
+            health.update(status, plan, counters, now_ms);
+        });
+    }
+
+    /// Counts records that came too late.
+    pub(super) fn note_late(&self, count: u64, latest: &LateRecord) {
+        let latest = LateExample {
+            partition: latest.record.source_partition,
+            offset: latest.record.offset,
+            event_time_ms: latest.event_time,
+            watermark_ms: latest.watermark,
+        };
+        self.change(|kept| {
+            kept.status.latest_late = Some(latest);
+            if kept.status.late_topic.is_none() {
+                let place = (latest.partition, latest.offset);
+                kept.late.note("their windows had closed", count, place);
+            }
+        });
+    }
+
+    /// Forgets the records that an earlier declaration, or an earlier stay of the job on this
+    /// broker, could not use.
+    pub(super) fn forget_unused_records(&self) {
+        self.change(|Kept { status, health, .. }| {
+            status.unreadable.clear();
+            status.latest_late = None;
+            (status.sight, status.blindness) = (Sight::Unknown, None);
+            // Without positions, the job counts as not yet started.
+            status.sources.clear();
+            *health = Health::default();
+        });
+    }
+
+    /// Warns of records that are in no result, but not more than once a minute.
+    pub(super) fn remind(&self, now_ms: i64) {
+        let (status, unreadable, late) = self.change(|kept| {
+            let unreadable = kept.unreadable.due(now_ms);
+            let late = kept.late.due(now_ms);
+            let is_due = unreadable.is_some() || late.is_some();
+            let topics = (kept.status.name.clone(), kept.status.source_topic.clone());
+            (is_due.then_some(topics), unreadable, late)
+        });
+        let Some((topic, source)) = status else {
+            return;
+        };
+        if let Some(Reminding { count, reasons }) = unreadable {
+            logging::warn!(topic, source, count, reasons, "records cannot be read");
+        }
+        if let Some(Reminding { count, reasons }) = late {
+            logging::warn!(
+                topic,
+                source,
+                count,
+                reasons,
+                "records came too late and are in no result; the declaration has no late topic"
+            );
+        }
+    }
+}
+
+/// A derived topic, and the number of a version of its job.
+pub(super) type JobKey = (String, u32);
+
+/// All jobs of this broker.
+#[derive(Debug)]
+pub struct StatusRegistry {
+    jobs: RwLock<BTreeMap<JobKey, Arc<StatusCell>>>,
+    /// Takes the work that this broker does for jobs of others.
+    pub inbox: Inbox,
+    /// How many questions about jobs this broker may pass on to the others at a time.
+    pub(super) questions: Semaphore,
+}
+
+const QUESTIONS_MAX: usize = 8;
+
+impl Default for StatusRegistry {
+    fn default() -> StatusRegistry {
+        StatusRegistry {
+            jobs: RwLock::default(),
+            inbox: Inbox::default(),
+            questions: Semaphore::new(QUESTIONS_MAX),
+        }
+    }
+}
+
+impl StatusRegistry {
+    /// Every job's status in the order of their names.
+    pub fn all(&self) -> Vec<JobStatus> {
+        self.jobs
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .values()
+            .map(|cell| cell.read())
+            .filter(|status| !status.is_aside)
+            .collect()
+    }
+
+    /// The status of the job that makes a derived topic.
+    pub fn job(&self, derived_topic: &str) -> Option<JobStatus> {
+        self.versions(derived_topic)
+            .into_iter()
+            .find(|status| !status.is_aside)
+    }
+
+    /// The status of each version of that job.
+    pub fn versions(&self, derived_topic: &str) -> Vec<JobStatus> {
+        let jobs = self.jobs.read().unwrap_or_else(PoisonError::into_inner);
+        let key = |number| (derived_topic.to_owned(), number);
+        jobs.range(key(0)..=key(u32::MAX))
+            .map(|(_, cell)| cell.read())
+            .collect()
+    }
+
+    /// What is usual for a group, by the rule of an alert, in the windows that begin at these
+    /// times. `group` has the group's columns as a JSON object. `None` if the job does not run here,
+    /// the rule does not go by that, or the group is not known.
+    pub async fn usual(
+        &self,
+        alert_topic: &str,
+        alert: &str,
+        group: &str,
+        starts_ms: &[i64],
+    ) -> Option<Vec<Usual>> {
+        let askable = {
+            let jobs = self.jobs.read().unwrap_or_else(PoisonError::into_inner);
+            let (_, cell) = jobs.iter().find(|((topic, _), _)| topic == alert_topic)?;
+            cell.change(|kept| kept.askable.clone())?
+        };
+        let group = askable.plan.group_of_columns(group)?;
+        let count = i32::try_from(askable.merges.len()).ok()?;
+        let partition = partition_for_key(askable.plan.group_key(&group).as_bytes(), count);
+        let merge = askable.merges.get(usize::try_from(partition).ok()?)?;
+        let (reply, answer) = oneshot::channel();
+        let question = UsualQuestion {
+            group,
+            alert: alert.to_owned(),
+            starts_ms: starts_ms.to_owned(),
+            reply,
+        };
+        merge.send(question).await.ok()?;
+        answer.await.ok()?
+    }
+
+    pub(super) fn cell(&self, key: &JobKey) -> Arc<StatusCell> {
+        let mut jobs = self.jobs.write().unwrap_or_else(PoisonError::into_inner);
+        let new = || {
+            let cell = StatusCell::default();
+            cell.update(|status| (status.name, status.version) = key.clone());
+            Arc::new(cell)
+        };
+        Arc::clone(jobs.entry(key.clone()).or_insert_with(new))
+    }
+
+    fn cells(&self) -> Vec<Arc<StatusCell>> {
+        let jobs = self.jobs.read().unwrap_or_else(PoisonError::into_inner);
+        jobs.values().cloned().collect()
+    }
+
+    pub(super) fn remove(&self, key: &JobKey) {
+        self.jobs
+            .write()
+            .unwrap_or_else(PoisonError::into_inner)
+            .remove(key);
+    }
+}

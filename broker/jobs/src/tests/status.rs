@@ -1,0 +1,116 @@
+//! Tests what a job's status says while the job waits, and of the records that it cannot use.
+
+use std::sync::Arc;
+
+use streamgauge_protocol::batch::BatchBuilder;
+
+use super::{BASE_MS, DECLARATION, World, wait_until};
+use crate::status::{JobState, JobStatus, StatusRegistry};
+
+/// Waits until the job's status is like this, and returns it.
+async fn status_when(statuses: &StatusRegistry, so: impl Fn(&JobStatus) -> bool) -> JobStatus {
+    let so = |status: &JobStatus| so(status);
+    wait_until(
+        || statuses.job("sums").is_some_and(|job| so(&job)),
+        statuses,
+    )
+    .await;
+    statuses.job("sums").unwrap()
+}
+
+#[test]
+fn a_job_says_which_partition_has_no_leader() {
+    let world = World::new(1, 3, 1);
+    let cluster = Arc::clone(&world.cluster);
+    let source = cluster.partition("events", 1);
+    source.set_leaderless(true);
+    world.live(|statuses, _, _| async move {
+        let reason = "partition 1 of topic 'events' has no leader";
+        let waits = |job: &JobStatus| job.reason.as_deref() == Some(reason);
+        let job = status_when(&statuses, waits).await;
+        assert_eq!(job.state, JobState::Waiting);
+
+        source.set_leaderless(false);
+        let runs = |job: &JobStatus| job.state == JobState::Running && job.sources.len() == 3;
+        let job = status_when(&statuses, runs).await;
+        assert_eq!(job.reason, None);
+        assert!(job.sources[&1].has_leader);
+
+        source.set_leaderless(true);
+        status_when(&statuses, |job| !job.sources[&1].has_leader).await;
+    });
+}
+
+#[test]
+fn a_job_says_which_partition_holds_it_back_and_shows_the_records_that_it_could_not_use() {
+    let world = World::new(1, 2, 1);
+    let append = |partition, texts: &[&str]| {
+        let mut builder = BatchBuilder::new();
+        for text in texts {
+            builder.push(BASE_MS, None, Some(text.as_bytes()), &[]);
+        }
+        let log = world.cluster.partition("events", partition);
+        log.append_committed(builder.build().unwrap());
+    };
+    let at = |time_ms: i64| format!("{{\"t\":{},\"k\":\"a\",\"v\":1}}", BASE_MS + time_ms);
+    append(0, &["{", &at(9_000), "[]"]);
+    append(1, &[&at(5_000)]);
+    world.live(|statuses, _, _| async move {
+        let holds_back = |job: &JobStatus| {
+            let source = job.sources.get(&1);
+            source.is_some_and(|source| source.holds_back && source.lag == 0)
+        };
+        let job = status_when(&statuses, holds_back).await;
+        assert!(!job.sources[&0].holds_back);
+        assert_eq!(job.combine.watermark_ms, BASE_MS + 5_000 - 300 - 1);
+
+        // Once both partitions are idle, neither is waited for.
+        let job = status_when(&statuses, |job| {
+            job.sources
+                .values()
+                .all(|source| source.idle && !source.holds_back)
+        })
+        .await;
+        let malformed = &job.unreadable["the value is not JSON"];
+        assert_eq!((malformed.count, malformed.latest.offset), (1, 0));
+        assert_eq!(malformed.latest.value.as_deref(), Some("{"));
+        let summary = job.summary();
+        assert_eq!((summary.unreadable, summary.lag), (2, 0));
+    });
+}
+
+#[test]
+fn a_late_record_is_shown_with_the_watermark_that_it_missed() {
+    let mut world = World::new(1, 1, 1);
+    world.close();
+    let text = format!("{{\"t\":{BASE_MS},\"k\":\"a\",\"v\":1}}");
+    let late = BatchBuilder::new().record(BASE_MS, None, Some(text.as_bytes()));
+    let log = world.cluster.partition("events", 0);
+    log.append_committed(late.build().unwrap());
+    let closed_ms = world.time_ms;
+    let cluster = Arc::clone(&world.cluster);
+    world.live(|statuses, _, _| async move {
+        let job = status_when(&statuses, |job| job.summary().late == 1).await;
+        let latest = job.latest_late.unwrap();
+        assert_eq!((latest.partition, latest.offset), (0, 1));
+        assert_eq!(latest.event_time_ms, BASE_MS);
+        assert_eq!(latest.watermark_ms, closed_ms - 300 - 1);
+
+        // An operator who has raised the setting is not told to do so again.
+        cluster.alter("sums", &DECLARATION.replace("300ms", "400ms"));
+        let job = status_when(&statuses, |job| job.latest_late.is_none()).await;
+        assert_eq!(job.summary().late, 1);
+    });
+}
+
+#[test]
+fn a_declaration_that_this_version_refuses_is_listed_with_its_mistakes() {
+    let world = World::new(1, 1, 1);
+    world
+        .cluster
+        .alter("sums", &DECLARATION.replace("sum(v)", "summ(v)"));
+    world.live(|statuses, _, _| async move {
+        let job = status_when(&statuses, |job| job.state == JobState::Failed).await;
+        assert!(job.reason.unwrap().contains("summ"));
+    });
+}

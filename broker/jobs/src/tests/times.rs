@@ -1,0 +1,324 @@
+//! Tests jobs whose windows end without further records: by append times, by the job's clock, and
+//! by the watermark of the job that makes their source topic.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
+
+use serde_json::Value;
+use streamgauge_aggregator::merge::MergerConfig;
+use streamgauge_protocol::batch::BatchBuilder;
+use tokio::sync::watch;
+
+use super::{BASE_MS, wait_until};
+use crate::status::{JobState, StatusRegistry};
+use crate::test_util::Random;
+use crate::test_util::memory::MemoryCluster;
+use crate::{CheckpointPolicy, Clock, JobsConfig, supervise};
+
+fn declaration(topic: &str, source: &str, time: &str, window: &str, aggregate: &str) -> String {
+    format!(
+        "topic: {topic}\nfrom: {{ topic: {source} }}\ntime: {time}\nwindow: {{ tumbling: {window} }}\n\
+         aggregate: {{ n: {aggregate} }}\nlate: {{ topic: {topic}-late }}\n"
+    )
+}
+
+/// A cluster whose clock can be set.
+pub(super) struct World {
+    pub(super) cluster: Arc<MemoryCluster>,
+    /// How far the clock is from the runtime's, which goes on from [`BASE_MS`].
+    ahead_ms: Arc<AtomicI64>,
+    /// The time at which the runtime starts.
+    pub(super) began_ms: i64,
+    policy: CheckpointPolicy,
+}
+
+impl World {
+    pub(super) fn new() -> World {
+        World {
+            cluster: MemoryCluster::new(),
+            ahead_ms: Arc::default(),
+            began_ms: BASE_MS,
+            policy: CheckpointPolicy {
+                applied_bytes: 600,
+                state_bytes_max: 0,
+                interval_ms: 5_000,
+            },
+        }
+    }
+
+    /// Runs a broker beside `scenario`, then kills it.
+    pub(super) fn live<F: Future<Output = ()>>(
+        &mut self,
+        scenario: impl FnOnce(Arc<MemoryCluster>, Arc<StatusRegistry>) -> F,
+    ) {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_time()
+            .start_paused(true)
+            .build()
+            .unwrap();
+        let elapsed = runtime.block_on(async {
+            let began = tokio::time::Instant::now();
+            let (began_ms, ahead_ms) = (self.began_ms, Arc::clone(&self.ahead_ms));
+            let clock: Clock = Arc::new(move || {
+                began_ms + ahead_ms.load(Ordering::SeqCst) + began.elapsed().as_millis() as i64
+            });
+            self.cluster
+                .set_append_clock("events", Some(Arc::clone(&clock)));
+            let config = JobsConfig {
+                reads: Default::default(),
+                broker_id: 1,
+                flush_interval_ms: 1_000,
+                delegated_records_min: 3,
+                checkpoints: self.policy,
+                merger: MergerConfig::default(),
+                registry: Arc::new(super::schemas::MemoryRegistry::default()),
+                clock,
+            };
+            let statuses = Arc::new(StatusRegistry::default());
+            let (stop, stopped) = watch::channel(false);
+            let cluster = Arc::clone(&self.cluster);
+            let supervisor = supervise(cluster, config, Arc::clone(&statuses), stopped);
+            let supervisor = tokio::spawn(supervisor);
+            scenario(Arc::clone(&self.cluster), statuses).await;
+            supervisor.abort();
+            drop(stop);
+            began.elapsed()
+        });
+        self.began_ms += elapsed.as_millis() as i64;
+        self.cluster.crash(|| 0);
+    }
+}
+
+fn produce(cluster: &MemoryCluster, partition: usize) {
+    // The record's own time means nothing to these jobs.
+    let record = BatchBuilder::new().record(1, None, Some(b"{}"));
+    let log = cluster.partition("events", partition);
+    log.append_committed(record.build().unwrap());
+}
+
+/// The results in a topic: the end of the window and the count.
+fn results(cluster: &MemoryCluster, topic: &str) -> Vec<(i64, i64)> {
+    let logs = cluster.partitions(topic);
+    let records = logs.iter().flat_map(|log| log.records());
+    let mut results: Vec<_> = records
+        .map(|record| {
+            let value: Value = serde_json::from_slice(&record.value.unwrap()).unwrap();
+            assert_eq!(value["revision"], Value::Null, "{value}");
+            (record.timestamp + 1, value["n"].as_i64().unwrap())
+        })
+        .collect();
+    results.sort_unstable();
+    results
+}
+
+fn has_late(cluster: &MemoryCluster, topic: &str) -> bool {
+    let logs = cluster.partitions(&format!("{topic}-late"));
+    logs.iter().any(|log| !log.records().is_empty())
+}
+
+pub(super) async fn wait_until_running(statuses: &StatusRegistry, topics: &[&str]) {
+    let runs = |topic: &&str| {
+        let job = statuses.job(topic);
+        job.is_some_and(|job| job.state == JobState::Running && !job.sources.is_empty())
+    };
+    wait_until(|| topics.iter().all(runs), statuses).await;
+}
+
+#[test]
+fn a_window_of_the_clock_is_reported_when_it_ends_without_a_next_record() {
+    for time in ["append", "processing"] {
+        let mut world = World::new();
+        // So only combine writes to the internal topic.
+        world.policy.applied_bytes = usize::MAX;
+        world.policy.interval_ms = 3_600_000;
+        world.cluster.create("events", 3, None);
+        let text = declaration("counts", "events", time, "1m", "count(*)");
+        world.cluster.create("counts", 1, Some(&text));
+        world.live(|cluster, statuses| async move {
+            wait_until_running(&statuses, &["counts"]).await;
+            produce(&cluster, 1);
+            let has_result = || !results(&cluster, "counts").is_empty();
+            let began = tokio::time::Instant::now();
+            wait_until(has_result, &statuses).await;
+            let end_ms = (BASE_MS / 60_000 + 1) * 60_000;
+            assert_eq!(results(&cluster, "counts"), [(end_ms, 1)], "{time}");
+            let waited = began.elapsed();
+            let left = Duration::from_millis((end_ms - BASE_MS) as u64);
+            assert!(
+                waited < left + Duration::from_millis(50),
+                "{time}: {waited:?}"
+            );
+            // Nothing more happens: no traffic without records.
+            let internal = cluster.partition("__aggregation-counts", 0);
+            tokio::time::sleep(Duration::from_secs(2)).await;
+            let end = internal.records().len();
+            tokio::time::sleep(Duration::from_secs(50)).await;
+            assert_eq!(internal.records().len(), end, "{time}");
+        });
+    }
+}
+
+#[test]
+fn no_record_is_late_through_crashes_and_clocks_that_are_set_back() {
+    for (seed, time) in (0..40).flat_map(|seed| [(seed, "append"), (seed, "processing")]) {
+        let mut random = Random(seed);
+        let mut world = World::new();
+        let partitions = 1 + random.below(3) as usize;
+        world.cluster.create("events", partitions, None);
+        let text = declaration("counts", "events", time, "1s", "count(*)");
+        world.cluster.create("counts", 2, Some(&text));
+        let mut produced = 0;
+        for _ in 0..6 {
+            let mut steps = Vec::new();
+            for _ in 0..random.below(30) {
+                steps.push((random.below(partitions as u64) as usize, random.below(400)));
+            }
+            produced += steps.len() as i64;
+            world.live(|cluster, _| async move {
+                for (partition, wait_ms) in steps {
+                    produce(&cluster, partition);
+                    tokio::time::sleep(Duration::from_millis(wait_ms)).await;
+                }
+            });
+            let step_ms = random.below(6_000) as i64 - 3_000;
+            world.ahead_ms.fetch_add(step_ms, Ordering::SeqCst);
+        }
+        world.live(|cluster, statuses| async move {
+            let count = || -> i64 {
+                let results = results(&cluster, "counts");
+                results.iter().map(|(_, count)| count).sum()
+            };
+            wait_until(|| count() == produced, &statuses).await;
+            assert!(!has_late(&cluster, "counts"), "seed {seed}, {time}");
+            if time == "append" {
+                let mut expected = std::collections::BTreeMap::new();
+                for log in cluster.partitions("events") {
+                    for record in log.records() {
+                        let end_ms = (record.timestamp / 1_000 + 1) * 1_000;
+                        *expected.entry(end_ms).or_insert(0) += 1;
+                    }
+                }
+                let expected: Vec<_> = expected.into_iter().collect();
+                assert_eq!(results(&cluster, "counts"), expected, "seed {seed}");
+            }
+        });
+    }
+}
+
+#[test]
+fn records_count_after_a_clock_was_far_ahead() {
+    for time in ["append", "processing"] {
+        let mut world = World::new();
+        world.cluster.create("events", 1, None);
+        let text = declaration("counts", "events", time, "1s", "count(*)");
+        world.cluster.create("counts", 1, Some(&text));
+        let count = |cluster: &MemoryCluster| -> i64 {
+            let results = results(cluster, "counts");
+            results.iter().map(|(_, count)| count).sum()
+        };
+        let hours_ms = 3 * 3_600_000;
+        world.ahead_ms.store(hours_ms, Ordering::SeqCst);
+        world.live(|cluster, statuses| async move {
+            produce(&cluster, 0);
+            wait_until(|| count(&cluster) == 1, &statuses).await;
+        });
+        world.ahead_ms.store(0, Ordering::SeqCst);
+        world.live(|cluster, statuses| async move {
+            produce(&cluster, 0);
+            tokio::time::sleep(Duration::from_millis(hours_ms as u64)).await;
+            wait_until(|| count(&cluster) == 2, &statuses).await;
+        });
+    }
+}
+
+#[test]
+fn a_window_ends_soon_after_a_leaders_slow_clock_was_corrected() {
+    let mut world = World::new();
+    world.cluster.create("events", 1, None);
+    let text = declaration("counts", "events", "append", "1h", "count(*)");
+    world.cluster.create("counts", 1, Some(&text));
+    world.live(|cluster, statuses| async move {
+        wait_until_running(&statuses, &["counts"]).await;
+        let began = tokio::time::Instant::now();
+        let clock_behind = |behind_ms: i64| -> Clock {
+            Arc::new(move || BASE_MS - behind_ms + began.elapsed().as_millis() as i64)
+        };
+        cluster.set_append_clock("events", Some(clock_behind(5 * 3_600_000)));
+        produce(&cluster, 0);
+        tokio::time::sleep(Duration::from_secs(60)).await;
+        assert_eq!(results(&cluster, "counts"), []);
+        cluster.set_append_clock("events", Some(clock_behind(0)));
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        assert_eq!(results(&cluster, "counts").len(), 1);
+    });
+}
+
+#[test]
+fn a_job_over_results_reports_by_the_watermark_of_the_job_that_makes_them() {
+    let mut world = World::new();
+    world.cluster.create("events", 2, None);
+    for (topic, source, time, window, aggregate) in [
+        ("a-minutes", "seconds", "record", "1m", "sum(n)"),
+        (
+            "hours",
+            "a-minutes",
+            "{ field: window_end }",
+            "1h",
+            "sum(n)",
+        ),
+        ("seconds", "events", "append", "1s", "count(*)"),
+    ] {
+        let text = declaration(topic, source, time, window, aggregate);
+        world.cluster.create(topic, 2, Some(&text));
+    }
+    world.live(|cluster, statuses| async move {
+        wait_until_running(&statuses, &["seconds", "a-minutes", "hours"]).await;
+        let began = tokio::time::Instant::now();
+        for count in 0..30 {
+            produce(&cluster, count % 2);
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+        let minute_ms = (BASE_MS / 60_000 + 1) * 60_000;
+        wait_until(|| !results(&cluster, "a-minutes").is_empty(), &statuses).await;
+        let minute = Duration::from_millis((minute_ms - BASE_MS) as u64);
+        let waited = began.elapsed();
+        assert!(waited < minute + Duration::from_secs(2), "{waited:?}");
+        let hour = Duration::from_millis((3_600_000 - BASE_MS % 3_600_000) as u64);
+        tokio::time::sleep(hour.saturating_sub(began.elapsed())).await;
+        assert_eq!(results(&cluster, "hours"), []);
+        wait_until(|| !results(&cluster, "hours").is_empty(), &statuses).await;
+        let waited = began.elapsed();
+        assert!(waited < hour + Duration::from_secs(2), "{waited:?}");
+        let total = |topic| -> i64 { results(&cluster, topic).iter().map(|(_, n)| n).sum() };
+        for topic in ["seconds", "a-minutes", "hours"] {
+            assert_eq!(total(topic), 30, "{topic}");
+            assert!(!has_late(&cluster, topic), "{topic}");
+        }
+    });
+}
+
+#[test]
+fn a_job_waits_while_its_source_has_no_append_times_and_says_how_to_set_them() {
+    let mut world = World::new();
+    world.cluster.create("events", 1, None);
+    let text = declaration("counts", "events", "append", "1s", "count(*)");
+    world.cluster.create("counts", 1, Some(&text));
+    world.live(|cluster, statuses| async move {
+        wait_until_running(&statuses, &["counts"]).await;
+        let clock: Clock = Arc::new(|| BASE_MS);
+        cluster.set_append_clock("events", None);
+        let waits = || {
+            statuses
+                .job("counts")
+                .is_some_and(|job| job.state == JobState::Waiting)
+        };
+        wait_until(waits, &statuses).await;
+        let reason = statuses.job("counts").unwrap().reason.unwrap();
+        let command =
+            "streamgauge topic alter events --config message.timestamp.type=LogAppendTime";
+        assert!(reason.ends_with(command), "{reason}");
+        cluster.set_append_clock("events", Some(clock));
+        wait_until_running(&statuses, &["counts"]).await;
+    });
+}

@@ -1,0 +1,177 @@
+//! Finds out who is at the other end of a connection, for Kafka's listeners and for HTTP.
+//!
+//! Each listener has a [`Gate`], which knows its certificates, users and token keys. A [`Session`]
+//! takes one connection through SASL.
+
+mod keys;
+mod passwords;
+mod session;
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use std::time::Duration;
+
+use tokio::net::TcpStream;
+
+use streamgauge_cluster::cluster::node::Node;
+use streamgauge_config::security::ListenerSecurity;
+use streamgauge_security::audit::Event;
+use streamgauge_security::sasl::Mechanism;
+use streamgauge_security::scram::{Credential, Hash, salt_of};
+use streamgauge_security::subject::subject_of;
+use streamgauge_security::token::{TokenError, Verified};
+use streamgauge_security::{Caller, Policy, Principal, random_bytes};
+use streamgauge_transport::tls::{Acceptor, Stream};
+use tokio::time::Instant;
+
+use keys::TokenKeys;
+use passwords::Passwords;
+pub use session::{Outcome, Session};
+
+/// A client has so long for the handshake of TLS, and as long again to log in.
+pub const LOGIN_TIME_MAX: Duration = Duration::from_secs(30);
+
+pub struct Gate {
+    pub config: ListenerSecurity,
+    tls: Option<Acceptor>,
+    keys: Option<TokenKeys>,
+    /// The credentials for SCRAM of the users in the settings.
+    configured: BTreeMap<(Hash, String), Credential>,
+    decoy_secret: [u8; 24],
+    passwords: Passwords,
+}
+
+impl Gate {
+    /// Reads the files that the settings name, and so may block. Must be called on a tokio runtime.
+    pub fn new(config: &ListenerSecurity) -> Result<Self, String> {
+        let mut configured = BTreeMap::new();
+        for hash in Hash::EACH {
+            let enabled = config.mechanisms.get(&Mechanism::Scram(hash)).into_iter();
+            for (user, password) in enabled.flat_map(|mechanism| &mechanism.users) {
+                let credential =
+                    Credential::of_password(hash, &salt_of(&random_bytes()), password.expose());
+                configured.insert((hash, user.clone()), credential);
+            }
+        }
+        Ok(Self {
+            tls: config.tls.as_ref().map(Acceptor::new).transpose()?,
+            keys: config.tokens.as_ref().map(TokenKeys::new).transpose()?,
+            configured,
+            decoy_secret: random_bytes(),
+            passwords: Passwords::new(),
+            config: config.clone(),
+        })
+    }
+
+    /// Begins TLS, if the listener has it. Returns `None` if the client is refused or has left.
+    pub async fn secure(&self, node: &Node, stream: TcpStream, host: IpAddr) -> Option<Stream> {
+        let Some(tls) = &self.tls else {
+            return Some(Stream::Plain(stream));
+        };
+        let accepted = tokio::time::timeout(LOGIN_TIME_MAX, tls.accept(stream))
+            .await
+            .ok()?;
+        if let Err(error) = &accepted
+            && error.kind() == std::io::ErrorKind::InvalidData
+        {
+            self.refuse(node, host, format!("no TLS: {error}"), Instant::now())
+                .await;
+        }
+        accepted.ok()
+    }
+
+    /// The user of the client's certificate, if it has shown one.
+    pub fn certified(&self, stream: &Stream) -> Result<Option<Principal>, String> {
+        let Some((certificate, tls)) = stream.certificate().zip(self.config.tls.as_ref()) else {
+            return Ok(None);
+        };
+        let subject = subject_of(certificate).ok_or("the certificate's subject cannot be read")?;
+        match tls.mapping_rules.user_of(&subject) {
+            Some(user) => Ok(Some(Principal::user(&user))),
+            None => Err(format!(
+                "ssl.principal.mapping.rules has no rule for {subject}"
+            )),
+        }
+    }
+
+    /// Checks a password that was sent as it is. An unknown user takes as long as a wrong password.
+    pub async fn has_password(
+        &self,
+        policy: &Policy,
+        host: IpAddr,
+        user: &str,
+        password: &str,
+    ) -> bool {
+        let Some(plain) = self.config.mechanisms.get(&Mechanism::Plain) else {
+            return false;
+        };
+        let is_configured = plain
+            .users
+            .iter()
+            .any(|(name, known)| name == user && known.is(password));
+        if is_configured || !plain.takes_stored_users {
+            return is_configured;
+        }
+        let stored = policy
+            .users
+            .get(user)
+            .and_then(|stored| stored.first_key_value());
+        let (hash, credential) = match stored {
+            Some((hash, credential)) => (*hash, credential.clone()),
+            None => (
+                Hash::Sha256,
+                Credential::decoy(Hash::Sha256, &self.decoy_secret, user),
+            ),
+        };
+        self.passwords
+            .check(host, user, password, hash, credential)
+            .await
+    }
+
+    pub async fn verify_token(&self, token: &str) -> Result<Verified, TokenError> {
+        self.keys
+            .as_ref()
+            .ok_or(TokenError::UnknownKey)?
+            .verify(token)
+            .await
+    }
+
+    fn credential(&self, policy: &Policy, hash: Hash, user: &str) -> Credential {
+        let decoy = Credential::decoy(
+            hash,
+            &policy.decoy_secret.unwrap_or(self.decoy_secret),
+            user,
+        );
+        let stored = policy.users.get(user).and_then(|stored| stored.get(&hash));
+        stored
+            .or(self.configured.get(&(hash, user.to_owned())))
+            .unwrap_or(&decoy)
+            .clone()
+    }
+
+    pub fn admit(&self, node: &Node, caller: &Caller, mechanism: &str) {
+        node.audit.note(
+            caller,
+            Event::Admitted {
+                listener: &self.config.name,
+                mechanism,
+            },
+        );
+    }
+
+    /// Notes a refusal, and waits until the client may hear of it. The delay counts from the time
+    /// at which the attempt has `begun`, so all failures take equally long.
+    pub async fn refuse(&self, node: &Node, host: IpAddr, reason: String, begun: Instant) {
+        let listener = &self.config.name;
+        node.audit.note(
+            &Caller::anonymous(host),
+            Event::Refused { listener, reason },
+        );
+        let delay_ms = node
+            .config
+            .security
+            .connection_failed_authentication_delay_ms;
+        tokio::time::sleep_until(begun + Duration::from_millis(delay_ms)).await;
+    }
+}

@@ -1,0 +1,88 @@
+//! Where the notifier of the cluster runs, and the creation of its topic.
+
+use std::sync::Arc;
+
+use streamgauge_alerting::topics::alert_topics;
+use streamgauge_cluster::controller::decide::{NewTopic, Refusal};
+use streamgauge_process::logging;
+use streamgauge_replica::topics::ALERT_STATE_TOPIC;
+
+use super::Broker;
+use super::coordinators::internal_topic;
+
+/// Segments are small, because only whole ones give their space back.
+const SEGMENT_BYTES: &str = "16777216";
+
+/// The broker that tells people of alerts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NotifierPlace {
+    /// The cluster has had no alert topic and no silence yet.
+    Nowhere,
+    Here,
+    On(i32),
+    /// The notifier's partition has no leader.
+    Lost,
+}
+
+impl Broker {
+    pub fn notifier_place(&self) -> NotifierPlace {
+        let Some(topic) = self.node.topics.by_name(ALERT_STATE_TOPIC) else {
+            return NotifierPlace::Nowhere;
+        };
+        match self.node.leadership(topic.topic_id, 0) {
+            Some(known) if known.leader == self.node.id() => NotifierPlace::Here,
+            Some(known) => NotifierPlace::On(known.leader),
+            None => NotifierPlace::Lost,
+        }
+    }
+
+    /// Creates the notifier's topic once there is an alert topic. The controller's broker does
+    /// that, in a task of its own.
+    pub(super) fn notify_of_alerts(self: &Arc<Self>) {
+        let node = &self.node;
+        let is_needed = node.controller.is_active()
+            && node.topics.by_name(ALERT_STATE_TOPIC).is_none()
+            && !alert_topics(node, &self.notifier.receivers().topics).is_empty();
+        if !is_needed {
+            return;
+        }
+        let broker = Arc::clone(self);
+        drop(tokio::spawn(async move {
+            if let Err(refusal) = broker.create_notifier().await {
+                logging::warn!(%refusal, "nobody is told of alerts: the topic {ALERT_STATE_TOPIC} is missing");
+            }
+        }));
+    }
+
+    /// Makes sure that the notifier's topic exists. Its leader starts the notifier by itself.
+    pub async fn create_notifier(self: &Arc<Self>) -> Result<(), Refusal> {
+        if self.node.topics.by_name(ALERT_STATE_TOPIC).is_none() {
+            // As many replicas as the committed offsets have: whoever wants those to survive wants
+            // this as well.
+            let wanted = self.node.config.offsets_topic_replication_factor;
+            let new = self.alert_state_topic(wanted);
+            self.create_internal(new, wanted).await?;
+        }
+        self.follow_coordinators();
+        Ok(())
+    }
+
+    /// The notifier deletes what it no longer needs, and nothing else does.
+    fn alert_state_topic(&self, wanted: i16) -> NewTopic {
+        let configs = [
+            ("cleanup.policy", "delete".to_owned()),
+            ("retention.ms", "-1".to_owned()),
+            ("retention.bytes", "-1".to_owned()),
+            ("segment.bytes", SEGMENT_BYTES.to_owned()),
+            ("compression.type", "producer".to_owned()),
+            // What a receiver knows of a large group is one record.
+            ("max.message.bytes", "8388608".to_owned()),
+        ];
+        internal_topic(
+            ALERT_STATE_TOPIC,
+            1,
+            self.node.replicas_at_most(wanted),
+            configs,
+        )
+    }
+}

@@ -1,0 +1,161 @@
+//! Creates topics because a client has asked for their metadata, as Kafka's
+//! `AutoTopicCreationManager` does.
+//!
+//! The client is told that the topic is unknown, and asks again until it exists, as clients do for
+//! any topic that they have only just missed. Meanwhile the topic is created, once for any number
+//! of requests. If the controller would refuse the topic, the client is told why at once. Kafka 4
+//! only logs the reason.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use streamgauge_cluster::controller::command::Command;
+use streamgauge_cluster::controller::decide::{NewTopic, Refusal, create_topic};
+use streamgauge_process::logging;
+use streamgauge_protocol::error::ErrorCode;
+use streamgauge_replica::topics::{GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC};
+use streamgauge_security::Caller;
+use streamgauge_security::audit::Event;
+use uuid::Uuid;
+
+use super::Broker;
+
+/// Maximum number of topics that a broker creates at the same time in this way. Further ones are
+/// created when a client asks for them again.
+const UNDER_WAY_MAX: usize = 100;
+
+/// The names of the topics that are being created.
+#[derive(Debug, Clone, Default)]
+pub struct AutoCreations {
+    under_way: Arc<Mutex<HashSet<String>>>,
+}
+
+/// Keeps a topic's name among those that are being created, until dropped.
+struct Place {
+    creations: AutoCreations,
+    topic: String,
+}
+
+impl AutoCreations {
+    /// `None` if the topic is being created already, or too many others are.
+    fn take(&self, topic: &str) -> Option<Place> {
+        let mut under_way = self.lock();
+        if under_way.len() >= UNDER_WAY_MAX || !under_way.insert(topic.to_owned()) {
+            return None;
+        }
+        Some(Place {
+            creations: self.clone(),
+            topic: topic.to_owned(),
+        })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashSet<String>> {
+        let under_way = self.under_way.lock();
+        under_way.unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        self.creations.lock().remove(&self.topic);
+    }
+}
+
+impl Broker {
+    /// Starts to create a topic that does not exist. Returns the error code for the client that
+    /// asked for it.
+    pub fn auto_create(self: &Arc<Self>, topic: &str, caller: &Arc<Caller>) -> ErrorCode {
+        if let Err(refusal) = self.check_new(topic) {
+            return refusal.code;
+        }
+        if let Some(place) = self.auto_creations.take(topic) {
+            drop(tokio::spawn(create(
+                Arc::clone(self),
+                place,
+                Arc::clone(caller),
+            )));
+        }
+        ErrorCode::UnknownTopicOrPartition
+    }
+
+    /// Checks whether the controller would refuse the topic, as far as this broker knows.
+    fn check_new(&self, topic: &str) -> Result<(), Refusal> {
+        if [GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC].contains(&topic) {
+            return Ok(());
+        }
+        let node = &self.node;
+        let decided = node.controller.read(|image| {
+            let placement = node.placement(image);
+            create_topic(image, &placement, &new_topic(topic), Uuid::nil())
+        });
+        match decided {
+            // The topic was created a moment ago.
+            Err(refusal) if refusal.code == ErrorCode::TopicAlreadyExists => Ok(()),
+            decided => decided.map(drop),
+        }
+    }
+
+    async fn create_for_client(self: &Arc<Self>, topic: &str) -> Result<(), Refusal> {
+        match topic {
+            GROUP_METADATA_TOPIC => return self.coordinate_groups().await,
+            TRANSACTION_STATE_TOPIC => return self.coordinate_transactions().await,
+            _ => {}
+        }
+        match self
+            .node
+            .command(Command::CreateTopic(new_topic(topic)))
+            .await
+        {
+            // Another broker was asked for the topic, too.
+            Err(refusal) if refusal.code == ErrorCode::TopicAlreadyExists => Ok(()),
+            created => created.map(drop),
+        }
+    }
+}
+
+async fn create(broker: Arc<Broker>, place: Place, caller: Arc<Caller>) {
+    let created = tokio::select! {
+        biased;
+        () = broker.node.stopping() => return,
+        created = broker.create_for_client(&place.topic) => created,
+    };
+    if let Err(refusal) = created {
+        logging::warn!(topic = place.topic, %refusal, "a topic that a client asked for was not created");
+        return;
+    }
+    let change = serde_json::json!({ "type": "topic-asked-for", "name": place.topic });
+    broker.node.audit.note(&caller, Event::Changed { change });
+}
+
+/// A topic with the defaults of the cluster.
+fn new_topic(topic: &str) -> NewTopic {
+    NewTopic {
+        name: topic.to_owned(),
+        partitions: -1,
+        replication_factor: -1,
+        assignments: Vec::new(),
+        configs: BTreeMap::new(),
+        internal: false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_topic_is_created_once_at_a_time_and_not_too_many_are() {
+        let creations = AutoCreations::default();
+        let orders = creations.take("orders").unwrap();
+        assert!(creations.take("orders").is_none());
+        drop(orders);
+        let orders = creations.take("orders");
+        assert!(orders.is_some());
+        let others: Vec<_> = (1..UNDER_WAY_MAX)
+            .map(|index| creations.take(&format!("other-{index}")).unwrap())
+            .collect();
+        assert!(creations.take("one-too-many").is_none());
+        drop(others);
+        assert!(creations.take("one-too-many").is_some());
+    }
+}

@@ -1,0 +1,347 @@
+//! How far consumer groups are behind, in records and in time.
+//!
+//! Coordinators know the committed offsets, and leaders know where the partitions end. A broker
+//! reads the committed offsets first and the ends afterwards, so no lag is below zero. For
+//! partitions that other brokers lead, it asks them:
+//!
+//! ```text
+//! question   for each offset: topic id 16 │ partition i32 │ committed offset i64
+//! answer     for each offset: end offset i64, or -1 │ time of the first unread record i64, or -1
+//! ```
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use futures_util::future::join_all;
+use streamgauge_cluster::cluster::ClusterRequest;
+use streamgauge_coordinators::group::classic::GroupState;
+use streamgauge_coordinators::group::coordinator::GroupReport;
+use streamgauge_process::logging;
+use streamgauge_protocol::batch::{BatchHeader, TimestampType};
+use streamgauge_replica::shard::view::{PartitionKey, PartitionView};
+use streamgauge_storage::log::LogReader;
+use uuid::Uuid;
+
+use super::Broker;
+
+/// How long another broker may take to answer.
+const PATIENCE: Duration = Duration::from_secs(2);
+/// Maximum number of offsets in a question to another broker.
+const ASKED_AT_ONCE: usize = 10_000;
+const QUESTION_BYTES: usize = 28;
+const ANSWER_BYTES: usize = 16;
+const UNKNOWN: i64 = -1;
+
+/// Maximum number of record times that are kept.
+const TIMES_MAX: usize = 100_000;
+
+/// A group and how far it has read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GroupLag {
+    pub group_id: String,
+    pub state: GroupState,
+    pub members: usize,
+    /// In the order of topics and partitions.
+    pub partitions: Vec<PartitionLag>,
+}
+
+/// How far a group has read one partition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PartitionLag {
+    pub topic: Arc<str>,
+    pub partition: i32,
+    pub committed: i64,
+    /// `None` if the partition's leader does not answer.
+    pub end: Option<PartitionEnd>,
+}
+
+/// A partition as a group sees it that has committed an offset there.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PartitionEnd {
+    /// The offset after the last committed record.
+    pub offset: i64,
+    /// The time of the first record that the group has not read; `None` if it has read all, or if
+    /// the log cannot be read.
+    pub unread_since_ms: Option<i64>,
+}
+
+impl PartitionLag {
+    /// The number of records that the group has not read.
+    pub fn records(&self) -> Option<i64> {
+        // A client may commit any offset.
+        Some(self.end?.offset.saturating_sub(self.committed).max(0))
+    }
+
+    /// The age of the first record that the group has not read, by the record's own time.
+    pub fn age_ms(&self, now_ms: i64) -> Option<i64> {
+        match (self.records()?, self.end?.unread_since_ms) {
+            (0, _) => Some(0),
+            (_, since) => Some(now_ms.saturating_sub(since?).max(0)),
+        }
+    }
+}
+
+/// A committed offset whose partition's end is wanted.
+#[derive(Debug, Clone, Copy)]
+struct Wanted {
+    partition: PartitionKey,
+    committed: i64,
+}
+
+/// The place of an answer: a group, and one of its partitions.
+type Place = (usize, usize);
+
+/// What to ask other brokers, by leader.
+type Questions = BTreeMap<i32, Vec<(Place, Wanted)>>;
+
+/// The groups that this broker coordinates.
+pub async fn of_groups_here(broker: &Arc<Broker>) -> Vec<GroupLag> {
+    let reports = broker.groups.reports().await;
+    of_groups(broker, reports).await
+}
+
+/// Finds out how far these groups are behind.
+pub async fn of_groups(broker: &Arc<Broker>, reports: Vec<GroupReport>) -> Vec<GroupLag> {
+    let here = Arc::clone(broker);
+    // Old records may have to come from the disk.
+    let looking = tokio::task::spawn_blocking(move || here.look_at_groups(reports));
+    let Ok((mut groups, elsewhere)) = looking.await else {
+        return Vec::new();
+    };
+    let asked = elsewhere.into_iter().map(|(leader, wanted)| async move {
+        let mut ends = Vec::with_capacity(wanted.len());
+        for some in wanted.chunks(ASKED_AT_ONCE) {
+            ends.extend(ask(broker, leader, some).await);
+        }
+        ends
+    });
+    for ((group, partition), end) in join_all(asked).await.into_iter().flatten() {
+        let partitions = groups.get_mut(group).map(|group| &mut group.partitions);
+        if let Some(lag) = partitions.and_then(|partitions| partitions.get_mut(partition)) {
+            lag.end = end;
+        }
+    }
+    groups
+}
+
+async fn ask(
+    broker: &Broker,
+    leader: i32,
+    wanted: &[(Place, Wanted)],
+) -> Vec<(Place, Option<PartitionEnd>)> {
+    let mut question = BytesMut::with_capacity(wanted.len() * QUESTION_BYTES);
+    for (
+        _,
+        Wanted {
+            partition,
+            committed,
+        },
+    ) in wanted
+    {
+        question.put_slice(partition.topic_id.as_bytes());
+        question.put_i32(partition.index);
+        question.put_i64(*committed);
+    }
+    let request = ClusterRequest::Lag(question.freeze());
+    let answer = broker.node.cluster.ask(leader, &request, PATIENCE).await;
+    let answer = answer.unwrap_or_else(|error| {
+        logging::debug!(leader, %error, "a leader did not tell the ends of its partitions");
+        Bytes::new()
+    });
+    let places = wanted.iter().map(|(place, _)| *place);
+    let ends = answer.chunks_exact(ANSWER_BYTES).map(|mut end| {
+        let (offset, since_ms) = (end.get_i64(), end.get_i64());
+        (offset != UNKNOWN).then_some(PartitionEnd {
+            offset,
+            unread_since_ms: (since_ms != UNKNOWN).then_some(since_ms),
+        })
+    });
+    places.zip(ends).collect()
+}
+
+/// Answers another broker's question about partitions that this one leads.
+pub async fn serve(broker: &Arc<Broker>, question: Bytes) -> Bytes {
+    let here = Arc::clone(broker);
+    let looking = tokio::task::spawn_blocking(move || {
+        let mut answer = BytesMut::with_capacity(question.len() / QUESTION_BYTES * ANSWER_BYTES);
+        for mut wanted in question.chunks_exact(QUESTION_BYTES) {
+            let mut topic_id = [0; 16];
+            wanted.copy_to_slice(&mut topic_id);
+            let wanted = Wanted {
+                partition: PartitionKey {
+                    topic_id: Uuid::from_bytes(topic_id),
+                    index: wanted.get_i32(),
+                },
+                committed: wanted.get_i64(),
+            };
+            let end = here.look_at_partition(wanted);
+            answer.put_i64(end.map_or(UNKNOWN, |end| end.offset));
+            answer.put_i64(end.and_then(|end| end.unread_since_ms).unwrap_or(UNKNOWN));
+        }
+        answer.freeze()
+    });
+    looking.await.unwrap_or_default()
+}
+
+impl Broker {
+    /// Returns the groups, and what must be asked of other brokers.
+    fn look_at_groups(&self, reports: Vec<GroupReport>) -> (Vec<GroupLag>, Questions) {
+        let mut elsewhere = Questions::new();
+        let mut groups = Vec::with_capacity(reports.len());
+        for report in reports {
+            let mut partitions = Vec::new();
+            for (topic, offsets) in report.offsets {
+                // The topic may have been deleted a moment ago.
+                let Some(topic) = self.node.topics.by_name(&topic) else {
+                    continue;
+                };
+                // An offset of an earlier topic of the same name says nothing about this one.
+                let is_of_topic = |id: Uuid| id.is_nil() || id == topic.topic_id;
+                for offset in offsets.iter().filter(|offset| is_of_topic(offset.topic_id)) {
+                    let wanted = Wanted {
+                        partition: PartitionKey {
+                            topic_id: topic.topic_id,
+                            index: offset.partition,
+                        },
+                        committed: offset.offset,
+                    };
+                    let end = self.look_at_partition(wanted);
+                    if end.is_none()
+                        && let Some(led) = self.node.leadership(topic.topic_id, offset.partition)
+                        && led.leader != self.node.id()
+                    {
+                        let place = (groups.len(), partitions.len());
+                        let asked = elsewhere.entry(led.leader).or_default();
+                        asked.push((place, wanted));
+                    }
+                    partitions.push(PartitionLag {
+                        topic: Arc::clone(&topic.name),
+                        partition: offset.partition,
+                        committed: offset.offset,
+                        end,
+                    });
+                }
+            }
+            groups.push(GroupLag {
+                group_id: report.group_id,
+                state: report.state,
+                members: report.members,
+                partitions,
+            });
+        }
+        (groups, elsewhere)
+    }
+
+    /// The partition's end, if this broker leads it. May wait for the disk.
+    fn look_at_partition(&self, wanted: Wanted) -> Option<PartitionEnd> {
+        let key = wanted.partition;
+        let partition = self.node.topics.by_id(key.topic_id)?.partition(key.index)?;
+        let view = partition.view();
+        if !view.is_serving() {
+            return None;
+        }
+        let offset = view.high_watermark();
+        let is_behind = wanted.committed < offset;
+        let unread_since_ms = is_behind
+            .then(|| self.record_times.find(view, wanted.committed, offset))
+            .flatten();
+        Some(PartitionEnd {
+            offset,
+            unread_since_ms,
+        })
+    }
+}
+
+/// The times of old records that groups have to read next. Without it, groups that stand still
+/// would make the disk read the same places again and again.
+#[derive(Debug, Default)]
+pub struct RecordTimes(Mutex<HashMap<(PartitionKey, i64), i64>>);
+
+impl RecordTimes {
+    /// The time of the first record from `offset` on and below `end`. Records of one batch count as
+    /// equally old.
+    fn find(&self, view: &PartitionView, offset: i64, end: i64) -> Option<i64> {
+        let reader = view.reader();
+        let offset = offset.max(reader.log_start_offset());
+        // A read returns its first batch whole, so a limit of one byte is enough.
+        let look = |reader: &LogReader| reader.read(offset, 1, end, true);
+        let in_memory = reader.without_waiting(look);
+        let is_cold = in_memory.is_none();
+        let key = (view.key(), offset);
+        if is_cold && let Some(time_ms) = self.with(|times| times.get(&key).copied()) {
+            return Some(time_ms);
+        }
+        let read = in_memory.unwrap_or_else(|| look(reader)).ok()?;
+        let header = BatchHeader::parse(read.slices.first()?).ok()?;
+        let time_ms = match header.timestamp_type() {
+            // After compaction, the base may be another time; see `has_delete_horizon`. An emptied
+            // batch has none.
+            TimestampType::CreateTime
+                if !header.has_delete_horizon() && header.records_count > 0 =>
+            {
+                header.base_timestamp
+            }
+            TimestampType::CreateTime | TimestampType::LogAppendTime => header.max_timestamp,
+        };
+        if is_cold {
+            self.with(|times| {
+                if times.len() >= TIMES_MAX {
+                    times.clear();
+                }
+                times.insert(key, time_ms);
+            });
+        }
+        Some(time_ms)
+    }
+
+    fn with<T>(&self, look: impl FnOnce(&mut HashMap<(PartitionKey, i64), i64>) -> T) -> T {
+        look(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn lag(committed: i64, end: Option<(i64, Option<i64>)>) -> PartitionLag {
+        PartitionLag {
+            topic: Arc::from("orders"),
+            partition: 0,
+            committed,
+            end: end.map(|(offset, unread_since_ms)| PartitionEnd {
+                offset,
+                unread_since_ms,
+            }),
+        }
+    }
+
+    #[test]
+    fn no_lag_is_below_zero_and_an_unknown_one_is_no_number() {
+        let behind = lag(7, Some((10, Some(4_000))));
+        assert_eq!(
+            (behind.records(), behind.age_ms(5_000)),
+            (Some(3), Some(1_000))
+        );
+        assert_eq!(
+            behind.age_ms(3_000),
+            Some(0),
+            "the producer's clock is ahead"
+        );
+        let caught_up = lag(10, Some((10, None)));
+        assert_eq!(
+            (caught_up.records(), caught_up.age_ms(5_000)),
+            (Some(0), Some(0))
+        );
+        let beyond = lag(12, Some((10, None)));
+        assert_eq!((beyond.records(), beyond.age_ms(5_000)), (Some(0), Some(0)));
+        let unreadable = lag(7, Some((10, None)));
+        assert_eq!(
+            (unreadable.records(), unreadable.age_ms(5_000)),
+            (Some(3), None)
+        );
+        let unled = lag(7, None);
+        assert_eq!((unled.records(), unled.age_ms(5_000)), (None, None));
+    }
+}

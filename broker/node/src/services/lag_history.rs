@@ -1,0 +1,244 @@
+//! The lag of consumer groups over the last hours, and a list of all groups by how late they are.
+//!
+//! Each broker watches the groups that it coordinates. It looks every few seconds, and less often
+//! if there are so many groups that looking takes long. What a broker has seen is lost when it
+//! stops.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use streamgauge_process::clock;
+use tokio::time::Instant;
+
+use super::Broker;
+use super::lag::{self, GroupLag, PartitionLag};
+
+/// The time between two looks.
+const INTERVAL: Duration = Duration::from_secs(5);
+/// Looking may take this part of the time.
+const SHARE_MAX: u32 = 200;
+/// A look may be slow only because it waits for the disk or a silent leader. Lags matter most then.
+const INTERVAL_MAX: Duration = Duration::from_secs(30);
+const GROUPS_MAX: usize = 50_000;
+const POINTS_MAX: usize = 240;
+/// Older points are dropped.
+const AGE_S_MAX: u32 = 6 * 3600;
+/// Once there are too many points, those that are closer to each other than this part of their age
+/// become one. This leaves some 150 of them.
+const FINENESS: u32 = 24;
+
+/// A consumer group in one line.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct GroupLine {
+    pub name: String,
+    pub state: String,
+    pub members: usize,
+    /// Records that the group has not read; `None` if it has committed nothing, or if the leaders
+    /// of all its partitions are silent.
+    pub lag: Option<i64>,
+    /// The age of the oldest of these records.
+    pub behind_ms: Option<i64>,
+}
+
+impl GroupLine {
+    pub fn new(group: &GroupLag, now_ms: i64) -> GroupLine {
+        let known = || group.partitions.iter().filter_map(PartitionLag::records);
+        GroupLine {
+            name: group.group_id.clone(),
+            state: group.state.name().to_owned(),
+            members: group.members,
+            lag: known().next().map(|_| known().sum()),
+            behind_ms: group
+                .partitions
+                .iter()
+                .filter_map(|partition| partition.age_ms(now_ms))
+                .max(),
+        }
+    }
+
+    /// Sorts the group that is furthest behind first.
+    pub fn order(&self) -> (std::cmp::Reverse<Option<i64>>, &str) {
+        (std::cmp::Reverse(self.behind_ms), &self.name)
+    }
+}
+
+/// What this broker has seen of its groups.
+#[derive(Debug, Default)]
+pub struct LagHistory(Mutex<Seen>);
+
+#[derive(Debug, Default)]
+struct Seen {
+    /// In the order of [`GroupLine::order`].
+    groups: Arc<Vec<GroupLine>>,
+    courses: HashMap<String, Course>,
+}
+
+impl LagHistory {
+    /// The groups that this broker coordinates.
+    pub fn groups(&self) -> Arc<Vec<GroupLine>> {
+        Arc::clone(&self.lock().groups)
+    }
+
+    /// Times in milliseconds since the epoch, and the lag of a group then.
+    pub fn course(&self, group: &str) -> Vec<(i64, f32)> {
+        let seen = self.lock();
+        let course = seen.courses.get(group);
+        course.map_or_else(Vec::new, Course::points)
+    }
+
+    fn note(&self, mut groups: Vec<GroupLine>, now_ms: i64) {
+        groups.sort_by(|one, other| one.order().cmp(&other.order()));
+        let mut seen = self.lock();
+        let mut courses = std::mem::take(&mut seen.courses);
+        for group in groups.iter().take(GROUPS_MAX) {
+            let mut course = courses.remove(&group.name).unwrap_or_default();
+            if let Some(lag) = group.lag {
+                course.push(seconds(now_ms), lag as f32);
+            }
+            seen.courses.insert(group.name.clone(), course);
+        }
+        seen.groups = Arc::new(groups);
+    }
+
+    fn lock(&self) -> std::sync::MutexGuard<'_, Seen> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Watches until the broker stops.
+    pub async fn follow(broker: Arc<Broker>) {
+        loop {
+            let began = Instant::now();
+            let groups = lag::of_groups_here(&broker).await;
+            let now_ms = clock::now_ms();
+            let lines = groups.iter().map(|group| GroupLine::new(group, now_ms));
+            broker.lag_history.note(lines.collect(), now_ms);
+            let rest = rest_after(began.elapsed());
+            tokio::select! {
+                biased;
+                () = broker.node.stopping() => return,
+                () = tokio::time::sleep(rest) => {}
+            }
+        }
+    }
+}
+
+fn rest_after(look: Duration) -> Duration {
+    (look * SHARE_MAX).clamp(INTERVAL, INTERVAL_MAX)
+}
+
+fn seconds(milliseconds: i64) -> u32 {
+    u32::try_from(milliseconds / 1000).unwrap_or_default()
+}
+
+/// A number over time. The older the points are, the fewer are kept.
+#[derive(Debug, Default)]
+struct Course {
+    /// Seconds since the epoch, and the number then.
+    points: Vec<(u32, f32)>,
+}
+
+impl Course {
+    fn push(&mut self, now_s: u32, value: f32) {
+        // Of a stretch without changes, the two ends are enough.
+        if let [.., before, last] = self.points.as_mut_slice()
+            && before.1 == value
+            && last.1 == value
+        {
+            last.0 = now_s;
+            return;
+        }
+        self.points.push((now_s, value));
+        if self.points.len() > POINTS_MAX {
+            self.thin_out(now_s);
+        }
+    }
+
+    /// Puts neighbours together that are close to each other for their age. The greater number
+    /// stays, so that no peak is lost.
+    fn thin_out(&mut self, now_s: u32) {
+        let mut kept: Vec<(u32, f32)> = Vec::with_capacity(POINTS_MAX + 1);
+        let mut from_s = 0;
+        for (at_s, value) in std::mem::take(&mut self.points) {
+            let age_s = now_s.saturating_sub(at_s);
+            if age_s > AGE_S_MAX {
+                continue;
+            }
+            match kept.last_mut() {
+                Some(last) if at_s.saturating_sub(from_s) < age_s / FINENESS => {
+                    if value > last.1 {
+                        *last = (at_s, value);
+                    }
+                }
+                _ => {
+                    from_s = at_s;
+                    kept.push((at_s, value));
+                }
+            }
+        }
+        self.points = kept;
+    }
+
+    fn points(&self) -> Vec<(i64, f32)> {
+        let points = self.points.iter();
+        points
+            .map(|(at_s, value)| (i64::from(*at_s) * 1000, *value))
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_course_keeps_its_peaks_and_its_newest_points_in_bounded_memory() {
+        let mut course = Course::default();
+        for at in 0..4_000_u32 {
+            let value = if at == 3_000 { 1e6 } else { (at % 7) as f32 };
+            course.push(at * 5, value);
+            assert!(course.points.len() <= POINTS_MAX);
+        }
+        let points = course.points();
+        assert!(points.contains(&(15_000_000, 1e6)));
+        assert!(points.is_sorted_by_key(|(at_ms, _)| *at_ms));
+        assert!(points.contains(&(19_995_000, (3_999 % 7) as f32)));
+        assert!(points.contains(&(19_990_000, (3_998 % 7) as f32)));
+        assert!(points[0].0 < 10_000_000, "{}", points[0].0);
+    }
+
+    #[test]
+    fn a_look_that_waits_for_a_silent_leader_does_not_freeze_the_list() {
+        let rest_s = |look_ms| rest_after(Duration::from_millis(look_ms)).as_secs();
+        assert_eq!([1, 50, 2_000].map(rest_s), [5, 10, 30]);
+    }
+
+    #[test]
+    fn a_quiet_group_takes_two_points() {
+        let mut course = Course::default();
+        for at in 0..1_000 {
+            course.push(at, 0.0);
+        }
+        assert_eq!(course.points(), [(0, 0.0), (999_000, 0.0)]);
+    }
+
+    #[test]
+    fn groups_are_listed_by_how_late_they_are_and_forgotten_when_they_go() {
+        let line = |name: &str, behind_ms| GroupLine {
+            name: name.to_owned(),
+            lag: Some(3),
+            behind_ms,
+            ..GroupLine::default()
+        };
+        let history = LagHistory::default();
+        let groups = [line("a", None), line("b", Some(0)), line("c", Some(9))];
+        history.note(groups.to_vec(), 60_000);
+        let listed = history.groups();
+        let names: Vec<&str> = listed.iter().map(|group| &*group.name).collect();
+        assert_eq!(names, ["c", "b", "a"]);
+        history.note(vec![line("a", None)], 120_000);
+        assert_eq!(history.course("a"), [(60_000, 3.0), (120_000, 3.0)]);
+        assert_eq!(history.course("b"), []);
+    }
+}

@@ -1,0 +1,93 @@
+//! The services that request handlers call: groups, transactions, fetch sessions, alerts, the status
+//! of jobs, and what people see of topics.
+//!
+//! The services stand on this broker's [`Node`]. The coordinators in
+//! [`streamgauge_coordinators::group`] and [`streamgauge_coordinators::transaction`] know neither:
+//! [`coordinators`] connects them to the partitions that this broker leads, [`markers`] and
+//! [`verify`] to the leaders and coordinators on other brokers.
+
+pub mod alerts;
+mod audit;
+pub mod auto_creation;
+pub mod coordinators;
+pub mod fetch_sessions;
+pub mod flows;
+pub mod internal_replicas;
+pub mod lag;
+pub mod lag_history;
+pub mod markers;
+pub mod plans;
+pub mod records;
+pub mod tail;
+pub mod verify;
+
+use std::sync::Arc;
+
+use streamgauge_aggregator::decode::Schemas;
+use streamgauge_alerting::Notifier;
+use streamgauge_cluster::cluster::node::Node;
+use streamgauge_coordinators::group::service::GroupCoordinator;
+use streamgauge_coordinators::transaction::service::TransactionCoordinator;
+use streamgauge_jobs::StatusRegistry;
+use streamgauge_jobs::schemas::SchemaRegistry;
+use streamgauge_process::meters::Meters;
+use streamgauge_registry::Registry;
+use streamgauge_replica::cleaner::Cleaner;
+use streamgauge_replica::shard::handle::ShardHandle;
+use streamgauge_results::Results;
+use streamgauge_security::throttle::Throttles;
+use tokio::sync::Semaphore;
+
+use crate::telemetry::Telemetry;
+use auto_creation::AutoCreations;
+use coordinators::Coordinating;
+use fetch_sessions::FetchSessions;
+use flows::Flows;
+use lag::RecordTimes;
+use lag_history::LagHistory;
+use plans::Plans;
+use tail::Tails;
+
+/// Everything that a request may need. Shared by all connections.
+pub struct Broker {
+    pub node: Arc<Node>,
+    pub groups: GroupCoordinator,
+    pub transactions: TransactionCoordinator,
+    /// The status of the aggregations that run here.
+    pub jobs: Arc<StatusRegistry>,
+    /// Tells people of alerts, if this broker leads the notifier's partition.
+    pub notifier: Notifier,
+    /// The results of all aggregations of the cluster.
+    pub results: Results,
+    /// The schemas of the cluster.
+    pub registry: Arc<Registry>,
+    pub fetch_sessions: FetchSessions,
+    /// The registry with the schemas of records: the external one, if there is one.
+    pub schemas: Arc<dyn SchemaRegistry>,
+    /// The schemas of the records that the page has shown.
+    pub shown_schemas: Schemas,
+    pub auto_creations: AutoCreations,
+    /// Bytes of large requests that may still be forwarded to the controller.
+    pub forwarding: Semaphore,
+    /// The coordinator partitions whose work this broker has taken up.
+    pub coordinating: Coordinating,
+    /// Counts what clients use of their quotas.
+    pub throttles: Throttles,
+    /// The same for partitions that are created and deleted.
+    pub mutation_throttles: Throttles,
+    pub flows: Flows,
+    pub lag_history: LagHistory,
+    pub plans: Plans,
+    pub tails: Tails,
+    /// The metrics that clients push to this broker.
+    pub telemetry: Telemetry,
+    /// The threads that own this broker's partitions.
+    pub shards: Vec<ShardHandle>,
+    /// Compacts the logs that are here.
+    pub cleaner: Arc<Cleaner>,
+    pub meters: Meters,
+    /// Places for clients that read all metrics.
+    pub scrapes: Arc<Semaphore>,
+    /// See [`lag`].
+    pub record_times: RecordTimes,
+}

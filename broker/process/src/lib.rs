@@ -1,0 +1,10 @@
+//! What every part of a broker process uses: clocks, ids, counters, logging and fatal errors.
+
+pub mod heap;
+
+pub mod clock;
+pub mod fatal;
+pub mod ids;
+pub mod meters;
+
+pub mod logging;

@@ -1,0 +1,290 @@
+//! Compacts the logs of topics with `cleanup.policy=compact`, on threads of its own.
+//!
+//! A cleaner takes the dirtiest log of this broker, as Kafka's `LogCleanerManager` does, and works
+//! through it in steps (`streamgauge_storage::log::compaction`). The partition's shard only says
+//! what is committed, and takes in the finished segments. Each replica compacts its own log.
+
+mod choice;
+mod pace;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{HashMap, HashSet};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use streamgauge_storage::StorageError;
+use streamgauge_storage::log::compaction::{CompactionSettings, Outcome, Step};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::replication::log_storage::fate_of_internal;
+use crate::shard::view::{PartitionKey, PartitionView};
+use crate::topics::TopicRegistry;
+use streamgauge_config::{BrokerConfig, TopicConfig};
+use streamgauge_process::clock;
+use streamgauge_process::fatal::Failures;
+use streamgauge_process::logging;
+use streamgauge_process::meters::{Counter, Gauge};
+
+use choice::Candidate;
+use pace::Pace;
+
+/// Compacts this broker's logs. Several threads may share one.
+pub struct Cleaner {
+    topics: Arc<TopicRegistry>,
+    config: Arc<BrokerConfig>,
+    /// Whether all brokers of the cluster can read what compaction leaves.
+    is_allowed: Box<dyn Fn() -> bool + Send + Sync>,
+    /// How often that was not so.
+    refusals: AtomicU64,
+    pace: Pace,
+    logs: Mutex<Logs>,
+    pub meters: CleanerMeters,
+}
+
+/// What the cleaner counts.
+#[derive(Debug, Default)]
+pub struct CleanerMeters {
+    pub runs: Counter,
+    pub bytes_before: Counter,
+    pub bytes_after: Counter,
+    /// The part of the dirtiest log that is not compacted, in percent.
+    pub dirty_percent_max: Gauge,
+    /// When a thread last looked for a log to compact, in milliseconds since the epoch.
+    pub looked_at_ms: Gauge,
+    /// The following are of the last log that was compacted.
+    pub run_ms: Gauge,
+    pub recopied_percent: Gauge,
+    pub key_memory_percent: Gauge,
+    /// Logs that could not be compacted.
+    pub given_up: Gauge,
+}
+
+/// The logs that no thread is to choose.
+#[derive(Default)]
+struct Logs {
+    /// A thread is compacting these.
+    under_way: HashSet<PartitionKey>,
+    /// These could not be compacted just now. They have their turn again after all others.
+    passed_over: HashSet<PartitionKey>,
+    /// These cannot be compacted. Each replica that is opened has a view of its own, so a replica
+    /// that takes the place of another one is tried again.
+    given_up: HashMap<PartitionKey, Weak<PartitionView>>,
+}
+
+impl Logs {
+    fn may_choose(&self, view: &Arc<PartitionView>) -> bool {
+        let key = view.key();
+        let given_up = self.given_up.get(&key);
+        !self.under_way.contains(&key)
+            && !self.passed_over.contains(&key)
+            && !given_up.is_some_and(|given_up| std::ptr::eq(given_up.as_ptr(), Arc::as_ptr(view)))
+    }
+}
+
+/// Keeps other threads from a log while this one compacts it.
+struct Claim<'a> {
+    cleaner: &'a Cleaner,
+    key: PartitionKey,
+}
+
+impl Drop for Claim<'_> {
+    fn drop(&mut self) {
+        self.cleaner.logs().under_way.remove(&self.key);
+    }
+}
+
+impl Cleaner {
+    /// `is_allowed` says whether all brokers of the cluster know what compaction leaves in a log.
+    pub fn new(
+        topics: Arc<TopicRegistry>,
+        config: Arc<BrokerConfig>,
+        is_allowed: impl Fn() -> bool + Send + Sync + 'static,
+    ) -> Self {
+        let meters = CleanerMeters::default();
+        meters.looked_at_ms.set(clock::now_ms());
+        Self {
+            topics,
+            pace: Pace::new(config.log_cleaner_io_max_bytes_per_second),
+            config,
+            is_allowed: Box::new(is_allowed),
+            refusals: AtomicU64::new(0),
+            logs: Mutex::default(),
+            meters,
+        }
+    }
+
+    /// Starts the threads. They end soon after `stopping` says so.
+    pub fn start(
+        self: &Arc<Self>,
+        stopping: &watch::Receiver<bool>,
+        failures: &Failures,
+    ) -> std::io::Result<Vec<JoinHandle<()>>> {
+        let start = |number| {
+            let (cleaner, stopping) = (Arc::clone(self), stopping.clone());
+            let (failures, name) = (failures.clone(), format!("cleaner-{number}"));
+            // The work blocks, so it has a thread and a runtime to itself.
+            let runtime = tokio::runtime::Builder::new_current_thread()
+                .on_thread_park(streamgauge_process::heap::trim)
+                .enable_time()
+                .build()?;
+            std::thread::Builder::new()
+                .name(name.clone())
+                .spawn(move || {
+                    failures.guard(&name, || runtime.block_on(cleaner.run(stopping)));
+                })
+        };
+        (0..self.config.log_cleaner_threads).map(start).collect()
+    }
+
+    /// Compacts one log after another until `stopping` says so. Blocks the thread for moments.
+    pub async fn run(self: Arc<Self>, mut stopping: watch::Receiver<bool>) {
+        if !self.config.log_cleaner_enable {
+            return;
+        }
+        let backoff = Duration::from_millis(self.config.log_cleaner_backoff_ms.unsigned_abs());
+        while !*stopping.borrow_and_update() {
+            let work = async {
+                if !self.compact_dirtiest().await {
+                    tokio::time::sleep(backoff).await;
+                }
+            };
+            tokio::select! {
+                biased;
+                changed = stopping.changed() => {
+                    if changed.is_err() {
+                        return;
+                    }
+                }
+                () = work => {}
+            }
+        }
+    }
+
+    fn logs(&self) -> MutexGuard<'_, Logs> {
+        self.logs.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns whether there was a log to choose.
+    async fn compact_dirtiest(&self) -> bool {
+        let now_ms = clock::now_ms();
+        self.meters.looked_at_ms.set(now_ms);
+        if !(self.is_allowed)() {
+            // At first, this broker may not have heard of the cluster's level yet.
+            if self.refusals.fetch_add(1, Ordering::Relaxed) == 1 {
+                logging::info!("no log is compacted until metadata.version is raised");
+            }
+            return false;
+        }
+        let candidate = {
+            // Held until the log is claimed, so that two threads do not choose the same one.
+            let mut logs = self.logs();
+            logs.given_up.retain(|_, view| view.strong_count() > 0);
+            self.meters.given_up.set(logs.given_up.len() as i64);
+            let (candidate, dirtiest) =
+                choice::dirtiest(&self.topics, |view| logs.may_choose(view), now_ms);
+            if logs.passed_over.is_empty() {
+                self.meters.dirty_percent_max.set((dirtiest * 100.0) as i64);
+            }
+            match &candidate {
+                Some(candidate) => drop(logs.under_way.insert(candidate.key())),
+                None => logs.passed_over.clear(),
+            }
+            candidate
+        };
+        let Some(candidate) = candidate else {
+            return false;
+        };
+        let key = candidate.key();
+        let _claim = Claim { cleaner: self, key };
+        let begun = Instant::now();
+        match self.compact(&candidate).await {
+            Ok(Some(outcome)) => self.note(&candidate, &outcome, begun.elapsed()),
+            // The log has changed since it was chosen, for instance because it was deleted, or it
+            // takes no writes now.
+            Ok(None) => drop(self.logs().passed_over.insert(key)),
+            Err(error @ StorageError::DiskFull { .. }) => {
+                logging::warn!(partition = %candidate, %error, "the log could not be compacted");
+                // Another log may need less room, and leave more of it.
+                self.logs().passed_over.insert(key);
+            }
+            Err(error) => {
+                logging::error!(
+                    partition = %candidate,
+                    %error,
+                    "the log cannot be compacted, and grows until the broker is started again"
+                );
+                let view = candidate.partition.view();
+                self.logs().given_up.insert(key, Arc::downgrade(view));
+                if matches!(error, StorageError::Corrupt(_)) {
+                    candidate.partition.damaged(error);
+                }
+            }
+        }
+        true
+    }
+
+    async fn compact(&self, candidate: &Candidate) -> Result<Option<Outcome>, StorageError> {
+        let partition = &candidate.partition;
+        let settings = self.settings(&candidate.config);
+        let Some(mut compaction) = partition.begin_compaction(settings).await? else {
+            return Ok(None);
+        };
+        loop {
+            match compaction.step()? {
+                Step::Worked(bytes) => self.pace.spend(bytes).await,
+                Step::Cleaned(cleaned) => {
+                    if !partition.swap_in(cleaned).await? {
+                        return Ok(None);
+                    }
+                }
+                Step::Done(outcome) => {
+                    partition.compacted(outcome.compacted_to);
+                    return Ok(Some(outcome));
+                }
+                Step::Gone => return Ok(None),
+            }
+        }
+    }
+
+    fn settings(&self, topic: &TopicConfig) -> CompactionSettings {
+        let threads = self.config.log_cleaner_threads.max(1) as u64;
+        CompactionSettings {
+            delete_retention_ms: topic.delete_retention_ms,
+            lag_ms_min: topic.min_compaction_lag_ms,
+            key_bytes_max: self.config.log_cleaner_dedupe_buffer_size / threads,
+            load_factor: self.config.log_cleaner_io_buffer_load_factor,
+            internal: fate_of_internal,
+        }
+    }
+
+    fn note(&self, candidate: &Candidate, outcome: &Outcome, took: Duration) {
+        let Outcome {
+            compacted_to,
+            bytes_before,
+            bytes_after,
+            key_utilization,
+        } = *outcome;
+        let run_ms = i64::try_from(took.as_millis()).unwrap_or(i64::MAX);
+        logging::info!(
+            partition = %candidate,
+            compacted_to,
+            bytes_before,
+            bytes_after,
+            run_ms,
+            "compacted a log"
+        );
+        let meters = &self.meters;
+        meters.runs.add(1);
+        meters.bytes_before.add(bytes_before);
+        meters.bytes_after.add(bytes_after);
+        meters.run_ms.set(run_ms);
+        let percent = |part: f64| (part * 100.0) as i64;
+        let recopied = bytes_after as f64 / bytes_before.max(1) as f64;
+        meters.recopied_percent.set(percent(recopied));
+        meters.key_memory_percent.set(percent(key_utilization));
+    }
+}

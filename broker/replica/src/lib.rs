@@ -1,0 +1,11 @@
+//! The partition replicas of one broker: Raft groups, their threads and their connections.
+
+pub mod cleaner;
+
+pub mod topics;
+
+pub mod peers;
+
+pub mod shard;
+
+pub mod replication;

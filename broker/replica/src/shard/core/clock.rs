@@ -1,0 +1,275 @@
+//! The shard's clock: which partitions it ticks, and which ones rest meanwhile.
+//!
+//! Each tick looks only at partitions that are awake, and progress is noted only for those that
+//! were touched since the last time. So the cost of a shard depends on what happens in its
+//! partitions, not on how many it has.
+
+use std::sync::atomic::Ordering;
+
+use streamgauge_process::logging;
+
+use super::{PartitionId, RECOVERY_POINT_INTERVAL_MS, Shard, group_key};
+use crate::replication::hibernation::{Mark, Reliance};
+use crate::replication::{broker_id, raft_id};
+
+/// A tick notes the progress of at most this many partitions. On a shard with more busy ones, each
+/// has its turn less often than once a second.
+const NOTES_PER_TICK_MAX: usize = 64;
+
+/// A set of partition ids, in the order in which they came.
+#[derive(Debug, Default)]
+pub(super) struct IdSet {
+    ids: Vec<PartitionId>,
+    members: foldhash::HashSet<PartitionId>,
+}
+
+impl IdSet {
+    pub fn insert(&mut self, id: PartitionId) {
+        if self.members.insert(id) {
+            self.ids.push(id);
+        }
+    }
+
+    pub fn pop(&mut self) -> Option<PartitionId> {
+        let id = self.ids.pop()?;
+        self.members.remove(&id);
+        Some(id)
+    }
+
+    /// Takes all out.
+    pub fn take(&mut self) -> Vec<PartitionId> {
+        self.members.clear();
+        std::mem::take(&mut self.ids)
+    }
+
+    pub fn contains(&self, id: PartitionId) -> bool {
+        self.members.contains(&id)
+    }
+
+    pub fn len(&self) -> usize {
+        self.ids.len()
+    }
+}
+
+impl Shard {
+    pub(super) fn tick(&mut self, now_ms: i64) {
+        for silent in self.watch.tick() {
+            self.wake_those(|reliance| (reliance.raft_id, reliance.mark.shard) == silent);
+            self.watch.forget(silent);
+        }
+        let own = self.watch.own();
+        let pulses = self.watch.pulses().into_iter();
+        self.pulses
+            .extend(pulses.map(|partner| (broker_id(partner), own)));
+        self.witnesses.tick();
+        self.catch_up
+            .tick(&self.settings.backlogs, self.settings.number);
+        self.chores.rolls_in_tick = 0;
+        self.tick_away();
+        for id in self.awake.take() {
+            if self.is_away(id) || self.tick_partition(id, now_ms) {
+                self.awake.insert(id);
+            }
+        }
+        if self.has_damage.swap(false, Ordering::AcqRel) {
+            self.heed_readers(now_ms);
+        }
+        if now_ms >= self.next_recovery_points_ms && self.to_note.is_empty() {
+            self.next_recovery_points_ms = now_ms + RECOVERY_POINT_INTERVAL_MS;
+            self.to_note = self.touched.take().into();
+        }
+        self.note_progress(now_ms);
+        if now_ms >= self.next_producer_expiration_ms {
+            self.next_producer_expiration_ms =
+                now_ms + self.settings.producer_expiration_check_interval_ms;
+            let expiration_ms = self.settings.producer_expiration_ms;
+            self.for_all(now_ms, move |shard, id| {
+                if let Some(partition) = shard.partition(id) {
+                    partition.forget_producers(now_ms, expiration_ms);
+                }
+            });
+        }
+        if now_ms >= self.next_maintenance_ms {
+            self.next_maintenance_ms = now_ms + self.settings.retention_check_interval_ms;
+            self.chores.to_maintain.extend(self.by_key.values());
+        }
+    }
+
+    /// Acts on each partition, as soon as it is here.
+    fn for_all(
+        &mut self,
+        now_ms: i64,
+        act: impl Fn(&mut Self, PartitionId) + Copy + Send + 'static,
+    ) {
+        for id in self.ids() {
+            self.when_here(id, now_ms, move |shard, _| act(shard, id));
+        }
+    }
+
+    /// Takes replicas out of their groups in which readers have found damage.
+    fn heed_readers(&mut self, now_ms: i64) {
+        self.for_all(now_ms, |shard, id| {
+            if let Some(partition) = shard.partition(id) {
+                partition.heed_readers();
+            }
+            shard.note_end(id);
+        });
+    }
+
+    /// Ticks one partition. Returns whether it stays awake.
+    pub(super) fn tick_partition(&mut self, id: PartitionId, now_ms: i64) -> bool {
+        // A sync of a suspended log could still fail.
+        let may_resume = !self.syncs.has_any(id);
+        let own = self.watch.own();
+        let Some(partition) = self.partition(id) else {
+            return false;
+        };
+        if let Some(on) = partition.relies_on() {
+            let on = on.to_vec();
+            if self.watch.rely(&on) {
+                return false;
+            }
+            self.rouse(id, true);
+        }
+        let Some(partition) = self.partition(id) else {
+            return false;
+        };
+        partition.tick(own, now_ms);
+        let key = partition.view.key();
+        if may_resume
+            && let Some(state) = partition.resume(now_ms)
+            // The state may not have been written when the group was suspended.
+            && let Err(error) = self.save_now(key, state)
+            && let Some(partition) = self.partition(id)
+        {
+            partition.state_not_saved(&error, now_ms);
+        }
+        let Some(partition) = self.partition(id) else {
+            return false;
+        };
+        let sync = partition.flush_overdue(now_ms);
+        let has_ready = partition.has_ready();
+        self.gather(id, None, sync);
+        if has_ready {
+            self.activate(id);
+        }
+        self.note_wanted(id);
+        self.note_end(id);
+        true
+    }
+
+    /// If the replica has left its group without a word, changes the shard's epoch. That wakes the
+    /// members that rest with this replica.
+    pub(super) fn note_end(&mut self, id: PartitionId) {
+        if self
+            .partition(id)
+            .is_some_and(|partition| partition.take_ended())
+        {
+            self.watch.disavow();
+            self.awake.insert(id);
+        }
+    }
+
+    /// Starts the partition's clock, because something is about to happen there or has happened.
+    pub(super) fn wake(&mut self, id: PartitionId) {
+        self.rouse(id, true);
+        self.awake.insert(id);
+    }
+
+    /// Like [`Self::wake`], but the group's leader caused it and need not be told.
+    pub(super) fn wake_by_leader(&mut self, id: PartitionId) {
+        self.rouse(id, false);
+        self.awake.insert(id);
+    }
+
+    fn rouse(&mut self, id: PartitionId, tell_leader: bool) {
+        let Some(partition) = self.partitions.get_mut(&id) else {
+            return;
+        };
+        if partition.relies_on().is_some() {
+            let watch = &self.watch;
+            partition.wake(|reliance| watch.silent_ticks(reliance), tell_leader);
+            self.activate(id);
+        }
+    }
+
+    /// Wakes the partitions that rest and rely on a shard for which `relies` is true.
+    pub(super) fn wake_those(&mut self, relies: impl Fn(&Reliance) -> bool) {
+        self.wake_away(&relies);
+        for id in self.ids() {
+            let relied = self
+                .partition(id)
+                .and_then(|partition| partition.relies_on());
+            if relied.is_some_and(|on| on.iter().any(&relies)) {
+                self.wake(id);
+            }
+        }
+    }
+
+    /// Takes a pulse: a shard of another broker vouches for the groups that rest on it.
+    pub(super) fn pulse(&mut self, broker: i32, mark: Mark) {
+        let from = raft_id(broker);
+        if self.watch.pulse(from, mark) {
+            self.wake_those(|on| {
+                on.raft_id == from && on.mark.shard == mark.shard && on.mark.epoch != mark.epoch
+            });
+        }
+    }
+
+    /// The connection to that broker is lost.
+    pub(super) fn disconnected(&mut self, broker: i32, now_ms: i64) {
+        let lost = raft_id(broker);
+        self.wake_those(|on| on.raft_id == lost);
+        self.watch.lost(lost);
+        self.witnesses.lost(lost);
+        self.for_all(now_ms, move |shard, id| {
+            let leader = shard.partition(id).map(|partition| partition.view.leader());
+            if leader == Some(broker) {
+                // The partition's clock must run to bring the election.
+                shard.wake(id);
+            }
+            if let Some(partition) = shard.partition(id) {
+                partition.lost(lost);
+                shard.activate(id);
+            }
+        });
+    }
+
+    /// Pulses that are to be sent, with the brokers that they are for.
+    pub fn take_pulses(&mut self) -> Vec<(i32, Mark)> {
+        std::mem::take(&mut self.pulses)
+    }
+
+    /// How many partitions have a clock that runs.
+    pub fn awake_count(&self) -> usize {
+        self.awake.len()
+    }
+
+    /// Notes how far logs are durable and how far groups have committed. So a restart can tell
+    /// damage from a torn tail, and need not learn from a leader what is committed.
+    fn note_progress(&mut self, now_ms: i64) {
+        for _ in 0..NOTES_PER_TICK_MAX {
+            let Some(id) = self.to_note.pop_front() else {
+                return;
+            };
+            self.when_here(id, now_ms, move |shard, _| shard.note_progress_of(id));
+        }
+    }
+
+    fn note_progress_of(&mut self, id: PartitionId) {
+        let Some(partition) = self.partition(id) else {
+            return;
+        };
+        partition.write_recovery_point();
+        let group = group_key(partition.view.key());
+        if let Some(state) = partition.saved_state()
+            && self.hard_states.get(group) != Some(&state)
+            && let Err(error) = self.hard_states.put(group, state)
+        {
+            logging::warn!(%error, "commit indexes could not be noted");
+            for id in self.to_note.drain(..).chain([id]) {
+                self.touched.insert(id);
+            }
+        }
+    }
+}

@@ -1,0 +1,363 @@
+//! Opens and removes replicas. The shard decides and keeps the saved states; chores do the work on
+//! the files, which after a crash includes a scan of the active segment.
+
+use std::collections::HashSet;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use raft::eraftpb::{ConfState, HardState};
+use streamgauge_process::logging;
+use streamgauge_storage::StorageError;
+use streamgauge_storage::disk::Disk;
+use streamgauge_storage::hard_state::SavedState;
+use streamgauge_storage::journal::Unrestored;
+use streamgauge_storage::log::{Log, LogStart};
+use tokio::sync::oneshot;
+
+use super::{Lane, Shard, ShardSettings, group_key};
+use crate::replication::group::{Parts, RaftGroup};
+use crate::replication::membership::Membership;
+use crate::replication::{raft_id, voter_ids};
+use crate::shard::event::{OpenPartition, OpenedPartition, PartitionId};
+use crate::shard::partition::{Partition, log_config};
+use crate::shard::view::{PartitionKey, PartitionView};
+
+impl Shard {
+    pub(super) fn open_partition(&mut self, open: OpenPartition, now_ms: i64) {
+        let key = open.key;
+        if self.has_failed || self.left_behind.contains(&key) {
+            drop(open.reply.send(Err(StorageError::Failed)));
+            return;
+        }
+        let saved = self.hard_states.get(group_key(key)).cloned();
+        let was_removed = saved.as_ref().is_some_and(|saved| saved.voters.is_empty());
+        let mut saved = saved.unwrap_or_default();
+        if saved.voters.is_empty() {
+            // A replica that joins later learns who has come and gone since, itself included, from
+            // the log or from where it is told to begin. Until then it stands for no election; at
+            // most it votes for others that ask.
+            saved.voters = voter_ids(&open.founders, open.founding_witness);
+        }
+        let id = PartitionId(self.next_id);
+        self.next_id += 1;
+        // Messages of the other replicas wait from here on, instead of being lost.
+        self.by_key.insert(key, id);
+        self.mark_away(id, open.directory.clone());
+        let opening = Opening {
+            disk: Arc::clone(&self.disk),
+            settings: self.settings.clone(),
+            has_damage: Arc::clone(&self.has_damage),
+            saved,
+            was_removed,
+            unrestored: Arc::clone(&self.unrestored),
+            journal_key: self.settings.seed.wrapping_add(u64::from(id.0) << 32),
+        };
+        self.chore(Lane::Files, move || {
+            let started = opening.start(&open, now_ms);
+            move |shard: &mut Self, now_ms| {
+                let opened = started.and_then(|partition| shard.take_in(id, partition, opening));
+                if opened.is_err() {
+                    shard.by_key.remove(&key);
+                }
+                drop(open.reply.send(opened));
+                shard.mark_back(id, now_ms);
+            }
+        });
+    }
+
+    fn take_in(
+        &mut self,
+        id: PartitionId,
+        partition: Partition,
+        opening: Opening,
+    ) -> Result<OpenedPartition, StorageError> {
+        if self.has_failed {
+            return Err(StorageError::Failed);
+        }
+        let view = Arc::clone(&partition.view);
+        if opening.was_removed {
+            // From here on the replica's files count again.
+            self.save_now(view.key(), opening.saved)?;
+        }
+        let has_peers = partition.has_peers();
+        self.has_peers |= has_peers;
+        self.put_in(id, Box::new(partition));
+        self.awake.insert(id);
+        Ok(OpenedPartition {
+            id,
+            view,
+            has_peers,
+        })
+    }
+
+    pub(super) fn delete_partition(
+        &mut self,
+        id: PartitionId,
+        lives_on: Option<u64>,
+        reply: oneshot::Sender<()>,
+    ) {
+        let Some(mut partition) = self.take_out(id) else {
+            let _ = reply.send(());
+            return;
+        };
+        let key = partition.view.key();
+        if lives_on.is_some() {
+            self.watch.disavow();
+        }
+        self.by_key.remove(&key);
+        self.syncs.abandon(id);
+        if let Some(journal) = &mut self.journal {
+            journal.release_segments();
+        }
+        let directory = partition.directory.clone();
+        partition.delete(lives_on.is_some());
+        let is_forgotten = self.forget(key, &directory, lives_on);
+        let disk = Arc::clone(&self.disk);
+        self.chore(Lane::Files, move || {
+            // This comes first, because it keeps the cleaner from making new files.
+            drop(partition);
+            let is_gone = is_forgotten && remove_files(&*disk, &directory, lives_on);
+            move |shard: &mut Self, now_ms| {
+                if !is_gone {
+                    shard.left_behind.insert(key);
+                }
+                let _ = reply.send(());
+                shard.mark_back(id, now_ms);
+            }
+        });
+    }
+
+    /// Finishes a removal that a crash interrupted.
+    pub(super) fn remove_leftovers(&mut self, key: PartitionKey, directory: &Path, epoch: u64) {
+        let topic_id = streamgauge_process::ids::to_base64(key.topic_id);
+        let is_left = match Log::topic_id(&*self.disk, directory) {
+            Ok(found) => found == Some(topic_id),
+            // The replica was moved away for this very damage.
+            Err(error) => matches!(error, StorageError::Corrupt(_)),
+        };
+        // A saved state without members means that the removal was interrupted. If it has members,
+        // another replica has come since.
+        let has_come_again = self.hard_states.get(group_key(key)).is_some_and(|saved| {
+            saved.joins_after > 0 && saved.joins_after >= epoch && !saved.voters.is_empty()
+        });
+        if is_left && !has_come_again && !self.by_key.contains_key(&key) {
+            let is_gone = self.forget(key, directory, Some(epoch))
+                && remove_files(&*self.disk, directory, Some(epoch));
+            if !is_gone {
+                self.left_behind.insert(key);
+            }
+        }
+    }
+
+    /// Removes what deleted topics have left behind, because the disk or the broker failed.
+    pub(super) fn remove_strays(&self, directory: &Path, topics: &HashSet<String>) {
+        let names = match self.disk.list(directory) {
+            Ok(names) => names,
+            Err(error) => {
+                logging::warn!(directory = %directory.display(), %error, "it cannot be tidied up");
+                return;
+            }
+        };
+        for name in names {
+            let is_partition = |index: &str| index.parse::<u32>().is_ok();
+            let topic = name
+                .rsplit_once('-')
+                .filter(|(topic, index)| is_partition(index) && !topics.contains(*topic));
+            let path = directory.join(&name);
+            if topic.is_none() || !matches!(Log::topic_id(&*self.disk, &path), Ok(Some(_))) {
+                continue;
+            }
+            match Log::remove(&*self.disk, &path) {
+                Ok(()) => logging::info!(partition = name, "removed the files of a deleted topic"),
+                Err(error) => {
+                    logging::warn!(partition = name, %error, "a deleted topic's files remain");
+                }
+            }
+        }
+    }
+
+    /// Saves that a replica is gone. Returns whether its files may be removed.
+    fn forget(&mut self, key: PartitionKey, directory: &Path, lives_on: Option<u64>) -> bool {
+        let saved = match lives_on {
+            Some(_) if self.has_failed => Err(StorageError::Failed),
+            Some(epoch) => {
+                // The replica's vote still counts. It has no members until it is founded again.
+                let state = self.hard_states.get(group_key(key));
+                let vote = SavedState {
+                    term: state.map_or(0, |state| state.term),
+                    vote: state.map_or(0, |state| state.vote),
+                    joins_after: epoch,
+                    ..SavedState::default()
+                };
+                self.save_now(key, vote)
+            }
+            None => self.hard_states.remove(group_key(key)),
+        };
+        if let Err(error) = &saved {
+            logging::error!(directory = %directory.display(), %error, "a replica's files remain");
+        }
+        saved.is_ok()
+    }
+}
+
+/// Returns whether the files are gone. Readers that hold mappings keep what they have.
+fn remove_files(disk: &dyn Disk, directory: &Path, lives_on: Option<u64>) -> bool {
+    let removed = match lives_on {
+        Some(_) => Log::remove(disk, directory),
+        // The topic's id does not come back, so this removal need not be durable.
+        None => disk.remove_dir_all(directory).map_err(StorageError::from),
+    };
+    if let Err(error) = &removed {
+        logging::warn!(directory = %directory.display(), %error, "deleted partition's files remain");
+    }
+    removed.is_ok()
+}
+
+/// The parts of a shard that another thread needs to open a replica.
+struct Opening {
+    disk: Arc<dyn Disk>,
+    settings: ShardSettings,
+    has_damage: Arc<AtomicBool>,
+    saved: SavedState,
+    /// An earlier replica of the partition was moved away from this broker.
+    was_removed: bool,
+    unrestored: Arc<Unrestored>,
+    journal_key: u64,
+}
+
+impl Opening {
+    fn open_log(&self, open: &OpenPartition, now_ms: i64) -> Result<Log, StorageError> {
+        let OpenPartition {
+            key,
+            topic,
+            directory,
+            config,
+            ..
+        } = open;
+        let log_config = log_config(config);
+        let topic_id = streamgauge_process::ids::to_base64(key.topic_id);
+        let exists = self.disk.exists(directory)?;
+        let was_removed = self.was_removed;
+        let is_other =
+            !was_removed && Log::topic_id(&*self.disk, directory)?.as_ref() != Some(&topic_id);
+        if exists && (was_removed || is_other) {
+            // The files are from an older topic of the same name, from a creation that a crash
+            // interrupted, or from a replica that was moved away. This one has written nothing
+            // here.
+            logging::warn!(
+                %topic,
+                partition = key.index,
+                was_removed,
+                "removed files that do not count any more"
+            );
+            Log::remove(&*self.disk, directory)?;
+        }
+        let exists = self.disk.exists(directory)?;
+        let log = if exists {
+            self.unrestored.restore(&*self.disk, directory)?;
+            let (mut log, report) =
+                Log::open(Arc::clone(&self.disk), directory, log_config, now_ms)?;
+            if report.truncated_bytes > 0 {
+                logging::warn!(
+                    %topic,
+                    partition = key.index,
+                    bytes = report.truncated_bytes,
+                    "cut a torn tail off the log"
+                );
+            }
+            if let Some(corruption) = report.corruption {
+                return Err(StorageError::Corrupt(corruption));
+            }
+            log.use_journal(self.journal_key);
+            // The records found here are served at once, and after a crash of the process alone
+            // they may be in the page cache only.
+            if let Some(ticket) = log.sync_ticket() {
+                ticket.run()?;
+                log.synced(ticket.cover());
+            }
+            log
+        } else {
+            let mut log = Log::create(
+                Arc::clone(&self.disk),
+                directory,
+                log_config,
+                LogStart::of_new_partition(),
+                &topic_id,
+                now_ms,
+            )?;
+            log.use_journal(self.journal_key);
+            log
+        };
+        Ok(log)
+    }
+
+    fn start(&self, open: &OpenPartition, now_ms: i64) -> Result<Partition, StorageError> {
+        let key = open.key;
+        let log = self.open_log(open, now_ms)?;
+        let (hard_state, membership) = restored(&self.saved);
+        let own_id = raft_id(self.settings.broker_id);
+        let committed = RaftGroup::recovered_commit(own_id, &log, &hard_state, &membership)?;
+        let producers = log.recover_producers(log.offset_after(committed)?, now_ms)?;
+        log.on_damage(Arc::clone(&self.has_damage));
+        let high_watermark = log.log_start_offset();
+        let joins_after = membership.joins_after;
+        let view = Arc::new(PartitionView::of_replica(
+            key,
+            log.reader(),
+            high_watermark,
+            joins_after,
+            Arc::clone(&self.settings.changes),
+        ));
+        let mut partition = Partition::start(
+            Arc::clone(&open.topic),
+            open.directory.clone(),
+            view,
+            Arc::clone(&open.config),
+            own_id,
+            self.settings.seed
+                ^ (key.topic_id.as_u128() as u64)
+                ^ u64::from(key.index.unsigned_abs()),
+            open.founders.first() == Some(&self.settings.broker_id),
+            Parts {
+                log,
+                hard_state,
+                membership,
+            },
+            producers,
+            now_ms,
+        )
+        .map_err(|error| StorageError::Raft(error.to_string()))?;
+        if open.may_be_removed {
+            partition.may_be_removed();
+        }
+        partition.aim_at(open.target.clone());
+        partition.take_quotas(Arc::clone(&self.settings.quotas));
+        partition.limit_messages(self.settings.message_bytes_max);
+        Ok(partition)
+    }
+}
+
+fn restored(saved: &SavedState) -> (HardState, Membership) {
+    let hard_state = HardState {
+        term: saved.term,
+        vote: saved.vote,
+        commit: saved.commit,
+        ..HardState::default()
+    };
+    let conf = ConfState {
+        voters: saved.voters.clone(),
+        learners: saved.learners.clone(),
+        voters_outgoing: saved.voters_outgoing.clone(),
+        learners_next: saved.learners_next.clone(),
+        auto_leave: saved.auto_leave,
+        ..ConfState::default()
+    };
+    let membership = Membership {
+        conf,
+        index: saved.conf_index,
+        settled: saved.settled,
+        joins_after: saved.joins_after,
+    };
+    (hard_state, membership)
+}

@@ -1,0 +1,565 @@
+//! A shard: the partitions of one thread, as a state machine.
+//!
+//! `handle` takes an event; `flush`, called once the mailbox is drained, lets every touched
+//! partition write, and hands out the work that waits for the disk: [`syncs`] and [`chores`]. The
+//! clock is an argument; files are reached through [`Disk`] only.
+
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use raft::eraftpb::Message;
+use streamgauge_storage::StorageError;
+use streamgauge_storage::disk::Disk;
+use streamgauge_storage::hard_state::{GroupKey, HardStates};
+use streamgauge_storage::journal::{self, Journal, Unrestored};
+use streamgauge_storage::log::compaction::Swap;
+use tokio::sync::oneshot;
+
+mod catch_up;
+mod chores;
+mod clock;
+mod files;
+mod pace;
+mod syncs;
+mod witnesses;
+
+use super::backlogs::Backlogs;
+use super::changes::Changes;
+use super::event::{
+    AppendError, DeleteRecordsError, Effect, Event, GroupMessage, PartitionId, TimeBoundError,
+};
+use super::partition::{Partition, Turn};
+use super::view::PartitionKey;
+use crate::replication::hibernation::{Mark, Watch};
+use crate::replication::throttle::ReplicationQuotas;
+use crate::replication::{broker_id, raft_id, witness_id};
+pub use chores::{Chore, Lane, Sequel};
+use clock::IdSet;
+use streamgauge_process::logging;
+
+/// How often a partition notes how far its log is durable, in milliseconds.
+const RECOVERY_POINT_INTERVAL_MS: i64 = 1_000;
+
+/// The settings of a shard.
+#[derive(Debug, Clone)]
+pub struct ShardSettings {
+    pub broker_id: i32,
+    /// The shard's number on its broker.
+    pub number: u32,
+    /// Where the shard keeps the hard states of its groups, and its journal. The directories of
+    /// its partitions lie beside this one.
+    pub directory: PathBuf,
+    /// Milliseconds between two checks for segments that retention lets go.
+    pub retention_check_interval_ms: i64,
+    pub producer_expiration_ms: i64,
+    /// Milliseconds between two checks for producers to forget.
+    pub producer_expiration_check_interval_ms: i64,
+    /// Determines the election timeouts of the shard's groups and the shard's first epoch. Must be
+    /// a different one after each start.
+    pub seed: u64,
+    /// How many bytes of entries a message to another replica may have.
+    pub message_bytes_max: u64,
+    /// Shared by all shards of the broker.
+    pub quotas: Arc<ReplicationQuotas>,
+    /// One for all shards of the broker.
+    pub changes: Arc<Changes>,
+    pub backlogs: Arc<Backlogs>,
+    /// Set once the cluster's level allows a journal.
+    pub may_journal: Arc<AtomicBool>,
+    /// See [`journal::FILE_BYTES`].
+    pub journal_file_bytes: u64,
+}
+
+enum Phase {
+    Open,
+    /// The shard waits for its effects to end.
+    Closing(oneshot::Sender<()>),
+    Closed,
+}
+
+pub struct Shard {
+    settings: ShardSettings,
+    disk: Arc<dyn Disk>,
+    /// A partition that is away for a chore is missing here. Use [`Self::ids`] to go through them,
+    /// or a simulation could not be repeated.
+    partitions: foldhash::HashMap<PartitionId, Box<Partition>>,
+    /// The id of a deleted partition is not given out again.
+    next_id: u32,
+    by_key: HashMap<PartitionKey, PartitionId>,
+    /// Messages for other brokers, in order.
+    outbox: Vec<(i32, GroupMessage)>,
+    /// Partitions that have something for Raft to do.
+    active: IdSet,
+    /// Partitions whose clock runs, some of which may have begun to rest since the last tick.
+    awake: IdSet,
+    /// Partitions in which something happened since progress was last noted.
+    touched: IdSet,
+    /// Partitions whose progress the next ticks note.
+    to_note: VecDeque<PartitionId>,
+    watch: Watch,
+    witnesses: witnesses::Witnesses,
+    /// Pulses for other brokers.
+    pulses: Vec<(i32, Mark)>,
+    hard_states: HardStates,
+    /// `None` if the disk had trouble at the start. Each log is synced on its own then.
+    journal: Option<Journal>,
+    unrestored: Arc<Unrestored>,
+    syncs: syncs::Syncs,
+    chores: chores::Chores,
+    catch_up: catch_up::CatchUp,
+    /// The next flush hands these out.
+    effects: Vec<Effect>,
+    /// The number of effects that are handed out and have not ended.
+    running: usize,
+    phase: Phase,
+    has_peers: bool,
+    /// Removed replicas whose files remain. The broker looks at them again when it starts.
+    left_behind: HashSet<PartitionKey>,
+    /// A sync has failed: nothing that is written from here on can be relied on.
+    has_failed: bool,
+    /// Set by a reader that has found damage in one of the logs.
+    has_damage: Arc<AtomicBool>,
+    next_maintenance_ms: i64,
+    next_producer_expiration_ms: i64,
+    next_recovery_points_ms: i64,
+}
+
+impl Shard {
+    /// Reads the hard states of the shard's groups, and restores their logs from the journal.
+    /// Partitions are opened by events.
+    pub fn open(
+        settings: ShardSettings,
+        disk: Arc<dyn Disk>,
+        now_ms: i64,
+    ) -> Result<Self, StorageError> {
+        let hard_states = HardStates::open(Arc::clone(&disk), &settings.directory)?;
+        let unrestored = journal::replay(&*disk, &settings.directory)?;
+        let journal = match unrestored.is_empty() {
+            false => Err("some logs still need the last one".to_owned()),
+            true => Journal::create(
+                Arc::clone(&disk),
+                &settings.directory,
+                settings.journal_file_bytes,
+            )
+            .map_err(|error| error.to_string()),
+        };
+        if let Err(error) = &journal {
+            logging::warn!(
+                error,
+                "no journal until the next start; each log is synced on its own"
+            );
+        }
+        Ok(Self {
+            journal: journal.ok(),
+            unrestored: Arc::new(unrestored),
+            next_maintenance_ms: now_ms + settings.retention_check_interval_ms,
+            next_producer_expiration_ms: now_ms + settings.producer_expiration_check_interval_ms,
+            next_recovery_points_ms: now_ms + RECOVERY_POINT_INTERVAL_MS,
+            watch: Watch::new(settings.number, settings.seed),
+            settings,
+            disk,
+            partitions: foldhash::HashMap::default(),
+            next_id: 0,
+            by_key: HashMap::new(),
+            outbox: Vec::new(),
+            active: IdSet::default(),
+            awake: IdSet::default(),
+            touched: IdSet::default(),
+            to_note: VecDeque::new(),
+            witnesses: witnesses::Witnesses::default(),
+            pulses: Vec::new(),
+            hard_states,
+            syncs: syncs::Syncs::default(),
+            chores: chores::Chores::default(),
+            catch_up: catch_up::CatchUp::default(),
+            effects: Vec::new(),
+            running: 0,
+            phase: Phase::Open,
+            has_peers: false,
+            left_behind: HashSet::new(),
+            has_failed: false,
+            has_damage: Arc::default(),
+        })
+    }
+
+    /// Takes one event. Call [`Self::flush`] once no more are waiting.
+    pub fn handle(&mut self, event: Event, now_ms: i64) {
+        match (&event, &self.phase) {
+            (Event::Synced { .. } | Event::Done(_), _) => self.running -= 1,
+            (_, Phase::Open) => {}
+            _ => return,
+        }
+        self.admit(event, now_ms);
+    }
+
+    fn take(&mut self, event: Event, now_ms: i64) {
+        match event {
+            Event::Open(open) => self.open_partition(*open, now_ms),
+            Event::Append(id, append) => {
+                self.catch_up.load.note_append(append.batch.len());
+                self.wake(id);
+                match self.partition(id) {
+                    Some(partition) => {
+                        partition.append(append, now_ms);
+                        self.activate(id);
+                    }
+                    None => drop(append.reply.send(Err(AppendError::UnknownPartition))),
+                }
+            }
+            Event::BeginVerification {
+                partition,
+                wanted,
+                reply,
+            } => {
+                let guard = self
+                    .partition(partition)
+                    .and_then(|partition| partition.begin_verification(&wanted, now_ms));
+                // Whoever asked may have gone away.
+                let _ = reply.send(guard);
+            }
+            Event::Judge {
+                partition,
+                batch,
+                origin,
+                guard,
+                reply,
+            } => {
+                let judged = match self.partition(partition) {
+                    Some(partition) => partition.judge(&batch, origin, guard),
+                    None => Err(AppendError::UnknownPartition),
+                };
+                let _ = reply.send(judged);
+            }
+            Event::SaveCommit { partition, reply } => {
+                let _ = reply.send(self.save_commit(partition));
+            }
+            Event::BeginCompaction {
+                partition,
+                settings,
+                reply,
+            } => {
+                let begun = match self.partition(partition) {
+                    Some(partition) => partition.begin_compaction(&settings, now_ms),
+                    None => Ok(None),
+                };
+                drop(reply.send(begun));
+            }
+            Event::SwapIn {
+                partition,
+                mut cleaned,
+                reply,
+            } => {
+                let swapped = match self.partition(partition) {
+                    Some(partition) => partition.swap_in(&mut cleaned),
+                    None => Ok(Swap::Gone),
+                };
+                drop(reply.send((cleaned, swapped)));
+                self.note_end(partition);
+            }
+            Event::Compacted { partition, up_to } => {
+                if let Some(partition) = self.partition(partition) {
+                    partition.note_compaction(up_to);
+                }
+            }
+            Event::Damaged { partition, damage } => {
+                if let Some(partition) = self.partition(partition) {
+                    partition.take_damage(damage);
+                }
+                self.note_end(partition);
+            }
+            Event::DeleteRecords {
+                partition,
+                before_offset,
+                reply,
+            } => {
+                let id = partition;
+                self.wake(id);
+                match self.partition(id) {
+                    Some(partition) => {
+                        partition.delete_records(before_offset, reply);
+                        self.activate(id);
+                    }
+                    None => drop(reply.send(Err(DeleteRecordsError::NotLeader))),
+                }
+            }
+            Event::BoundTime {
+                partition,
+                wanted_ms,
+                reply,
+            } => {
+                let id = partition;
+                self.wake(id);
+                match self.partition(id) {
+                    Some(partition) => {
+                        partition.bound_time(wanted_ms, now_ms, reply);
+                        self.activate(id);
+                    }
+                    None => drop(reply.send(Err(TimeBoundError::NotLeader))),
+                }
+            }
+            Event::EpochEnd {
+                partition,
+                leader_epoch,
+                reply,
+            } => {
+                let end = self
+                    .partition(partition)
+                    .and_then(|partition| partition.epoch_end(leader_epoch));
+                let _ = reply.send(end);
+            }
+            Event::Producers { partition, reply } => {
+                let producers = self
+                    .partition(partition)
+                    .map(|partition| partition.producers().entries().cloned().collect());
+                drop(reply.send(producers));
+            }
+            Event::Replicas { partition, reply } => {
+                let partition = self.partition(partition);
+                let replicas = partition.and_then(|partition| partition.replicas());
+                drop(reply.send(replicas));
+            }
+            Event::Configure { partition, config } => {
+                if let Some(partition) = self.partition(partition) {
+                    partition.configure(config);
+                }
+            }
+            Event::Assign { partition, target } => {
+                self.wake(partition);
+                if let Some(partition) = self.partition(partition) {
+                    partition.aim_at(target);
+                }
+            }
+            Event::Delete {
+                partition,
+                lives_on,
+                reply,
+            } => self.delete_partition(partition, lives_on, reply),
+            Event::RemoveLeftovers {
+                key,
+                directory,
+                epoch,
+            } => self.remove_leftovers(key, &directory, epoch),
+            Event::RemoveStrays {
+                directory,
+                topics,
+                reply,
+            } => {
+                self.remove_strays(&directory, &topics);
+                let _ = reply.send(());
+            }
+            Event::Witnesses(event) => self.handle_witnesses(event),
+            Event::Raft { messages } => self.step(messages, now_ms),
+            Event::Unreachable { broker, groups } => {
+                for group in groups {
+                    let Some(id) = self.by_key.get(&group).copied() else {
+                        continue;
+                    };
+                    self.when_here(id, now_ms, move |shard, _| {
+                        shard.wake(id);
+                        if let Some(partition) = shard.partition(id) {
+                            partition.unreachable(raft_id(broker));
+                        }
+                    });
+                }
+            }
+            Event::Pulse { broker, mark } => self.pulse(broker, mark),
+            Event::Disconnected { broker } => self.disconnected(broker, now_ms),
+            Event::Transfer { partition, to } => {
+                let id = partition;
+                self.wake(id);
+                if let Some(partition) = self.partition(id) {
+                    partition.transfer(to.map(raft_id));
+                    self.activate(id);
+                }
+            }
+            Event::Synced { of, result } => self.synced(of, result, now_ms),
+            Event::Done(sequel) => sequel(self, now_ms),
+            Event::Tick => self.tick(now_ms),
+            Event::Close { reply } => self.phase = Phase::Closing(reply),
+        }
+    }
+
+    /// Drives the active partitions, and hands out the effects that can begin.
+    #[must_use]
+    pub fn flush(&mut self, now_ms: i64) -> Vec<Effect> {
+        loop {
+            while let Some(id) = self.active.pop() {
+                self.drive_partition(id, now_ms);
+                self.note_wanted(id);
+                self.note_end(id);
+            }
+            // A turn that has left nothing to sync is settled at once, and goes on.
+            self.begin_syncs(now_ms);
+            if self.active.len() == 0 {
+                break;
+            }
+        }
+        self.release_testimonies();
+        if matches!(self.phase, Phase::Open) {
+            self.begin_reads(now_ms);
+            self.begin_maintenance(now_ms);
+        }
+        self.running += self.effects.len();
+        if self.running == 0 && matches!(self.phase, Phase::Closing(_)) {
+            self.close();
+        }
+        std::mem::take(&mut self.effects)
+    }
+
+    fn drive_partition(&mut self, id: PartitionId, now_ms: i64) {
+        while let Some(partition) = self.partition(id) {
+            if !partition.has_ready() {
+                return;
+            }
+            let key = partition.view.key();
+            if let Some(state) = partition.state_to_come(now_ms)
+                && let Err(error) = self.save_now(key, state)
+            {
+                if let Some(partition) = self.partition(id) {
+                    partition.state_not_saved(&error, now_ms);
+                }
+                return;
+            }
+            self.lend_for_slow_turn(id, now_ms);
+            let Some(partition) = self.partition(id) else {
+                return;
+            };
+            let turn = partition.take_turn(now_ms);
+            self.end_turn(id, turn, now_ms);
+        }
+    }
+
+    /// Saves, sends and syncs what a turn has left.
+    fn end_turn(&mut self, id: PartitionId, turn: Turn, now_ms: i64) {
+        let Some(partition) = self.partition(id) else {
+            return;
+        };
+        let key = partition.view.key();
+        self.has_peers |= partition.has_peers();
+        if let Some(state) = turn.state
+            && let Err(error) = self.save_soon(id, key, state, turn.has_new_members)
+        {
+            // A vote that could not be written must not be given. So the group is suspended, and
+            // with it the messages that wait for the sync.
+            if let Some(partition) = self.partition(id) {
+                partition.state_not_saved(&error, now_ms);
+            }
+            self.gather(id, None, turn.sync);
+            return;
+        }
+        self.post(key, turn.messages);
+        self.gather(id, turn.ready, turn.sync);
+    }
+
+    fn post(&mut self, group: PartitionKey, messages: Vec<Message>) {
+        let addressed = messages
+            .into_iter()
+            .map(|message| (broker_id(message.to), GroupMessage { group, message }));
+        self.outbox.extend(addressed);
+    }
+
+    /// The messages that are to be sent, in order, with the brokers that they are for.
+    pub fn take_outbox(&mut self) -> Vec<(i32, GroupMessage)> {
+        std::mem::take(&mut self.outbox)
+    }
+
+    fn step(&mut self, messages: Vec<GroupMessage>, now_ms: i64) {
+        for GroupMessage { group, message } in messages {
+            if message.to == witness_id(self.settings.broker_id) {
+                self.step_witness(group, &message);
+                continue;
+            }
+            // The partition is not here yet, or no longer: the sender tries again.
+            let Some(id) = self.by_key.get(&group).copied() else {
+                continue;
+            };
+            if message.to != raft_id(self.settings.broker_id) {
+                continue;
+            }
+            if let Some(mark) = Mark::of(&message) {
+                // The mark is as good as a pulse. The other shard sends no pulses to a broker with
+                // which none of its groups has rested yet.
+                self.pulse(broker_id(message.from), mark);
+            }
+            self.when_here(id, now_ms, move |shard, _| {
+                shard.step_partition(id, message)
+            });
+        }
+    }
+
+    fn step_partition(&mut self, id: PartitionId, message: Message) {
+        let Some(partition) = self.partition(id) else {
+            return;
+        };
+        if !partition.is_of_rest(&message) {
+            match partition.view.leader() == broker_id(message.from) {
+                true => self.wake_by_leader(id),
+                false => self.wake(id),
+            }
+        }
+        let own = self.watch.own();
+        if let Some(partition) = self.partition(id) {
+            partition.step(message, own);
+            self.activate(id);
+        }
+        self.note_end(id);
+    }
+
+    /// The Raft ids of the voters as a replica knows them; none if the replica does not run.
+    pub fn voters(&self, id: PartitionId) -> Vec<u64> {
+        let partition = self.partitions.get(&id);
+        let state = partition.and_then(|partition| partition.saved_state());
+        state.map_or_else(Vec::new, |state| {
+            [state.voters, state.voters_outgoing].concat()
+        })
+    }
+
+    /// Marks the logs clean.
+    fn close(&mut self) {
+        for id in self.ids() {
+            if let Some(partition) = self.partition(id)
+                && let Err(error) = partition.close()
+            {
+                logging::warn!(topic = %partition.topic, %error, "log could not be closed cleanly");
+            }
+        }
+        if let Phase::Closing(reply) = std::mem::replace(&mut self.phase, Phase::Closed) {
+            let _ = reply.send(());
+        }
+    }
+
+    pub fn is_closed(&self) -> bool {
+        matches!(self.phase, Phase::Closed)
+    }
+
+    fn partition(&mut self, id: PartitionId) -> Option<&mut Partition> {
+        self.partitions.get_mut(&id).map(Box::as_mut)
+    }
+
+    /// The ids of all partitions in order, also of those that are away.
+    fn ids(&self) -> Vec<PartitionId> {
+        let mut ids: Vec<_> = self
+            .partitions
+            .keys()
+            .copied()
+            .chain(self.chores.away_ids())
+            .collect();
+        ids.sort_unstable();
+        ids.dedup();
+        ids
+    }
+
+    fn activate(&mut self, id: PartitionId) {
+        self.active.insert(id);
+        self.touched.insert(id);
+    }
+}
+
+pub fn group_key(key: PartitionKey) -> GroupKey {
+    GroupKey {
+        topic_id: key.topic_id.into_bytes(),
+        partition: key.index,
+    }
+}

@@ -1,0 +1,352 @@
+//! How the rest of the broker reaches a partition: it sends to the shard and reads from the view.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use crossbeam_channel::Sender;
+use streamgauge_config::TopicConfig;
+use streamgauge_process::meters::ShardMeters;
+use streamgauge_storage::StorageError;
+use streamgauge_storage::log::compaction::{CleanedSegment, Compaction, CompactionSettings, Swap};
+use streamgauge_storage::producer_state::{
+    AppendOrigin, ProducerBatch, ProducerEntry, Verification, VerificationGuard,
+};
+use tokio::sync::oneshot;
+
+use super::event::{
+    Acks, Append, AppendError, Appended, DeleteRecordsError, EpochEnd, Event, Held, PartitionId,
+    ReplicaPosition, TimeBound, TimeBoundError,
+};
+use super::view::PartitionView;
+use crate::replication::membership::Target;
+
+type AppendReply = oneshot::Sender<Result<Appended, AppendError>>;
+
+/// Sends events to one shard. The mailbox has no bound of its own: what producers put into it is
+/// bounded by the memory that their requests may take.
+#[derive(Clone)]
+pub struct ShardHandle(Arc<Reached>);
+
+struct Reached {
+    mailbox: Sender<Event>,
+    meters: ShardMeters,
+}
+
+impl ShardHandle {
+    pub fn new(mailbox: Sender<Event>) -> Self {
+        Self(Arc::new(Reached {
+            mailbox,
+            meters: ShardMeters::default(),
+        }))
+    }
+
+    /// Sends an event. A shard that has stopped drops it, and with it the channel of its answer.
+    pub fn send(&self, event: Event) {
+        drop(self.0.mailbox.send(event));
+    }
+
+    /// How many events wait for the shard.
+    pub fn queue_length(&self) -> usize {
+        self.0.mailbox.len()
+    }
+
+    pub fn meters(&self) -> &ShardMeters {
+        &self.0.meters
+    }
+}
+
+/// A partition that this broker holds.
+#[derive(Clone)]
+pub struct PartitionHandle {
+    shard: ShardHandle,
+    id: PartitionId,
+    view: Arc<PartitionView>,
+}
+
+impl PartitionHandle {
+    pub fn new(shard: ShardHandle, id: PartitionId, view: Arc<PartitionView>) -> Self {
+        Self { shard, id, view }
+    }
+
+    pub fn view(&self) -> &Arc<PartitionView> {
+        &self.view
+    }
+
+    /// Sends a batch to the log. The order of calls is the order in the log; the future of the
+    /// answer may be awaited later.
+    pub fn append(&self, batch: Bytes, acks: Acks) -> PendingAppend {
+        self.append_within(batch, acks, i64::MAX)
+    }
+
+    /// Like [`Self::append`], but waits for replicas for at most `wait_ms_max` milliseconds.
+    pub fn append_within(&self, batch: Bytes, acks: Acks, wait_ms_max: i64) -> PendingAppend {
+        self.append_verified(batch, acks, wait_ms_max, None, None)
+    }
+
+    /// Like [`Self::append_within`], for a transactional batch that has been verified. `held` is
+    /// dropped once the batch is in the log.
+    pub fn append_verified(
+        &self,
+        batch: Bytes,
+        acks: Acks,
+        wait_ms_max: i64,
+        guard: Option<VerificationGuard>,
+        held: Option<Held>,
+    ) -> PendingAppend {
+        self.send(|reply| Append {
+            batch,
+            acks,
+            origin: AppendOrigin::Client,
+            guard,
+            leader_epoch: None,
+            wait_ms_max,
+            held,
+            reply,
+        })
+    }
+
+    /// Appends what a coordinator has decided in that leader epoch; answered at its commit.
+    ///
+    /// With [`AppendOrigin::Client`] it is a batch of the coordinator's own. Otherwise it is
+    /// written for a producer's transaction: a marker, or a batch with that producer's id and epoch
+    /// and without a sequence, which is verified like a client's.
+    pub fn append_as_coordinator(
+        &self,
+        batch: Bytes,
+        origin: AppendOrigin,
+        guard: Option<VerificationGuard>,
+        leader_epoch: i32,
+    ) -> PendingAppend {
+        self.send(|reply| Append {
+            batch,
+            acks: Acks::All,
+            origin,
+            guard,
+            leader_epoch: Some(leader_epoch),
+            wait_ms_max: i64::MAX,
+            held: None,
+            reply,
+        })
+    }
+
+    /// Appends a control batch that ends a transaction (see
+    /// [`streamgauge_protocol::batch::TransactionMarker`]); answered at its commit, or within
+    /// `wait_ms_max` milliseconds.
+    pub fn append_marker(
+        &self,
+        batch: Bytes,
+        transaction_version: i8,
+        wait_ms_max: i64,
+    ) -> PendingAppend {
+        self.send(|reply| Append {
+            batch,
+            acks: Acks::All,
+            origin: AppendOrigin::Marker {
+                transaction_version,
+            },
+            guard: None,
+            leader_epoch: None,
+            wait_ms_max,
+            held: None,
+            reply,
+        })
+    }
+
+    fn send(&self, append: impl FnOnce(AppendReply) -> Append) -> PendingAppend {
+        let (reply, answer) = oneshot::channel();
+        self.shard.send(Event::Append(self.id, append(reply)));
+        PendingAppend(answer)
+    }
+
+    /// See [`Event::BeginVerification`]. A replica that does not lead answers `None`, and refuses
+    /// the append later.
+    pub async fn begin_verification(&self, wanted: Verification) -> Option<VerificationGuard> {
+        let (reply, answer) = oneshot::channel();
+        self.shard.send(Event::BeginVerification {
+            partition: self.id,
+            wanted,
+            reply,
+        });
+        answer.await.ok().flatten()
+    }
+
+    /// See [`Event::Judge`].
+    pub async fn judge(
+        &self,
+        batch: ProducerBatch,
+        origin: AppendOrigin,
+        guard: Option<VerificationGuard>,
+    ) -> Result<(), AppendError> {
+        let (reply, answer) = oneshot::channel();
+        self.shard.send(Event::Judge {
+            partition: self.id,
+            batch,
+            origin,
+            guard,
+            reply,
+        });
+        answer.await.unwrap_or(Err(AppendError::NotLeader))
+    }
+
+    /// See [`Event::SaveCommit`].
+    pub async fn save_commit(&self) -> Result<(), StorageError> {
+        let (reply, answer) = oneshot::channel();
+        self.shard.send(Event::SaveCommit {
+            partition: self.id,
+            reply,
+        });
+        answer.await.unwrap_or(Err(StorageError::Failed))
+    }
+
+    /// See [`Event::BeginCompaction`].
+    pub async fn begin_compaction(
+        &self,
+        settings: CompactionSettings,
+    ) -> Result<Option<Compaction>, StorageError> {
+        let (reply, answer) = oneshot::channel();
+        self.shard.send(Event::BeginCompaction {
+            partition: self.id,
+            settings,
+            reply,
+        });
+        answer.await.unwrap_or(Ok(None))
+    }
+
+    /// See [`Event::SwapIn`].
+    ///
+    /// Puts the segment in as a whole, and returns whether the old ones were still there. Waits for
+    /// the disk and blocks meanwhile.
+    pub async fn swap_in(&self, mut cleaned: Box<CleanedSegment>) -> Result<bool, StorageError> {
+        loop {
+            let (reply, answer) = oneshot::channel();
+            self.shard.send(Event::SwapIn {
+                partition: self.id,
+                cleaned,
+                reply,
+            });
+            let Ok((returned, swapped)) = answer.await else {
+                return Ok(false);
+            };
+            cleaned = returned;
+            match swapped? {
+                Swap::Sync => cleaned.sync(),
+                Swap::Done => return Ok(true),
+                Swap::Gone => return Ok(false),
+            }
+        }
+    }
+
+    /// See [`Event::Compacted`].
+    pub fn compacted(&self, up_to: i64) {
+        self.shard.send(Event::Compacted {
+            partition: self.id,
+            up_to,
+        });
+    }
+
+    /// See [`Event::Damaged`].
+    pub fn damaged(&self, damage: StorageError) {
+        self.shard.send(Event::Damaged {
+            partition: self.id,
+            damage,
+        });
+    }
+
+    /// Moves the log start offset up; see [`Event::DeleteRecords`].
+    pub async fn delete_records(&self, before_offset: i64) -> Result<i64, DeleteRecordsError> {
+        let (reply, answer) = oneshot::channel();
+        self.shard.send(Event::DeleteRecords {
+            partition: self.id,
+            before_offset,
+            reply,
+        });
+        answer.await.unwrap_or(Err(DeleteRecordsError::NotLeader))
+    }
+
+    /// See [`Event::BoundTime`].
+    pub async fn bound_time(&self, wanted_ms: i64) -> Result<TimeBound, TimeBoundError> {
+        let (reply, answer) = oneshot::channel();
+        self.shard.send(Event::BoundTime {
+            partition: self.id,
+            wanted_ms,
+            reply,
+        });
+        answer.await.unwrap_or(Err(TimeBoundError::NotLeader))
+    }
+
+    pub async fn epoch_end(&self, leader_epoch: i32) -> Option<EpochEnd> {
+        let (reply, answer) = oneshot::channel();
+        self.shard.send(Event::EpochEnd {
+            partition: self.id,
+            leader_epoch,
+            reply,
+        });
+        answer.await.ok().flatten()
+    }
+
+    pub async fn producers(&self) -> Option<Vec<ProducerEntry>> {
+        let (reply, answer) = oneshot::channel();
+        self.shard.send(Event::Producers {
+            partition: self.id,
+            reply,
+        });
+        answer.await.ok().flatten()
+    }
+
+    /// How far the replicas are, if this one leads.
+    pub async fn replicas(&self) -> Option<Vec<ReplicaPosition>> {
+        let (reply, answer) = oneshot::channel();
+        self.shard.send(Event::Replicas {
+            partition: self.id,
+            reply,
+        });
+        answer.await.ok().flatten()
+    }
+
+    pub fn configure(&self, config: Arc<TopicConfig>) {
+        self.shard.send(Event::Configure {
+            partition: self.id,
+            config,
+        });
+    }
+
+    /// Hands the leadership, if it is here, to that broker or to any replica in sync.
+    pub fn transfer(&self, to: Option<i32>) {
+        self.shard.send(Event::Transfer {
+            partition: self.id,
+            to,
+        });
+    }
+
+    /// Sets the members that the partition's group is to have.
+    pub fn assign(&self, target: Target) {
+        self.shard.send(Event::Assign {
+            partition: self.id,
+            target,
+        });
+    }
+
+    /// Removes this replica. `lives_on` is the epoch of the assignment that leaves it out, or
+    /// `None` if the partition is gone.
+    pub async fn delete(&self, lives_on: Option<u64>) {
+        let (reply, answer) = oneshot::channel();
+        self.shard.send(Event::Delete {
+            partition: self.id,
+            lives_on,
+            reply,
+        });
+        // A shard that has stopped has nothing left to delete.
+        drop(answer.await);
+    }
+}
+
+/// An append on its way.
+pub struct PendingAppend(oneshot::Receiver<Result<Appended, AppendError>>);
+
+impl PendingAppend {
+    /// Waits for the answer. If the shard stops before it has one, the answer is that it does not
+    /// lead: the client asks again elsewhere, and an idempotent producer's batch is not doubled.
+    pub async fn answer(self) -> Result<Appended, AppendError> {
+        self.0.await.unwrap_or(Err(AppendError::NotLeader))
+    }
+}

@@ -1,0 +1,434 @@
+//! A partition as its shard holds it: the Raft group, the producers, the answers that are pending.
+
+mod append;
+mod append_times;
+mod compaction;
+mod life;
+mod refusals;
+mod turn;
+mod upkeep;
+
+use std::collections::VecDeque;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use raft::eraftpb::Message;
+use streamgauge_config::{Flush, TopicConfig};
+use streamgauge_process::logging;
+use streamgauge_storage::RaftIndex;
+use streamgauge_storage::hard_state::SavedState;
+use streamgauge_storage::log::{Log, LogConfig, SyncTicket};
+use streamgauge_storage::producer_state::{ProducerState, Verifications};
+use tokio::sync::oneshot;
+
+use self::append_times::AppendTimes;
+use self::refusals::Refusals;
+use super::event::{AppendError, Appended, DeleteRecordsError, EpochEnd, Held, ReplicaPosition};
+use super::view::PartitionView;
+use crate::replication::broker_id;
+use crate::replication::group::{GroupError, MESSAGE_BYTES_MAX, Parts, RaftGroup, Throttle};
+use crate::replication::hibernation::{Mark, Reliance};
+use crate::replication::membership::Target;
+use crate::replication::throttle::ReplicationQuotas;
+
+/// How long a partition waits after the disk refused a write until it tries again, in milliseconds.
+const RETRY_AFTER_MS: i64 = 1_000;
+
+const EARLIER_FAILURE: &str = "an earlier write to the partition's log failed";
+
+type DeleteReply = oneshot::Sender<Result<i64, DeleteRecordsError>>;
+type AppendReply = oneshot::Sender<Result<Appended, AppendError>>;
+
+/// An append that is answered at its commit.
+struct Pending {
+    /// The entry whose commit the answer waits for.
+    index: RaftIndex,
+    appended: Appended,
+    deadline_ms: i64,
+    reply: AppendReply,
+}
+
+/// The outcome of one turn of [`Partition::take_turn`]: what to save, sync and send.
+#[derive(Default)]
+pub struct Turn {
+    /// The incarnation and number of the Ready that the sync settles.
+    pub ready: Option<ReadyToken>,
+    /// The state to make durable with the log, if term, vote or membership changed.
+    pub state: Option<SavedState>,
+    pub has_new_members: bool,
+    pub sync: Option<SyncTicket>,
+    /// Messages for other replicas, to be sent once `state` has been written.
+    pub messages: Vec<Message>,
+}
+
+/// Names a `Ready` of one incarnation of a group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ReadyToken {
+    incarnation: u32,
+    number: u64,
+}
+
+/// The Raft group, or what is left of it while the disk refuses writes.
+enum Life {
+    Running(Box<RaftGroup>),
+    Suspended {
+        parts: Box<Parts>,
+        retry_at_ms: i64,
+    },
+    /// The log has failed for good: reads go on, writes do not.
+    Failed,
+    /// Stands in while the partition changes between two of the others.
+    Moving,
+}
+
+pub struct Partition {
+    /// The topic's name, for log messages.
+    pub topic: Arc<str>,
+    pub directory: PathBuf,
+    pub view: Arc<PartitionView>,
+    pub config: Arc<TopicConfig>,
+    /// The shard's number of the last write of term, vote or members of this group.
+    pub state_number: u64,
+    /// The same for its members alone. A busy group also writes its commit index in most turns.
+    pub members_number: u64,
+    raft_id: u64,
+    seed: u64,
+    /// The replica is the first of the founders. It stands for election at once if nobody has led
+    /// yet, since there is nobody to wait for.
+    is_preferred: bool,
+    /// This replica serves as leader, and the pending answers belong to its present term.
+    leads: bool,
+    target: Target,
+    /// See [`RaftGroup::may_be_removed`].
+    may_be_removed: bool,
+    life: Life,
+    incarnation: u32,
+    producers: ProducerState,
+    refusals: Refusals,
+    /// Verifications of transactions, while this replica leads.
+    verifications: Verifications,
+    /// Appends that are answered once they are written.
+    unwritten: Vec<(Appended, AppendReply)>,
+    /// Resources of proposed batches, dropped when these are written or refused.
+    held: Vec<Held>,
+    /// Appends that are answered at their commit, in the order of their entries.
+    pending: VecDeque<Pending>,
+    /// Moves of the log start offset that are answered at their commit.
+    pending_deletes: VecDeque<(RaftIndex, DeleteReply)>,
+    append_times: AppendTimes,
+    /// The offset that the next proposed batch takes.
+    next_offset: i64,
+    unsynced_messages: u64,
+    last_flush_ms: i64,
+    /// The offset of the newest snapshot of the producers.
+    snapshot_offset: i64,
+    /// The replica has left its group without a word; see [`Self::take_ended`].
+    has_ended: bool,
+    quotas: Arc<ReplicationQuotas>,
+    message_bytes_max: u64,
+}
+
+impl Partition {
+    /// Starts the partition on its recovered log. `producers` must be the state that the log's
+    /// committed batches lead to.
+    #[allow(clippy::too_many_arguments)] // Everything that a partition is made of, named once.
+    pub fn start(
+        topic: Arc<str>,
+        directory: PathBuf,
+        view: Arc<PartitionView>,
+        config: Arc<TopicConfig>,
+        raft_id: u64,
+        seed: u64,
+        is_preferred: bool,
+        parts: Parts,
+        producers: ProducerState,
+        now_ms: i64,
+    ) -> Result<Self, GroupError> {
+        let next_offset = parts.log.next_offset();
+        let snapshot_offset = parts.log.producer_snapshot_offset()?;
+        let group = RaftGroup::start(raft_id, parts, seed)?;
+        let committed = group.committed();
+        let mut partition = Self {
+            topic,
+            directory,
+            view,
+            config,
+            state_number: 0,
+            members_number: 0,
+            raft_id,
+            seed,
+            is_preferred,
+            leads: false,
+            target: Target::default(),
+            may_be_removed: false,
+            life: Life::Running(Box::new(group)),
+            incarnation: 0,
+            producers,
+            verifications: Verifications::default(),
+            refusals: Refusals::default(),
+            unwritten: Vec::new(),
+            held: Vec::new(),
+            pending: VecDeque::new(),
+            pending_deletes: VecDeque::new(),
+            append_times: AppendTimes::default(),
+            next_offset,
+            unsynced_messages: 0,
+            last_flush_ms: now_ms,
+            snapshot_offset,
+            has_ended: false,
+            quotas: Arc::default(),
+            message_bytes_max: MESSAGE_BYTES_MAX,
+        };
+        // Publish the committed records now: readers see them even if the disk is full and the
+        // term's first entry cannot be written.
+        partition.publish_commit(committed, now_ms);
+        Ok(partition)
+    }
+
+    pub fn configure(&mut self, config: Arc<TopicConfig>) {
+        if let Some(log) = self.log_mut() {
+            log.configure(log_config(&config));
+        }
+        self.config = config;
+        self.throttle();
+    }
+
+    /// Sets the broker's quotas for replicas that lag.
+    pub fn take_quotas(&mut self, quotas: Arc<ReplicationQuotas>) {
+        self.quotas = quotas;
+        self.throttle();
+    }
+
+    /// Sets how many bytes of entries a message to another replica may have.
+    pub fn limit_messages(&mut self, bytes_max: u64) {
+        self.message_bytes_max = bytes_max;
+        if let Life::Running(group) = &mut self.life {
+            group.limit_messages(bytes_max);
+        }
+    }
+
+    fn throttle(&mut self) {
+        if let Life::Running(group) = &mut self.life {
+            group.throttle(Throttle {
+                quotas: Arc::clone(&self.quotas),
+                partition: self.view.key().index,
+                leaders: self.config.leader_throttled.clone(),
+                followers: self.config.follower_throttled.clone(),
+            });
+        }
+    }
+
+    /// The Raft group, if it runs.
+    pub(super) fn group(&mut self) -> Option<&mut RaftGroup> {
+        match &mut self.life {
+            Life::Running(group) => Some(group),
+            _ => None,
+        }
+    }
+
+    pub fn log(&self) -> Option<&Log> {
+        match &self.life {
+            Life::Running(group) => Some(group.log()),
+            Life::Suspended { parts, .. } => Some(&parts.log),
+            Life::Failed | Life::Moving => None,
+        }
+    }
+
+    fn log_mut(&mut self) -> Option<&mut Log> {
+        match &mut self.life {
+            Life::Running(group) => Some(group.log_mut()),
+            Life::Suspended { parts, .. } => Some(&mut parts.log),
+            Life::Failed | Life::Moving => None,
+        }
+    }
+
+    /// Only the metadata log is never removed by an assignment.
+    pub fn is_metadata(&self) -> bool {
+        !self.may_be_removed
+    }
+
+    /// From now on, assignments that leave this broker out remove the replica.
+    pub fn may_be_removed(&mut self) {
+        self.may_be_removed = true;
+        if let Life::Running(group) = &mut self.life {
+            group.may_be_removed();
+        }
+    }
+
+    /// Sets the members that the group is to have.
+    pub fn aim_at(&mut self, target: Target) {
+        if target.epoch > self.target.epoch {
+            self.target = target;
+        }
+        if let Life::Running(group) = &mut self.life {
+            group.aim_at(self.target.clone());
+        }
+        self.publish_settled();
+    }
+
+    fn publish_settled(&self) {
+        if let Life::Running(group) = &self.life {
+            self.view.publish_settled(group.membership().settled);
+        }
+    }
+
+    /// Whether others take part in the group.
+    pub fn has_peers(&self) -> bool {
+        matches!(&self.life, Life::Running(group) if group.has_peers())
+    }
+
+    /// Takes a message of the partition's group from another replica. `own` is this shard's mark.
+    pub fn step(&mut self, message: Message, own: Mark) {
+        let may_rest = self.may_rest();
+        let Life::Running(group) = &mut self.life else {
+            return;
+        };
+        group.allow_rest(may_rest.then_some(own));
+        if let Err(error) = group.step(message) {
+            match error.is_damage() {
+                true => self.fail_damaged(&error),
+                false => self.fail(&error.to_string()),
+            }
+        } else {
+            self.answer_held();
+        }
+    }
+
+    /// Whether nothing here waits for an answer or for a sync.
+    fn may_rest(&self) -> bool {
+        self.pending.is_empty()
+            && self.unwritten.is_empty()
+            && self.pending_deletes.is_empty()
+            && !self.append_times.has_pending()
+            && (self.unsynced_messages == 0 || self.config.flush == Flush::BeforeAcknowledge)
+    }
+
+    /// The shards that the group relies on while it rests; `None` if it is awake.
+    pub fn relies_on(&self) -> Option<&[Reliance]> {
+        match &self.life {
+            Life::Running(group) => group.relies_on(),
+            _ => None,
+        }
+    }
+
+    /// Whether the message only confirms that the group rests, and so does not wake it.
+    pub fn is_of_rest(&self, message: &Message) -> bool {
+        matches!(&self.life, Life::Running(group) if group.is_of_rest(message))
+    }
+
+    /// Starts the group's clock again; see [`RaftGroup::wake`].
+    pub fn wake(&mut self, silent_ticks: impl Fn(&Reliance) -> u64, tell_leader: bool) {
+        if let Life::Running(group) = &mut self.life {
+            group.wake(silent_ticks, tell_leader);
+        }
+    }
+
+    /// Advances Raft's clock by one tick. A leader without other members has nothing to wait for.
+    /// `own` is this shard's mark.
+    pub fn tick(&mut self, own: Mark, now_ms: i64) {
+        self.refuse_overdue(now_ms);
+        let may_rest = self.may_rest();
+        let Life::Running(group) = &mut self.life else {
+            return;
+        };
+        if let Err(error) = group.pursue() {
+            logging::warn!(topic = %self.topic, %error, "the group's members could not be changed");
+        }
+        group.allow_rest(may_rest.then_some(own));
+        if !group.has_peers() && group.is_leader() {
+            group.rest_alone();
+        } else {
+            group.tick();
+            group.pace_members(now_ms);
+        }
+        if self.leads {
+            // This includes a leader whose last follower has just been removed.
+            let in_sync = group.in_sync().into_iter().map(broker_id).collect();
+            self.view.publish_in_sync(in_sync);
+        } else if self.is_preferred && group.is_new() {
+            // Nobody has led yet, so there is nobody to wait for.
+            group.campaign();
+        }
+    }
+
+    /// The connection to that broker is lost.
+    pub fn lost(&mut self, raft_id: u64) {
+        if let Life::Running(group) = &mut self.life {
+            group.lost(raft_id);
+        }
+    }
+
+    /// A message to that replica was lost on the way.
+    pub fn unreachable(&mut self, raft_id: u64) {
+        if let Life::Running(group) = &mut self.life {
+            group.unreachable(raft_id);
+        }
+    }
+
+    /// Hands the leadership to a replica that is in sync, if this one leads.
+    pub fn transfer(&mut self, target: Option<u64>) {
+        if let Life::Running(group) = &mut self.life
+            && group.is_leader()
+        {
+            let target = target.or_else(|| group.successor());
+            if let Some(target) = target {
+                group.transfer_to(target);
+            }
+        }
+    }
+
+    /// How far the replicas are, if this one leads.
+    pub fn replicas(&self) -> Option<Vec<ReplicaPosition>> {
+        let Life::Running(group) = &self.life else {
+            return None;
+        };
+        if !group.is_leader() {
+            return None;
+        }
+        let log = group.log();
+        let replicas = group.members().into_iter().map(|member| {
+            let is_own = member.raft_id == self.raft_id;
+            ReplicaPosition {
+                broker: broker_id(member.raft_id),
+                is_voter: member.is_voter,
+                log_end_offset: match is_own {
+                    true => log.next_offset(),
+                    false => log.offset_after(member.matched).unwrap_or(-1),
+                },
+                heard_ms_ago: member.heard_ms_ago,
+                caught_up_ms_ago: member.caught_up_ms_ago,
+            }
+        });
+        Some(replicas.collect())
+    }
+
+    pub fn epoch_end(&self, leader_epoch: i32) -> Option<EpochEnd> {
+        let (leader_epoch, end_offset) = self.log()?.end_offset_for_epoch(leader_epoch)?;
+        Some(EpochEnd {
+            leader_epoch,
+            end_offset: end_offset.min(self.view.high_watermark()),
+        })
+    }
+
+    pub fn producers(&self) -> &ProducerState {
+        &self.producers
+    }
+}
+
+/// The settings of a partition's log that follow from the topic's configs.
+pub fn log_config(config: &TopicConfig) -> LogConfig {
+    LogConfig {
+        segment_bytes: u64::from(config.segment_bytes.unsigned_abs()),
+        // The active segment is not compacted, so it must not last longer than records may stay.
+        segment_ms: match config.cleanup_policy.compact {
+            true => config.segment_ms.min(config.max_compaction_lag_ms),
+            false => config.segment_ms,
+        },
+        segment_jitter_ms: config.segment_jitter_ms,
+        index_interval_bytes: config.index_interval_bytes.unsigned_abs(),
+        segment_index_bytes: config.segment_index_bytes.unsigned_abs(),
+        delete: config.cleanup_policy.delete,
+        retention_bytes: config.retention_bytes,
+        retention_ms: config.retention_ms,
+    }
+}

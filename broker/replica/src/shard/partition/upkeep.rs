@@ -1,0 +1,149 @@
+//! The upkeep of a log beside appends: deleting records, writing checkpoints, removing segments.
+
+use std::sync::Arc;
+
+use streamgauge_config::TimestampType;
+use streamgauge_process::logging;
+use streamgauge_storage::log::Log;
+use streamgauge_storage::{RaftIndex, StorageError};
+
+use super::append_times::last_time;
+use super::{DeleteReply, EARLIER_FAILURE, Life, Partition};
+use crate::replication::group::GroupError;
+use crate::shard::event::DeleteRecordsError;
+
+impl Partition {
+    /// Notes on disk how far the log is durable, for a later recovery.
+    pub fn write_recovery_point(&mut self) {
+        let topic = Arc::clone(&self.topic);
+        if let Some(log) = self.log_mut()
+            && let Err(error) = log.write_recovery_point()
+        {
+            logging::warn!(%topic, %error, "recovery point could not be written");
+        }
+    }
+
+    /// Moves the log start offset up to `before_offset`; -1 means the high watermark. The move goes
+    /// through the log, so that all replicas make it. The answer comes once it is committed and
+    /// done here.
+    pub fn delete_records(&mut self, before_offset: i64, reply: DeleteReply) {
+        match self.propose_log_start(before_offset) {
+            Ok(index) => self.pending_deletes.push_back((index, reply)),
+            Err(error) => drop(reply.send(Err(error))),
+        }
+    }
+
+    fn propose_log_start(&mut self, before_offset: i64) -> Result<RaftIndex, DeleteRecordsError> {
+        let high_watermark = self.view.high_watermark();
+        let group = match &mut self.life {
+            Life::Running(group) if self.leads && group.may_serve() => group,
+            Life::Running(_) => return Err(DeleteRecordsError::NotLeader),
+            _ => return Err(DeleteRecordsError::Storage(EARLIER_FAILURE.to_owned())),
+        };
+        let target = match before_offset {
+            -1 => high_watermark,
+            offset => offset,
+        };
+        if target < 0 || target > high_watermark {
+            return Err(DeleteRecordsError::OffsetOutOfRange);
+        }
+        group
+            .propose_log_start(target)
+            .map_err(|error| match error {
+                GroupError::NotLeader => DeleteRecordsError::NotLeader,
+                other => DeleteRecordsError::Storage(other.to_string()),
+            })
+    }
+
+    pub(super) fn answer_deletes(&mut self, committed: RaftIndex) {
+        while let Some((_, reply)) = self
+            .pending_deletes
+            .pop_front_if(|(index, _)| *index <= committed)
+        {
+            drop(reply.send(Ok(self.view.log_start_offset())));
+        }
+    }
+
+    /// Forgets producers that have long been silent.
+    pub fn forget_producers(&mut self, now_ms: i64, expiration_ms: i64) {
+        self.producers.expire(now_ms, expiration_ms);
+        self.verifications.expire(now_ms, expiration_ms);
+    }
+
+    /// Whether [`Self::maintain`] has anything to do. Reads no file.
+    pub fn needs_maintenance(&self, now_ms: i64) -> bool {
+        let Life::Running(group) = &self.life else {
+            return false;
+        };
+        let (log, limit) = (group.log(), self.view.high_watermark());
+        log.has_postponed_roll()
+            || (self.config.cleanup_policy.compact && log.is_old(now_ms))
+            || self.snapshot_offset.max(0) < limit.min(log.active_base_offset())
+            || log.has_expired(now_ms, limit, group.committed())
+    }
+
+    /// Removes segments that retention lets go, and ends one that is overdue. Waits for the disk.
+    pub fn maintain(&mut self, now_ms: i64) {
+        self.roll_and_expire(now_ms);
+        if self.log().is_some_and(Log::has_failed) {
+            // The kernel reports a failure once, so a sync that is under way may seem to succeed.
+            self.fail("a segment could not be synced");
+        }
+    }
+
+    fn roll_and_expire(&mut self, now_ms: i64) {
+        let limit = self.view.high_watermark();
+        let topic = Arc::clone(&self.topic);
+        let expired = match &mut self.life {
+            Life::Running(group) => {
+                let committed = group.committed();
+                let log = group.log_mut();
+                if let Err(error) = log.roll_if_postponed(now_ms) {
+                    logging::warn!(%topic, %error, "an old segment could not be ended");
+                }
+                if self.config.cleanup_policy.compact
+                    && let Err(error) = log.roll_if_old(now_ms)
+                {
+                    logging::warn!(%topic, %error, "a segment could not be ended for compaction");
+                }
+                let expires = log.expired_count(now_ms, limit, committed) > 0;
+                // The producer state must outlast the batches that it comes from, and a restart
+                // should not read the whole log again. (Kafka writes a snapshot at every roll.)
+                if (expires || log.active_base_offset() > self.snapshot_offset)
+                    && self.snapshot_offset < limit
+                {
+                    if let Err(error) = log.write_producer_snapshot(&self.producers, limit) {
+                        logging::warn!(%topic, %error, "producer snapshot could not be written");
+                        return;
+                    }
+                    self.snapshot_offset = limit;
+                }
+                if expires && self.config.message_timestamp_type == TimestampType::LogAppendTime {
+                    log.keep_time(last_time(log, committed));
+                }
+                log.expire_committed(now_ms, limit, committed)
+            }
+            // Retention is decided once the group runs again.
+            Life::Suspended { .. } | Life::Failed | Life::Moving => return,
+        };
+        match expired {
+            Ok(deleted) if deleted.is_empty() => {}
+            Ok(deleted) => {
+                logging::info!(%topic, segments = deleted.len(), "retention removed segments");
+                self.view.publish_change();
+            }
+            Err(error) => logging::warn!(%topic, %error, "retention could not remove segments"),
+        }
+    }
+
+    /// Writes the producers' snapshot and marks the log clean. Everything must have been synced.
+    pub fn close(&mut self) -> Result<(), StorageError> {
+        let Life::Running(group) = &mut self.life else {
+            return Ok(());
+        };
+        let high_watermark = group.log().offset_after(group.committed())?;
+        let log = group.log_mut();
+        log.write_producer_snapshot(&self.producers, high_watermark)?;
+        log.close()
+    }
+}

@@ -1,0 +1,237 @@
+//! The thread of a shard and the pools that run its effects.
+
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, unbounded};
+use streamgauge_process::clock;
+use streamgauge_process::fatal::Failures;
+use streamgauge_process::heap;
+use streamgauge_storage::StorageError;
+use streamgauge_storage::disk::Disk;
+
+use super::core::{Lane, Shard, ShardSettings};
+use super::event::{Effect, Event, GroupMessage, SyncOf};
+use super::handle::ShardHandle;
+use crate::replication::hibernation::Mark;
+
+/// How often a shard looks at the clock.
+const TICK: Duration = Duration::from_millis(100);
+
+/// A turn takes at most this many events before it writes, so that the first need not wait long.
+const EVENTS_PER_TURN_MAX: usize = 1024;
+
+/// Files synced at the same time. Syncs of different files overlap in the device and the journal;
+/// beyond a few threads nothing is gained.
+const SYNC_THREADS: usize = 8;
+
+/// A lane of chores has a thread for each shard, and at least this many.
+const LANE_THREADS_MIN: usize = 4;
+
+/// Carries messages to other brokers. Must not block; what it cannot carry it drops and reports.
+pub trait Outbound: Send + Sync {
+    fn send(&self, to: i32, messages: Vec<GroupMessage>);
+
+    /// Tells a broker that this shard is alive.
+    fn pulse(&self, to: i32, mark: Mark);
+}
+
+/// Starts a shard's thread.
+pub fn start(
+    settings: ShardSettings,
+    disk: Arc<dyn Disk>,
+    pools: &Pools,
+    outbound: Arc<dyn Outbound>,
+    failures: &Failures,
+) -> Result<(ShardHandle, JoinHandle<()>), StorageError> {
+    let name = format!("shard-{}", settings.number);
+    let shard = Shard::open(settings, disk, clock::now_ms())?;
+    let (mailbox, events) = unbounded();
+    let handle = ShardHandle::new(mailbox);
+    let (own, pools, failures) = (handle.clone(), pools.clone(), failures.clone());
+    let thread = std::thread::Builder::new()
+        .name(name.clone())
+        .spawn(move || {
+            failures.guard(&name, || run(shard, &events, &own, &pools, &*outbound));
+        })
+        .map_err(StorageError::from)?;
+    Ok((handle, thread))
+}
+
+fn run(
+    mut shard: Shard,
+    events: &Receiver<Event>,
+    own: &ShardHandle,
+    pools: &Pools,
+    outbound: &dyn Outbound,
+) {
+    let mut next_tick = Instant::now() + TICK;
+    while !shard.is_closed() {
+        let first = match events.recv_deadline(next_turn(&shard, next_tick)) {
+            Ok(event) => Some(event),
+            Err(RecvTimeoutError::Timeout) => None,
+            Err(RecvTimeoutError::Disconnected) => return,
+        };
+        let begun = Instant::now();
+        let mut synced = Duration::ZERO;
+        let now_ms = clock::now_ms();
+        for event in first
+            .into_iter()
+            .chain(events.try_iter().take(EVENTS_PER_TURN_MAX))
+        {
+            #[cfg(debug_assertions)]
+            panic_if_told(&event);
+            shard.handle(event, now_ms);
+        }
+        if begun >= next_tick {
+            next_tick = begun + TICK;
+            shard.handle(Event::Tick, now_ms);
+            heap::trim();
+        }
+        while let Some(sync) = flush(&mut shard, own, pools, outbound) {
+            // Syncing a single file here saves two thread switches. Appends that arrive meanwhile
+            // wait in the mailbox and share the next sync, as they would anyhow.
+            let sync_begun = Instant::now();
+            let ended = sync.run();
+            let took = sync_begun.elapsed();
+            own.meters().syncs.record(took);
+            synced += took;
+            shard.handle(ended, clock::now_ms());
+        }
+        own.meters()
+            .turns
+            .record(begun.elapsed().saturating_sub(synced));
+    }
+}
+
+/// When the next turn is due if no event comes.
+fn next_turn(shard: &Shard, next_tick: Instant) -> Instant {
+    shard.next_flush_ms().map_or(next_tick, |due_ms| {
+        let wait_ms = u64::try_from(due_ms - clock::now_ms()).unwrap_or(0);
+        next_tick.min(Instant::now() + TICK.min(Duration::from_millis(wait_ms)))
+    })
+}
+
+/// Lets the shard write and send, and passes its effects on. Returns a sync that the shard may as
+/// well run itself.
+fn flush(
+    shard: &mut Shard,
+    own: &ShardHandle,
+    pools: &Pools,
+    outbound: &dyn Outbound,
+) -> Option<Effect> {
+    let effects = shard.flush(clock::now_ms());
+    send_all(shard, outbound);
+    let mut kept = None;
+    for effect in effects {
+        match shard.only_waits_for(&effect) {
+            true => kept = Some(effect),
+            false => pools.submit(effect, own.clone()),
+        }
+    }
+    kept
+}
+
+/// In debug builds, panics when a partition of the topic that `PANIC_ON_TOPIC` names is opened. A
+/// test uses it to see what becomes of a broker that loses a shard; no damage to the files is sure
+/// to bring that about.
+#[cfg(debug_assertions)]
+fn panic_if_told(event: &Event) {
+    if let Event::Open(open) = event
+        && std::env::var_os("PANIC_ON_TOPIC").is_some_and(|topic| topic == *open.topic)
+    {
+        panic!("told to panic on topic {}", open.topic);
+    }
+}
+
+/// Hands the shard's messages on, those for one broker together.
+fn send_all(shard: &mut Shard, outbound: &dyn Outbound) {
+    let mut by_broker: Vec<(i32, Vec<GroupMessage>)> = Vec::new();
+    for (to, message) in shard.take_outbox() {
+        match by_broker.iter_mut().find(|(broker, _)| *broker == to) {
+            Some((_, messages)) => messages.push(message),
+            None => by_broker.push((to, vec![message])),
+        }
+    }
+    for (to, messages) in by_broker {
+        outbound.send(to, messages);
+    }
+    for (to, mark) in shard.take_pulses() {
+        outbound.pulse(to, mark);
+    }
+}
+
+/// The threads that wait for the disk, for all shards of a broker.
+#[derive(Clone)]
+pub struct Pools {
+    syncs: Sender<Job>,
+    /// A journal's checkpoint may sync thousands of files.
+    checkpoints: Sender<Job>,
+    lent: Sender<Job>,
+    files: Sender<Job>,
+    reads: Sender<Job>,
+}
+
+struct Job {
+    effect: Effect,
+    submitted: Instant,
+    shard: ShardHandle,
+}
+
+impl Pools {
+    /// Starts the threads; they end when the last handle is dropped.
+    pub fn start(shards: usize, failures: &Failures) -> std::io::Result<Self> {
+        let threads = shards.max(LANE_THREADS_MIN);
+        Ok(Self {
+            syncs: start_pool("sync", SYNC_THREADS, failures)?,
+            checkpoints: start_pool("checkpoint", shards, failures)?,
+            lent: start_pool("upkeep", threads, failures)?,
+            files: start_pool("files", threads, failures)?,
+            reads: start_pool("catch-up", threads, failures)?,
+        })
+    }
+
+    fn submit(&self, effect: Effect, shard: ShardHandle) {
+        let pool = match &effect {
+            Effect::Sync {
+                of: SyncOf::Checkpoint,
+                ..
+            } => &self.checkpoints,
+            Effect::Sync { .. } => &self.syncs,
+            Effect::Chore(chore) => match chore.lane {
+                Lane::Lent => &self.lent,
+                Lane::Files => &self.files,
+                Lane::Reads => &self.reads,
+            },
+        };
+        // The threads live as long as this sender does.
+        drop(pool.send(Job {
+            effect,
+            submitted: Instant::now(),
+            shard,
+        }));
+    }
+}
+
+/// The queue needs no bound: a replica has one job in it at most, or one for each follower.
+fn start_pool(name: &str, threads: usize, failures: &Failures) -> std::io::Result<Sender<Job>> {
+    let (jobs, queue) = unbounded();
+    for number in 0..threads {
+        let (queue, failures) = (queue.clone(), failures.clone());
+        let name = format!("{name}-{number}");
+        std::thread::Builder::new()
+            .name(name.clone())
+            .spawn(move || failures.guard(&name, || queue.iter().for_each(run_job)))?;
+    }
+    Ok(jobs)
+}
+
+fn run_job(job: Job) {
+    let ended = job.effect.run();
+    if matches!(ended, Event::Synced { of, .. } if of != SyncOf::Checkpoint) {
+        job.shard.meters().syncs.record(job.submitted.elapsed());
+    }
+    job.shard.send(ended);
+    heap::trim();
+}

@@ -1,0 +1,317 @@
+//! The side of a partition that readers see: its log below the high watermark. They need not ask
+//! the shard that owns it.
+//!
+//! The shard is the only writer. Readers load positions with acquire ordering and read the log's
+//! files directly; a position is published only after the bytes below it are.
+
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+
+use arc_swap::ArcSwap;
+use streamgauge_process::meters::Counter;
+use streamgauge_storage::log::LogReader;
+use tokio::sync::Notify;
+use uuid::Uuid;
+
+use super::changes::Changes;
+use super::derived_times::DerivedTimes;
+
+/// Names a partition by its topic's id and its index. A recreated topic has another id.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct PartitionKey {
+    pub topic_id: Uuid,
+    pub index: i32,
+}
+
+impl PartitionKey {
+    /// The number of the partition's shard. Neighbouring partitions go to different shards.
+    pub fn shard(self, shards: usize) -> usize {
+        let hash =
+            (self.topic_id.as_u128() as u64).wrapping_add(u64::from(self.index.unsigned_abs()));
+        (hash % shards.max(1) as u64) as usize
+    }
+}
+
+/// What a replica has appended as the leader since it was opened.
+#[derive(Debug, Default)]
+pub struct AppendCounts {
+    pub records: Counter,
+    pub bytes: Counter,
+}
+
+/// The published state of a partition.
+pub struct PartitionView {
+    key: PartitionKey,
+    reader: LogReader,
+    /// See [`crate::replication::membership::Membership::joins_after`].
+    joins_after: u64,
+    high_watermark: AtomicI64,
+    last_stable_offset: AtomicI64,
+    leader: AtomicI32,
+    /// On the leader: the brokers whose replicas are in sync.
+    in_sync: ArcSwap<Vec<i32>>,
+    leader_epoch: AtomicI32,
+    /// The epoch of the last assignment that the group has reached.
+    settled: AtomicU64,
+    /// This replica leads, and the first entry of its term is committed.
+    serving: AtomicBool,
+    /// The replica takes part in its group and knows a leader.
+    follows: AtomicBool,
+    deleted: AtomicBool,
+    damaged: AtomicBool,
+    failed: AtomicBool,
+    appended: AppendCounts,
+    waiters: Waiters,
+    /// Unused but for the first partition of an aggregation's internal topic.
+    derived_times: Arc<DerivedTimes>,
+    /// Is told of every change except those of positions.
+    changes: Arc<Changes>,
+}
+
+impl PartitionView {
+    pub fn new(key: PartitionKey, reader: LogReader, high_watermark: i64) -> Self {
+        Self::of_replica(key, reader, high_watermark, 0, Arc::default())
+    }
+
+    /// The view of a replica that has come after an assignment without it. `joins_after` is the
+    /// epoch of that assignment; 0 if there was none.
+    pub(super) fn of_replica(
+        key: PartitionKey,
+        reader: LogReader,
+        high_watermark: i64,
+        joins_after: u64,
+        changes: Arc<Changes>,
+    ) -> Self {
+        Self {
+            key,
+            reader,
+            joins_after,
+            high_watermark: AtomicI64::new(high_watermark),
+            last_stable_offset: AtomicI64::new(high_watermark),
+            leader: AtomicI32::new(-1),
+            in_sync: ArcSwap::default(),
+            leader_epoch: AtomicI32::new(-1),
+            settled: AtomicU64::new(0),
+            serving: AtomicBool::new(false),
+            follows: AtomicBool::new(false),
+            deleted: AtomicBool::new(false),
+            damaged: AtomicBool::new(false),
+            failed: AtomicBool::new(false),
+            appended: AppendCounts::default(),
+            waiters: Waiters::default(),
+            derived_times: Arc::default(),
+            changes,
+        }
+    }
+
+    pub fn key(&self) -> PartitionKey {
+        self.key
+    }
+
+    /// Whether the replica has come after the assignment of that epoch, which left its predecessor
+    /// out. A broker that starts again may hear of that assignment once more, if it did not know
+    /// yet that it was committed.
+    pub fn has_come_after(&self, epoch: u64) -> bool {
+        self.joins_after > 0 && self.joins_after >= epoch
+    }
+
+    pub fn reader(&self) -> &LogReader {
+        &self.reader
+    }
+
+    /// The offset after the last committed record: consumers read below it.
+    pub fn high_watermark(&self) -> i64 {
+        self.high_watermark.load(Ordering::Acquire)
+    }
+
+    /// The first offset that an open transaction may still change; consumers with
+    /// `read_committed` read below it.
+    pub fn last_stable_offset(&self) -> i64 {
+        self.last_stable_offset.load(Ordering::Acquire)
+    }
+
+    pub fn log_start_offset(&self) -> i64 {
+        self.reader.log_start_offset()
+    }
+
+    pub fn appended(&self) -> &AppendCounts {
+        &self.appended
+    }
+
+    /// Counts a batch that this replica has appended as the leader.
+    pub(super) fn note_appended(&self, records: u64, bytes: u64) {
+        // Only the partition's shard appends.
+        self.appended.records.add_alone(records);
+        self.appended.bytes.add_alone(bytes);
+    }
+
+    /// Whether the replica was found to have lost what it acknowledged.
+    pub fn is_damaged(&self) -> bool {
+        self.damaged.load(Ordering::Acquire)
+    }
+
+    /// Marks the replica as damaged; it takes no further part in its group.
+    pub fn publish_damaged(&self) {
+        self.damaged.store(true, Ordering::Release);
+        self.changes.note([self.key]);
+    }
+
+    /// Whether the replica takes no more writes until its broker starts again.
+    pub fn has_failed(&self) -> bool {
+        self.failed.load(Ordering::Acquire)
+    }
+
+    /// Marks the replica as failed: it takes no more writes, as nobody knows what its files hold.
+    pub fn publish_failed(&self) {
+        self.failed.store(true, Ordering::Release);
+        self.changes.note([self.key]);
+        self.waiters.notify();
+    }
+
+    /// Whether the replica takes part in its group and knows a leader, so that it gets new records.
+    pub fn follows(&self) -> bool {
+        self.follows.load(Ordering::Acquire)
+    }
+
+    #[doc(hidden)]
+    pub fn publish_follows(&self, follows: bool) {
+        self.follows.store(follows, Ordering::Release);
+    }
+
+    /// The broker that leads, as far as this replica knows; -1 if it knows of none. A replica that
+    /// cannot write may name a leader that leads no more.
+    pub fn leader(&self) -> i32 {
+        self.leader.load(Ordering::Acquire)
+    }
+
+    /// On the leader: the brokers whose replicas are in sync, itself included.
+    pub fn in_sync(&self) -> Arc<Vec<i32>> {
+        self.in_sync.load_full()
+    }
+
+    pub(super) fn publish_in_sync(&self, mut in_sync: Vec<i32>) {
+        in_sync.sort_unstable();
+        let before = self.in_sync.load();
+        if **before != in_sync {
+            // A leader that has just been elected has not lost or got any.
+            if self.is_serving() {
+                match in_sync.len() < before.len() {
+                    true => self.changes.in_sync_shrinks.add(1),
+                    false => self.changes.in_sync_expands.add(1),
+                }
+            }
+            self.in_sync.store(Arc::new(in_sync));
+            self.changes.note([self.key]);
+        }
+    }
+
+    /// The Raft term of the leader less one, or -1 before the first election.
+    pub fn leader_epoch(&self) -> i32 {
+        self.leader_epoch.load(Ordering::Acquire)
+    }
+
+    /// The epoch of the last assignment whose members the group has.
+    pub fn settled(&self) -> u64 {
+        self.settled.load(Ordering::Acquire)
+    }
+
+    pub(super) fn publish_settled(&self, epoch: u64) {
+        self.settled.store(epoch, Ordering::Release);
+        self.waiters.notify();
+    }
+
+    /// Whether this broker may answer for the partition as its leader.
+    pub fn is_serving(&self) -> bool {
+        self.serving.load(Ordering::Acquire)
+    }
+
+    /// How far the results are complete of the aggregation that has this partition as the first one
+    /// of its internal topic.
+    pub fn derived_times(&self) -> &Arc<DerivedTimes> {
+        &self.derived_times
+    }
+
+    pub fn is_deleted(&self) -> bool {
+        self.deleted.load(Ordering::Acquire)
+    }
+
+    /// Registers a waiter to be notified when records are committed or the partition's state
+    /// changes. It stays registered until it is notified once. Register before looking at the
+    /// positions, or a change in between is missed.
+    pub fn wake(&self, waiter: &Arc<Notify>) {
+        self.waiters.add(waiter);
+    }
+
+    pub(super) fn publish_positions(&self, high_watermark: i64, last_stable_offset: i64) {
+        let before = self.high_watermark.swap(high_watermark, Ordering::AcqRel);
+        assert!(
+            before <= high_watermark,
+            "high watermark of {:?} would go back from {before} to {high_watermark}",
+            self.key
+        );
+        self.last_stable_offset
+            .store(last_stable_offset, Ordering::Release);
+        self.waiters.notify();
+    }
+
+    #[doc(hidden)]
+    pub fn publish_leadership(&self, leader: i32, leader_epoch: i32, serving: bool) {
+        self.leader.store(leader, Ordering::Release);
+        self.leader_epoch.store(leader_epoch, Ordering::Release);
+        self.serving.store(serving, Ordering::Release);
+        self.changes.note([self.key]);
+        self.waiters.notify();
+    }
+
+    pub(super) fn publish_deleted(&self) {
+        self.serving.store(false, Ordering::Release);
+        self.deleted.store(true, Ordering::Release);
+        self.changes.note([self.key]);
+        self.waiters.notify();
+    }
+
+    /// Wakes readers without a change of positions, e.g. after the log start offset moved.
+    pub(super) fn publish_change(&self) {
+        self.waiters.notify();
+    }
+}
+
+/// The readers that wait for a partition to change.
+#[derive(Default)]
+struct Waiters {
+    /// Spares the lock when nobody waits, which is the common case under load.
+    any: AtomicBool,
+    list: Mutex<Vec<Weak<Notify>>>,
+}
+
+impl Waiters {
+    fn add(&self, waiter: &Arc<Notify>) {
+        let mut list = self.list.lock().unwrap_or_else(PoisonError::into_inner);
+        // Fetches that time out on a quiet partition leave their entries behind; dropping the dead
+        // ones whenever the list is about to grow keeps it as long as there are live waiters.
+        if list.len() == list.capacity() {
+            list.retain(|other| other.strong_count() > 0);
+        }
+        if !list
+            .iter()
+            .any(|other| other.as_ptr() == Arc::as_ptr(waiter))
+        {
+            list.push(Arc::downgrade(waiter));
+        }
+        // A swap and not a store: if a notification has just found nobody, this reads what it wrote
+        // and so sees the positions published before it. A store could be overtaken by the look at
+        // the positions that follows, and the change would be missed.
+        self.any.swap(true, Ordering::SeqCst);
+    }
+
+    fn notify(&self) {
+        if !self.any.swap(false, Ordering::SeqCst) {
+            return;
+        }
+        let waiting =
+            std::mem::take(&mut *self.list.lock().unwrap_or_else(PoisonError::into_inner));
+        for waiter in waiting.iter().filter_map(Weak::upgrade) {
+            waiter.notify_one();
+        }
+    }
+}

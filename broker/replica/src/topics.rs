@@ -1,0 +1,339 @@
+//! The topics whose partitions this broker holds, by name and by id; and the names of internal
+//! topics.
+
+use std::collections::HashMap;
+use std::ops::Range;
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
+
+use arc_swap::ArcSwap;
+use streamgauge_config::topic::TopicConfig;
+use streamgauge_process::meters::{Served, Traffic};
+use streamgauge_protocol::error::ErrorCode;
+use uuid::Uuid;
+
+use crate::shard::changes::Changes;
+use crate::shard::handle::PartitionHandle;
+use crate::shard::view::PartitionKey;
+
+/// Topics that the brokers keep for themselves (`Topic.INTERNAL_TOPICS`).
+pub const GROUP_METADATA_TOPIC: &str = "__consumer_offsets";
+pub const TRANSACTION_STATE_TOPIC: &str = "__transaction_state";
+
+/// The topic of the notifier, which tells people of alerts.
+pub const ALERT_STATE_TOPIC: &str = "__alert_state";
+
+/// The topic of logins, refusals and changes.
+pub const AUDIT_TOPIC: &str = "__audit";
+
+/// The topic of the schema registry. Clients may create and write it, so it is not internal.
+pub const SCHEMAS_TOPIC: &str = "_schemas";
+
+/// Longest topic name that Kafka takes (`Topic.MAX_NAME_LENGTH`).
+pub const TOPIC_NAME_BYTES_MAX: usize = 249;
+
+/// The prefix of the topics between the two stages of an aggregation.
+pub const AGGREGATION_TOPIC_PREFIX: &str = "__aggregation";
+
+/// The internal topic of a version of a job. That of the first one has no number.
+pub fn aggregation_topic(derived_topic: &str, version: u32) -> String {
+    match version {
+        1 => format!("{AGGREGATION_TOPIC_PREFIX}-{derived_topic}"),
+        _ => format!("{AGGREGATION_TOPIC_PREFIX}{version}-{derived_topic}"),
+    }
+}
+
+/// The reverse of [`aggregation_topic`].
+pub fn job_of(topic: &str) -> Option<(&str, u32)> {
+    match topic
+        .strip_prefix(AGGREGATION_TOPIC_PREFIX)?
+        .split_once('-')?
+    {
+        ("", derived_topic) => Some((derived_topic, 1)),
+        (version, derived_topic) => Some((derived_topic, version.parse().ok()?)),
+    }
+}
+
+/// Whether clients see the topic as internal. They may read such topics, but not create them or
+/// write to them by accident.
+pub fn is_internal(topic: &str) -> bool {
+    topic == GROUP_METADATA_TOPIC
+        || topic == TRANSACTION_STATE_TOPIC
+        || topic == ALERT_STATE_TOPIC
+        || topic == AUDIT_TOPIC
+        || job_of(topic).is_some()
+}
+
+/// Where a partition is.
+#[derive(Clone)]
+pub enum Slot {
+    /// This broker has a replica.
+    Here(PartitionHandle),
+    /// Only other brokers have replicas.
+    Elsewhere,
+    /// A replica belongs here, but could not be opened.
+    Offline,
+    /// A replica belongs here, but its files are damaged: they differ from what was written.
+    Damaged,
+}
+
+/// A topic with the handles of its partitions.
+pub struct TopicHandle {
+    pub name: Arc<str>,
+    pub topic_id: Uuid,
+    config: ArcSwap<TopicConfig>,
+    /// By index.
+    partitions: ArcSwap<Vec<Slot>>,
+    served: Served,
+    /// What replicas appended that are no longer here. Locked while one goes, so that the topic's
+    /// sums never shrink.
+    gone: Mutex<Traffic>,
+}
+
+impl Slot {
+    /// Whether a replica belongs here but takes no part in its group. A sole replica that still
+    /// serves reads does not count, whatever else has failed.
+    fn is_closed(&self) -> bool {
+        match self {
+            Self::Offline | Self::Damaged => true,
+            Self::Here(partition) => {
+                partition.view().has_failed() && !partition.view().is_serving()
+            }
+            Self::Elsewhere => false,
+        }
+    }
+}
+
+impl TopicHandle {
+    pub fn new(
+        name: Arc<str>,
+        topic_id: Uuid,
+        config: Arc<TopicConfig>,
+        partitions: Vec<Slot>,
+    ) -> Self {
+        Self {
+            name,
+            topic_id,
+            config: ArcSwap::new(config),
+            partitions: ArcSwap::from_pointee(partitions),
+            served: Served::default(),
+            gone: Mutex::default(),
+        }
+    }
+
+    pub fn config(&self) -> Arc<TopicConfig> {
+        self.config.load_full()
+    }
+
+    pub fn is_internal(&self) -> bool {
+        is_internal(&self.name)
+    }
+
+    pub fn partition_count(&self) -> i32 {
+        i32::try_from(self.partitions.load().len()).unwrap_or(i32::MAX)
+    }
+
+    fn slot(&self, index: i32) -> Option<Slot> {
+        let at = usize::try_from(index).ok()?;
+        self.partitions.load().get(at).cloned()
+    }
+
+    /// The partition with that index, if a replica of it is here and open.
+    pub fn partition(&self, index: i32) -> Option<PartitionHandle> {
+        match self.slot(index)? {
+            Slot::Here(partition) => Some(partition),
+            Slot::Elsewhere | Slot::Offline | Slot::Damaged => None,
+        }
+    }
+
+    /// The partition with that index, or the error for the client.
+    pub fn open_partition(&self, index: i32) -> Result<PartitionHandle, ErrorCode> {
+        match self.slot(index) {
+            Some(Slot::Here(partition)) => Ok(partition),
+            Some(Slot::Elsewhere) => Err(ErrorCode::NotLeaderOrFollower),
+            Some(Slot::Offline | Slot::Damaged) => Err(ErrorCode::KafkaStorageError),
+            None => Err(ErrorCode::UnknownTopicOrPartition),
+        }
+    }
+
+    /// The partitions that have a replica here.
+    pub fn handles(&self) -> Vec<PartitionHandle> {
+        self.partitions
+            .load()
+            .iter()
+            .filter_map(|slot| match slot {
+                Slot::Here(partition) => Some(partition.clone()),
+                Slot::Elsewhere | Slot::Offline | Slot::Damaged => None,
+            })
+            .collect()
+    }
+
+    /// The partitions whose replica here is damaged.
+    pub fn damaged(&self) -> Vec<i32> {
+        let partitions = self.partitions.load();
+        let damaged = (0..).zip(partitions.iter());
+        damaged
+            .filter(|(_, slot)| match slot {
+                Slot::Here(partition) => partition.view().is_damaged(),
+                Slot::Damaged => true,
+                Slot::Elsewhere | Slot::Offline => false,
+            })
+            .map(|(index, _)| index)
+            .collect()
+    }
+
+    /// The partitions that could not be opened here. They may open at a later attempt.
+    pub fn offline(&self) -> Vec<i32> {
+        let partitions = self.partitions.load();
+        let offline = (0..).zip(partitions.iter());
+        offline
+            .filter(|(_, slot)| matches!(slot, Slot::Offline))
+            .map(|(index, _)| index)
+            .collect()
+    }
+
+    /// Whether the replica here of that partition is not open.
+    pub fn is_closed(&self, index: i32) -> bool {
+        self.slot(index).is_some_and(|slot| slot.is_closed())
+    }
+
+    fn keys(&self, indexes: Range<i32>) -> impl Iterator<Item = PartitionKey> {
+        let topic_id = self.topic_id;
+        indexes.map(move |index| PartitionKey { topic_id, index })
+    }
+
+    /// Counts the answers to this topic's clients.
+    pub fn served(&self) -> &Served {
+        &self.served
+    }
+
+    /// The topic's traffic on this broker.
+    pub fn traffic(&self) -> Traffic {
+        let gone = self.gone.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut traffic = self.served.read();
+        traffic += *gone;
+        for slot in self.partitions.load().iter() {
+            traffic += appended(slot);
+        }
+        traffic
+    }
+
+    fn set_slot(&self, index: i32, slot: Slot) {
+        let mut gone = self.gone.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.partitions.load().as_ref().clone();
+        if let Some(at) = usize::try_from(index).ok().and_then(|at| all.get_mut(at)) {
+            *gone += appended(at);
+            *at = slot;
+            self.partitions.store(Arc::new(all));
+        }
+    }
+
+    fn add_partitions(&self, added: Vec<Slot>) {
+        let mut all = self.partitions.load().as_ref().clone();
+        all.extend(added);
+        self.partitions.store(Arc::new(all));
+    }
+
+    pub fn configure(&self, config: Arc<TopicConfig>) {
+        self.config.store(Arc::clone(&config));
+        for partition in self.handles() {
+            partition.configure(Arc::clone(&config));
+        }
+    }
+}
+
+fn appended(slot: &Slot) -> Traffic {
+    let Slot::Here(partition) = slot else {
+        return Traffic::default();
+    };
+    let appended = partition.view().appended();
+    Traffic {
+        records_in: appended.records.get(),
+        bytes_in: appended.bytes.get(),
+        ..Traffic::default()
+    }
+}
+
+/// Cuts a name that is too long for any topic, and leaves it too long. A request may name 250,000
+/// partitions of a topic whose name has 32 KB, so the whole name must not be hashed or copied for
+/// each of them.
+pub fn cut_name(name: &str) -> &str {
+    let end = name.ceil_char_boundary(TOPIC_NAME_BYTES_MAX + 1);
+    name.get(..end).unwrap_or(name)
+}
+
+#[derive(Default)]
+struct Maps {
+    by_name: HashMap<Arc<str>, Arc<TopicHandle>>,
+    by_id: HashMap<Uuid, Arc<TopicHandle>>,
+    /// The traffic of topics that have been deleted.
+    gone: Traffic,
+}
+
+/// Finds topics. Only the applier of the metadata log changes this.
+pub struct TopicRegistry {
+    maps: RwLock<Maps>,
+    /// Is told of replicas that come and go.
+    changes: Arc<Changes>,
+}
+
+impl TopicRegistry {
+    pub fn new(changes: Arc<Changes>) -> Self {
+        Self {
+            maps: RwLock::default(),
+            changes,
+        }
+    }
+
+    pub fn by_name(&self, name: &str) -> Option<Arc<TopicHandle>> {
+        self.read(|maps| maps.by_name.get(cut_name(name)).cloned())
+    }
+
+    pub fn by_id(&self, topic_id: Uuid) -> Option<Arc<TopicHandle>> {
+        self.read(|maps| maps.by_id.get(&topic_id).cloned())
+    }
+
+    pub fn all(&self) -> Vec<Arc<TopicHandle>> {
+        self.read(|maps| maps.by_id.values().cloned().collect())
+    }
+
+    /// All topics, and the traffic of those that were here before.
+    pub fn all_and_gone(&self) -> (Vec<Arc<TopicHandle>>, Traffic) {
+        self.read(|maps| (maps.by_id.values().cloned().collect(), maps.gone))
+    }
+
+    pub fn insert(&self, topic: Arc<TopicHandle>) {
+        let mut maps = self.maps.write().unwrap_or_else(PoisonError::into_inner);
+        maps.by_id.insert(topic.topic_id, Arc::clone(&topic));
+        maps.by_name
+            .insert(Arc::clone(&topic.name), Arc::clone(&topic));
+        drop(maps);
+        self.changes.note(topic.keys(0..topic.partition_count()));
+    }
+
+    /// Notes that a replica of the partition has been opened, has failed or was removed.
+    pub fn set_slot(&self, topic: &TopicHandle, index: i32, slot: Slot) {
+        topic.set_slot(index, slot);
+        self.changes.note(topic.keys(index..index + 1));
+    }
+
+    pub fn add_partitions(&self, topic: &TopicHandle, added: Vec<Slot>) {
+        let before = topic.partition_count();
+        topic.add_partitions(added);
+        self.changes
+            .note(topic.keys(before..topic.partition_count()));
+    }
+
+    pub fn remove(&self, topic_id: Uuid) -> Option<Arc<TopicHandle>> {
+        let mut maps = self.maps.write().unwrap_or_else(PoisonError::into_inner);
+        let topic = maps.by_id.remove(&topic_id)?;
+        maps.by_name.remove(&topic.name);
+        maps.gone += topic.traffic();
+        drop(maps);
+        self.changes.note(topic.keys(0..topic.partition_count()));
+        Some(topic)
+    }
+
+    fn read<T>(&self, look: impl FnOnce(&Maps) -> T) -> T {
+        look(&self.maps.read().unwrap_or_else(PoisonError::into_inner))
+    }
+}

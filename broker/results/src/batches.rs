@@ -1,0 +1,31 @@
+//! Reads results from pieces of a log.
+
+use bytes::Bytes;
+use streamgauge_aggregator::plan::{ResultReader, StoredResult};
+use streamgauge_jobs::log::LogError;
+use streamgauge_protocol::batch::{BatchIter, BatchRecords};
+
+/// The most that one batch may decompress to.
+const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
+
+/// Passes on the results in whole batches, in the order of the log.
+pub(super) fn read_results(
+    reader: &mut ResultReader,
+    slices: &[Bytes],
+    mut take: impl FnMut(&StoredResult<'_>),
+) -> Result<(), LogError> {
+    let damaged = |error: &dyn std::fmt::Display| LogError::Failed(error.to_string());
+    for slice in slices {
+        for batch in BatchIter::new(slice.clone()) {
+            let (header, batch) = batch.map_err(|error| damaged(&error))?;
+            if header.is_control() || header.is_internal() {
+                continue;
+            }
+            let records = BatchRecords::open(&batch, DECOMPRESSED_BYTES_MAX);
+            let records = records.map_err(|error| damaged(&error))?;
+            let read = reader.read(&records, &mut take);
+            read.map_err(|error| damaged(&error))?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,192 @@
+//! Results as they come, for programs that want each one. A reader that was cut off goes on where
+//! it was.
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use streamgauge_aggregator::plan::ResultReader;
+use streamgauge_jobs::log::LogError;
+use streamgauge_jobs::reader::PartitionReader;
+
+use super::batches::read_results;
+use super::filter::GroupFilter;
+use super::topic::ResultTopic;
+use super::{Results, ResultsError};
+
+/// The time between two looks at the ends of the logs.
+const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+const READ_BYTES_MAX: usize = 64 * 1024;
+
+/// See the file's head.
+pub struct Follower {
+    topic: Arc<ResultTopic>,
+    logs: Vec<PartitionReader>,
+    reader: ResultReader,
+    filter: GroupFilter,
+    /// The next offset of each partition.
+    offsets: Vec<i64>,
+    /// Results that were read and not passed on yet.
+    found: VecDeque<FollowedResult>,
+}
+
+/// A result that has come.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FollowedResult {
+    /// Where to go on after this one.
+    pub position: Position,
+    /// The value, or the key of a result that was taken back.
+    pub text: Bytes,
+    pub is_taken_back: bool,
+}
+
+/// The next offset of each partition. As text, they are separated by dots.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Position(Vec<i64>);
+
+impl fmt::Display for Position {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (at, offset) in self.0.iter().enumerate() {
+            let separator = if at > 0 { "." } else { "" };
+            write!(formatter, "{separator}{offset}")?;
+        }
+        Ok(())
+    }
+}
+
+impl Position {
+    /// `None` unless the text is a position of a topic with so many partitions.
+    pub fn read(text: &str, partitions: i32) -> Option<Position> {
+        let offsets = text.split('.').map(|offset| offset.parse().ok());
+        let offsets: Option<Vec<i64>> = offsets.collect();
+        let fits = |offsets: &Vec<i64>| {
+            i32::try_from(offsets.len()) == Ok(partitions)
+                && offsets.iter().all(|offset| *offset >= 0)
+        };
+        offsets.filter(fits).map(Position)
+    }
+}
+
+/// Where to begin.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Begin {
+    /// With the next result.
+    Now,
+    /// With windows that end after this time.
+    After(i64),
+    At(Position),
+}
+
+impl Results {
+    pub async fn follow(
+        &self,
+        topic: &Arc<ResultTopic>,
+        begin: Begin,
+        filter: GroupFilter,
+    ) -> Result<Follower, ResultsError> {
+        let logs = topic.logs(&*self.cluster);
+        let time_ms = match begin {
+            Begin::Now => i64::MAX,
+            Begin::After(time_ms) => time_ms,
+            Begin::At(_) => i64::MIN,
+        };
+        let found = join_all(logs.iter().map(|log| log.offset_at(time_ms))).await;
+        let mut offsets = Vec::with_capacity(found.len());
+        for (partition, offset) in (0..).zip(found) {
+            offsets.push(offset.map_err(|error| topic.unreadable(partition, error))?);
+        }
+        if let Begin::At(Position(known)) = begin {
+            // Results that have been removed since cannot be read.
+            let places = offsets.iter_mut().zip(known);
+            places.for_each(|(first, known)| *first = known.max(*first));
+        }
+        Ok(Follower {
+            reader: ResultReader::new(&topic.plan),
+            topic: Arc::clone(topic),
+            logs,
+            filter,
+            offsets,
+            found: VecDeque::new(),
+        })
+    }
+}
+
+impl Follower {
+    /// Waits for the next result. May be given up and called again.
+    pub async fn next(&mut self) -> Result<FollowedResult, ResultsError> {
+        loop {
+            if let Some(found) = self.found.pop_front() {
+                return Ok(found);
+            }
+            let mut has_more = false;
+            for partition in 0..self.logs.len() {
+                has_more |= self.read(partition).await?;
+            }
+            if !has_more {
+                tokio::time::sleep(LOOK_INTERVAL).await;
+            }
+        }
+    }
+
+    /// Reads a piece of a partition. Returns false at its end.
+    async fn read(&mut self, partition: usize) -> Result<bool, ResultsError> {
+        let (Some(log), Some(offset)) = (
+            self.logs.get(partition),
+            self.offsets.get(partition).copied(),
+        ) else {
+            return Ok(false);
+        };
+        let number = i32::try_from(partition).unwrap_or(i32::MAX);
+        let next_offset = match log.read(offset, READ_BYTES_MAX).await {
+            Ok(chunk) => {
+                let Follower {
+                    reader,
+                    offsets,
+                    filter,
+                    found,
+                    ..
+                } = self;
+                let read = read_results(reader, &chunk.slices, |result| {
+                    if result.offset < offset {
+                        return;
+                    }
+                    offsets[partition] = result.offset + 1;
+                    if filter.takes_result(result) {
+                        let text = result.value.or(result.key).unwrap_or_default();
+                        found.push_back(FollowedResult {
+                            position: Position(offsets.clone()),
+                            text: Bytes::copy_from_slice(text),
+                            is_taken_back: result.value.is_none(),
+                        });
+                    }
+                });
+                read.map_err(|error| self.topic.unreadable(number, error))?;
+                chunk.next_offset
+            }
+            Err(LogError::OutOfRange { start_offset, .. }) if start_offset > offset => start_offset,
+            Err(error) => return Err(self.topic.unreadable(number, error)),
+        };
+        if let Some(place) = self.offsets.get_mut(partition) {
+            *place = next_offset;
+        }
+        Ok(next_offset > offset)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_position_is_read_as_it_was_written() {
+        let position = Position(vec![0, 17, 5]);
+        assert_eq!(position.to_string(), "0.17.5");
+        assert_eq!(Position::read("0.17.5", 3), Some(position));
+        for text in ["", "0.17", "0.17.5.1", "0.-1.5", "0.x.5"] {
+            assert_eq!(Position::read(text, 3), None, "{text}");
+        }
+    }
+}

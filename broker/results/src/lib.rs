@@ -1,0 +1,245 @@
+//! The results of aggregations by time and group: for charts, for other programs, and for Grafana.
+//!
+//! A result's timestamp is the last millisecond of its window, so the time index of the log shows
+//! where the results of a time begin. They are nearly in the order of time: a later result may
+//! replace an earlier one, and the declaration says how late ([`topic`]).
+//!
+//! Charts ask for the same topics again and again. So what they show is kept in memory for a while
+//! ([`watched`]), and only what is new is read. Everything else reads the log ([`list`],
+//! [`follow`]).
+
+mod batches;
+pub mod chart;
+pub mod filter;
+pub mod follow;
+pub mod list;
+mod page;
+pub mod promql;
+pub mod table;
+#[cfg(test)]
+mod tests;
+pub mod topic;
+pub mod watched;
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use streamgauge_jobs::cluster::{DerivedTopic, JobCluster};
+use streamgauge_jobs::log::LogError;
+use thiserror::Error;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use topic::ResultTopic;
+use watched::{Contents, Watched};
+
+/// The memory that all tables together may take.
+const BYTES_MAX: usize = 256 << 20;
+/// A table may take this part of it, or less if there are more tables.
+const TABLES_MIN: usize = 8;
+/// With more tables, the one that was not asked for the longest is dropped.
+const TABLES_MAX: usize = 1_000;
+/// A table is dropped after this time without a question.
+const FORGET_AFTER: Duration = Duration::from_secs(60);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(20);
+/// So many pages are read from logs at a time; others wait.
+const LISTINGS_MAX: usize = 4;
+
+/// Why results cannot be had.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub enum ResultsError {
+    #[error("there is no topic {0}")]
+    NoTopic(String),
+    #[error("topic {0} has no results: no aggregation makes it")]
+    NotDerived(String),
+    #[error("topic {0} has alerts, and no results")]
+    HasAlerts(String),
+    #[error("topic {0} has single records, and no results of windows; another job can count them")]
+    HasRecords(String),
+    #[error("the declaration of topic {topic} has mistakes: {mistakes}")]
+    Declaration { topic: String, mistakes: String },
+    #[error("partition {partition} of topic {topic} cannot be read: {error}")]
+    Unreadable {
+        topic: String,
+        partition: i32,
+        error: LogError,
+    },
+}
+
+/// See the file's head.
+pub struct Results {
+    cluster: Arc<dyn JobCluster>,
+    /// The topics that were asked for, by name.
+    topics: Mutex<HashMap<String, Compiled>>,
+    tables: Arc<Mutex<Tables>>,
+    listings: Semaphore,
+}
+
+/// What a declaration means. A mistake in it is remembered too, because listings ask every time.
+struct Compiled {
+    derived: DerivedTopic,
+    topic: Result<Arc<ResultTopic>, ResultsError>,
+}
+
+#[derive(Default)]
+struct Tables {
+    /// Each with the time of the last question.
+    known: HashMap<Key, (Arc<Watched>, Instant)>,
+    /// True while a task drops those that nobody asks for.
+    is_swept: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+struct Key {
+    topic_id: Uuid,
+    /// A time that is over; `None` follows the end of the topic.
+    past: Option<(i64, i64)>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Results {
+    pub fn new(cluster: Arc<dyn JobCluster>) -> Results {
+        Results {
+            cluster,
+            topics: Mutex::default(),
+            tables: Arc::default(),
+            listings: Semaphore::new(LISTINGS_MAX),
+        }
+    }
+
+    pub fn topic(&self, name: &str) -> Result<Arc<ResultTopic>, ResultsError> {
+        let Some(derived) = self.cluster.derived_topic(name) else {
+            lock(&self.topics).remove(name);
+            return Err(match self.cluster.topic(name) {
+                Some(_) => ResultsError::NotDerived(name.to_owned()),
+                None => ResultsError::NoTopic(name.to_owned()),
+            });
+        };
+        if let Some(known) = lock(&self.topics).get(name)
+            && known.derived == derived
+        {
+            return known.topic.clone();
+        }
+        let topic = ResultTopic::new(derived.clone()).map(Arc::new);
+        let compiled = Compiled {
+            derived,
+            topic: topic.clone(),
+        };
+        let mut topics = lock(&self.topics);
+        if topics.len() == topics.capacity() {
+            topics.retain(|name, _| self.cluster.derived_topic(name).is_some());
+        }
+        topics.insert(name.to_owned(), compiled);
+        topic
+    }
+
+    /// Every topic with results, in the order of their names.
+    pub fn topics(&self) -> Vec<Arc<ResultTopic>> {
+        let names = self.cluster.derived_topics().into_iter();
+        let mut names: Vec<String> = names.map(|derived| derived.name).collect();
+        names.sort_unstable();
+        lock(&self.topics).retain(|name, _| names.binary_search(name).is_ok());
+        let topics = names.iter().filter_map(|name| self.topic(name).ok());
+        topics.collect()
+    }
+
+    /// Passes on the results of windows that end after `after_ms`, and at or before `until_ms`. The
+    /// table may hold others as well.
+    pub async fn read<T>(
+        &self,
+        topic: &Arc<ResultTopic>,
+        after_ms: i64,
+        until_ms: i64,
+        now_ms: i64,
+        take: impl FnOnce(&Contents) -> T,
+    ) -> Result<T, ResultsError> {
+        let (watched, after_ms) = self.table(topic, after_ms, until_ms, now_ms);
+        let bytes_max = BYTES_MAX / lock(&self.tables).known.len().max(TABLES_MIN);
+        watched
+            .read(&*self.cluster, after_ms, now_ms, bytes_max, take)
+            .await
+    }
+
+    /// The table for a stretch of time, and the time after which it has everything.
+    fn table(
+        &self,
+        topic: &Arc<ResultTopic>,
+        after_ms: i64,
+        until_ms: i64,
+        now_ms: i64,
+    ) -> (Arc<Watched>, i64) {
+        let mut tables = lock(&self.tables);
+        let topic_id = topic.derived.topic_id;
+        let current = |tables: &Tables, key: &Key| {
+            let (known, _) = tables.known.get(key)?;
+            known.is_of(topic).then(|| Arc::clone(known))
+        };
+        let mut key = Key {
+            topic_id,
+            past: None,
+        };
+        let mut known = current(&tables, &key);
+        // To follow the topic from there would take more than twice as many results.
+        let length_ms = until_ms.saturating_sub(after_ms).max(0);
+        let is_past = now_ms.saturating_sub(until_ms) > length_ms;
+        if is_past && !known.as_ref().is_some_and(|live| live.reaches(after_ms)) {
+            key.past = Some(rounded(after_ms, until_ms));
+            known = current(&tables, &key);
+        }
+        let watched = known.unwrap_or_else(|| {
+            let until = key.past.map(|(_, until)| until);
+            let watched = Watched::new(Arc::clone(topic), &*self.cluster, until);
+            Arc::new(watched)
+        });
+        tables.note(key, &watched);
+        if !std::mem::replace(&mut tables.is_swept, true) {
+            tokio::spawn(sweep(Arc::clone(&self.tables)));
+        }
+        (watched, key.past.map_or(after_ms, |(after, _)| after))
+    }
+}
+
+/// Questions about nearly the same past time get the same table.
+fn rounded(after_ms: i64, until_ms: i64) -> (i64, i64) {
+    let length_ms = until_ms.saturating_sub(after_ms).max(1_000);
+    let unit = 1_i64 << (i64::BITS - 1 - (length_ms / 8).leading_zeros());
+    let after = after_ms.div_euclid(unit).saturating_mul(unit);
+    let until = until_ms
+        .div_euclid(unit)
+        .saturating_add(1)
+        .saturating_mul(unit);
+    (after, until)
+}
+
+impl Tables {
+    fn note(&mut self, key: Key, watched: &Arc<Watched>) {
+        if self.known.len() >= TABLES_MAX && !self.known.contains_key(&key) {
+            let oldest = self.known.iter().min_by_key(|(_, (_, asked_at))| *asked_at);
+            if let Some(oldest) = oldest.map(|(key, _)| *key) {
+                self.known.remove(&oldest);
+            }
+        }
+        let now = Instant::now();
+        self.known.insert(key, (Arc::clone(watched), now));
+    }
+}
+
+/// Drops tables that nobody asks for, until there are none.
+async fn sweep(tables: Arc<Mutex<Tables>>) {
+    loop {
+        tokio::time::sleep(SWEEP_INTERVAL).await;
+        let mut tables = lock(&tables);
+        tables
+            .known
+            .retain(|_, (_, asked_at)| asked_at.elapsed() < FORGET_AFTER);
+        if tables.known.is_empty() {
+            tables.is_swept = false;
+            return;
+        }
+    }
+}

@@ -1,0 +1,295 @@
+//! Results as they are in the topic, page by page, by time and group.
+//!
+//! The log is read from the end that comes first on the page, and no further than the page needs.
+//! If hardly any group is wanted, a page may end before it is full: the next one goes on from
+//! there.
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use streamgauge_aggregator::plan::ResultReader;
+
+use super::batches::read_results;
+use super::filter::GroupFilter;
+use super::page::Page;
+pub use super::page::{Order, Place};
+use super::topic::ResultTopic;
+use super::{Results, ResultsError};
+use streamgauge_jobs::log::LogError;
+use streamgauge_jobs::reader::PartitionReader;
+
+/// The most bytes of results on a page.
+const PAGE_BYTES_MAX: usize = 8 << 20;
+/// A page ends when about so many results of the log have been read for it.
+const RECORDS_MAX: i64 = 500_000;
+/// Backwards, the log is read in pieces of about this many results at most.
+const PIECE_RECORDS_MAX: i64 = 20_000;
+const READ_BYTES_MAX: usize = 256 * 1024;
+/// The first piece of a topic with sessions.
+const SESSIONS_PIECE_MS: i64 = 60_000;
+
+/// Which results to list.
+#[derive(Debug, Clone)]
+pub struct ListQuestion {
+    /// Windows that end after this time…
+    pub after_ms: i64,
+    /// …and at or before this one.
+    pub until_ms: i64,
+    pub order: Order,
+    pub results_max: usize,
+    /// Where the page before has ended.
+    pub place: Option<Place>,
+    pub filter: GroupFilter,
+}
+
+/// A page of results.
+#[derive(Debug)]
+pub struct List {
+    /// The values as JSON text.
+    pub results: Vec<Bytes>,
+    /// Where the next page begins, if there may be more.
+    pub next: Option<Place>,
+}
+
+impl Results {
+    pub async fn list(
+        &self,
+        topic: &ResultTopic,
+        mut question: ListQuestion,
+    ) -> Result<List, ResultsError> {
+        // Whoever holds a turn may keep a core busy for a moment.
+        let _turn = self.listings.acquire().await;
+        if let Some(place) = &question.place {
+            let window_end = place.window_end(question.order);
+            match question.order {
+                Order::NewestFirst => question.until_ms = question.until_ms.min(window_end),
+                Order::OldestFirst => {
+                    question.after_ms = question.after_ms.max(window_end.saturating_sub(1))
+                }
+            }
+        }
+        let place = question.place.take();
+        let listing = Listing {
+            page: Page::new(question.order, place, question.results_max, PAGE_BYTES_MAX),
+            logs: topic.logs(&*self.cluster),
+            reader: ResultReader::new(&topic.plan),
+            topic,
+            question,
+        };
+        let page = match listing.question.order {
+            Order::NewestFirst => listing.newest_first().await?,
+            Order::OldestFirst => listing.oldest_first().await?,
+        };
+        let (results, next) = page.finish();
+        Ok(List { results, next })
+    }
+}
+
+struct Listing<'t> {
+    topic: &'t ResultTopic,
+    question: ListQuestion,
+    logs: Vec<PartitionReader>,
+    reader: ResultReader,
+    page: Page,
+}
+
+impl Listing<'_> {
+    /// Reads piece after piece backwards in time. A piece begins in each partition with the first
+    /// result of a time or later, so that no result of these times lies before.
+    async fn newest_first(mut self) -> Result<Page, ResultsError> {
+        let (after_ms, until_ms) = (self.question.after_ms, self.question.until_ms);
+        let first = self.offsets_at(after_ms).await?;
+        let mut ends = self.ends(until_ms).await?;
+        let mut from_ms = match until_ms {
+            i64::MAX => self.last_time(&ends).await?,
+            until_ms => until_ms,
+        };
+        let step_ms = self.topic.step_ms(from_ms.min(until_ms));
+        let mut length_ms = step_ms.unwrap_or(SESSIONS_PIECE_MS);
+        let mut read = 0;
+        loop {
+            let begin_ms = from_ms.saturating_sub(length_ms).max(after_ms);
+            let begins = self.offsets_at(begin_ms).await?;
+            let records: i64 = begins
+                .iter()
+                .zip(&ends)
+                .map(|(from, to)| (to - from).max(0))
+                .sum();
+            if records > PIECE_RECORDS_MAX && length_ms > 1 {
+                length_ms = (length_ms / 4).max(1);
+                continue;
+            }
+            for (partition, (begin, end)) in begins.iter().zip(&ends).enumerate() {
+                self.read(partition, *begin, *end).await?;
+            }
+            read += records;
+            // All windows that end after `begin_ms` are complete.
+            let is_full = self.page.end_time().is_some_and(|end| end > begin_ms);
+            if is_full || begins == first {
+                return Ok(self.page);
+            }
+            if read > RECORDS_MAX {
+                self.page.cut(Place::new(Order::NewestFirst, begin_ms, ""));
+                return Ok(self.page);
+            }
+            (from_ms, ends) = (begin_ms, begins);
+            let growth = if records == 0 { 16 } else { 4 };
+            if records < PIECE_RECORDS_MAX / growth {
+                length_ms = length_ms.saturating_mul(growth);
+            }
+        }
+    }
+
+    /// Goes on where the least has been read, so that all partitions come to the end of the page
+    /// together.
+    async fn oldest_first(mut self) -> Result<Page, ResultsError> {
+        struct Reading {
+            next_offset: i64,
+            end_offset: i64,
+            /// The greatest time that was read.
+            time_ms: i64,
+            /// True if `end_offset` is that of the page.
+            knows_end: bool,
+        }
+        let (after_ms, until_ms) = (self.question.after_ms, self.question.until_ms);
+        let begins = self.offsets_at(after_ms).await?;
+        let ends = self.ends(until_ms).await?;
+        let readings = begins
+            .into_iter()
+            .zip(ends)
+            .map(|(next_offset, end_offset)| Reading {
+                next_offset,
+                end_offset,
+                time_ms: after_ms,
+                knows_end: false,
+            });
+        let mut readings: Vec<Reading> = readings.collect();
+        let mut read = 0;
+        loop {
+            let unread = readings.iter_mut().enumerate();
+            let unread = unread.filter(|(_, reading)| reading.next_offset < reading.end_offset);
+            let Some((partition, reading)) = unread.min_by_key(|(_, reading)| reading.time_ms)
+            else {
+                return Ok(self.page);
+            };
+            if let Some(end_ms) = self.page.end_time()
+                && !reading.knows_end
+                && reading.time_ms >= end_ms
+            {
+                reading.knows_end = true;
+                let end = self
+                    .topic
+                    .end_with_revisions(&self.logs[partition], end_ms)
+                    .await;
+                let end = end.map_err(|error| self.unreadable(partition, error))?;
+                reading.end_offset = reading.end_offset.min(end);
+                continue;
+            }
+            if read > RECORDS_MAX && reading.time_ms > after_ms && !reading.knows_end {
+                self.page
+                    .cut(Place::new(Order::OldestFirst, reading.time_ms, ""));
+                return Ok(self.page);
+            }
+            let (next_offset, time_ms) = self.read_piece(partition, reading.next_offset).await?;
+            if next_offset <= reading.next_offset {
+                reading.end_offset = next_offset;
+                continue;
+            }
+            read += next_offset - reading.next_offset;
+            reading.next_offset = next_offset;
+            reading.time_ms = reading.time_ms.max(time_ms);
+        }
+    }
+
+    async fn offsets_at(&self, time_ms: i64) -> Result<Vec<i64>, ResultsError> {
+        let offsets = self.logs.iter().map(|log| log.offset_at(time_ms));
+        self.of_all(join_all(offsets).await)
+    }
+
+    /// Where the results end whose windows end at or before a time, with their revisions.
+    async fn ends(&self, until_ms: i64) -> Result<Vec<i64>, ResultsError> {
+        let logs = self.logs.iter();
+        let ends = logs.map(|log| self.topic.end_with_revisions(log, until_ms));
+        self.of_all(join_all(ends).await)
+    }
+
+    /// About the greatest time in the log.
+    async fn last_time(&mut self, ends: &[i64]) -> Result<i64, ResultsError> {
+        let mut last_ms = i64::MIN;
+        for (partition, end) in ends.iter().enumerate().filter(|(_, end)| **end > 0) {
+            // The last offset may be that of a marker, or may have been removed.
+            match self.read_piece(partition, end - 1).await {
+                Ok((_, time_ms)) => last_ms = last_ms.max(time_ms),
+                Err(ResultsError::Unreadable {
+                    error: LogError::OutOfRange { .. },
+                    ..
+                }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        // Without any result, every time is as good.
+        Ok(if last_ms == i64::MIN {
+            i64::MAX / 4
+        } else {
+            last_ms
+        })
+    }
+
+    async fn read(&mut self, partition: usize, from: i64, to: i64) -> Result<(), ResultsError> {
+        let mut offset = from;
+        while offset < to {
+            let (next_offset, _) = self.read_piece(partition, offset).await?;
+            if next_offset <= offset {
+                return Ok(());
+            }
+            offset = next_offset;
+        }
+        Ok(())
+    }
+
+    /// Offers the next results to the page. Returns the offset after them, and their greatest time.
+    async fn read_piece(
+        &mut self,
+        partition: usize,
+        offset: i64,
+    ) -> Result<(i64, i64), ResultsError> {
+        let Some(log) = self.logs.get(partition) else {
+            return Ok((offset, i64::MIN));
+        };
+        let chunk = log.read(offset, READ_BYTES_MAX).await;
+        let chunk = chunk.map_err(|error| self.unreadable(partition, error))?;
+        let Listing {
+            question,
+            page,
+            reader,
+            ..
+        } = self;
+        let mut greatest_ms = i64::MIN;
+        let mut group = String::new();
+        let read = read_results(reader, &chunk.slices, |result| {
+            let end_ms = result.window_end;
+            greatest_ms = greatest_ms.max(end_ms);
+            let is_in_time = end_ms > question.after_ms && end_ms <= question.until_ms;
+            if is_in_time && question.filter.takes_result(result) {
+                group.clear();
+                result.write_group(&mut group);
+                page.offer(end_ms, &group, result.offset, result.value);
+            }
+        });
+        read.map_err(|error| self.unreadable(partition, error))?;
+        // Pieces that are in memory are read without a pause.
+        tokio::task::yield_now().await;
+        Ok((chunk.next_offset, greatest_ms))
+    }
+
+    fn of_all<T>(&self, partitions: Vec<Result<T, LogError>>) -> Result<Vec<T>, ResultsError> {
+        let values = partitions.into_iter().enumerate();
+        values
+            .map(|(partition, value)| value.map_err(|error| self.unreadable(partition, error)))
+            .collect()
+    }
+
+    fn unreadable(&self, partition: usize, error: LogError) -> ResultsError {
+        let partition = i32::try_from(partition).unwrap_or(i32::MAX);
+        self.topic.unreadable(partition, error)
+    }
+}

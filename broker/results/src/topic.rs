@@ -1,0 +1,243 @@
+//! A derived topic as readers of its results need it.
+
+use serde::Serialize;
+use streamgauge_aggregator::accumulator::AggregateFunction;
+use streamgauge_aggregator::check::{CompileFailure, SourceTopic, compile_over};
+use streamgauge_aggregator::job::Emission;
+use streamgauge_aggregator::plan::{Plan, ResultSource};
+use streamgauge_aggregator::window::WindowAssigner;
+use streamgauge_jobs::cluster::{DerivedTopic, JobCluster};
+use streamgauge_jobs::log::LogError;
+use streamgauge_jobs::reader::PartitionReader;
+
+use super::ResultsError;
+
+/// The most results of a partition that are searched for revisions after the end of a stretch of
+/// time.
+const REVISIONS_MAX: i64 = 100_000;
+/// The same for all partitions together, if a reset may have replaced results at any later time.
+const RECOMPUTED_MAX: i64 = 1_000_000;
+
+/// See the file's head.
+#[derive(Debug)]
+pub struct ResultTopic {
+    pub derived: DerivedTopic,
+    pub plan: Plan,
+    /// In the declared order.
+    pub columns: Vec<Column>,
+    /// The position of a column that has the number of records, by which means are weighted.
+    pub records_column: Option<usize>,
+}
+
+/// A column of the results that is no group column.
+#[derive(Debug)]
+pub struct Column {
+    pub name: String,
+    pub merge: Merge,
+    /// True for counts and sums: without records, they are 0.
+    pub adds_up: bool,
+    /// False for lists.
+    pub is_number: bool,
+}
+
+/// How the values of several windows become one, when a chart has more windows than pixels.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Merge {
+    Sum,
+    Min,
+    Max,
+    /// The mean, in which each window counts by its number of records if the results have it.
+    Mean,
+    First,
+    Last,
+}
+
+impl ResultTopic {
+    pub fn new(derived: DerivedTopic) -> Result<ResultTopic, ResultsError> {
+        let compiled = compile_over(&derived.name, &derived.versions.front().declaration, |_| {
+            SourceTopic::Missing
+        });
+        let plan = compiled.map_err(|failure| match failure {
+            // Only alert rules need their source.
+            CompileFailure::NoSource(_) => ResultsError::HasAlerts(derived.name.clone()),
+            CompileFailure::Mistakes(mistakes) => ResultsError::Declaration {
+                topic: derived.name.clone(),
+                mistakes,
+            },
+        })?;
+        if plan.writes_records() {
+            return Err(ResultsError::HasRecords(derived.name));
+        }
+        let function = |source: &ResultSource| match source {
+            ResultSource::Aggregate(at) => plan.aggregates.get(*at),
+            ResultSource::Expression(_) => None,
+        };
+        // Sessions of one group do not overlap.
+        let overlaps =
+            plan.window.has_overlaps() && !matches!(plan.window, WindowAssigner::Session(_));
+        let columns = plan.results.columns.iter().map(|column| {
+            let function = function(&column.source).map(|aggregate| aggregate.function);
+            let adds_up = matches!(
+                function,
+                Some(AggregateFunction::Count | AggregateFunction::Sum)
+            );
+            Column {
+                name: column.name.clone(),
+                merge: merge_of(function, overlaps),
+                adds_up,
+                is_number: !function.is_some_and(AggregateFunction::is_list),
+            }
+        });
+        let columns = columns.collect();
+        let records_column = plan.results.columns.iter().position(|column| {
+            function(&column.source).is_some_and(|aggregate| {
+                aggregate.function == AggregateFunction::Count && aggregate.argument.is_none()
+            })
+        });
+        Ok(ResultTopic {
+            columns,
+            records_column,
+            derived,
+            plan,
+        })
+    }
+
+    pub fn name(&self) -> &str {
+        &self.derived.name
+    }
+
+    pub fn group_columns(&self) -> impl Iterator<Item = &str> {
+        self.plan.group_by.iter().map(|column| &*column.name)
+    }
+
+    /// The time from the end of one window to the end of the next, near this time. `None` for
+    /// sessions, which have no regular times.
+    pub fn step_ms(&self, near_ms: i64) -> Option<i64> {
+        let windows = &self.plan.window;
+        let first = windows.next_ending_after(near_ms)?.end();
+        let next = windows.next_ending_after(first)?.end();
+        Some((next - first).max(1))
+    }
+
+    /// The length of a window that ends near this time; `None` for sessions. Cumulative windows
+    /// have the length to which they grow.
+    pub fn window_ms(&self, near_ms: i64) -> Option<i64> {
+        let windows = &self.plan.window;
+        let next = windows.next_ending_after(near_ms)?;
+        let grown = windows.pane_at(next.start()).map(|pane| pane.last);
+        let window = grown
+            .filter(|grown| grown.start() == next.start())
+            .unwrap_or(next);
+        Some(window.end() - window.start())
+    }
+
+    /// True if windows have results before they are over.
+    pub fn has_early_results(&self) -> bool {
+        self.plan.emission != Emission::OnClose
+    }
+
+    pub(super) fn logs(&self, cluster: &dyn JobCluster) -> Vec<PartitionReader> {
+        let partitions = 0..self.derived.partitions;
+        let topic_id = self.derived.topic_id;
+        partitions
+            .map(|partition| cluster.reader(topic_id, partition))
+            .collect()
+    }
+
+    /// The offset at which the results end whose windows end at or before `until`, with their
+    /// revisions. These may follow the results of later windows.
+    pub(super) async fn end_with_revisions(
+        &self,
+        log: &PartitionReader,
+        until: i64,
+    ) -> Result<i64, LogError> {
+        let first_later = log.offset_at(until).await?;
+        if self.derived.versions.has_recomputed {
+            let end = log.offset_at(i64::MAX).await?;
+            return Ok(end.min(
+                first_later.saturating_add(RECOMPUTED_MAX / i64::from(self.derived.partitions)),
+            ));
+        }
+        let disorder_ms = self.plan.result_disorder_ms(0);
+        let last_revision = log.offset_at(until.saturating_add(disorder_ms)).await?;
+        Ok(last_revision.min(first_later.saturating_add(REVISIONS_MAX)))
+    }
+
+    pub(super) fn unreadable(&self, partition: i32, error: LogError) -> ResultsError {
+        ResultsError::Unreadable {
+            topic: self.name().to_owned(),
+            partition,
+            error,
+        }
+    }
+}
+
+fn merge_of(function: Option<AggregateFunction>, overlaps: bool) -> Merge {
+    match function {
+        Some(AggregateFunction::Min) => Merge::Min,
+        Some(AggregateFunction::Max) => Merge::Max,
+        // Overlapping windows have records in common.
+        _ if overlaps => Merge::Last,
+        Some(AggregateFunction::Count | AggregateFunction::Sum) => Merge::Sum,
+        Some(AggregateFunction::FirstValue) => Merge::First,
+        Some(
+            AggregateFunction::LastValue | AggregateFunction::MinBy | AggregateFunction::MaxBy,
+        ) => Merge::Last,
+        _ => Merge::Mean,
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use streamgauge_aggregator::version::Versions;
+    use uuid::Uuid;
+
+    use super::*;
+
+    /// A topic by what its declaration says after the time.
+    pub(crate) fn topic(rest: &str) -> ResultTopic {
+        let declaration = format!("topic: t\nfrom: {{ topic: s }}\ntime: record\n{rest}");
+        ResultTopic::new(DerivedTopic {
+            name: "t".to_owned(),
+            topic_id: Uuid::from_u128(1),
+            partitions: 1,
+            replication_factor: 1,
+            versions: Versions::first(declaration.clone(), 1).into(),
+            declaration,
+            producer_id: None,
+        })
+        .unwrap()
+    }
+
+    #[test]
+    fn windows_are_merged_by_what_their_aggregates_mean() {
+        const COLUMNS: &str = "aggregate: { failed: count(x), n: count(*), s: sum(x), low: min(x), \
+             high: max(x), mean: avg(x), share: s / n, latest: last_value(x) }\n";
+        let merges = |window: &str| -> Vec<Merge> {
+            let topic = topic(&format!("window: {window}\n{COLUMNS}"));
+            assert_eq!(topic.records_column, Some(1));
+            topic.columns.iter().map(|column| column.merge).collect()
+        };
+        use Merge::{Last, Max, Mean, Min, Sum};
+        let disjoint = [Sum, Sum, Sum, Min, Max, Mean, Mean, Last];
+        assert_eq!(merges("{ tumbling: 1m }"), disjoint);
+        assert_eq!(merges("{ session: 1m }"), disjoint);
+        let overlapping = [Last, Last, Last, Min, Max, Last, Last, Last];
+        assert_eq!(merges("{ hopping: 3m, every: 1m }"), overlapping);
+        assert_eq!(merges("{ cumulative: 1h, every: 1m }"), overlapping);
+    }
+
+    #[test]
+    fn steps_are_the_distance_between_ends() {
+        let step = |window: &str| {
+            let topic = topic(&format!("window: {window}\naggregate: {{ n: count(*) }}\n"));
+            topic.step_ms(1_763_805_600_123)
+        };
+        assert_eq!(step("{ tumbling: 1m }"), Some(60_000));
+        assert_eq!(step("{ hopping: 3m, every: 1m }"), Some(60_000));
+        assert_eq!(step("{ cumulative: 1h, every: 20m }"), Some(1_200_000));
+        assert_eq!(step("{ tumbling: 1d }"), Some(86_400_000));
+        assert_eq!(step("{ session: 1m }"), None);
+    }
+}

@@ -1,0 +1,135 @@
+//! ApiVersions, versions 0 to 4 (KIP-35, KIP-511, KIP-584).
+//!
+//! Two of Kafka's features are supported. `metadata.version` is explained in [`levels`]. Of
+//! `transaction.version` there is only level 2, at which clients raise their epoch with each
+//! transaction and leave it to the partitions' leaders to add partitions (KIP-890).
+//!
+//! A request in a version that we do not know gets the body of version 0 with error 35 and the full
+//! list, so that a newer client can choose an older version. The response header is always version
+//! 0, since the client cannot know yet which header we would use.
+
+use streamgauge_cluster::controller::levels::{self, Levels, METADATA_VERSION};
+use streamgauge_coordinators::transaction::state::EPOCH_BUMP_VERSION;
+use streamgauge_protocol::codec::StrBytes;
+use streamgauge_protocol::error::ErrorCode;
+use streamgauge_protocol::versions::APIS;
+
+use super::kafka::ApiVersionsRequest;
+use super::kafka::api_versions_response::{
+    ApiVersion, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
+};
+use super::{Answer, Context, RequestError, encode};
+
+const UNSUPPORTED_VERSION_ANSWER: i16 = 0;
+pub const TRANSACTION_VERSION: &str = "transaction.version";
+
+pub async fn handle(context: Context, request: ApiVersionsRequest) -> ApiVersionsResponse {
+    let controller = &context.broker.node.controller;
+    let mut response = supported(controller.read(|image| image.level()));
+    // The epoch grows with the metadata, so the offset up to which it is applied will do.
+    response.finalized_features_epoch = controller.applied_offset();
+    if context.version >= 3 && !is_valid_software(&request) {
+        response.error_code = ErrorCode::InvalidRequest.code();
+        response.api_keys = Vec::new();
+    } else if context.version >= 3 {
+        let name = request.client_software_name.to_string();
+        let version = request.client_software_version.to_string();
+        // A client that says so again says the same.
+        drop(context.peer.software.set((name, version)));
+    }
+    response
+}
+
+/// The answer to a version that is not served.
+pub fn unsupported_version(correlation_id: i32) -> Result<Answer, RequestError> {
+    // Version 0 says nothing of features.
+    let mut response = supported(levels::FIRST);
+    response.error_code = ErrorCode::UnsupportedVersion.code();
+    encode(
+        "ApiVersions",
+        correlation_id,
+        UNSUPPORTED_VERSION_ANSWER,
+        &response,
+    )
+}
+
+/// What is supported, in a cluster with that `metadata.version`.
+fn supported(level: i16) -> ApiVersionsResponse {
+    let api_keys = APIS
+        .iter()
+        .filter(|api| api.is_advertised)
+        .map(|api| {
+            ApiVersion::default()
+                .with_api_key(api.key)
+                .with_min_version(api.advertised_min)
+                .with_max_version(api.max)
+        })
+        .collect();
+    let only = |level| Levels {
+        min: level,
+        max: level,
+    };
+    let features = [
+        (METADATA_VERSION, levels::KNOWN, level),
+        (
+            TRANSACTION_VERSION,
+            only(EPOCH_BUMP_VERSION),
+            EPOCH_BUMP_VERSION,
+        ),
+    ];
+    let supported = features.map(|(name, known, _)| {
+        SupportedFeatureKey::default()
+            .with_name(StrBytes::from_static_str(name))
+            .with_min_version(known.min)
+            .with_max_version(known.max)
+    });
+    let finalized = features.map(|(name, _, level)| {
+        FinalizedFeatureKey::default()
+            .with_name(StrBytes::from_static_str(name))
+            .with_min_version_level(level)
+            .with_max_version_level(level)
+    });
+    ApiVersionsResponse::default()
+        .with_api_keys(api_keys)
+        .with_supported_features(supported.into())
+        .with_finalized_features_epoch(-1)
+        .with_finalized_features(finalized.into())
+}
+
+/// `ApiVersionsRequest.isValid`: name and version are given, in characters fit for metrics.
+fn is_valid_software(request: &ApiVersionsRequest) -> bool {
+    [
+        &request.client_software_name,
+        &request.client_software_version,
+    ]
+    .into_iter()
+    .all(|text| {
+        let edge = |byte: Option<u8>| byte.is_some_and(|byte| byte.is_ascii_alphanumeric());
+        let bytes = text.as_bytes();
+        edge(bytes.first().copied())
+            && edge(bytes.last().copied())
+            && bytes
+                .iter()
+                .all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.'))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_apis_that_kafka_has_are_told() {
+        use streamgauge_protocol::messages::ApiKey;
+        let told = supported(0).api_keys;
+        assert!(told.iter().all(|api| ApiKey::try_from(api.api_key).is_ok()));
+        assert!(told.len() < APIS.len());
+    }
+
+    /// Older clients fail altogether if a feature begins at level 0 (KAFKA-17492).
+    #[test]
+    fn no_feature_begins_at_level_0() {
+        let told = supported(levels::FIRST).supported_features;
+        assert!(told.iter().all(|feature| feature.min_version > 0));
+    }
+}

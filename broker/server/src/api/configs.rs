@@ -1,0 +1,336 @@
+//! DescribeConfigs, AlterConfigs and IncrementalAlterConfigs: run the pure parts of
+//! [`super::describe_configs`] and [`super::alter_configs`] on the metadata image.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use streamgauge_cluster::cluster::append_times::check_source_times;
+use streamgauge_cluster::cluster::create_topics::declaration_of;
+use streamgauge_cluster::cluster::job_level::check_job_level;
+use streamgauge_cluster::cluster::job_start::{latest_sources, with_latest};
+use streamgauge_cluster::cluster::job_versions::{FORCE, added_partitions, with_versions};
+use streamgauge_cluster::cluster::node::Node;
+use streamgauge_cluster::controller::decide::Refusal;
+use streamgauge_cluster::controller::image::Image;
+use streamgauge_cluster::controller::record::MetadataRecord;
+use streamgauge_config::{AGGREGATION, AGGREGATION_RESET, BrokerConfig, ConfigMap, advice};
+use streamgauge_process::logging;
+use streamgauge_protocol::codec::StrBytes;
+use streamgauge_security::{Operation, Resource};
+
+use super::alter_configs::{self, AlterDecision, ConfigChange, ConfigResource};
+use super::describe_configs::{RESOURCE_GROUP, RESOURCE_TOPIC};
+use super::kafka::describe_configs_response::DescribeConfigsResult;
+use super::kafka::{
+    AlterConfigsRequest, AlterConfigsResponse, DescribeConfigsRequest, DescribeConfigsResponse,
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, alter_configs_response,
+    incremental_alter_configs_response,
+};
+use super::{Context, describe_configs};
+
+/// The answer for a resource that is refused. The three APIs have the same fields in different types.
+macro_rules! refused {
+    ($result:ty, $resource:expr, $refusal:expr) => {
+        <$result>::default()
+            .with_error_code($refusal.code.code())
+            .with_error_message(Some(StrBytes::from_string($refusal.message.clone())))
+            .with_resource_type($resource.resource_type)
+            .with_resource_name($resource.resource_name.clone())
+    };
+}
+
+/// Describes the resources one by one. Others may change the metadata in between, and other
+/// requests get their turn.
+pub async fn describe(
+    context: Context,
+    mut request: DescribeConfigsRequest,
+) -> DescribeConfigsResponse {
+    let node = &context.broker.node;
+    let mut results = Vec::new();
+    for resource in describe_configs::distinct(std::mem::take(&mut request.resources)) {
+        let named = resource_of(resource.resource_type, &resource.resource_name);
+        if let Err(refusal) = context.demand(Operation::DescribeConfigs, named) {
+            results.push(refused!(DescribeConfigsResult, resource, refusal));
+            continue;
+        }
+        request.resources = vec![resource];
+        let described = node
+            .controller
+            .read(|image| describe_configs::describe(&request, image, &node.config));
+        results.extend(described.results);
+        tokio::task::consume_budget().await;
+    }
+    DescribeConfigsResponse::default().with_results(results)
+}
+
+pub async fn incremental_alter(
+    context: Context,
+    mut request: IncrementalAlterConfigsRequest,
+) -> IncrementalAlterConfigsResponse {
+    use incremental_alter_configs_response::AlterConfigsResourceResponse as Altered;
+    let mut responses = Vec::new();
+    request.resources.retain(|resource| {
+        let set = resource
+            .configs
+            .iter()
+            .map(|config| (&config.name, &config.value));
+        let checked = may_alter(
+            &context,
+            resource.resource_type,
+            &resource.resource_name,
+            set,
+        );
+        checked
+            .map_err(|refusal| responses.push(refused!(Altered, resource, refusal)))
+            .is_ok()
+    });
+    let altered = request.resources.iter().filter(|_| !request.validate_only);
+    let sources = altered.flat_map(|resource| {
+        let configs = resource.configs.iter();
+        let set = configs.map(|config| (&config.name, &config.value));
+        altered_sources(&context, &resource.resource_name, set)
+    });
+    let sources = sources.collect();
+    let asked = request.clone();
+    match write(&context, sources, move |image, config, check| {
+        alter_configs::incremental_alter(&asked, image, config, check)
+    })
+    .await
+    {
+        Ok(response) => responses.extend(response.responses),
+        Err(refusal) => responses.extend(
+            request
+                .resources
+                .iter()
+                .map(|resource| refused!(Altered, resource, refusal)),
+        ),
+    }
+    IncrementalAlterConfigsResponse::default().with_responses(responses)
+}
+
+pub async fn alter(context: Context, mut request: AlterConfigsRequest) -> AlterConfigsResponse {
+    use alter_configs_response::AlterConfigsResourceResponse as Altered;
+    let mut responses = Vec::new();
+    request.resources.retain(|resource| {
+        let set = resource
+            .configs
+            .iter()
+            .map(|config| (&config.name, &config.value));
+        let checked = may_alter(
+            &context,
+            resource.resource_type,
+            &resource.resource_name,
+            set,
+        );
+        checked
+            .map_err(|refusal| responses.push(refused!(Altered, resource, refusal)))
+            .is_ok()
+    });
+    let altered = request.resources.iter().filter(|_| !request.validate_only);
+    let sources = altered.flat_map(|resource| {
+        let configs = resource.configs.iter();
+        let set = configs.map(|config| (&config.name, &config.value));
+        altered_sources(&context, &resource.resource_name, set)
+    });
+    let sources = sources.collect();
+    let asked = request.clone();
+    match write(&context, sources, move |image, config, check| {
+        alter_configs::alter(&asked, image, config, check)
+    })
+    .await
+    {
+        Ok(response) => responses.extend(response.responses),
+        Err(refusal) => responses.extend(
+            request
+                .resources
+                .iter()
+                .map(|resource| refused!(Altered, resource, refusal)),
+        ),
+    }
+    AlterConfigsResponse::default().with_responses(responses)
+}
+
+fn resource_of(resource_type: i8, name: &str) -> Resource<'_> {
+    match resource_type {
+        RESOURCE_TOPIC => Resource::Topic(name),
+        RESOURCE_GROUP => Resource::Group(name),
+        _ => Resource::Cluster,
+    }
+}
+
+fn may_alter<'a>(
+    context: &Context,
+    resource_type: i8,
+    resource: &str,
+    mut configs: impl Iterator<Item = (&'a StrBytes, &'a Option<StrBytes>)>,
+) -> Result<(), Refusal> {
+    context.demand(
+        Operation::AlterConfigs,
+        resource_of(resource_type, resource),
+    )?;
+    configs.try_for_each(|(name, value)| {
+        context.check_config(resource, name, value.as_deref())?;
+        let declaration = value.as_deref().filter(|_| &**name == AGGREGATION);
+        let controller = &context.broker.node.controller;
+        match declaration.and_then(|text| {
+            added_partitions(
+                &*controller.read(|image| image.topic(resource).cloned())?,
+                text,
+            )
+        }) {
+            // CreatePartitions asks for the same.
+            Some(added) => {
+                context.demand(Operation::Alter, Resource::Topic(resource))?;
+                context.account.mutate(added, false)
+            }
+            None => Ok(()),
+        }
+    })
+}
+
+/// The topics that a job may read from their ends once these configs are set on its topic.
+fn altered_sources<'a>(
+    context: &Context,
+    topic: &str,
+    configs: impl Iterator<Item = (&'a StrBytes, &'a Option<StrBytes>)>,
+) -> Vec<String> {
+    let (mut declaration, mut reset) = (None, None);
+    for (name, value) in configs {
+        match name.as_str() {
+            AGGREGATION => declaration = value.as_deref(),
+            AGGREGATION_RESET => reset = value.as_deref(),
+            _ => {}
+        }
+    }
+    let controller = &context.broker.node.controller;
+    let present = reset.and_then(|_| {
+        controller.read(|image| image.topic(topic)?.configs.get(AGGREGATION).cloned())
+    });
+    sources_from_latest(declaration.or(present.as_deref()), reset)
+}
+
+/// The topics that a job reads from their ends, given the values of its two configs.
+pub(super) fn sources_from_latest(declaration: Option<&str>, reset: Option<&str>) -> Vec<String> {
+    let reset = reset.and_then(|text| text.trim_start_matches(FORCE).parse().ok());
+    declaration.map_or_else(Vec::new, |text| latest_sources(text, reset.as_ref()))
+}
+
+type CheckTopic<'a> = &'a dyn Fn(&str, &ConfigMap, &ConfigMap) -> Result<(), String>;
+
+/// Has the controller decide, and write the changes. Jobs may start at the ends of `sources`.
+async fn write<R: Send + 'static>(
+    context: &Context,
+    sources: BTreeSet<String>,
+    decide: impl FnOnce(&Image, &BrokerConfig, CheckTopic<'_>) -> AlterDecision<R> + Send + 'static,
+) -> Result<R, Refusal> {
+    let node = Arc::clone(&context.broker.node);
+    let ends = context.source_ends(sources).await;
+    let decided = context.write(move |image| {
+        let (config, placement) = (&node.config, node.placement(image));
+        let decided = decide(image, config, &|topic, old, new| {
+            check(image, config, topic, old, new)?;
+            let record = image
+                .topic(topic)
+                .map(|topic| MetadataRecord::TopicConfigs {
+                    topic_id: topic.topic_id,
+                    configs: new.clone(),
+                });
+            record.map_or(Ok(()), |record| {
+                with_versions(image, &placement, record, &mut 0).map(drop)
+            })
+        });
+        let mut next_producer_id = image.next_producer_id();
+        // The check above has found that none of them fails.
+        let all = records(image, &decided.changes)
+            .into_iter()
+            .flat_map(|record| {
+                let next_id = &mut next_producer_id;
+                let all = with_versions(image, &placement, record, next_id).unwrap_or_default();
+                with_latest(image, Some(&ends), all, next_id)
+            });
+        (all.collect(), decided)
+    });
+    let decided = decided
+        .await
+        .inspect_err(|refusal| logging::warn!(%refusal, "configs were not altered"))?;
+    advise(&context.broker.node, &decided.changes);
+    Ok(decided.response)
+}
+
+/// Checks that a running aggregation accepts the change.
+fn check(
+    image: &Image,
+    config: &BrokerConfig,
+    topic: &str,
+    old: &ConfigMap,
+    new: &ConfigMap,
+) -> Result<(), String> {
+    let partitions = image.topic(topic).map_or(0, |topic| {
+        i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX)
+    });
+    check_job_level(image, new)?;
+    let declaration = |configs: &ConfigMap| configs.get(AGGREGATION).cloned();
+    let (old, new) = (declaration(old), declaration(new));
+    streamgauge_aggregator::check::check_aggregation(
+        topic,
+        old.as_deref(),
+        new.as_deref(),
+        partitions,
+        |source| declaration_of(image, source),
+    )?;
+    match new {
+        Some(text) if old.as_ref() != Some(&text) => {
+            check_source_times(image, config, topic, &text)
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Warns in the log of changed settings that do not do what they seem to.
+fn advise(node: &Node, changes: &[ConfigChange]) {
+    for change in changes {
+        let name = match &change.resource {
+            ConfigResource::Topic(name) => name,
+            ConfigResource::ClientMetrics(_) => continue,
+            ConfigResource::Broker(_) | ConfigResource::BrokerDefault => {
+                for advice in advice::on_defaults(&change.overrides) {
+                    logging::warn!("{advice}");
+                }
+                continue;
+            }
+        };
+        let topic = node.controller.read(|image| image.topic(name).cloned());
+        if let Some(topic) = topic {
+            node.advise_on(&topic);
+        }
+    }
+}
+
+fn records(image: &Image, changes: &[ConfigChange]) -> Vec<MetadataRecord> {
+    changes
+        .iter()
+        .flat_map(|change| match &change.resource {
+            ConfigResource::Topic(name) => image
+                .topic(name)
+                .map(|topic| {
+                    vec![MetadataRecord::TopicConfigs {
+                        topic_id: topic.topic_id,
+                        configs: change.overrides.clone(),
+                    }]
+                })
+                .unwrap_or_default(),
+            ConfigResource::Broker(broker_id) => vec![MetadataRecord::BrokerConfigs {
+                broker_id: Some(*broker_id),
+                configs: change.overrides.clone(),
+            }],
+            ConfigResource::ClientMetrics(name) => vec![MetadataRecord::ClientMetricsConfigs {
+                name: name.clone(),
+                configs: change.overrides.clone(),
+            }],
+            ConfigResource::BrokerDefault => vec![MetadataRecord::BrokerConfigs {
+                broker_id: None,
+                configs: change.overrides.clone(),
+            }],
+        })
+        .collect()
+}

@@ -1,0 +1,184 @@
+//! A handler's context: the broker, the client, its rights and its quotas.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use streamgauge_aggregator::declaration::Declaration;
+use streamgauge_aggregator::version::Offsets;
+use streamgauge_cluster::controller::decide::Refusal;
+use streamgauge_cluster::controller::image::Image;
+use streamgauge_cluster::controller::record::MetadataRecord;
+use streamgauge_config::{AGGREGATION, AGGREGATION_RESET};
+use streamgauge_coordinators::group::coordinator::RequestInfo;
+use streamgauge_jobs::BrokerCluster;
+use streamgauge_jobs::source_ends::source_ends;
+use streamgauge_node::services::Broker;
+use streamgauge_protocol::error::ErrorCode;
+use streamgauge_protocol::frame::RequestHeader;
+use streamgauge_protocol::versions::{API_VERSIONS, Api};
+use streamgauge_replica::shard::event::Held;
+use streamgauge_replica::topics::TopicHandle;
+use streamgauge_security::audit::Event;
+use streamgauge_security::policy::Change;
+use streamgauge_security::{Operation, Policy, Resource, Rights};
+
+use super::Peer;
+use super::account::Account;
+
+#[derive(Clone)]
+pub struct Context {
+    pub broker: Arc<Broker>,
+    pub peer: Peer,
+    pub rights: Rights,
+    pub account: Account,
+    pub version: i16,
+    pub correlation_id: i32,
+    pub client_id: Option<String>,
+    /// The memory that the request takes. It is free when the last reference is dropped.
+    pub memory: Option<Held>,
+}
+
+impl Context {
+    pub(super) fn new(
+        broker: &Arc<Broker>,
+        peer: &Peer,
+        api: &Api,
+        header: RequestHeader,
+        memory: Option<Held>,
+    ) -> Self {
+        let policy = broker.node.policy();
+        let client_id = header.client_id.as_deref();
+        Self {
+            broker: Arc::clone(broker),
+            peer: peer.clone(),
+            rights: broker.node.rights(&policy, &peer.caller, api.name),
+            account: match api.key {
+                // Strangers may send this, under any client id.
+                API_VERSIONS => Account::default(),
+                _ => Account::of(broker, &policy, &peer.caller, client_id.unwrap_or_default()),
+            },
+            version: header.api_version,
+            correlation_id: header.correlation_id,
+            client_id: client_id.map(str::to_owned),
+            memory,
+        }
+    }
+
+    /// The client as the group coordinator knows it.
+    pub(super) fn info(&self) -> RequestInfo {
+        RequestInfo {
+            client_id: self.client_id.clone().unwrap_or_default(),
+            client_host: format!("/{}", self.peer.caller.host),
+            api_version: self.version,
+        }
+    }
+
+    /// Finds a topic for an operation. A client without the right does not learn whether it exists.
+    pub(super) fn topic(
+        &self,
+        operation: Operation,
+        name: &str,
+    ) -> Result<Arc<TopicHandle>, ErrorCode> {
+        self.rights.check(operation, Resource::Topic(name))?;
+        self.broker
+            .node
+            .topics
+            .by_name(name)
+            .ok_or(ErrorCode::UnknownTopicOrPartition)
+    }
+
+    pub(super) fn topic_by_id(
+        &self,
+        operation: Operation,
+        id: uuid::Uuid,
+    ) -> Result<Arc<TopicHandle>, ErrorCode> {
+        let topic = self
+            .broker
+            .node
+            .topics
+            .by_id(id)
+            .ok_or(ErrorCode::UnknownTopicId)?;
+        self.rights.check(operation, Resource::Topic(&topic.name))?;
+        Ok(topic)
+    }
+
+    /// Checks a right, for answers that have room for a message.
+    pub(super) fn demand(
+        &self,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> Result<(), Refusal> {
+        let checked = self.rights.check(operation, resource);
+        checked.map_err(|code| Refusal::new(code, self.rights.lack(operation, resource)))
+    }
+
+    /// Checks that the client could own the job, if this config of a topic is a new declaration.
+    /// The job checks its owner again whenever the metadata changes.
+    pub(super) fn check_config(
+        &self,
+        topic: &str,
+        name: &str,
+        value: Option<&str>,
+    ) -> Result<(), Refusal> {
+        let node = &self.broker.node;
+        let before = node
+            .controller
+            .read(|image| image.topic(topic)?.configs.get(AGGREGATION).cloned());
+        let text = match (name, value, before.as_deref()) {
+            (AGGREGATION, Some(new), before) if before != Some(new) => new,
+            // A reset may bring records into the results that the owner has left out.
+            (AGGREGATION_RESET, Some(position), Some(before)) if !position.is_empty() => before,
+            _ => return Ok(()),
+        };
+        // The controller refuses a declaration with mistakes.
+        for declared in Declaration::parse_all(text, name).unwrap_or_default() {
+            let side_topics = declared.late.iter().chain(&declared.dead_letter);
+            let written: Vec<&str> = [topic]
+                .into_iter()
+                .chain(side_topics.map(|side| &*side.topic))
+                .collect();
+            let read: Vec<&str> = declared.sources().map(|source| &*source.topic).collect();
+            let checked = node.check_job(&self.rights, &read, &written);
+            checked.map_err(|lack| {
+                Refusal::new(
+                    ErrorCode::TopicAuthorizationFailed,
+                    format!("{lack}, which the job needs"),
+                )
+            })?;
+        }
+        Ok(())
+    }
+
+    /// The end offsets of these topics, for jobs that start at `latest`.
+    pub(super) async fn source_ends(&self, topics: BTreeSet<String>) -> Offsets {
+        let cluster = BrokerCluster::new(Arc::clone(&self.broker.node));
+        source_ends(&cluster, topics).await
+    }
+
+    /// Tells the audit that the client is about to delete something that is not in the metadata.
+    pub(super) fn note_deletion(&self, what: &str, of: serde_json::Value) {
+        let change = serde_json::json!({ "type": "deletion-request", what: of });
+        self.broker
+            .node
+            .audit
+            .note(&self.peer.caller, Event::Changed { change });
+    }
+
+    /// Changes the metadata on the client's behalf.
+    pub(super) async fn write<T: Send + 'static>(
+        &self,
+        decide: impl FnOnce(&Image) -> (Vec<MetadataRecord>, T) + Send + 'static,
+    ) -> Result<T, Refusal> {
+        self.broker.node.write_for(&self.peer.caller, decide).await
+    }
+
+    pub(super) async fn change_policy<T: Send + 'static>(
+        &self,
+        decide: impl FnOnce(&Policy) -> (Vec<Change>, T) + Send + 'static,
+    ) -> Result<T, Refusal> {
+        self.broker
+            .node
+            .change_policy(&self.peer.caller, decide)
+            .await
+    }
+}

@@ -1,0 +1,79 @@
+//! Serves the requests of other brokers ([`ClusterRequest`]).
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use streamgauge_cluster::cluster::node::Node;
+use streamgauge_cluster::cluster::{ClusterAnswer, ClusterRequest, UnreadableRequest};
+use streamgauge_cluster::controller::command::CommandAnswer;
+use streamgauge_cluster::controller::decide::Refusal;
+use streamgauge_cluster::controller::levels;
+use streamgauge_jobs::{overview, partition_request};
+use streamgauge_node::services::{Broker, lag, markers, verify};
+use streamgauge_process::logging;
+use streamgauge_protocol::error::ErrorCode;
+use streamgauge_security::Caller;
+use streamgauge_web::monitoring;
+
+use super::{Peer, handle_here};
+
+/// Carries out what another broker asks.
+pub async fn serve(broker: Arc<Broker>, from: i32, payload: Bytes) -> Bytes {
+    let node = &broker.node;
+    let request = ClusterRequest::decode(payload).inspect_err(|error| {
+        logging::warn!(from, %error, "a request of another broker is not served");
+    });
+    match request {
+        Ok(ClusterRequest::HandOver(hand_over)) => {
+            node.hand_over_here(&hand_over);
+            done(node, &[])
+        }
+        Ok(ClusterRequest::Partition(request)) => partition_request::serve(node, request).await,
+        Ok(ClusterRequest::Marker(request)) => markers::serve(&broker, request).await,
+        Ok(ClusterRequest::Verify(request)) => verify::serve(&broker, request).await,
+        Ok(ClusterRequest::Relay(request)) => node.cluster.relay(request).await,
+        Ok(ClusterRequest::News(known)) => node.cluster.news(&known).await,
+        Ok(ClusterRequest::Jobs(topic)) => overview::serve(node, &broker.jobs, &topic),
+        Ok(ClusterRequest::JobWork(request)) => broker.jobs.inbox.serve(request).await,
+        Ok(ClusterRequest::Monitoring(question)) => monitoring::serve(&broker, &question).await,
+        Ok(ClusterRequest::Registry(question)) => broker.registry.serve(&question).await,
+        Ok(ClusterRequest::Lag(offsets)) => lag::serve(&broker, offsets).await,
+        Ok(ClusterRequest::Levels) => done(
+            node,
+            &serde_json::to_vec(&levels::KNOWN).unwrap_or_default(),
+        ),
+        // All others are for the controller.
+        _ if !node.controller.is_active() => ClusterAnswer::not_done(),
+        Ok(ClusterRequest::CatchUp) => done(node, &[]),
+        Ok(ClusterRequest::Command(command)) => {
+            let answer = node.run_command(command).await;
+            done(node, &encode(&answer))
+        }
+        Ok(ClusterRequest::Kafka(caller, frame)) => match kafka(&broker, caller, frame).await {
+            Some(response) => done(node, &response),
+            None => ClusterAnswer::not_done(),
+        },
+        Err(UnreadableRequest::Command(error)) => {
+            let refusal = Refusal::new(ErrorCode::InvalidRequest, error.to_string());
+            done(node, &encode(&CommandAnswer::refused(refusal)))
+        }
+        Err(_) => ClusterAnswer::not_done(),
+    }
+}
+
+fn done(node: &Node, payload: &[u8]) -> Bytes {
+    ClusterAnswer::done(node.controller.applied_offset(), payload)
+}
+
+/// Strings and numbers cannot fail to serialise.
+fn encode(answer: &CommandAnswer) -> Vec<u8> {
+    serde_json::to_vec(answer).unwrap_or_default()
+}
+
+/// Answers a client's request that another broker has handed on.
+async fn kafka(broker: &Arc<Broker>, caller: Option<Caller>, frame: Bytes) -> Option<Vec<u8>> {
+    let caller = caller.map_or_else(|| Caller::anonymous(Caller::NOWHERE), Arc::new);
+    let peer = Peer::without_connection(caller);
+    let answer = handle_here(broker, &peer, frame).ok()?.answer.await;
+    Some(answer.ok()?.pieces.concat())
+}

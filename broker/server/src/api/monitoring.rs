@@ -1,0 +1,19 @@
+//! Monitoring, version 0: an API of our own, see `streamgauge_protocol::monitoring`. Any broker
+//! answers for the whole cluster.
+
+use streamgauge_protocol::monitoring::{MonitoringRequest, MonitoringResponse};
+use streamgauge_web::monitoring::{self, Question};
+
+use super::Context;
+
+pub async fn handle(context: Context, request: MonitoringRequest) -> MonitoringResponse {
+    let body = request.body.unwrap_or_default();
+    let answer = match Question::new(&request.method, &request.target, body) {
+        Ok(question) => monitoring::answer(&context.broker, &context.peer.caller, &question).await,
+        Err(problem) => problem.into(),
+    };
+    MonitoringResponse {
+        status: answer.status.as_u16().cast_signed(),
+        body: Some(answer.body),
+    }
+}

@@ -1,0 +1,57 @@
+//! The client at the other end of a connection.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, OnceLock};
+
+use streamgauge_security::Caller;
+use tokio::sync::Notify;
+
+use super::produce::transactional::Turns;
+
+/// A client's connection, as handlers and logs need it.
+#[derive(Clone)]
+pub struct Peer {
+    pub address: SocketAddr,
+    /// The name of the listener that the client uses. Answers name the brokers' addresses there.
+    pub listener: Arc<str>,
+    /// Wakes the connection's waiting fetch. A fetch registers it with the partitions it waits for.
+    pub changed: Arc<Notify>,
+    /// Keeps the connection's transactional produce requests in order.
+    pub turns: Turns,
+    /// The user that the client has proven to be.
+    pub caller: Arc<Caller>,
+    /// The client's name and version, once it has told them (KIP-511).
+    pub software: Arc<OnceLock<(String, String)>>,
+}
+
+impl Peer {
+    /// A caller whose request another broker has forwarded, or the broker itself. Answers to such
+    /// requests hold no addresses for clients, so there is no listener.
+    pub fn without_connection(caller: Arc<Caller>) -> Self {
+        let address = SocketAddr::new(caller.host, 0);
+        Self {
+            caller,
+            ..Self::new(address, Arc::from(""))
+        }
+    }
+
+    pub fn new(address: SocketAddr, listener: Arc<str>) -> Self {
+        Self {
+            address,
+            listener,
+            changed: Arc::new(Notify::new()),
+            turns: Turns::default(),
+            caller: Caller::anonymous(address.ip()),
+            software: Arc::default(),
+        }
+    }
+
+    /// Whether the client is librdkafka, or one of the libraries around it.
+    pub fn is_librdkafka(&self) -> bool {
+        self.software.get().is_some_and(|(name, version)| {
+            name.starts_with("confluent-kafka-")
+                || name.contains("rdkafka")
+                || version.contains("rdkafka")
+        })
+    }
+}

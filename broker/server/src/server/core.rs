@@ -1,0 +1,448 @@
+//! Everything of a broker but sockets, threads and the lock on its directory: metadata, groups, and
+//! the tasks that keep them in step. The simulator starts the same core on its own disks and
+//! networks.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+
+use streamgauge_alerting::Notifier;
+use streamgauge_alerting::receivers::Receivers;
+use streamgauge_cluster::cluster::node::Node;
+use streamgauge_cluster::cluster::{self, Cluster, Transport};
+use streamgauge_cluster::controller::decide::Refusal;
+use streamgauge_cluster::controller::image::{BrokerInfo, Endpoint};
+use streamgauge_cluster::controller::levels;
+use streamgauge_cluster::controller::{self, Controller, ControllerError, Placed};
+use streamgauge_config::BrokerConfig;
+use streamgauge_coordinators::coordinator::clock::Clock;
+use streamgauge_coordinators::group::config::GroupConfig;
+use streamgauge_coordinators::group::service::GroupCoordinator;
+use streamgauge_coordinators::transaction::service::TransactionCoordinator;
+use streamgauge_jobs::schemas::ExternalRegistry;
+use streamgauge_jobs::{BrokerCluster, JobsConfig};
+use streamgauge_node::services::Broker;
+use streamgauge_node::services::coordinators::ImageLookup;
+use streamgauge_node::services::coordinators::TransactionSurroundings;
+use streamgauge_node::services::fetch_sessions::FetchSessions;
+use streamgauge_process::clock;
+use streamgauge_process::fatal::Failures;
+use streamgauge_process::logging;
+use streamgauge_process::meters::Meters;
+use streamgauge_protocol::error::ErrorCode;
+use streamgauge_registry::Registry;
+use streamgauge_replica::cleaner::Cleaner;
+use streamgauge_replica::peers::Inbox;
+use streamgauge_replica::shard::handle::ShardHandle;
+use streamgauge_replica::topics::TopicRegistry;
+use streamgauge_results::Results;
+use streamgauge_security::audit::Audit;
+use streamgauge_security::throttle::Throttles;
+use streamgauge_storage::checkpoint::MetaProperties;
+use streamgauge_storage::disk::Disk;
+use streamgauge_web::metrics::SCRAPES_MAX;
+use tokio::sync::{Semaphore, watch};
+use tokio::task::JoinHandle;
+use uuid::Uuid;
+
+use super::ServeError;
+use super::inbox::ClusterInbox;
+use crate::api::FORWARDED_BYTES_MAX;
+
+const APPLIER: &str = "the applier of the metadata";
+
+/// The resources that a broker needs to start.
+pub struct Ground {
+    pub config: Arc<BrokerConfig>,
+    /// The addresses of this broker for clients, one for each listener. There is at least one.
+    pub endpoints: Vec<Endpoint>,
+    /// The data directory, which exists.
+    pub directory: PathBuf,
+    pub disk: Arc<dyn Disk>,
+    /// Shard threads, already started.
+    pub shards: Vec<ShardHandle>,
+    /// The other brokers. [`start`] connects to them.
+    pub cluster: Arc<Cluster>,
+    /// Who is told of alerts.
+    pub receivers: Receivers,
+    /// Hears of essential tasks that fail.
+    pub failures: Failures,
+}
+
+/// How a broker identifies itself to the others.
+pub struct Identity {
+    pub directory_id: Uuid,
+    /// `None` until the broker has learned it.
+    pub cluster_id: Option<String>,
+}
+
+/// A broker that has joined its cluster and does not listen for clients yet.
+pub struct Core {
+    pub broker: Arc<Broker>,
+    pub cluster_id: String,
+    /// Tells all tasks to end.
+    pub stop: watch::Sender<bool>,
+    pub tasks: Vec<JoinHandle<()>>,
+}
+
+/// Opens the metadata, connects to the other brokers through `connect` (a broker alone has no
+/// transport), and returns when the cluster knows this broker. Must be called on a tokio runtime.
+pub async fn start(
+    ground: Ground,
+    connect: impl FnOnce(&Identity, Arc<dyn Inbox>) -> Result<Option<Arc<dyn Transport>>, ServeError>,
+) -> Result<Core, ServeError> {
+    let Ground {
+        config,
+        endpoints,
+        directory,
+        disk,
+        shards,
+        cluster,
+        receivers,
+        failures,
+    } = ground;
+    let external_registry = config.external_registry.as_ref().map(ExternalRegistry::new);
+    let external_registry =
+        external_registry
+            .transpose()
+            .map_err(|reason| ServeError::Security {
+                part: "the external schema registry".to_owned(),
+                reason,
+            })?;
+    let properties = MetaProperties::read(&*disk, &directory)?;
+    check_identity(&config, properties.as_ref())?;
+    let placed = Placed {
+        shards: shards.clone(),
+        config: Arc::clone(&config),
+        directory: directory.clone(),
+    };
+    let directory_id = properties
+        .as_ref()
+        .and_then(|properties| streamgauge_process::ids::from_base64(&properties.directory_id))
+        .unwrap_or_else(streamgauge_process::ids::new_id);
+    let topics = Arc::new(TopicRegistry::new(Arc::clone(&cluster.changes)));
+    let (controller, writer, applier, known_to) =
+        controller::open(placed.clone(), Arc::clone(&topics)).await?;
+    let applying = {
+        let failures = failures.clone();
+        async move {
+            if let Err(error) = applier.run().await {
+                failures.report(APPLIER, error);
+            }
+        }
+    };
+    let mut tasks = vec![
+        failures.spawn("the writer of the metadata", writer.run()),
+        failures.spawn(APPLIER, applying),
+        failures.spawn(
+            "the announcer of leaders",
+            cluster::news::announce(Arc::clone(&cluster), Arc::clone(&topics)),
+        ),
+    ];
+    // Other brokers may connect from here on: the metadata says which directories they must have.
+    // Opening the partitions goes on meanwhile, and the metadata's group does not wait for it.
+    let inbox = Arc::new(ClusterInbox {
+        cluster: Arc::clone(&cluster),
+        placed,
+        controller: controller.clone(),
+        broker: OnceLock::new(),
+    });
+    let identity = Identity {
+        directory_id,
+        cluster_id: properties
+            .as_ref()
+            .map(|properties| properties.cluster_id.clone()),
+    };
+    if let Some(transport) = connect(&identity, Arc::clone(&inbox) as Arc<dyn Inbox>)? {
+        cluster.connect(transport);
+        tasks.push(failures.spawn(
+            "the listener to news of leaders",
+            cluster::news::listen(
+                Arc::clone(&cluster),
+                controller.clone(),
+                Arc::clone(&config),
+            ),
+        ));
+    }
+    // This task tells the transport the addresses of brokers that have joined, so it starts once
+    // there is a transport. Without these addresses this broker may not reach the controller.
+    tasks.push(failures.spawn(
+        "the follower of the voters",
+        cluster::quorum::follow(
+            Arc::clone(&cluster),
+            controller.clone(),
+            Arc::clone(&config),
+        ),
+    ));
+    let refused = |reason| {
+        let code = ErrorCode::DuplicateBrokerRegistration;
+        ServeError::Refused(Refusal::new(code, reason))
+    };
+    let first = endpoints.first().ok_or(ServeError::NoListener)?;
+    let info = BrokerInfo {
+        node_id: config.node_id,
+        directory_id,
+        host: first.host.clone(),
+        port: first.port,
+        endpoints,
+        rack: config.broker_rack.clone(),
+        peer: config.peer_address.clone(),
+        levels: Some(levels::KNOWN),
+    };
+    let joins = !config.voters().contains(&config.node_id);
+    let mut properties = properties;
+    if joins && controller.read(|image| image.cluster_id().is_empty()) {
+        logging::info!(voters = ?config.voters(), "joining the cluster");
+        if properties.is_none() {
+            // Saved before this broker registers. Otherwise a second start would come with another
+            // directory id, and be refused.
+            let cluster_id = cluster::quorum::cluster_to_join(&cluster, &config).await;
+            let joining = meta_properties(&config, cluster_id, directory_id);
+            joining.write(&*disk, &directory)?;
+            properties = Some(joining);
+        }
+        tokio::select! {
+            biased;
+            joined = cluster::quorum::join(&cluster, &config, &info) => {
+                joined.map_err(ServeError::Refused)?;
+            }
+            // A member that only lacked its metadata gets that, also if the founders are gone.
+            known = joined_cluster(&config, &controller, properties.as_ref()) => drop(known?),
+            reason = cluster.disowned() => return Err(refused(reason)),
+        }
+    }
+    let cluster_id = tokio::select! {
+        biased;
+        joined = joined_cluster(&config, &controller, properties.as_ref()) => joined?,
+        reason = cluster.disowned() => return Err(refused(reason)),
+    };
+    if let Some(peers) = cluster.peers() {
+        peers.set_cluster_id(cluster_id.clone());
+    }
+    if properties.is_none() {
+        meta_properties(&config, cluster_id.clone(), directory_id).write(&*disk, &directory)?;
+    }
+
+    // Clients are served once all partitions known to be here are open.
+    controller.wait_applied(known_to).await;
+
+    let (stop, stopping) = watch::channel(false);
+    let coordinators_clock = Clock::new(clock::steady_ms, clock::now_ms);
+    let groups = GroupCoordinator::new(
+        group_config(&config),
+        Arc::new(ImageLookup(controller.clone())),
+        coordinators_clock.clone(),
+    );
+    let transactions = TransactionCoordinator::new(&config, coordinators_clock);
+    let node = Arc::new(Node {
+        directory: directory.clone(),
+        controller,
+        topics,
+        producer_ids: Default::default(),
+        audit: Arc::new(Audit::new(config.node_id, config.security.audit_enable)),
+        stopping,
+        cluster,
+        config: Arc::clone(&config),
+    });
+    let cleaner = {
+        let node = Arc::clone(&node);
+        let (topics, config) = (Arc::clone(&node.topics), Arc::clone(&config));
+        Arc::new(Cleaner::new(topics, config, move || {
+            node.brokers_know_gaps()
+        }))
+    };
+    let registry = Arc::new(Registry::new(Arc::clone(&node)));
+    let broker = Arc::new(Broker {
+        node: Arc::clone(&node),
+        groups,
+        transactions,
+        jobs: Default::default(),
+        notifier: Notifier::new(receivers, Arc::new(clock::now_ms)),
+        results: Results::new(Arc::new(BrokerCluster::new(Arc::clone(&node)))),
+        registry: Arc::clone(&registry),
+        fetch_sessions: FetchSessions::new(config.max_incremental_fetch_session_cache_slots),
+        auto_creations: Default::default(),
+        schemas: match external_registry {
+            Some(external) => Arc::new(external),
+            None => registry,
+        },
+        shown_schemas: Default::default(),
+        forwarding: Semaphore::new(FORWARDED_BYTES_MAX),
+        coordinating: Default::default(),
+        throttles: Throttles::new(config.security.quota_window_seconds),
+        mutation_throttles: Throttles::new(config.security.controller_quota_window_seconds),
+        flows: Default::default(),
+        lag_history: Default::default(),
+        plans: Default::default(),
+        tails: Default::default(),
+        telemetry: Default::default(),
+        shards,
+        cleaner,
+        meters: Meters::new(clock::now_ms()),
+        scrapes: Arc::new(Semaphore::new(SCRAPES_MAX)),
+        record_times: Default::default(),
+    });
+    let surroundings = TransactionSurroundings(Arc::downgrade(&broker));
+    broker.transactions.connect(Arc::new(surroundings));
+    let _ = inbox.broker.set(Arc::downgrade(&broker));
+    tokio::select! {
+        biased;
+        registered = node.register(&info) => registered.map_err(ServeError::Refused)?,
+        reason = node.cluster.disowned() => return Err(refused(reason)),
+    }
+    broker.follow_coordinators();
+    tasks.extend([
+        failures.spawn(
+            "the follower of coordinators' leadership",
+            Arc::clone(&broker).follow_leadership(),
+        ),
+        failures.spawn(
+            "the balancer of leaders",
+            Arc::clone(&node).balance_leaders(),
+        ),
+        failures.spawn(
+            "the replication throttle",
+            cluster::throttle::follow(Arc::clone(&node)),
+        ),
+        failures.spawn(
+            "the reporter of damaged replicas",
+            cluster::damage::report(Arc::clone(&node)),
+        ),
+        failures.spawn(
+            "the reporter of reassignments",
+            cluster::reassignments::report(Arc::clone(&node)),
+        ),
+        failures.spawn(
+            "the keeper of witnesses",
+            cluster::witnesses::keep(Arc::clone(&node)),
+        ),
+        failures.spawn(
+            "the tidying of the data directory",
+            Arc::clone(&node).remove_strays(),
+        ),
+        failures.spawn("the keeper of the registration", node.stay_registered(info)),
+        failures.spawn(
+            "the keeper of internal topics",
+            Arc::clone(&broker).add_internal_replicas(),
+        ),
+    ]);
+    Ok(Core {
+        broker,
+        cluster_id,
+        stop,
+        tasks,
+    })
+}
+
+fn meta_properties(
+    config: &BrokerConfig,
+    cluster_id: String,
+    directory_id: Uuid,
+) -> MetaProperties {
+    MetaProperties {
+        cluster_id,
+        node_id: config.node_id,
+        directory_id: streamgauge_process::ids::to_base64(directory_id),
+    }
+}
+
+/// Waits until this broker knows its cluster: the one that its directory and configuration name, or
+/// the one that its voters form now.
+async fn joined_cluster(
+    config: &BrokerConfig,
+    controller: &Controller,
+    properties: Option<&MetaProperties>,
+) -> Result<String, ServeError> {
+    let mut changes = controller.changes();
+    let mut said = false;
+    let found = loop {
+        let found = controller.read(|image| image.cluster_id().to_owned());
+        if !found.is_empty() {
+            break found;
+        }
+        if !said {
+            said = true;
+            logging::info!(
+                voters = ?config.voters(),
+                "waiting for a majority of the voters to form the cluster"
+            );
+        }
+        if changes.changed().await.is_err() {
+            return Err(ServeError::Controller(ControllerError::Open(
+                "the metadata log has stopped".into(),
+            )));
+        }
+    };
+    let expected = config
+        .cluster_id
+        .as_ref()
+        .or(properties.map(|properties| &properties.cluster_id));
+    match expected {
+        Some(expected) if *expected != found => {
+            Err(ServeError::Controller(ControllerError::OtherCluster {
+                found,
+                expected: expected.clone(),
+            }))
+        }
+        _ => Ok(found),
+    }
+}
+
+/// The settings of a broker's jobs.
+pub fn jobs_config(broker: &Broker) -> JobsConfig {
+    let node = &broker.node;
+    JobsConfig {
+        reads: Default::default(),
+        broker_id: node.id(),
+        flush_interval_ms: node.config.aggregation_combine_interval_ms,
+        delegated_records_min: 1_000,
+        checkpoints: Default::default(),
+        merger: Default::default(),
+        registry: Arc::clone(&broker.schemas),
+        clock: Arc::new(clock::now_ms),
+    }
+}
+
+/// A data directory belongs to one node of one cluster.
+pub(super) fn check_identity(
+    config: &BrokerConfig,
+    properties: Option<&MetaProperties>,
+) -> Result<(), ServeError> {
+    let Some(properties) = properties else {
+        return Ok(());
+    };
+    if properties.node_id != config.node_id {
+        return Err(ServeError::OtherNode(format!(
+            "the data directory is that of node {}, but node.id is {}",
+            properties.node_id, config.node_id
+        )));
+    }
+    if let Some(expected) = &config.cluster_id
+        && *expected != properties.cluster_id
+    {
+        return Err(ServeError::OtherNode(format!(
+            "the data directory belongs to cluster {}, but cluster.id is {expected}",
+            properties.cluster_id
+        )));
+    }
+    Ok(())
+}
+
+/// The directory in which a shard keeps the hard states of its groups.
+pub fn shard_directory(directory: &Path, number: usize) -> PathBuf {
+    directory.join(format!("raft-state-{number}"))
+}
+
+fn group_config(config: &BrokerConfig) -> GroupConfig {
+    GroupConfig {
+        session_timeout_ms_min: config.group_min_session_timeout_ms,
+        session_timeout_ms_max: config.group_max_session_timeout_ms,
+        initial_rebalance_delay_ms: config.group_initial_rebalance_delay_ms,
+        group_size_max: config.group_max_size,
+        offset_metadata_max: config.offset_metadata_max_bytes,
+        offsets_retention_ms: config.offsets_retention_minutes.saturating_mul(60_000),
+        offsets_retention_check_interval_ms: config.offsets_retention_check_interval_ms,
+        offsets_topic_partitions: config.offsets_topic_num_partitions,
+        commit_timeout_ms: config.offsets_commit_timeout_ms,
+        ..GroupConfig::default()
+    }
+}

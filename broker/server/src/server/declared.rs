@@ -1,0 +1,248 @@
+//! Applies the declarations of `streamgauge.declarations.dir` once the broker has started, as
+//! `apply -f` would.
+//!
+//! Several brokers may have the same directory: whoever comes second finds the topics as declared.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use streamgauge_aggregator::declaration::{Dashboard, Declaration};
+use streamgauge_cluster::cluster::node::Node;
+use streamgauge_cluster::controller::command::Command;
+use streamgauge_cluster::controller::decide::{NewTopic, Refusal};
+use streamgauge_jobs::declared::{Declared, changes_to, configs_of};
+use streamgauge_node::services::Broker;
+use streamgauge_process::logging;
+use streamgauge_protocol::codec::StrBytes;
+use streamgauge_protocol::error::ErrorCode;
+use streamgauge_protocol::frame::{self, FRAME_SIZE_BYTES};
+use streamgauge_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use streamgauge_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
+use streamgauge_protocol::messages::{
+    DescribeConfigsRequest, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
+};
+use streamgauge_security::Caller;
+
+use crate::api::describe_configs::{self, RESOURCE_TOPIC};
+use crate::api::{self, Peer};
+
+/// Between two tries of what the cluster could not do yet.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// `IncrementalAlterConfigs`, and its operation that sets a value.
+const ALTER_VERSION: i16 = 1;
+const SET: i8 = 0;
+
+/// A declaration that the cluster has not taken yet.
+struct Waiting {
+    file: String,
+    declaration: Declaration,
+    /// Why, as it was last logged.
+    reason: String,
+}
+
+/// Applies every declaration of the directory, if one is configured. Returns when all are applied
+/// or refused for good.
+pub async fn apply_directory(broker: Arc<Broker>) {
+    let Some(directory) = broker.node.config.declarations_dir.clone() else {
+        return;
+    };
+    let reading = tokio::task::spawn_blocking(move || Declared::read(&[directory]));
+    let Ok(declared) = reading.await else { return };
+    for mistake in &declared.mistakes {
+        logging::error!(mistake, "a declaration is not applied");
+    }
+    for (file, dashboard) in declared.dashboards {
+        apply_dashboard(&broker, &file, dashboard).await;
+    }
+    let declarations = declared.declarations.into_iter();
+    let mut waiting: Vec<Waiting> = declarations
+        .map(|(file, declaration)| Waiting {
+            file,
+            declaration,
+            reason: String::new(),
+        })
+        .collect();
+    loop {
+        let mut again = Vec::new();
+        for mut next in waiting {
+            let Err(refusal) = apply(&broker, &next.file, &next.declaration).await else {
+                continue;
+            };
+            let (file, topic) = (&next.file, &next.declaration.topic);
+            if !may_pass(refusal.code) {
+                logging::error!(
+                    file,
+                    topic,
+                    reason = refusal.message,
+                    "a declaration is refused"
+                );
+                continue;
+            }
+            // Another broker may just have created the topic, which is no news.
+            let is_news = refusal.code != ErrorCode::TopicAlreadyExists;
+            if is_news && next.reason != refusal.message {
+                logging::warn!(
+                    file,
+                    topic,
+                    reason = refusal.message,
+                    "a declaration has to wait"
+                );
+                next.reason = refusal.message;
+            }
+            again.push(next);
+        }
+        if again.is_empty() {
+            return;
+        }
+        waiting = again;
+        tokio::select! {
+            biased;
+            () = broker.node.stopping() => return,
+            () = tokio::time::sleep(RETRY_INTERVAL) => {}
+        }
+    }
+}
+
+/// Creates or changes a dashboard. Tries again while the cluster is not ready.
+async fn apply_dashboard(broker: &Arc<Broker>, file: &str, dashboard: Dashboard) {
+    let Dashboard { name, text, .. } = dashboard;
+    loop {
+        let refusal = match broker.node.catch_up().await {
+            Err(refusal) => refusal,
+            Ok(()) => {
+                let image = &broker.node.controller;
+                if image.read(|image| image.dashboard(&name).is_some_and(|known| **known == *text))
+                {
+                    return;
+                }
+                let command = Command::SetDashboard {
+                    name: name.clone(),
+                    declaration: Some(text.clone()),
+                };
+                match broker.node.command(command).await {
+                    Ok(_) => {
+                        logging::info!(file, dashboard = name, "applied a dashboard");
+                        return;
+                    }
+                    Err(refusal) => refusal,
+                }
+            }
+        };
+        if !may_pass(refusal.code) {
+            let reason = refusal.message;
+            logging::error!(file, dashboard = name, reason, "a dashboard is refused");
+            return;
+        }
+        tokio::select! {
+            biased;
+            () = broker.node.stopping() => return,
+            () = tokio::time::sleep(RETRY_INTERVAL) => {}
+        }
+    }
+}
+
+/// Whether another try can succeed without a change of the declaration.
+fn may_pass(code: ErrorCode) -> bool {
+    matches!(
+        code,
+        ErrorCode::NotController
+            | ErrorCode::LeaderNotAvailable
+            | ErrorCode::RequestTimedOut
+            | ErrorCode::KafkaStorageError
+            | ErrorCode::TopicAlreadyExists
+            // Other brokers have yet to come.
+            | ErrorCode::InvalidReplicationFactor
+    )
+}
+
+/// Creates or changes one derived topic.
+async fn apply(broker: &Arc<Broker>, file: &str, declared: &Declaration) -> Result<(), Refusal> {
+    let topic = &declared.topic;
+    broker.node.catch_up().await?;
+    let Some(in_force) = configs_in_force(&broker.node, topic) else {
+        let new = NewTopic {
+            name: topic.clone(),
+            partitions: declared.partitions.unwrap_or(-1),
+            replication_factor: -1,
+            assignments: Vec::new(),
+            configs: configs_of(declared),
+            internal: false,
+        };
+        broker.node.command(Command::CreateTopic(new)).await?;
+        logging::info!(file, topic, "created the topic of a declaration");
+        return Ok(());
+    };
+    let changes = changes_to(declared, &in_force);
+    if !changes.is_empty() {
+        alter(broker, topic, changes).await?;
+        logging::info!(file, topic, "changed the topic of a declaration");
+    }
+    Ok(())
+}
+
+/// The value of each of a topic's settings; `None` if there is no such topic.
+fn configs_in_force(node: &Node, topic: &str) -> Option<BTreeMap<String, String>> {
+    let resource = DescribeConfigsResource::default()
+        .with_resource_type(RESOURCE_TOPIC)
+        .with_resource_name(StrBytes::from_string(topic.to_owned()));
+    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+    let described = node.controller.read(|image| {
+        image.topic(topic)?;
+        Some(describe_configs::describe(&request, image, &node.config))
+    })?;
+    let configs = described
+        .results
+        .into_iter()
+        .flat_map(|found| found.configs);
+    let configs =
+        configs.filter_map(|config| Some((config.name.to_string(), config.value?.to_string())));
+    Some(configs.collect())
+}
+
+/// Sets configs of a topic by a client's request, which the controller answers wherever it is.
+async fn alter(
+    broker: &Arc<Broker>,
+    topic: &str,
+    changes: BTreeMap<String, String>,
+) -> Result<(), Refusal> {
+    let configs = changes.into_iter().map(|(name, value)| {
+        AlterableConfig::default()
+            .with_name(StrBytes::from_string(name))
+            .with_config_operation(SET)
+            .with_value(Some(StrBytes::from_string(value)))
+    });
+    let resource = AlterConfigsResource::default()
+        .with_resource_type(RESOURCE_TOPIC)
+        .with_resource_name(StrBytes::from_string(topic.to_owned()))
+        .with_configs(configs.collect());
+    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+    let failed = |error: &dyn std::fmt::Display| {
+        Refusal::new(ErrorCode::UnknownServerError, error.to_string())
+    };
+    let mut asked = frame::encode_request(0, "streamgauge", ALTER_VERSION, &request)
+        .map_err(|error| failed(&error))?;
+    let peer = Peer::without_connection(Caller::broker());
+    // The request's memory is not a client's, so nothing is to be given back.
+    let memory = Arc::new(());
+    let handling = api::handle(broker, &peer, asked.split_off(FRAME_SIZE_BYTES), memory);
+    let answer = handling.map_err(|error| failed(&error))?.answer.await;
+    let mut answer = answer.map_err(|error| failed(&error))?.pieces.concat();
+    let answer = answer.split_off(FRAME_SIZE_BYTES.min(answer.len()));
+    let (_, response): (_, IncrementalAlterConfigsResponse) =
+        frame::decode_response(answer.into(), ALTER_VERSION).map_err(|error| failed(&error))?;
+    for result in response.responses {
+        if result.error_code != 0 {
+            let code = ErrorCode::try_from_code(result.error_code);
+            let message = result.error_message.map(|message| message.to_string());
+            return Err(Refusal::new(
+                code.unwrap_or(ErrorCode::UnknownServerError),
+                message.unwrap_or_default(),
+            ));
+        }
+    }
+    Ok(())
+}

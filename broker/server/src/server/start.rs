@@ -1,0 +1,590 @@
+//! Starting a broker from its configuration, and stopping it in order.
+
+use std::io;
+use std::net::{SocketAddr, ToSocketAddrs};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use streamgauge_alerting::receivers::Receivers;
+use streamgauge_cluster::cluster::{Cluster, Transport};
+use streamgauge_cluster::controller;
+use streamgauge_cluster::controller::decide::Refusal;
+use streamgauge_cluster::controller::image::Endpoint;
+use streamgauge_config::security::ListenerSecurity;
+use streamgauge_config::{BrokerConfig, Listener, advice, local_hostname};
+use streamgauge_jobs::{self as jobs, BrokerCluster, JobsHandle};
+use streamgauge_node::login::Gate;
+use streamgauge_node::services::Broker;
+use streamgauge_node::services::lag_history::LagHistory;
+use streamgauge_process::fatal::{Failure, Failures};
+use streamgauge_process::logging;
+use streamgauge_replica::peers::{Inbox, Limits, Peers, PeersConfig};
+use streamgauge_replica::replication::group::MESSAGE_BYTES_MAX;
+use streamgauge_replica::shard::core::ShardSettings;
+use streamgauge_replica::shard::event::Event;
+use streamgauge_replica::shard::handle::ShardHandle;
+use streamgauge_replica::shard::runner::{self, Outbound, Pools};
+use streamgauge_storage::StorageError;
+use streamgauge_storage::checkpoint::{CheckpointError, MetaProperties};
+use streamgauge_storage::disk::Disk;
+use streamgauge_storage::disk::reclaiming::ReclaimingDisk;
+use streamgauge_storage::lock::{DirectoryLock, LockError};
+use streamgauge_transport::tls::PeerTls;
+use streamgauge_web::http;
+use streamgauge_web::metrics::sampler;
+use tokio::sync::{oneshot, watch};
+use uuid::Uuid;
+
+use super::accept::{self, Listening};
+use super::core::{self, Core, Ground, Identity, check_identity, jobs_config, shard_directory};
+use super::inbox::ShardOutbound;
+use super::{addresses, declared};
+
+/// Why a broker did not start.
+#[derive(Debug, thiserror::Error)]
+pub enum ServeError {
+    #[error("log.dirs names no directory")]
+    NoDirectory,
+    #[error("this version keeps its data in one directory; log.dirs names {0}")]
+    SeveralDirectories(usize),
+    #[error(transparent)]
+    Lock(#[from] LockError),
+    #[error(transparent)]
+    Checkpoint(#[from] CheckpointError),
+    #[error("{0}")]
+    OtherNode(String),
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    #[error(transparent)]
+    Controller(#[from] controller::ControllerError),
+    #[error("listener {listener}: {source}")]
+    Listen { listener: String, source: io::Error },
+    /// One line for each mistake.
+    #[error("mistakes in alert.receivers.file:\n{0}")]
+    Receivers(String),
+    #[error("{part}: {reason}")]
+    Security { part: String, reason: String },
+    #[error("no listener is configured")]
+    NoListener,
+    #[error("the cluster refuses this broker: {0}")]
+    Refused(Refusal),
+    #[error("starting threads: {0}")]
+    Threads(io::Error),
+    /// An essential part has failed while the broker started or served.
+    #[error("{0}")]
+    Failed(Failure),
+}
+
+/// A broker that serves.
+pub struct RunningBroker {
+    pub broker: Arc<Broker>,
+    /// The address of the first listener, with the port that the system chose if none was set.
+    pub address: SocketAddr,
+    /// Where the page is. Empty if `http.listeners` is.
+    pub http_addresses: Vec<SocketAddr>,
+    /// Hears of essential parts that fail.
+    pub failures: Failures,
+    stop: watch::Sender<bool>,
+    accepting: tokio::task::JoinHandle<()>,
+    auditing: tokio::task::JoinHandle<()>,
+    tasks: Vec<tokio::task::JoinHandle<()>>,
+    jobs: JobsHandle,
+    cleaners: Vec<JoinHandle<()>>,
+    peers: Option<Peers>,
+    shards: Vec<(ShardHandle, JoinHandle<()>)>,
+    lock: DirectoryLock,
+}
+
+/// Runs a broker until the process is told to stop (SIGINT or SIGTERM), or until an essential part
+/// fails. The process must end after [`ServeError::Failed`].
+pub async fn serve(config: BrokerConfig) -> Result<(), ServeError> {
+    let failures = Failures::default();
+    let mut serving = Box::pin(serve_until_told(config, &failures));
+    let failure = tokio::select! {
+        biased;
+        failure = failures.first() => failure,
+        served = &mut serving => return served,
+    };
+    // An orderly stop could wait for the part that has failed. The other threads may write until
+    // the process ends, so the data directory must stay locked.
+    std::mem::forget(serving);
+    Err(ServeError::Failed(failure))
+}
+
+async fn serve_until_told(config: BrokerConfig, failures: &Failures) -> Result<(), ServeError> {
+    // A broker that waits for the others of its cluster can be told to stop, too.
+    let running = tokio::select! {
+        running = start_guarded(config, failures) => running?,
+        () = told_to_stop() => return Ok(()),
+    };
+    told_to_stop().await;
+    logging::info!("stopping");
+    running.stop().await;
+    Ok(())
+}
+
+/// Returns when the process gets SIGINT or SIGTERM.
+pub async fn told_to_stop() {
+    use tokio::signal::unix::{SignalKind, signal};
+    match signal(SignalKind::terminate()) {
+        Ok(mut terminate) => {
+            tokio::select! {
+                _ = tokio::signal::ctrl_c() => {}
+                _ = terminate.recv() => {}
+            }
+        }
+        Err(_) => drop(tokio::signal::ctrl_c().await),
+    }
+}
+
+/// Starts a broker: data directory, shards, metadata, coordinators, and the listener last.
+pub async fn start(config: BrokerConfig) -> Result<RunningBroker, ServeError> {
+    start_guarded(config, &Failures::default()).await
+}
+
+/// Like [`start`]; `failures` hears of essential parts that fail meanwhile, too.
+async fn start_guarded(
+    config: BrokerConfig,
+    failures: &Failures,
+) -> Result<RunningBroker, ServeError> {
+    let config = Arc::new(config);
+    for advice in advice::on_broker(&config) {
+        logging::warn!("{advice}");
+    }
+    let directory = data_directory(&config)?;
+    let disk: Arc<dyn Disk> = Arc::new(ReclaimingDisk::start().map_err(ServeError::Threads)?);
+    disk.create_dir_all(&directory)
+        .map_err(|error| ServeError::Storage(StorageError::from(error)))?;
+    let lock = DirectoryLock::acquire(&directory)?;
+    // Refused before anything is opened.
+    check_identity(&config, MetaProperties::read(&*disk, &directory)?.as_ref())?;
+    raise_file_limit();
+
+    // Bound before the data is opened, so that a port that is taken costs nothing; clients that
+    // come early wait in the backlog.
+    let (listeners, endpoints) = listen(&config)?;
+    let address = listeners
+        .first()
+        .and_then(|(_, socket)| socket.local_addr().ok())
+        .ok_or(ServeError::NoListener)?;
+
+    let peer_tls = config.security.peer_certs_dir.as_ref();
+    let peer_tls = peer_tls
+        .map(|directory| PeerTls::new(directory, config.node_id))
+        .transpose();
+    let peer_tls = peer_tls.map_err(|reason| ServeError::Security {
+        part: "streamgauge.peer.certs.dir".to_owned(),
+        reason,
+    })?;
+
+    let http_gate = gate(&config.security.http)?;
+    let http_listeners = http::listen(&config).await;
+    let http_listeners =
+        http_listeners.map_err(|(listener, source)| ServeError::Listen { listener, source })?;
+    let http_addresses: Vec<SocketAddr> = http_listeners
+        .iter()
+        .filter_map(|listener| listener.local_addr().ok())
+        .collect();
+
+    let schemes = || {
+        config
+            .http_listeners
+            .iter()
+            .map(|listener| listener.name.to_lowercase())
+    };
+    let page_url = page_url(&schemes().next().unwrap_or_default(), &http_addresses);
+    let receivers = match &config.alert_receivers_file {
+        Some(path) => Receivers::load(path, &page_url).map_err(ServeError::Receivers)?,
+        None => Receivers::none(page_url.clone()),
+    };
+
+    let peer_socket = match &config.peer_address {
+        Some(address) => {
+            let failed = |source| ServeError::Listen {
+                listener: format!("for other brokers, {address}"),
+                source,
+            };
+            Some(
+                tokio::net::TcpListener::bind(address)
+                    .await
+                    .map_err(failed)?,
+            )
+        }
+        None => None,
+    };
+
+    let cluster = Arc::new(Cluster::new(config.node_id));
+    let outbound: Arc<dyn Outbound> = Arc::new(ShardOutbound(Arc::clone(&cluster)));
+    let shards = start_shards(&config, &directory, &disk, &outbound, &cluster, failures)?;
+    let ground = Ground {
+        config: Arc::clone(&config),
+        endpoints,
+        directory: directory.clone(),
+        disk,
+        shards: shards.iter().map(|(handle, _)| handle.clone()).collect(),
+        cluster,
+        receivers,
+        failures: failures.clone(),
+    };
+    let saved_addresses = addresses::read(&directory);
+    let mut peer_addresses = saved_addresses.clone();
+    peer_addresses.extend(config.controller_quorum_voters.clone());
+    let mut peers = None;
+    let connect = |identity: &Identity, inbox: Arc<dyn Inbox>| {
+        let Some(listener) = peer_socket else {
+            return Ok(None);
+        };
+        let started = Peers::start(
+            PeersConfig {
+                node_id: config.node_id,
+                directory_id: identity.directory_id,
+                cluster_id: identity.cluster_id.clone(),
+                listener,
+                peers: peer_addresses,
+                limits: Limits::default(),
+                tls: peer_tls,
+                failures: failures.clone(),
+            },
+            inbox,
+        )
+        .map_err(ServeError::Threads)?;
+        peers = Some(started.clone());
+        Ok(Some(Arc::new(started) as Arc<dyn Transport>))
+    };
+    let Core {
+        broker,
+        cluster_id,
+        stop,
+        mut tasks,
+    } = core::start(ground, connect).await?;
+    let jobs = start_jobs(&broker, failures).map_err(ServeError::Threads)?;
+    let cleaners = broker
+        .cleaner
+        .start(&stop.subscribe(), failures)
+        .map_err(ServeError::Threads)?;
+    tasks.push(tokio::spawn(declared::apply_directory(Arc::clone(&broker))));
+    tasks.push(tokio::spawn(addresses::follow(
+        Arc::clone(&broker.node),
+        saved_addresses,
+    )));
+    tasks.push(tokio::spawn(sampler::run(Arc::clone(&broker))));
+    let recalling = jobs::status::recall::run(Arc::clone(&broker.node), Arc::clone(&broker.jobs));
+    tasks.push(tokio::spawn(recalling));
+    if let Some(path) = config.alert_receivers_file.clone() {
+        let broker = Arc::clone(&broker);
+        tasks.push(
+            failures.spawn("the reader of alert.receivers.file", async move {
+                broker.notifier.follow_receivers(path, page_url).await;
+            }),
+        );
+    }
+    tasks.push(failures.spawn(
+        "the watcher of consumer groups",
+        LagHistory::follow(Arc::clone(&broker)),
+    ));
+    let serving_http = http::run(
+        Arc::clone(&broker),
+        http_gate,
+        http_listeners,
+        stop.subscribe(),
+    );
+    tasks.push(failures.spawn("the HTTP listeners", serving_http));
+    let accepting = accept::run(Arc::clone(&broker), listeners, stop.subscribe());
+    let accepting = failures.spawn("the listeners for clients", accepting);
+    logging::info!(
+        %address,
+        listeners = %names(&config.listeners),
+        advertised = %names(&config.advertised_listeners),
+        node_id = config.node_id,
+        %cluster_id,
+        data_dir = %directory.display(),
+        "listening"
+    );
+    for (scheme, address) in schemes().zip(&http_addresses) {
+        logging::info!("the page is at {scheme}://{address}");
+    }
+    Ok(RunningBroker {
+        auditing: failures.spawn("the writer of the audit", Arc::clone(&broker).keep_audit()),
+        broker,
+        address,
+        http_addresses,
+        failures: failures.clone(),
+        stop,
+        accepting,
+        tasks,
+        jobs,
+        cleaners,
+        peers,
+        shards,
+        lock,
+    })
+}
+
+/// How long a stopping broker waits for others to take over what it leads.
+const HAND_OVER_PATIENCE: Duration = Duration::from_secs(3);
+
+impl RunningBroker {
+    /// Hands the leadership of all partitions to replicas elsewhere, so that clients see one change
+    /// of leader and no error.
+    async fn hand_over(&self) {
+        if self.peers.is_none() {
+            return;
+        }
+        let deadline = tokio::time::Instant::now() + HAND_OVER_PATIENCE;
+        loop {
+            let mut led: Vec<_> = self
+                .broker
+                .node
+                .topics
+                .all()
+                .iter()
+                .flat_map(|topic| topic.handles())
+                .filter(|partition| {
+                    let view = partition.view();
+                    view.is_serving() && view.in_sync().len() > 1
+                })
+                .collect();
+            let log = self.broker.node.controller.log();
+            if log.view().is_serving() && log.view().in_sync().len() > 1 {
+                led.push(log.clone());
+            }
+            if led.is_empty() || tokio::time::Instant::now() >= deadline {
+                return;
+            }
+            for partition in &led {
+                partition.transfer(None);
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
+
+    /// Stops: no more requests, then everything that was appended is synced and the logs are
+    /// closed, so that the next start need not scan them.
+    pub async fn stop(mut self) {
+        // Nobody left to tell is fine.
+        let _ = self.stop.send(true);
+        let patience =
+            Duration::from_millis(self.broker.node.config.shutdown_timeout_ms.unsigned_abs());
+        if tokio::time::timeout(HAND_OVER_PATIENCE, &mut self.auditing)
+            .await
+            .is_err()
+        {
+            logging::warn!("the last audit events could not be written");
+            self.auditing.abort();
+        }
+        self.hand_over().await;
+        // Nobody follows the leadership any more, and a member that waits for others would be
+        // waited for.
+        self.broker.resign_coordinators();
+        if tokio::time::timeout(patience, self.accepting)
+            .await
+            .is_err()
+        {
+            logging::warn!("connections did not end in time");
+        }
+        // Aggregations leave checkpoints, for which the partitions have to be there.
+        if tokio::time::timeout(patience, self.jobs.stop())
+            .await
+            .is_err()
+        {
+            logging::warn!("aggregations did not end in time");
+        }
+        for task in &self.tasks {
+            task.abort();
+        }
+        if let Some(peers) = &self.peers {
+            peers.stop().await;
+        }
+        let mut closing = Vec::new();
+        for (shard, _) in &self.shards {
+            let (reply, closed) = oneshot::channel();
+            shard.send(Event::Close { reply });
+            closing.push(closed);
+        }
+        for closed in closing {
+            // A shard that has ended already has nothing to close.
+            drop(closed.await);
+        }
+        for cleaner in self.cleaners {
+            // They were told at the beginning, and the shards have answered them.
+            drop(cleaner.join());
+        }
+        for (shard, thread) in self.shards {
+            drop(shard);
+            // Its guard has reported a panic.
+            drop(thread.join());
+        }
+        drop(self.lock);
+        logging::info!("stopped");
+    }
+}
+
+fn start_jobs(broker: &Broker, failures: &Failures) -> io::Result<JobsHandle> {
+    let cluster = Arc::new(BrokerCluster::new(Arc::clone(&broker.node)));
+    let config = jobs_config(broker);
+    jobs::start(cluster, config, Arc::clone(&broker.jobs), failures)
+}
+
+fn data_directory(config: &BrokerConfig) -> Result<PathBuf, ServeError> {
+    match config.log_dirs.as_slice() {
+        [] => Err(ServeError::NoDirectory),
+        [directory] => Ok(directory.clone()),
+        several => Err(ServeError::SeveralDirectories(several.len())),
+    }
+}
+
+/// Where people find the page, for links in messages. Empty if it is nowhere.
+fn page_url(scheme: &str, addresses: &[SocketAddr]) -> String {
+    match addresses.first() {
+        Some(address) if address.ip().is_unspecified() => {
+            format!("{scheme}://{}:{}", local_hostname(), address.port())
+        }
+        Some(address) => format!("{scheme}://{address}"),
+        None => String::new(),
+    }
+}
+
+/// Every open partition holds a file; the default limit of 1024 would be met early.
+fn raise_file_limit() {
+    use rustix::process::{Resource, getrlimit, setrlimit};
+    let mut limit = getrlimit(Resource::Nofile);
+    limit.current = limit.maximum;
+    if let Err(error) = setrlimit(Resource::Nofile, limit) {
+        logging::debug!(%error, "the limit on open files was not raised");
+    }
+}
+
+fn start_shards(
+    config: &BrokerConfig,
+    directory: &std::path::Path,
+    disk: &Arc<dyn Disk>,
+    outbound: &Arc<dyn Outbound>,
+    cluster: &Cluster,
+    failures: &Failures,
+) -> Result<Vec<(ShardHandle, JoinHandle<()>)>, ServeError> {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let wanted = config.shards.unwrap_or(cores);
+    let count = shards_count(&**disk, directory, wanted)?;
+    let pools = Pools::start(count, failures).map_err(ServeError::Threads)?;
+    (0..count)
+        .map(|number| {
+            let settings = ShardSettings {
+                broker_id: config.node_id,
+                number: u32::try_from(number).unwrap_or(u32::MAX),
+                directory: shard_directory(directory, number),
+                retention_check_interval_ms: config.log_retention_check_interval_ms,
+                producer_expiration_ms: config.producer_id_expiration_ms,
+                producer_expiration_check_interval_ms: config
+                    .producer_id_expiration_check_interval_ms,
+                seed: Uuid::new_v4().as_u128() as u64,
+                message_bytes_max: MESSAGE_BYTES_MAX,
+                quotas: Arc::clone(&cluster.quotas),
+                changes: Arc::clone(&cluster.changes),
+                backlogs: Arc::clone(&cluster.backlogs),
+                may_journal: Arc::clone(&cluster.may_journal),
+                journal_file_bytes: streamgauge_storage::journal::FILE_BYTES,
+            };
+            let (disk, outbound) = (Arc::clone(disk), Arc::clone(outbound));
+            runner::start(settings, disk, &pools, outbound, failures).map_err(ServeError::from)
+        })
+        .collect()
+}
+
+/// How many shards to start: as many as the data directory was created with, or `wanted` for a new
+/// one. A partition belongs to a shard by its hash and the count, and its Raft state lies with the
+/// shard: under another count, a group would not find its term and vote and could vote twice.
+fn shards_count(
+    disk: &dyn Disk,
+    directory: &std::path::Path,
+    wanted: usize,
+) -> Result<usize, StorageError> {
+    // One after another, since the directories of shards are made in order, and a first start that
+    // was cut short has led no partition yet.
+    let mut existing = 0;
+    while disk.exists(&shard_directory(directory, existing))? {
+        existing += 1;
+    }
+    if existing == 0 || existing == wanted {
+        return Ok(wanted);
+    }
+    logging::warn!(
+        existing,
+        wanted,
+        "the data directory keeps the number of shards that it was created with"
+    );
+    Ok(existing)
+}
+
+/// Opens all listeners. Also returns the address that clients of each listener are told.
+fn listen(config: &BrokerConfig) -> Result<(Vec<Listening>, Vec<Endpoint>), ServeError> {
+    let mut listening = Vec::new();
+    let mut endpoints = Vec::new();
+    let listeners = config.listeners.iter().zip(&config.advertised_listeners);
+    for ((listener, advertised), security) in listeners.zip(&config.security.listeners) {
+        let failed = |source| ServeError::Listen {
+            listener: listener.to_string(),
+            source,
+        };
+        let socket = accept::listen(resolve(listener).map_err(failed)?, config).map_err(failed)?;
+        let port = match advertised.port {
+            0 => socket.local_addr().map_err(failed)?.port(),
+            port => port,
+        };
+        endpoints.push(Endpoint {
+            listener: listener.name.clone(),
+            host: advertised.host.clone(),
+            port,
+        });
+        listening.push((Arc::new(gate(security)?), socket));
+    }
+    Ok((listening, endpoints))
+}
+
+fn gate(security: &ListenerSecurity) -> Result<Gate, ServeError> {
+    Gate::new(security).map_err(|reason| ServeError::Security {
+        part: format!("listener {}", security.name),
+        reason,
+    })
+}
+
+fn names(listeners: &[Listener]) -> String {
+    let names: Vec<String> = listeners.iter().map(Listener::to_string).collect();
+    names.join(",")
+}
+
+fn resolve(listener: &Listener) -> io::Result<SocketAddr> {
+    if listener.host.is_empty() {
+        return Ok(SocketAddr::from((
+            std::net::Ipv6Addr::UNSPECIFIED,
+            listener.port,
+        )));
+    }
+    (listener.host.as_str(), listener.port)
+        .to_socket_addrs()?
+        .next()
+        .ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "the host has no address"))
+}
+
+#[cfg(test)]
+mod tests {
+    use streamgauge_storage::disk::real::RealDisk;
+
+    use super::*;
+
+    #[test]
+    fn a_data_directory_keeps_its_number_of_shards() {
+        let directory = tempfile::tempdir().unwrap();
+        let count = |wanted| shards_count(&RealDisk, directory.path(), wanted).unwrap();
+        assert_eq!(count(3), 3);
+        for number in 0..3 {
+            RealDisk
+                .create_dir_all(&shard_directory(directory.path(), number))
+                .unwrap();
+        }
+        assert_eq!(count(3), 3);
+        assert_eq!(count(1), 3);
+        assert_eq!(count(8), 3);
+    }
+}

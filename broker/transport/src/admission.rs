@@ -1,0 +1,245 @@
+//! Decides which connections the broker takes: `max.connections`, `max.connections.per.ip` and its
+//! overrides.
+//!
+//! Whoever opens connections and sends nothing must not keep clients out. So when a limit is
+//! reached, a new connection gets the place of the oldest one that has not sent a whole request
+//! yet. Clients send their first request at once, and a slow client loses its place only while the
+//! broker is full. A connection that has sent a request keeps its place. If all of them have, the
+//! new connection is refused. Where clients log in, only that keeps a place.
+//!
+//! The ports for HTTP and for other brokers follow the same rule, each with places of its own.
+
+use std::collections::{BTreeMap, HashMap};
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use streamgauge_config::BrokerConfig;
+use tokio::sync::Notify;
+
+/// The limits, and the connections that count against them. Clones share both.
+#[derive(Clone)]
+pub struct Admission {
+    places: Arc<Mutex<Places>>,
+    total_max: usize,
+    per_ip_max: usize,
+    /// Addresses with a limit of their own.
+    per_ip_overrides: BTreeMap<IpAddr, usize>,
+}
+
+#[derive(Default)]
+struct Places {
+    total: usize,
+    by_ip: HashMap<IpAddr, usize>,
+    next_id: u64,
+    /// Connections that have not sent a whole request yet, the oldest first.
+    newcomers: BTreeMap<u64, Newcomer>,
+}
+
+struct Newcomer {
+    ip: IpAddr,
+    displaced: Arc<Notify>,
+}
+
+/// A connection's place among those allowed, given back when dropped.
+pub struct Place {
+    places: Arc<Mutex<Places>>,
+    ip: IpAddr,
+    id: u64,
+    is_kept: bool,
+    displaced: Arc<Notify>,
+}
+
+impl Admission {
+    pub fn new(config: &BrokerConfig) -> Self {
+        Self {
+            places: Arc::default(),
+            total_max: config.max_connections,
+            per_ip_max: config.max_connections_per_ip,
+            per_ip_overrides: config.max_connections_per_ip_overrides.clone(),
+        }
+    }
+
+    /// So many places, for any addresses.
+    pub fn with_places(total_max: usize) -> Self {
+        Self {
+            places: Arc::default(),
+            total_max,
+            per_ip_max: usize::MAX,
+            per_ip_overrides: BTreeMap::new(),
+        }
+    }
+
+    /// Returns a place for a new connection, or `None` if it must be refused.
+    pub fn admit(&self, ip: IpAddr) -> Option<Place> {
+        // A socket for both families shows IPv4 addresses as ::ffff:a.b.c.d.
+        let ip = ip.to_canonical();
+        let per_ip_max = self.per_ip_overrides.get(&ip).unwrap_or(&self.per_ip_max);
+        let mut places = lock(&self.places);
+        let is_ip_full = places.by_ip.get(&ip).copied().unwrap_or(0) >= *per_ip_max;
+        if is_ip_full {
+            places.displace_oldest(|newcomer| newcomer.ip == ip)?;
+        } else if places.total >= self.total_max {
+            places.displace_oldest(|_| true)?;
+        }
+        places.total += 1;
+        *places.by_ip.entry(ip).or_default() += 1;
+        let id = places.next_id;
+        places.next_id += 1;
+        let displaced = Arc::new(Notify::new());
+        let newcomer = Newcomer {
+            ip,
+            displaced: Arc::clone(&displaced),
+        };
+        places.newcomers.insert(id, newcomer);
+        Some(Place {
+            places: Arc::clone(&self.places),
+            ip,
+            id,
+            is_kept: false,
+            displaced,
+        })
+    }
+}
+
+impl Places {
+    /// Takes the place of the oldest newcomer that `may_go`, if there is one.
+    fn displace_oldest(&mut self, may_go: impl Fn(&Newcomer) -> bool) -> Option<()> {
+        let mut newcomers = self.newcomers.iter();
+        let (id, _) = newcomers.find(|(_, newcomer)| may_go(newcomer))?;
+        let id = *id;
+        let newcomer = self.newcomers.remove(&id)?;
+        self.give_back(newcomer.ip);
+        newcomer.displaced.notify_one();
+        Some(())
+    }
+
+    fn give_back(&mut self, ip: IpAddr) {
+        self.total = self.total.saturating_sub(1);
+        if let Some(from_ip) = self.by_ip.get_mut(&ip) {
+            *from_ip -= 1;
+            if *from_ip == 0 {
+                self.by_ip.remove(&ip);
+            }
+        }
+    }
+}
+
+impl Place {
+    /// Notes that the connection has sent a whole request. Returns false if another connection has
+    /// got the place before.
+    pub fn keep(&mut self) -> bool {
+        if !self.is_kept {
+            self.is_kept = lock(&self.places).newcomers.remove(&self.id).is_some();
+        }
+        self.is_kept
+    }
+
+    pub fn is_kept(&self) -> bool {
+        self.is_kept
+    }
+
+    /// Returns when another connection has got the place.
+    pub fn displaced(&self) -> impl Future<Output = ()> + use<> {
+        Arc::clone(&self.displaced).notified_owned()
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        let mut places = lock(&self.places);
+        if self.is_kept || places.newcomers.remove(&self.id).is_some() {
+            places.give_back(self.ip);
+        }
+    }
+}
+
+fn lock(places: &Mutex<Places>) -> MutexGuard<'_, Places> {
+    places.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    const A: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(127, 0, 0, 1));
+    const B: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(127, 0, 0, 2));
+    const C: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(127, 0, 0, 3));
+
+    fn admission(settings: &[(&str, &str)]) -> Admission {
+        let mut loader = streamgauge_config::ConfigLoader::new();
+        for (key, value) in settings {
+            loader.flag("--set", key, value);
+        }
+        Admission::new(&loader.finish("here").unwrap())
+    }
+
+    /// The place of a connection that has sent a request.
+    fn client(admission: &Admission, ip: IpAddr) -> Option<Place> {
+        let mut place = admission.admit(ip)?;
+        assert!(place.keep());
+        Some(place)
+    }
+
+    fn is_displaced(place: &Place) -> bool {
+        place.displaced().now_or_never().is_some()
+    }
+
+    #[test]
+    fn an_address_may_have_a_limit_of_its_own() {
+        let admission = admission(&[
+            ("max.connections.per.ip", "1"),
+            (
+                "max.connections.per.ip.overrides",
+                "127.0.0.1:2,127.0.0.2:0",
+            ),
+        ]);
+        let mapped = "::ffff:127.0.0.1".parse().unwrap();
+        let _first = client(&admission, A).unwrap();
+        let _second = client(&admission, mapped).unwrap();
+        assert!(admission.admit(mapped).is_none());
+        assert!(admission.admit(B).is_none());
+        assert!(admission.admit(C).is_some());
+    }
+
+    #[test]
+    fn a_place_is_given_back_when_its_connection_ends() {
+        let admission = admission(&[("max.connections", "2"), ("max.connections.per.ip", "1")]);
+        let first = client(&admission, A).unwrap();
+        assert!(
+            admission.admit(A).is_none(),
+            "one connection for an address"
+        );
+        let _second = client(&admission, B).unwrap();
+        assert!(admission.admit(C).is_none(), "two connections in all");
+        drop(first);
+        assert!(admission.admit(A).is_some());
+    }
+
+    #[test]
+    fn a_new_connection_gets_the_place_of_the_oldest_that_has_sent_no_request() {
+        let admission = admission(&[("max.connections", "3")]);
+        let _client = client(&admission, A).unwrap();
+        let mut silent = admission.admit(A).unwrap();
+        let younger = admission.admit(A).unwrap();
+        let _new = client(&admission, B).unwrap();
+        assert!(is_displaced(&silent) && !is_displaced(&younger));
+        assert!(!silent.keep(), "the request came too late");
+        drop(silent);
+        let _newer = client(&admission, B).unwrap();
+        assert!(is_displaced(&younger));
+        drop(younger);
+        assert!(admission.admit(B).is_none(), "all have sent a request");
+    }
+
+    #[test]
+    fn an_address_at_its_limit_takes_no_place_of_others() {
+        let admission = admission(&[("max.connections.per.ip", "1")]);
+        let other = admission.admit(A).unwrap();
+        let own = admission.admit(B).unwrap();
+        let _new = client(&admission, B).unwrap();
+        assert!(is_displaced(&own) && !is_displaced(&other));
+        assert!(admission.admit(B).is_none());
+    }
+}

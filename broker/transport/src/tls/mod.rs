@@ -1,0 +1,129 @@
+//! TLS for listeners, between brokers, and to the servers that a broker calls.
+//!
+//! `stores` reads keys and certificates. [`Renewing`] reads them again when their files change, so
+//! certificates are renewed without a restart. Open connections keep the ones that they began with.
+
+pub mod authority;
+mod peer;
+mod renewing;
+mod stores;
+mod stream;
+mod trust;
+pub mod web;
+
+use std::io;
+use std::sync::Arc;
+
+pub use peer::PeerTls;
+pub use renewing::Renewing;
+pub use stream::Stream;
+use streamgauge_config::security::{ClientAuth, Stores, TlsConfig};
+use tokio::net::TcpStream;
+use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
+use tokio_rustls::rustls::pki_types::ServerName;
+use tokio_rustls::rustls::server::WebPkiClientVerifier;
+use tokio_rustls::rustls::{ClientConfig, ServerConfig, version};
+use tokio_rustls::{TlsAcceptor, TlsConnector};
+pub use trust::Trust;
+
+/// The server's side of TLS.
+pub struct Acceptor(Renewing<ServerConfig>);
+
+impl Acceptor {
+    /// Reads the stores, and so may block.
+    pub fn new(config: &TlsConfig) -> Result<Self, String> {
+        let config = config.clone();
+        Renewing::new(config.stores.files(), move || server_config(&config)).map(Self)
+    }
+
+    pub async fn accept(&self, stream: TcpStream) -> io::Result<Stream> {
+        let accepted = TlsAcceptor::from(self.0.current().await)
+            .accept(stream)
+            .await?;
+        Ok(Stream::Tls(Box::new(accepted.into())))
+    }
+}
+
+/// Begins TLS with a server whose certificate must have that name.
+async fn connect(config: Arc<ClientConfig>, name: &str, stream: TcpStream) -> io::Result<Stream> {
+    let name =
+        ServerName::try_from(name.trim_matches(['[', ']']).to_owned()).map_err(io::Error::other)?;
+    let connected = TlsConnector::from(config).connect(name, stream).await?;
+    Ok(Stream::Tls(Box::new(connected.into())))
+}
+
+fn provider() -> CryptoProvider {
+    // The other provider, aws-lc-rs, knows key exchanges that withstand quantum computers, and
+    // takes several times as long to build.
+    #[expect(deprecated)]
+    ring::default_provider()
+}
+
+fn server_config(config: &TlsConfig) -> Result<ServerConfig, String> {
+    let mut provider = provider();
+    provider.cipher_suites.retain(|suite| {
+        let name = suite
+            .suite()
+            .as_str()
+            .unwrap_or_default()
+            .replace("TLS13_", "TLS_");
+        config.cipher_suites.is_empty() || config.cipher_suites.contains(&name)
+    });
+    let provider = Arc::new(provider);
+    let versions = config
+        .versions
+        .iter()
+        .filter_map(|name| match name.as_str() {
+            "TLSv1.2" => Some(&version::TLS12),
+            "TLSv1.3" => Some(&version::TLS13),
+            _ => None,
+        });
+    let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
+        .with_protocol_versions(&versions.collect::<Vec<_>>())
+        .map_err(|error| format!("ssl.enabled.protocols and ssl.cipher.suites: {error}"))?;
+    let verifier = match config.client_auth {
+        ClientAuth::None => WebPkiClientVerifier::no_client_auth(),
+        client_auth => {
+            let roots = stores::authorities(&config.stores)?;
+            let roots = roots.ok_or("ssl.client.auth needs ssl.truststore.location")?;
+            let mut verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider);
+            if client_auth == ClientAuth::Requested {
+                verifier = verifier.allow_unauthenticated();
+            }
+            verifier.build().map_err(|error| error.to_string())?
+        }
+    };
+    let (chain, key) =
+        stores::identity(&config.stores)?.ok_or("TLS needs ssl.keystore.location")?;
+    let mut built = builder
+        .with_client_cert_verifier(verifier)
+        .with_single_cert(chain, key)
+        .map_err(unfit)?;
+    if config.client_auth != ClientAuth::None {
+        // A client that resumes a session shows no certificate, so an expired one would go on
+        // working.
+        built.session_storage = Arc::new(tokio_rustls::rustls::server::NoServerSessionStorage {});
+        built.send_tls13_tickets = 0;
+    }
+    Ok(built)
+}
+
+/// Without a trust store, the authorities of this machine are trusted.
+fn client_config(stores: &Stores) -> Result<ClientConfig, String> {
+    let roots = match stores::authorities(stores)? {
+        Some(roots) => roots,
+        None => stores::system_authorities()?,
+    };
+    let builder = ClientConfig::builder_with_provider(provider().into())
+        .with_safe_default_protocol_versions()
+        .map_err(|error| error.to_string())?
+        .with_root_certificates(roots);
+    match stores::identity(stores)? {
+        Some((chain, key)) => builder.with_client_auth_cert(chain, key).map_err(unfit),
+        None => Ok(builder.with_no_client_auth()),
+    }
+}
+
+fn unfit(error: tokio_rustls::rustls::Error) -> String {
+    format!("the key and the certificate of the key store cannot be used: {error}")
+}

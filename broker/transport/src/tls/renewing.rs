@@ -1,0 +1,88 @@
+//! A value that is made from files, and made again when they change.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, Mutex};
+
+use arc_swap::ArcSwap;
+use streamgauge_process::clock;
+use streamgauge_process::logging;
+
+/// The files are looked at when the value is needed, but not more often than this.
+const LOOK_INTERVAL_MS: i64 = 1_000;
+
+/// If changed files cannot be used, the log says why, and the value stays as it was.
+pub struct Renewing<T>(Arc<Shared<T>>);
+
+struct Shared<T> {
+    value: ArcSwap<T>,
+    files: Vec<PathBuf>,
+    make: Box<dyn Fn() -> Result<T, String> + Send + Sync>,
+    next_look_ms: AtomicI64,
+    seen: Mutex<Vec<Stamp>>,
+}
+
+/// A file's number, length and time of change; `None` if the file is missing.
+type Stamp = Option<(u64, u64, i64, i64)>;
+
+impl<T: Send + Sync + 'static> Renewing<T> {
+    /// Makes the first value, and so may block.
+    pub fn new(
+        files: Vec<PathBuf>,
+        make: impl Fn() -> Result<T, String> + Send + Sync + 'static,
+    ) -> Result<Self, String> {
+        Ok(Self(Arc::new(Shared {
+            seen: Mutex::new(stamps(&files)),
+            value: ArcSwap::from_pointee(make()?),
+            files,
+            make: Box::new(make),
+            next_look_ms: AtomicI64::new(i64::MIN),
+        })))
+    }
+
+    pub async fn current(&self) -> Arc<T> {
+        let now_ms = clock::steady_ms();
+        let next = |due_ms| (due_ms <= now_ms).then_some(now_ms + LOOK_INTERVAL_MS);
+        if self
+            .0
+            .next_look_ms
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, next)
+            .is_ok()
+        {
+            let shared = Arc::clone(&self.0);
+            drop(tokio::task::spawn_blocking(move || shared.renew()).await);
+        }
+        self.0.value.load_full()
+    }
+}
+
+impl<T> Shared<T> {
+    fn renew(&self) {
+        // If another thread is still at it, that is enough.
+        let Ok(mut seen) = self.seen.try_lock() else {
+            return;
+        };
+        let files = &self.files;
+        if std::mem::replace(&mut *seen, stamps(files)) == *seen {
+            return;
+        }
+        match (self.make)() {
+            Ok(value) => {
+                self.value.store(Arc::new(value));
+                logging::info!(?files, "changed keys are in use");
+            }
+            Err(reason) => {
+                logging::error!(reason, "changed keys cannot be used; the old ones stay")
+            }
+        }
+    }
+}
+
+fn stamps(files: &[PathBuf]) -> Vec<Stamp> {
+    let stamp = |file| {
+        let file = std::fs::metadata(file).ok()?;
+        Some((file.ino(), file.len(), file.ctime(), file.ctime_nsec()))
+    };
+    files.iter().map(stamp).collect()
+}

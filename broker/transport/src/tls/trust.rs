@@ -1,0 +1,77 @@
+//! The client's side of TLS: for receivers of alerts, issuers of tokens, and the commands.
+
+use std::io;
+use std::sync::{Arc, OnceLock};
+
+use streamgauge_config::security::{Store, Stores};
+use streamgauge_security::Secret;
+use tokio::net::TcpStream;
+use tokio_rustls::rustls::ClientConfig;
+
+use super::{Stream, client_config, connect};
+
+/// The authorities whose certificates are trusted.
+#[derive(Debug, Clone)]
+pub enum Trust {
+    /// The authorities that this machine trusts.
+    System,
+    Only(Arc<ClientConfig>),
+}
+
+impl Trust {
+    /// Trusts the authorities of a PEM text alone.
+    pub fn only(pem: &str) -> Result<Trust, String> {
+        Self::of(&Stores {
+            trusted: Some(Store::Text(Secret::new(pem))),
+            ..Stores::default()
+        })
+    }
+
+    /// Trusts the trust store, and shows the certificate of the key store if there is one.
+    pub fn of(stores: &Stores) -> Result<Trust, String> {
+        Ok(Trust::Only(Arc::new(client_config(stores)?)))
+    }
+
+    /// Begins TLS on a connection to `host`.
+    pub async fn connect(&self, host: &str, stream: TcpStream) -> io::Result<Stream> {
+        let config = match self {
+            Self::Only(config) => Arc::clone(config),
+            Self::System => tokio::task::spawn_blocking(system_config)
+                .await?
+                .map_err(io::Error::other)?,
+        };
+        connect(config, host, stream).await
+    }
+
+    /// Like [`Trust::connect`], with an error for people.
+    pub async fn secure(&self, host: &str, stream: TcpStream) -> Result<Stream, String> {
+        let secured = self.connect(host, stream).await;
+        secured.map_err(|error| format!("no TLS with {host}: {error}"))
+    }
+}
+
+/// Reads the certificates of this machine once.
+fn system_config() -> Result<Arc<ClientConfig>, String> {
+    static CONFIG: OnceLock<Arc<ClientConfig>> = OnceLock::new();
+    if let Some(config) = CONFIG.get() {
+        return Ok(Arc::clone(config));
+    }
+    let config = client_config(&Stores::default())?;
+    Ok(Arc::clone(CONFIG.get_or_init(|| Arc::new(config))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_without_certificates_is_refused() {
+        for text in [
+            "",
+            "hello",
+            "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n",
+        ] {
+            assert!(Trust::only(text).is_err(), "{text}");
+        }
+    }
+}

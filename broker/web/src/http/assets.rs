@@ -1,0 +1,137 @@
+//! The files of the page. They are part of the program: nothing is loaded from elsewhere, and there
+//! is no build step.
+
+use std::sync::LazyLock;
+
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full};
+use hyper::header::{self, HeaderMap, HeaderValue};
+use hyper::{Response, StatusCode};
+
+use super::{Body, from_answer, respond_with};
+use crate::monitoring::Problem;
+
+struct Asset {
+    path: &'static str,
+    content: &'static [u8],
+}
+
+macro_rules! assets {
+    ($($path:literal),* $(,)?) => {
+        &[$(Asset {
+            path: $path,
+            content: include_bytes!(concat!("page/", $path)),
+        }),*]
+    };
+}
+
+/// Every file of the folder `page`; a test compares them.
+static ASSETS: &[Asset] = assets![
+    "app.js",
+    "chart.js",
+    "colours.js",
+    "dom.js",
+    "finder.js",
+    "format.js",
+    "health.js",
+    "index.html",
+    "live.js",
+    "mark.svg",
+    "part.js",
+    "spark.js",
+    "state.js",
+    "style.css",
+    "vendor/uPlot.LICENSE.txt",
+    "vendor/uPlot.esm.js",
+    "vendor/uPlot.min.css",
+    "views/alerts.js",
+    "views/brokers.js",
+    "views/charts.js",
+    "views/dashboard.js",
+    "views/groups.js",
+    "views/jobs.js",
+    "views/list.js",
+    "views/overview.js",
+    "views/panel.js",
+    "views/records.js",
+    "views/topics.js",
+    "views/window.js",
+];
+
+/// A tag for the whole page. Browsers ask each time whether a file has changed, and get it again
+/// only after an upgrade of the broker.
+static TAG: LazyLock<String> = LazyLock::new(|| {
+    let mut hasher = crc32fast::Hasher::new();
+    for asset in ASSETS {
+        hasher.update(asset.content);
+    }
+    format!("\"{:08x}\"", hasher.finalize())
+});
+
+pub(super) fn respond(path: &str, headers: &HeaderMap) -> Response<Body> {
+    let name = match path.trim_start_matches('/') {
+        "" => "index.html",
+        name => name,
+    };
+    // Vendored files are also served without their folder.
+    let is_named =
+        |asset: &&Asset| asset.path == name || asset.path.strip_prefix("vendor/") == Some(name);
+    let Some(asset) = ASSETS.iter().find(is_named) else {
+        return from_answer(Problem::not_found(format!("there is no page {path}")).into());
+    };
+    let known = headers.get(header::IF_NONE_MATCH);
+    let is_known = known.is_some_and(|known| known.as_bytes() == TAG.as_bytes());
+    let (status, content) = match is_known {
+        true => (StatusCode::NOT_MODIFIED, Bytes::new()),
+        false => (StatusCode::OK, Bytes::from_static(asset.content)),
+    };
+    let body = Full::new(content).boxed_unsync();
+    let mut response = respond_with(status, content_type(name), body);
+    if let Ok(tag) = HeaderValue::from_str(&TAG) {
+        response.headers_mut().insert(header::ETAG, tag);
+    }
+    response
+}
+
+fn content_type(name: &str) -> &'static str {
+    match name.rsplit_once('.').map(|(_, extension)| extension) {
+        Some("html") => "text/html; charset=utf-8",
+        Some("js") => "text/javascript; charset=utf-8",
+        Some("css") => "text/css; charset=utf-8",
+        Some("svg") => "image/svg+xml",
+        Some("txt") => "text/plain; charset=utf-8",
+        Some("json" | "webmanifest") => "application/json",
+        _ => "application/octet-stream",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::path::Path;
+
+    use super::*;
+
+    fn files(directory: &Path, prefix: &str, found: &mut BTreeSet<String>) {
+        for entry in std::fs::read_dir(directory).unwrap() {
+            let path = entry.unwrap().path();
+            let name = format!("{prefix}{}", path.file_name().unwrap().to_str().unwrap());
+            match path.is_dir() {
+                true => files(&path, &format!("{name}/"), found),
+                false => drop(found.insert(name)),
+            }
+        }
+    }
+
+    #[test]
+    fn every_file_of_the_page_is_served_with_its_type() {
+        let mut found = BTreeSet::new();
+        let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/http/page");
+        files(&page, "", &mut found);
+        let served: BTreeSet<String> = ASSETS.iter().map(|asset| asset.path.to_owned()).collect();
+        assert_eq!(served, found);
+        for name in served {
+            assert_ne!(content_type(&name), "application/octet-stream", "{name}");
+        }
+    }
+}

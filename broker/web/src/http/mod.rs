@@ -1,0 +1,397 @@
+//! The HTTP port: the page, the API of [`crate::monitoring`], `/metrics`, the schema registry, and
+//! probes for whatever runs the broker.
+//!
+//! This folder has the sockets and the rules for browsers. `guard` refuses requests that other web
+//! pages send through a visitor's browser. What the answers say is decided in `monitoring`.
+
+mod assets;
+mod guard;
+mod metrics;
+mod registry;
+mod results;
+mod stream;
+mod visitor;
+
+use std::convert::Infallible;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::body::Incoming;
+use hyper::header::{self, HeaderValue};
+use hyper::service::service_fn;
+use hyper::{Method, Request, Response, StatusCode};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use streamgauge_config::BrokerConfig;
+use streamgauge_config::security::HTTPS;
+use streamgauge_node::login::Gate;
+use streamgauge_node::services::Broker;
+use streamgauge_process::logging;
+use streamgauge_registry::is_registry_path;
+use streamgauge_security::{Caller, Principal};
+use streamgauge_transport::admission::{Admission, Place};
+use streamgauge_transport::tls::Stream;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use crate::monitoring::{self, Answer, Problem, Question};
+use guard::Guard;
+use visitor::Visitor;
+
+/// The most connections at a time. Each tab of a browser takes one for its stream, and some for a
+/// moment.
+const CONNECTIONS_MAX: usize = 512;
+/// The largest body of a request.
+const BODY_BYTES_MAX: usize = 1 << 20;
+/// A client has so long to send the head of a request, and as long again for the body.
+const REQUEST_TIME_MAX: Duration = Duration::from_secs(15);
+/// The head of a request may take this much memory.
+const HEAD_BYTES_MAX: usize = 64 << 10;
+const ACCEPT_RETRY: Duration = Duration::from_millis(100);
+
+const FORM: &str = "application/x-www-form-urlencoded";
+
+type Body = UnsyncBoxBody<Bytes, Infallible>;
+
+/// Opens the listeners. If the port of the default is taken, another one is used.
+pub async fn listen(config: &BrokerConfig) -> Result<Vec<TcpListener>, (String, io::Error)> {
+    let mut listeners = Vec::new();
+    for listener in &config.http_listeners {
+        let host = match listener.host.as_str() {
+            "" => "::",
+            host => host,
+        };
+        let mut bound = TcpListener::bind((host, listener.port)).await;
+        if let Err(error) = &bound
+            && error.kind() == io::ErrorKind::AddrInUse
+            && config.http_port_may_change
+        {
+            logging::warn!(%listener, "the port of the page is taken; another one is used");
+            bound = TcpListener::bind((host, 0)).await;
+        }
+        listeners.push(bound.map_err(|error| (listener.to_string(), error))?);
+    }
+    Ok(listeners)
+}
+
+/// What all connections share.
+struct Shared {
+    broker: Arc<Broker>,
+    gate: Gate,
+    guard: Guard,
+    stopping: watch::Receiver<bool>,
+}
+
+/// Serves until told to stop.
+pub async fn run(
+    broker: Arc<Broker>,
+    gate: Gate,
+    listeners: Vec<TcpListener>,
+    stopping: watch::Receiver<bool>,
+) {
+    let shared = Arc::new(Shared {
+        gate,
+        guard: Guard::new(&broker.node.config.http_allowed_hosts),
+        broker,
+        stopping,
+    });
+    let places = Admission::with_places(CONNECTIONS_MAX);
+    let accepting = listeners
+        .into_iter()
+        .zip(&shared.broker.node.config.http_listeners)
+        .map(|(socket, listener)| {
+            run_one(
+                Arc::clone(&shared),
+                socket,
+                listener.name == HTTPS,
+                places.clone(),
+            )
+        });
+    join_all(accepting).await;
+}
+
+async fn run_one(shared: Arc<Shared>, listener: TcpListener, has_tls: bool, places: Admission) {
+    let mut connections = JoinSet::new();
+    let mut stopping = shared.stopping.clone();
+    loop {
+        let accepted = tokio::select! {
+            accepted = listener.accept() => accepted,
+            _ = stopping.wait_for(|stop| *stop) => break,
+            Some(_) = connections.join_next(), if !connections.is_empty() => continue,
+        };
+        let (stream, address) = match accepted {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                logging::warn!(%error, "an HTTP connection could not be accepted");
+                tokio::time::sleep(ACCEPT_RETRY).await;
+                continue;
+            }
+        };
+        let Some(place) = places.admit(address.ip()) else {
+            logging::warn!(%address, "HTTP connection refused: too many connections");
+            continue;
+        };
+        let shared = Arc::clone(&shared);
+        connections.spawn(async move {
+            let displaced = place.displaced();
+            let serving = async {
+                if let Some((stream, visitor)) = open(&shared, stream, address, has_tls).await {
+                    serve(shared, stream, visitor, place).await;
+                }
+            };
+            tokio::select! {
+                () = displaced => {}
+                () = serving => {}
+            }
+        });
+    }
+    drop(listener);
+    while connections.join_next().await.is_some() {}
+}
+
+async fn open(
+    shared: &Shared,
+    stream: TcpStream,
+    address: SocketAddr,
+    has_tls: bool,
+) -> Option<(Stream, Visitor)> {
+    // Small answers should leave at once.
+    drop(stream.set_nodelay(true));
+    let (node, host) = (&shared.broker.node, address.ip());
+    let stream = match has_tls {
+        true => shared.gate.secure(node, stream, host).await?,
+        false => Stream::Plain(stream),
+    };
+    match shared.gate.certified(&stream) {
+        Ok(certified) => Some((
+            stream,
+            Visitor {
+                host,
+                certified,
+                authorization: None,
+            },
+        )),
+        Err(reason) => {
+            shared
+                .gate
+                .refuse(node, host, reason, tokio::time::Instant::now())
+                .await;
+            None
+        }
+    }
+}
+
+async fn serve(shared: Arc<Shared>, stream: Stream, visitor: Visitor, place: Place) {
+    let mut stopping = shared.stopping.clone();
+    let admitted = Mutex::new(Admitted {
+        place,
+        user: Principal::anonymous(),
+    });
+    let service = service_fn(|request: Request<Incoming>| {
+        let visitor = Visitor {
+            authorization: request.headers().get(header::AUTHORIZATION).cloned(),
+            ..visitor.clone()
+        };
+        let (shared, admitted) = (&shared, &admitted);
+        let refusal = match is_registry_path(request.uri().path()) {
+            true => registry::refusal,
+            false => Answer::from,
+        };
+        async move {
+            let response = respond(shared, visitor, admitted, request).await;
+            let response = response.unwrap_or_else(|problem| from_answer(refusal(problem)));
+            Ok::<_, Infallible>(finished(response))
+        }
+    });
+    let connection = hyper::server::conn::http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(REQUEST_TIME_MAX)
+        .max_buf_size(HEAD_BYTES_MAX)
+        .serve_connection(TokioIo::new(stream), service);
+    tokio::pin!(connection);
+    let served = tokio::select! {
+        served = connection.as_mut() => Some(served),
+        _ = stopping.wait_for(|stop| *stop) => None,
+    };
+    let served = match served {
+        Some(served) => served,
+        None => {
+            connection.as_mut().graceful_shutdown();
+            connection.await
+        }
+    };
+    if let Err(error) = served {
+        // Browsers come and go without goodbyes.
+        logging::debug!(host = %visitor.host, %error, "HTTP connection lost");
+    }
+}
+
+/// The standing of a connection.
+struct Admitted {
+    place: Place,
+    /// The user of the last request. The audit hears only of a new one.
+    user: Principal,
+}
+
+async fn respond(
+    shared: &Arc<Shared>,
+    visitor: Visitor,
+    admitted: &Mutex<Admitted>,
+    request: Request<Incoming>,
+) -> Result<Response<Body>, Problem> {
+    shared.guard.check(&request)?;
+    match (request.method(), request.uri().path()) {
+        (&Method::GET | &Method::HEAD, "/healthz") => return Ok(text(StatusCode::OK, "ok\n")),
+        (&Method::GET | &Method::HEAD, "/readyz") => return Ok(ready(&shared.broker)),
+        _ => {}
+    }
+    let caller = visitor.identify(shared).await?;
+    let is_anonymous = caller.principal == Principal::anonymous();
+    {
+        let mut admitted = admitted.lock().unwrap_or_else(PoisonError::into_inner);
+        admitted.place.keep();
+        if !is_anonymous && admitted.user != caller.principal {
+            admitted.user = caller.principal.clone();
+            shared.gate.admit(&shared.broker.node, &caller, "HTTP");
+        }
+    }
+    let mut response = route(shared, visitor, caller, request).await;
+    if is_anonymous && response.status() == StatusCode::FORBIDDEN {
+        // Browsers then ask for a password.
+        *response.status_mut() = StatusCode::UNAUTHORIZED;
+    }
+    Ok(response)
+}
+
+fn finished(mut response: Response<Body>) -> Response<Body> {
+    if response.status() == StatusCode::UNAUTHORIZED {
+        let challenge = HeaderValue::from_static(r#"Basic realm="Streamgauge", charset="UTF-8""#);
+        response
+            .headers_mut()
+            .insert(header::WWW_AUTHENTICATE, challenge);
+    }
+    for (name, value) in guard::HEADERS {
+        response
+            .headers_mut()
+            .insert(name, HeaderValue::from_static(value));
+    }
+    response
+}
+
+async fn route(
+    shared: &Arc<Shared>,
+    visitor: Visitor,
+    caller: Arc<Caller>,
+    request: Request<Incoming>,
+) -> Response<Body> {
+    let path = request.uri().path();
+    let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
+    if is_read && let Some(wanted) = results::wanted(&request) {
+        return results::respond(shared, visitor, &caller, wanted).await;
+    }
+    match path {
+        "/metrics" if is_read => metrics::respond(&shared.broker, &caller, request.headers()).await,
+        "/api/stream" if is_read => stream::respond(shared, visitor, caller, request.uri().query()),
+        _ if path.starts_with("/api/") => from_answer(ask(shared, &caller, request).await),
+        _ if is_registry_path(path) => {
+            from_answer(registry::answer(&shared.broker, &caller, request).await)
+        }
+        _ if is_read => assets::respond(path, request.headers()),
+        _ => from_answer(Problem::not_found(format!("there is no page {path}")).into()),
+    }
+}
+
+/// A broker is ready while it reaches a majority of its cluster: only then can it lead partitions
+/// and learn of changes.
+fn ready(broker: &Broker) -> Response<Body> {
+    match broker.node.reaches_majority() {
+        true => text(StatusCode::OK, "ready\n"),
+        false => text(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "this broker does not reach a majority of its cluster\n",
+        ),
+    }
+}
+
+async fn ask(shared: &Shared, caller: &Arc<Caller>, request: Request<Incoming>) -> Answer {
+    match read_question(request).await {
+        Ok(question) => monitoring::answer(&shared.broker, caller, &question).await,
+        Err(problem) => problem.into(),
+    }
+}
+
+async fn read_question(request: Request<Incoming>) -> Result<Question, Problem> {
+    let (head, body) = request.into_parts();
+    let reading = Limited::new(body, BODY_BYTES_MAX).collect();
+    let body = match tokio::time::timeout(REQUEST_TIME_MAX, reading).await {
+        Ok(Ok(body)) => body.to_bytes(),
+        Ok(Err(_)) => {
+            let reason = format!("the request is cut off, or longer than {BODY_BYTES_MAX} bytes");
+            return Err(Problem::bad_request(reason));
+        }
+        Err(_) => return Err(Problem::bad_request("the request took too long")),
+    };
+    let method = match head.method {
+        Method::HEAD => Method::GET,
+        method => method,
+    };
+    let target = head
+        .uri
+        .path_and_query()
+        .map_or("/", |target| target.as_str());
+    let mut target = target.to_owned();
+    let content_type = head.headers.get(header::CONTENT_TYPE);
+    // Grafana sends the parameters of long queries in this way.
+    if content_type.is_some_and(|value| value.as_bytes().starts_with(FORM.as_bytes())) {
+        target.push(if target.contains('?') { '&' } else { '?' });
+        target.push_str(&String::from_utf8_lossy(&body));
+    }
+    Question::new(method.as_str(), &target, body)
+}
+
+fn from_answer(answer: Answer) -> Response<Body> {
+    let body = Full::new(answer.body).boxed_unsync();
+    respond_with(answer.status, answer.content_type, body)
+}
+
+fn text(status: StatusCode, text: &'static str) -> Response<Body> {
+    let body = Full::new(Bytes::from_static(text.as_bytes())).boxed_unsync();
+    respond_with(status, "text/plain; charset=utf-8", body)
+}
+
+fn respond_with(status: StatusCode, content_type: &'static str, body: Body) -> Response<Body> {
+    let mut response = Response::new(body);
+    *response.status_mut() = status;
+    let headers = response.headers_mut();
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
+    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
+    response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use streamgauge_config::ConfigLoader;
+
+    #[tokio::test]
+    async fn another_port_is_used_only_if_nobody_has_chosen_the_one_that_is_taken() {
+        let other = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let taken = other.local_addr().unwrap();
+        let mut loader = ConfigLoader::new();
+        loader.flag("--set", "http.listeners", &taken.to_string());
+        let mut config = loader.finish("here").unwrap();
+        assert!(listen(&config).await.is_err());
+        // As if the port were that of the default.
+        config.http_port_may_change = true;
+        let listeners = listen(&config).await.unwrap();
+        let address = listeners[0].local_addr().unwrap();
+        assert_eq!(address.ip(), taken.ip());
+        assert_ne!(address.port(), taken.port());
+    }
+}

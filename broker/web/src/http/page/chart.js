@@ -1,0 +1,358 @@
+// A chart of windows: every value is a step as wide as its window, so what a point stands for can be seen and clicked.
+
+import uPlot from './vendor/uPlot.esm.js';
+import { colour, faded, seriesToken } from './colours.js';
+import { h } from './dom.js';
+import { axis, duration, minute, second } from './format.js';
+
+const rem = () => parseFloat(getComputedStyle(document.documentElement).fontSize);
+/** Lines grow with the type, or they vanish on a wall. */
+const unit = () => rem() / 14;
+const font = (px) => `${px}px system-ui, -apple-system, "Segoe UI", Roboto, sans-serif`;
+const charts = new Set();
+export const repaint = () => charts.forEach((chart) => chart.redraw());
+
+const stepped = uPlot.paths.stepped({ align: 1 });
+const linear = uPlot.paths.linear();
+const STEP_PX_MIN = 7; // narrower steps are more upright strokes than line
+
+/**
+ * Options: format(value), onZoom(from, to), onHover(time | null), onPick(time, group index).
+ * Then `draw(data, from, to)` with data as `results` gives it: starts, open, groups, threshold, band, firing.
+ */
+export function windowChart(place, { format, onZoom, onHover = () => {}, onPick, smooth = false }) {
+  let plot = null;
+  let shape = '';
+  let data = null;
+  let range = [0, 1];
+  let focus = null;
+  let held = false;
+  const column = h('div', { class: 'window-column', hidden: true });
+
+  const strokeOf = (i) => () => {
+    const c = colour(seriesToken(data.groups[i].slot ?? i));
+    return focus != null && focus !== i ? faded(c, 0.18) : c;
+  };
+  const narrow = (u) =>
+    smooth || (data.step / 1000 / (range[1] - range[0])) * u.over.clientWidth < STEP_PX_MIN * unit();
+  const path = (u, ...rest) => (narrow(u) ? linear : stepped)(u, ...rest);
+
+  function build() {
+    plot?.destroy();
+    const small = Math.round(rem() * 0.8);
+    const groups = data.groups.map((_, i) => i);
+    plot = new uPlot(
+      {
+        width: place.clientWidth || 300,
+        height: place.clientHeight || 180,
+        padding: [small, small * 1.4, 0, 0],
+        legend: { show: false },
+        cursor: {
+          y: false,
+          points: { show: false },
+          drag: { x: true, y: false, setScale: false, dist: 6 },
+          sync: { key: 'time', setSeries: false, scales: ['x', null] },
+          bind: { dblclick: () => () => onZoom(null) },
+        },
+        scales: { x: { time: true, range: () => range }, y: { range: (_, min, max) => yRange(min, max) } },
+        axes: [
+          {
+            stroke: () => colour('quiet'),
+            font: font(small),
+            size: small * 2,
+            gap: small * 0.4,
+            space: small * 7,
+            grid: { show: false },
+            ticks: { stroke: () => colour('line'), size: 4, width: 1 },
+            values: (_, ticks) => ticks.map((t) => (range[1] - range[0] < 240 ? second : minute)(t * 1000)),
+          },
+          {
+            stroke: () => colour('quiet'),
+            font: font(small),
+            size: (u, values) =>
+              values ? small * (0.9 + 0.58 * Math.max(...values.map((v) => v.length))) : 40,
+            gap: small * 0.55,
+            space: small * 4,
+            grid: { stroke: () => colour('line'), width: 1 },
+            ticks: { show: false },
+            values: (_, ticks) => axis(format, ticks),
+          },
+        ],
+        series: [
+          {},
+          ...groups.map((i) => ({
+            stroke: strokeOf(i),
+            width: 1.5 * unit(),
+            paths: path,
+            points: { show: false },
+          })),
+        ],
+        hooks: {
+          drawAxes: [drawUnder],
+          draw: [drawOver],
+          setCursor: [(u) => hover(u.cursor.left >= 0 ? u.posToVal(u.cursor.left, 'x') * 1000 : null)],
+          setSelect: [
+            (u) => {
+              if (u.select.width < 6) return;
+              const from = u.posToVal(u.select.left, 'x') * 1000;
+              const to = u.posToVal(u.select.left + u.select.width, 'x') * 1000;
+              u.setSelect({ left: 0, width: 0, top: 0, height: 0 }, false);
+              onZoom(from, to);
+            },
+          ],
+        },
+      },
+      columns(),
+      place,
+    );
+    plot.over.append(column);
+    let down = 0;
+    plot.over.addEventListener('mousedown', (e) => {
+      down = e.clientX;
+      held = true;
+      addEventListener('mouseup', () => (held = false), { once: true });
+    });
+    plot.over.addEventListener('click', (e) => {
+      if (Math.abs(e.clientX - down) > 5 || !onPick) return;
+      const start = windowAt(plot.posToVal(e.offsetX, 'x') * 1000);
+      if (start != null) onPick(start, nearest(start, plot.posToVal(e.offsetY, 'y')));
+    });
+  }
+
+  const allStarts = () => [...data.starts, ...data.open];
+  function windowAt(t) {
+    const starts = allStarts();
+    let i = starts.length - 1;
+    while (i >= 0 && starts[i] > t) i--;
+    return i >= 0 && t < starts[i] + data.step ? starts[i] : null;
+  }
+  function nearest(start, value) {
+    const i = allStarts().indexOf(start);
+    const at = data.groups.map((g) => Math.abs([...g.values, ...g.open][i] - value));
+    return at.indexOf(Math.min(...at));
+  }
+
+  function hover(t) {
+    const start = t == null || smooth ? null : windowAt(t);
+    column.hidden = start == null;
+    if (start != null) {
+      const left = plot.valToPos(start / 1000, 'x');
+      column.style.left = `${left}px`;
+      column.style.width = `${Math.max(1, plot.valToPos((start + data.step) / 1000, 'x') - left)}px`;
+    }
+    onHover(smooth ? t : start, t);
+  }
+
+  /** What is beyond its limit is drawn stronger, also for those who do not see its colour. */
+  function stress() {
+    const limit = data.threshold;
+    data.groups.forEach((group, i) => {
+      const value = group.values.at(-1);
+      const over = limit && (limit.op === '>' ? value > limit.value : value < limit.value);
+      plot.series[i + 1].width = (over ? 2.8 : 1.5) * unit();
+    });
+  }
+
+  /** Closed windows only, and the end of the last one: a step needs it. */
+  function columns() {
+    const { starts, groups, step } = data;
+    if (smooth || !starts.length) return [starts.map((t) => t / 1000), ...groups.map((g) => g.values)];
+    return [
+      [...starts, starts.at(-1) + step].map((t) => t / 1000),
+      ...groups.map((g) => [...g.values, g.values.at(-1)]),
+    ];
+  }
+
+  function yRange(min, max) {
+    if (min == null) return [0, 1];
+    const limit = data.threshold?.value;
+    if (limit != null) max = Math.max(max, limit * 1.15);
+    if (data.band) max = Math.max(max, ...data.band.upper);
+    // Axes always have the zero, or small changes would look large.
+    return [Math.min(0, min * 1.06), Math.max(0, max * 1.06) || (min < 0 ? 0 : 1)];
+  }
+
+  const px = (u, t) => Math.round(u.valToPos(t / 1000, 'x', true));
+  const py = (u, v) => u.valToPos(v, 'y', true);
+
+  /** Under the lines: what is still open, what is usual, when the alert fired. */
+  function drawUnder(u) {
+    const { ctx, bbox } = u;
+    ctx.save();
+    ctx.beginPath();
+    ctx.rect(bbox.left, bbox.top, bbox.width, bbox.height);
+    ctx.clip();
+    const last = data.starts.at(-1) ?? null;
+    if (last != null && !smooth && last + data.step < range[1] * 1000) {
+      const from = px(u, last + data.step);
+      ctx.fillStyle = colour('open');
+      ctx.fillRect(from, bbox.top, bbox.left + bbox.width - from, bbox.height);
+      ctx.fillStyle = colour('quiet');
+      if (bbox.left + bbox.width - from > rem() * 2.6 * devicePixelRatio)
+        label(u, 'open', from + 4 * devicePixelRatio, bbox.top + bbox.height - 6 * devicePixelRatio, false);
+    }
+    const band = data.band;
+    if (band) {
+      ctx.fillStyle = faded(colour(seriesToken(data.groups[band.group].slot ?? band.group)), 0.13);
+      allStarts().forEach((t, i) => {
+        const x = px(u, t);
+        ctx.fillRect(
+          x,
+          py(u, band.upper[i]),
+          px(u, t + data.step) - x,
+          py(u, band.lower[i]) - py(u, band.upper[i]),
+        );
+      });
+    }
+    ctx.restore();
+  }
+
+  /**
+   * A value without neighbours, such as a visitor's only session, is part of no line. It gets a dot.
+   * @param {uPlot} u
+   */
+  function drawLone(u) {
+    const { ctx } = u;
+    data.groups.forEach(({ values }, i) => {
+      ctx.fillStyle = strokeOf(i)();
+      values.forEach((value, n) => {
+        if (value == null || values[n - 1] != null || values[n + 1] != null) return;
+        ctx.beginPath();
+        ctx.arc(px(u, data.starts[n] + data.step / 2), py(u, value), 3 * devicePixelRatio * unit(), 0, 2 * Math.PI);
+        ctx.fill();
+      });
+    });
+  }
+
+  /** Over the lines: open windows, dotted; the threshold with its rule's name; along the foot, when it fired. */
+  function drawOver(u) {
+    const { ctx, bbox } = u;
+    const ratio = devicePixelRatio * unit();
+    ctx.save();
+    ctx.beginPath();
+    ctx.rect(bbox.left, bbox.top, bbox.width, bbox.height);
+    ctx.clip();
+    ctx.lineWidth = 1.5 * ratio;
+    ctx.setLineDash([2 * ratio, 2.5 * ratio]);
+    data.groups.forEach((group, i) => {
+      ctx.strokeStyle = strokeOf(i)();
+      ctx.beginPath();
+      data.open.forEach((start, n) => {
+        if (group.open[n] == null) return;
+        const y = py(u, group.open[n]);
+        ctx.moveTo(px(u, start) + 1, y);
+        ctx.lineTo(Math.min(px(u, start + data.step), bbox.left + bbox.width), y);
+      });
+      ctx.stroke();
+    });
+    ctx.setLineDash([]);
+    if (!smooth) drawLone(u);
+    const alarm = colour('alarm');
+    if (data.firing) {
+      ctx.fillStyle = alarm;
+      for (const span of data.firing)
+        ctx.fillRect(
+          px(u, span.from),
+          bbox.top + bbox.height - 4 * ratio,
+          Math.max(2, px(u, span.to) - px(u, span.from)),
+          4 * ratio,
+        );
+    }
+    if (data.threshold) {
+      const y = Math.round(py(u, data.threshold.value)) + 0.5;
+      ctx.strokeStyle = ctx.fillStyle = alarm;
+      ctx.lineWidth = ratio;
+      ctx.beginPath();
+      ctx.moveTo(bbox.left, y);
+      ctx.lineTo(bbox.left + bbox.width, y);
+      ctx.stroke();
+      label(
+        u,
+        `${data.threshold.alert} ${data.threshold.op === '>' ? 'above' : 'below'} ${format(data.threshold.value)}`,
+        bbox.left + 5 * ratio,
+        y - 5 * ratio,
+      );
+    }
+    if (data.learning) {
+      ctx.fillStyle = colour('quiet');
+      label(
+        u,
+        `${data.learning.alert} learns what is usual, ${duration(data.learning.left)} left`,
+        bbox.left + 5 * ratio,
+        bbox.top + bbox.height - 6 * ratio,
+      );
+    }
+    if (data.band) {
+      const last = data.firing.filter((span) => span.from < range[1] * 1000).at(-1);
+      if (last)
+        label(
+          u,
+          data.band.alert,
+          Math.max(bbox.left + 5 * ratio, px(u, last.from)),
+          bbox.top + bbox.height - 9 * ratio,
+        );
+      ctx.fillStyle = colour('quiet');
+      label(
+        u,
+        `usual for ${data.groups[data.band.group].name}`,
+        bbox.left + 5 * ratio,
+        py(u, data.band.upper[0]) + 13 * ratio,
+        false,
+      );
+    }
+    ctx.restore();
+  }
+
+  /** Text on the chart, with a rim of the ground's colour so that lines do not run through it. */
+  function label({ ctx, bbox }, words, x, y, rim = true) {
+    ctx.font = font(Math.round(rem() * 0.8) * devicePixelRatio);
+    x = Math.min(x, bbox.left + bbox.width - ctx.measureText(words).width - 4 * devicePixelRatio);
+    ctx.textAlign = 'left';
+    ctx.textBaseline = 'alphabetic';
+    ctx.lineWidth = 4 * devicePixelRatio * unit();
+    ctx.lineJoin = 'round';
+    ctx.strokeStyle = colour('ground');
+    if (rim) ctx.strokeText(words, x, y);
+    ctx.fillText(words, x, y);
+  }
+
+  const size = new ResizeObserver(
+    () => plot && place.clientWidth && plot.setSize({ width: place.clientWidth, height: place.clientHeight }),
+  );
+  size.observe(place);
+
+  const chart = {
+    draw(next, from, to) {
+      if (held) return; // time does not run away under a hand that selects
+      data = next;
+      range = [from / 1000, to / 1000];
+      const now = `${data.groups.map((g) => g.name)}|${format}`;
+      if (!plot || now !== shape) ((shape = now), build());
+      stress();
+      plot.setData(columns());
+    },
+    focus(i) {
+      focus = i;
+      plot?.redraw(false);
+    },
+    /** For the keyboard: moves the crosshair by windows. */
+    step(by) {
+      const starts = allStarts();
+      const at =
+        plot.cursor.left >= 0
+          ? starts.indexOf(windowAt(plot.posToVal(plot.cursor.left, 'x') * 1000))
+          : starts.length - 1;
+      const start = starts[Math.max(0, Math.min(starts.length - 1, at + by))];
+      plot.setCursor({ left: plot.valToPos((start + data.step / 2) / 1000, 'x'), top: 10 }, true, true);
+      return start;
+    },
+    redraw: () => plot?.redraw(false),
+    destroy() {
+      size.disconnect();
+      charts.delete(chart);
+      plot?.destroy();
+    },
+  };
+  charts.add(chart);
+  return chart;
+}

@@ -1,0 +1,78 @@
+//! The schema registry's paths. Its clients expect their own content type and form of errors.
+
+use bytes::Bytes;
+use hyper::body::Incoming;
+use hyper::header::ACCEPT;
+use hyper::{HeaderMap, Request, StatusCode};
+use streamgauge_node::services::Broker;
+use streamgauge_registry::{self as registry, Error};
+use streamgauge_security::Caller;
+
+use super::read_question;
+use crate::monitoring::{Answer, JSON, Problem};
+
+const V1: &str = "application/vnd.schemaregistry.v1+json";
+const CONTENT_TYPES: [&str; 3] = [V1, "application/vnd.schemaregistry+json", JSON];
+const ACCEPTS_UNKNOWN: &str = "confluent-accept-unknown-properties";
+
+pub(super) async fn answer(
+    broker: &Broker,
+    caller: &Caller,
+    mut request: Request<Incoming>,
+) -> Answer {
+    // The body is JSON even if curl calls it a form.
+    let headers = std::mem::take(request.headers_mut());
+    let question = match read_question(request).await {
+        Ok(question) => question,
+        Err(problem) => return refusal(problem),
+    };
+    let Ok(body) = String::from_utf8(question.body.into()) else {
+        return refusal(Problem::bad_request("the body is not UTF-8"));
+    };
+    let request = registry::Request {
+        method: question.method.to_string(),
+        path: question.path,
+        parameters: question.parameters,
+        body,
+        caller: caller.clone(),
+        is_viewer: broker
+            .node
+            .config
+            .security
+            .http_viewers
+            .contains(&caller.principal),
+        accepts_unknown: headers.contains_key(ACCEPTS_UNKNOWN),
+    };
+    let content_type = content_type(&headers);
+    match broker.registry.answer(request).await {
+        Ok(body) => Answer {
+            status: StatusCode::OK,
+            content_type,
+            body: Bytes::from(body),
+        },
+        Err(error) => failure(&error, content_type),
+    }
+}
+
+/// Answers a request that has not reached the registry.
+pub(super) fn refusal(problem: Problem) -> Answer {
+    let error = Error {
+        error_code: problem.status.as_u16(),
+        message: problem.reason,
+    };
+    failure(&error, V1)
+}
+
+fn failure(error: &Error, content_type: &'static str) -> Answer {
+    Answer {
+        status: StatusCode::from_u16(error.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR),
+        content_type,
+        body: Bytes::from(serde_json::json!(error).to_string()),
+    }
+}
+
+fn content_type(headers: &HeaderMap) -> &'static str {
+    let accepted = headers.get(ACCEPT).and_then(|value| value.to_str().ok());
+    let is_accepted = |name: &&str| accepted.is_some_and(|accepted| accepted.contains(name));
+    CONTENT_TYPES.into_iter().find(is_accepted).unwrap_or(V1)
+}

@@ -1,0 +1,149 @@
+//! One stream of events for everything that a tab of the page shows.
+//!
+//! `GET /api/stream?watch=/api/jobs&watch=/api/alerts` answers these questions once a second, and
+//! sends each answer that has changed:
+//!
+//! ```text
+//! data: {"time_ms":1767268800000,"watch":0,"status":200,"body":[…]}
+//! ```
+//!
+//! `watch` is the position in the query. The time is the broker's, since the reader's clock may be
+//! wrong. After a while without news, it comes alone.
+//!
+//! One stream is enough for a tab, because browsers allow only six connections to a server. The
+//! next answer is made when the last one has been taken, so a slow reader costs no memory.
+
+use std::convert::Infallible;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::Frame;
+use hyper::{Method, Response, StatusCode};
+use streamgauge_process::clock;
+use streamgauge_security::Caller;
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
+
+use super::visitor::Visitor;
+use super::{Body, Shared, from_answer, respond_with};
+use crate::monitoring::{self, Answer, Problem, Question};
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// After so long without news, the time alone shows the page that the broker is still there.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
+const WATCHES_MAX: usize = 64;
+
+pub(super) fn respond(
+    shared: &Arc<Shared>,
+    visitor: Visitor,
+    caller: Arc<Caller>,
+    query: Option<&str>,
+) -> Response<Body> {
+    let watches = match watches(query.unwrap_or_default()) {
+        Ok(watches) => watches,
+        Err(problem) => return from_answer(problem.into()),
+    };
+    let mut ticks = interval(INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let streaming = Streaming {
+        shared: Arc::clone(shared),
+        caller,
+        next: watches.len(),
+        watches,
+        ticks,
+        sent_at: Instant::now(),
+    };
+    let events = stream::unfold(streaming, |mut streaming| async move {
+        let event = streaming.next_event().await?;
+        Some((Ok::<_, Infallible>(Frame::data(event)), streaming))
+    });
+    let events = events.take_until(visitor.revoked(Arc::clone(shared), None));
+    let body = StreamBody::new(events).boxed_unsync();
+    respond_with(StatusCode::OK, "text/event-stream", body)
+}
+
+fn watches(query: &str) -> Result<Vec<Watch>, Problem> {
+    let parameters = form_urlencoded::parse(query.as_bytes());
+    let targets = parameters.filter(|(name, _)| name == "watch");
+    let watches: Result<Vec<Watch>, Problem> = targets
+        .map(|(_, target)| {
+            let question = Question::new(Method::GET.as_str(), &target, Bytes::new())?;
+            Ok(Watch {
+                question,
+                sent: None,
+            })
+        })
+        .collect();
+    let watches = watches?;
+    if watches.is_empty() || watches.len() > WATCHES_MAX {
+        return Err(Problem::bad_request(format!(
+            "name 1 to {WATCHES_MAX} questions, as in ?watch=/api/jobs"
+        )));
+    }
+    Ok(watches)
+}
+
+struct Watch {
+    question: Question,
+    /// The hash of the last answer.
+    sent: Option<u64>,
+}
+
+struct Streaming {
+    caller: Arc<Caller>,
+    shared: Arc<Shared>,
+    watches: Vec<Watch>,
+    /// The next watch to look at; after the last one, the stream rests.
+    next: usize,
+    ticks: Interval,
+    sent_at: Instant,
+}
+
+impl Streaming {
+    /// `None` ends the stream, because the broker stops.
+    async fn next_event(&mut self) -> Option<Bytes> {
+        let mut stopping = self.shared.stopping.clone();
+        loop {
+            if self.next >= self.watches.len() {
+                tokio::select! {
+                    _ = self.ticks.tick() => self.next = 0,
+                    _ = stopping.wait_for(|stop| *stop) => return None,
+                }
+                if self.sent_at.elapsed() >= SILENCE_MAX {
+                    self.sent_at = Instant::now();
+                    let event = format!("data: {{\"time_ms\":{}}}\n\n", clock::now_ms());
+                    return Some(Bytes::from(event));
+                }
+            }
+            let number = self.next;
+            self.next += 1;
+            let Some(watch) = self.watches.get_mut(number) else {
+                continue;
+            };
+            let answer =
+                monitoring::answer(&self.shared.broker, &self.caller, &watch.question).await;
+            let hash = hash_of(&answer);
+            if watch.sent.replace(hash) != Some(hash) {
+                self.sent_at = Instant::now();
+                return Some(event(number, &answer));
+            }
+        }
+    }
+}
+
+fn hash_of(answer: &Answer) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    (answer.status.as_u16(), &answer.body).hash(&mut hasher);
+    hasher.finish()
+}
+
+/// The bodies are JSON in one line.
+fn event(number: usize, answer: &Answer) -> Bytes {
+    let (time_ms, status) = (clock::now_ms(), answer.status.as_u16());
+    let head =
+        format!("data: {{\"time_ms\":{time_ms},\"watch\":{number},\"status\":{status},\"body\":");
+    Bytes::from([head.as_bytes(), &answer.body, b"}\n\n"].concat())
+}

@@ -1,0 +1,7 @@
+//! The HTTP listener: the page, the HTTP API and Prometheus metrics.
+
+pub mod http;
+
+pub mod monitoring;
+
+pub mod metrics;

@@ -1,0 +1,125 @@
+//! `/metrics`: what this broker counts, as text for Prometheus.
+//!
+//! [`families`] is the table of all metrics. A broker tells only of what it leads, coordinates or
+//! runs itself, so sums over all brokers are right. The text is written on a thread of its own and
+//! in small pieces, and no lock is held for longer than it takes to copy a list.
+
+mod clients;
+pub mod families;
+mod groups;
+mod health;
+mod jobs;
+pub mod process;
+pub mod sampler;
+mod text;
+mod topics;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use streamgauge_node::services::Broker;
+use streamgauge_node::services::lag::{self, GroupLag};
+use streamgauge_process::clock;
+pub use text::Format;
+use text::Text;
+use tokio::runtime::Handle;
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::time::{Instant, timeout, timeout_at};
+pub use topics::Topics;
+
+/// How many clients may read the metrics at a time.
+pub const SCRAPES_MAX: usize = 2;
+/// How long a client waits for its turn, and then for the coordinators of consumer groups.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// A client must have taken the whole text by then.
+const READ_TIME_MAX: Duration = Duration::from_secs(60);
+/// Pieces that wait for the client.
+const PIECES_MAX: usize = 4;
+
+/// Stands at the end of a text that was cut off. Prometheus then refuses all of it, and does not
+/// take the missing metrics for gone.
+const CUT_OFF: &[u8] = b"\n! cut off: the client has not taken the text in time\n";
+
+/// The text on its way.
+pub struct Scrape {
+    pieces: mpsc::Receiver<Piece>,
+    is_over: bool,
+}
+
+enum Piece {
+    Text(Bytes),
+    /// Everything has been written.
+    End,
+}
+
+/// Begins to write the text. Fails with the reason if the broker is too busy.
+pub async fn scrape(broker: &Arc<Broker>, format: Format) -> Result<Scrape, &'static str> {
+    let place = timeout(PATIENCE, Arc::clone(&broker.scrapes).acquire_owned()).await;
+    let Ok(Ok(place)) = place else {
+        return Err("others are reading the metrics; ask again");
+    };
+    let groups = timeout(PATIENCE, lag::of_groups_here(broker)).await;
+    let groups = groups.map_err(|_| "the consumer groups did not report in time; ask again")?;
+    let (sender, pieces) = mpsc::channel(PIECES_MAX);
+    let (broker, runtime) = (Arc::clone(broker), Handle::current());
+    tokio::task::spawn_blocking(move || {
+        write(&broker, &groups, format, &runtime, &sender, place);
+    });
+    Ok(Scrape {
+        pieces,
+        is_over: false,
+    })
+}
+
+/// Writes everything, as fast as the client takes it.
+fn write(
+    broker: &Broker,
+    groups: &[GroupLag],
+    format: Format,
+    runtime: &Handle,
+    pieces: &mpsc::Sender<Piece>,
+    place: OwnedSemaphorePermit,
+) {
+    let deadline = Instant::now() + READ_TIME_MAX;
+    let send = |piece| {
+        let sent = runtime.block_on(timeout_at(deadline, pieces.send(piece)));
+        matches!(sent, Ok(Ok(())))
+    };
+    let mut sink = |text| send(Piece::Text(text));
+    let node = &broker.node;
+    let mut text = Text::new(format, node.config.metrics_partitions, &mut sink);
+    let (now_ms, topics) = (clock::now_ms(), Topics::read(node));
+
+    health::write_as_exporter(&mut text, node);
+    topics.write_as_exporter(&mut text, node.id());
+    groups::write_as_exporter(&mut text, groups, now_ms);
+
+    topics.write_as_kafka(&mut text);
+    health::write_as_kafka(&mut text, broker);
+    groups::write_as_kafka(&mut text, groups);
+
+    jobs::write(&mut text, broker.jobs.all(), now_ms);
+    health::write(&mut text, broker);
+    let (reporting, left_out) = broker.telemetry.reporting(now_ms);
+    clients::write(&mut text, &reporting, left_out);
+    if text.end() {
+        send(Piece::End);
+    }
+    drop(place);
+}
+
+impl Scrape {
+    /// The next piece of text; `None` at its end.
+    pub async fn next(&mut self) -> Option<Bytes> {
+        if self.is_over {
+            return None;
+        }
+        let piece = self.pieces.recv().await;
+        if let Some(Piece::Text(text)) = piece {
+            return Some(text);
+        }
+        self.is_over = true;
+        piece.is_none().then(|| Bytes::from_static(CUT_OFF))
+    }
+}

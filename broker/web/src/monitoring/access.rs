@@ -1,0 +1,116 @@
+//! Decides who may ask which question.
+//!
+//! Viewers (`http.viewers`) see everything and change nothing. For all others the ACLs count, and a
+//! question needs the rights that a Kafka client would need to find the answer. A question that has
+//! no line here needs the most.
+
+use std::sync::Arc;
+
+use hyper::{Method, StatusCode};
+use streamgauge_aggregator::check::parse;
+use streamgauge_node::services::Broker;
+use streamgauge_security::Operation::{Alter, Describe, Read};
+use streamgauge_security::{Caller, Operation, Resource, Rights};
+
+use super::{Problem, Question};
+
+/// The rights by which answers are cut to what the caller may see.
+pub(super) fn rights_to_see(broker: &Broker, caller: &Arc<Caller>) -> Rights {
+    let caller = if is_viewer(broker, caller) {
+        &Caller::broker()
+    } else {
+        caller
+    };
+    broker.node.rights(&broker.node.policy(), caller, "HTTP")
+}
+
+fn is_viewer(broker: &Broker, caller: &Caller) -> bool {
+    broker
+        .node
+        .config
+        .security
+        .http_viewers
+        .contains(&caller.principal)
+}
+
+/// Whether the question changes something. Prometheus' API takes queries by POST, too.
+pub(super) fn is_change(question: &Question) -> bool {
+    question.method != Method::GET && question.path.get(1).is_none_or(|part| part != "v1")
+}
+
+pub fn authorize(
+    broker: &Broker,
+    caller: &Arc<Caller>,
+    question: &Question,
+) -> Result<(), Problem> {
+    let forbidden = |reason| Problem {
+        status: StatusCode::FORBIDDEN,
+        reason,
+    };
+    if is_change(question) && is_viewer(broker, caller) {
+        return Err(forbidden(format!(
+            "{} is a viewer, and may change nothing",
+            caller.principal
+        )));
+    }
+    let rights = rights_to_see(broker, caller);
+    if rights.are_unlimited() {
+        return Ok(());
+    }
+    let need = |operation: Operation, resource: Resource<'_>| {
+        rights
+            .check(operation, resource)
+            .map_err(|_| forbidden(rights.lack(operation, resource)))
+    };
+    let path: Vec<&str> = question.path.iter().map(String::as_str).collect();
+    match path.as_slice() {
+        _ if is_change(question) => need(Alter, Resource::Cluster),
+        // These lists leave out what the caller may not see.
+        ["api", "topics" | "derived" | "jobs"] => Ok(()),
+        ["api", "topics", topic] => need(Describe, Resource::Topic(topic)),
+        [
+            "api",
+            "topics",
+            topic,
+            "tail" | "schema" | "results" | "chart",
+            ..,
+        ] => need(Read, Resource::Topic(topic)),
+        // These show records of the source.
+        ["api", "topics", topic, "window"] | ["api", "jobs", topic, ..] => {
+            need(Describe, Resource::Topic(topic))?;
+            let versions = broker
+                .node
+                .controller
+                .read(|image| image.versions_of(image.topic(topic)?.topic_id).cloned());
+            let earlier = versions
+                .iter()
+                .flat_map(|versions| versions.all().iter().rev().skip(1));
+            for declared in earlier.filter_map(|version| parse(&version.declaration).ok()) {
+                declared
+                    .sources()
+                    .try_for_each(|source| need(Read, Resource::Topic(&source.topic)))?;
+            }
+            match broker.declaration(topic) {
+                Some(declared) => declared
+                    .sources()
+                    .try_for_each(|source| need(Read, Resource::Topic(&source.topic))),
+                None => need(Read, Resource::Topic(topic)),
+            }
+        }
+        ["metrics"] | ["api", "summary" | "brokers" | "groups" | "dashboards", ..] => {
+            need(Describe, Resource::Cluster)
+        }
+        // Alerts and queries draw on any derived topic.
+        _ => {
+            need(Describe, Resource::Cluster)?;
+            let (derived, receivers) = (broker.derived_topics(), broker.notifier.receivers());
+            let topics = derived
+                .results
+                .iter()
+                .chain(&derived.alerts)
+                .map(|topic| &**topic);
+            let mut topics = topics.chain(receivers.topics.iter().map(String::as_str));
+            topics.try_for_each(|topic| need(Read, Resource::Topic(topic)))
+        }
+    }
+}

@@ -1,0 +1,328 @@
+//! Alerts as the page draws them, and as programs read them. Times are in milliseconds since the
+//! epoch.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use serde_json::{Map, Value, json};
+use streamgauge_alerting::alert::Change;
+use streamgauge_alerting::blind::is_blind_alert;
+use streamgauge_alerting::history::{Phase, Span};
+use streamgauge_alerting::matcher::Matcher;
+use streamgauge_alerting::overview::{Overview, Shown};
+use streamgauge_alerting::receivers::Receivers;
+use streamgauge_alerting::silence::Silence;
+use streamgauge_alerting::topics::AlertTopic;
+
+/// The most changes of the history that are listed.
+const CHANGES_MAX: usize = 500;
+
+/// The answer to `GET /api/alerts`.
+pub(super) struct Now {
+    pub overview: Overview,
+    /// The present values of the first alerts in the overview, where they are known.
+    pub values: Vec<Option<Value>>,
+    pub topics: Vec<AlertTopic>,
+    pub receivers: Arc<Receivers>,
+    /// What is wrong with the receivers' file.
+    pub problem: Option<String>,
+    /// Whether the setting `alert.receivers.file` is there.
+    pub has_file: bool,
+    /// The last alert that is over.
+    pub last: Option<Span>,
+    pub now_ms: i64,
+}
+
+impl Now {
+    pub fn to_json(&self) -> Value {
+        let overview = &self.overview;
+        let rules: usize = self.topics.iter().map(|topic| topic.rules.len()).sum();
+        let silences = overview.silences.iter();
+        let alerts = overview.alerts.iter().enumerate().map(|(at, shown)| {
+            let value_now = self.values.get(at).and_then(Option::as_ref);
+            self.alert(shown, value_now.unwrap_or(&shown.change.value))
+        });
+        json!({
+            "now": alerts.collect::<Vec<_>>(),
+            "firing": overview.firing,
+            "pending": overview.pending,
+            "left_out": overview.left_out,
+            "rules": rules,
+            "last": self.last.as_ref().map(|last| span(last, self.now_ms)),
+            "silences": silences.map(|(id, silenced)| silence(*id, silenced)).collect::<Vec<_>>(),
+            "receivers": self.receivers(),
+            "problem": self.problem,
+        })
+    }
+
+    fn alert(&self, shown: &Shown, value_now: &Value) -> Value {
+        let change = &shown.change;
+        let mut alert = described(change, &shown.topic);
+        let from = match change.state.is_firing() {
+            true => change.began_at(),
+            false => change.since,
+        };
+        let over = shown.silence.and_then(|id| {
+            let found = self.overview.silences.get(&id)?;
+            Some(silence(id, found))
+        });
+        let missing = change.notify.iter();
+        let missing = missing.filter(|name| !self.receivers.by_name.contains_key(*name));
+        alert.extend(fields(json!({
+            "state": change.state,
+            "from": from.milliseconds(),
+            "since": change.since.milliseconds(),
+            "ongoing": true,
+            "summary": change.summary(),
+            "annotations": change.annotations,
+            "value_now": value_now,
+            "values": change.values,
+            "all_labels": change.labels,
+            "fingerprint": change.fingerprint(),
+            "silenced": over,
+            "notify": change.notify,
+            "told": shown.told,
+            "missing_receivers": missing.collect::<Vec<_>>(),
+        })));
+        Value::Object(alert)
+    }
+
+    fn receivers(&self) -> Vec<Value> {
+        let health = &self.overview.receivers;
+        // Before there is a notifier, only the file tells of receivers.
+        let names: BTreeSet<&String> = self.receivers.by_name.keys().chain(health.keys()).collect();
+        let receivers = names.into_iter().map(|name| (name, health.get(name)));
+        let receivers = receivers.map(|(name, health)| {
+            let found = self.receivers.by_name.get(name);
+            let missing = || match self.has_file {
+                true => "the file of alert.receivers.file has no receiver of this name",
+                false => {
+                    "the setting alert.receivers.file is missing on the broker that tells of alerts"
+                }
+            };
+            let error = match found {
+                None => Some(missing().to_owned()),
+                Some(_) => health.and_then(|health| health.error.clone()),
+            };
+            json!({
+                "name": name,
+                "kind": found.map(|receiver| receiver.target.kind()),
+                "sent": health.and_then(|health| health.sent_at),
+                "waiting": health.map_or(0, |health| health.waiting),
+                "error": error,
+            })
+        });
+        receivers.collect()
+    }
+}
+
+/// The answer to `GET /api/alerts/history`.
+pub(super) struct History {
+    pub spans: BTreeMap<(String, String), Vec<Span>>,
+    pub topics: Vec<AlertTopic>,
+    pub from: i64,
+    pub to: i64,
+}
+
+impl History {
+    pub fn into_json(mut self) -> Value {
+        // Rules that have not fired have an empty lane.
+        for topic in &self.topics {
+            for rule in &topic.rules {
+                let name = (topic.name.clone(), rule.clone());
+                self.spans.entry(name).or_default();
+            }
+        }
+        let mut changes: Vec<(i64, Value)> = Vec::new();
+        let spans = self.spans.values().flatten();
+        for found in spans.filter(|span| span.phase == Phase::Firing) {
+            let mut note = |at: i64, state: &str, change: &Change| {
+                let mut entry = described(change, &found.topic);
+                entry.insert("t".to_owned(), json!(at));
+                entry.insert("state".to_owned(), json!(state));
+                changes.push((at, Value::Object(entry)));
+            };
+            note(found.from, Phase::Firing.name(), &found.first);
+            if let (Some(to), Some(last)) = (found.to, &found.last) {
+                note(to, Phase::Over.name(), last);
+            }
+        }
+        changes.retain(|(at, _)| (self.from..=self.to).contains(at));
+        changes.sort_by_key(|(at, _)| std::cmp::Reverse(*at));
+        changes.truncate(CHANGES_MAX);
+        let lanes = self.spans.iter().map(|((topic, alert), spans)| {
+            json!({
+                "alert": alert,
+                "topic": topic,
+                "spans": spans.iter().map(|found| span(found, self.to)).collect::<Vec<_>>(),
+            })
+        });
+        json!({
+            "from": self.from,
+            "to": self.to,
+            "lanes": lanes.collect::<Vec<_>>(),
+            "changes": changes.into_iter().map(|(_, change)| change).collect::<Vec<_>>(),
+        })
+    }
+}
+
+/// An alert that goes on ends `now_ms`.
+fn span(span: &Span, now_ms: i64) -> Value {
+    let mut described = described(&span.first, &span.topic);
+    described.extend(fields(json!({
+        "state": span.phase.name(),
+        "from": span.from,
+        "to": span.to.unwrap_or(now_ms),
+        "ongoing": span.to.is_none(),
+        "value_then": span.first.value,
+        "value_now": span.last.as_ref().map(|last| &last.value),
+    })));
+    Value::Object(described)
+}
+
+pub(super) fn silence(id: u64, silence: &Silence) -> Value {
+    let mut matchers: Map<String, Value> = Map::new();
+    for matcher in &silence.matchers {
+        // The usual matcher is shown by its value alone.
+        let shown = match matcher.operator() {
+            "=" => matcher.value.clone(),
+            operator => format!("{operator} {}", matcher.value),
+        };
+        let shown = match matchers.get(&matcher.name).and_then(Value::as_str) {
+            Some(before) => format!("{before}, {shown}"),
+            None => shown,
+        };
+        matchers.insert(matcher.name.clone(), json!(shown));
+    }
+    let conditions: Vec<String> = silence.matchers.iter().map(Matcher::to_string).collect();
+    json!({
+        "id": id,
+        "matchers": matchers,
+        "conditions": conditions,
+        "from": silence.starts_at,
+        "until": silence.ends_at,
+        "by": silence.by,
+        "comment": silence.comment,
+    })
+}
+
+fn fields(value: Value) -> Map<String, Value> {
+    match value {
+        Value::Object(fields) => fields,
+        _ => Map::new(),
+    }
+}
+
+/// What an alert is about: its name, group and condition.
+fn described(change: &Change, alert_topic: &str) -> Map<String, Value> {
+    let judged = match change.source.is_empty() {
+        true => alert_topic,
+        false => &change.source,
+    };
+    let labels = match change.group.is_empty() {
+        true => &change.labels,
+        false => &change.group,
+    };
+    let usual = change.values.get("usual");
+    let condition = Condition::of(&change.expr);
+    fields(json!({
+        "alert": change.alert,
+        "topic": judged,
+        "alert_topic": alert_topic,
+        "labels": labels,
+        "severity": change.labels.get("severity"),
+        "expr": change.expr,
+        "value": change.value,
+        "aggregate": condition.left,
+        "op": condition.operator,
+        "limit": usual.cloned().or(condition.limit.map(|limit| json!(limit))),
+        "anomaly": usual.is_some(),
+        "is_blind": is_blind_alert(change),
+    }))
+}
+
+/// A rule's condition in parts, as far as it is a simple one: `revenue < 100`.
+#[derive(Debug, PartialEq)]
+pub(super) struct Condition<'e> {
+    pub left: &'e str,
+    pub operator: Option<&'e str>,
+    pub limit: Option<f64>,
+}
+
+impl Condition<'_> {
+    pub fn of(expr: &str) -> Condition<'_> {
+        // What is unusual has words in the place of a limit.
+        for (words, operator) in [(" below usual", "<"), (" above usual", ">")] {
+            if let Some(left) = expr.strip_suffix(words) {
+                return Condition {
+                    left,
+                    operator: Some(operator),
+                    limit: None,
+                };
+            }
+        }
+        let Some(at) = expr.find(['<', '>', '=', '!']) else {
+            return Condition {
+                left: expr,
+                operator: None,
+                limit: None,
+            };
+        };
+        let (left, rest) = expr.split_at(at);
+        let length = rest.find(|letter| !"<>=!".contains(letter));
+        let (operator, right) = rest.split_at(length.unwrap_or(rest.len()));
+        Condition {
+            left: left.trim(),
+            operator: Some(operator),
+            limit: right.trim().parse().ok(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_simple_condition_has_a_column_and_a_limit() {
+        let condition = |left, operator, limit| Condition {
+            left,
+            operator,
+            limit,
+        };
+        for (expr, expected) in [
+            (
+                "revenue < 100",
+                condition("revenue", Some("<"), Some(100.0)),
+            ),
+            ("a / b >= 0.5", condition("a / b", Some(">="), Some(0.5))),
+            ("a < 1 and b > 2", condition("a", Some("<"), None)),
+            ("orders below usual", condition("orders", Some("<"), None)),
+            ("is_down", condition("is_down", None, None)),
+            ("", condition("", None, None)),
+        ] {
+            assert_eq!(Condition::of(expr), expected);
+        }
+    }
+
+    #[test]
+    fn conditions_on_one_label_are_shown_together() {
+        let matchers =
+            ["shop!=a", "shop!=b", "alert=Low"].map(|text| Matcher::parse(text).unwrap());
+        let shown = silence(
+            3,
+            &Silence {
+                matchers: matchers.into(),
+                starts_at: 1,
+                ends_at: 2,
+                by: String::new(),
+                comment: String::new(),
+            },
+        );
+        assert_eq!(
+            shown["matchers"],
+            json!({ "shop": "!= a, != b", "alert": "Low" })
+        );
+        assert_eq!(shown["conditions"][0], "shop!=\"a\"");
+    }
+}

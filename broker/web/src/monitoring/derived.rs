@@ -1,0 +1,126 @@
+//! What the declarations of derived topics say, as far as a chart needs it.
+
+use std::sync::Arc;
+
+use serde::Serialize;
+use streamgauge_aggregator::expression::{StaticType, result_type};
+use streamgauge_aggregator::plan::{Plan, ResultSource};
+use streamgauge_node::services::Broker;
+use streamgauge_node::services::plans::Derived;
+use streamgauge_security::{Operation, Resource, Rights};
+
+use super::listing::{Listed, Wanted};
+use super::{Answer, Problem, Question, json};
+
+#[derive(Debug, Serialize)]
+pub(super) struct DerivedTopic<'a> {
+    topic: &'a str,
+    description: Option<&'a str>,
+    source: &'a str,
+    group_by: Vec<&'a str>,
+    /// The result columns that can be drawn.
+    columns: Vec<&'a str>,
+    /// The column to draw if nobody has chosen one: that which alerts go by.
+    column: Option<&'a str>,
+}
+
+/// `GET /api/derived?filter=&limit=`: the derived topics, in the order of their names.
+pub(super) fn list(
+    broker: &Arc<Broker>,
+    rights: &Rights,
+    question: &Question,
+) -> Result<Answer, Problem> {
+    let wanted = Wanted::of(question)?;
+    let mut topics = broker.derived_topics();
+    topics
+        .results
+        .retain(|topic| rights.allow(Operation::Read, Resource::Topic(topic)));
+    let of = |names: &[Arc<str>]| -> Vec<Arc<Derived>> {
+        let derived = names.iter().filter_map(|name| broker.derived(name));
+        derived.collect()
+    };
+    let names = wanted.take(topics.results, |name| name);
+    let (derived, alerts) = (of(&names.items), of(&topics.alerts));
+    let derived = derived.iter();
+    json(&Listed {
+        total: names.total,
+        found: names.found,
+        items: derived.map(|derived| describe(derived, &alerts)).collect(),
+    })
+}
+
+/// `alerts` are the declarations of alert topics.
+pub(super) fn describe<'a>(derived: &'a Derived, alerts: &[Arc<Derived>]) -> DerivedTopic<'a> {
+    let plan = &derived.plan;
+    let columns = columns(plan);
+    let judges = alerts
+        .iter()
+        .filter(|alerts| alerts.plan.source.topic == plan.topic);
+    let mut rules = judges.filter_map(|alerts| alerts.plan.rules.as_ref());
+    let names = |text: &str, column: &str| {
+        let mut words = text.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
+        words.any(|word| word == column)
+    };
+    let watched = rules.find_map(|rules| {
+        let rule = rules.iter().next()?;
+        columns
+            .iter()
+            .copied()
+            .find(|column| names(&rule.text, column))
+    });
+    DerivedTopic {
+        topic: &plan.topic,
+        description: derived.description.as_deref(),
+        source: &plan.source.topic,
+        group_by: plan.group_by.iter().map(|column| &*column.name).collect(),
+        columns,
+        column: watched,
+    }
+}
+
+/// The columns that are numbers, or may be.
+fn columns(plan: &Plan) -> Vec<&str> {
+    let may_be_number = |source: &ResultSource| match source {
+        ResultSource::Expression(expression) => is_drawn(expression.static_type()),
+        ResultSource::Aggregate(at) => plan.aggregates.get(*at).is_some_and(|aggregate| {
+            result_type(aggregate.function, aggregate.argument.as_ref()).is_some_and(is_drawn)
+        }),
+    };
+    let columns = plan.results.columns.iter();
+    let drawn = columns.filter(|column| may_be_number(&column.source));
+    drawn.map(|column| &*column.name).collect()
+}
+
+fn is_drawn(static_type: StaticType) -> bool {
+    matches!(static_type, StaticType::Number | StaticType::Unknown)
+}
+
+#[cfg(test)]
+mod tests {
+    use streamgauge_aggregator::check::compile_rules;
+    use streamgauge_aggregator::declaration::Declaration;
+
+    use super::*;
+
+    #[test]
+    fn columns_of_text_and_lists_are_not_drawn_and_what_alerts_watch_comes_first() {
+        let text = "topic: t\nfrom: { topic: s }\ntime: record\nwindow: { tumbling: 1m }\n\
+                    group_by: [user]\naggregate:\n  pages: count(*)\n  best: top_k(page, 3)\n  \
+                    name: max(upper(page))\n  longest: max(seconds)\n  share: longest / pages\n";
+        let declaration = Declaration::parse_all(text, "t").unwrap().remove(0);
+        let derived = Derived {
+            description: None,
+            plan: Plan::compile(&declaration).unwrap(),
+        };
+        let described = describe(&derived, &[]);
+        assert_eq!(described.columns, ["pages", "longest", "share"]);
+        let text = "topic: a\nfrom: { topic: t }\nrules: [{ alert: Short, expr: longest < 5 }]\n";
+        let rules = Declaration::parse_all(text, "a").unwrap().remove(0);
+        let alerts = Derived {
+            description: None,
+            plan: compile_rules(&rules, &declaration).unwrap(),
+        };
+        let described = describe(&derived, &[Arc::new(alerts)]);
+        assert_eq!(described.column, Some("longest"));
+    }
+}

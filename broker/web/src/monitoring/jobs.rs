@@ -1,0 +1,253 @@
+//! The aggregations of the cluster: what they do, and what holds them up.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::Serialize;
+use streamgauge_aggregator::check::{SourceTopic, source_warnings};
+use streamgauge_aggregator::expression::Expression;
+use streamgauge_aggregator::health::Warning;
+use streamgauge_aggregator::plan::{EventTime, Plan};
+use streamgauge_jobs::overview;
+use streamgauge_jobs::status::{JobState, JobStatus, JobSummary};
+use streamgauge_node::services::Broker;
+use streamgauge_node::services::records::{self, ShownRecord};
+use streamgauge_security::{Operation, Resource, Rights};
+
+use super::listing::Wanted;
+use super::{Answer, Problem, Question, json};
+
+/// A job whose watermark is further behind than this needs a look.
+const DELAY_MS_MAX: i64 = 30_000;
+/// The most windows that the description of a job names.
+const WINDOWS_MAX: usize = 30;
+/// The shortest time of which a description names the windows.
+const NAMED_MS_MIN: i64 = 24_000;
+
+/// `GET /api/jobs?filter=&limit=`: a line about each job, in the order of their topics. With a
+/// limit, those come first that are in trouble.
+pub(super) async fn list(
+    broker: &Arc<Broker>,
+    rights: &Rights,
+    question: &Question,
+) -> Result<Answer, Problem> {
+    let wanted = Wanted::of(question)?;
+    let mut jobs = overview::list(&broker.node, &broker.jobs).await;
+    jobs.retain(|job| rights.allow(Operation::Describe, Resource::Topic(&job.topic)));
+    if wanted.is_limited() {
+        jobs.sort_by_key(trouble);
+    }
+    json(&wanted.take(jobs, |job| &job.topic))
+}
+
+/// Sorts jobs in trouble before those that do their work.
+fn trouble(job: &JobSummary) -> u8 {
+    let is_behind = job.watermark_delay_ms > Some(DELAY_MS_MAX) && !job.is_quiet;
+    match job.state {
+        JobState::Failed => 0,
+        JobState::Restarting | JobState::Unknown => 1,
+        _ if job.blindness.is_some() => 1,
+        JobState::Waiting | JobState::Paused | JobState::Elsewhere => 2,
+        JobState::Running if is_behind || !job.warnings.is_empty() => 3,
+        JobState::Running => 4,
+    }
+}
+
+/// A job with what its declaration says.
+#[derive(Debug, Serialize)]
+struct DescribedJob {
+    #[serde(flatten)]
+    status: JobStatus,
+    /// The user with whose rights the job runs.
+    owner: Option<String>,
+    description: Option<String>,
+    /// What the job computes from each record, by the names that the reasons of unreadable records
+    /// have for it.
+    expressions: BTreeMap<String, String>,
+    /// The record of [`JobStatus::latest_late`], if this broker has it.
+    late_record: Option<ShownRecord>,
+    #[serde(flatten)]
+    schedule: Option<Schedule>,
+}
+
+/// The windows around the present.
+#[derive(Debug, Default, PartialEq, Eq, Serialize)]
+struct Schedule {
+    max_out_of_orderness_ms: i64,
+    /// True if the job has no results of windows.
+    writes_records: bool,
+    /// How much longer windows stay open, because outer joins wait for partners.
+    join_delay_ms: i64,
+    /// Start and end of the window that is reported next. `None` for sessions, and before the first
+    /// record.
+    next_window_ms: Option<(i64, i64)>,
+    /// The ends of the windows of the last while, and of the first one that is not over.
+    window_ends_ms: Vec<i64>,
+}
+
+/// `GET /api/jobs/TOPIC`: everything about the job that makes a derived topic.
+pub(super) async fn describe(broker: &Arc<Broker>, topic: &str) -> Result<Answer, Problem> {
+    let job = overview::describe(&broker.node, &broker.jobs, topic).await;
+    let unknown = || {
+        Problem::not_found(format!(
+            "no aggregation makes topic {topic}; streamgauge job list shows those that there are"
+        ))
+    };
+    let mut status = job.ok_or_else(unknown)?;
+    status.warnings.extend(declaration_warnings(broker, topic));
+    let derived = broker.derived(topic);
+    let watermark_ms = status.combine.watermark_ms;
+    let schedule = derived
+        .as_ref()
+        .map(|derived| schedule(&derived.plan, watermark_ms, status.reported_at_ms));
+    let owner = broker
+        .node
+        .controller
+        .read(|image| Some(image.owner_of(image.topic(topic)?.topic_id)));
+    json(&DescribedJob {
+        owner: owner.map(|owner| owner.principal.to_string()),
+        late_record: late_record(broker, &status).await,
+        status,
+        description: derived
+            .as_ref()
+            .and_then(|derived| derived.description.clone()),
+        expressions: derived.map_or_else(BTreeMap::new, |derived| expressions(&derived.plan)),
+        schedule,
+    })
+}
+
+/// The warnings that follow from a job's declaration and those of its sources.
+fn declaration_warnings(broker: &Broker, topic: &str) -> Vec<Warning> {
+    let Some(declaration) = broker.declaration(topic) else {
+        return Vec::new();
+    };
+    let config = |name: &str| Some(broker.node.topics.by_name(name)?.config());
+    let find = |source: &str| match config(source) {
+        None => SourceTopic::Missing,
+        Some(config) => SourceTopic::of(config.aggregation.as_deref()),
+    };
+    let is_compacted =
+        |source: &str| config(source).is_some_and(|config| config.cleanup_policy.compact);
+    let own = declaration.warnings.iter().map(ToString::to_string);
+    let all = own.chain(source_warnings(&declaration, find, is_compacted));
+    all.map(Warning::of_declaration).collect()
+}
+
+async fn late_record(broker: &Broker, status: &JobStatus) -> Option<ShownRecord> {
+    let late = status.latest_late?;
+    let (topic, index) = status.source(late.partition);
+    let topic = broker.node.topics.by_name(topic)?;
+    let partition = topic.partition(index)?;
+    let offsets = late.offset..late.offset.saturating_add(1);
+    let (batches, _) = records::read(&partition, offsets.clone(), 1).await.ok()?;
+    let batch = records::open(&batches, &offsets).next()?;
+    let record = records::within(&batch, &offsets).next()?;
+    Some(ShownRecord::new(index, &record))
+}
+
+fn expressions(plan: &Plan) -> BTreeMap<String, String> {
+    let mut expressions = BTreeMap::new();
+    let mut add = |name: &str, expression: &Expression| {
+        expressions.insert(name.to_owned(), expression.text().to_owned());
+    };
+    if let EventTime::Field { expression, .. } = &plan.event_time {
+        add("time", expression);
+    }
+    if let Some(predicate) = &plan.predicate {
+        add("where", predicate);
+    }
+    for aggregate in &plan.aggregates {
+        if let Some(argument) = &aggregate.argument {
+            add(&aggregate.name, argument);
+        }
+    }
+    expressions
+}
+
+fn schedule(plan: &Plan, watermark_ms: i64, now_ms: i64) -> Schedule {
+    let max_out_of_orderness_ms = plan.max_out_of_orderness_ms;
+    if plan.writes_records() {
+        return Schedule {
+            max_out_of_orderness_ms,
+            writes_records: true,
+            ..Schedule::default()
+        };
+    }
+    let join_delay_ms = plan.result_delay_ms();
+    let watermark_ms = watermark_ms.saturating_sub(join_delay_ms);
+    let next = plan
+        .window
+        .next_ending_after(watermark_ms.saturating_add(1));
+    let next = next.filter(|_| watermark_ms > i64::MIN);
+    let after = |time_ms| plan.window.next_ending_after(time_ms);
+    // The time between the ends of two neighbouring windows.
+    let step_ms = after(now_ms).and_then(|first| Some(after(first.end())?.end() - first.end()));
+    let back_ms = step_ms.map_or(0, |step_ms| NAMED_MS_MIN.max(step_ms.saturating_mul(2)));
+    let mut from_ms = now_ms.saturating_sub(back_ms);
+    if let Some(next) = next
+        && from_ms.saturating_sub(next.end()) < back_ms.saturating_mul(8)
+    {
+        from_ms = from_ms.min(next.end() - 1);
+    }
+    let ends = std::iter::successors(after(from_ms), |window| {
+        after(window.end()).filter(|_| window.end() <= now_ms)
+    });
+    Schedule {
+        max_out_of_orderness_ms,
+        writes_records: false,
+        join_delay_ms,
+        next_window_ms: next.map(|window| (window.start(), window.end())),
+        window_ends_ms: ends.take(WINDOWS_MAX).map(|window| window.end()).collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use streamgauge_aggregator::check::compile;
+
+    use super::*;
+
+    fn plan(window: &str) -> Plan {
+        let text = format!(
+            "topic: t\nfrom: {{ topic: s }}\ntime: {{ max_out_of_orderness: 5s }}\n\
+             window: {window}\naggregate: {{ n: count(*) }}\n"
+        );
+        compile("t", &text).unwrap()
+    }
+
+    #[test]
+    fn the_next_window_is_the_first_that_the_watermark_has_not_passed() {
+        let minutes = schedule(&plan("{ tumbling: 1m }"), 599_998, 640_000);
+        assert_eq!(minutes.next_window_ms, Some((540_000, 600_000)));
+        assert_eq!(minutes.window_ends_ms, [540_000, 600_000, 660_000]);
+        assert_eq!(minutes.max_out_of_orderness_ms, 5_000);
+        let hopping = schedule(&plan("{ hopping: 1m, every: 10s }"), 632_000, 640_000);
+        assert_eq!(hopping.next_window_ms, Some((580_000, 640_000)));
+        assert_eq!(hopping.window_ends_ms, [620_000, 630_000, 640_000, 650_000]);
+        let session = schedule(&plan("{ session: 30s }"), 632_000, 640_000);
+        assert_eq!(
+            (session.next_window_ms, &*session.window_ends_ms),
+            (None, &[][..])
+        );
+        let unread = schedule(&plan("{ tumbling: 1m }"), i64::MIN, 640_000);
+        assert_eq!(unread.next_window_ms, None);
+    }
+
+    #[test]
+    fn jobs_in_trouble_come_first_and_quiet_ones_are_not_in_trouble() {
+        let job = |state, watermark_delay_ms, is_quiet| JobSummary {
+            state,
+            watermark_delay_ms: Some(watermark_delay_ms),
+            is_quiet,
+            ..JobSummary::default()
+        };
+        let order = [
+            job(JobState::Failed, 0, false),
+            job(JobState::Waiting, 0, false),
+            job(JobState::Running, 60_000, false),
+            job(JobState::Running, 60_000, true),
+        ];
+        let troubles = order.map(|job| trouble(&job));
+        assert_eq!(troubles, [0, 2, 3, 4]);
+    }
+}

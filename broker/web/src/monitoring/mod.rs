@@ -1,0 +1,246 @@
+//! The HTTP API: what the page, commands and other programs can ask of a broker, and what they can
+//! change. Any broker answers for the whole cluster.
+//!
+//! Questions come over HTTP, from commands in a Kafka request, and from other brokers. This folder
+//! does not know which: sockets and the rules for browsers are in `http`.
+//!
+//! A question whose answer is spread over the brokers is passed on to them with [`ask_others`].
+//! Each then answers for itself alone ([`Scope::Broker`]).
+
+mod access;
+mod alert_json;
+mod alert_values;
+mod alerts;
+mod brokers;
+mod dashboards;
+mod derived;
+mod groups;
+mod jobs;
+mod listing;
+mod marks;
+mod prometheus;
+mod question;
+pub mod results;
+mod schemas;
+mod summary;
+mod tail;
+mod topics;
+mod usual;
+mod window;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+pub use access::authorize;
+use bytes::Bytes;
+use futures_util::future::join_all;
+use hyper::StatusCode;
+pub use listing::Listed;
+pub use question::{Question, Scope};
+use serde::Serialize;
+use streamgauge_cluster::cluster::ClusterRequest;
+use streamgauge_node::services::Broker;
+use streamgauge_security::audit::Event;
+use streamgauge_security::{Caller, Rights};
+
+/// How long another broker may take to answer.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// So much of the body of a change goes to the audit.
+const AUDITED_BYTES_MAX: usize = 16 << 10;
+
+pub const JSON: &str = "application/json";
+
+/// The answer to a [`Question`].
+#[derive(Debug, Clone)]
+pub struct Answer {
+    pub status: StatusCode,
+    pub content_type: &'static str,
+    pub body: Bytes,
+}
+
+/// Why a question has no answer.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Problem {
+    pub status: StatusCode,
+    /// For people: what is wrong, and what to do.
+    pub reason: String,
+}
+
+impl Problem {
+    pub fn bad_request(reason: impl Into<String>) -> Problem {
+        Problem {
+            status: StatusCode::BAD_REQUEST,
+            reason: reason.into(),
+        }
+    }
+
+    pub fn not_found(reason: impl Into<String>) -> Problem {
+        Problem {
+            status: StatusCode::NOT_FOUND,
+            reason: reason.into(),
+        }
+    }
+
+    /// For what may work later.
+    pub fn unavailable(reason: impl Into<String>) -> Problem {
+        Problem {
+            status: StatusCode::SERVICE_UNAVAILABLE,
+            reason: reason.into(),
+        }
+    }
+}
+
+impl From<Problem> for Answer {
+    fn from(problem: Problem) -> Answer {
+        let body = serde_json::json!({ "error": problem.reason });
+        Answer {
+            status: problem.status,
+            content_type: JSON,
+            body: Bytes::from(body.to_string()),
+        }
+    }
+}
+
+/// Answers with a value as JSON.
+pub fn json(value: &impl Serialize) -> Result<Answer, Problem> {
+    match serde_json::to_vec(value) {
+        Ok(body) => Ok(Answer {
+            status: StatusCode::OK,
+            content_type: JSON,
+            body: Bytes::from(body),
+        }),
+        Err(error) => Err(Problem {
+            status: StatusCode::INTERNAL_SERVER_ERROR,
+            reason: format!("the answer cannot be written: {error}"),
+        }),
+    }
+}
+
+/// Answers any question that the caller may ask.
+pub async fn answer(broker: &Arc<Broker>, caller: &Arc<Caller>, question: &Question) -> Answer {
+    if let Err(problem) = authorize(broker, caller, question) {
+        return problem.into();
+    }
+    if access::is_change(question) && question.scope == Scope::Cluster {
+        // Noted beforehand, since a caller that leaves does not stop the change.
+        let body = question
+            .body
+            .get(..AUDITED_BYTES_MAX)
+            .unwrap_or(&question.body);
+        let change = serde_json::json!({
+            "type": "http-request",
+            "method": question.method.as_str(),
+            "path": question.path.join("/"),
+            "body": String::from_utf8_lossy(body),
+        });
+        broker.node.audit.note(caller, Event::Changed { change });
+    }
+    route(broker, &access::rights_to_see(broker, caller), question).await
+}
+
+/// Each question has one line here, and its rights in `access`.
+async fn route(broker: &Arc<Broker>, rights: &Rights, question: &Question) -> Answer {
+    let path: Vec<&str> = question.path.iter().map(String::as_str).collect();
+    let answered = match (question.method.as_str(), path.as_slice()) {
+        ("GET", ["api", "alerts"]) => alerts::list(broker, question).await,
+        ("GET", ["api", "alerts", "history"]) => alerts::history(broker, question).await,
+        ("POST", ["api", "silences"]) => alerts::silence(broker, question).await,
+        ("DELETE", ["api", "silences", id]) => alerts::end_silence(broker, question, id).await,
+        ("POST", ["api", "receivers", name, "test"]) => alerts::test(broker, question, name).await,
+        ("GET", ["api", "dashboards"]) => dashboards::list(broker, question),
+        ("POST", ["api", "dashboards"]) => dashboards::write(broker, question).await,
+        ("GET", ["api", "dashboards", name]) => dashboards::describe(broker, name),
+        ("DELETE", ["api", "dashboards", name]) => dashboards::delete(broker, name).await,
+        ("GET", ["api", "derived"]) => derived::list(broker, rights, question),
+        ("GET", ["api", "groups"]) => groups::list(broker, question).await,
+        ("GET", ["api", "groups", name]) => groups::describe(broker, question, name).await,
+        ("GET", ["api", "jobs"]) => jobs::list(broker, rights, question).await,
+        ("GET", ["api", "summary"]) => summary::summary(broker, question).await,
+        ("GET", ["api", "brokers"]) => brokers::brokers(broker, question).await,
+        ("GET", ["api", "jobs", topic]) => jobs::describe(broker, topic).await,
+        ("GET", ["api", "jobs", topic, "usual"]) => usual::find(broker, question, topic).await,
+        ("GET", ["api", "topics"]) => topics::list(broker, rights, question).await,
+        ("GET", ["api", "topics", topic]) => topics::describe(broker, question, topic).await,
+        ("GET", ["api", "topics", topic, "tail"]) => tail::find(broker, question, topic).await,
+        ("GET", ["api", "topics", topic, "schema"]) => {
+            schemas::of_record(broker, question, topic).await
+        }
+        ("GET", ["api", "topics", topic, "window"]) => window::find(broker, question, topic).await,
+        ("GET", ["api", "topics", topic, "results"]) => {
+            results::list(broker, topic, question).await
+        }
+        ("GET", ["api", "topics", topic, "chart"]) => {
+            results::chart(broker, rights, topic, question).await
+        }
+        ("GET" | "POST", ["api", "v1", rest @ ..]) => {
+            return prometheus::answer(broker, rest, question).await;
+        }
+        (method, _) => Err(Problem::not_found(format!(
+            "there is no {method} /{}",
+            path.join("/")
+        ))),
+    };
+    answered.unwrap_or_else(Answer::from)
+}
+
+/// Answers another broker for this broker alone.
+pub async fn serve(broker: &Arc<Broker>, question: &[u8]) -> Bytes {
+    let answer = match Question::decode(question) {
+        // The other broker has checked the rights of its caller.
+        Ok(question) => answer(broker, &Caller::broker(), &question).await,
+        Err(problem) => problem.into(),
+    };
+    let status = answer.status.as_u16().to_be_bytes();
+    Bytes::from([&status, &*answer.body].concat())
+}
+
+/// What the other brokers answer for themselves. Those that do not answer are left out of the
+/// values, and named in the second list.
+pub async fn ask_others(broker: &Broker, question: &Question) -> (Vec<(i32, Answer)>, Vec<i32>) {
+    let node = &broker.node;
+    let request = ClusterRequest::Monitoring(question.encode());
+    let others = node.controller.read(|image| image.broker_ids());
+    let others = others.into_iter().filter(|other| *other != node.id());
+    let asked = others.map(|other| {
+        let request = &request;
+        async move {
+            let answer = match node.cluster.is_there(other) {
+                true => node.cluster.ask(other, request, PATIENCE).await.ok(),
+                false => None,
+            };
+            (other, answer.and_then(|answer| decode_answer(&answer)))
+        }
+    });
+    let mut answers = Vec::new();
+    let mut silent = Vec::new();
+    for (other, answer) in join_all(asked).await {
+        match answer {
+            Some(answer) => answers.push((other, answer)),
+            None => silent.push(other),
+        }
+    }
+    (answers, silent)
+}
+
+/// What one other broker answers for itself.
+async fn ask_one(
+    broker: &Broker,
+    other: i32,
+    question: &Question,
+    time_max: Duration,
+) -> Result<Answer, Problem> {
+    let request = ClusterRequest::Monitoring(question.encode());
+    let answer = broker.node.cluster.ask(other, &request, time_max).await;
+    let answer = answer.ok().and_then(|answer| decode_answer(&answer));
+    answer.ok_or_else(|| Problem::unavailable(format!("broker {other} does not answer")))
+}
+
+fn decode_answer(bytes: &Bytes) -> Option<Answer> {
+    let (status, body) = bytes.split_first_chunk::<2>()?;
+    Some(Answer {
+        status: StatusCode::from_u16(u16::from_be_bytes(*status)).ok()?,
+        content_type: JSON,
+        body: bytes.slice_ref(body),
+    })
+}

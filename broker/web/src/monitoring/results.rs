@@ -1,0 +1,290 @@
+//! The results of aggregations, for charts and other programs.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use hyper::StatusCode;
+use serde::Serialize;
+use streamgauge_node::services::Broker;
+use streamgauge_process::clock;
+use streamgauge_results::ResultsError;
+use streamgauge_results::chart::{Chart, ChartQuestion, chart as chart_of};
+use streamgauge_results::filter::GroupFilter;
+use streamgauge_results::follow::{Begin, Follower, Position};
+use streamgauge_results::list::{List, ListQuestion, Order, Place};
+use streamgauge_results::topic::ResultTopic;
+use streamgauge_security::Rights;
+
+use super::marks::{self, Marks};
+use super::{Answer, JSON, Problem, Question, json};
+
+const RESULTS_DEFAULT: i64 = 100;
+const RESULTS_MAX: i64 = 10_000;
+const CHART_LENGTH_MS: i64 = 900_000;
+const GROUPS_DEFAULT: i64 = 5;
+const GROUPS_MAX: i64 = 50;
+const POINTS_DEFAULT: i64 = 400;
+const POINTS_MAX: i64 = 2_000;
+
+/// For a group column that is called like another parameter, as in `group.limit=5`.
+const GROUP_PREFIX: &str = "group.";
+
+impl From<ResultsError> for Problem {
+    fn from(error: ResultsError) -> Problem {
+        let status = match error {
+            ResultsError::NoTopic(_)
+            | ResultsError::NotDerived(_)
+            | ResultsError::HasAlerts(_)
+            | ResultsError::HasRecords(_) => StatusCode::NOT_FOUND,
+            ResultsError::Declaration { .. } => StatusCode::INTERNAL_SERVER_ERROR,
+            ResultsError::Unreadable { .. } => StatusCode::SERVICE_UNAVAILABLE,
+        };
+        Problem {
+            status,
+            reason: error.to_string(),
+        }
+    }
+}
+
+/// `GET /api/topics/TOPIC/results`: results as they are in the topic, with the address of the next
+/// page.
+pub(super) async fn list(
+    broker: &Arc<Broker>,
+    topic: &str,
+    question: &Question,
+) -> Result<Answer, Problem> {
+    const PARAMETERS: [&str; 5] = ["from", "to", "order", "limit", "cursor"];
+    let topic = broker.results.topic(topic)?;
+    let now_ms = clock::now_ms();
+    let order = match question.parameter("order") {
+        None | Some("" | "newest") => Order::NewestFirst,
+        Some("oldest") => Order::OldestFirst,
+        Some(other) => {
+            let reason = format!("order is {other:?}, expected newest or oldest");
+            return Err(Problem::bad_request(reason));
+        }
+    };
+    let wanted = ListQuestion {
+        after_ms: question.time("from", now_ms)?.unwrap_or(i64::MIN),
+        until_ms: question.time("to", now_ms)?.unwrap_or(i64::MAX),
+        order,
+        results_max: amount(question, "limit", RESULTS_DEFAULT, RESULTS_MAX)?,
+        place: cursor(question, order)?,
+        filter: filter(&topic, question, &PARAMETERS)?,
+    };
+    let times = [("from", wanted.after_ms), ("to", wanted.until_ms)];
+    let List { results, next } = broker.results.list(&topic, wanted).await?;
+    let mut body = Vec::from(b"{\"results\":[");
+    for (at, result) in results.iter().enumerate() {
+        if at > 0 {
+            body.push(b',');
+        }
+        body.extend_from_slice(&in_one_line(result));
+    }
+    let next = next.map(|next| address(question, &topic, times, order, &next));
+    let next = serde_json::to_vec(&next).unwrap_or_default();
+    body.extend_from_slice(b"],\"next\":");
+    body.extend_from_slice(&next);
+    body.push(b'}');
+    Ok(Answer {
+        status: StatusCode::OK,
+        content_type: JSON,
+        body: Bytes::from(body),
+    })
+}
+
+/// The address of the next page. Times that counted from now are written out.
+fn address(
+    question: &Question,
+    topic: &ResultTopic,
+    times: [(&str, i64); 2],
+    order: Order,
+    next: &Place,
+) -> String {
+    let mut query = form_urlencoded::Serializer::new(String::new());
+    for (name, value) in &question.parameters {
+        let time = times.iter().find(|(time, _)| time == name);
+        match time {
+            Some((_, time_ms)) if !value.is_empty() => {
+                query.append_pair(name, &time_ms.to_string());
+            }
+            _ if name == "cursor" => {}
+            _ => {
+                query.append_pair(name, value);
+            }
+        }
+    }
+    let cursor = format!("{},{}", next.window_end(order), next.group());
+    query.append_pair("cursor", &cursor);
+    // Topics have names that need no encoding.
+    format!("/api/topics/{}/results?{}", topic.name(), query.finish())
+}
+
+fn cursor(question: &Question, order: Order) -> Result<Option<Place>, Problem> {
+    let Some(cursor) = question.parameter("cursor") else {
+        return Ok(None);
+    };
+    let place = cursor.split_once(',').and_then(|(window_end, group)| {
+        let window_end = window_end.parse().ok()?;
+        Some(Place::new(order, window_end, group))
+    });
+    let wrong = || Problem::bad_request("cursor is not from the field next of an answer");
+    place.map(Some).ok_or_else(wrong)
+}
+
+/// Clients may have written JSON with line breaks. In a valid text, these are only white space.
+fn in_one_line(json: &Bytes) -> Bytes {
+    let is_break = |byte: &u8| matches!(byte, b'\n' | b'\r');
+    match json.iter().any(is_break) {
+        false => json.clone(),
+        true => json
+            .iter()
+            .filter(|byte| !is_break(byte))
+            .copied()
+            .collect(),
+    }
+}
+
+/// What a chart draws.
+#[derive(Debug, Serialize)]
+struct Drawing {
+    #[serde(flatten)]
+    chart: Chart,
+    #[serde(flatten)]
+    marks: Marks,
+}
+
+/// `GET /api/topics/TOPIC/chart`: a column for the largest groups, over time.
+pub(super) async fn chart(
+    broker: &Arc<Broker>,
+    rights: &Rights,
+    topic: &str,
+    question: &Question,
+) -> Result<Answer, Problem> {
+    const PARAMETERS: [&str; 6] = ["column", "from", "to", "top", "match", "points"];
+    let topic = broker.results.topic(topic)?;
+    let now_ms = clock::now_ms();
+    let to = question.time("to", now_ms)?.unwrap_or(now_ms);
+    let from = question.time("from", now_ms)?;
+    let filter = GroupFilter {
+        part: question.parameter("match").map(str::to_owned),
+        ..filter(&topic, question, &PARAMETERS)?
+    };
+    let wanted = ChartQuestion {
+        column: column(&topic, question.parameter("column"))?,
+        from: from.unwrap_or(to - CHART_LENGTH_MS),
+        to,
+        groups_max: amount(question, "top", GROUPS_DEFAULT, GROUPS_MAX)?,
+        points_max: amount(question, "points", POINTS_DEFAULT, POINTS_MAX)? as i64,
+        filter,
+        now_ms,
+    };
+    if wanted.from > wanted.to {
+        return Err(Problem::bad_request("from is after to"));
+    }
+    let after_ms = wanted.after_ms(&topic);
+    let made = broker
+        .results
+        .read(&topic, after_ms, to, now_ms, |contents| {
+            chart_of(&topic, contents, &wanted)
+        });
+    let chart = made.await?;
+    let marks = marks::of(broker, rights, &topic, &wanted, &chart).await;
+    json(&Drawing { chart, marks })
+}
+
+fn column(topic: &ResultTopic, name: Option<&str>) -> Result<usize, Problem> {
+    let mut columns = topic.columns.iter();
+    let found = match name {
+        Some(name) => columns.position(|column| column.name == name && column.is_number),
+        None => columns.position(|column| column.is_number),
+    };
+    found.ok_or_else(|| {
+        let known = topic.columns.iter().filter(|column| column.is_number);
+        let known: Vec<&str> = known.map(|column| &*column.name).collect();
+        Problem::bad_request(format!(
+            "topic {} has no column {} with numbers; it has {}",
+            topic.name(),
+            name.unwrap_or_default(),
+            known.join(", ")
+        ))
+    })
+}
+
+/// Begins to pass on results as they come. `last_event` is the position that a client saw last.
+pub async fn follow(
+    broker: &Arc<Broker>,
+    topic: &str,
+    question: &Question,
+    last_event: Option<&str>,
+) -> Result<Follower, Problem> {
+    let topic = broker.results.topic(topic)?;
+    let filter = filter(&topic, question, &["from"])?;
+    let position = last_event.map(|last_event| {
+        let position = Position::read(last_event, topic.derived.partitions);
+        position.ok_or_else(|| Problem::bad_request("Last-Event-ID is not from this topic"))
+    });
+    let begin = match (
+        position.transpose()?,
+        question.time("from", clock::now_ms())?,
+    ) {
+        (Some(position), _) => Begin::At(position),
+        (None, Some(after_ms)) => Begin::After(after_ms),
+        (None, None) => Begin::Now,
+    };
+    Ok(broker.results.follow(&topic, begin, filter).await?)
+}
+
+/// Reads a number of things, from 1 to `most`.
+fn amount(question: &Question, name: &str, default: i64, most: i64) -> Result<usize, Problem> {
+    let number = question.number(name)?.unwrap_or(default);
+    match usize::try_from(number) {
+        Ok(amount @ 1..) if number <= most => Ok(amount),
+        _ => Err(Problem::bad_request(format!(
+            "{name} is {number}, expected 1 to {most}"
+        ))),
+    }
+}
+
+/// Every parameter that is none of `others` must name a group column.
+fn filter(
+    topic: &ResultTopic,
+    question: &Question,
+    others: &[&str],
+) -> Result<GroupFilter, Problem> {
+    let mut filter = GroupFilter::default();
+    for (name, value) in &question.parameters {
+        let column = match name.strip_prefix(GROUP_PREFIX) {
+            Some(column) => column,
+            None if others.contains(&&**name) => continue,
+            None => name,
+        };
+        let at = topic.group_columns().position(|known| known == column);
+        let Some(at) = at else {
+            let columns: Vec<&str> = topic.group_columns().collect();
+            return Err(Problem::bad_request(format!(
+                "there is no parameter {name}, and topic {} has no group column of this name; \
+                 parameters: {}; group columns: {}",
+                topic.name(),
+                others.join(", "),
+                columns.join(", ")
+            )));
+        };
+        filter.values.push((at, value.clone()));
+    }
+    Ok(filter)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn results_are_written_in_one_line() {
+        assert_eq!(in_one_line(&Bytes::from_static(b"{\"a\":1}")), "{\"a\":1}");
+        assert_eq!(
+            in_one_line(&Bytes::from_static(b"{\r\n \"a\":1\n}")),
+            "{ \"a\":1}"
+        );
+    }
+}

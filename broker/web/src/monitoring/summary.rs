@@ -1,0 +1,175 @@
+//! Whether all is well: how many records come in, and how far the jobs are behind.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use streamgauge_jobs::status::JobState;
+use streamgauge_node::services::Broker;
+use streamgauge_process::clock;
+use streamgauge_process::meters::history::{SAMPLE_INTERVAL_MS, SAMPLES_MAX, Sample};
+
+use super::{Answer, Problem, Question, Scope, ask_others, json};
+
+/// Maximum number of jobs in an answer.
+const JOBS_MAX: usize = 20;
+
+/// One broker's part of the answer.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Part {
+    /// The time of the last value of both lines.
+    at: i64,
+    records_line: Vec<f64>,
+    behind_line: Vec<f64>,
+    results: f64,
+    jobs: Vec<Behind>,
+}
+
+/// How far a job is behind the clock, in milliseconds.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Behind {
+    topic: String,
+    behind: i64,
+}
+
+/// The answer for the whole cluster. The lines have a value for each five seconds, the last one for
+/// now.
+#[derive(Debug, PartialEq, Serialize)]
+struct Summary {
+    /// Records a second, without results.
+    records_in: f64,
+    records_line: Vec<f64>,
+    /// Results a second.
+    results: f64,
+    /// The jobs that are furthest behind.
+    jobs: Vec<Behind>,
+    /// Of the job that was furthest behind at that time, in milliseconds.
+    behind_line: Vec<f64>,
+}
+
+/// `GET /api/summary`
+pub(super) async fn summary(broker: &Arc<Broker>, question: &Question) -> Result<Answer, Problem> {
+    let own = part(broker);
+    if question.scope == Scope::Broker {
+        return json(&own);
+    }
+    let (others, _) = ask_others(broker, question).await;
+    let others = others.iter();
+    let others = others.filter_map(|(_, answer)| serde_json::from_slice(&answer.body).ok());
+    json(&sum_up(std::iter::once(own).chain(others).collect()))
+}
+
+fn part(broker: &Broker) -> Part {
+    let now_ms = clock::now_ms();
+    let delays = broker.jobs.all().into_iter().filter_map(|mut job| {
+        job.reported_at_ms = now_ms;
+        let behind = job.delay_ms(job.combine.watermark_ms)?;
+        (job.state != JobState::Elsewhere).then_some(Behind {
+            topic: job.name,
+            behind,
+        })
+    });
+    let jobs = furthest_behind(delays.collect());
+    let history = broker.meters.history();
+    let line = |read: fn(&Sample) -> f64| history.samples().map(read).map(rounded).collect();
+    Part {
+        at: history.at_ms(),
+        records_line: line(|sample| sample.records_in),
+        behind_line: line(|sample| sample.behind_ms as f64),
+        results: history.newest().map_or(0.0, |sample| sample.results),
+        jobs,
+    }
+}
+
+fn sum_up(parts: Vec<Part>) -> Summary {
+    // A broker may have taken its last sample while another had not. The lines end with the last
+    // time that all know.
+    let newest = parts.iter().map(|part| part.at).max().unwrap_or(0);
+    let is_current = |part: &&Part| newest - part.at <= SAMPLE_INTERVAL_MS;
+    let current: Vec<&Part> = parts.iter().filter(is_current).collect();
+    let end = current.iter().map(|part| part.at).min().unwrap_or(0);
+    let join = |line: fn(&Part) -> &[f64], add: fn(f64, f64) -> f64| {
+        let lines = current.iter().map(|part| {
+            let surplus = usize::from(part.at > end);
+            let line = line(part);
+            &line[..line.len().saturating_sub(surplus)]
+        });
+        joined(&lines.collect::<Vec<_>>(), add)
+    };
+    let records_line = join(|part| &part.records_line, |sum, more| sum + more);
+    Summary {
+        records_in: records_line.last().copied().unwrap_or(0.0),
+        records_line,
+        results: rounded(parts.iter().map(|part| part.results).sum()),
+        behind_line: join(|part| &part.behind_line, f64::max),
+        jobs: furthest_behind(parts.into_iter().flat_map(|part| part.jobs).collect()),
+    }
+}
+
+/// Joins lines that end at the same time. They may begin at different ones.
+fn joined(lines: &[&[f64]], add: fn(f64, f64) -> f64) -> Vec<f64> {
+    let length = lines.iter().map(|line| line.len()).max().unwrap_or(0);
+    let mut joined = vec![0.0; length.min(SAMPLES_MAX)];
+    for line in lines {
+        for (sum, value) in joined.iter_mut().rev().zip(line.iter().rev()) {
+            *sum = rounded(add(*sum, *value));
+        }
+    }
+    joined
+}
+
+fn furthest_behind(mut jobs: Vec<Behind>) -> Vec<Behind> {
+    jobs.sort_by(|one, other| (other.behind, &one.topic).cmp(&(one.behind, &other.topic)));
+    jobs.truncate(JOBS_MAX);
+    jobs
+}
+
+/// One digit is enough for people, and keeps answers short.
+fn rounded(value: f64) -> f64 {
+    (value * 10.0).round() / 10.0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn part(at: i64, records_line: &[f64], jobs: &[(&str, i64)]) -> Part {
+        Part {
+            at: at * SAMPLE_INTERVAL_MS,
+            records_line: records_line.to_vec(),
+            behind_line: records_line.to_vec(),
+            results: 1.5,
+            jobs: jobs
+                .iter()
+                .map(|(topic, behind)| Behind {
+                    topic: (*topic).to_owned(),
+                    behind: *behind,
+                })
+                .collect(),
+        }
+    }
+
+    #[test]
+    fn brokers_are_added_up_time_by_time() {
+        let summary = sum_up(vec![
+            part(7, &[1.0, 2.0, 3.0], &[("orders", 5)]),
+            // This broker has taken its next sample already.
+            part(8, &[10.0, 20.0, 30.0, 99.0], &[("views", 7), ("clicks", 5)]),
+            // This one has started a moment ago.
+            part(7, &[100.0], &[]),
+            // This one stands still.
+            part(1, &[1_000.0], &[]),
+        ]);
+        assert_eq!(summary.records_line, [11.0, 22.0, 133.0]);
+        assert_eq!(summary.behind_line, [10.0, 20.0, 100.0]);
+        assert_eq!((summary.records_in, summary.results), (133.0, 6.0));
+        let jobs: Vec<&str> = summary.jobs.iter().map(|job| &*job.topic).collect();
+        assert_eq!(jobs, ["views", "clicks", "orders"]);
+    }
+
+    #[test]
+    fn a_broker_that_has_just_started_has_a_summary_without_values() {
+        let summary = sum_up(vec![Part::default()]);
+        assert_eq!((summary.records_in, summary.records_line.len()), (0.0, 0));
+    }
+}

@@ -1,0 +1,158 @@
+//! The topics of the cluster: what is in them, and how fast it comes.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use streamgauge_node::services::Broker;
+use streamgauge_replica::topics::{TopicHandle, is_internal};
+use streamgauge_security::{Operation, Resource, Rights};
+
+use super::listing::Wanted;
+use super::question::Scope;
+use super::{Answer, Problem, Question, ask_others, json};
+
+/// What a broker knows of a topic whose partitions it leads, or some of them.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+struct Led {
+    /// Records a second; `None` if the flow is not known yet.
+    per_second: Option<f64>,
+    bytes: u64,
+}
+
+impl Led {
+    fn add(&mut self, other: Led) {
+        self.bytes += other.bytes;
+        self.per_second = match (self.per_second, other.per_second) {
+            (Some(one), Some(two)) => Some(one + two),
+            (one, two) => one.or(two),
+        };
+    }
+}
+
+/// A topic as clients of the API see it.
+#[derive(Debug, Serialize)]
+struct TopicLine {
+    name: String,
+    partitions: i32,
+    replicas: usize,
+    #[serde(flatten)]
+    led: Led,
+    /// -1 if records are kept whatever their age.
+    retention_ms: i64,
+    is_compacted: bool,
+    /// The topic that a derived one is made from.
+    source: Option<String>,
+    description: Option<String>,
+}
+
+/// `GET /api/topics?filter=&limit=`: the topics with the most records a second first. Internal
+/// topics are there if the filter begins like their names.
+pub(super) async fn list(
+    broker: &Arc<Broker>,
+    rights: &Rights,
+    question: &Question,
+) -> Result<Answer, Problem> {
+    let wanted = Wanted::of(question)?;
+    let mut here = led_here(broker, |name| {
+        wanted.matches(name) && (wanted.names_internal_topics() || !is_internal(name))
+    });
+    if question.scope == Scope::Broker {
+        return json(&here);
+    }
+    add_others(broker, question, &mut here).await;
+    let mut topics = broker.node.topics.all();
+    topics.retain(|topic| wanted.names_internal_topics() || !topic.is_internal());
+    topics.retain(|topic| rights.allow(Operation::Describe, Resource::Topic(&topic.name)));
+    let flow = |topic: &TopicHandle| {
+        let led = here.get(&*topic.name);
+        led.and_then(|led| led.per_second).unwrap_or_default()
+    };
+    topics.sort_by(|one, other| {
+        let by_flow = flow(other).total_cmp(&flow(one));
+        by_flow.then_with(|| one.name.cmp(&other.name))
+    });
+    let listed = wanted.take(topics, |topic| &topic.name);
+    json(&listed.map(|topic| line(broker, &topic, &here)))
+}
+
+/// `GET /api/topics/TOPIC`.
+pub(super) async fn describe(
+    broker: &Arc<Broker>,
+    question: &Question,
+    name: &str,
+) -> Result<Answer, Problem> {
+    let mut here = led_here(broker, |other| other == name);
+    if question.scope == Scope::Broker {
+        return json(&here);
+    }
+    let topic = find(broker, name)?;
+    add_others(broker, question, &mut here).await;
+    json(&line(broker, &topic, &here))
+}
+
+pub(super) fn find(broker: &Broker, name: &str) -> Result<Arc<TopicHandle>, Problem> {
+    let topic = broker.node.topics.by_name(name);
+    topic.ok_or_else(|| Problem::not_found(format!("there is no topic {name}")))
+}
+
+fn line(broker: &Broker, topic: &TopicHandle, led: &HashMap<String, Led>) -> TopicLine {
+    let derived = broker.derived(&topic.name);
+    let config = topic.config();
+    let declared = broker.node.controller.read(|image| {
+        let topic = image.topic_by_id(topic.topic_id)?;
+        topic.partitions.first().map(Vec::len)
+    });
+    TopicLine {
+        name: topic.name.to_string(),
+        partitions: topic.partition_count(),
+        replicas: declared.unwrap_or_default(),
+        led: led.get(&*topic.name).copied().unwrap_or_default(),
+        retention_ms: match config.cleanup_policy.delete {
+            true => config.retention_ms,
+            false => -1,
+        },
+        is_compacted: config.cleanup_policy.compact,
+        source: derived
+            .as_ref()
+            .map(|derived| derived.plan.source.topic.clone()),
+        description: derived.and_then(|derived| derived.description.clone()),
+    }
+}
+
+fn led_here(broker: &Broker, is_wanted: impl Fn(&str) -> bool) -> HashMap<String, Led> {
+    let flows = broker.flows.per_second();
+    let mut found = HashMap::new();
+    for topic in broker.node.topics.all() {
+        if !is_wanted(&topic.name) {
+            continue;
+        }
+        let mut partitions = topic.handles();
+        partitions.retain(|partition| partition.view().is_serving());
+        if partitions.is_empty() {
+            continue;
+        }
+        let sizes = partitions
+            .iter()
+            .map(|partition| partition.view().reader().size_in_bytes());
+        let per_second = flows
+            .as_ref()
+            .map(|flows| flows.get(&topic.topic_id).copied().unwrap_or_default());
+        let led = Led {
+            per_second,
+            bytes: sizes.sum(),
+        };
+        found.insert(topic.name.to_string(), led);
+    }
+    found
+}
+
+async fn add_others(broker: &Broker, question: &Question, here: &mut HashMap<String, Led>) {
+    let (answers, _) = ask_others(broker, question).await;
+    for (_, answer) in answers {
+        let there: HashMap<String, Led> = serde_json::from_slice(&answer.body).unwrap_or_default();
+        for (name, led) in there {
+            here.entry(name).or_default().add(led);
+        }
+    }
+}

@@ -1,0 +1,172 @@
+//! What is usual for a group, as an alert rule about anomalies has learned it. Charts draw it as a
+//! band.
+//!
+//! Only the broker that runs the alert topic's job knows it. The others ask.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use streamgauge_aggregator::alert::Usual;
+use streamgauge_node::services::Broker;
+use streamgauge_process::clock;
+
+use super::{Answer, PATIENCE, Problem, Question, Scope, ask_others, json};
+
+/// How many times one question may name.
+const TIMES_MAX: usize = 4_000;
+
+/// What is usual in a window. Without numbers and time, windows at this time of the season are
+/// mostly empty, so that nothing is unusual.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct UsualAt {
+    /// Where the window begins.
+    pub start_ms: i64,
+    pub usual: Option<f64>,
+    pub lower: Option<f64>,
+    pub upper: Option<f64>,
+    /// How long the rule has still to learn before it can say what is usual.
+    pub learning_ms: Option<i64>,
+}
+
+impl UsualAt {
+    fn new(start_ms: i64, usual: Usual) -> UsualAt {
+        let unknown = UsualAt {
+            start_ms,
+            ..UsualAt::default()
+        };
+        match usual {
+            Usual::Sparse => unknown,
+            Usual::Learning { left_ms } => UsualAt {
+                learning_ms: Some(left_ms),
+                ..unknown
+            },
+            Usual::Band(band) => UsualAt {
+                usual: Some(band.usual),
+                lower: Some(band.lower),
+                upper: Some(band.upper),
+                ..unknown
+            },
+        }
+    }
+}
+
+/// `GET /api/jobs/TOPIC/usual?alert=&group=&at=`: what an alert rule takes for usual. The group is
+/// a JSON object of its columns. `at` names the starts of windows, with commas between them; by
+/// default, it is now.
+pub(super) async fn find(
+    broker: &Arc<Broker>,
+    question: &Question,
+    topic: &str,
+) -> Result<Answer, Problem> {
+    let alert = question.parameter("alert").unwrap_or_default();
+    let group = question.parameter("group").unwrap_or("{}");
+    let starts_ms = starts(question.parameter("at"), clock::now_ms())?;
+    let known = match question.scope {
+        Scope::Broker => here(broker, topic, alert, group, &starts_ms).await,
+        Scope::Cluster => usual(broker, topic, alert, group, &starts_ms).await,
+    };
+    let known = known.ok_or_else(|| {
+        Problem::not_found(format!(
+            "no job makes topic {topic} with a rule {alert:?} about anomalies that knows the group \
+             {group}"
+        ))
+    });
+    json(&known?)
+}
+
+/// The same for a chart. `None` if nobody knows.
+pub(super) async fn usual(
+    broker: &Arc<Broker>,
+    topic: &str,
+    alert: &str,
+    group: &str,
+    starts_ms: &[i64],
+) -> Option<Vec<UsualAt>> {
+    if let Some(known) = here(broker, topic, alert, group, starts_ms).await {
+        return Some(known);
+    }
+    let starts: Vec<String> = starts_ms.iter().map(i64::to_string).collect();
+    let query = form_urlencoded::Serializer::new(String::new())
+        .append_pair("alert", alert)
+        .append_pair("group", group)
+        .append_pair("at", &starts.join(","))
+        .finish();
+    // Topics have names that need no encoding.
+    let target = format!("/api/jobs/{topic}/usual?{query}");
+    let question = Question::new("GET", &target, Bytes::new()).ok()?;
+    let (answers, _) = ask_others(broker, &question).await;
+    let mut known = answers.into_iter().filter_map(|(_, answer)| {
+        let known = answer.status.is_success().then_some(answer.body)?;
+        serde_json::from_slice(&known).ok()
+    });
+    known.next()
+}
+
+/// What the jobs of this broker know.
+async fn here(
+    broker: &Broker,
+    topic: &str,
+    alert: &str,
+    group: &str,
+    starts_ms: &[i64],
+) -> Option<Vec<UsualAt>> {
+    let known = broker.jobs.usual(topic, alert, group, starts_ms);
+    // A job does not answer while it waits for a log.
+    let known = tokio::time::timeout(PATIENCE, known).await.ok()??;
+    let known = starts_ms.iter().zip(known);
+    Some(known.map(|(at, usual)| UsualAt::new(*at, usual)).collect())
+}
+
+fn starts(list: Option<&str>, now_ms: i64) -> Result<Vec<i64>, Problem> {
+    let Some(list) = list.filter(|list| !list.is_empty()) else {
+        return Ok(vec![now_ms]);
+    };
+    let starts = list.split(',').take(TIMES_MAX + 1).map(|start| {
+        start.parse().map_err(|_| {
+            Problem::bad_request(format!(
+                "at has {start:?}, expected milliseconds since the epoch, with commas between them"
+            ))
+        })
+    });
+    let starts: Vec<i64> = starts.collect::<Result<_, Problem>>()?;
+    match starts.len() {
+        ..=TIMES_MAX => Ok(starts),
+        _ => Err(Problem::bad_request(format!(
+            "at names more than {TIMES_MAX} times"
+        ))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use streamgauge_aggregator::alert::Band;
+
+    use super::*;
+
+    #[test]
+    fn times_are_listed_with_commas_and_default_to_now() {
+        assert_eq!(starts(None, 7), Ok(vec![7]));
+        assert_eq!(starts(Some(""), 7), Ok(vec![7]));
+        assert_eq!(starts(Some("60000,-1"), 7), Ok(vec![60_000, -1]));
+        assert!(starts(Some("60000,"), 7).is_err());
+        let many = "1,".repeat(TIMES_MAX) + "1";
+        assert!(starts(Some(&many), 7).is_err());
+    }
+
+    #[test]
+    fn a_rule_that_still_learns_says_how_long() {
+        let learning = UsualAt::new(5, Usual::Learning { left_ms: 60_000 });
+        assert_eq!((learning.learning_ms, learning.usual), (Some(60_000), None));
+        let band = Band {
+            usual: 10.0,
+            lower: 5.5,
+            upper: 16.0,
+        };
+        let known = serde_json::to_string(&UsualAt::new(5, Usual::Band(band))).unwrap();
+        assert_eq!(
+            known,
+            r#"{"start_ms":5,"usual":10.0,"lower":5.5,"upper":16.0,"learning_ms":null}"#
+        );
+    }
+}

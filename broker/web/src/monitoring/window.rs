@@ -1,0 +1,429 @@
+//! The source records behind a result: those of its group whose event time lies in its window.
+//!
+//! Event times mostly follow the order of records. So the place where a window begins is found by
+//! halving the log, and the search ends where the job would have closed the window.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use streamgauge_aggregator::job::{Job, Reading, Split};
+use streamgauge_aggregator::plan::{EventTime, Plan};
+use streamgauge_jobs::log::LogError;
+use streamgauge_jobs::schemas::{SchemaRegistry, fetch};
+use streamgauge_node::services::Broker;
+use streamgauge_node::services::plans::Derived;
+use streamgauge_node::services::records::{self, ShownRecord};
+use streamgauge_protocol::batch::RecordRef;
+use streamgauge_replica::shard::handle::PartitionHandle;
+
+use super::{Answer, Problem, Question, Scope, ask_others, json, schemas, topics};
+
+/// How many records are shown.
+const SHOWN_MAX: usize = 40;
+/// How much of each partition is searched, and read at a time.
+const SEARCHED_BYTES_MAX: usize = 64 << 20;
+const CHUNK_BYTES: usize = 1 << 20;
+/// How much is looked at to learn the event time at some place of the log. With a few records, a
+/// late one could mislead.
+const PROBE_BYTES: usize = 32 << 10;
+/// Fewer offsets than this are not halved again.
+const HALVED_MIN: i64 = 500;
+
+/// The most schemas that are asked for in one chunk.
+const LOOKUPS_MAX: usize = 100;
+
+/// The records of a window and group.
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct WindowRecords {
+    start_ms: i64,
+    end_ms: i64,
+    /// How many were found.
+    count: u64,
+    /// False if the search ended early because there was too much to read.
+    is_complete: bool,
+    /// The first of them, by their event time.
+    records: Vec<ShownRecord>,
+}
+
+/// `GET /api/topics/TOPIC/window?start=&end=&group=`. The bounds are event times; without an end, it
+/// is that of the window. The group is a JSON object of its columns.
+pub(super) async fn find(
+    broker: &Arc<Broker>,
+    question: &Question,
+    topic: &str,
+) -> Result<Answer, Problem> {
+    let derived = broker.derived(topic);
+    let derived = derived.filter(|derived| !derived.has_alerts());
+    let derived =
+        derived.ok_or_else(|| Problem::not_found(format!("no aggregation makes topic {topic}")))?;
+    if let EventTime::Processing = derived.plan.event_time {
+        return Err(Problem::bad_request(
+            "this aggregation goes by the time at which it read each record, which is not kept",
+        ));
+    }
+    if derived.plan.flow.is_some() {
+        return Err(Problem::bad_request(
+            "the records behind a result can be shown only for aggregations of a single topic",
+        ));
+    }
+    derived.plan.schemas.forget_unknown();
+    let wanted = Arc::new(wanted(question, derived)?);
+    let source = topics::find(broker, &wanted.derived.plan.source.topic)?;
+    let mut partitions = source.handles();
+    partitions.retain(|partition| partition.view().is_serving());
+    let mut found = WindowRecords {
+        start_ms: wanted.times.start,
+        end_ms: wanted.times.end,
+        is_complete: true,
+        ..WindowRecords::default()
+    };
+    for partition in &partitions {
+        let more = search(partition, &wanted, &*broker.schemas).await;
+        add(
+            &mut found,
+            more.map_err(|error| Problem::unavailable(error.to_string()))?,
+        );
+    }
+    schemas::show_as_json(broker, &mut found.records).await;
+    let are_all_here = i32::try_from(partitions.len()) == Ok(source.partition_count());
+    if question.scope == Scope::Cluster && !are_all_here {
+        let (answers, silent) = ask_others(broker, question).await;
+        found.is_complete &= silent.is_empty();
+        for (_, answer) in answers {
+            match serde_json::from_slice(&answer.body) {
+                Ok(more) => add(&mut found, more),
+                Err(_) => found.is_complete = false,
+            }
+        }
+    }
+    json(&found)
+}
+
+fn add(found: &mut WindowRecords, more: WindowRecords) {
+    found.count += more.count;
+    found.is_complete &= more.is_complete;
+    found.records.extend(more.records);
+    found
+        .records
+        .sort_by_key(|record| (record.time_ms, record.partition, record.offset));
+    found.records.truncate(SHOWN_MAX);
+}
+
+struct Wanted {
+    derived: Arc<Derived>,
+    times: Range<i64>,
+    group: Value,
+}
+
+fn wanted(question: &Question, derived: Arc<Derived>) -> Result<Wanted, Problem> {
+    let start_ms = question.number("start")?;
+    let start_ms = start_ms.ok_or_else(|| {
+        Problem::bad_request("start is missing: the window's first millisecond since the epoch")
+    })?;
+    let window = derived.plan.window.pane_at(start_ms).map(|pane| pane.last);
+    let end_ms = question.number("end")?;
+    let end_ms = end_ms.or(window.map(|window| window.end()));
+    let end_ms = end_ms.filter(|end_ms| *end_ms > start_ms);
+    let group = question.parameter("group").unwrap_or("{}");
+    let group: Value = serde_json::from_str(group)
+        .map_err(|error| Problem::bad_request(format!("group is no JSON object: {error}")))?;
+    let columns = derived.plan.group_by.iter();
+    let columns: Vec<&str> = columns.map(|column| &*column.name).collect();
+    let has_all = |group: &Value| columns.iter().all(|column| group.get(column).is_some());
+    if !has_all(&group) {
+        return Err(Problem::bad_request(format!(
+            "group must have the columns {}, as in {{\"{}\":…}}",
+            columns.join(", "),
+            columns.first().copied().unwrap_or_default()
+        )));
+    }
+    Ok(Wanted {
+        times: start_ms
+            ..end_ms.ok_or_else(|| Problem::bad_request("end must be later than start"))?,
+        derived,
+        group,
+    })
+}
+
+async fn search(
+    partition: &PartitionHandle,
+    wanted: &Arc<Wanted>,
+    registry: &dyn SchemaRegistry,
+) -> Result<WindowRecords, LogError> {
+    let view = partition.view();
+    let index = view.key().index;
+    let end = view.last_stable_offset();
+    let mut next = begin(partition, wanted, registry).await?;
+    let mut searched = Searched::new(Arc::clone(wanted), index);
+    let mut bytes = 0;
+    while next < end && !searched.is_past_window() && bytes < SEARCHED_BYTES_MAX {
+        let (batches, read_to) = records::read(partition, next..end, CHUNK_BYTES).await?;
+        if read_to <= next {
+            break;
+        }
+        bytes += batches.iter().map(Bytes::len).sum::<usize>();
+        searched = look(searched, batches, next..end, registry).await?;
+        next = read_to;
+    }
+    searched.found.is_complete = next >= end || searched.is_past_window();
+    Ok(searched.found)
+}
+
+/// Decompresses and decodes on a thread that may take its time.
+async fn look(
+    mut searched: Searched,
+    batches: Vec<Bytes>,
+    mut offsets: Range<i64>,
+    registry: &dyn SchemaRegistry,
+) -> Result<Searched, LogError> {
+    for _ in 0..=LOOKUPS_MAX {
+        let (batches, rest) = (batches.clone(), offsets.clone());
+        let looking =
+            tokio::task::spawn_blocking(move || (searched.look_at(&batches, &rest), searched));
+        let missing;
+        (missing, searched) = looking
+            .await
+            .map_err(|error| LogError::Failed(error.to_string()))?;
+        let Some((offset, id)) = missing else {
+            return Ok(searched);
+        };
+        let known = &searched.wanted.derived.plan.schemas;
+        fetch(registry, id, known).await.map_err(LogError::Failed)?;
+        offsets.start = offset;
+    }
+    Err(LogError::Failed(
+        "the records name too many schemas".to_owned(),
+    ))
+}
+
+/// An offset shortly before the first record of the window.
+async fn begin(
+    partition: &PartitionHandle,
+    wanted: &Arc<Wanted>,
+    registry: &dyn SchemaRegistry,
+) -> Result<i64, LogError> {
+    let view = partition.view();
+    let (mut from, mut to) = (view.log_start_offset(), view.last_stable_offset());
+    let plan = &wanted.derived.plan;
+    let bound_ms = plan.max_out_of_orderness_ms.max(1_000);
+    while to - from > HALVED_MIN {
+        let middle = from + (to - from) / 2;
+        let (batches, read_to) = records::read(partition, middle..to, PROBE_BYTES).await?;
+        let probe = Searched::new(Arc::clone(wanted), view.key().index);
+        let probe = look(probe, batches, middle..to, registry).await?;
+        // Where no record has a time, the window may have begun before.
+        let is_before = |newest_ms| newest_ms < wanted.times.start.saturating_sub(bound_ms);
+        if probe.newest_ms.is_some_and(is_before) && read_to > middle {
+            from = read_to;
+        } else {
+            to = middle;
+        }
+    }
+    Ok(from)
+}
+
+/// What was seen of a partition.
+struct Searched {
+    wanted: Arc<Wanted>,
+    partition: i32,
+    found: WindowRecords,
+    /// The latest event time.
+    newest_ms: Option<i64>,
+    /// The bytes of the group, once a record of it was found.
+    group: Option<Vec<u8>>,
+}
+
+impl Searched {
+    fn new(wanted: Arc<Wanted>, partition: i32) -> Searched {
+        Searched {
+            wanted,
+            partition,
+            found: WindowRecords::default(),
+            newest_ms: None,
+            group: None,
+        }
+    }
+
+    /// True if the partition's own watermark has passed the window, and the time for which late
+    /// records still count.
+    fn is_past_window(&self) -> bool {
+        let plan = &self.wanted.derived.plan;
+        let patience_ms = plan
+            .max_out_of_orderness_ms
+            .saturating_add(plan.allowed_lateness_ms);
+        let newest_ms = self.newest_ms.unwrap_or(i64::MIN);
+        newest_ms.saturating_sub(patience_ms) >= self.wanted.times.end
+    }
+
+    /// Stops at a record whose schema must be fetched, and returns its offset and the id.
+    fn look_at(&mut self, batches: &[Bytes], offsets: &Range<i64>) -> Option<(i64, i32)> {
+        let wanted = Arc::clone(&self.wanted);
+        let plan = &wanted.derived.plan;
+        let mut kept: <Plan as Job>::Scratch<'_> = Default::default();
+        let mut group = Vec::new();
+        for batch in records::open(batches, offsets) {
+            let mut scratch = Plan::next_scratch(kept);
+            for record in records::within(&batch, offsets) {
+                let missing = match plan.split(self.partition, &record) {
+                    Split::Whole => self.look_at_row(plan, &record, &mut scratch, &mut group),
+                    Split::Unread(Reading::NeedsSchema { id }) => Some(id),
+                    Split::Unread(_) => None,
+                    Split::Rows(values) => {
+                        let mut own = Default::default();
+                        values.iter().find_map(|value| {
+                            let row = RecordRef {
+                                value: Some(value),
+                                ..record
+                            };
+                            self.look_at_row(plan, &row, &mut own, &mut group)
+                        })
+                    }
+                };
+                if let Some(id) = missing {
+                    return Some((record.offset, id));
+                }
+            }
+            kept = Plan::next_scratch(scratch);
+        }
+        None
+    }
+
+    /// Takes a record, or one element of its list. Returns the id of a schema that must be fetched.
+    fn look_at_row<'a>(
+        &mut self,
+        plan: &Plan,
+        row: &RecordRef<'a>,
+        scratch: &mut <Plan as Job>::Scratch<'a>,
+        group: &mut Vec<u8>,
+    ) -> Option<i32> {
+        group.clear();
+        let earliest_ms = self.newest_ms.unwrap_or(i64::MIN);
+        let (event_time, is_kept) =
+            match plan.read(self.partition, row, earliest_ms, scratch, group) {
+                Reading::NeedsSchema { id } => return Some(id),
+                Reading::Row { event_time } => (event_time, true),
+                Reading::Filtered { event_time } => (event_time, false),
+                _ => return None,
+            };
+        self.newest_ms = Some(event_time.max(earliest_ms));
+        if is_kept && self.wanted.times.contains(&event_time) && self.is_wanted(group) {
+            self.found.count += 1;
+            if self.found.records.len() < SHOWN_MAX {
+                self.found.records.push(ShownRecord {
+                    time_ms: event_time,
+                    ..ShownRecord::new(self.partition, row)
+                });
+            }
+        }
+        None
+    }
+
+    fn is_wanted(&mut self, group: &[u8]) -> bool {
+        if let Some(known) = &self.group {
+            return known == group;
+        }
+        let plan = &self.wanted.derived.plan;
+        let key: Value = serde_json::from_str(&plan.group_key(group)).unwrap_or_default();
+        let mut columns = plan.group_by.iter();
+        let is_wanted = columns.all(|column| {
+            let (own, wanted) = (key.get(&column.name), self.wanted.group.get(&column.name));
+            own.map(text) == wanted.map(text)
+        });
+        if is_wanted {
+            self.group = Some(group.to_vec());
+        }
+        is_wanted
+    }
+}
+
+fn text(value: &Value) -> String {
+    match value {
+        Value::String(text) => text.clone(),
+        other => other.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use streamgauge_aggregator::check::compile;
+    use streamgauge_protocol::batch::BatchBuilder;
+
+    use super::*;
+
+    fn searched(target: &str) -> Result<Searched, Problem> {
+        let text = "topic: t\nfrom: { topic: s }\ntime: { field: at, unit: ms, max_out_of_orderness: 5s }\n\
+                    where: paid\ngroup_by: [shop]\nwindow: { tumbling: 1m }\naggregate: { n: count(*) }\n";
+        searched_in(text, target)
+    }
+
+    fn searched_in(text: &str, target: &str) -> Result<Searched, Problem> {
+        let derived = Derived {
+            description: None,
+            plan: compile("t", text).unwrap(),
+        };
+        let question = Question::new("GET", target, Bytes::new()).unwrap();
+        Ok(Searched::new(
+            Arc::new(wanted(&question, Arc::new(derived))?),
+            3,
+        ))
+    }
+
+    #[test]
+    fn the_records_of_the_group_and_window_are_found() {
+        let minute = 1_767_268_800_000_i64;
+        let target = format!("/w?start={minute}&group=%7B%22shop%22:%22amber%22%7D");
+        let mut searched = searched(&target).unwrap();
+        let mut batch = BatchBuilder::new().base_offset(100);
+        for (at_ms, shop, paid) in [
+            (-1, "amber", true),
+            (0, "amber", true),
+            (10, "birch", true),
+            (20, "amber", false),
+            (59_999, "amber", true),
+            (60_000, "amber", true),
+            (5, "amber", true),
+        ] {
+            let at = minute + at_ms;
+            let value = format!("{{\"at\":{at},\"shop\":\"{shop}\",\"paid\":{paid}}}");
+            batch = batch.record(7, None, Some(value.as_bytes()));
+        }
+        let batch = batch.record(7, None, Some(b"no JSON"));
+        searched.look_at(&[batch.build().unwrap()], &(0..1_000));
+        let found: Vec<i64> = searched
+            .found
+            .records
+            .iter()
+            .map(|found| found.offset)
+            .collect();
+        assert_eq!((searched.found.count, &*found), (3, &[101, 104, 106][..]));
+        assert_eq!(searched.found.records[1].time_ms, minute + 59_999);
+        assert_eq!(searched.newest_ms, Some(minute + 60_000));
+        assert!(!searched.is_past_window());
+        searched.newest_ms = Some(minute + 65_000);
+        assert!(searched.is_past_window());
+    }
+
+    #[test]
+    fn the_elements_of_a_list_are_found_one_by_one() {
+        let text = "topic: t\nfrom: { topic: s, unnest: calls }\ntime: { field: at, unit: s }\n\
+                    window: { tumbling: 1m }\naggregate: { n: count(*) }\n";
+        let mut searched = searched_in(text, "/w?start=1767268800000").unwrap();
+        let value = br#"{"calls":[{"at":1767268801},{"at":1767268802},{"at":1767268861}]}"#;
+        let batch = BatchBuilder::new().record(7, None, Some(value));
+        searched.look_at(&[batch.build().unwrap()], &(0..1));
+        assert_eq!(searched.found.count, 2);
+    }
+
+    #[test]
+    fn a_question_without_its_group_or_time_is_told_what_is_missing() {
+        let reason = |target: &str| searched(target).err().unwrap().reason;
+        assert!(reason("/w?start=5").contains("columns shop"));
+        assert!(reason("/w?group=%7B%7D").contains("start is missing"));
+        assert!(reason("/w?start=5&group=x").contains("no JSON object"));
+        let turned = "/w?start=5&end=4&group=%7B%22shop%22:1%7D";
+        assert!(reason(turned).contains("later than start"));
+    }
+}
