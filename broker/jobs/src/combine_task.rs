@@ -23,18 +23,19 @@ use streamgauge_protocol::batch::validate::UNPACK_BYTES_MAX;
 use streamgauge_replica::shard::derived_times::DerivedTimes;
 use tokio::sync::{Notify, watch};
 
-use super::Clock;
-use super::delegation::{Delegation, Turn};
 use super::error::JobError;
-use super::internal::{StartMark, partials_batch};
-use super::job::{JobContext, JobSpec};
-use super::log::{JobLog, LogError};
-use super::merge_links::{MergeHandle, MergeState, states};
-use super::pauses::Pauses;
-use super::schemas;
-use super::shared_reads::{self, JobColumns, SharedReader};
-use super::source_time::{Answer, SourceTimes};
+use super::spec::RESULT_INTERVAL_MS;
 use super::status::{CombineStatus, JobState, RecordExample, SourceStatus, StatusCell};
+use crate::config::Clock;
+use crate::merge::merge_links::{MergeHandle, MergeState, states};
+use crate::partitions::log::{JobLog, LogError};
+use crate::remote::delegation::{Delegation, Turn};
+use crate::source::schemas;
+use crate::source::shared_reads::{self, JobColumns, SharedReader};
+use crate::source::source_time::{Answer, SourceTimes};
+use crate::spec::{JobContext, JobSpec};
+use crate::state::internal::{StartMark, partials_batch};
+use crate::status::pauses::Pauses;
 
 /// Reading pauses while more bytes of partials than this are unanswered.
 const IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
@@ -43,10 +44,6 @@ const MERGE_LAG_MAX: i64 = 8192;
 /// How often a job without new records flushes, to mark idle sources and to send covers without
 /// rows.
 const QUIET_TICK_MS: i64 = 250;
-/// Results are passed on at once when all records have been read. While there is more to read, and
-/// for records that refine results, flushes are at least this far apart: in a backlog of short
-/// windows, each chunk may end many.
-pub const RESULT_INTERVAL_MS: i64 = 50;
 /// The longest wait for the clock.
 const WAIT_MS_MAX: i64 = 1_000;
 

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use streamgauge_aggregator::levels::LevelError;
 use thiserror::Error;
 
-use super::log::LogError;
+use crate::partitions::log::LogError;
 
 #[derive(Debug, Clone, PartialEq, Eq, Error, Serialize, Deserialize)]
 pub enum JobError {

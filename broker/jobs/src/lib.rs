@@ -19,41 +19,27 @@
 //! They run on threads of their own, because folding, decompressing and reading cold logs would
 //! hold up connections.
 
-mod advice;
-mod broker_cluster;
-mod checkpoint;
-pub mod cluster;
-mod cluster_log;
+mod lifecycle;
+
 mod combine_task;
-pub mod declared;
-mod delegation;
-mod error;
-mod guest;
-mod internal;
-mod job;
-pub mod limits;
-pub mod log;
-mod merge_links;
-mod merge_place;
-mod merge_task;
-mod opening;
-mod output;
-pub mod overview;
-pub mod partition_request;
-mod pauses;
-mod prepare;
-pub mod reader;
-mod reminder;
-mod replan;
-mod scan;
-pub mod schemas;
-mod shared_reads;
-pub mod source_ends;
-mod source_time;
-mod start_mark;
+
+mod remote;
+
+mod merge;
+
+mod spec;
+
+mod config;
+
+mod source;
+
+mod state;
 pub mod status;
-mod steward;
-mod supervisor;
+
+mod error;
+
+mod partitions;
+
 #[cfg(any(test, feature = "test-util"))]
 pub mod test_util;
 #[cfg(test)]
@@ -61,39 +47,21 @@ mod tests;
 
 use std::sync::Arc;
 
-use streamgauge_aggregator::merge::MergerConfig;
 use streamgauge_process::fatal::Failures;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-pub use broker_cluster::BrokerCluster;
-pub use checkpoint::CheckpointPolicy;
 use cluster::JobCluster;
-pub use shared_reads::SharedReads;
-pub use status::StatusRegistry;
-pub use supervisor::supervise;
-
-/// Milliseconds since the epoch.
-pub type Clock = Arc<dyn Fn() -> i64 + Send + Sync>;
-
-/// Settings of the runtime.
-#[derive(Clone)]
-pub struct JobsConfig {
-    pub broker_id: i32,
-    /// For how long combine holds partial results back at most while records arrive. It passes them
-    /// on earlier when a window is over, and when they take much memory.
-    pub flush_interval_ms: i64,
-    /// Another broker folds the partitions that it leads if they have this many unread records, or
-    /// get this many in a second.
-    pub delegated_records_min: i64,
-    pub checkpoints: CheckpointPolicy,
-    /// Bounds of the state of one internal partition.
-    pub merger: MergerConfig,
-    pub clock: Clock,
-    pub registry: Arc<dyn schemas::SchemaRegistry>,
-    pub reads: SharedReads,
-}
+pub use config::{Clock, JobsConfig};
+pub use lifecycle::supervisor::supervise;
+pub use lifecycle::{declared, source_ends};
+pub use partitions::broker_cluster::BrokerCluster;
+pub use partitions::{cluster, log, partition_request, reader};
+pub use source::schemas;
+pub use source::shared_reads::SharedReads;
+pub use state::checkpoint::CheckpointPolicy;
+pub use status::{StatusRegistry, limits, overview};
 
 /// A handle to the runtime while it runs.
 pub struct JobsHandle {

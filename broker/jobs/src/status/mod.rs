@@ -5,8 +5,14 @@
 //! JSON that brokers send to each other and to clients. Brokers of two versions may do so: fields
 //! are added and never change their meaning, and a reader ignores those that it does not know.
 
+mod advice;
 mod health;
+pub mod limits;
+pub mod overview;
+pub(crate) mod pauses;
 pub mod recall;
+mod reminder;
+pub(crate) mod requests;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
@@ -23,11 +29,11 @@ use streamgauge_aggregator::plan::Plan;
 use streamgauge_aggregator::remedy::remedy;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
-use super::advice::advice;
-use super::guest::Inbox;
-use super::limits::LimitStatus;
-use super::merge_task::UsualQuestion;
-use super::reminder::{Reminder, Reminding};
+use crate::status::advice::advice;
+use crate::status::limits::LimitStatus;
+use crate::status::reminder::{Reminder, Reminding};
+use crate::status::requests::Inbox;
+use crate::status::requests::UsualQuestion;
 use health::Health;
 use streamgauge_process::logging;
 

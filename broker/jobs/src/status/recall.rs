@@ -19,8 +19,8 @@ use streamgauge_protocol::batch::{BatchHeader, BatchIter};
 
 use super::health::{Blindness, Health};
 use super::{JobState, JobStatus, StatusCell, StatusRegistry};
-use crate::BrokerCluster;
-use crate::cluster::JobCluster;
+use crate::partitions::broker_cluster::BrokerCluster;
+use crate::partitions::cluster::JobCluster;
 
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the sources of one job may take to answer.

@@ -17,12 +17,12 @@ use streamgauge_replica::shard::event::TimeBound;
 use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot, watch};
 use uuid::Uuid;
 
-use crate::Clock;
-use crate::cluster::{DerivedTopic, JobCluster, NewJobTopic, TopicInfo};
-use crate::cluster_log::PartitionPlace;
-use crate::log::{Chunk, JobLog, LogError};
-use crate::partition_request::Operation;
-use crate::reader::PartitionReader;
+use crate::config::Clock;
+use crate::partitions::cluster::{DerivedTopic, JobCluster, NewJobTopic, TopicInfo};
+use crate::partitions::cluster_log::PartitionPlace;
+use crate::partitions::log::{Chunk, JobLog, LogError};
+use crate::partitions::partition_request::Operation;
+use crate::partitions::reader::PartitionReader;
 
 const COMMIT_AFTER: Duration = Duration::from_millis(2);
 

@@ -10,10 +10,10 @@ use tokio::task::JoinHandle;
 
 use super::memory_brokers::{BROKERS, MemoryBrokers};
 use super::{BASE_MS, DECLARATION, World, has_read_everything, internal_topic};
-use crate::JobsConfig;
-use crate::log::JobLog;
+use crate::config::JobsConfig;
+use crate::lifecycle::supervisor::supervise;
+use crate::partitions::log::JobLog;
 use crate::status::{JobState, JobStatus, StatusRegistry};
-use crate::supervisor::supervise;
 use crate::test_util::Random;
 
 /// A broker that runs, or is down.

@@ -11,7 +11,7 @@ use streamgauge_protocol::batch::BatchBuilder;
 use super::brokers::{Lives, runtime, seeds};
 use super::memory_brokers::{BROKERS, MemoryBrokers};
 use super::{BASE_MS, World, header, times, wait_until};
-use crate::log::JobLog;
+use crate::partitions::log::JobLog;
 use crate::status::JobState;
 use crate::test_util::memory::MemoryCluster;
 

@@ -18,11 +18,11 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use crate::cluster::{DerivedTopic, JobCluster, NewJobTopic, TopicInfo};
-use crate::cluster_log::{ClusterLog, PartitionPlace};
-use crate::log::{Chunk, JobLog, LogError};
-use crate::partition_request::{self, Operation};
-use crate::reader::PartitionReader;
+use crate::partitions::cluster::{DerivedTopic, JobCluster, NewJobTopic, TopicInfo};
+use crate::partitions::cluster_log::{ClusterLog, PartitionPlace};
+use crate::partitions::log::{Chunk, JobLog, LogError};
+use crate::partitions::partition_request::{self, Operation};
+use crate::partitions::reader::PartitionReader;
 use crate::status::StatusRegistry;
 use crate::test_util::Random;
 use crate::test_util::memory::{MemoryCluster, MemoryLog};

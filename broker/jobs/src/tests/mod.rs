@@ -22,9 +22,11 @@ use streamgauge_protocol::batch::{BatchBuilder, RecordView};
 use streamgauge_protocol::compression::Compression;
 use tokio::sync::watch;
 
-use super::log::JobLog;
 use super::status::{JobState, JobStatus, StatusRegistry};
-use super::{CheckpointPolicy, JobsConfig, supervise};
+use crate::config::JobsConfig;
+use crate::lifecycle::supervisor::supervise;
+use crate::partitions::log::JobLog;
+use crate::state::checkpoint::CheckpointPolicy;
 use crate::test_util::Random;
 use crate::test_util::memory::MemoryCluster;
 

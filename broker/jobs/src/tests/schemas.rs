@@ -9,7 +9,7 @@ use streamgauge_aggregator::codec::put_signed;
 use streamgauge_aggregator::schema::{SchemaText, SchemaType};
 
 use super::*;
-use crate::schemas::SchemaRegistry;
+use crate::source::schemas::SchemaRegistry;
 
 #[derive(Default)]
 pub struct MemoryRegistry {

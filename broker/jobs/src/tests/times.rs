@@ -11,10 +11,12 @@ use streamgauge_protocol::batch::BatchBuilder;
 use tokio::sync::watch;
 
 use super::{BASE_MS, wait_until};
+use crate::config::{Clock, JobsConfig};
+use crate::lifecycle::supervisor::supervise;
+use crate::state::checkpoint::CheckpointPolicy;
 use crate::status::{JobState, StatusRegistry};
 use crate::test_util::Random;
 use crate::test_util::memory::MemoryCluster;
-use crate::{CheckpointPolicy, Clock, JobsConfig, supervise};
 
 fn declaration(topic: &str, source: &str, time: &str, window: &str, aggregate: &str) -> String {
     format!(

@@ -13,7 +13,7 @@ use streamgauge_replica::topics::{aggregation_topic, job_of};
 use super::brokers::{Lives, runtime, seeds};
 use super::memory_brokers::{BROKERS, MemoryBrokers};
 use super::{BASE_MS, DECLARATION, World, has_read_everything};
-use crate::cluster::JobCluster;
+use crate::partitions::cluster::JobCluster;
 
 /// Runs a history. `declare` gives the declaration of a version, and `begin` its beginning.
 fn history(

@@ -1,0 +1,30 @@
+//! The settings of the job runtime.
+
+use std::sync::Arc;
+
+use streamgauge_aggregator::merge::MergerConfig;
+
+use crate::source::schemas::SchemaRegistry;
+use crate::source::shared_reads::SharedReads;
+use crate::state::checkpoint::CheckpointPolicy;
+
+/// Milliseconds since the epoch.
+pub type Clock = Arc<dyn Fn() -> i64 + Send + Sync>;
+
+/// Settings of the runtime.
+#[derive(Clone)]
+pub struct JobsConfig {
+    pub broker_id: i32,
+    /// For how long combine holds partial results back at most while records arrive. It passes them
+    /// on earlier when a window is over, and when they take much memory.
+    pub flush_interval_ms: i64,
+    /// Another broker folds the partitions that it leads if they have this many unread records, or
+    /// get this many in a second.
+    pub delegated_records_min: i64,
+    pub checkpoints: CheckpointPolicy,
+    /// Bounds of the state of one internal partition.
+    pub merger: MergerConfig,
+    pub clock: Clock,
+    pub registry: Arc<dyn SchemaRegistry>,
+    pub reads: SharedReads,
+}

@@ -1,0 +1,322 @@
+//! Runs one version of a job at its home: the combine task, the merge tasks or their places on
+//! other brokers, and the steward.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use streamgauge_aggregator::flow::source_id;
+use streamgauge_aggregator::version::{Duty, Gate};
+use streamgauge_process::logging;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+
+use super::start_mark::start_mark;
+use super::steward::Steward;
+use crate::combine_task::CombineTask;
+use crate::error::JobError;
+use crate::merge::merge_links::{MergeHandle, MergeLinks, MergeSetup};
+use crate::merge::opening::{JobLogs, Opening};
+use crate::partitions::cluster::{JobCluster, TopicInfo};
+use crate::partitions::log::JobLog;
+use crate::remote::merge_place::MergePlace;
+use crate::source::schemas::register_results;
+use crate::source::source_time::{SourceTime, SourceTimes};
+use crate::spec::{JobContext, JobSpec, STOP_TIME_MAX, TimeSpec};
+use crate::state::internal::Fence;
+use crate::state::scan::{Found, scan};
+use crate::status::{Askable, JobState, StatusCell};
+
+/// How often a running job may have something for the log.
+const REMIND_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How often to check whether the logs of a running job still work.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+type Tasks = JoinSet<Result<(), JobError>>;
+
+/// Runs a job until it is stopped (`Ok`) or cannot go on. A job that has to wait for an upgrade of
+/// this broker does that here.
+pub async fn run_job(
+    spec: JobSpec,
+    job: JobContext,
+    status: Arc<StatusCell>,
+    mut stop: watch::Receiver<bool>,
+) -> Result<(), JobError> {
+    let topic = spec.name.clone();
+    let ended = run(spec, job, Arc::clone(&status), stop.clone());
+    match ended.await {
+        Err(JobError::Waits(reason)) => {
+            if status.set(JobState::Waiting, Some(&reason)) {
+                logging::warn!(topic, reason, "aggregation waits");
+            }
+            drop(stop.wait_for(|stop| *stop).await);
+            Ok(())
+        }
+        ended => ended,
+    }
+}
+
+async fn run(
+    spec: JobSpec,
+    job: JobContext,
+    status: Arc<StatusCell>,
+    mut stop: watch::Receiver<bool>,
+) -> Result<(), JobError> {
+    let stopped = {
+        let mut stop = stop.clone();
+        async move { drop(stop.wait_for(|stop| *stop).await) }
+    };
+    let config = &job.config;
+    let (stop_tasks, tasks_stopped) = watch::channel(false);
+    let mut tasks = tokio::select! {
+        biased;
+        () = stopped => return Ok(()),
+        started = start(Arc::new(spec), &job, &status, tasks_stopped) => started?,
+    };
+    let first = loop {
+        tokio::select! {
+            biased;
+            _ = stop.wait_for(|stop| *stop) => break Ok(()),
+            ended = tasks.join_next() => match outcome(ended) {
+                Ok(()) => break Err(JobError::Retry("a task has ended by itself".to_owned())),
+                failed => break failed,
+            },
+            () = tokio::time::sleep(REMIND_INTERVAL) => status.remind((config.clock)()),
+        }
+    };
+    stop_tasks.send_replace(true);
+    let rest = async {
+        let mut result = Ok(());
+        while let Some(ended) = tasks.join_next().await {
+            result = result.and(outcome(Some(ended)));
+        }
+        result
+    };
+    // Tasks that do not end in time are dropped with the set.
+    let rest = tokio::time::timeout(STOP_TIME_MAX, rest)
+        .await
+        .unwrap_or(Ok(()));
+    status.remind((config.clock)());
+    first.and(rest)
+}
+
+fn outcome(
+    ended: Option<Result<Result<(), JobError>, tokio::task::JoinError>>,
+) -> Result<(), JobError> {
+    match ended {
+        None => Ok(()),
+        Some(Ok(result)) => result,
+        Some(Err(error)) => Err(JobError::retry("a task has failed", error)),
+    }
+}
+
+async fn start(
+    spec: Arc<JobSpec>,
+    job: &JobContext,
+    status: &Arc<StatusCell>,
+    stop: watch::Receiver<bool>,
+) -> Result<Tasks, JobError> {
+    let JobContext {
+        plan,
+        cluster,
+        config,
+    } = job;
+    let opening = Opening { cluster, status };
+    let (mut sources, mut times) = (BTreeMap::new(), Vec::new());
+    for (number, (name, input)) in plan.source_topics().iter().zip(&spec.inputs).enumerate() {
+        let time = source_time(cluster, input.time).await?;
+        for (partition, log) in (0..).zip(opening.logs(name, input.topic).await?) {
+            sources.insert(source_id(number, partition), log);
+            times.push((source_id(number, partition), time.clone()));
+        }
+    }
+    let logs = opening
+        .job_logs(&spec, plan, 0..spec.internal.partitions)
+        .await?;
+    let first_internal = logs
+        .internals
+        .first()
+        .ok_or_else(|| JobError::Permanent("the internal topic has no partitions".to_owned()))?;
+    first_internal.catch_up().await?;
+    let found = scan(first_internal).await?;
+    let mark = start_mark(&spec, plan, first_internal, &found, &sources, &config.clock).await?;
+    let result_schema = register_results(&*config.registry, plan, status).await;
+    let topic_ids = spec.input_ids();
+    let fence = Fence {
+        epoch: spec.version.epoch,
+        scope: spec.version.scope(
+            plan,
+            &topic_ids,
+            mark.history_to.of_inputs(&topic_ids, None),
+        ),
+        next_result_ms: spec.version.end.as_ref().map(|cut| cut.first_result_ms),
+        is_last: spec.duty == Duty::End,
+    };
+    if fence.epoch > 0 {
+        let batch = fence.to_batch((config.clock)())?;
+        try_join_all(logs.internals.iter().map(|log| log.append(batch.clone()))).await?;
+    }
+
+    // If this broker leads the first internal partition no longer, the job is about to be stopped.
+    let derived_times = first_internal.derived_times().unwrap_or_default();
+    derived_times.clear();
+    let links = MergeLinks::new(&spec, Arc::clone(status), derived_times);
+    links.pauses.show_running();
+
+    let mut tasks = JoinSet::new();
+    tasks.spawn(check_logs(
+        logs.all().chain(sources.values()).cloned().collect(),
+        stop.clone(),
+    ));
+    let setup = MergeSetup {
+        spec: JobSpec::clone(&spec),
+        start: mark.clone(),
+        partition: 0,
+        schema_id: result_schema.map(|schema| schema.id),
+    };
+    let merges = start_merges(&mut tasks, job, &setup, &logs, &links, found, &stop)?;
+    let steward = Steward {
+        job: job.clone(),
+        spec: Arc::clone(&spec),
+        start: Arc::new(mark),
+        scope: fence.scope.clone(),
+        merges: merges.clone(),
+        links: links.clone(),
+        watermark_max: watch::Sender::new(match spec.gate {
+            Gate::Open => i64::MAX,
+            Gate::Before(time_ms) => time_ms.saturating_sub(1),
+            Gate::Shut | Gate::Behind(_) => i64::MIN,
+        }),
+    };
+    if spec.duty.reads() && spec.gate != Gate::Shut {
+        let combine = CombineTask {
+            reader: spec
+                .inputs
+                .first()
+                .and_then(|input| config.reads.join(input.topic.topic_id, plan)),
+            job: job.clone(),
+            scope: fence.scope,
+            watermark_max: steward.watermark_max.subscribe(),
+            plan: Arc::clone(plan),
+            start: Arc::clone(&steward.start),
+            times: SourceTimes::new(times),
+            awaited: links.awaited.subscribe(),
+            derived_times: links.derived_times,
+            sources,
+            internals: logs.internals,
+            merges,
+            pauses: links.pauses,
+            clock: Arc::clone(&config.clock),
+            status: links.status,
+            refusals: links.refusals.subscribe(),
+            stop: stop.clone(),
+            spec,
+        };
+        tasks.spawn(combine.run());
+    }
+    tasks.spawn(steward.run(stop));
+    Ok(tasks)
+}
+
+/// `first` and `found` are those of the first internal partition.
+fn start_merges(
+    tasks: &mut Tasks,
+    job: &JobContext,
+    first: &MergeSetup,
+    logs: &JobLogs,
+    links: &MergeLinks,
+    found: Found,
+    stop: &watch::Receiver<bool>,
+) -> Result<Vec<MergeHandle>, JobError> {
+    let (mut handles, mut askable, mut found) = (Vec::new(), Vec::new(), Some(found));
+    for partition in 0..first.spec.internal.partitions {
+        let setup = MergeSetup {
+            partition,
+            ..first.clone()
+        };
+        let links = MergeLinks {
+            applied: Arc::default(),
+            ..links.clone()
+        };
+        let (logs, stop) = (logs.of_merge(partition, &job.plan)?, stop.clone());
+        let (requests_tx, requests) = mpsc::channel(4);
+        let (questions_tx, questions) = mpsc::channel(4);
+        askable.push(questions_tx);
+        handles.push(MergeHandle {
+            requests: requests_tx,
+            applied: Arc::clone(&links.applied),
+        });
+        // Alert rules get few records, and the page asks their tasks here what is usual.
+        if partition == 0 || job.plan.rules.is_some() {
+            tasks.spawn(
+                setup
+                    .task(job, logs, links, requests, questions, stop)
+                    .run(found.take()),
+            );
+        } else {
+            let job = job.clone();
+            tasks.spawn(
+                MergePlace {
+                    job,
+                    setup,
+                    logs,
+                    links,
+                    stop,
+                }
+                .run(requests),
+            );
+        }
+    }
+    links.status.set_askable(Askable {
+        plan: Arc::clone(&job.plan),
+        merges: askable,
+    });
+    Ok(handles)
+}
+
+async fn source_time(
+    cluster: &Arc<dyn JobCluster>,
+    spec: TimeSpec,
+) -> Result<SourceTime, JobError> {
+    let first = |internal: TopicInfo| {
+        let first = cluster.log(internal.topic_id, 0);
+        first.ok_or_else(|| {
+            JobError::Retry("the internal topic of the source's job is offline".to_owned())
+        })
+    };
+    Ok(match spec {
+        TimeSpec::Records => SourceTime::Records,
+        TimeSpec::Append => SourceTime::Append,
+        TimeSpec::Processing => SourceTime::Processing,
+        TimeSpec::Results {
+            internal,
+            disorder_ms,
+            slack_ms,
+        } => SourceTime::Results {
+            job: first(internal)?,
+            disorder_ms,
+            slack_ms,
+        },
+        TimeSpec::Reports { internal } => SourceTime::Reports(first(internal)?),
+    })
+}
+
+/// Runs until the job is told to stop, and fails if one of the logs does. A task that waits for
+/// such a log would wait for ever.
+async fn check_logs(
+    logs: Vec<Arc<dyn JobLog>>,
+    mut stop: watch::Receiver<bool>,
+) -> Result<(), JobError> {
+    loop {
+        for log in &logs {
+            log.check()?;
+        }
+        tokio::select! {
+            biased;
+            _ = stop.wait_for(|stop| *stop) => return Ok(()),
+            () = tokio::time::sleep(CHECK_INTERVAL) => {}
+        }
+    }
+}

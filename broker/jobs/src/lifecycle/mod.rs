@@ -1,0 +1,10 @@
+//! Starts, stops and changes the jobs that this broker leads.
+
+pub mod declared;
+pub mod job;
+pub mod prepare;
+pub mod replan;
+pub mod source_ends;
+pub mod start_mark;
+pub mod steward;
+pub mod supervisor;

@@ -1,0 +1,272 @@
+//! Gets ready what a version of a job needs before it can start.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use streamgauge_aggregator::changelog::Changelog;
+use streamgauge_aggregator::check::{
+    CompileFailure, SourceTopic, compile_over, parse, parts_for_new_version,
+};
+use streamgauge_aggregator::declaration::Limits;
+use streamgauge_aggregator::plan::Plan;
+use streamgauge_aggregator::version::{Begin, Version};
+use streamgauge_cluster::cluster::job_versions::producer_ids;
+use streamgauge_replica::topics::aggregation_topic;
+
+use crate::partitions::cluster::{DerivedTopic, JobCluster, NewJobTopic, TopicInfo};
+use crate::spec::{InputSpec, JobSpec, TimeSpec};
+
+/// Why a job is not started.
+pub enum NotYet {
+    /// Another broker is to run the job.
+    Elsewhere,
+    /// The job has to wait until the metadata changes, for the given reason.
+    Waiting(String),
+    Paused,
+    Failed(String),
+    Retry(String),
+}
+
+/// A compiled declaration.
+pub struct Compiled {
+    pub plan: Result<Arc<Plan>, CompileFailure>,
+    pub declaration: String,
+    /// See [`JobSpec::source_declaration`].
+    pub source_declaration: Option<String>,
+    /// The upserts in the job's source, if it has any.
+    pub changelog: Option<Changelog>,
+    /// The topics that the job's rules or `changelog` depend on, as they were when it was compiled.
+    judged: Vec<(String, [SourceTopic; 2])>,
+}
+
+impl Compiled {
+    pub fn new(cluster: &dyn JobCluster, topic: &str, version: &Version) -> Compiled {
+        let mut compiled = Compiled::of_text(cluster, topic, &version.declaration);
+        if let Ok(plan) = &mut compiled.plan
+            && plan.can_take_upserts()
+        {
+            *plan = Arc::new(Plan::clone(plan).with_upserts(version.upserts()));
+            let judged = RefCell::new(Vec::new());
+            compiled.changelog = Changelog::of(&plan.source.topic, &|source| {
+                let found = present_and_next(cluster, source);
+                judged.borrow_mut().push((source.to_owned(), found.clone()));
+                let [_, next] = found;
+                next
+            });
+            compiled.judged = judged.into_inner();
+        }
+        compiled
+    }
+
+    /// Rules go by the version that writes the results now. If they name columns that only the next
+    /// version has, they go by that one.
+    fn of_text(cluster: &dyn JobCluster, topic: &str, declaration: &str) -> Compiled {
+        let compile = |which: usize| {
+            let judged = RefCell::new(Vec::new());
+            let plan = compile_over(topic, declaration, |source| {
+                let found = present_and_next(cluster, source);
+                judged.borrow_mut().push((source.to_owned(), found.clone()));
+                found[which].clone()
+            });
+            let judged = judged.into_inner();
+            Compiled {
+                plan: plan.map(Arc::new),
+                declaration: declaration.to_owned(),
+                source_declaration: judged.first().and_then(|(_, found)| match &found[which] {
+                    SourceTopic::Derived(declaration) => Some(declaration.clone()),
+                    _ => None,
+                }),
+                changelog: None,
+                judged,
+            }
+        };
+        let present = compile(0);
+        let (Err(_), Some((source, [SourceTopic::Derived(now), SourceTopic::Derived(later)]))) =
+            (&present.plan, present.judged.first())
+        else {
+            return present;
+        };
+        let mut next = compile(1);
+        let parts = parts_for_new_version(source, now, later, i32::MAX);
+        if next.plan.is_ok()
+            && parts
+                .iter()
+                .any(|part| matches!(&**part, "group_by" | "window" | "format"))
+        {
+            let reason = format!(
+                "the rules fit the next version of '{source}', which has not taken over yet"
+            );
+            next.plan = Err(CompileFailure::NoSource(reason));
+        }
+        next
+    }
+
+    /// Rules are checked again when the results that they are judged on have changed.
+    pub fn is_current(&self, cluster: &dyn JobCluster, version: &Version) -> bool {
+        let latest = self.plan.as_ref().map(|plan| plan.latest.as_ref());
+        self.declaration == version.declaration
+            && !latest.is_ok_and(|latest| latest.map(|latest| latest.upserts) != version.upserts())
+            && self
+                .judged
+                .iter()
+                .all(|(source, known)| present_and_next(cluster, source) == *known)
+    }
+}
+
+fn present_and_next(cluster: &dyn JobCluster, topic: &str) -> [SourceTopic; 2] {
+    match cluster.derived_topic(topic) {
+        Some(topic) => [
+            topic.versions.front().declaration.clone(),
+            topic.declaration,
+        ]
+        .map(SourceTopic::Derived),
+        None if cluster.topic(topic).is_some() => [SourceTopic::Plain, SourceTopic::Plain],
+        None => [SourceTopic::Missing, SourceTopic::Missing],
+    }
+}
+
+/// Makes sure that everything exists that the job needs: its topics and its producer ids.
+pub async fn prepare(
+    cluster: &Arc<dyn JobCluster>,
+    topic: &DerivedTopic,
+    version: &Version,
+    plan: &Plan,
+    times: Vec<TimeSpec>,
+    source_declaration: Option<String>,
+) -> Result<JobSpec, NotYet> {
+    cluster
+        .check_owner(topic.topic_id, plan)
+        .map_err(NotYet::Waiting)?;
+    let mut inputs = Vec::new();
+    for (name, time) in plan.source_topics().into_iter().zip(times) {
+        let topic = cluster.topic(name).ok_or_else(|| {
+            NotYet::Waiting(format!(
+                "source topic '{name}' does not exist; to create it: streamgauge topic create {name}"
+            ))
+        })?;
+        inputs.push(InputSpec { topic, time });
+    }
+    if version.begin == Begin::Pending || version.partitions > topic.partitions {
+        return Err(NotYet::Waiting(
+            "the version before has not handed over yet".to_owned(),
+        ));
+    }
+    let partitions = if plan.is_partitioned() {
+        version.partitions
+    } else {
+        1
+    };
+    let internal_name = aggregation_topic(&topic.name, version.number);
+    let internal = ensure_topic(
+        cluster,
+        NewJobTopic {
+            name: internal_name.clone(),
+            partitions,
+            replication_factor: topic.replication_factor,
+            configs: internal_configs(),
+            internal: true,
+        },
+    )
+    .await?;
+    if internal.partitions > topic.partitions {
+        return Err(NotYet::Failed(format!(
+            "topic '{internal_name}' has {} partitions, its derived topic {}",
+            internal.partitions, topic.partitions
+        )));
+    }
+    let late = side_topic(cluster, topic, plan.late_topic.as_deref()).await?;
+    let dead_letter = side_topic(cluster, topic, plan.dead_letter_topic.as_deref()).await?;
+    let first_producer_id = match version.producer_id.or(topic.producer_id) {
+        Some(first) => first,
+        None => cluster
+            .assign_producer_ids(topic.topic_id, producer_ids(internal.partitions))
+            .await
+            .map_err(NotYet::Retry)?,
+    };
+    Ok(JobSpec {
+        name: topic.name.clone(),
+        derived: TopicInfo {
+            topic_id: topic.topic_id,
+            partitions: topic.partitions,
+        },
+        internal,
+        inputs,
+        late,
+        dead_letter,
+        version: version.clone(),
+        limits: limits(topic, version, plan),
+        duty: topic.versions.duty(version.number),
+        gate: topic.versions.gate(version.number),
+        source_declaration,
+        allowed_lateness_ms: plan.rules.as_ref().map(|_| plan.allowed_lateness_ms),
+        first_producer_id,
+    })
+}
+
+/// The limits of each internal partition of a version.
+fn limits(topic: &DerivedTopic, version: &Version, plan: &Plan) -> Limits {
+    let limits = match (version.declaration != topic.declaration).then(|| parse(&topic.declaration))
+    {
+        Some(Ok(newest)) => plan.limits.max(newest.limits),
+        _ => plan.limits,
+    };
+    // The one internal partition of a rollup has the groups of all partitions of its topic.
+    let shares = match plan.latest.is_some() && !plan.is_partitioned() {
+        true => version.partitions.unsigned_abs() as usize,
+        false => 1,
+    };
+    let of_all = |limit: usize| limit.saturating_mul(shares);
+    Limits {
+        state_bytes: limits.state_bytes.map(of_all),
+        groups: limits.groups.map(of_all),
+    }
+}
+
+async fn side_topic(
+    cluster: &Arc<dyn JobCluster>,
+    derived: &DerivedTopic,
+    name: Option<&str>,
+) -> Result<Option<TopicInfo>, NotYet> {
+    let Some(name) = name else { return Ok(None) };
+    let new = NewJobTopic {
+        name: name.to_owned(),
+        partitions: -1,
+        replication_factor: derived.replication_factor,
+        configs: BTreeMap::new(),
+        internal: false,
+    };
+    ensure_topic(cluster, new).await.map(Some)
+}
+
+async fn ensure_topic(
+    cluster: &Arc<dyn JobCluster>,
+    new: NewJobTopic,
+) -> Result<TopicInfo, NotYet> {
+    let name = new.name.clone();
+    if let Some(there) = cluster.topic(&name) {
+        return Ok(there);
+    }
+    cluster
+        .create_topic(new)
+        .await
+        .map_err(|reason| NotYet::Retry(format!("topic '{name}' cannot be created: {reason}")))?;
+    cluster
+        .topic(&name)
+        .ok_or_else(|| NotYet::Retry(format!("topic '{name}' was created and is not there")))
+}
+
+/// Only checkpoints remove records. Segments are small, because only whole ones give their space
+/// back.
+fn internal_configs() -> BTreeMap<String, String> {
+    [
+        ("cleanup.policy", "delete"),
+        ("retention.ms", "-1"),
+        ("retention.bytes", "-1"),
+        ("segment.bytes", "67108864"),
+        ("compression.type", "producer"),
+        ("message.timestamp.type", "CreateTime"),
+    ]
+    .map(|(name, value)| (name.to_owned(), value.to_owned()))
+    .into()
+}

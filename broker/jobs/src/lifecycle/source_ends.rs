@@ -1,0 +1,69 @@
+//! Fetches the end offsets of a job's sources when it is declared; see `cluster/job_start.rs`.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::stream::{self, StreamExt};
+use streamgauge_aggregator::version::Offsets;
+use streamgauge_cluster::cluster::job_start::UNKNOWN_END;
+use streamgauge_process::logging;
+use tokio::time::Instant;
+
+use crate::partitions::cluster::JobCluster;
+use crate::partitions::log::LogError;
+use crate::partitions::partition_request::{self, Operation};
+use crate::partitions::reader::PartitionReader;
+
+/// How long a declaration waits for source partitions without a leader. Elections take less.
+const PATIENCE: Duration = Duration::from_secs(3);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+const REQUESTS_IN_FLIGHT_MAX: usize = 32;
+
+/// The last stable offset of each partition, for those of the topics that exist.
+pub async fn source_ends(cluster: &dyn JobCluster, topics: BTreeSet<String>) -> Offsets {
+    let mut ends = Offsets::default();
+    for name in topics {
+        let Some(topic) = cluster.topic(&name) else {
+            continue;
+        };
+        let deadline = Instant::now() + PATIENCE;
+        let offsets: Vec<i64> = stream::iter(0..topic.partitions)
+            .map(|partition| end_by(cluster.reader(topic.topic_id, partition), deadline))
+            .buffered(REQUESTS_IN_FLIGHT_MAX)
+            .collect()
+            .await;
+        if let Some(partition) = offsets.iter().position(|offset| *offset == UNKNOWN_END) {
+            logging::warn!(
+                topic = name,
+                partition,
+                "a source partition has no leader, so latest means its end when the job starts"
+            );
+        }
+        ends.0.insert(topic.topic_id.to_string(), offsets);
+    }
+    ends
+}
+
+async fn end_by(reader: PartitionReader, deadline: Instant) -> i64 {
+    loop {
+        match end(&reader).await {
+            Ok(offset) => return offset,
+            Err(_) if Instant::now() >= deadline => return UNKNOWN_END,
+            Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,
+        }
+    }
+}
+
+/// Asks the leader, because a follower may lack records that have been acknowledged.
+async fn end(reader: &PartitionReader) -> Result<i64, LogError> {
+    if let Some(here) = reader.led_here() {
+        return Ok(here.stable_offset());
+    }
+    let request = Operation::Positions {
+        high_watermark: -1,
+        leader_epoch: -1,
+        wait_ms: 0,
+    };
+    let positions = partition_request::positions(reader.ask(&request, PATIENCE).await?)?;
+    Ok(positions.stable_offset)
+}

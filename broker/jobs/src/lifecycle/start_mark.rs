@@ -1,0 +1,207 @@
+//! Decides where a version of a job begins, or checks that it may go on from the state in its log.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use streamgauge_aggregator::change::{Change, check_change};
+use streamgauge_aggregator::check::{SourceTopic, compile_over};
+use streamgauge_aggregator::declaration::Start;
+use streamgauge_aggregator::flow::split_source;
+use streamgauge_aggregator::levels::Levels;
+use streamgauge_aggregator::plan::{EventTime, Plan};
+use streamgauge_aggregator::version::{Begin, Offsets, Position, flow_reach_ms};
+
+use crate::config::Clock;
+use crate::error::JobError;
+use crate::partitions::log::JobLog;
+use crate::spec::JobSpec;
+use crate::state::internal::{JoinedStart, StartMark};
+use crate::state::scan::{Found, scan};
+
+/// Returns the start mark in the log, with the declaration that the job has now. Writes a mark if
+/// the job begins now.
+pub async fn start_mark(
+    spec: &JobSpec,
+    plan: &Plan,
+    log: &Arc<dyn JobLog>,
+    found: &Found,
+    sources: &BTreeMap<i32, Arc<dyn JobLog>>,
+    clock: &Clock,
+) -> Result<StartMark, JobError> {
+    if let Some(unreadable) = &found.unreadable {
+        return Err(
+            match unreadable.derived_topic_id == spec.derived.topic_id.to_string() {
+                true => JobError::level(&spec.name, unreadable.error),
+                false => JobError::Stale,
+            },
+        );
+    }
+    if let Some(mark) = found.start_mark() {
+        return continued(spec, plan, mark);
+    }
+    if found.end_offset > 0 {
+        return Err(JobError::Permanent(format!(
+            "the internal topic does not say where the job began: records were deleted from it; {}",
+            begin_anew(spec, plan)
+        )));
+    }
+    let topic_ids = spec.input_ids();
+    let start = |topic_id: &String| JoinedStart {
+        topic_id: topic_id.clone(),
+        start_offsets: Vec::new(),
+    };
+    let mut joined: Vec<JoinedStart> = topic_ids.iter().map(start).collect();
+    let mut history_to = Offsets::default();
+    for (source, log) in sources {
+        let (input, partition) = split_source(*source);
+        let of_cut = match &spec.version.begin {
+            Begin::Cut(cut) if plan.inputs()[input].1.is_some() => {
+                cut.offsets.of_inputs(&topic_ids, None).of(*source)
+            }
+            _ => None,
+        };
+        joined[input].start_offsets.push(match of_cut {
+            Some(offset) => offset,
+            None => first_offset(spec, plan, *source, &**log).await?,
+        });
+        if of_cut.is_none() {
+            history_to.raise(
+                &topic_ids[input],
+                partition.unsigned_abs() as usize,
+                log.stable_offset(),
+            );
+        }
+    }
+    let from = joined.remove(0);
+    let mark = StartMark {
+        derived_topic_id: spec.derived.topic_id.to_string(),
+        source_topic_id: from.topic_id,
+        declaration: spec.version.declaration.clone(),
+        source_declaration: spec.source_declaration.clone(),
+        allowed_lateness_ms: spec.allowed_lateness_ms,
+        start_offsets: from.start_offsets,
+        joined,
+        history_to,
+        levels: Levels::KNOWN,
+    };
+    log.append(mark.to_batch((clock)())?).await?;
+    // Read the mark back, because another broker may have begun the job at the same time.
+    log.catch_up().await?;
+    let found = scan(log).await?;
+    let mark = found
+        .start_mark()
+        .ok_or_else(|| JobError::Retry("the job's beginning is not in its log yet".to_owned()))?;
+    continued(spec, plan, mark)
+}
+
+/// The offset at which to begin a partition that no earlier version hands over.
+async fn first_offset(
+    spec: &JobSpec,
+    plan: &Plan,
+    source: i32,
+    log: &dyn JobLog,
+) -> Result<i64, JobError> {
+    let (input, partition) = split_source(source);
+    let (declared, time) = plan.inputs()[input];
+    let position = match (&spec.version.begin, declared.start) {
+        // A table has no time. A later version needs all rows that the one before had.
+        (begin, _) if time.is_none() && *begin != Begin::Declared => &Position::Earliest,
+        (Begin::Reset(position), _) => position,
+        (_, Start::Earliest) => &Position::Earliest,
+        (_, Start::Latest) => &Position::Latest,
+    };
+    if *position != Position::Earliest || matches!(spec.version.begin, Begin::Reset(_)) {
+        // The replica here may end before the position.
+        log.catch_up().await?;
+    }
+    let offset = match position {
+        Position::Latest => {
+            // Topics and partitions that were created after the declaration begin at 0.
+            let declared = spec.version.latest.as_ref();
+            let ends = declared.map(|ends| ends.of_inputs(&spec.input_ids(), Some(&Vec::new())));
+            ends.and_then(|ends| ends.of(source)).unwrap_or(i64::MAX)
+        }
+        Position::Offset(offset) if input == 0 => *offset,
+        Position::Offsets(offsets) if input == 0 => offsets
+            .iter()
+            .find(|(named, _)| *named == partition)
+            .map_or(0, |(_, offset)| *offset),
+        Position::Earliest | Position::Offset(_) | Position::Offsets(_) => 0,
+        Position::Time(time_ms) => {
+            let from_ms = match (spec.version.times().start, time) {
+                (i64::MIN, _) => *time_ms,
+                // The log is indexed by timestamps, which may lie before the event times.
+                (from_ms, Some(EventTime::Field { .. })) => {
+                    from_ms.saturating_sub(plan.max_ahead_ms)
+                }
+                (from_ms, _) => from_ms,
+            };
+            log.offset_at(from_ms.saturating_sub(flow_reach_ms(plan)).max(0))
+                .await?
+        }
+    };
+    Ok(offset.min(log.stable_offset()).max(log.start_offset()))
+}
+
+/// Checks that the job may go on from the state to which the mark belongs. Returns the mark that
+/// the next checkpoints get.
+fn continued(spec: &JobSpec, plan: &Plan, mark: &StartMark) -> Result<StartMark, JobError> {
+    if !mark.is_of_derived(spec.derived.topic_id) {
+        return Err(JobError::Stale);
+    }
+    check_declaration(spec, plan, mark)?;
+    for (number, (name, input)) in plan.source_topics().iter().zip(&spec.inputs).enumerate() {
+        if !mark.is_of_source(number, input.topic.topic_id) {
+            return Err(JobError::Permanent(format!(
+                "source topic '{name}' was deleted and created again; {}",
+                begin_anew(spec, plan)
+            )));
+        }
+    }
+    Ok(StartMark {
+        declaration: spec.version.declaration.clone(),
+        source_declaration: spec.source_declaration.clone(),
+        allowed_lateness_ms: spec.allowed_lateness_ms,
+        ..mark.clone()
+    })
+}
+
+/// The remedy for a job that cannot go on from its state.
+fn begin_anew(spec: &JobSpec, plan: &Plan) -> String {
+    let name = &spec.name;
+    let from = match (&plan.rules, &plan.event_time) {
+        // Alert rules cannot be reset.
+        (Some(_), _) => return format!("to begin anew, delete topic '{name}' and apply it again"),
+        (None, EventTime::Processing) => "latest",
+        (None, _) => "earliest",
+    };
+    format!("to begin anew: streamgauge job reset {name} --from {from}")
+}
+
+/// Checks that the state of an earlier declaration means the same under the present one. This
+/// program compiles both, so it does not matter which version wrote the state.
+fn check_declaration(spec: &JobSpec, plan: &Plan, mark: &StartMark) -> Result<(), JobError> {
+    let earlier = &mark.declaration;
+    if *earlier == spec.version.declaration {
+        return Ok(());
+    }
+    let begin_anew = begin_anew(spec, plan);
+    let source = mark
+        .source_declaration
+        .as_ref()
+        .or(spec.source_declaration.as_ref());
+    let find = |_: &str| SourceTopic::of(source.map(String::as_str));
+    let earlier = compile_over(&spec.name, earlier, find).map_err(|mistakes| {
+        JobError::Permanent(format!(
+            "the state was made under a declaration that this version does not understand; {begin_anew}: {mistakes}"
+        ))
+    })?;
+    match check_change(&earlier, plan) {
+        Change::None | Change::Compatible => Ok(()),
+        Change::NeedsFreshState(parts) => Err(JobError::Permanent(format!(
+            "the state was made under another declaration, which differs in {}; {begin_anew}",
+            parts.join(", ")
+        ))),
+        Change::Refused(reason) => Err(JobError::Permanent(format!("{reason}; {begin_anew}"))),
+    }
+}

@@ -1,0 +1,326 @@
+//! Watches a version of a job until it has done its duty, and tells the controller. The
+//! aggregator's `version/mod.rs` explains duties and steps.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use streamgauge_aggregator::check::compile;
+use streamgauge_aggregator::flow::{source_id, split_source};
+use streamgauge_aggregator::job::Job;
+use streamgauge_aggregator::version::{
+    Begin, Cut, Duty, Gate, Offsets, Position, Scope, Standing, Step, cut,
+};
+use streamgauge_aggregator::watermark::{UNORDERED, WATERMARK_MIN};
+use streamgauge_aggregator::window::WindowAssigner;
+use streamgauge_replica::topics::aggregation_topic;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::error::JobError;
+use crate::merge::merge_links::{MergeHandle, MergeLinks, MergeState, states};
+use crate::spec::{JobContext, JobSpec, TimeSpec};
+use crate::state::internal::StartMark;
+use crate::status::JobState;
+
+const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+const STEP_RETRY: Duration = Duration::from_millis(500);
+/// A reset replaces earlier versions at once if they do not say for this long how far they are.
+const EARLIER_PATIENCE: Duration = Duration::from_secs(10);
+
+/// See the top of this file.
+pub struct Steward {
+    pub job: JobContext,
+    pub spec: Arc<JobSpec>,
+    pub start: Arc<StartMark>,
+    pub scope: Scope,
+    pub merges: Vec<MergeHandle>,
+    pub links: MergeLinks,
+    /// The greatest watermark that combine may pass on.
+    pub watermark_max: watch::Sender<i64>,
+}
+
+impl Steward {
+    /// Runs until it is told to stop, which follows when the controller has taken the step.
+    pub async fn run(self, mut stop: watch::Receiver<bool>) -> Result<(), JobError> {
+        tokio::select! {
+            biased;
+            _ = stop.wait_for(|stop| *stop) => Ok(()),
+            failed = self.report() => failed,
+        }
+    }
+
+    async fn report(&self) -> Result<(), JobError> {
+        let (spec, step) = (&self.spec, self.step().await?);
+        loop {
+            let taking = self
+                .job
+                .cluster
+                .step(spec.derived.topic_id, &spec.version, step.clone());
+            if let Err(reason) = taking.await {
+                let reason = format!(
+                    "the controller does not take the next step between versions: {reason}"
+                );
+                self.links
+                    .status
+                    .update(|status| status.reason = Some(reason));
+            }
+            tokio::time::sleep(STEP_RETRY).await;
+        }
+    }
+
+    async fn step(&self) -> Result<Step, JobError> {
+        let end = self.spec.version.end.as_ref();
+        let last_result_ms = self.scope.last_end_ms.saturating_sub(1);
+        match &self.spec.duty {
+            Duty::Run | Duty::Wait => std::future::pending().await,
+            Duty::NameCut(next) => {
+                return Ok(Step::Cut(self.cut(next, &self.states(|_| true).await?)));
+            }
+            Duty::NameOffsets => {
+                return Ok(Step::Offsets(self.offsets(&self.states(|_| true).await?)));
+            }
+            Duty::Pass => {
+                // If all results of a group have one key, none may follow the next version's.
+                let next = end.filter(|_| !self.job.plan.keeps_latest_only());
+                let time_ms = next.map_or(last_result_ms, |cut| {
+                    cut.first_result_ms.min(last_result_ms)
+                });
+                self.reach(time_ms, |_| true).await?;
+            }
+            Duty::Close => {
+                let plan = &self.job.plan;
+                let closed_at = last_result_ms.saturating_add(plan.allowed_lateness_ms());
+                let is_closed = |watermark: i64| {
+                    let has_dried_up = end.is_some_and(|cut| cut.is_new_stream)
+                        && self.links.status.read().is_quiet();
+                    has_dried_up || watermark.saturating_sub(plan.result_delay_ms()) >= closed_at
+                };
+                self.reach(closed_at, is_closed).await?;
+            }
+            Duty::Finish => {
+                let close_ms = end.and_then(|cut| cut.close_ms);
+                self.states(|state| self.has_read_all(state) && close_ms <= Some(state.watermark))
+                    .await?;
+            }
+            Duty::End => drop(self.states(|_| true).await?),
+            Duty::CatchUp => self.catch_up().await,
+        }
+        Ok(Step::Done)
+    }
+
+    /// Waits until every merge task is in this epoch, has written its outputs, and is as wanted.
+    async fn states(
+        &self,
+        is_wanted: impl Fn(&MergeState) -> bool,
+    ) -> Result<Vec<MergeState>, JobError> {
+        let mut found = Vec::new();
+        while let Some(merge) = self.merges.get(found.len()..=found.len()) {
+            match states(merge).await?.pop() {
+                Some(state)
+                    if state.epoch == self.spec.version.epoch
+                        && state.is_written
+                        && is_wanted(&state) =>
+                {
+                    found.push(state)
+                }
+                _ => tokio::time::sleep(LOOK_INTERVAL).await,
+            }
+        }
+        Ok(found)
+    }
+
+    /// Waits until all results up to this time are written, at watermarks that suffice.
+    async fn reach(&self, time_ms: i64, suffices: impl Fn(i64) -> bool) -> Result<(), JobError> {
+        // This may take hours, and the status is cheaper to ask than the tasks.
+        loop {
+            if time_ms < (self.job.config.clock)() {
+                self.links.derived_times.ask(0, time_ms);
+            }
+            let merges = self.links.status.update(|status| status.merges.clone());
+            let there = merges
+                .values()
+                .filter(|merge| merge.reported_to_ms >= time_ms && suffices(merge.watermark_ms));
+            if there.count() == self.merges.len() {
+                break;
+            }
+            tokio::time::sleep(LOOK_INTERVAL).await;
+        }
+        self.states(|state| state.reported_to >= time_ms)
+            .await
+            .map(drop)
+    }
+
+    fn sources(&self) -> impl Iterator<Item = i32> {
+        let inputs = self.spec.inputs.iter().enumerate();
+        inputs.flat_map(|(at, input)| {
+            (0..input.topic.partitions).map(move |partition| source_id(at, partition))
+        })
+    }
+
+    fn covered(&self, state: &MergeState, source: i32) -> i64 {
+        let cover = state.covers.iter().find(|(covered, _)| *covered == source);
+        cover.map_or_else(
+            || self.start.start_offset(source),
+            |(_, cover)| cover.to_offset,
+        )
+    }
+
+    fn has_read_all(&self, state: &MergeState) -> bool {
+        self.sources()
+            .all(|source| Some(self.covered(state, source)) >= self.scope.reads_to.of(source))
+    }
+
+    /// No internal partition has a record at or after these offsets.
+    fn offsets(&self, states: &[MergeState]) -> Offsets {
+        let (topic_ids, mut offsets) = (self.spec.input_ids(), Offsets::default());
+        for (source, state) in self
+            .sources()
+            .flat_map(|source| states.iter().map(move |state| (source, state)))
+        {
+            let (input, partition) = split_source(source);
+            offsets.raise(
+                &topic_ids[input],
+                partition.unsigned_abs() as usize,
+                self.covered(state, source),
+            );
+        }
+        offsets
+    }
+
+    fn cut(&self, next: &str, states: &[MergeState]) -> Cut {
+        let old = &*self.job.plan;
+        // Alert rules do not compile alone. Their cut does not depend on them.
+        let new = compile(&self.spec.name, next).unwrap_or_else(|_| old.clone());
+        let standing = Standing {
+            offsets: self.offsets(states),
+            watermark: states
+                .iter()
+                .map(|state| state.watermark)
+                .max()
+                .unwrap_or(WATERMARK_MIN),
+            latest_ms: states
+                .iter()
+                .filter_map(|state| self.latest_ms(state))
+                .max()
+                .unwrap_or(i64::MIN),
+            from_ms: self.scope.times.start,
+        };
+        let mut cut = cut(old, &new, standing, (self.job.config.clock)());
+        for (name, id) in old.source_topics().into_iter().zip(self.spec.input_ids()) {
+            // The old version goes on to answer for a topic that the new one does not read.
+            if cut.time_ms.is_some() && !new.source_topics().contains(&name) {
+                cut.offsets.0.remove(&id);
+            }
+        }
+        cut
+    }
+
+    /// The latest event time that a merge task knows of.
+    fn latest_ms(&self, state: &MergeState) -> Option<i64> {
+        let plan = &self.job.plan;
+        let now_ms = (self.job.config.clock)();
+        let of_watermarks = state.covers.iter().filter_map(|(source, cover)| {
+            let watermark =
+                Some(cover.state.watermark).filter(|watermark| *watermark > WATERMARK_MIN);
+            let after = |bound_ms: i64| Some(watermark?.saturating_add(bound_ms).saturating_add(1));
+            // Another job's promises raise the watermark too, so its disorder is only a bound.
+            let of_results = match self.spec.inputs.get(split_source(*source).0)?.time {
+                TimeSpec::Results {
+                    disorder_ms: UNORDERED,
+                    ..
+                } => Some(now_ms),
+                TimeSpec::Results { disorder_ms, .. } => after(disorder_ms).min(Some(now_ms)),
+                _ => None,
+            };
+            // A result's `window_end` is a millisecond after its timestamp.
+            let of_results = (state.newest_result_ms)
+                .map(|newest_ms| newest_ms.saturating_add(1))
+                .or(of_results);
+            after(plan.max_out_of_orderness_ms).max(of_results)
+        });
+        // The bound on out-of-orderness may have been greater when these records were read.
+        let of_panes = state.open_panes.iter().map(|pane| match plan.window {
+            WindowAssigner::Session(_) => pane.end().saturating_sub(plan.window.reach_ms()),
+            _ => pane.start(),
+        });
+        of_watermarks.chain(of_panes).max()
+    }
+
+    /// Lets combine follow the earlier versions, until it has reached them or the sources' ends.
+    async fn catch_up(&self) {
+        // The windows that end before the time of a reset are left to the earlier versions.
+        let theirs_to_ms = match self.spec.version.begin {
+            Begin::Reset(Position::Time(time_ms)) => {
+                self.job
+                    .plan
+                    .window
+                    .pane_at(time_ms)
+                    .map_or(time_ms, |pane| pane.span.start())
+                    - 1
+            }
+            _ => i64::MIN,
+        };
+        let mut heard_at = Instant::now();
+        while heard_at.elapsed() < EARLIER_PATIENCE {
+            let status = self.links.status.read();
+            if let Some(earlier) = self.earlier(theirs_to_ms).await {
+                heard_at = Instant::now();
+                self.watermark_max
+                    .send_modify(|max| *max = earlier.complete_ms.max(*max));
+                let is_at_end = status
+                    .sources
+                    .values()
+                    .all(|source| source.lag == 0 || source.awaits_transaction);
+                let has_read = !status.sources.is_empty()
+                    && (is_at_end || status.combine.watermark_ms > earlier.complete_ms);
+                let has_merged = status.state == JobState::Running
+                    && status.merges.values().all(|merge| merge.lag == 0);
+                if has_read && has_merged && earlier.reported_ms >= theirs_to_ms {
+                    return;
+                }
+            }
+            tokio::time::sleep(LOOK_INTERVAL).await;
+        }
+    }
+
+    async fn earlier(&self, wanted_ms: i64) -> Option<Earlier> {
+        let Gate::Behind(numbers) = &self.spec.gate else {
+            return None;
+        };
+        let versions = self.job.cluster.derived_topic(&self.spec.name)?.versions;
+        let mut earlier = Earlier {
+            complete_ms: i64::MAX,
+            reported_ms: i64::MIN,
+        };
+        for number in numbers {
+            let internal = self
+                .job
+                .cluster
+                .topic(&aggregation_topic(&self.spec.name, *number))?;
+            let job = self.job.cluster.reader(internal.topic_id, 0);
+            let times =
+                (0..internal.partitions).map(|partition| job.derived_time(partition, wanted_ms));
+            let times = try_join_all(times).await.ok()?;
+            let before_own_ms = versions.get(*number)?.times().start.saturating_sub(1);
+            let complete_ms = times
+                .iter()
+                .map(|time| time.time_ms)
+                .min()?
+                .max(before_own_ms);
+            earlier.complete_ms = earlier.complete_ms.min(complete_ms);
+            earlier.reported_ms = earlier
+                .reported_ms
+                .max(times.iter().map(|time| time.reported_ms).min()?);
+        }
+        Some(earlier)
+    }
+}
+
+/// Says how far the versions before a reset are.
+struct Earlier {
+    /// No more results come up to this time.
+    complete_ms: i64,
+    /// All windows up to this time have been reported.
+    reported_ms: i64,
+}

@@ -1,0 +1,172 @@
+//! How a merge task is made, and how the rest of its job hears of it, on whichever broker it runs.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicI64;
+
+use futures_util::future::try_join_all;
+use serde::{Deserialize, Serialize};
+use streamgauge_aggregator::combine::SourceCover;
+use streamgauge_aggregator::merge::MergerConfig;
+use streamgauge_aggregator::window::Window;
+use streamgauge_replica::shard::derived_times::DerivedTimes;
+use tokio::sync::{Notify, mpsc, oneshot, watch};
+
+use super::merge_task::MergeTask;
+use super::output::OutputLogs;
+use crate::error::JobError;
+use crate::partitions::log::JobLog;
+use crate::source::schemas::ResultSchema;
+use crate::spec::{JobContext, JobSpec};
+use crate::state::internal::StartMark;
+use crate::status::StatusCell;
+use crate::status::pauses::Pauses;
+use crate::status::requests::UsualQuestion;
+
+/// Describes a merge task, also to another broker.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MergeSetup {
+    pub spec: JobSpec,
+    pub start: StartMark,
+    pub partition: i32,
+    /// The id of the schema of results in Avro.
+    pub schema_id: Option<i32>,
+}
+
+/// The logs that a merge task reads and writes.
+#[derive(Clone)]
+pub struct MergeLogs {
+    pub internal: Arc<dyn JobLog>,
+    /// See [`super::output::output_logs`].
+    pub outputs: Vec<Option<OutputLogs>>,
+    /// See [`MergerConfig::targets`].
+    pub targets: usize,
+}
+
+/// The places where a merge task says how far it is.
+#[derive(Clone)]
+pub struct MergeLinks {
+    pub status: Arc<StatusCell>,
+    pub pauses: Arc<Pauses>,
+    /// Everything below this internal offset has been applied.
+    pub applied: Arc<AtomicI64>,
+    /// Tells combine which time the merger of a flow waits for, by internal partition.
+    pub awaited: watch::Sender<Vec<Option<i64>>>,
+    /// Says how far the results are complete.
+    pub derived_times: Arc<DerivedTimes>,
+    /// Rises when a batch in the live part of the log is refused, so that combine starts anew.
+    pub refusals: watch::Sender<u64>,
+    /// Notified when any of these may have changed.
+    pub published: Arc<Notify>,
+}
+
+/// The state of a merge task from which a new combiner starts; see `Combiner::set_internal_state`.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct MergeState {
+    pub covers: Vec<(i32, SourceCover)>,
+    pub watermark: i64,
+    pub reported_to: i64,
+    pub open_panes: Vec<Window>,
+    /// See `Merger::newest_result_ms`.
+    pub newest_result_ms: Option<i64>,
+    /// The epoch of the last fence that was applied.
+    pub epoch: u64,
+    /// True if all outputs of this state are committed.
+    pub is_written: bool,
+}
+
+/// The access of a job's other tasks to a merge task.
+#[derive(Clone)]
+pub struct MergeHandle {
+    pub requests: mpsc::Sender<oneshot::Sender<MergeState>>,
+    /// See [`MergeLinks::applied`].
+    pub applied: Arc<AtomicI64>,
+}
+
+/// Asks every merge task what it has, once it has applied everything that is in its log now.
+pub async fn states(merges: &[MergeHandle]) -> Result<Vec<MergeState>, JobError> {
+    try_join_all(merges.iter().map(MergeHandle::state)).await
+}
+
+impl MergeHandle {
+    async fn state(&self) -> Result<MergeState, JobError> {
+        loop {
+            let (reply, answer) = oneshot::channel();
+            let sent = self.requests.send(reply).await;
+            sent.map_err(|_| JobError::Retry("a merge task has ended".to_owned()))?;
+            // A task that moves to another broker drops the question.
+            if let Ok(state) = answer.await {
+                return Ok(state);
+            }
+        }
+    }
+}
+
+impl MergeSetup {
+    pub fn task(
+        &self,
+        job: &JobContext,
+        logs: MergeLogs,
+        links: MergeLinks,
+        requests: mpsc::Receiver<oneshot::Sender<MergeState>>,
+        questions: mpsc::Receiver<UsualQuestion>,
+        stop: watch::Receiver<bool>,
+    ) -> MergeTask {
+        let (spec, schema) = (&self.spec, self.schema_id.zip(job.plan.avro.clone()));
+        MergeTask {
+            plan: Arc::clone(&job.plan),
+            internal_partition: self.partition,
+            source_partitions: spec.inputs.iter().map(|input| input.topic.partitions).sum(),
+            start: Arc::new(self.start.clone()),
+            log: logs.internal,
+            output_logs: logs.outputs,
+            result_schema: schema.map(|(id, avro)| ResultSchema { id, avro }),
+            first_producer_id: spec.first_producer_id,
+            config: MergerConfig {
+                targets: logs.targets,
+                ..job.config.merger
+            },
+            cluster: Arc::clone(&job.cluster),
+            policy: job.config.checkpoints,
+            clock: Arc::clone(&job.config.clock),
+            limits: spec.limits,
+            broker_id: job.config.broker_id,
+            later_partitions: match self.partition {
+                0 => spec.version.partitions..spec.derived.partitions,
+                _ => 0..0,
+            },
+            links,
+            requests,
+            questions,
+            stop,
+        }
+    }
+}
+
+impl MergeLinks {
+    pub fn new(
+        spec: &JobSpec,
+        status: Arc<StatusCell>,
+        derived_times: Arc<DerivedTimes>,
+    ) -> MergeLinks {
+        MergeLinks {
+            pauses: Arc::new(Pauses::new(spec.name.clone(), Arc::clone(&status))),
+            status,
+            applied: Arc::default(),
+            awaited: watch::channel(vec![None; spec.internal.partitions.unsigned_abs() as usize]).0,
+            derived_times,
+            refusals: watch::channel(0).0,
+            published: Arc::default(),
+        }
+    }
+
+    pub fn set_awaited(&self, partition: i32, time: Option<i64>) {
+        self.awaited.send_if_modified(|awaited| {
+            let own = awaited.get_mut(partition.unsigned_abs() as usize);
+            own.is_some_and(|own| std::mem::replace(own, time) != time)
+        });
+    }
+
+    pub fn note_refusal(&self) {
+        self.refusals.send_modify(|refusals| *refusals += 1);
+    }
+}

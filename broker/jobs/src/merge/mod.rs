@@ -1,0 +1,6 @@
+//! The merge task of an internal partition, and its outputs.
+
+pub mod merge_links;
+pub mod merge_task;
+pub mod opening;
+pub mod output;

@@ -1,0 +1,161 @@
+//! The trait through which the runtime uses the cluster's metadata. So it runs with the controller
+//! and with a cluster in memory alike.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use serde::{Deserialize, Serialize};
+use streamgauge_aggregator::merge::MergerConfig;
+use streamgauge_aggregator::plan::Plan;
+use streamgauge_aggregator::version::{Step, Version, Versions};
+use streamgauge_replica::topics::aggregation_topic;
+use tokio::sync::{OwnedSemaphorePermit, watch};
+use uuid::Uuid;
+
+use super::log::JobLog;
+use super::reader::PartitionReader;
+
+/// Reads topics, and asks for changes to them.
+pub trait JobCluster: Send + Sync + 'static {
+    /// The value changes whenever the metadata does.
+    fn changes(&self) -> watch::Receiver<u64>;
+
+    /// Every topic with a declaration.
+    fn derived_topics(&self) -> Vec<DerivedTopic>;
+
+    /// The topic of this name, if it has a declaration.
+    fn derived_topic(&self, name: &str) -> Option<DerivedTopic> {
+        let mut topics = self.derived_topics().into_iter();
+        topics.find(|topic| topic.name == name)
+    }
+
+    /// Topics whose names begin with `prefix`, with their ids.
+    fn topics_with_prefix(&self, prefix: &str) -> Vec<(String, Uuid)>;
+
+    fn topic(&self, name: &str) -> Option<TopicInfo>;
+
+    /// Resolves once the metadata here has all changes that clients can know of now. Gives up after
+    /// a while, so that jobs go on without a controller.
+    fn catch_up(&self) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::ready(()))
+    }
+
+    /// True if a topic's records get the time of their append.
+    fn has_append_times(&self, topic: &str) -> bool;
+
+    /// The log of a partition; `None` if the partition does not exist.
+    fn log(&self, topic_id: Uuid, partition: i32) -> Option<Arc<dyn JobLog>>;
+
+    /// For reading a partition now and then. If there is no such partition, every question fails.
+    fn reader(&self, topic_id: Uuid, partition: i32) -> PartitionReader;
+
+    /// True if this broker is to run the job with this internal topic.
+    fn runs_here(&self, internal_topic: &str) -> bool;
+
+    /// The broker that leads a partition, and so is to do the work of jobs on it. `None` if there
+    /// is none, or if brokers cannot share the work yet.
+    fn worker(&self, topic_id: Uuid, partition: i32) -> Option<i32>;
+
+    /// Sends a request of [`crate::remote::guest`] to another broker.
+    fn ask(
+        &self,
+        broker: i32,
+        request: Bytes,
+        time_max: Duration,
+    ) -> BoxFuture<'static, Result<Bytes, String>>;
+
+    /// Allows a request that the other broker holds back for a while, unless there are too many.
+    fn hold_question(&self) -> Option<OwnedSemaphorePermit>;
+
+    /// Reports a step of a version to the controller. It is no error if the step is outdated.
+    fn step(
+        &self,
+        topic_id: Uuid,
+        version: &Version,
+        step: Step,
+    ) -> BoxFuture<'static, Result<(), String>>;
+
+    /// The most memory that the state of one internal partition may take on this broker. May change
+    /// with the metadata.
+    fn state_bytes_max(&self) -> usize {
+        MergerConfig::default().state_bytes_max
+    }
+
+    /// True if all brokers can run jobs that take the revisions of their source.
+    fn may_write_upserts(&self) -> bool {
+        false
+    }
+
+    /// True if the topic's `cleanup.policy` has `compact`.
+    fn is_compacted(&self, _topic: &str) -> bool {
+        false
+    }
+
+    /// True if an operator has stopped the job of a derived topic.
+    fn is_paused(&self, _topic: &str) -> bool {
+        false
+    }
+
+    /// Checks that the owner of a derived topic may read and write what its job does.
+    fn check_owner(&self, _topic_id: Uuid, _plan: &Plan) -> Result<(), String> {
+        Ok(())
+    }
+
+    /// Creates a topic. It is no error if the topic exists already.
+    fn create_topic(&self, new: NewJobTopic) -> BoxFuture<'static, Result<(), String>>;
+
+    /// Deletes a topic. It is no error if the topic does not exist.
+    fn delete_topic(&self, topic_id: Uuid) -> BoxFuture<'static, Result<(), String>>;
+
+    /// Reserves a block of `count` producer ids for a derived topic, in the metadata, and returns
+    /// the first one. A topic that has a block already keeps it.
+    fn assign_producer_ids(
+        &self,
+        topic_id: Uuid,
+        count: i64,
+    ) -> BoxFuture<'static, Result<i64, String>>;
+}
+
+/// A topic with a declaration.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DerivedTopic {
+    pub name: String,
+    pub topic_id: Uuid,
+    pub partitions: i32,
+    pub replication_factor: i16,
+    /// The config `aggregation`.
+    pub declaration: String,
+    /// The first of the topic's producer ids, if it has any.
+    pub producer_id: Option<i64>,
+    pub versions: Arc<Versions>,
+}
+
+impl DerivedTopic {
+    /// The internal topic of the version that writes the newest results.
+    pub fn internal_topic(&self) -> String {
+        aggregation_topic(&self.name, self.versions.front().number)
+    }
+}
+
+/// The topic that a name refers to at the moment, and its number of partitions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopicInfo {
+    #[serde(with = "streamgauge_process::ids::base64")]
+    pub topic_id: Uuid,
+    pub partitions: i32,
+}
+
+/// A topic that a job needs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NewJobTopic {
+    pub name: String,
+    /// -1 means the broker's default.
+    pub partitions: i32,
+    /// -1 means the broker's default.
+    pub replication_factor: i16,
+    pub configs: BTreeMap<String, String>,
+    pub internal: bool,
+}

@@ -1,0 +1,8 @@
+//! How jobs reach partitions and metadata, on this broker and on others.
+
+pub mod broker_cluster;
+pub mod cluster;
+pub mod cluster_log;
+pub mod log;
+pub mod partition_request;
+pub mod reader;

@@ -1,0 +1,103 @@
+//! Reads a partition now and then, whichever broker leads it. A [`ClusterLog`] also follows the
+//! leader and appends, for which it has tasks.
+//!
+//! [`ClusterLog`]: super::cluster_log::ClusterLog
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use streamgauge_replica::shard::derived_times::DerivedTime;
+
+use super::cluster_log::PartitionPlace;
+use super::log::{Chunk, JobLog, LogError};
+use super::partition_request::{self, Operation};
+
+pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
+
+/// See the file's head.
+pub struct PartitionReader {
+    place: Box<dyn PartitionPlace>,
+}
+
+impl PartitionReader {
+    pub fn new(place: impl PartitionPlace) -> PartitionReader {
+        PartitionReader {
+            place: Box::new(place),
+        }
+    }
+
+    pub(crate) fn replica(&self) -> Option<Arc<dyn JobLog>> {
+        self.place.replica()
+    }
+
+    /// The replica here, if it leads.
+    pub(crate) fn led_here(&self) -> Option<Arc<dyn JobLog>> {
+        self.replica().filter(|replica| replica.is_serving())
+    }
+
+    pub(crate) fn has_leader_elsewhere(&self) -> bool {
+        self.place.leader().is_some()
+    }
+
+    /// Asks the leader, which is another broker.
+    pub(crate) async fn ask(
+        &self,
+        operation: &Operation,
+        time_max: Duration,
+    ) -> Result<Bytes, LogError> {
+        let leader = self.place.leader().ok_or(LogError::NotLeader)?;
+        self.place.ask(leader, operation, time_max).await
+    }
+
+    async fn read_there(&self, offset: i64, bytes_max: usize) -> Result<Chunk, LogError> {
+        let bytes_max = u32::try_from(bytes_max).unwrap_or(u32::MAX);
+        let operation = Operation::Read { offset, bytes_max };
+        let answer = self.ask(&operation, PATIENCE).await?;
+        partition_request::read(answer, offset)
+    }
+
+    /// See [`JobLog::read`].
+    pub async fn read(&self, offset: i64, bytes_max: usize) -> Result<Chunk, LogError> {
+        let Some(here) = self.replica() else {
+            return self.read_there(offset, bytes_max).await;
+        };
+        let is_leading = here.is_serving();
+        if !is_leading && offset >= here.stable_offset() {
+            // The replica may be behind what somebody has seen before.
+            return self.read_there(offset, bytes_max).await;
+        }
+        match here.read(offset, bytes_max).await {
+            // The replica may also keep less than its leader.
+            Err(LogError::OutOfRange { .. }) if !is_leading => {
+                self.read_there(offset, bytes_max).await
+            }
+            read => read,
+        }
+    }
+
+    /// See [`JobLog::offset_at`].
+    pub async fn offset_at(&self, time_ms: i64) -> Result<i64, LogError> {
+        if let Some(here) = self.led_here() {
+            return here.offset_at(time_ms).await;
+        }
+        let operation = Operation::OffsetAt { time_ms };
+        partition_request::offset_at(self.ask(&operation, PATIENCE).await?)
+    }
+
+    /// See [`JobLog::derived_time`].
+    pub async fn derived_time(
+        &self,
+        derived_partition: i32,
+        wanted_ms: i64,
+    ) -> Result<DerivedTime, LogError> {
+        if let Some(here) = self.led_here() {
+            return here.derived_time(derived_partition, wanted_ms).await;
+        }
+        let operation = Operation::DerivedTime {
+            derived_partition,
+            wanted_ms,
+        };
+        partition_request::derived_time(self.ask(&operation, PATIENCE).await?)
+    }
+}

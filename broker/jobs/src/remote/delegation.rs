@@ -1,0 +1,301 @@
+//! Lets the leaders of busy source partitions fold their records, so that the job's home gets rows
+//! instead. The aggregator's `combine/digest.rs` says why the results are the same.
+//!
+//! Each broker has one request at a time, for all partitions that it leads. The home reads whatever
+//! is in no request: its own partitions, those with little traffic, and all after a failure.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Buf, Bytes};
+use streamgauge_aggregator::combine::digest::{Digest, DigestStart};
+use streamgauge_aggregator::combine::{CombineError, Combiner};
+use streamgauge_aggregator::flow::split_source;
+use streamgauge_aggregator::job::Emission;
+use streamgauge_aggregator::plan::Plan;
+use streamgauge_aggregator::window::WindowAssigner;
+use streamgauge_process::logging;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use super::guest::fold::{FoldRequest, Hold};
+use super::guest::{self, Request};
+use crate::partitions::log::JobLog;
+use crate::source::source_time::SourceTimes;
+use crate::spec::RESULT_INTERVAL_MS;
+use crate::spec::{JobContext, JobSpec, TimeSpec};
+
+/// The time over which traffic is measured, and after which leaders are looked up again.
+const PERIOD: Duration = Duration::from_secs(1);
+
+/// See the top of this file.
+pub struct Delegation {
+    job: JobContext,
+    spec: Arc<JobSpec>,
+    workers: BTreeMap<i32, Worker>,
+    looked_at: Option<Instant>,
+    answers: JoinSet<(i32, Result<Bytes, String>)>,
+}
+
+/// Another broker that leads source partitions.
+#[derive(Default)]
+struct Worker {
+    partitions: Vec<i32>,
+    /// The sum of their ends when the period began.
+    ends: Option<i64>,
+    is_busy: bool,
+    /// True if the last digest reached the ends of the logs.
+    is_live: bool,
+    rests_until: Option<Instant>,
+    asked: Option<Asked>,
+    records: u64,
+}
+
+struct Asked {
+    partitions: Vec<i32>,
+    start: DigestStart,
+    is_held: bool,
+    digest: Option<Digest>,
+}
+
+/// Says how the combiner gets the next records of a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Turn {
+    Read,
+    /// A digest of this broker has them.
+    Add(i32),
+    /// A digest is about to come. Later event times of other partitions wait for it.
+    Await,
+    /// A broker gathers the records for a while.
+    Held,
+}
+
+impl Delegation {
+    pub fn new(job: JobContext, spec: Arc<JobSpec>) -> Delegation {
+        Delegation {
+            job,
+            spec,
+            workers: BTreeMap::new(),
+            looked_at: None,
+            answers: JoinSet::new(),
+        }
+    }
+
+    pub fn turn(&self, partition: i32) -> Turn {
+        let mut asked = self
+            .workers
+            .iter()
+            .filter_map(|(broker, worker)| Some((*broker, worker.asked.as_ref()?)));
+        match asked.find(|(_, asked)| asked.partitions.binary_search(&partition).is_ok()) {
+            None => Turn::Read,
+            Some((broker, asked)) if asked.digest.is_some() => Turn::Add(broker),
+            Some((_, asked)) if asked.is_held => Turn::Held,
+            Some(_) => Turn::Await,
+        }
+    }
+
+    /// How many records each of the other brokers has folded.
+    pub fn records(&self) -> BTreeMap<i32, u64> {
+        let records = self
+            .workers
+            .iter()
+            .map(|(broker, worker)| (*broker, worker.records));
+        records.filter(|(_, records)| *records > 0).collect()
+    }
+
+    /// Asks the brokers that have enough records and no request.
+    pub fn ask(
+        &mut self,
+        combiner: &mut Combiner<Plan>,
+        sources: &BTreeMap<i32, Arc<dyn JobLog>>,
+        times: &SourceTimes,
+        now_ms: i64,
+    ) -> Result<(), CombineError> {
+        if self.looked_at.is_none_or(|at| at.elapsed() >= PERIOD) {
+            self.look(sources);
+        }
+        for (&broker, worker) in &mut self.workers {
+            if worker.asked.is_some()
+                || worker
+                    .rests_until
+                    .is_some_and(|until| Instant::now() < until)
+            {
+                continue;
+            }
+            let mut partitions = worker.partitions.clone();
+            partitions.retain(|partition| combiner.may_delegate(*partition));
+            let lag_of = |partition: &i32| {
+                Some(
+                    (sources.get(partition)?.stable_offset() - combiner.next_offset(*partition)?)
+                        .max(0),
+                )
+            };
+            let lag: i64 = partitions.iter().filter_map(lag_of).sum();
+            let has_backlog = lag >= self.job.config.delegated_records_min;
+            let is_live = lag > 0 && worker.is_busy && (worker.is_live || !has_backlog);
+            let hold = is_live
+                .then(|| hold(&self.job, &self.spec, combiner, &partitions, now_ms))
+                .flatten();
+            let (hold, permit) = hold
+                .and_then(|hold| Some((hold, self.job.cluster.hold_question()?)))
+                .unzip();
+            if hold.is_none() && !has_backlog {
+                continue;
+            }
+            partitions
+                .iter()
+                .try_for_each(|partition| times.begin_read(combiner, *partition, now_ms))?;
+            let start = combiner.digest_start(&partitions);
+            let request = Request::Fold(Box::new(FoldRequest {
+                topic: self.spec.name.clone(),
+                declaration: self.spec.version.declaration.clone(),
+                inputs: self.spec.inputs.iter().map(|input| input.topic).collect(),
+                start: start.clone(),
+                now_ms,
+                hold: hold.unwrap_or_default(),
+            }));
+            let asking = guest::ask(
+                &*self.job.cluster,
+                broker,
+                &request,
+                hold.unwrap_or_default().time,
+            );
+            self.answers.spawn(async move {
+                let _permit = permit;
+                (broker, asking.await)
+            });
+            worker.asked = Some(Asked {
+                partitions,
+                start,
+                is_held: hold.is_some(),
+                digest: None,
+            });
+        }
+        Ok(())
+    }
+
+    /// Finds the leaders, and measures their traffic.
+    fn look(&mut self, sources: &BTreeMap<i32, Arc<dyn JobLog>>) {
+        self.looked_at = Some(Instant::now());
+        let mut ends = BTreeMap::<i32, i64>::new();
+        self.workers
+            .values_mut()
+            .for_each(|worker| worker.partitions.clear());
+        for (&source, log) in sources {
+            if let Some(leader) = self.other_leader(source) {
+                self.workers
+                    .entry(leader)
+                    .or_default()
+                    .partitions
+                    .push(source);
+                *ends.entry(leader).or_default() += log.stable_offset();
+            }
+        }
+        for (broker, worker) in &mut self.workers {
+            let before = std::mem::replace(&mut worker.ends, ends.get(broker).copied());
+            let records = worker.ends.zip(before).map(|(now, before)| now - before);
+            worker.is_busy = records >= Some(self.job.config.delegated_records_min);
+        }
+    }
+
+    fn other_leader(&self, source: i32) -> Option<i32> {
+        let (plan, (input, partition)) = (&self.job.plan, split_source(source));
+        let is_table = plan.flow.as_ref().is_some_and(|flow| flow.is_table(source));
+        if is_table || plan.rules.is_some() {
+            return None;
+        }
+        let leader = self
+            .job
+            .cluster
+            .worker(self.spec.inputs.get(input)?.topic.topic_id, partition)?;
+        (leader != self.job.config.broker_id).then_some(leader)
+    }
+
+    /// Waits for the next answer; `None` if nobody was asked.
+    pub async fn next_answer(&mut self) -> Option<()> {
+        let Ok((broker, answer)) = self.answers.join_next().await? else {
+            // Nobody knows whose request has failed.
+            *self = Delegation::new(self.job.clone(), Arc::clone(&self.spec));
+            return Some(());
+        };
+        let worker = self.workers.get_mut(&broker)?;
+        let digest = answer.and_then(|mut answer| {
+            worker.is_live = answer.try_get_u8() == Ok(0);
+            Digest::decode(&answer).map_err(|error| error.to_string())
+        });
+        match digest {
+            Ok(digest) => worker.asked.as_mut()?.digest = Some(digest),
+            Err(reason) => {
+                logging::debug!(
+                    topic = self.spec.name,
+                    broker,
+                    reason,
+                    "a broker does not fold"
+                );
+                worker.asked = None;
+                worker.rests_until = Some(Instant::now() + 5 * PERIOD);
+            }
+        }
+        Some(())
+    }
+
+    /// Carries out [`Turn::Add`].
+    pub fn add(
+        &mut self,
+        broker: i32,
+        combiner: &mut Combiner<Plan>,
+        now_ms: i64,
+    ) -> Result<(), CombineError> {
+        if let Some(worker) = self.workers.get_mut(&broker)
+            && let Some(Asked {
+                start,
+                digest: Some(digest),
+                ..
+            }) = worker.asked.take()
+        {
+            let (saves_work, records) = (digest.saves_work(), digest.records());
+            let is_taken = combiner.add_digest(&start, digest, now_ms)?;
+            worker.records += if is_taken { records } else { 0 };
+            worker.rests_until = (!is_taken || !saves_work).then(|| Instant::now() + PERIOD);
+        }
+        Ok(())
+    }
+}
+
+/// Says how long a broker may gather records without delaying a result. `None` if the watermarks of
+/// these partitions may be moved meanwhile, which would spoil the digest.
+fn hold(
+    job: &JobContext,
+    spec: &JobSpec,
+    combiner: &Combiner<Plan>,
+    partitions: &[i32],
+    now_ms: i64,
+) -> Option<Hold> {
+    let plan = &job.plan;
+    let has_panes = plan.flow.is_none() && !matches!(plan.window, WindowAssigner::Session(_));
+    let own = combiner
+        .source_watermarks()
+        .filter(|(partition, _)| partitions.contains(partition));
+    let watermark = own.map(|(_, state)| state.watermark).min()?;
+    let next = (has_panes && watermark > i64::MIN)
+        .then(|| plan.window.next_ending_after(watermark + 1))
+        .flatten();
+    let mut hold_ms = match (next, plan.emission) {
+        (None, _) | (_, Emission::OnChange) => RESULT_INTERVAL_MS,
+        (_, Emission::Every(interval_ms)) => interval_ms / 2,
+        (_, Emission::OnClose) => PERIOD.as_millis() as i64,
+    };
+    for input in &spec.inputs {
+        match input.time {
+            TimeSpec::Records => {}
+            TimeSpec::Append => hold_ms = hold_ms.min(next?.end().saturating_sub(now_ms)),
+            _ => return None,
+        }
+    }
+    (hold_ms > 0).then(|| Hold {
+        time: Duration::from_millis(hold_ms.min(job.config.flush_interval_ms).unsigned_abs())
+            .min(PERIOD),
+        to_watermark: next.map(|window| window.max_timestamp()),
+    })
+}

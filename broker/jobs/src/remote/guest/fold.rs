@@ -1,0 +1,153 @@
+//! Makes a digest of source partitions on this broker. No request depends on an earlier one.
+//!
+//! ```text
+//! answer   more records wait u8 │ the digest
+//! ```
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use streamgauge_aggregator::combine::digest::{DigestStart, Digester};
+use streamgauge_aggregator::flow::split_source;
+use streamgauge_aggregator::plan::Plan;
+use streamgauge_protocol::batch::BatchIter;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use super::Host;
+use crate::partitions::cluster::TopicInfo;
+use crate::partitions::log::Chunk;
+use crate::source::schemas;
+use crate::source::shared_reads::{self, JobColumns};
+
+/// A digest of a backlog ends after so many bytes of the logs, or after this much time.
+const BYTES_MAX: usize = 32 << 20;
+const WORK_TIME_MAX: Duration = Duration::from_millis(200);
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct FoldRequest {
+    pub topic: String,
+    pub declaration: String,
+    pub inputs: Vec<TopicInfo>,
+    pub start: DigestStart,
+    /// The clock of the job's home.
+    pub now_ms: i64,
+    pub hold: Hold,
+}
+
+/// Says how long to wait for further records, so that many of them share a row.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub struct Hold {
+    pub time: Duration,
+    /// The wait ends when all partitions have this watermark, because a window may end there.
+    pub to_watermark: Option<i64>,
+}
+
+pub(super) async fn answer(host: &Host, request: FoldRequest) -> Result<Vec<u8>, String> {
+    let FoldRequest { hold, now_ms, .. } = request;
+    let plan = host.plan(&request.topic, &request.declaration)?;
+    plan.schemas.forget_unknown();
+    let mut digester = Digester::new(Arc::clone(&plan), request.start);
+    let logs = digester.positions().into_iter().map(|(source, _)| {
+        let (input, partition) = split_source(source);
+        let reader = host
+            .cluster
+            .reader(request.inputs.get(input)?.topic_id, partition);
+        Some((source, reader.led_here()?))
+    });
+    let logs: BTreeMap<_, _> = logs
+        .collect::<Option<_>>()
+        .ok_or("another broker leads a partition")?;
+    let (began, committed) = (Instant::now(), Arc::new(Notify::new()));
+    let mut reader = request
+        .inputs
+        .first()
+        .and_then(|input| host.config.reads.join(input.topic_id, &plan));
+    let (mut bytes, mut read_at_ms) = (0, i64::MIN);
+    let has_more = loop {
+        logs.values().for_each(|log| log.wake(&committed));
+        let unread = digester
+            .positions()
+            .into_iter()
+            .find_map(|(source, offset)| {
+                let log = logs
+                    .get(&source)
+                    .filter(|log| offset < log.stable_offset())?;
+                Some((source, offset, log))
+            });
+        let ends_window = hold
+            .to_watermark
+            .is_some_and(|end| digester.watermark() >= end);
+        let Some((source, offset, log)) = unread else {
+            let revises = plan.allowed_lateness_ms > 0 && digester.has_leftovers();
+            let more = shared_reads::more_records(&committed, read_at_ms, (host.config.clock)());
+            let waiting = tokio::time::timeout_at(began + hold.time, more);
+            if ends_window || revises || began.elapsed() >= hold.time || waiting.await.is_err() {
+                break false;
+            }
+            continue;
+        };
+        if ends_window || bytes >= BYTES_MAX || began.elapsed() >= hold.time + WORK_TIME_MAX {
+            break true;
+        }
+        let now_ms = now_ms.saturating_add(began.elapsed().as_millis() as i64);
+        read_at_ms = (host.config.clock)();
+        let read = shared_reads::read(&mut reader, &**log, source, offset, read_at_ms).await;
+        let read = read.map_err(|error| error.to_string())?;
+        match fold(host, &plan, &mut digester, (source, offset), read, now_ms).await? {
+            Some(read) => bytes += read,
+            None => break true,
+        }
+        tokio::task::yield_now().await;
+    };
+    if let Some(reader) = reader {
+        reader.linger();
+    }
+    let mut answer = vec![u8::from(has_more)];
+    digester.finish().encode(&mut answer);
+    Ok(answer)
+}
+
+/// Folds a chunk and returns its size, or `None` if the digest is full.
+async fn fold(
+    host: &Host,
+    plan: &Plan,
+    digester: &mut Digester<Plan>,
+    (source, offset): (i32, i64),
+    (chunk, decoded): (Chunk, Option<JobColumns>),
+    now_ms: i64,
+) -> Result<Option<usize>, String> {
+    let batches = decoded
+        .as_ref()
+        .map_or(&chunk.slices[..], |decoded| decoded.columns.rest())
+        .iter()
+        .flat_map(|slice| BatchIter::new(slice.clone()));
+    let batches: Vec<_> = batches
+        .collect::<Result<_, _>>()
+        .map_err(|error| error.to_string())?;
+    let stopped = digester.read(source, |combiner| {
+        if let Some(JobColumns { columns, places }) = &decoded
+            && !combiner
+                .add_columns(source, columns, places, now_ms)?
+                .complete
+        {
+            return Ok(Some(combiner.missing_schema()));
+        }
+        for (_, batch) in &batches {
+            if !combiner.add_batch(source, batch, now_ms)?.complete {
+                return Ok(Some(combiner.missing_schema()));
+            }
+        }
+        combiner
+            .skip_to(source, chunk.read_to(offset))
+            .map(|()| None)
+    });
+    match stopped.map_err(|error| error.to_string())? {
+        Some(None) => return Ok(None),
+        Some(Some(id)) => schemas::fetch(&*host.config.registry, id, &plan.schemas).await?,
+        None => {}
+    }
+    Ok(Some(chunk.slices.iter().map(|slice| slice.len()).sum()))
+}

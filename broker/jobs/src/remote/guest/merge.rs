@@ -1,0 +1,256 @@
+//! Runs merge tasks for the homes of their jobs. A task runs for as long as a home asks for its
+//! news. A new home takes it over with its state.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use streamgauge_aggregator::plan::Plan;
+use streamgauge_replica::shard::derived_times::DerivedTime;
+use tokio::sync::{Notify, mpsc, oneshot, watch};
+use tokio::task::JoinSet;
+use uuid::Uuid;
+
+use super::Host;
+use crate::error::JobError;
+use crate::merge::merge_links::{MergeLinks, MergeSetup, MergeState};
+use crate::merge::opening::Opening;
+use crate::spec::{JobContext, STOP_TIME_MAX};
+use crate::status::{LateExample, MergeStatus, StatusCell, UnreadableRecords};
+
+/// A task stops if nobody has asked about it for this long.
+const LEASE: Duration = Duration::from_secs(5);
+/// The longest that a question is held.
+pub const HELD: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Serialize, Deserialize)]
+pub enum MergeRequest {
+    Start(Box<MergeSetup>),
+    News { id: u64, is_held: bool },
+    State { id: u64 },
+    Stop { id: u64 },
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub enum MergeAnswer {
+    Started {
+        id: u64,
+    },
+    News(Box<MergeNews>),
+    /// `None` if the task has not reached the end of its log yet.
+    State(Option<MergeState>),
+    Ended(Result<(), JobError>),
+}
+
+/// Everything that a task tells through its [`MergeLinks`].
+#[derive(Debug, Serialize, Deserialize)]
+pub struct MergeNews {
+    pub status: Option<MergeStatus>,
+    pub applied: i64,
+    pub awaited: Option<i64>,
+    pub time: Option<DerivedTime>,
+    pub refusals: u64,
+    /// Why the task does not go on.
+    pub pause: Option<String>,
+    /// These two are told once.
+    pub unreadable: BTreeMap<String, UnreadableRecords>,
+    pub latest_late: Option<LateExample>,
+}
+
+#[derive(Default)]
+pub(super) struct GuestMerges(Mutex<Kept>);
+
+#[derive(Default)]
+struct Kept {
+    guests: BTreeMap<u64, Arc<Guest>>,
+    tasks: JoinSet<()>,
+}
+
+struct Guest {
+    setup: MergeSetup,
+    links: MergeLinks,
+    requests: mpsc::Sender<oneshot::Sender<MergeState>>,
+    asked: Notify,
+    stop: watch::Sender<bool>,
+    ended: watch::Receiver<Option<Result<(), JobError>>>,
+}
+
+pub(super) async fn answer(host: &Host, request: MergeRequest) -> Result<MergeAnswer, String> {
+    let id = match request {
+        MergeRequest::Start(setup) => {
+            return start(host, *setup).map(|id| MergeAnswer::Started { id });
+        }
+        MergeRequest::News { id, .. } | MergeRequest::State { id } | MergeRequest::Stop { id } => {
+            id
+        }
+    };
+    let Some(guest) = host.merges.lock().guests.get(&id).cloned() else {
+        return Ok(MergeAnswer::Ended(Ok(())));
+    };
+    guest.asked.notify_one();
+    let answering = async {
+        match request {
+            MergeRequest::News { is_held, .. } => {
+                if is_held {
+                    drop(tokio::time::timeout(HELD, guest.links.published.notified()).await);
+                }
+                MergeAnswer::News(Box::new(guest.news()))
+            }
+            MergeRequest::State { .. } => {
+                let (reply, state) = oneshot::channel();
+                drop(guest.requests.try_send(reply));
+                MergeAnswer::State(
+                    tokio::time::timeout(HELD, state)
+                        .await
+                        .ok()
+                        .and_then(Result::ok),
+                )
+            }
+            _ => {
+                guest.stop.send_replace(true);
+                std::future::pending().await
+            }
+        }
+    };
+    Ok(tokio::select! {
+        biased;
+        ended = guest.ended() => MergeAnswer::Ended(ended),
+        answer = answering => answer,
+    })
+}
+
+fn start(host: &Host, setup: MergeSetup) -> Result<u64, String> {
+    let plan = host.plan(&setup.spec.name, &setup.spec.version.declaration)?;
+    let plan = match setup.spec.version.upserts() {
+        None => plan,
+        upserts => Arc::new(Plan::clone(&plan).with_upserts(upserts)),
+    };
+    let mut kept = host.merges.lock();
+    while kept.tasks.try_join_next().is_some() {}
+    kept.guests
+        .retain(|_, guest| guest.ended.has_changed().is_ok());
+    let mut before = Vec::new();
+    for (id, guest) in &kept.guests {
+        if guest.setup == setup && !*guest.stop.borrow() {
+            guest.asked.notify_one();
+            return Ok(*id);
+        }
+        if (guest.setup.spec.internal, guest.setup.partition)
+            == (setup.spec.internal, setup.partition)
+        {
+            guest.stop.send_replace(true);
+            before.push(Arc::clone(guest));
+        }
+    }
+    let status = Arc::new(StatusCell::default());
+    status.name_topics(&plan);
+    let (requests_tx, requests) = mpsc::channel(4);
+    let (ended_tx, ended) = watch::channel(None);
+    let guest = Arc::new(Guest {
+        links: MergeLinks::new(&setup.spec, status, Arc::default()),
+        setup,
+        requests: requests_tx,
+        asked: Notify::new(),
+        stop: watch::channel(false).0,
+        ended,
+    });
+    let id = Uuid::new_v4().as_u128() as u64;
+    kept.guests.insert(id, Arc::clone(&guest));
+    let job = JobContext {
+        plan,
+        cluster: Arc::clone(&host.cluster),
+        config: host.config.clone(),
+    };
+    kept.tasks.spawn(async move {
+        for before in before {
+            drop(before.ended().await);
+        }
+        let ended = tokio::select! {
+            biased;
+            ended = guest.run(&job, requests) => ended,
+            () = guest.expire(&job) => Ok(()),
+        };
+        guest.stop.send_replace(true);
+        ended_tx.send_replace(Some(ended));
+    });
+    Ok(id)
+}
+
+impl Guest {
+    async fn run(
+        &self,
+        job: &JobContext,
+        requests: mpsc::Receiver<oneshot::Sender<MergeState>>,
+    ) -> Result<(), JobError> {
+        let opening = Opening {
+            cluster: &job.cluster,
+            status: &self.links.status,
+        };
+        let logs = opening.merge_logs(&self.setup, &job.plan).await?;
+        self.links.status.update(|status| status.reason = None);
+        let questions = mpsc::channel(1).1;
+        let task = self.setup.task(
+            job,
+            logs,
+            self.links.clone(),
+            requests,
+            questions,
+            self.stop.subscribe(),
+        );
+        task.run(None).await
+    }
+
+    /// Tells the task to stop once its lease is over. Returns if it takes too long to do so.
+    async fn expire(&self, job: &JobContext) {
+        while !*self.stop.borrow()
+            && tokio::time::timeout(LEASE, self.asked.notified())
+                .await
+                .is_ok()
+        {
+            self.links.status.remind((job.config.clock)());
+        }
+        self.stop.send_replace(true);
+        tokio::time::sleep(STOP_TIME_MAX).await;
+    }
+
+    async fn ended(&self) -> Result<(), JobError> {
+        let mut ended = self.ended.clone();
+        let ended = ended
+            .wait_for(Option::is_some)
+            .await
+            .ok()
+            .and_then(|ended| ended.clone());
+        ended.unwrap_or_else(|| Err(JobError::Retry("a merge task has failed".to_owned())))
+    }
+
+    fn news(&self) -> MergeNews {
+        let (links, partition) = (&self.links, self.setup.partition);
+        links.status.update(|status| MergeNews {
+            status: status.merges.get(&partition).copied(),
+            applied: links.applied.load(Ordering::Acquire),
+            awaited: links.awaited.borrow().iter().find_map(|time| *time),
+            time: links.derived_times.ask(partition, i64::MIN),
+            refusals: *links.refusals.borrow(),
+            pause: status.reason.clone(),
+            unreadable: std::mem::take(&mut status.unreadable),
+            latest_late: status.latest_late.take(),
+        })
+    }
+}
+
+impl GuestMerges {
+    fn lock(&self) -> MutexGuard<'_, Kept> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) async fn stop_all(&self) {
+        let Kept { guests, mut tasks } = std::mem::take(&mut *self.lock());
+        for guest in guests.values() {
+            guest.stop.send_replace(true);
+            guest.asked.notify_one();
+        }
+        while tasks.join_next().await.is_some() {}
+    }
+}

@@ -1,0 +1,128 @@
+//! Work that this broker does for jobs whose home is another one: it folds the records of source
+//! partitions that it leads ([`fold`]), and merges internal partitions that it leads ([`merge`]).
+//!
+//! The home decides everything, and does the work itself if this broker does not answer.
+//!
+//! ```text
+//! request   a Request, JSON
+//! answer    0 │ what was asked for, or 1 │ the reason of a failure
+//! ```
+
+pub mod fold;
+pub mod merge;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::{Buf, Bytes};
+use serde::{Deserialize, Serialize};
+use streamgauge_aggregator::check::compile;
+use streamgauge_aggregator::plan::Plan;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use crate::config::JobsConfig;
+use crate::partitions::cluster::JobCluster;
+use crate::status::requests::{DONE, Inbox};
+use fold::FoldRequest;
+use merge::{GuestMerges, MergeRequest};
+
+/// How long a request may take, beside the time for which it asks to be held.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// A plan that no request has named for this long is dropped.
+const PLAN_KEPT_FOR: Duration = Duration::from_secs(60);
+const QUEUED_MAX: usize = 256;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Request {
+    /// Asks whether the broker takes work.
+    Ping,
+    Fold(Box<FoldRequest>),
+    Merge(MergeRequest),
+}
+
+/// Sends a request that the other broker may hold for `held`.
+pub fn ask(
+    cluster: &dyn JobCluster,
+    broker: i32,
+    request: &Request,
+    held: Duration,
+) -> impl Future<Output = Result<Bytes, String>> + use<> {
+    let asking = cluster.ask(broker, json(request).into(), held + PATIENCE);
+    async move {
+        let mut answer = asking.await?;
+        match answer.try_get_u8() {
+            Ok(DONE) => Ok(answer),
+            _ => Err(String::from_utf8_lossy(&answer).into_owned()),
+        }
+    }
+}
+
+fn json(value: &impl Serialize) -> Vec<u8> {
+    // Strings and numbers cannot fail to serialise.
+    serde_json::to_vec(value).unwrap_or_default()
+}
+
+/// Everything that requests share.
+struct Host {
+    cluster: Arc<dyn JobCluster>,
+    config: JobsConfig,
+    /// By declaration, each with the time of its last use.
+    plans: Mutex<BTreeMap<String, (Arc<Plan>, Instant)>>,
+    merges: GuestMerges,
+}
+
+/// Serves requests until it is told to stop, then stops the merge tasks cleanly.
+pub async fn serve(
+    inbox: &Inbox,
+    cluster: Arc<dyn JobCluster>,
+    config: JobsConfig,
+    mut stop: watch::Receiver<bool>,
+) {
+    let mut letters = inbox.open(QUEUED_MAX);
+    let host = Arc::new(Host {
+        cluster,
+        config,
+        plans: Mutex::default(),
+        merges: GuestMerges::default(),
+    });
+    let mut answering = JoinSet::new();
+    loop {
+        tokio::select! {
+            biased;
+            _ = stop.wait_for(|stop| *stop) => break,
+            Some(_) = answering.join_next() => {}
+            Some((request, reply)) = letters.recv() => {
+                let host = Arc::clone(&host);
+                answering.spawn(async move { drop(reply.send(host.answer(&request).await)) });
+            }
+        }
+    }
+    drop(letters);
+    answering.shutdown().await;
+    host.merges.stop_all().await;
+}
+
+impl Host {
+    async fn answer(&self, request: &[u8]) -> Result<Vec<u8>, String> {
+        match serde_json::from_slice(request).map_err(|error| error.to_string())? {
+            Request::Ping => Ok(Vec::new()),
+            Request::Fold(request) => fold::answer(self, *request).await,
+            Request::Merge(request) => Ok(json(&merge::answer(self, request).await?)),
+        }
+    }
+
+    fn plan(&self, topic: &str, declaration: &str) -> Result<Arc<Plan>, String> {
+        let mut plans = self.plans.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((plan, used_at)) = plans.get_mut(declaration) {
+            *used_at = Instant::now();
+            return Ok(Arc::clone(plan));
+        }
+        plans.retain(|_, (_, used_at)| used_at.elapsed() < PLAN_KEPT_FOR);
+        let plan = Arc::new(compile(topic, declaration)?);
+        plans.insert(declaration.to_owned(), (Arc::clone(&plan), Instant::now()));
+        Ok(plan)
+    }
+}

@@ -1,0 +1,236 @@
+//! Keeps a merge task running on the broker that leads its internal partition, or at the job's home
+//! while that broker does not answer.
+//!
+//! For a moment the task may run in both places. That does no harm: both make the same outputs from
+//! the same log, and the partitions take each output once.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use streamgauge_process::logging;
+use tokio::sync::{mpsc, oneshot, watch};
+
+use super::guest::merge::{HELD, MergeAnswer, MergeNews, MergeRequest};
+use super::guest::{self, Request};
+use crate::error::JobError;
+use crate::merge::merge_links::{MergeLinks, MergeLogs, MergeSetup, MergeState};
+use crate::spec::JobContext;
+
+/// How often to check which broker leads the partition.
+const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+/// The pause after a question that was not answered, or could not be held.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// A broker is given up after so many questions in a row without an answer.
+const SILENCES_MAX: usize = 3;
+/// After that, it is not asked for this long.
+const SHUNNED_FOR: Duration = Duration::from_secs(5);
+
+type Requests = mpsc::Receiver<oneshot::Sender<MergeState>>;
+
+/// See the top of this file.
+pub struct MergePlace {
+    pub job: JobContext,
+    pub setup: MergeSetup,
+    pub logs: MergeLogs,
+    pub links: MergeLinks,
+    pub stop: watch::Receiver<bool>,
+}
+
+impl MergePlace {
+    /// Runs until it is told to stop.
+    pub async fn run(self, mut requests: Requests) -> Result<(), JobError> {
+        let mut silent = None;
+        loop {
+            match self.other_leader().filter(|leader| Some(*leader) != silent) {
+                Some(leader) => {
+                    let has_answered = self.run_on(leader, &mut requests).await?;
+                    silent = (!has_answered).then_some(leader);
+                }
+                None => {
+                    self.run_here(silent.take().is_some(), &mut requests)
+                        .await?
+                }
+            }
+            if *self.stop.borrow() {
+                return Ok(());
+            }
+            // The next task does not tell of refusals in what it replays.
+            self.links.note_refusal();
+            self.links.pauses.set(self.setup.partition, None);
+        }
+    }
+
+    fn leader(&self) -> Option<i32> {
+        self.job
+            .cluster
+            .worker(self.setup.spec.internal.topic_id, self.setup.partition)
+    }
+
+    fn other_leader(&self) -> Option<i32> {
+        self.leader()
+            .filter(|leader| *leader != self.job.config.broker_id)
+    }
+
+    async fn stopped(&self) {
+        drop(self.stop.clone().wait_for(|stop| *stop).await);
+    }
+
+    async fn run_here(&self, shuns: bool, requests: &mut Requests) -> Result<(), JobError> {
+        let (forward, forwarded) = mpsc::channel(4);
+        let (stop, stopped) = watch::channel(false);
+        let task = self.setup.task(
+            &self.job,
+            self.logs.clone(),
+            self.links.clone(),
+            forwarded,
+            mpsc::channel(1).1,
+            stopped,
+        );
+        let mut running = Box::pin(task.run(None));
+        let forwarding = async {
+            while let Some(reply) = requests.recv().await {
+                drop(forward.send(reply).await);
+            }
+            self.stopped().await;
+        };
+        tokio::select! {
+            biased;
+            ended = &mut running => return ended,
+            () = self.stopped() => {}
+            () = self.another_takes_work(shuns) => {}
+            () = forwarding => {}
+        }
+        stop.send_replace(true);
+        running.await
+    }
+
+    async fn another_takes_work(&self, mut shuns: bool) {
+        loop {
+            tokio::time::sleep(if shuns { SHUNNED_FOR } else { LOOK_INTERVAL }).await;
+            let leader = self.other_leader();
+            if let Some(leader) = leader
+                && guest::ask(&*self.job.cluster, leader, &Request::Ping, Duration::ZERO)
+                    .await
+                    .is_ok()
+            {
+                return;
+            }
+            shuns = leader.is_some();
+        }
+    }
+
+    /// Returns false if the broker does not answer.
+    async fn run_on(&self, broker: i32, requests: &mut Requests) -> Result<bool, JobError> {
+        let mut started = None;
+        let running = async {
+            let start = MergeRequest::Start(Box::new(self.setup.clone()));
+            let Some(MergeAnswer::Started { id }) = self.ask(broker, start).await else {
+                return Ok(false);
+            };
+            started = Some(id);
+            tokio::select! {
+                biased;
+                ended = self.follow(broker, id) => ended,
+                () = self.pass_on(broker, id, requests) => Ok(true),
+            }
+        };
+        let deposed = async {
+            while self.leader().is_none_or(|leader| leader == broker) {
+                tokio::time::sleep(LOOK_INTERVAL).await;
+            }
+        };
+        let patience = tokio::select! {
+            biased;
+            () = self.stopped() => Duration::MAX,
+            // The broker may be gone.
+            () = deposed => HELD,
+            ended = running => return ended,
+        };
+        if let Some(id) = started {
+            drop(tokio::time::timeout(patience, self.ask(broker, MergeRequest::Stop { id })).await);
+        }
+        Ok(true)
+    }
+
+    async fn ask(&self, broker: i32, request: MergeRequest) -> Option<MergeAnswer> {
+        let request = Request::Merge(request);
+        for _ in 0..SILENCES_MAX {
+            match guest::ask(&*self.job.cluster, broker, &request, HELD).await {
+                Ok(answer) => return serde_json::from_slice(&answer).ok(),
+                Err(reason) => logging::debug!(
+                    topic = self.setup.spec.name,
+                    broker,
+                    reason,
+                    "a broker does not merge"
+                ),
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+        None
+    }
+
+    async fn follow(&self, broker: i32, id: u64) -> Result<bool, JobError> {
+        let mut refusals = 0;
+        loop {
+            let held = self.job.cluster.hold_question();
+            if held.is_none() {
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
+            match self
+                .ask(
+                    broker,
+                    MergeRequest::News {
+                        id,
+                        is_held: held.is_some(),
+                    },
+                )
+                .await
+            {
+                Some(MergeAnswer::News(news)) => {
+                    if std::mem::replace(&mut refusals, news.refusals) != refusals {
+                        self.links.note_refusal();
+                    }
+                    self.take(*news);
+                }
+                Some(MergeAnswer::Ended(ended)) => {
+                    // An earlier home may still ask for a task of its own.
+                    tokio::time::sleep(RETRY_DELAY).await;
+                    return ended.map(|()| true);
+                }
+                _ => return Ok(false),
+            }
+        }
+    }
+
+    /// Passes on questions about the state. The asker repeats one that gets no answer.
+    async fn pass_on(&self, broker: i32, id: u64, requests: &mut Requests) {
+        while let Some(reply) = requests.recv().await {
+            match self.ask(broker, MergeRequest::State { id }).await {
+                Some(MergeAnswer::State(Some(state))) => drop(reply.send(state)),
+                _ => tokio::time::sleep(RETRY_DELAY).await,
+            }
+        }
+        std::future::pending().await
+    }
+
+    fn take(&self, news: MergeNews) {
+        let (links, partition) = (&self.links, self.setup.partition);
+        links.applied.store(news.applied, Ordering::Release);
+        links.set_awaited(partition, news.awaited);
+        links.pauses.set(partition, news.pause);
+        if let Some(time) = news.time {
+            links.derived_times.report(partition, time);
+        }
+        for (reason, records) in news.unreadable {
+            links
+                .status
+                .note_unreadable(&reason, records.count, records.latest);
+        }
+        links.status.update(|status| {
+            status
+                .merges
+                .extend(news.status.map(|merge| (partition, merge)));
+            status.latest_late = news.latest_late.or(status.latest_late);
+        });
+    }
+}

@@ -1,0 +1,105 @@
+//! The schema registry as jobs use it: they fetch the schemas of their sources, and register that
+//! of their results.
+//!
+//! Only the registry's own word that it has no such schema makes a record bad. After any other
+//! failure the job waits at that record, says why, and asks again.
+
+mod external;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{BoxFuture, TryFutureExt};
+use streamgauge_aggregator::decode::{Schemas, WriterSchema};
+use streamgauge_aggregator::encode::AvroResults;
+use streamgauge_aggregator::plan::Plan;
+use streamgauge_aggregator::schema::SchemaText;
+use streamgauge_process::logging;
+use streamgauge_registry::Registry;
+
+use crate::status::{JobState, StatusCell};
+
+pub use external::ExternalRegistry;
+
+/// The pause before a registry that has failed is asked again.
+pub(crate) const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Each call ends within a bounded time. An error is a reason for people.
+pub trait SchemaRegistry: Send + Sync + 'static {
+    /// `None` if it is certain that no schema has this id.
+    fn schema(&self, id: i32) -> BoxFuture<'_, Result<Option<SchemaText>, String>>;
+
+    /// Returns the id of an Avro schema, and registers it unless the subject has it already.
+    fn register<'a>(
+        &'a self,
+        subject: &'a str,
+        schema: &'a str,
+    ) -> BoxFuture<'a, Result<i32, String>>;
+}
+
+impl SchemaRegistry for Registry {
+    fn schema(&self, id: i32) -> BoxFuture<'_, Result<Option<SchemaText>, String>> {
+        Box::pin(Registry::schema(self, id).map_err(|error| error.message))
+    }
+
+    fn register<'a>(
+        &'a self,
+        subject: &'a str,
+        schema: &'a str,
+    ) -> BoxFuture<'a, Result<i32, String>> {
+        Box::pin(
+            self.register_avro(subject, schema)
+                .map_err(|error| error.message),
+        )
+    }
+}
+
+/// Asks the registry once, and puts its answer into `schemas`.
+pub async fn fetch(
+    registry: &dyn SchemaRegistry,
+    id: i32,
+    schemas: &Schemas,
+) -> Result<(), String> {
+    let failed = |reason| format!("schema {id} cannot be fetched from the registry: {reason}");
+    let Some(text) = registry.schema(id).await.map_err(failed)? else {
+        schemas.insert_unknown(id);
+        return Ok(());
+    };
+    let parsed = tokio::task::spawn_blocking(move || WriterSchema::parse(&text)).await;
+    let parsed = parsed.map_err(|error| failed(error.to_string()))?;
+    if let Err(reason) = &parsed {
+        logging::warn!(id, %reason, "schema cannot be parsed, so its records are unreadable");
+    }
+    schemas.insert(id, parsed);
+    Ok(())
+}
+
+/// The registered schema of results in Avro.
+#[derive(Clone)]
+pub(crate) struct ResultSchema {
+    pub id: i32,
+    pub avro: Arc<AvroResults>,
+}
+
+/// Registers the schema of a job's results, however long that takes. `None` if they are JSON.
+pub(crate) async fn register_results(
+    registry: &dyn SchemaRegistry,
+    plan: &Plan,
+    status: &StatusCell,
+) -> Option<ResultSchema> {
+    let avro = plan.avro.clone()?;
+    let subject = format!("{}-value", plan.topic);
+    loop {
+        let reason = match registry.register(&subject, avro.schema_text()).await {
+            Ok(id) => return Some(ResultSchema { id, avro }),
+            Err(reason) => format!(
+                "the schema of the results cannot be registered as '{subject}' (delete that \
+                 subject if an earlier topic has left it): {reason}"
+            ),
+        };
+        if status.set(JobState::Waiting, Some(&reason)) {
+            logging::warn!(topic = %plan.topic, reason, "aggregation waits");
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+}

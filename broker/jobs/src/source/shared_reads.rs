@@ -1,0 +1,532 @@
+//! Lets the jobs of a broker read and decode each chunk of a source topic once.
+//!
+//! The first job that needs a chunk decodes the fields that any of the topic's jobs reads. The
+//! chunk is kept until the others have passed it, within bounds of memory and time. No job waits
+//! for another, except for the very read that it would do itself, and for a moment before it begins
+//! a backlog. A job that is too far behind finds nothing here, and reads for itself.
+//!
+//! Only committed and decided records are read, so a kept chunk cannot become wrong.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use streamgauge_aggregator::declaration::Format;
+use streamgauge_aggregator::decode::columns::{ColumnDecoder, Columns, Wanted};
+use streamgauge_aggregator::plan::Plan;
+use tokio::sync::{Notify, OnceCell};
+use uuid::Uuid;
+
+use crate::partitions::log::{Chunk, JobLog, LogError};
+
+/// The most to read at once. Combining a chunk of this size takes about a millisecond, which is
+/// much more than the switches to the thread that reads a backlog.
+const READ_BYTES_MAX: usize = 1 << 20;
+/// A busy stream is read once in this time. Waking a job for each small batch would cost more than
+/// the records do.
+const READ_INTERVAL_MS: i64 = 10;
+/// See [`SharedReader::linger`].
+const LINGER_TIME: Duration = Duration::from_secs(2);
+/// Bounds the kept chunks of all topics. About half of their bytes are mapped parts of logs.
+const KEPT_BYTES_MAX: usize = 128 << 20;
+/// A kept chunk also keeps its file on the disk, after retention has deleted it.
+const KEPT_MS_MAX: u64 = 10_000;
+/// See [`SharedReader::await_company`].
+const BACKLOG_RECORDS_MIN: i64 = 100_000;
+const COMPANY_INTERVAL: Duration = Duration::from_millis(100);
+const COMPANY_INTERVALS_MAX: usize = 10;
+const ENTRY_BYTES: usize = 512;
+
+/// Reads the next chunk for a job. The chunk may begin with earlier batches.
+pub async fn read(
+    reader: &mut Option<SharedReader>,
+    log: &dyn JobLog,
+    partition: i32,
+    offset: i64,
+    now_ms: i64,
+) -> Result<(Chunk, Option<JobColumns>), LogError> {
+    match reader {
+        Some(reader) => {
+            reader
+                .read(log, partition, offset, READ_BYTES_MAX, now_ms)
+                .await
+        }
+        None => Ok((log.read(offset, READ_BYTES_MAX).await?, None)),
+    }
+}
+
+/// Waits for a commit, and for the end of the interval in which the job has read last. The
+/// intervals are the same for all jobs, so that they read the same chunks.
+pub async fn more_records(committed: &Notify, read_at_ms: i64, now_ms: i64) {
+    if read_at_ms.div_euclid(READ_INTERVAL_MS) == now_ms.div_euclid(READ_INTERVAL_MS) {
+        let left_ms = READ_INTERVAL_MS - now_ms.rem_euclid(READ_INTERVAL_MS);
+        tokio::time::sleep(Duration::from_millis(left_ms.unsigned_abs())).await;
+    }
+    committed.notified().await;
+}
+
+/// See the file's head. Clones share the chunks.
+#[derive(Clone)]
+pub struct SharedReads(Arc<Mutex<Kept>>);
+
+#[derive(Default)]
+struct Kept {
+    bytes_max: usize,
+    /// Gives out the numbers of sources, readers and entries.
+    last_number: u64,
+    sources: BTreeMap<u64, Source>,
+    entries: BTreeMap<Place, Entry>,
+    /// The entries by their numbers, so the oldest first, each with its time.
+    ages: BTreeMap<u64, (Place, i64)>,
+    bytes: usize,
+}
+
+/// The number of a source, a partition, and the offset from which a chunk was read.
+type Place = (u64, i32, i64);
+
+/// A topic, as the jobs see it that declare the same format.
+struct Source {
+    topic_id: Uuid,
+    format: Format,
+    /// For each reader: what it reads, and its next offset in each partition.
+    readers: BTreeMap<u64, (Wanted, BTreeMap<i32, i64>)>,
+    /// The readers that linger, each with the topic of its job.
+    lingering: BTreeMap<u64, String>,
+    wanted: Arc<Wanted>,
+}
+
+#[derive(Clone)]
+struct Entry {
+    number: u64,
+    wanted: Arc<Wanted>,
+    read: Arc<OnceCell<Result<Decoded, LogError>>>,
+    /// One more than the first offset, until the chunk is read.
+    end_offset: i64,
+    bytes: usize,
+}
+
+/// A chunk, and its columns.
+type Decoded = (Chunk, Arc<Columns>);
+
+/// The decoded beginning of a chunk, and the places of one job's fields in it.
+pub struct JobColumns {
+    pub columns: Arc<Columns>,
+    pub places: Vec<usize>,
+}
+
+impl Default for SharedReads {
+    fn default() -> SharedReads {
+        SharedReads::new(KEPT_BYTES_MAX)
+    }
+}
+
+impl SharedReads {
+    fn new(bytes_max: usize) -> SharedReads {
+        SharedReads(Arc::new(Mutex::new(Kept {
+            bytes_max,
+            ..Kept::default()
+        })))
+    }
+
+    /// `None` for a job that needs whole records.
+    pub fn join(&self, topic_id: Uuid, plan: &Arc<Plan>) -> Option<SharedReader> {
+        let (wanted, format) = (plan.wanted()?, &plan.source.format);
+        let mut kept = self.lock();
+        let number = kept.next_number();
+        let known = kept
+            .sources
+            .iter()
+            .find(|(_, source)| source.topic_id == topic_id && source.format == *format);
+        let source = known.map_or(number, |(known, _)| *known);
+        let joined = kept.sources.entry(source).or_insert_with(|| Source {
+            topic_id,
+            format: format.clone(),
+            readers: BTreeMap::new(),
+            lingering: BTreeMap::new(),
+            wanted: Arc::default(),
+        });
+        let last = joined
+            .lingering
+            .extract_if(.., |_, topic| *topic == plan.topic)
+            .next();
+        let (_, positions) = last
+            .and_then(|(last, _)| joined.readers.remove(&last))
+            .unwrap_or_default();
+        let is_new = positions.is_empty();
+        joined.readers.insert(number, (wanted.clone(), positions));
+        joined.unite();
+        Some(SharedReader {
+            shared: self.clone(),
+            source,
+            number,
+            plan: Arc::clone(plan),
+            wanted,
+            decoder: None,
+            is_new,
+        })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Kept> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The part of one job in [`SharedReads`].
+pub struct SharedReader {
+    shared: SharedReads,
+    source: u64,
+    number: u64,
+    plan: Arc<Plan>,
+    wanted: Wanted,
+    decoder: Option<ColumnDecoder>,
+    /// True until the job has read for the first time.
+    is_new: bool,
+}
+
+impl SharedReader {
+    async fn read(
+        &mut self,
+        log: &dyn JobLog,
+        partition: i32,
+        offset: i64,
+        bytes_max: usize,
+        now_ms: i64,
+    ) -> Result<(Chunk, Option<JobColumns>), LogError> {
+        if std::mem::take(&mut self.is_new) && log.stable_offset() - offset >= BACKLOG_RECORDS_MIN {
+            self.shared.lock().note_position(self, partition, offset);
+            self.await_company().await;
+        }
+        let found = match offset < log.start_offset() {
+            // Deleted records must not come back.
+            true => None,
+            false => self
+                .shared
+                .lock()
+                .entry_for(self, partition, offset, now_ms),
+        };
+        let Some((entry, places)) = found else {
+            return Ok((log.read(offset, bytes_max).await?, None));
+        };
+        let reading = entry.read.get_or_init(|| async {
+            let chunk = log.read(offset, bytes_max).await?;
+            self.decoder
+                .take_if(|decoder| *decoder.wanted() != entry.wanted);
+            let decoder = self.decoder.get_or_insert_with(|| {
+                ColumnDecoder::new(
+                    &self.plan.source.format,
+                    Arc::clone(&entry.wanted),
+                    &self.plan.schemas,
+                )
+            });
+            let columns = Arc::new(decoder.decode(&chunk.slices));
+            Ok((chunk, columns))
+        });
+        let read = reading.await.clone();
+        let mut kept = self.shared.lock();
+        match &read {
+            Ok((chunk, columns)) if chunk.next_offset > offset => {
+                kept.complete(entry.number, chunk.next_offset, columns.bytes());
+                kept.note_position(self, partition, chunk.next_offset);
+                kept.keep_bounds(now_ms);
+            }
+            _ => kept.remove(entry.number),
+        }
+        read.map(|(chunk, columns)| (chunk, Some(JobColumns { columns, places })))
+    }
+
+    /// Waits while more jobs join. Jobs that are applied together start one after the other, and
+    /// each would otherwise decode again what the earlier ones have read by then.
+    async fn await_company(&mut self) {
+        let (shared, source) = (&self.shared, self.source);
+        let readers = || {
+            shared
+                .lock()
+                .sources
+                .get(&source)
+                .map(|source| source.readers.len())
+        };
+        for _ in 0..COMPANY_INTERVALS_MAX {
+            let before = readers();
+            tokio::time::sleep(COMPANY_INTERVAL).await;
+            if readers() <= before {
+                return;
+            }
+        }
+    }
+
+    /// Ends the reader a little later, unless its job joins again. So the others go on decoding for
+    /// a job that has its home on another broker, between two of its requests.
+    pub fn linger(mut self) {
+        self.decoder = None;
+        if let Some(source) = self.shared.lock().sources.get_mut(&self.source) {
+            source
+                .lingering
+                .insert(self.number, self.plan.topic.clone());
+        }
+        tokio::spawn(async move {
+            tokio::time::sleep(LINGER_TIME).await;
+            drop(self);
+        });
+    }
+
+    /// Call this now and then, so that old chunks also go while nobody reads.
+    pub fn expire(&self, now_ms: i64) {
+        self.shared.lock().keep_bounds(now_ms);
+    }
+}
+
+impl Drop for SharedReader {
+    fn drop(&mut self) {
+        let mut kept = self.shared.lock();
+        let Some(source) = kept.sources.get_mut(&self.source) else {
+            return;
+        };
+        let (_, positions) = source.readers.remove(&self.number).unwrap_or_default();
+        source.lingering.remove(&self.number);
+        source.unite();
+        if source.readers.is_empty() {
+            kept.sources.remove(&self.source);
+        }
+        for partition in positions.into_keys() {
+            kept.remove_passed(self.source, partition);
+        }
+    }
+}
+
+impl Source {
+    fn unite(&mut self) {
+        let mut all = Wanted::default();
+        self.readers
+            .values()
+            .for_each(|(wanted, _)| all.add(wanted));
+        self.wanted = Arc::new(all);
+    }
+}
+
+impl Kept {
+    fn next_number(&mut self) -> u64 {
+        self.last_number += 1;
+        self.last_number
+    }
+
+    /// Finds or adds an entry that has the offset and the reader's fields, with their places.
+    fn entry_for(
+        &mut self,
+        reader: &SharedReader,
+        partition: i32,
+        offset: i64,
+        now_ms: i64,
+    ) -> Option<(Entry, Vec<usize>)> {
+        self.note_position(reader, partition, offset);
+        let place = (reader.source, partition, offset);
+        let mut before = self
+            .entries
+            .range((reader.source, partition, i64::MIN)..=place);
+        if let Some((_, entry)) = before.next_back()
+            && offset < entry.end_offset
+            && let Some(places) = entry.wanted.columns_of(&reader.wanted)
+        {
+            return Some((entry.clone(), places));
+        }
+        if let Some(too_narrow) = self.entries.get(&place) {
+            self.remove(too_narrow.number);
+        }
+        let wanted = Arc::clone(&self.sources.get(&reader.source)?.wanted);
+        let places = wanted.columns_of(&reader.wanted)?;
+        let entry = Entry {
+            number: self.next_number(),
+            wanted,
+            read: Arc::default(),
+            end_offset: offset.saturating_add(1),
+            bytes: 0,
+        };
+        self.ages.insert(entry.number, (place, now_ms));
+        self.entries.insert(place, entry.clone());
+        Some((entry, places))
+    }
+
+    fn complete(&mut self, number: u64, end_offset: i64, bytes: usize) {
+        if let Some((place, _)) = self.ages.get(&number)
+            && let Some(entry) = self.entries.get_mut(place)
+            && entry.bytes == 0
+        {
+            (entry.end_offset, entry.bytes) = (end_offset, bytes + ENTRY_BYTES);
+            self.bytes += entry.bytes;
+        }
+    }
+
+    fn note_position(&mut self, reader: &SharedReader, partition: i32, offset: i64) {
+        if let Some(source) = self.sources.get_mut(&reader.source)
+            && let Some((_, positions)) = source.readers.get_mut(&reader.number)
+            && positions.insert(partition, offset) != Some(offset)
+        {
+            self.remove_passed(reader.source, partition);
+        }
+    }
+
+    fn remove_passed(&mut self, source: u64, partition: i32) {
+        let readers = self
+            .sources
+            .get(&source)
+            .into_iter()
+            .flat_map(|source| source.readers.values());
+        let least = readers
+            .filter_map(|(_, positions)| positions.get(&partition).copied())
+            .min();
+        let places = (source, partition, i64::MIN)..=(source, partition, i64::MAX);
+        while let Some((_, first)) = self.entries.range(places.clone()).next()
+            && least.is_none_or(|least| first.end_offset <= least)
+        {
+            self.remove(first.number);
+        }
+    }
+
+    fn keep_bounds(&mut self, now_ms: i64) {
+        while let Some((number, (_, at_ms))) = self.ages.first_key_value()
+            && (self.bytes > self.bytes_max || now_ms.abs_diff(*at_ms) > KEPT_MS_MAX)
+        {
+            self.remove(*number);
+        }
+    }
+
+    fn remove(&mut self, number: u64) {
+        if let Some((place, _)) = self.ages.remove(&number)
+            && let Some(entry) = self.entries.remove(&place)
+        {
+            self.bytes -= entry.bytes;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use streamgauge_aggregator::check::compile;
+    use streamgauge_protocol::batch::BatchBuilder;
+
+    use super::*;
+    use crate::test_util::memory::MemoryLog;
+
+    /// Has batches of two records.
+    fn log_of(batches: usize) -> MemoryLog {
+        let log = MemoryLog::default();
+        (0..batches).for_each(|_| append(&log));
+        log
+    }
+
+    fn append(log: &MemoryLog) {
+        let batch = BatchBuilder::new()
+            .record(0, None, Some(b"{}"))
+            .record(0, None, None);
+        log.append_committed(batch.build().unwrap());
+    }
+
+    fn join(shared: &SharedReads, topic: u128, format: &str, field: &str) -> SharedReader {
+        let text = format!(
+            "topic: t\nfrom: {{ topic: s, format: {format} }}\ntime: record\n\
+             window: {{ tumbling: 1s }}\naggregate: {{ n: sum({field}) }}"
+        );
+        shared
+            .join(
+                Uuid::from_u128(topic),
+                &Arc::new(compile("t", &text).unwrap()),
+            )
+            .unwrap()
+    }
+
+    async fn read(reader: &mut SharedReader, log: &MemoryLog, offset: i64) -> Arc<Columns> {
+        let (chunk, decoded) = reader.read(log, 0, offset, 1, 0).await.unwrap();
+        assert_eq!(chunk.next_offset, offset / 2 * 2 + 2);
+        decoded.unwrap().columns
+    }
+
+    /// Two readers that have both read the first batch.
+    async fn pair(shared: &SharedReads, log: &MemoryLog) -> [SharedReader; 2] {
+        let mut readers = ["a", "b"].map(|field| join(shared, 1, "json", field));
+        for reader in &mut readers {
+            read(reader, log, 0).await;
+        }
+        readers
+    }
+
+    #[tokio::test]
+    async fn a_chunk_is_decoded_once_for_the_jobs_that_it_serves() {
+        let (shared, log) = (SharedReads::default(), log_of(3));
+        let [mut first, mut second] = pair(&shared, &log).await;
+        let columns = read(&mut first, &log, 2).await;
+        for (topic, format, field) in [(2, "json", "a"), (1, "avro", "a"), (1, "json", "c")] {
+            let other = read(&mut join(&shared, topic, format, field), &log, 3).await;
+            assert!(!Arc::ptr_eq(&columns, &other));
+        }
+        assert!(Arc::ptr_eq(&columns, &read(&mut second, &log, 2).await));
+        let columns = read(&mut first, &log, 4).await;
+        assert!(Arc::ptr_eq(&columns, &read(&mut second, &log, 5).await));
+        assert_eq!(shared.lock().bytes, 0, "all have passed everything");
+    }
+
+    #[tokio::test]
+    async fn a_job_that_stays_behind_takes_bounded_memory_for_a_bounded_time() {
+        let (shared, log) = (SharedReads::new(5_000), log_of(101));
+        let [mut fast, mut slow] = pair(&shared, &log).await;
+        for offset in (2..200).step_by(2) {
+            read(&mut fast, &log, offset).await;
+            assert!((1..=5_000).contains(&shared.lock().bytes));
+        }
+        read(&mut slow, &log, 2).await;
+        fast.expire(KEPT_MS_MAX as i64 + 1);
+        assert_eq!(shared.lock().bytes, 0);
+        read(&mut fast, &log, 200).await;
+        drop(slow);
+        assert_eq!(shared.lock().bytes, 0);
+        drop(fast);
+        assert!(shared.lock().sources.is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn jobs_that_start_one_after_the_other_share_a_backlog_from_its_beginning() {
+        let (shared, log) = (SharedReads::default(), log_of(1));
+        let backlog = (0..BACKLOG_RECORDS_MIN)
+            .fold(BatchBuilder::new(), |batch, _| batch.record(0, None, None));
+        log.append_committed(backlog.build().unwrap());
+        let start = async |after_ms, field| {
+            tokio::time::sleep(Duration::from_millis(after_ms)).await;
+            let mut reader = join(&shared, 1, "json", field);
+            (read(&mut reader, &log, 0).await, reader)
+        };
+        let (first, _, last) = tokio::join!(start(0, "a"), start(80, "b"), start(160, "c"));
+        assert!(Arc::ptr_eq(&first.0, &last.0));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_job_keeps_its_place_between_two_requests() {
+        let (shared, log) = (SharedReads::default(), log_of(2));
+        let [mut first, second] = pair(&shared, &log).await;
+        second.linger();
+        let columns = read(&mut first, &log, 2).await;
+        let mut second = join(&shared, 1, "json", "b");
+        assert!(Arc::ptr_eq(&columns, &read(&mut second, &log, 2).await));
+        assert_eq!(shared.lock().bytes, 0);
+        [first, second].into_iter().for_each(SharedReader::linger);
+        tokio::time::sleep(2 * LINGER_TIME).await;
+        assert!(shared.lock().sources.is_empty());
+    }
+
+    #[tokio::test]
+    async fn neither_the_end_of_a_log_nor_deleted_records_are_served_again() {
+        let (shared, log) = (SharedReads::default(), log_of(1));
+        let [mut first, mut second] = pair(&shared, &log).await;
+        assert!(
+            first
+                .read(&log, 0, 2, 1, 0)
+                .await
+                .unwrap()
+                .0
+                .slices
+                .is_empty()
+        );
+        append(&log);
+        read(&mut first, &log, 2).await;
+        log.delete_records(4).await.unwrap();
+        let deleted = second.read(&log, 0, 2, 1, 0).await;
+        assert!(matches!(deleted, Err(LogError::OutOfRange { .. })));
+    }
+}

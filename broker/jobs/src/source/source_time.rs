@@ -1,0 +1,468 @@
+//! How a job learns, other than from records, that a source partition will bring no earlier event
+//! times. So windows are reported without a next record, and no record is late.
+//!
+//! - `time: append`: the partition's leader promises it, see `shard/partition/append_times.rs`. The
+//!   job asks when its clock has passed the end of a window, and has read all records.
+//! - `time: processing`: the job's own clock tells.
+//! - The source has the results of another job, and their times count: that job tells how far they
+//!   are complete, see `shard/derived_times.rs`. Alert rules do not wait for that. They are judged
+//!   once the job has reported a window, and again if it revises the result.
+//!
+//! In all other cases only records move the watermark, and idle partitions do not hold it back.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use streamgauge_aggregator::combine::{CombineError, Combiner};
+use streamgauge_aggregator::flow::{source_id, split_source};
+use streamgauge_aggregator::plan::Plan;
+use streamgauge_replica::shard::derived_times::DerivedTime;
+use streamgauge_replica::shard::event::TimeBound;
+
+use crate::partitions::log::{JobLog, LogError};
+
+/// The first and the longest wait after an answer that does not suffice.
+const RETRY_MS_MIN: i64 = 2;
+const RETRY_MS_MAX: i64 = 250;
+
+/// Clocks that differ by less count as equal: it may be that an answer took that long.
+const CLOCK_DIFFERENCE_MS_MIN: i64 = 50;
+
+/// A leader whose clock was behind is asked again after this time, because the clock may have been
+/// corrected meanwhile.
+const CLOCK_BEHIND_MS_MAX: i64 = 5_000;
+
+/// The source of knowledge about the event times to come.
+#[derive(Clone, Default)]
+pub enum SourceTime {
+    #[default]
+    Records,
+    Append,
+    Processing,
+    /// The job that makes the source topic. The log is the first partition of its internal topic.
+    Results {
+        job: Arc<dyn JobLog>,
+        /// How far its results lie behind earlier ones, at most.
+        disorder_ms: i64,
+        /// How far they may lie behind what the job tells.
+        slack_ms: i64,
+    },
+    /// The same job, for alerts.
+    Reports(Arc<dyn JobLog>),
+}
+
+/// An answer: all records at or after `end_offset` have later times than `time_ms`.
+#[derive(Debug, Clone, Copy)]
+pub struct Promise {
+    end_offset: i64,
+    time_ms: i64,
+    /// Up to where another job has reported by the clock, if that counts.
+    reported_ms: Option<i64>,
+    /// No new results are to be expected until the other job gets records again.
+    is_quiet: bool,
+}
+
+type Question = BoxFuture<'static, Result<Promise, LogError>>;
+
+fn of_appends(bound: BoxFuture<'static, Result<TimeBound, LogError>>) -> Question {
+    Box::pin(async move {
+        let TimeBound {
+            end_offset,
+            time_ms,
+        } = bound.await?;
+        Ok(Promise {
+            end_offset,
+            time_ms,
+            reported_ms: None,
+            is_quiet: false,
+        })
+    })
+}
+
+fn of_results(time: BoxFuture<'static, Result<DerivedTime, LogError>>, slack_ms: i64) -> Question {
+    Box::pin(async move {
+        let time = time.await?;
+        Ok(Promise {
+            end_offset: time.end_offset,
+            time_ms: time.time_ms.saturating_sub(slack_ms),
+            reported_ms: None,
+            is_quiet: time.is_quiet,
+        })
+    })
+}
+
+fn of_reports(time: BoxFuture<'static, Result<DerivedTime, LogError>>) -> Question {
+    Box::pin(async move {
+        let time = time.await?;
+        Ok(Promise {
+            end_offset: time.end_offset,
+            time_ms: time.watermark_ms,
+            reported_ms: Some(time.reported_ms),
+            is_quiet: false,
+        })
+    })
+}
+
+/// The promises about the source partitions of a job.
+pub struct SourceTimes {
+    partitions: BTreeMap<i32, PartitionTime>,
+    answers: FuturesUnordered<BoxFuture<'static, Answer>>,
+}
+
+pub type Answer = (i32, Result<Promise, LogError>);
+
+#[derive(Default)]
+struct PartitionTime {
+    time: SourceTime,
+    is_asked: bool,
+    /// Counts once everything below its offset has been read.
+    promise: Option<Promise>,
+    is_quiet: bool,
+    /// Up to where another job has reported.
+    reported_ms: Option<i64>,
+    asked_at_ms: i64,
+    wanted_ms: i64,
+    /// How far the clock of the partition's leader is ahead of this broker's, if that is much.
+    ahead_ms: i64,
+    /// When `ahead_ms` was found out.
+    ahead_at_ms: i64,
+    /// When to ask again, after an answer that did not suffice.
+    ask_at_ms: i64,
+    retry_ms: i64,
+    refusal: Option<LogError>,
+}
+
+impl SourceTimes {
+    /// Takes the source partitions by their numbers.
+    pub fn new(sources: impl IntoIterator<Item = (i32, SourceTime)>) -> SourceTimes {
+        let partition = |(source, time)| {
+            (
+                source,
+                PartitionTime {
+                    time,
+                    ..PartitionTime::default()
+                },
+            )
+        };
+        SourceTimes {
+            partitions: sources.into_iter().map(partition).collect(),
+            answers: FuturesUnordered::new(),
+        }
+    }
+
+    /// True if the time of some partition is known without further records.
+    pub fn are_known(&self) -> bool {
+        self.partitions
+            .values()
+            .any(|state| !matches!(state.time, SourceTime::Records))
+    }
+
+    /// True if a partition without new records may be idle.
+    pub fn may_be_idle(&self, partition: i32) -> bool {
+        self.partitions
+            .get(&partition)
+            .is_some_and(|state| match state.time {
+                SourceTime::Records => true,
+                SourceTime::Append | SourceTime::Processing | SourceTime::Reports(_) => false,
+                SourceTime::Results { .. } => state.is_quiet,
+            })
+    }
+
+    /// Why a partition's time is not known, if somebody was asked in vain.
+    pub fn refusal(&self) -> Option<String> {
+        self.partitions.iter().find_map(|(source, partition)| {
+            let (_, index) = split_source(*source);
+            let refusal = partition.refusal.as_ref()?;
+            Some(format!(
+                "the time of source partition {index} is not known: {refusal}"
+            ))
+        })
+    }
+
+    /// Prepares a new combiner. `reached_ms` is the greatest watermark of merge. With
+    /// `time: processing` all times lie after it, even if the clock has been set back.
+    pub fn begin(
+        &mut self,
+        combiner: &mut Combiner<Plan>,
+        partition: i32,
+        reached_ms: Option<i64>,
+    ) -> Result<(), CombineError> {
+        let Some(state) = self.partitions.get_mut(&partition) else {
+            return Ok(());
+        };
+        // Another broker may lead the partition now.
+        (state.ahead_ms, state.ask_at_ms) = (0, 0);
+        // The new combiner does not know of it.
+        state.reported_ms = None;
+        match (&state.time, reached_ms) {
+            (SourceTime::Processing, Some(reached_ms)) => {
+                combiner.advance_watermark(partition, reached_ms)?
+            }
+            (SourceTime::Results { disorder_ms, .. }, _) => {
+                combiner.set_disorder(partition, *disorder_ms)
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Call this before reading, with the partitions that have unread records.
+    pub fn note_unread(
+        &mut self,
+        combiner: &mut Combiner<Plan>,
+        unread: &[i32],
+        now_ms: i64,
+    ) -> Result<(), CombineError> {
+        let inputs = unread.chunk_by(|one, other| split_source(*one).0 == split_source(*other).0);
+        inputs
+            .filter_map(<[i32]>::first)
+            .try_for_each(|source| self.end_quiet(combiner, *source, now_ms))
+    }
+
+    /// Prepares for reading records. With `time: processing` they get this time.
+    pub fn begin_read(
+        &self,
+        combiner: &mut Combiner<Plan>,
+        partition: i32,
+        now_ms: i64,
+    ) -> Result<(), CombineError> {
+        match self.partitions.get(&partition).map(|state| &state.time) {
+            Some(SourceTime::Processing) => combiner.advance_watermark(partition, now_ms - 1),
+            _ => Ok(()),
+        }
+    }
+
+    /// Raises the watermarks of the source partitions as far as is known. Asks for more where a
+    /// clock is past one of the `targets`. Returns when to call this again, if no answer comes
+    /// before.
+    pub fn advance(
+        &mut self,
+        combiner: &mut Combiner<Plan>,
+        sources: &BTreeMap<i32, Arc<dyn JobLog>>,
+        targets: &[i64],
+        now_ms: i64,
+    ) -> Result<Option<i64>, CombineError> {
+        let watermarks: Vec<(i32, i64)> = combiner
+            .source_watermarks()
+            .map(|(partition, state)| (partition, state.watermark))
+            .collect();
+        let mut again_at_ms: Option<i64> = None;
+        let mut call_again = |at_ms: i64| {
+            again_at_ms = Some(again_at_ms.map_or(at_ms, |other| other.min(at_ms)));
+        };
+        for ((partition, mut watermark), state) in
+            watermarks.into_iter().zip(self.partitions.values_mut())
+        {
+            let next_offset = combiner.next_offset(partition).unwrap_or(0);
+            if let Some(promise) = state
+                .promise
+                .take_if(|promise| next_offset >= promise.end_offset)
+            {
+                let time_ms = match state.time {
+                    // The leader's clock may be wrong. The watermark never goes back, so it must
+                    // not go further than somebody needs.
+                    SourceTime::Append => promise.time_ms.min(now_ms.max(state.wanted_ms)),
+                    _ => promise.time_ms,
+                };
+                combiner.advance_watermark(partition, time_ms)?;
+                if let Some(reported_ms) = promise.reported_ms {
+                    combiner.note_reported(partition, reported_ms)?;
+                    state.reported_ms = state.reported_ms.max(Some(reported_ms));
+                }
+                match time_ms.max(state.reported_ms.unwrap_or(watermark)) >= state.wanted_ms {
+                    true => state.retry_ms = 0,
+                    false => state.retry_later(now_ms),
+                }
+                watermark = watermark.max(time_ms);
+            }
+            watermark = watermark.max(state.reported_ms.unwrap_or(watermark));
+            if matches!(state.time, SourceTime::Append) {
+                state.note_clock(watermark.saturating_add(1), now_ms, false);
+            }
+            state.forget_slow_clock(now_ms);
+            let clock_ms = now_ms.saturating_add(state.ahead_ms);
+            let to_come = || targets.iter().filter(|target| **target > watermark);
+            if let Some(next) = to_come().filter(|target| **target >= clock_ms).min() {
+                call_again(next.saturating_add(1).saturating_sub(state.ahead_ms));
+            }
+            let Some(wanted_ms) = to_come().filter(|target| **target < clock_ms).max() else {
+                continue;
+            };
+            if state.is_asked || state.promise.is_some() {
+                continue;
+            }
+            if now_ms < state.ask_at_ms {
+                call_again(state.ask_at_ms);
+                continue;
+            }
+            let Some(source) = sources.get(&partition) else {
+                continue;
+            };
+            let question = match &state.time {
+                SourceTime::Records => continue,
+                SourceTime::Processing => {
+                    combiner.advance_watermark(partition, now_ms - 1)?;
+                    continue;
+                }
+                // Unread records will raise the watermark. If there are none, the next commit wakes
+                // the job.
+                SourceTime::Append if next_offset < source.high_watermark() => continue,
+                SourceTime::Append => of_appends(source.time_bound(*wanted_ms)),
+                SourceTime::Results { job, slack_ms, .. } => {
+                    let wanted_ms = wanted_ms.saturating_add(*slack_ms);
+                    of_results(
+                        job.derived_time(split_source(partition).1, wanted_ms),
+                        *slack_ms,
+                    )
+                }
+                SourceTime::Reports(job) => of_reports(job.derived_time(partition, *wanted_ms)),
+            };
+            state.is_asked = true;
+            state.asked_at_ms = now_ms;
+            state.wanted_ms = *wanted_ms;
+            self.answers
+                .push(Box::pin(async move { (partition, question.await) }));
+        }
+        Ok(again_at_ms)
+    }
+
+    /// Waits for the next answer; `None` if nobody was asked.
+    pub async fn next_answer(&mut self) -> Option<Answer> {
+        self.answers.next().await
+    }
+
+    /// Takes an answer.
+    pub fn take(
+        &mut self,
+        (at, answer): Answer,
+        combiner: &mut Combiner<Plan>,
+        now_ms: i64,
+    ) -> Result<(), CombineError> {
+        let Some(partition) = self.partitions.get_mut(&at) else {
+            return Ok(());
+        };
+        partition.is_asked = false;
+        match answer {
+            Ok(promise) => {
+                if matches!(partition.time, SourceTime::Append) {
+                    // A promise that suffices may be an old one.
+                    let is_exact = promise.time_ms < partition.wanted_ms;
+                    let leader_ms = promise.time_ms.saturating_add(1);
+                    partition.note_clock(leader_ms, partition.asked_at_ms, is_exact);
+                }
+                partition.refusal = None;
+                partition.promise = Some(promise);
+                match (&partition.time, promise.is_quiet) {
+                    (SourceTime::Results { .. }, false) => self.end_quiet(combiner, at, now_ms)?,
+                    (_, is_quiet) => partition.is_quiet = is_quiet,
+                }
+            }
+            Err(refusal) => {
+                partition.refusal = Some(refusal);
+                partition.retry_later(now_ms);
+            }
+        }
+        Ok(())
+    }
+
+    /// The other job goes on. Its next results may come in any partition, so that none is idle: the
+    /// partitions get the results of the same window one after the other.
+    fn end_quiet(
+        &mut self,
+        combiner: &mut Combiner<Plan>,
+        source: i32,
+        now_ms: i64,
+    ) -> Result<(), CombineError> {
+        let (input, _) = split_source(source);
+        let of_input = self
+            .partitions
+            .range_mut(source_id(input, 0)..source_id(input + 1, 0));
+        for (index, partition) in
+            of_input.take_while(|(_, state)| matches!(state.time, SourceTime::Results { .. }))
+        {
+            partition.is_quiet = false;
+            combiner.expect_records(*index, now_ms)?;
+        }
+        Ok(())
+    }
+}
+
+impl PartitionTime {
+    /// The leader's clock was at `leader_ms` when this one was at `now_ms`, or even later unless
+    /// `is_exact`. So the windows end on time although the clocks differ.
+    fn note_clock(&mut self, leader_ms: i64, now_ms: i64, is_exact: bool) {
+        let ahead_ms = leader_ms.saturating_sub(now_ms);
+        if is_exact || ahead_ms > self.ahead_ms {
+            self.ahead_ms = match ahead_ms.saturating_abs() > CLOCK_DIFFERENCE_MS_MIN {
+                true => ahead_ms,
+                false => 0,
+            };
+            self.ahead_at_ms = now_ms;
+        }
+    }
+
+    /// While the leader's clock is taken to be behind, nobody is asked. So nobody would learn that
+    /// it no longer is. The job calls this often enough for that, because its waits are short.
+    fn forget_slow_clock(&mut self, now_ms: i64) {
+        let age_ms = now_ms.saturating_sub(self.ahead_at_ms).saturating_abs();
+        if age_ms >= CLOCK_BEHIND_MS_MAX {
+            self.ahead_ms = self.ahead_ms.max(0);
+        }
+    }
+
+    fn retry_later(&mut self, now_ms: i64) {
+        self.retry_ms = (self.retry_ms * 2).clamp(RETRY_MS_MIN, RETRY_MS_MAX);
+        self.ask_at_ms = now_ms + self.retry_ms;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use streamgauge_aggregator::check::compile;
+    use streamgauge_aggregator::combine::CombinerConfig;
+
+    use super::*;
+    use crate::test_util::memory::MemoryLog;
+
+    #[test]
+    fn no_partition_is_idle_once_one_of_them_has_new_results() {
+        let text = "topic: minutes\nfrom: { topic: seconds }\ntime: record\n\
+                    window: { tumbling: 1m }\naggregate: { n: count(*) }\n";
+        let plan = Arc::new(compile("minutes", text).unwrap());
+        let mut combiner = Combiner::new(plan, CombinerConfig::new(1, 2));
+        let job = Arc::new(MemoryLog::default());
+        let time = SourceTime::Results {
+            job,
+            disorder_ms: 0,
+            slack_ms: 0,
+        };
+        let mut times = SourceTimes::new([(0, time.clone()), (1, time)]);
+        let quiet = Promise {
+            end_offset: 0,
+            time_ms: 5,
+            reported_ms: None,
+            is_quiet: true,
+        };
+        for partition in 0..2 {
+            combiner.assign_source(partition, 1, 0, 0);
+            let answer = (partition, Ok(quiet));
+            times.take(answer, &mut combiner, 0).unwrap();
+        }
+        let now_ms = 3_600_000;
+        let are_idle = |combiner: &mut Combiner<Plan>, times: &SourceTimes| {
+            for partition in (0..2).filter(|partition| times.may_be_idle(*partition)) {
+                combiner.caught_up(partition, now_ms).unwrap();
+            }
+            let states = combiner.source_watermarks();
+            Vec::from_iter(states.map(|(_, state)| state.idle))
+        };
+        assert_eq!(are_idle(&mut combiner, &times), [true, true]);
+        times.note_unread(&mut combiner, &[0], now_ms).unwrap();
+        assert_eq!(are_idle(&mut combiner, &times), [false, false]);
+        // This answer was on its way when the results came.
+        times.take((0, Ok(quiet)), &mut combiner, now_ms).unwrap();
+        assert_eq!(are_idle(&mut combiner, &times), [false, false]);
+    }
+}

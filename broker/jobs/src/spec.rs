@@ -1,0 +1,90 @@
+//! What the tasks of a job share: its topics, its version and its compiled plan.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use streamgauge_aggregator::declaration::Limits;
+use streamgauge_aggregator::plan::Plan;
+use streamgauge_aggregator::version::{Duty, Gate, Version};
+use streamgauge_replica::topics::aggregation_topic;
+
+use crate::config::JobsConfig;
+use crate::partitions::cluster::{JobCluster, TopicInfo};
+
+/// How long the other tasks of a job may take to end once one has ended.
+pub const STOP_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// Results are passed on at once when all records have been read. While there is more to read, and
+/// for records that refine results, flushes are at least this far apart: in a backlog of short
+/// windows, each chunk may end many.
+pub const RESULT_INTERVAL_MS: i64 = 50;
+
+/// Everything that a job depends on. If any of it changes, the job is restarted.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobSpec {
+    /// The derived topic.
+    pub name: String,
+    pub derived: TopicInfo,
+    pub internal: TopicInfo,
+    /// In the order of [`Plan::inputs`].
+    pub inputs: Vec<InputSpec>,
+    pub late: Option<TopicInfo>,
+    pub dead_letter: Option<TopicInfo>,
+    pub version: Version,
+    pub duty: Duty,
+    pub gate: Gate,
+    /// Higher limits of the newest version count, because only that one can be changed.
+    pub limits: Limits,
+    /// The declaration of the source topic, if that has results on which alert rules are judged.
+    pub source_declaration: Option<String>,
+    /// See [`crate::state::internal::StartMark::allowed_lateness_ms`].
+    pub allowed_lateness_ms: Option<i64>,
+    pub first_producer_id: i64,
+}
+
+impl JobSpec {
+    pub fn internal_name(&self) -> String {
+        aggregation_topic(&self.name, self.version.number)
+    }
+
+    pub fn input_ids(&self) -> Vec<String> {
+        self.inputs
+            .iter()
+            .map(|input| input.topic.topic_id.to_string())
+            .collect()
+    }
+}
+
+/// A compiled job with the broker on which it runs.
+#[derive(Clone)]
+pub struct JobContext {
+    pub plan: Arc<Plan>,
+    pub cluster: Arc<dyn JobCluster>,
+    pub config: JobsConfig,
+}
+
+/// A topic that a job reads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct InputSpec {
+    pub topic: TopicInfo,
+    pub time: TimeSpec,
+}
+
+/// The source of knowledge about event times to come; see `SourceTime`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TimeSpec {
+    Records,
+    Append,
+    Processing,
+    /// The job with this internal topic.
+    Results {
+        internal: TopicInfo,
+        disorder_ms: i64,
+        slack_ms: i64,
+    },
+    /// The same job, for alerts; see `SourceTime::Reports`.
+    Reports {
+        internal: TopicInfo,
+    },
+}

@@ -1,0 +1,335 @@
+//! The batches that lie beside combine's in an internal partition: where the job began, and merge's
+//! checkpoints.
+//!
+//! ```text
+//! combine's batch    records without keys, see the aggregator's partial/mod.rs
+//! start mark         one record: key "start", value a StartMark as JSON; partition 0's first batch
+//! rules              one record: key "rules", value a StartMark as JSON
+//! fence              one record: key "fence", value a Fence as JSON
+//! checkpoint         key "checkpoint", value a CheckpointMeta as JSON
+//!   then each chunk  key "chunk" | checkpoint id u64 BE | number u32 BE | last u8,
+//!                    value a chunk of the merger's snapshot
+//! ```
+//!
+//! The first record of combine's batch has the epoch of its version as a header, u64 BE, unless
+//! that is 0. After a fence, batches of earlier epochs are skipped.
+//!
+//! Alert rules may change while their job runs. From a "rules" on, the partition is judged by those
+//! of the declaration in it. So a restart judges each window by the rules of then, and says nothing
+//! twice.
+//!
+//! A checkpoint's batches lie among combine's, in order. The checkpoint counts only once its last
+//! chunk is there. It holds the state at an offset before its own, so a restart restores it and
+//! then applies combine's batches from that offset on.
+//!
+//! A *base* holds the whole state. Any other checkpoint holds what has changed since the one
+//! before, which it names. So a restart needs a chain: a base and all checkpoints up to the latest.
+//! The start of the log moves up only to what the chain needs, and only once its last checkpoint
+//! has committed. So there is always a complete chain, or the whole log. For a moment two brokers
+//! may run the same job, and write two chains. Each of them is good, as long as the log has all of
+//! it.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use streamgauge_aggregator::flow::split_source;
+use streamgauge_aggregator::levels::{LevelError, Levels};
+use streamgauge_aggregator::snapshot::SnapshotChunk;
+use streamgauge_aggregator::version::{Offsets, Scope};
+use streamgauge_protocol::batch::{
+    BatchBuilder, BatchError, BatchHeader, BatchRecords, Header, RecordError,
+};
+use uuid::Uuid;
+
+use crate::error::JobError;
+
+const KEY_START: &[u8] = b"start";
+const KEY_RULES: &[u8] = b"rules";
+const KEY_FENCE: &[u8] = b"fence";
+const KEY_CHECKPOINT: &[u8] = b"checkpoint";
+const KEY_CHUNK: &[u8] = b"chunk";
+
+const HEADER_EPOCH: &str = "epoch";
+
+/// The most that one internal batch may decompress to. Our own are not compressed.
+pub const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
+
+/// Which derived topic an internal topic belongs to, and where its sources begin. Written once,
+/// before anything else.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StartMark {
+    pub derived_topic_id: String,
+    pub source_topic_id: String,
+    /// The declaration to which the state belongs, word for word.
+    pub declaration: String,
+    /// That of the source topic, if the job judges alert rules on its results.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source_declaration: Option<String>,
+    /// For how long such a job takes revised results. That depends on all jobs that lead to them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub allowed_lateness_ms: Option<i64>,
+    /// Indexed by source partition. Partitions that the source topic got later are read from their
+    /// start.
+    pub start_offsets: Vec<i64>,
+    /// The same for the topic of each join.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub joined: Vec<JoinedStart>,
+    /// See [`Scope::history_to`].
+    #[serde(default)]
+    pub history_to: Offsets,
+    /// The levels with which the job writes.
+    pub levels: Levels,
+}
+
+/// Says where the job began to read a joined topic.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JoinedStart {
+    pub topic_id: String,
+    pub start_offsets: Vec<i64>,
+}
+
+impl StartMark {
+    pub fn is_of_derived(&self, topic_id: Uuid) -> bool {
+        self.derived_topic_id == topic_id.to_string()
+    }
+
+    pub fn is_of_source(&self, input: usize, topic_id: Uuid) -> bool {
+        self.input(input)
+            .is_some_and(|(known, _)| known == topic_id.to_string())
+    }
+
+    /// The offset at which the job began to read a source partition.
+    pub fn start_offset(&self, source: i32) -> i64 {
+        let (input, partition) = split_source(source);
+        let offset = self
+            .input(input)
+            .and_then(|(_, offsets)| offsets.get(usize::try_from(partition).ok()?));
+        offset.copied().unwrap_or(0)
+    }
+
+    fn input(&self, input: usize) -> Option<(&str, &[i64])> {
+        match input.checked_sub(1) {
+            None => Some((&self.source_topic_id, &self.start_offsets)),
+            Some(join) => self
+                .joined
+                .get(join)
+                .map(|start| (&*start.topic_id, &*start.start_offsets)),
+        }
+    }
+
+    /// The batch to be appended to partition 0.
+    pub fn to_batch(&self, now_ms: i64) -> Result<Bytes, JobError> {
+        json_batch(KEY_START, self, now_ms)
+    }
+
+    /// The batch from which on the declaration's rules count.
+    pub fn to_rules_batch(&self, now_ms: i64) -> Result<Bytes, JobError> {
+        json_batch(KEY_RULES, self, now_ms)
+    }
+
+    /// True if the state was made under the same rules.
+    pub fn has_rules_of(&self, other: &StartMark) -> bool {
+        self.declaration == other.declaration
+            && self.source_declaration == other.source_declaration
+            && self.allowed_lateness_ms == other.allowed_lateness_ms
+    }
+}
+
+/// The beginning of an epoch of a version; see [`streamgauge_aggregator::version`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Fence {
+    pub epoch: u64,
+    pub scope: Scope,
+    /// The next version may write results from this time on.
+    pub next_result_ms: Option<i64>,
+    /// True if the version ends here.
+    pub is_last: bool,
+}
+
+impl Fence {
+    pub fn to_batch(&self, now_ms: i64) -> Result<Bytes, JobError> {
+        json_batch(KEY_FENCE, self, now_ms)
+    }
+}
+
+/// A batch of combine's.
+pub fn partials_batch(records: &[Bytes], epoch: u64, now_ms: i64) -> Result<Bytes, JobError> {
+    let bytes = epoch.to_be_bytes();
+    let mut header = (epoch > 0).then_some(Header {
+        key: HEADER_EPOCH,
+        value: Some(&bytes),
+    });
+    let mut builder = BatchBuilder::new();
+    // A record's own head takes a few bytes, and so does the epoch.
+    builder.reserve(records.iter().map(|record| record.len() + 64).sum());
+    for record in records {
+        builder.push(now_ms, None, Some(record), header.take().as_slice());
+    }
+    builder
+        .build()
+        .map_err(|error| JobError::retry("a batch of partials cannot be written", error))
+}
+
+/// The record that precedes a snapshot's chunks.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CheckpointMeta {
+    /// No other checkpoint in the log has this id.
+    pub id: u64,
+    /// The checkpoint before, if this one only has what has changed since.
+    pub after: Option<u64>,
+    /// The state has everything below this offset of the log.
+    pub state_offset: i64,
+    pub start: StartMark,
+    /// The ends of the logs of results, late records and dead letters. All earlier outputs are
+    /// below them. After a long pause the partitions may have forgotten the job as a producer. The
+    /// job then searches the logs from here on for what it wrote since.
+    pub output_ends: Vec<Option<i64>>,
+    /// The generations of the producer ids for these logs; see [`crate::merge::output`].
+    #[serde(default)]
+    pub output_generations: Vec<u16>,
+    /// The last fence that was applied.
+    #[serde(default)]
+    pub fence: Box<Fence>,
+}
+
+impl CheckpointMeta {
+    pub fn to_batch(&self, now_ms: i64) -> Result<Bytes, JobError> {
+        json_batch(KEY_CHECKPOINT, self, now_ms)
+    }
+}
+
+/// The batch for one chunk of the checkpoint with this id.
+pub fn chunk_batch(
+    id: u64,
+    number: u32,
+    chunk: &SnapshotChunk,
+    now_ms: i64,
+) -> Result<Bytes, JobError> {
+    let last = [u8::from(chunk.is_last)];
+    let key = [KEY_CHUNK, &id.to_be_bytes(), &number.to_be_bytes(), &last].concat();
+    BatchBuilder::new()
+        .record(now_ms, Some(&key), Some(&chunk.bytes))
+        .build()
+        .map_err(|error| JobError::retry("a checkpoint's chunk cannot be written", error))
+}
+
+fn json_batch(key: &[u8], value: &impl Serialize, now_ms: i64) -> Result<Bytes, JobError> {
+    let value = serde_json::to_vec(value)
+        .map_err(|error| JobError::retry("an internal record cannot be written", error))?;
+    BatchBuilder::new()
+        .record(now_ms, Some(key), Some(&value))
+        .build()
+        .map_err(|error| JobError::retry("an internal record cannot be written", error))
+}
+
+/// The kinds of batches in an internal partition.
+#[derive(Debug)]
+pub enum Entry {
+    /// A batch of combine's, for merge to apply.
+    Partials {
+        epoch: u64,
+    },
+    Fence(Fence),
+    Start(StartMark),
+    Rules(StartMark),
+    Checkpoint(CheckpointMeta),
+    Chunk {
+        id: u64,
+        number: u32,
+        is_last: bool,
+        bytes: Bytes,
+    },
+    /// A start mark or a checkpoint of another version, which this program cannot read.
+    Unreadable(Unreadable),
+    /// Not one of our batches; it is skipped.
+    Foreign,
+}
+
+/// What can be known of a start mark or a checkpoint of any version.
+#[derive(Debug, Clone)]
+pub struct Unreadable {
+    pub derived_topic_id: String,
+    pub error: LevelError,
+}
+
+/// The part of a [`StartMark`] that all versions write alike.
+#[derive(Deserialize)]
+struct StartHead {
+    derived_topic_id: String,
+    /// Versions before the first levels did not write any.
+    #[serde(default)]
+    levels: Levels,
+}
+
+/// The part of a [`CheckpointMeta`] that all versions write alike.
+#[derive(Deserialize)]
+struct CheckpointHead {
+    start: StartHead,
+}
+
+/// Recognizes a batch by its first record.
+pub fn classify(header: &BatchHeader, batch: &Bytes) -> Result<Entry, BatchError> {
+    if header.is_internal() || header.is_control() {
+        return Ok(Entry::Foreign);
+    }
+    let records = BatchRecords::open(batch, DECOMPRESSED_BYTES_MAX)?;
+    let Some(first) = records.views().next() else {
+        return Ok(Entry::Foreign);
+    };
+    let first = first.map_err(|error: RecordError| BatchError::Records(error))?;
+    let (Some(key), value) = (first.key, first.value.unwrap_or_default()) else {
+        let header = first
+            .headers
+            .iter()
+            .find(|header| header.key == HEADER_EPOCH);
+        let bytes = header.and_then(|header| header.value.as_deref()?.try_into().ok());
+        return Ok(Entry::Partials {
+            epoch: bytes.map_or(0, u64::from_be_bytes),
+        });
+    };
+    let entry = if key == KEY_START {
+        let head = serde_json::from_slice(&value).ok();
+        head.and_then(|head| read_json(head, &value, Entry::Start))
+    } else if key == KEY_RULES {
+        let head = serde_json::from_slice(&value).ok();
+        head.and_then(|head| read_json(head, &value, Entry::Rules))
+    } else if key == KEY_FENCE {
+        serde_json::from_slice(&value).ok().map(Entry::Fence)
+    } else if key == KEY_CHECKPOINT {
+        let head: Option<CheckpointHead> = serde_json::from_slice(&value).ok();
+        head.and_then(|head| read_json(head.start, &value, Entry::Checkpoint))
+    } else {
+        key.strip_prefix(KEY_CHUNK)
+            .and_then(|place| read_chunk(place, value))
+    };
+    Ok(entry.unwrap_or(Entry::Foreign))
+}
+
+fn read_json<T: serde::de::DeserializeOwned>(
+    head: StartHead,
+    value: &[u8],
+    entry: impl FnOnce(T) -> Entry,
+) -> Option<Entry> {
+    match head.levels.check() {
+        Ok(()) => serde_json::from_slice(value).ok().map(entry),
+        Err(error) => Some(Entry::Unreadable(Unreadable {
+            derived_topic_id: head.derived_topic_id,
+            error,
+        })),
+    }
+}
+
+fn read_chunk(place: &[u8], bytes: Bytes) -> Option<Entry> {
+    let (id, place) = place.split_first_chunk::<8>()?;
+    let (number, last) = place.split_first_chunk::<4>()?;
+    let is_last = match last {
+        [0] => false,
+        [1] => true,
+        _ => return None,
+    };
+    Some(Entry::Chunk {
+        id: u64::from_be_bytes(*id),
+        number: u32::from_be_bytes(*number),
+        is_last,
+        bytes,
+    })
+}

@@ -1,0 +1,421 @@
+//! Reads an internal partition from its start, and finds what a job goes on from: where it began,
+//! and the chain of checkpoints with the latest state. The head of [`super::internal`] says what a
+//! chain is.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use streamgauge_aggregator::levels::LevelError;
+use streamgauge_protocol::batch::BatchIter;
+
+use super::internal::{CheckpointMeta, Entry, StartMark, Unreadable, classify};
+use crate::error::JobError;
+use crate::partitions::log::JobLog;
+
+const READ_BYTES_MAX: usize = 1 << 20;
+
+/// A checkpoint that was found in a log.
+#[derive(Debug, Clone)]
+pub struct Checkpoint {
+    pub meta: CheckpointMeta,
+    pub chunks: Vec<Bytes>,
+    /// The offset of its first batch.
+    pub offset: i64,
+    /// The bytes of its batches in the log.
+    pub bytes: usize,
+    /// What lies before it in the log, and before its end.
+    bytes_before: usize,
+    bytes_to_end: usize,
+}
+
+/// A base and the checkpoints after it, in order. There is at least the base.
+#[derive(Debug, Clone)]
+pub struct Chain(Vec<Checkpoint>);
+
+impl Chain {
+    pub fn base(&self) -> &Checkpoint {
+        &self.0[0]
+    }
+
+    pub fn latest(&self) -> &Checkpoint {
+        &self.0[self.0.len() - 1]
+    }
+
+    /// What lies in the log between the first and the last batch, without the base.
+    pub fn later_bytes(&self) -> usize {
+        let base = self.base();
+        let bytes = self.latest().bytes_to_end - base.bytes_before;
+        bytes.saturating_sub(base.bytes)
+    }
+
+    /// The chunks of each checkpoint.
+    pub fn into_snapshots(self) -> impl Iterator<Item = Vec<Bytes>> {
+        self.0.into_iter().map(|checkpoint| checkpoint.chunks)
+    }
+}
+
+/// Everything found in an internal partition beside combine's batches.
+#[derive(Debug, Clone, Default)]
+pub struct Found {
+    /// The range of offsets that was read.
+    pub start_offset: i64,
+    pub end_offset: i64,
+    /// The complete checkpoints that lead to the latest state.
+    pub chain: Option<Chain>,
+    pub start: Option<StartMark>,
+    /// The state is in a form that this program cannot read.
+    pub unreadable: Option<Unreadable>,
+}
+
+impl Found {
+    /// The start mark of the job: the checkpoint's if there is one, otherwise the log's.
+    pub fn start_mark(&self) -> Option<&StartMark> {
+        // The checkpoint holds the mark that counts. A mark that comes later in the log is from a
+        // broker that was behind.
+        let of_checkpoint = self.chain.as_ref().map(|chain| &chain.latest().meta.start);
+        of_checkpoint.or(self.start.as_ref())
+    }
+}
+
+/// Reads the committed log from its start, and keeps the chain of checkpoints with the latest
+/// state.
+pub async fn scan(log: &Arc<dyn JobLog>) -> Result<Found, JobError> {
+    // Read the start first, then the end: everything before the start is in a checkpoint that lies
+    // before the end.
+    let mut offset = log.start_offset();
+    let end = log.stable_offset();
+    let mut collector = Collector {
+        start_offset: offset,
+        ..Collector::default()
+    };
+    while offset < end {
+        let chunk = log.read(offset, READ_BYTES_MAX).await?;
+        for slice in &chunk.slices {
+            for batch in BatchIter::new(slice.clone()) {
+                let (header, batch) = batch.map_err(|error| JobError::corrupt(offset, error))?;
+                let entry = classify(&header, &batch)
+                    .map_err(|error| JobError::corrupt(header.base_offset, error))?;
+                collector.add(entry, header.base_offset, batch.len());
+            }
+        }
+        if chunk.next_offset <= offset {
+            break;
+        }
+        offset = chunk.next_offset;
+        tokio::task::yield_now().await;
+    }
+    Ok(collector.finish(end))
+}
+
+/// The most checkpoints that are written at the same time.
+const PARTIAL_MAX: usize = 8;
+
+/// Puts checkpoints together while a log is read.
+#[derive(Default)]
+struct Collector {
+    start_offset: i64,
+    bytes: usize,
+    start: Option<StartMark>,
+    unreadable: Option<Unreadable>,
+    /// Checkpoints that are not complete yet, the latest last.
+    partial: Vec<Checkpoint>,
+    /// Complete checkpoints, each after the one that it names.
+    complete: Vec<Checkpoint>,
+    /// The id and the state's offset of the checkpoint with the latest state.
+    latest: Option<(u64, i64)>,
+}
+
+impl Collector {
+    fn add(&mut self, entry: Entry, offset: i64, batch_bytes: usize) {
+        let bytes_before = self.bytes;
+        self.bytes += batch_bytes;
+        match entry {
+            Entry::Partials { .. } | Entry::Fence(_) | Entry::Rules(_) | Entry::Foreign => {}
+            // If two brokers begin a job at once, the first mark in the log counts.
+            Entry::Start(start) => drop(self.start.get_or_insert(start)),
+            Entry::Unreadable(unreadable) => self.note_unreadable(unreadable),
+            Entry::Checkpoint(meta) => {
+                self.partial.retain(|other| other.meta.id != meta.id);
+                if self.partial.len() == PARTIAL_MAX {
+                    self.partial.remove(0);
+                }
+                self.partial.push(Checkpoint {
+                    meta,
+                    chunks: Vec::new(),
+                    offset,
+                    bytes: batch_bytes,
+                    bytes_before,
+                    bytes_to_end: 0,
+                });
+            }
+            Entry::Chunk {
+                id,
+                number,
+                is_last,
+                bytes,
+            } => {
+                let mut begun = self.partial.iter();
+                let Some(at) = begun.position(|begun| begun.meta.id == id) else {
+                    return;
+                };
+                let mut checkpoint = self.partial.remove(at);
+                if checkpoint.chunks.len() != number as usize {
+                    return;
+                }
+                // Copied, because a slice would keep the whole chunk of the log in memory.
+                checkpoint.chunks.push(Bytes::copy_from_slice(&bytes));
+                checkpoint.bytes += batch_bytes;
+                checkpoint.bytes_to_end = self.bytes;
+                match is_last {
+                    true => self.complete(checkpoint),
+                    false => self.partial.insert(at, checkpoint),
+                }
+            }
+        }
+    }
+
+    /// A newer version's state counts for more than an older one's: it is the later one.
+    fn note_unreadable(&mut self, unreadable: Unreadable) {
+        let known = self.unreadable.as_ref().map(|known| known.error);
+        if !matches!(known, Some(LevelError::Newer { .. })) {
+            self.unreadable = Some(unreadable);
+        }
+    }
+
+    fn complete(&mut self, checkpoint: Checkpoint) {
+        let CheckpointMeta {
+            id,
+            after,
+            state_offset,
+            ..
+        } = checkpoint.meta;
+        let mut known = self.complete.iter();
+        if after.is_some_and(|after| !known.any(|known| known.meta.id == after)) {
+            // The log was cut for another chain, which has a later base.
+            return;
+        }
+        // Combine's batches after the state must be there. If two checkpoints were written at once,
+        // the log may have been cut for the one with the later state.
+        let counts = state_offset >= self.start_offset
+            && self.latest.is_none_or(|(_, latest)| latest <= state_offset);
+        if counts {
+            self.latest = Some((id, state_offset));
+            if after.is_none() {
+                self.complete.clear();
+            }
+        }
+        self.complete.push(checkpoint);
+    }
+
+    fn finish(mut self, end_offset: i64) -> Found {
+        let mut next = self.latest.map(|(id, _)| id);
+        let mut chain = Vec::new();
+        while let Some(id) = next
+            && let Some(at) = self.complete.iter().position(|known| known.meta.id == id)
+        {
+            let checkpoint = self.complete.swap_remove(at);
+            next = checkpoint.meta.after;
+            chain.push(checkpoint);
+        }
+        chain.reverse();
+        let chain = (!chain.is_empty()).then_some(Chain(chain));
+        // A state that can be read goes before the remains of an older version.
+        let unreadable = self.unreadable.filter(|unreadable| {
+            chain.is_none() || matches!(unreadable.error, LevelError::Newer { .. })
+        });
+        Found {
+            start_offset: self.start_offset,
+            end_offset,
+            chain,
+            start: self.start,
+            unreadable,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use streamgauge_aggregator::levels::Levels;
+    use streamgauge_aggregator::snapshot::SnapshotChunk;
+    use streamgauge_protocol::batch::BatchBuilder;
+
+    use super::*;
+    use crate::state::internal::chunk_batch;
+    use crate::test_util::memory::MemoryLog;
+
+    fn mark(declaration: &str) -> StartMark {
+        StartMark {
+            history_to: Default::default(),
+            derived_topic_id: "d".to_owned(),
+            source_topic_id: "s".to_owned(),
+            declaration: declaration.to_owned(),
+            source_declaration: None,
+            allowed_lateness_ms: None,
+            start_offsets: vec![0],
+            joined: Vec::new(),
+            levels: Levels::KNOWN,
+        }
+    }
+
+    fn meta(id: u64, state_offset: i64) -> Bytes {
+        changes(id, None, state_offset)
+    }
+
+    fn changes(id: u64, after: Option<u64>, state_offset: i64) -> Bytes {
+        let meta = CheckpointMeta {
+            fence: Box::default(),
+            id,
+            after,
+            state_offset,
+            start: mark("first"),
+            output_ends: Vec::new(),
+            output_generations: Vec::new(),
+        };
+        meta.to_batch(0).unwrap()
+    }
+
+    fn chunk(id: u64, number: u32, is_last: bool) -> Bytes {
+        let bytes = Bytes::from(format!("{id}-{number}"));
+        chunk_batch(id, number, &SnapshotChunk { bytes, is_last }, 0).unwrap()
+    }
+
+    async fn found_in(batches: Vec<Bytes>) -> Found {
+        let log = MemoryLog::default();
+        for batch in batches {
+            log.append_committed(batch);
+        }
+        let log: Arc<dyn JobLog> = Arc::new(log);
+        scan(&log).await.unwrap()
+    }
+
+    fn chunks(found: Found) -> Vec<Vec<Bytes>> {
+        found.chain.unwrap().into_snapshots().collect()
+    }
+
+    #[tokio::test]
+    async fn checkpoints_that_two_brokers_write_at_once_are_not_mixed() {
+        let found = found_in(vec![
+            meta(7, 10),
+            chunk(7, 0, false),
+            meta(8, 12),
+            chunk(8, 0, false),
+            chunk(7, 1, true),
+            chunk(8, 1, true),
+        ])
+        .await;
+        assert_eq!(chunks(found), [["8-0", "8-1"]]);
+    }
+
+    /// The writer of the checkpoint with the later state has cut the log up to that state's offset.
+    #[tokio::test]
+    async fn the_checkpoint_with_the_later_state_counts() {
+        let found = found_in(vec![
+            meta(7, 12),
+            meta(8, 10),
+            chunk(7, 0, true),
+            chunk(8, 0, true),
+        ])
+        .await;
+        assert_eq!(chunks(found), [["7-0"]]);
+    }
+
+    #[tokio::test]
+    async fn a_checkpoint_without_all_its_chunks_does_not_count() {
+        let found = found_in(vec![
+            meta(7, 10),
+            chunk(7, 0, true),
+            meta(8, 12),
+            chunk(8, 0, false),
+            chunk(8, 2, true),
+        ])
+        .await;
+        assert_eq!(chunks(found), [["7-0"]]);
+    }
+
+    #[tokio::test]
+    async fn changes_are_restored_after_the_checkpoints_that_they_name() {
+        let found = found_in(vec![
+            meta(1, 0),
+            chunk(1, 0, true),
+            changes(2, Some(1), 2),
+            chunk(2, 0, true),
+            // Another broker goes on from the base.
+            changes(3, Some(1), 3),
+            chunk(3, 0, true),
+            changes(4, Some(2), 4),
+            chunk(4, 0, true),
+            // What this one has changed is no longer there.
+            changes(6, Some(5), 6),
+            chunk(6, 0, true),
+        ])
+        .await;
+        let chain = found.chain.as_ref().unwrap();
+        assert_eq!((chain.base().offset, chain.latest().meta.id), (0, 4));
+        assert_eq!(
+            chain.later_bytes() + chain.base().bytes,
+            chain.latest().bytes_to_end
+        );
+        assert_eq!(chunks(found), [["1-0"], ["2-0"], ["4-0"]]);
+    }
+
+    /// A base whose state is before the log's start is good only for the changes after it.
+    #[tokio::test]
+    async fn a_state_before_the_start_of_the_log_does_not_count() {
+        let log = MemoryLog::default();
+        for _ in 0..3 {
+            log.append_committed(mark("first").to_batch(0).unwrap());
+        }
+        log.append_committed(meta(1, 1));
+        log.append_committed(chunk(1, 0, true));
+        let log: Arc<dyn JobLog> = Arc::new(log);
+        log.delete_records(2).await.unwrap();
+        assert!(scan(&log).await.unwrap().chain.is_none());
+        for batch in [changes(2, Some(1), 3), chunk(2, 0, true)] {
+            log.append(batch).await.unwrap();
+        }
+        assert_eq!(chunks(scan(&log).await.unwrap()), [["1-0"], ["2-0"]]);
+    }
+
+    #[tokio::test]
+    async fn a_job_that_has_a_checkpoint_is_not_begun_again() {
+        let found = found_in(vec![
+            mark("second").to_batch(0).unwrap(),
+            meta(7, 10),
+            chunk(7, 0, true),
+        ])
+        .await;
+        assert_eq!(found.start_mark().unwrap().declaration, "first");
+    }
+
+    #[tokio::test]
+    async fn of_two_that_begin_a_job_the_first_has_begun_it() {
+        let marks = ["first", "second"].map(|text| mark(text).to_batch(0).unwrap());
+        let found = found_in(marks.into()).await;
+        assert_eq!(found.start_mark().unwrap().declaration, "first");
+    }
+
+    #[tokio::test]
+    async fn the_state_of_another_version_is_recognized() {
+        let newer = r#"{"derived_topic_id":"d","levels":{"partials":99},"offsets":"packed"}"#;
+        let older =
+            r#"{"derived_topic_id":"d","source_topic_id":"s","fingerprint":1,"start_offsets":[0]}"#;
+        let batch = |key: &str, text: &str| {
+            let record = BatchBuilder::new().record(0, Some(key.as_bytes()), Some(text.as_bytes()));
+            record.build().unwrap()
+        };
+        let unreadable = |found: Found| found.unreadable.map(|unreadable| unreadable.error);
+        let found = found_in(vec![batch("start", older)]).await;
+        assert!(matches!(unreadable(found), Some(LevelError::Older { .. })));
+        let newer = format!("{{\"start\":{newer}}}");
+        let found = found_in(vec![
+            batch("checkpoint", &newer),
+            batch("start", older),
+            meta(7, 10),
+            chunk(7, 0, true),
+        ])
+        .await;
+        assert!(matches!(unreadable(found), Some(LevelError::Newer { .. })));
+        let found = found_in(vec![batch("start", older), meta(7, 10), chunk(7, 0, true)]).await;
+        assert_eq!(unreadable(found), None);
+    }
+}

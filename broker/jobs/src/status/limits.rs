@@ -1,0 +1,147 @@
+//! The limits of a job's state as operators see them: how near each one is, and what to do at it.
+
+use serde::{Deserialize, Serialize};
+use streamgauge_aggregator::declaration::Limits;
+use streamgauge_aggregator::merge::operator::StateSize;
+use streamgauge_config::AGGREGATION_STATE_BYTES_MAX;
+
+use super::{JobStatus, MergeStatus};
+
+/// The share of a limit from which on the job's status warns of it.
+const NEAR: f64 = 0.8;
+
+/// The limits of one internal partition.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LimitStatus {
+    pub state_bytes: Option<usize>,
+    pub groups: Option<usize>,
+    /// The setting of the broker that has the state. Earlier versions do not say it.
+    pub broker_state_bytes: Option<usize>,
+}
+
+impl LimitStatus {
+    pub fn new(declared: Limits, broker_state_bytes: usize) -> LimitStatus {
+        LimitStatus {
+            state_bytes: declared.state_bytes,
+            groups: declared.groups,
+            broker_state_bytes: Some(broker_state_bytes),
+        }
+    }
+}
+
+/// How much of a limit the fullest partition takes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Usage {
+    /// The declaration's field, or the broker's setting.
+    pub name: &'static str,
+    pub partition: i32,
+    pub used: usize,
+    pub limit: usize,
+}
+
+impl Usage {
+    pub fn share(&self) -> f64 {
+        self.used as f64 / self.limit.max(1) as f64
+    }
+}
+
+/// One entry for each limit that the job has.
+pub fn usages(job: &JobStatus) -> impl Iterator<Item = Usage> {
+    let fullest = |name, read: fn(&MergeStatus) -> (usize, Option<usize>)| {
+        let all = job.merges.iter().filter_map(|(&partition, merge)| {
+            let (used, limit) = read(merge);
+            Some(Usage {
+                name,
+                partition,
+                used,
+                limit: limit?,
+            })
+        });
+        all.max_by(|one, other| one.share().total_cmp(&other.share()))
+    };
+    let usages = [
+        fullest(Limits::STATE, |merge| {
+            (merge.state_bytes, merge.limits.state_bytes)
+        }),
+        fullest(Limits::GROUPS, |merge| (merge.groups, merge.limits.groups)),
+        fullest(AGGREGATION_STATE_BYTES_MAX, |merge| {
+            (merge.state_bytes, merge.limits.broker_state_bytes)
+        }),
+    ];
+    usages.into_iter().flatten()
+}
+
+/// Advice for a job that runs.
+pub(crate) fn on_limits(job: &JobStatus) -> impl Iterator<Item = String> {
+    let near = usages(job)
+        .filter(|usage| usage.share() >= NEAR)
+        .map(|usage| {
+            format!(
+                "Partition {} is at {:.0} % of {}; past it, the job waits until that is raised.",
+                usage.partition,
+                usage.share() * 100.0,
+                usage.name
+            )
+        });
+    let capped = job.merges.values().find_map(|merge| {
+        let of_broker = merge.limits.broker_state_bytes?;
+        (of_broker < merge.limits.state_bytes?).then(|| {
+            format!(
+                "The job cannot use all of {}: {AGGREGATION_STATE_BYTES_MAX} is {of_broker}.",
+                Limits::STATE
+            )
+        })
+    });
+    near.chain(capped)
+}
+
+/// The reason why a job waits at a limit, with the remedy.
+pub(crate) fn full_state(
+    internal_partition: i32,
+    size: StateSize,
+    declared: Limits,
+    broker_state_bytes: usize,
+) -> String {
+    let ((name, limit), remedy) = match size.exceeded(declared) {
+        Some(limit) => (limit, "apply the declaration with a higher limit"),
+        None => (
+            (AGGREGATION_STATE_BYTES_MAX, broker_state_bytes),
+            "raise that setting",
+        ),
+    };
+    format!(
+        "limit reached: the state of partition {internal_partition} takes {} bytes, for {} groups \
+         in {} open windows, and {name} is {limit}; {remedy}, and the job goes on at once",
+        size.bytes, size.groups, size.windows
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn advice_names_the_fullest_partition_and_a_limit_that_cannot_be_reached() {
+        let said = |groups: [usize; 3], broker_state_bytes| {
+            let declared = Limits {
+                state_bytes: Some(500),
+                groups: Some(100),
+            };
+            let limits = LimitStatus::new(declared, broker_state_bytes);
+            let merges = groups.map(|groups| MergeStatus {
+                groups,
+                limits,
+                ..MergeStatus::default()
+            });
+            let job = JobStatus {
+                merges: (0..).zip(merges).collect(),
+                ..JobStatus::default()
+            };
+            on_limits(&job).collect::<String>()
+        };
+        assert_eq!(said([79; 3], 500), "");
+        assert!(said([80, 90, 0], 500).starts_with("Partition 1 is at 90 % of limits.groups_"));
+        assert!(said([0; 3], 499).ends_with("state.max.bytes is 499."));
+    }
+}

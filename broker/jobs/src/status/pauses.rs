@@ -1,0 +1,73 @@
+//! The pauses of a job's merge tasks, for the job's status. A merge task pauses while its state is
+//! at its limit. It then applies nothing more, so combine soon stops reading too. Nothing is lost,
+//! and nothing restarts. Combine itself pauses while it cannot get a schema.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use streamgauge_process::logging;
+
+use super::{JobState, StatusCell};
+
+/// Why merge tasks of a job pause, by internal partition.
+pub struct Pauses {
+    topic: String,
+    status: Arc<StatusCell>,
+    reasons: Mutex<BTreeMap<i32, String>>,
+}
+
+impl Pauses {
+    pub fn new(topic: String, status: Arc<StatusCell>) -> Pauses {
+        Pauses {
+            topic,
+            status,
+            reasons: Mutex::default(),
+        }
+    }
+
+    /// Notes that a merge task pauses, or with `None` that it goes on.
+    pub fn set(&self, internal_partition: i32, reason: Option<String>) {
+        let is_known = self
+            .reasons
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .get(&internal_partition)
+            == reason.as_ref();
+        if is_known {
+            return;
+        }
+        self.show(|reasons| match reason {
+            Some(reason) => drop(reasons.insert(internal_partition, reason)),
+            None => drop(reasons.remove(&internal_partition)),
+        });
+    }
+
+    /// Notes that combine pauses, or with `None` that it goes on.
+    pub fn set_of_combine(&self, reason: Option<String>) {
+        const NO_PARTITION: i32 = -1;
+        self.set(NO_PARTITION, reason);
+    }
+
+    /// Shows that the job runs, unless a merge task pauses already.
+    pub fn show_running(&self) {
+        self.show(|_| {});
+    }
+
+    fn show(&self, change: impl FnOnce(&mut BTreeMap<i32, String>)) {
+        // The lock is held until the status is set, so that the last change is the one that stays.
+        let mut reasons = self.reasons.lock().unwrap_or_else(PoisonError::into_inner);
+        change(&mut reasons);
+        match reasons.values().next() {
+            Some(reason) => {
+                if self.status.set(JobState::Waiting, Some(reason)) {
+                    logging::warn!(topic = %self.topic, reason, "aggregation pauses");
+                }
+            }
+            None => {
+                if self.status.set(JobState::Running, None) {
+                    logging::info!(topic = %self.topic, "aggregation runs");
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! Requests that reach the tasks of jobs through the status registry.
+
+use std::sync::{Mutex, PoisonError};
+
+use bytes::Bytes;
+use streamgauge_aggregator::alert::Usual;
+use tokio::sync::{mpsc, oneshot};
+
+/// The first byte of a response to another broker.
+pub const DONE: u8 = 0;
+const FAILED: u8 = 1;
+
+/// A question about what is usual for a group; see `Merger::usual_at`.
+pub struct UsualQuestion {
+    pub group: Vec<u8>,
+    pub alert: String,
+    pub starts_ms: Vec<i64>,
+    pub reply: oneshot::Sender<Option<Vec<Usual>>>,
+}
+
+type Letter = (Bytes, oneshot::Sender<Result<Vec<u8>, String>>);
+
+/// Passes requests from the threads of connections to those of jobs.
+#[derive(Debug, Default)]
+pub struct Inbox(Mutex<Option<mpsc::Sender<Letter>>>);
+
+impl Inbox {
+    /// From now on, requests go to the returned receiver.
+    pub(crate) fn open(&self, queued_max: usize) -> mpsc::Receiver<Letter> {
+        let (sender, letters) = mpsc::channel(queued_max);
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(sender);
+        letters
+    }
+
+    pub async fn serve(&self, request: Bytes) -> Bytes {
+        let letters = self
+            .0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone();
+        let answering = async {
+            let (reply, answer) = oneshot::channel();
+            letters?.send((request, reply)).await.ok()?;
+            answer.await.ok()
+        };
+        match answering
+            .await
+            .unwrap_or_else(|| Err("the broker runs no jobs now".to_owned()))
+        {
+            Ok(answer) => [&[DONE], &answer[..]].concat().into(),
+            Err(reason) => [&[FAILED], reason.as_bytes()].concat().into(),
+        }
+    }
+}
