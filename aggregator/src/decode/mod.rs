@@ -21,6 +21,7 @@ mod json;
 mod json_text;
 mod layouts;
 mod lines;
+pub(crate) mod naming;
 mod projection;
 mod protobuf;
 pub(crate) mod rows;
@@ -34,7 +35,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use streamgauge_protocol::batch::RecordRef;
 
 use crate::decimal::{Decimal, DecimalError};
-use crate::expression::naming::Naming;
+use crate::decode::naming::Naming;
 use crate::plan::timestamp_text;
 use crate::value::{Value, nearest_double};
 use json_text::{Source, holds_json};

@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 
+use super::naming::Naming;
 use super::{DecodeError, Field, JSON_TEXT, Node, PathStep, Projection, ROOT, Row, text_at};
-use crate::expression::naming::Naming;
 use crate::value::Value;
 
 /// The most names of a path that one key with dots can join.

@@ -11,8 +11,8 @@ use sqlparser::ast::{
 use super::{ExportOptions, literal, quoted};
 use crate::declaration::{Declaration, Text};
 use crate::decode::PathStep;
-use crate::expression::naming::{FlowColumn, Naming, Origin};
-use crate::expression::{Node, is_aggregate, parse, returning, time_literal};
+use crate::decode::naming::{FlowColumn, Metadata, Naming, Origin};
+use crate::expression::{is_aggregate, parse, returning, time_literal};
 use crate::plan::timestamp_text;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -550,7 +550,7 @@ impl Translator<'_> {
             FlowColumn::Of(input, Origin::Path(path)) => {
                 self.field(input, &written[written.len() - path.len()..], wanted)
             }
-            FlowColumn::Of(input, Origin::Own(Node::Key)) => {
+            FlowColumn::Of(input, Origin::Own(Metadata::Key)) => {
                 self.field(input, &["$key"], Type::Text)
             }
             FlowColumn::WindowStart => self.time_text(&self.joined_bound("window_start")),

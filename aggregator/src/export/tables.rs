@@ -6,9 +6,9 @@ use super::expression::{Scope, Translator, Type, Typed};
 use super::query::Query;
 use super::{ExportOptions, interval, literal, quoted};
 use crate::declaration::{Declaration, Source, Start, Unit};
+use crate::decode::naming::Naming;
 use crate::decode::{PathStep, Projection};
 use crate::expression::compile;
-use crate::expression::naming::Naming;
 use crate::flow;
 
 /// The type of numbers in records. The product of two of them is still exact in Flink.

@@ -21,7 +21,7 @@ mod compile;
 mod compute;
 mod evaluate;
 mod function;
-pub(crate) mod naming;
+mod naming;
 mod time_field;
 
 pub(crate) use columns::Column;
@@ -35,10 +35,10 @@ pub use compile::{
 };
 pub(crate) use compile::{is_bare_name, parse, returning};
 
+use crate::decode::naming::TimeField;
 use crate::value::Value;
 pub(crate) use function::Function;
 use function::Prepared;
-use time_field::TimeField;
 
 /// The longest text of an expression, in bytes.
 pub const EXPRESSION_BYTES_MAX: usize = 4096;

@@ -1,61 +1,9 @@
-//! The meaning of a name that begins with the name of an input or of a pattern's step.
-//!
-//! In a [flow](crate::flow), expressions are evaluated long after the records were read. So
-//! everything that they take from a record, its key and headers too, becomes a [`FlowColumn`].
+//! Resolves the names in an expression to inputs, pattern steps and record metadata.
 
-use std::collections::BTreeSet;
-
-use super::time_field::TimeField;
 use super::{Node, StaticType};
 use crate::declaration::Declaration;
+use crate::decode::naming::{FlowColumn, InputName, Metadata, Naming, Origin, TimeField};
 use crate::decode::{PathStep, path_text};
-
-/// See the top of this file. By default, all names are fields of one record.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Naming {
-    /// `from` first.
-    pub inputs: Vec<InputName>,
-    /// False if a name without an input is a field of the first one.
-    pub needs_input: bool,
-    /// True if joined records have `window_start` and `window_end`.
-    pub has_window: bool,
-    /// The columns so far, by slot. `None` unless the job is a flow.
-    pub columns: Option<Vec<FlowColumn>>,
-    /// The slots of the columns into which functions look. The inputs must keep their JSON.
-    pub nested: BTreeSet<usize>,
-    pub time_fields: Vec<TimeField>,
-    /// The steps of a pattern, while its expressions are compiled.
-    pub steps: Vec<String>,
-    /// The inputs that were named since this was last cleared.
-    pub used_inputs: BTreeSet<usize>,
-    /// The same for steps. `None` stands for a name without a step.
-    pub used_steps: BTreeSet<Option<usize>>,
-}
-
-#[derive(Clone, Debug)]
-pub(crate) struct InputName {
-    pub name: String,
-    pub is_table: bool,
-}
-
-/// A value that expressions of a flow use.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) enum FlowColumn {
-    /// A value from the record of the input with this number.
-    Of(usize, Origin),
-    WindowStart,
-    WindowEnd,
-}
-
-/// The place of a value in a record.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Origin {
-    /// A field of the value, or the whole value.
-    Path(Vec<PathStep>),
-    /// The key, a header or the like.
-    Own(Node),
-    EventTime,
-}
 
 impl Naming {
     /// For the records of one topic, which may have a name.
@@ -111,12 +59,12 @@ impl Naming {
         let input = input.unwrap_or(0);
         let is_table = self.inputs.get(input).is_some_and(|input| input.is_table);
         let (origin, static_type) = match word.as_str() {
-            "key" if is_table => (Origin::Own(Node::Key), StaticType::Unknown),
-            "_key" => (Origin::Own(Node::Key), StaticType::Unknown),
-            "_timestamp" => (Origin::Own(Node::Timestamp), StaticType::Number),
-            "_partition" => (Origin::Own(Node::Partition), StaticType::Number),
-            "_offset" => (Origin::Own(Node::Offset), StaticType::Number),
-            "_topic" => (Origin::Own(Node::Topic), StaticType::String),
+            "key" if is_table => (Origin::Own(Metadata::Key), StaticType::Unknown),
+            "_key" => (Origin::Own(Metadata::Key), StaticType::Unknown),
+            "_timestamp" => (Origin::Own(Metadata::Timestamp), StaticType::Number),
+            "_partition" => (Origin::Own(Metadata::Partition), StaticType::Number),
+            "_offset" => (Origin::Own(Metadata::Offset), StaticType::Number),
+            "_topic" => (Origin::Own(Metadata::Topic), StaticType::String),
             "_time" if self.columns.is_some() => (Origin::EventTime, StaticType::Number),
             _ => (Origin::Path(path.to_vec()), StaticType::Unknown),
         };
@@ -140,6 +88,19 @@ impl Naming {
                 columns.push(column);
                 columns.len() - 1
             })
+    }
+}
+
+impl From<Metadata> for Node {
+    fn from(metadata: Metadata) -> Node {
+        match metadata {
+            Metadata::Key => Node::Key,
+            Metadata::Timestamp => Node::Timestamp,
+            Metadata::Partition => Node::Partition,
+            Metadata::Offset => Node::Offset,
+            Metadata::Topic => Node::Topic,
+            Metadata::Header(name) => Node::Header(name),
+        }
     }
 }
 

@@ -3,26 +3,11 @@
 
 use std::sync::Arc;
 
-use super::naming::Naming;
 use crate::declaration::{Declaration, Time, Within};
-use crate::decode::{PathStep, Projection};
+use crate::decode::Projection;
+use crate::decode::naming::{Naming, TimeField};
 use crate::plan::EventTime;
 use crate::value::Value;
-
-#[derive(Clone, Debug)]
-pub(crate) struct TimeField {
-    pub input: usize,
-    pub path: Vec<PathStep>,
-    event_time: Arc<EventTime>,
-    /// Reads literals, which have the field's zone but not its format.
-    of_literals: Arc<EventTime>,
-}
-
-impl PartialEq for TimeField {
-    fn eq(&self, other: &TimeField) -> bool {
-        self.input == other.input && self.path == other.path
-    }
-}
 
 impl TimeField {
     /// Those of all inputs whose event time is a plain field.
@@ -48,7 +33,12 @@ impl TimeField {
     fn new(input: usize, time: &Time, alias: Option<&str>) -> Option<TimeField> {
         let mut projection = Projection::with_naming(Naming::of_one(alias));
         let event_time = EventTime::compile(time, &mut projection).ok()?;
-        let EventTime::Field { expression, .. } = &event_time else {
+        let EventTime::Field {
+            expression,
+            reading,
+            ..
+        } = event_time
+        else {
             return None;
         };
         let path = projection.path(expression.field_slot()?).to_vec();
@@ -56,29 +46,30 @@ impl TimeField {
             format: None,
             ..time.clone()
         };
+        let of_literals = EventTime::compile(&without_format, &mut projection).ok()?;
+        let EventTime::Field {
+            reading: of_literals,
+            ..
+        } = of_literals
+        else {
+            return None;
+        };
         Some(TimeField {
             input,
             path,
-            event_time: Arc::new(event_time),
-            of_literals: Arc::new(EventTime::compile(&without_format, &mut projection).ok()?),
+            reading: Arc::new(reading),
+            of_literals: Arc::new(of_literals),
         })
     }
 
     /// The milliseconds since the epoch that a value of the field means. `sent_ms` is the record's
     /// Kafka timestamp.
     pub fn read(&self, value: &Value<'_>, sent_ms: i64) -> Option<i64> {
-        read(&self.event_time, value, sent_ms)
+        self.reading.read(value, sent_ms).ok()
     }
 
     /// The same for a literal with which the field is compared.
     pub fn read_literal(&self, text: &str) -> Option<i64> {
-        read(&self.of_literals, &Value::String(text.into()), -1)
-    }
-}
-
-fn read(event_time: &EventTime, value: &Value<'_>, sent_ms: i64) -> Option<i64> {
-    match event_time {
-        EventTime::Field { reading, .. } => reading.read(value, sent_ms).ok(),
-        _ => None,
+        self.of_literals.read(&Value::String(text.into()), -1).ok()
     }
 }

@@ -7,10 +7,10 @@ use super::{Conditions, Flow, Grouping, JoinKey, JoinStage, Pattern, Selection, 
 use crate::declaration::{
     BadValues, Column, Declaration, Join, JoinKind, Source, Text, WindowKind, Within,
 };
+use crate::decode::naming::{FlowColumn, InputName, Metadata, Naming, Origin};
 use crate::decode::rows::Rows;
 use crate::decode::{PathStep, Projection, Schemas};
 use crate::diagnostic::Diagnostic;
-use crate::expression::naming::{FlowColumn, InputName, Naming, Origin};
 use crate::expression::{CompileError, Conjunct, Expression, Node, compile, compile_conjuncts};
 use crate::plan::EventTime;
 use crate::window::WindowAssigner;
@@ -295,7 +295,7 @@ impl FlowCompiler<'_> {
             .as_deref()
             .unwrap_or_default();
         let column = expression.field_slot().and_then(|slot| columns.get(slot));
-        matches!(column, Some(FlowColumn::Of(_, Origin::Own(Node::Key))))
+        matches!(column, Some(FlowColumn::Of(_, Origin::Own(Metadata::Key))))
     }
 
     /// Divides `where` into the parts that each input judges as it is read, and the rest.
@@ -350,7 +350,7 @@ impl FlowCompiler<'_> {
                 selection.value.push(member(&input.name, slot));
             }
             if self.declaration.key_columns.is_empty() && !input.is_table {
-                let slot = naming.slot(FlowColumn::Of(number, Origin::Own(Node::Key)));
+                let slot = naming.slot(FlowColumn::Of(number, Origin::Own(Metadata::Key)));
                 selection.record_keys.push(slot);
             }
         }
@@ -448,7 +448,7 @@ impl FlowCompiler<'_> {
                 FlowColumn::Of(input, origin) if *input == number => origin,
                 _ => continue,
             };
-            if let Origin::Own(Node::Header(_)) = origin {
+            if let Origin::Own(Metadata::Header(_)) = origin {
                 projection.read_headers();
             }
             let column = match origin {
@@ -467,7 +467,7 @@ impl FlowCompiler<'_> {
                         is_written: self.written.contains(&slot),
                     }
                 }
-                Origin::Own(node) => InputColumn::Own(Expression::of_node(node.clone())),
+                Origin::Own(own) => InputColumn::Own(Expression::of_node(own.clone().into())),
                 Origin::EventTime => InputColumn::EventTime,
             };
             columns.push((slot, column));

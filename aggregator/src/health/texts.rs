@@ -6,8 +6,8 @@
 use super::{Warning, WarningKind, shortened};
 use crate::accumulator::AggregateFunction;
 use crate::combine::Observed;
+use crate::decode::naming::{FlowColumn, Origin};
 use crate::decode::{Field, Row};
-use crate::expression::naming::{FlowColumn, Origin};
 use crate::expression::{Comparison, Expression, Function, Node};
 use crate::plan::Plan;
 use crate::value::{Value, read_number};

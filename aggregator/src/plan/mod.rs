@@ -28,11 +28,11 @@ use crate::alert::Rules;
 use crate::declaration::{
     COLUMNS_MAX, Csv, Declaration, FORGET_AFTER_MS, Format, Limits, ResultKey, Source, Text,
 };
+use crate::decode::naming::Naming;
 use crate::decode::rows::Rows;
 use crate::decode::{Decoder, Projection, Schemas};
 use crate::diagnostic::Diagnostic;
 use crate::encode::AvroResults;
-use crate::expression::naming::Naming;
 use crate::expression::{
     CompileError, Expression, InnerAggregates, compile, compile_aggregate, is_aggregate_call,
 };

@@ -8,10 +8,10 @@ use sqlparser::ast::{
 
 use super::aggregate::{compile_call, is_aggregate, result_type};
 use super::{CompileError, Compiler, Scope, Typed, cast_target, refuse, string_literal};
+use crate::decode::naming::{FlowColumn, Metadata, Origin};
 use crate::decode::{PathStep, Projection, path_text};
 use crate::diagnostic::did_you_mean;
 use crate::expression::function::{Function, Prepared};
-use crate::expression::naming::{FlowColumn, Origin};
 use crate::expression::{CastTarget, Node, StaticType};
 use crate::value::Value;
 
@@ -302,7 +302,7 @@ impl Compiler<'_, '_> {
                 ));
             };
             projection.read_headers();
-            let column = FlowColumn::Of(0, Origin::Own(Node::Header(header.into())));
+            let column = FlowColumn::Of(0, Origin::Own(Metadata::Header(header.into())));
             return Ok((node_of(column, header, projection), StaticType::Unknown));
         }
         let Some((function, least, most)) = Function::find(&name) else {
@@ -425,7 +425,7 @@ fn prepare(function: Function, at: usize, argument: &Expr) -> Option<Result<Prep
 /// The node that reads a column: from the record itself, unless the job is a flow.
 fn node_of(column: FlowColumn, name: &str, projection: &mut Projection) -> Node {
     let slot = match (column, projection.naming.columns.is_some()) {
-        (FlowColumn::Of(_, Origin::Own(node)), false) => return node,
+        (FlowColumn::Of(_, Origin::Own(own)), false) => return own.into(),
         (FlowColumn::Of(_, Origin::Path(path)), false) => projection.slot(&path),
         (column, _) => projection.naming.slot(column),
     };

@@ -5,9 +5,9 @@ use sqlparser::ast::{self, DataType, Expr};
 
 use super::{CompileError, Compiler, Scope, Typed, refuse, string_literal, want};
 use crate::decode::Projection;
+use crate::decode::naming::TimeField;
+use crate::decode::naming::{FlowColumn, Origin};
 use crate::expression::function::Function;
-use crate::expression::naming::{FlowColumn, Origin};
-use crate::expression::time_field::TimeField;
 use crate::expression::{Node, StaticType};
 use crate::plan::read_timestamp;
 use crate::value::{Value, read_instant, read_number};
