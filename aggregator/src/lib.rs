@@ -1,35 +1,38 @@
 //! Declared windowed aggregations as pure state machines: records in, records out.
+//!
+//! A folder imports only those below it in this list. The public paths do not name the folders.
 
-pub mod accumulator;
-pub mod alert;
-pub mod change;
-pub mod changelog;
-pub mod check;
-pub mod codec;
-pub mod combine;
-pub mod decimal;
-pub mod declaration;
-pub mod decode;
-pub mod diagnostic;
-pub mod encode;
-pub mod explain;
-pub mod export;
-pub mod expression;
-pub mod flow;
-pub mod health;
-pub mod job;
-pub mod levels;
-pub mod merge;
-pub mod partial;
-pub mod plan;
-pub mod remedy;
-pub mod schema;
-pub mod snapshot;
-pub mod trial;
-pub mod value;
-pub mod version;
-pub mod watermark;
-pub mod window;
+mod tools;
+
+mod engine;
+mod validation;
+
+mod parser;
+
+mod compiled;
+
+mod query;
+
+mod formats;
+
+mod windowing;
+
+mod types;
 
 #[cfg(test)]
 mod tests;
+
+pub use compiled::{alert, flow, job, plan};
+pub use engine::{combine, health, merge, snapshot, version};
+pub use formats::{decode, encode, schema};
+pub use query::expression;
+pub use tools::{explain, export, remedy, trial};
+pub use types::{codec, decimal, diagnostic, levels, value};
+pub use validation::{change, changelog, check};
+pub use windowing::{accumulator, partial, watermark, window};
+
+/// The YAML that declares a derived topic, and its parser.
+pub mod declaration {
+    pub use crate::parser::{Documents, yaml};
+    pub use crate::query::declaration::*;
+}

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use proptest::prelude::*;
 use streamgauge_protocol::batch::BatchBuilder;
 
-use crate::combine::{Combiner, CombinerConfig};
-use crate::declaration::Declaration;
-use crate::merge::operator::Extent;
-use crate::merge::{Merger, MergerConfig};
-use crate::plan::Plan;
-use crate::snapshot::tests::snapshot;
+use crate::compiled::plan::Plan;
+use crate::engine::combine::{Combiner, CombinerConfig};
+use crate::engine::merge::operator::Extent;
+use crate::engine::merge::{Merger, MergerConfig};
+use crate::engine::snapshot::tests::snapshot;
+use crate::query::declaration::Declaration;
 
 const DECLARATION: &str = "
 topic: t

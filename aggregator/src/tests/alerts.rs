@@ -7,9 +7,10 @@ use proptest::prelude::*;
 use serde_json::Value as Json;
 use streamgauge_protocol::batch::BatchBuilder;
 
-use crate::check::{SourceTopic, compile_over};
-use crate::plan::{Plan, timestamp_text};
+use crate::compiled::plan::Plan;
 use crate::tests::world::{SourceLog, Step, World, step};
+use crate::types::timestamp::timestamp_text;
+use crate::validation::check::{SourceTopic, compile_over};
 
 const MINUTE_MS: i64 = 60_000;
 /// The start of a minute.
@@ -323,8 +324,8 @@ fn a_rule_that_earlier_brokers_refuse_needs_level_31() {
                   aggregate: { n: count(*) }";
     for (rule, is_newer) in [("n > 5", false), ("n > '5'", true)] {
         let text = format!("topic: t\nfrom: {{ topic: s }}\nrules:\n- alert: A\n  expr: {rule}");
-        let find = |_: &str| crate::check::SourceTopic::Derived(source.to_owned());
-        let plan = crate::check::compile_over("t", &text, find).unwrap();
+        let find = |_: &str| crate::validation::check::SourceTopic::Derived(source.to_owned());
+        let plan = crate::validation::check::compile_over("t", &text, find).unwrap();
         assert_eq!(plan.needs_level_31(), is_newer, "{rule}");
     }
 }

@@ -8,13 +8,14 @@ use proptest::sample::select;
 use streamgauge_protocol::batch::{BatchBuilder, BatchIter};
 use streamgauge_protocol::compression::Compression;
 
-use crate::check::compile;
-use crate::combine::{Combiner, CombinerConfig};
-use crate::decode::columns::{ColumnDecoder, Columns, Outcome, Wanted};
-use crate::merge::{Merger, MergerConfig, Outputs};
-use crate::partial::{PartialBatch, PartialBatchBuilder, PartialHeader};
-use crate::plan::{Plan, timestamp_text};
-use crate::version::{Bounds, Scope};
+use crate::compiled::plan::Plan;
+use crate::engine::combine::{Combiner, CombinerConfig};
+use crate::engine::merge::{Merger, MergerConfig, Outputs};
+use crate::engine::version::{Bounds, Scope};
+use crate::formats::decode::columns::{ColumnDecoder, Columns, Outcome, Wanted};
+use crate::types::timestamp::timestamp_text;
+use crate::validation::check::compile;
+use crate::windowing::partial::{PartialBatch, PartialBatchBuilder, PartialHeader};
 
 const START_MS: i64 = 1_760_000_000_000;
 

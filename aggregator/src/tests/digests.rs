@@ -6,11 +6,11 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use streamgauge_protocol::batch::BatchBuilder;
 
-use crate::check::compile;
-use crate::combine::digest::{Digest, DigestStart, Digester};
-use crate::combine::{Combiner, CombinerConfig};
-use crate::merge::{Merger, MergerConfig};
-use crate::plan::Plan;
+use crate::compiled::plan::Plan;
+use crate::engine::combine::digest::{Digest, DigestStart, Digester};
+use crate::engine::combine::{Combiner, CombinerConfig};
+use crate::engine::merge::{Merger, MergerConfig};
+use crate::validation::check::compile;
 
 const NOW_MS: i64 = 1_760_000_000_000;
 const SOURCES: [i32; 3] = [0, 1, 2];

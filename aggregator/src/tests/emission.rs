@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use crate::combine::{Combiner, CombinerConfig};
-use crate::job::Emission;
-use crate::merge::{Merger, MergerConfig};
+use crate::engine::combine::{Combiner, CombinerConfig};
+use crate::engine::merge::{Merger, MergerConfig};
 use crate::tests::text_job::{TextJob, batch};
-use crate::window::WindowAssigner;
+use crate::windowing::emission::Emission;
+use crate::windowing::window::WindowAssigner;
 
 /// A job over one source partition.
 struct Pipeline {

@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
 
-use crate::merge::operator::{Extent, StateSize};
+use crate::engine::merge::operator::{Extent, StateSize};
 use crate::tests::text_job::TextJob;
 use crate::tests::world::{SourceLog, Step, World, source_log, step};
-use crate::watermark::WATERMARK_MIN;
-use crate::window::{Length, Window, WindowAssigner};
+use crate::windowing::watermark::WATERMARK_MIN;
+use crate::windowing::window::{Length, Window, WindowAssigner};
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 128, ..ProptestConfig::default() })]

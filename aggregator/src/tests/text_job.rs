@@ -9,12 +9,14 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use streamgauge_protocol::batch::{BatchBuilder, RecordRef};
 
-use crate::accumulator::row::{Place, RowState};
-use crate::accumulator::{Accumulator, AggregateFunction};
-use crate::decimal::Decimal;
-use crate::job::{Emission, Job, Reading, ResultText};
-use crate::value::Value;
-use crate::window::{Window, WindowAssigner};
+use crate::compiled::job::{Job, ResultText};
+use crate::formats::decode::reading::Reading;
+use crate::types::decimal::Decimal;
+use crate::types::value::Value;
+use crate::windowing::accumulator::row::{Place, RowState};
+use crate::windowing::accumulator::{Accumulator, AggregateFunction};
+use crate::windowing::emission::Emission;
+use crate::windowing::window::{Window, WindowAssigner};
 
 #[derive(Debug, Clone)]
 pub struct TextJob {

@@ -7,17 +7,19 @@ use std::sync::Arc;
 use bytes::Bytes;
 use proptest::prelude::*;
 
-use crate::accumulator::Accumulator;
-use crate::combine::{Combiner, CombinerConfig};
-use crate::job::Job;
-use crate::merge::operator::{Extent, StateSize};
-use crate::merge::{DeadLetterRecord, LateRecord, Merger, MergerConfig, Outputs, ResultRecord};
-use crate::partial::PartialBatch;
-use crate::snapshot::tests::state;
+use crate::compiled::job::Job;
+use crate::engine::combine::{Combiner, CombinerConfig};
+use crate::engine::merge::operator::{Extent, StateSize};
+use crate::engine::merge::{
+    DeadLetterRecord, LateRecord, Merger, MergerConfig, Outputs, ResultRecord,
+};
+use crate::engine::snapshot::tests::state;
 use crate::tests::text_job::{FUNCTIONS, TextJob, batch, parse};
-use crate::value::Value;
-use crate::watermark::SourceWatermark;
-use crate::window::{Window, WindowAssigner};
+use crate::types::value::Value;
+use crate::windowing::accumulator::Accumulator;
+use crate::windowing::partial::PartialBatch;
+use crate::windowing::watermark::SourceWatermark;
+use crate::windowing::window::{Window, WindowAssigner};
 
 /// Results come in small portions.
 const CONFIG: MergerConfig = MergerConfig {

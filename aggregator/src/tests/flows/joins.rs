@@ -184,7 +184,7 @@ fn large_results_come_in_small_portions() {
     );
     (0..30).for_each(|time_ms| rig.send(0, time_ms, "{'user':'a'}"));
     rig.combiner
-        .caught_up(crate::flow::source_id(1, 0), 0)
+        .caught_up(crate::compiled::flow::source_id(1, 0), 0)
         .unwrap();
     let batch = rig.combiner.flush(0).remove(0);
     let values: Vec<&[u8]> = batch.records.iter().map(|record| &record[..]).collect();

@@ -1,7 +1,7 @@
 //! Declarations of flows that are refused.
 
-use crate::change::{Change, check_change};
-use crate::check::compile;
+use crate::validation::change::{Change, check_change};
+use crate::validation::check::compile;
 
 #[track_caller]
 fn refused(fields: &str, expected: &str) {

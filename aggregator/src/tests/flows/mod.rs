@@ -15,12 +15,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use streamgauge_protocol::batch::BatchBuilder;
 
-use crate::check::compile;
-use crate::combine::{Combiner, CombinerConfig};
-use crate::flow::source_id;
-use crate::merge::operator::Extent;
-use crate::merge::{Merger, MergerConfig, Outputs};
-use crate::plan::Plan;
+use crate::compiled::flow::source_id;
+use crate::compiled::plan::Plan;
+use crate::engine::combine::{Combiner, CombinerConfig};
+use crate::engine::merge::operator::Extent;
+use crate::engine::merge::{Merger, MergerConfig, Outputs};
+use crate::validation::check::compile;
 
 /// Results come in small portions.
 const CONFIG: MergerConfig = MergerConfig {

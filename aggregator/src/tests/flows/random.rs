@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 
 use super::Rig;
-use crate::flow::source_id;
+use crate::compiled::flow::source_id;
 
 const KINDS: [&str; 4] = ["inner", "left", "right", "full"];
 

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 
 use super::*;
-use crate::check::{SourceTopic, parse, plan_over, source_warnings};
-use crate::merge::ResultRecord;
+use crate::engine::merge::ResultRecord;
+use crate::validation::check::{SourceTopic, parse, plan_over, source_warnings};
 
 const MINUTE: i64 = 60_000;
 const END: i64 = 1_000 * MINUTE;
@@ -36,7 +36,8 @@ impl Chain {
             let plan = plan_over(&parse(text).unwrap(), find(declarations)).unwrap();
             let mut rig = Rig::of(plan);
             if at > 0 {
-                rig.combiner.set_disorder(0, crate::watermark::UNORDERED);
+                rig.combiner
+                    .set_disorder(0, crate::windowing::watermark::UNORDERED);
             }
             rig
         });
@@ -279,7 +280,7 @@ fn a_revision_that_comes_after_the_window_of_another_event_time_is_late() {
 
 #[test]
 fn a_result_for_a_closed_window_is_late_unless_the_source_has_been_reset() {
-    for (disorder_ms, late) in [(MINUTE, 1), (crate::watermark::UNORDERED, 0)] {
+    for (disorder_ms, late) in [(MINUTE, 1), (crate::windowing::watermark::UNORDERED, 0)] {
         let mut rig = Rig::of(plan_over(&parse(HOURS).unwrap(), find(&[&minutes("")])).unwrap());
         rig.combiner.set_disorder(0, disorder_ms);
         rig.advance(END);
@@ -293,7 +294,8 @@ fn a_result_for_a_closed_window_is_late_unless_the_source_has_been_reset() {
 fn a_rollup_knows_the_newest_result_that_it_has_read_even_if_where_drops_it() {
     let hours = parse(&format!("{HOURS}where: total > 1\n")).unwrap();
     let mut rig = Rig::of(plan_over(&hours, find(&[&minutes("")])).unwrap());
-    rig.combiner.set_disorder(0, crate::watermark::UNORDERED);
+    rig.combiner
+        .set_disorder(0, crate::windowing::watermark::UNORDERED);
     assert_eq!(rig.merger.newest_result_ms(), None);
     for (at, total, newest) in [(5, 2, 5), (END, 1, END), (7, 2, END)] {
         rig.put(0, at, Some("k"), Some(&format!("{{'total':{total}}}")));
@@ -386,7 +388,7 @@ proptest! {
         for declaration in [between.as_str(), &rollup].into_iter().skip(filter.is_empty().into()) {
             let mut oracle = Rig::of(Plan::compile(&parse(declaration).unwrap()).unwrap());
             oracle.now_ms = END;
-            oracle.combiner.set_disorder(0, crate::watermark::UNORDERED);
+            oracle.combiner.set_disorder(0, crate::windowing::watermark::UNORDERED);
             expected.iter().for_each(|result| put(&mut oracle, result));
             oracle.combiner.advance_watermark(0, END).unwrap();
             oracle.flush();

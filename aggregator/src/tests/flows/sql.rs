@@ -4,8 +4,8 @@ use proptest::prelude::*;
 use proptest::sample::Index;
 
 use super::Rig;
-use crate::check::compile;
-use crate::declaration::Declaration;
+use crate::query::declaration::Declaration;
+use crate::validation::check::compile;
 
 const AFTER: &str = "a.k = b.k AND b.t BETWEEN a.t AND a.t + INTERVAL '5' SECOND";
 const BY_T: &str = "from: { topic: a, as: a }\ntime: { field: t }";

@@ -1,0 +1,149 @@
+//! The columns of an aggregation's results, as alert rules see them.
+
+use std::borrow::Cow;
+
+use crate::compiled::plan::{Plan, ResultSource};
+use crate::formats::decode::{Field, PathStep, Projection, RecordInput, Row};
+use crate::query::expression::{
+    CompileError, Expression, ResultName, StaticType, compile_over_columns, result_type,
+};
+use crate::types::timestamp::{read_timestamp, timestamp_text};
+use crate::types::value::Value;
+
+/// The columns have the order that their slots in a decoded result have: the window's start, end
+/// and last millisecond, the group, the rest.
+#[derive(Debug, Clone)]
+pub(super) struct Columns {
+    columns: Vec<Column>,
+    /// The first column that is neither of the window nor of the group.
+    first_value: usize,
+    projection: Projection,
+}
+
+#[derive(Debug, Clone)]
+struct Column {
+    /// Empty if a column of the result hides this one.
+    name: String,
+    /// `None` for a list.
+    static_type: Option<StaticType>,
+}
+
+const WINDOW_END: usize = 1;
+/// The slot of the window's last millisecond, which is not in the result itself.
+const WINDOW_TIME: usize = 2;
+
+impl Columns {
+    /// The columns of the results that a plan makes.
+    pub fn of(source: &Plan) -> Columns {
+        let column = |name: &str, static_type| Column {
+            name: name.to_string(),
+            static_type,
+        };
+        let text = Some(StaticType::String);
+        let mut columns = vec![
+            column("window_start", text),
+            column("window_end", text),
+            column("window_time", text),
+        ];
+        let groups = source.group_by.iter();
+        columns.extend(groups.map(|group| {
+            let static_type = group.expression.static_type();
+            column(&group.name, Some(static_type))
+        }));
+        let first_value = columns.len();
+        columns.extend(source.results.columns.iter().map(|result| {
+            let static_type = match &result.source {
+                ResultSource::Expression(expression) => Some(expression.static_type()),
+                ResultSource::Aggregate(at) => source.aggregates.get(*at).and_then(|aggregate| {
+                    result_type(aggregate.function, aggregate.argument.as_ref())
+                }),
+            };
+            column(&result.name, static_type)
+        }));
+        let mut own = columns.iter().skip(WINDOW_TIME + 1);
+        if own.any(|column| column.name == "window_time") {
+            columns[WINDOW_TIME].name.clear();
+        }
+        let mut projection = Projection::default();
+        for column in &columns {
+            projection.slot(&[PathStep::Field(column.name.clone())]);
+        }
+        Columns {
+            columns,
+            first_value,
+            projection,
+        }
+    }
+
+    /// Compiles an expression over these columns. The flag says whether it reads those of the
+    /// window, so that it may change from window to window without any records.
+    pub fn compile(&self, text: &str) -> Result<(Expression, bool), CompileError> {
+        let names: Vec<ResultName<'_>> = self
+            .columns
+            .iter()
+            .map(|column| ResultName {
+                name: &column.name,
+                static_type: column.static_type,
+                aggregate: None,
+            })
+            .collect();
+        let (expression, used) = compile_over_columns(text, &names)?;
+        let reads_window = used.iter().any(|slot| *slot <= WINDOW_TIME);
+        Ok((expression, reads_window))
+    }
+
+    /// The slot of the first column that is neither of the window nor of the group.
+    pub fn first_value(&self) -> usize {
+        self.first_value
+    }
+
+    pub fn group_names(&self) -> impl Iterator<Item = &str> {
+        let groups = self.columns.get(WINDOW_TIME + 1..self.first_value);
+        let groups = groups.unwrap_or_default().iter();
+        groups.map(|column| column.name.as_str())
+    }
+
+    pub fn value_names(&self) -> impl Iterator<Item = &str> {
+        let values = self.columns.iter().skip(self.first_value);
+        values.map(|column| column.name.as_str())
+    }
+
+    /// Decodes a result; `None` if it is no JSON object.
+    pub fn decode<'a>(&self, json: &'a str) -> Option<Row<'a>> {
+        let mut row = Row::new();
+        let record = RecordInput {
+            value: Some(json.as_bytes()),
+            ..RecordInput::default()
+        };
+        self.projection.decode(record, &mut row).ok()?;
+        row.approximate_numbers();
+        let end_ms = match row.field(WINDOW_END) {
+            Field::Value(Value::String(end)) => read_timestamp(end),
+            _ => None,
+        };
+        if let (Some(field), Some(end_ms)) = (row.fields.get_mut(WINDOW_TIME), end_ms) {
+            let time = timestamp_text(end_ms.saturating_sub(1));
+            *field = Field::Value(Value::String(Cow::Owned(time)));
+        }
+        // A column that is of another type than it should be counts as NULL.
+        row.errors_are_null = true;
+        Some(row)
+    }
+
+    /// The columns that are neither of the window nor of the group, each with its value; `None` for
+    /// a list.
+    pub fn values<'r>(
+        &'r self,
+        row: &'r Row<'_>,
+    ) -> impl Iterator<Item = (&'r str, Option<&'r Value<'r>>)> {
+        (self.first_value..)
+            .zip(self.value_names())
+            .map(|(slot, name)| {
+                let value = match row.field(slot) {
+                    Field::Value(value) => Some(value),
+                    _ => None,
+                };
+                (name, value)
+            })
+    }
+}

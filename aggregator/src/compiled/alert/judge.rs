@@ -1,0 +1,638 @@
+//! Judges the windows of one group, one after the other, and says what has changed.
+//!
+//! A result may be revised after it was judged. So the judge keeps what the rules said of the
+//! windows that can still change. When a revised result comes, it goes through these windows once
+//! more. If the alert is in another state then than was last said, the judge says so. An alert that
+//! should have fired and is over already is told as well, as long as none is up. What was said of
+//! earlier windows is not taken back.
+//!
+//! In a long silence, the rules mostly say the same of each window. Then the judge goes at once to
+//! the next window of which there is something to say.
+
+use super::Rules;
+use super::baseline::{Baseline, Usual};
+use super::history::{History, Verdicts};
+use super::record::{Change, Sight, duration_text};
+use super::rule::Rule;
+use super::state::{AlertState, Phase, Verdict};
+use crate::types::codec::{CodecError, Reader, put_bool, put_signed, put_unsigned};
+use crate::windowing::window::{Window, WindowAssigner};
+
+/// While an alert is up, it is said again after this time, so that nobody misses it who begins to
+/// read later.
+const REMIND_AFTER_MS: i64 = 3_600_000;
+
+/// How many windows are looked at, at most, when a group turns out to be older than was known.
+const EARLIER_MAX: usize = 1_000;
+
+/// A record that the judge has to say.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Said {
+    /// The window that has caused it.
+    pub window: Window,
+    pub key: Vec<u8>,
+    pub value: Vec<u8>,
+}
+
+/// See the top of this file.
+#[derive(Debug, Default)]
+pub struct Judge {
+    /// Windows that end by this time have been judged; `None` before the first one.
+    judged_to: Option<i64>,
+    /// The end of the last window with a result.
+    seen_to: i64,
+    /// Set while the group is silent and no alert can come of that. Its windows are then not judged
+    /// until it has a result again. They count as if the rules had said this of them.
+    asleep: Option<Verdicts>,
+    history: History,
+    /// Windows that end by this time are not judged again. Other rules have judged them, or the
+    /// alerts have changed too often since.
+    fixed_to: Option<i64>,
+    /// One for each rule.
+    alerts: Vec<Alert>,
+    /// See [`Judge::take_failure`]. This is not saved.
+    has_failed: bool,
+}
+
+#[derive(Debug, Clone, Default)]
+struct Alert {
+    /// Before the first window of the history.
+    settled: AlertState,
+    now: AlertState,
+    /// As it was last said.
+    told: AlertState,
+    told_at_ms: i64,
+    /// For rules about anomalies.
+    baseline: Option<Box<Baseline>>,
+}
+
+impl Judge {
+    /// The window to be judged next if no result comes for it. `None` if the group is not known, or
+    /// has been silent for so long that it is forgotten.
+    pub fn next_silent(&self, rules: &Rules) -> Option<Window> {
+        let judged_to = self.judged_to.filter(|_| self.asleep.is_none())?;
+        let window = rules.windows.next_ending_after(judged_to)?;
+        (window.start() < self.known_to(rules)).then_some(window)
+    }
+
+    /// The end of the last window with a result; `None` if there is none.
+    pub fn seen_to(&self) -> Option<i64> {
+        self.judged_to.map(|_| self.seen_to)
+    }
+
+    fn known_to(&self, rules: &Rules) -> i64 {
+        self.seen_to.saturating_add(rules.forget_after_ms)
+    }
+
+    /// Judges a window that is over. `result` is the group's latest result in it, as JSON. The
+    /// windows come in order, and then those again of which the result is revised.
+    ///
+    /// Up to `silent_to_ms`, all windows are over, and the group has no further results. So the
+    /// judge may go on to the next one of these of which there is something to say.
+    pub fn judge(
+        &mut self,
+        rules: &Rules,
+        group: &[u8],
+        window: Window,
+        result: Option<&str>,
+        silent_to_ms: i64,
+        said: &mut Vec<Said>,
+    ) {
+        let is_fixed = |fixed_to| window.end() <= fixed_to;
+        if self.fixed_to.is_some_and(is_fixed) {
+            return;
+        }
+        self.alerts.resize(rules.rules.len(), Alert::default());
+        match self.judged_to {
+            None => self.seen_to = window.end(),
+            Some(_) if result.is_some() => self.seen_to = self.seen_to.max(window.end()),
+            Some(_) => {}
+        }
+        let usuals = self.usuals(rules, window);
+        look(rules, group, window, result, &usuals, |sight, verdicts| {
+            match self.judged_to {
+                Some(judged_to) if window.end() <= judged_to => {
+                    self.judge_again(sight, verdicts, said);
+                }
+                _ => self.judge_next(sight, verdicts, silent_to_ms, said),
+            }
+            self.has_failed = sight.has_failure;
+        });
+        while self.history.is_too_long() {
+            self.settle_next(rules, i64::MAX);
+            self.fixed_to = Some(self.history.begin_ms());
+        }
+    }
+
+    /// True if a rule could not be evaluated on the result that was judged last, once.
+    pub fn take_failure(&mut self) -> bool {
+        std::mem::take(&mut self.has_failed)
+    }
+
+    fn judge_next(
+        &mut self,
+        sight: &Sight<'_>,
+        verdicts: Verdicts,
+        silent_to_ms: i64,
+        said: &mut Vec<Said>,
+    ) {
+        let Sight { rules, window, .. } = *sight;
+        let slept = self.asleep.take().unwrap_or(Verdicts::OVER);
+        if let Some(judged_to) = self.judged_to.filter(|to| *to < window.start()) {
+            self.history.push(judged_to, window.start(), slept);
+        }
+        self.history.push(window.start(), window.end(), verdicts);
+        self.judged_to = Some(window.end());
+        for (at, (rule, alert)) in rules.iter().zip(&mut self.alerts).enumerate() {
+            alert.now = alert.now.after(rule.patience, window, verdicts.get(at));
+            alert.tell(sight, rule, said);
+            alert.remind(sight, rule, said);
+            alert.learn(sight, rule);
+        }
+        if !sight.is_silent {
+            return;
+        }
+        if self.next_silent(rules).is_none() {
+            self.forget(sight, said);
+        } else if self.can_sleep(rules, verdicts) {
+            self.asleep = Some(verdicts);
+        } else if rules.iter().all(|rule| !rule.reads_window) {
+            self.pass_silence(rules, verdicts, silent_to_ms);
+        }
+    }
+
+    /// Passes the next windows, which have no results, up to the first one of which there is
+    /// something to say. The rules say the same of each.
+    fn pass_silence(&mut self, rules: &Rules, verdicts: Verdicts, to_ms: i64) {
+        let Some(from_ms) = self.judged_to else {
+            return;
+        };
+        let windows = &rules.windows;
+        // The first window that ends at a time or later.
+        let ending_at = |time_ms: i64| windows.next_ending_after(time_ms.saturating_sub(1));
+        let forgotten = ending_at(self.known_to(rules));
+        let open = windows.next_ending_after(to_ms);
+        let mut stops: Vec<Window> = forgotten.into_iter().chain(open).collect();
+        for (at, (rule, alert)) in rules.iter().zip(&self.alerts).enumerate() {
+            let verdict = verdicts.get(at);
+            let change = alert
+                .now
+                .next_change(rule.patience, windows, from_ms, verdict);
+            let remind_at_ms = alert.told_at_ms.saturating_add(REMIND_AFTER_MS);
+            let is_up = alert.told.phase.is_up();
+            let reminder = is_up.then(|| ending_at(remind_at_ms)).flatten();
+            stops.extend(change.into_iter().chain(reminder));
+        }
+        let stop = stops.into_iter().min();
+        let Some(passed) = stop.and_then(|stop| Window::new(from_ms, stop.start())) else {
+            return;
+        };
+        for (at, (rule, alert)) in rules.iter().zip(&mut self.alerts).enumerate() {
+            alert.now = alert.now.after(rule.patience, passed, verdicts.get(at));
+        }
+        self.history.push(from_ms, passed.end(), verdicts);
+        self.judged_to = Some(passed.end());
+    }
+
+    /// What is usual in the windows that begin at these times, by the rule of an alert. `None` if
+    /// the rule does not go by that.
+    pub fn usual_at(&self, rules: &Rules, alert: &str, starts_ms: &[i64]) -> Option<Vec<Usual>> {
+        let mut known = rules.iter().zip(&self.alerts);
+        let (rule, alert) = known.find(|(rule, _)| rule.alert == alert)?;
+        let usual = starts_ms.iter().map(|start_ms| {
+            let window = Window::new(*start_ms, start_ms.saturating_add(1))?;
+            alert.usual(rule, window)
+        });
+        usual.collect()
+    }
+
+    /// What is usual in a window, for each rule that needs to know. Empty if none does.
+    fn usuals(&self, rules: &Rules, window: Window) -> Vec<Option<Usual>> {
+        if rules.iter().all(|rule| rule.season().is_none()) {
+            return Vec::new();
+        }
+        let alerts = rules.iter().zip(&self.alerts);
+        alerts
+            .map(|(rule, alert)| alert.usual(rule, window))
+            .collect()
+    }
+
+    /// Goes on under other rules. An alert goes on if a rule of the same name has the same labels;
+    /// all others end. If the rules mean the same as before, nothing changes.
+    pub fn change_rules(
+        &mut self,
+        rules: &Rules,
+        later: &Rules,
+        group: &[u8],
+        said: &mut Vec<Said>,
+    ) {
+        let Some(judged_to) = self.judged_to.filter(|_| !rules.judge_like(later)) else {
+            return;
+        };
+        let last = rules.windows.pane_at(judged_to - 1).map(|pane| pane.span);
+        let mut before = std::mem::take(&mut self.alerts);
+        before.resize(rules.rules.len(), Alert::default());
+        self.alerts = later
+            .iter()
+            .map(|rule| {
+                let mut known = rules.iter();
+                let known = known.position(|known| known.alert == rule.alert);
+                let Some((known, alert)) = known.and_then(|at| {
+                    let alert = before.get_mut(at)?;
+                    Some((rules.rules.get(at)?, alert))
+                }) else {
+                    return Alert::default();
+                };
+                let mut alert_now = alert.clone();
+                match known.is_same_alert(rule) {
+                    // Nobody is told that it has ended.
+                    true => alert.told = AlertState::default(),
+                    // Receivers would not connect it with the one before.
+                    false => alert_now.told = AlertState::default(),
+                }
+                alert_now.settled = alert_now.now;
+                if known.text != rule.text || known.season() != rule.season() {
+                    alert_now.baseline = None;
+                }
+                alert_now
+            })
+            .collect();
+        if let Some(window) = last {
+            let sight = Sight {
+                rules,
+                group,
+                window,
+                json: None,
+                row: None,
+                is_silent: true,
+                has_failure: false,
+                usuals: &[],
+            };
+            for (rule, alert) in rules.iter().zip(&mut before) {
+                let reason = "the rule was changed or taken away".to_string();
+                alert.end(&sight, rule, Some(reason), said);
+            }
+        }
+        (self.history, self.asleep) = (History::default(), None);
+        self.fixed_to = Some(judged_to);
+    }
+
+    /// True if further windows without records would change nothing.
+    fn can_sleep(&self, rules: &Rules, verdicts: Verdicts) -> bool {
+        let mut alerts = rules.iter().zip(&self.alerts).enumerate();
+        alerts.all(|(at, (rule, alert))| {
+            !rule.reads_window
+                && alert.now.phase == Phase::Inactive
+                && verdicts.get(at) != Verdict::Holds
+        })
+    }
+
+    /// Ends all alerts, because the group has been silent for too long.
+    fn forget(&mut self, sight: &Sight<'_>, said: &mut Vec<Said>) {
+        let silent_for = duration_text(sight.rules.forget_after_ms);
+        for (rule, alert) in sight.rules.iter().zip(&mut self.alerts) {
+            alert.now = AlertState::default();
+            let reason = format!("no results for {silent_for}");
+            alert.end(sight, rule, Some(reason), said);
+        }
+        *self = Judge::default();
+    }
+
+    fn judge_again(&mut self, sight: &Sight<'_>, verdicts: Verdicts, said: &mut Vec<Said>) {
+        let Sight { rules, window, .. } = *sight;
+        let before = self.history.clone();
+        let is_new = window.end() <= before.begin_ms();
+        match is_new {
+            true if !self.begin_earlier(sight, verdicts) => return,
+            true => {}
+            false => self.history.replace(window, verdicts),
+        }
+        let was = before.verdicts(window);
+        for (at, (rule, alert)) in rules.iter().zip(&mut self.alerts).enumerate() {
+            if !is_new && was.get(at) == verdicts.get(at) {
+                continue;
+            }
+            let course = |history| Course::of(history, &rules.windows, rule, at, alert.settled);
+            let (old, new) = (course(&before), course(&self.history));
+            alert.now = new.last;
+            if !alert.told.phase.is_up() {
+                for missed in new.over.iter().filter(|over| !old.meets(over)) {
+                    alert.say(sight, rule, missed.state, said);
+                    alert.end(sight, rule, None, said);
+                }
+            }
+            alert.tell(sight, rule, said);
+        }
+        if self
+            .alerts
+            .iter()
+            .any(|alert| alert.now.phase != Phase::Inactive)
+        {
+            self.asleep = None;
+        }
+    }
+
+    /// Takes a result of before the group was known. It was silent from then on. Returns false if
+    /// that was too long ago for rules that need to look at each window.
+    fn begin_earlier(&mut self, sight: &Sight<'_>, verdicts: Verdicts) -> bool {
+        let Sight { rules, group, .. } = *sight;
+        let known_ms = self.history.begin_ms();
+        let reads_window = rules.iter().any(|rule| rule.reads_window);
+        let mut runs = vec![(sight.window, verdicts)];
+        let mut from_ms = sight.window.end();
+        while let Some(window) = rules.windows.next_ending_after(from_ms)
+            && window.end() <= known_ms
+        {
+            let of_silence = look(rules, group, window, None, &[], |_, verdicts| verdicts);
+            let span = match reads_window {
+                true if runs.len() > EARLIER_MAX => return false,
+                true => window,
+                false => Window::new(from_ms, known_ms).unwrap_or(window),
+            };
+            runs.push((span, of_silence));
+            from_ms = span.end();
+        }
+        for (span, verdicts) in runs.into_iter().rev() {
+            self.history.push_front(span, verdicts);
+        }
+        true
+    }
+
+    /// Windows that are closed at this time get no more results.
+    pub fn settle(&mut self, rules: &Rules, late_at: i64) {
+        let judged_to = self.judged_to.unwrap_or(i64::MIN);
+        // A window that ends right after an instant is closed at that instant.
+        let closed_ms = late_at.saturating_add(1);
+        let to_ms = match closed_ms < judged_to {
+            true => rules.windows.next_ending_after(closed_ms),
+            false => None,
+        };
+        let to_ms = to_ms.map_or(judged_to, |open| open.start());
+        while self.settle_next(rules, to_ms) {}
+    }
+
+    /// Settles the first windows of which the rules said the same, up to this time. Returns false
+    /// if there are none.
+    fn settle_next(&mut self, rules: &Rules, to_ms: i64) -> bool {
+        let Some((span, verdicts)) = self.history.settle_next(to_ms) else {
+            return false;
+        };
+        for (at, (rule, alert)) in rules.iter().zip(&mut self.alerts).enumerate() {
+            let (windows, verdict) = (&rules.windows, verdicts.get(at));
+            let settled = alert.settled;
+            alert.settled = settled.through(rule.patience, windows, span, verdict, |_, _| {});
+        }
+        true
+    }
+
+    /// Approximate memory on the heap.
+    pub fn heap_bytes(&self) -> usize {
+        let baselines = self
+            .alerts
+            .iter()
+            .filter_map(|alert| alert.baseline.as_ref());
+        let baselines: usize = baselines.map(|baseline| baseline.bytes()).sum();
+        self.alerts.len() * size_of::<Alert>() + self.history.heap_bytes() + baselines
+    }
+
+    /// ```text
+    /// is known u8 | if it is:
+    ///   judged to signed | seen to signed | is fixed u8, and then up to where signed
+    ///   | is asleep u8, and then what counts as said wide
+    ///   | history | alerts: count, each: settled, now, told: a state each, told at signed
+    ///     | has baseline u8, and then the baseline
+    /// ```
+    pub fn save(&self, out: &mut Vec<u8>) {
+        put_bool(out, self.judged_to.is_some());
+        let Some(judged_to) = self.judged_to else {
+            return;
+        };
+        put_signed(out, judged_to);
+        put_signed(out, self.seen_to);
+        put_bool(out, self.fixed_to.is_some());
+        if let Some(fixed_to) = self.fixed_to {
+            put_signed(out, fixed_to);
+        }
+        put_bool(out, self.asleep.is_some());
+        if let Some(verdicts) = self.asleep {
+            verdicts.save(out);
+        }
+        self.history.save(out);
+        put_unsigned(out, self.alerts.len() as u64);
+        for alert in &self.alerts {
+            for state in [&alert.settled, &alert.now, &alert.told] {
+                state.save(out);
+            }
+            put_signed(out, alert.told_at_ms);
+            put_bool(out, alert.baseline.is_some());
+            if let Some(baseline) = &alert.baseline {
+                baseline.save(out);
+            }
+        }
+    }
+
+    pub fn restore(reader: &mut Reader<'_>) -> Result<Judge, CodecError> {
+        if !reader.bool()? {
+            return Ok(Judge::default());
+        }
+        let judged_to = Some(reader.signed()?);
+        let seen_to = reader.signed()?;
+        let fixed_to = match reader.bool()? {
+            true => Some(reader.signed()?),
+            false => None,
+        };
+        let asleep = match reader.bool()? {
+            true => Some(Verdicts::restore(reader)?),
+            false => None,
+        };
+        let history = History::restore(reader)?;
+        let mut alerts = Vec::new();
+        for _ in 0..reader.count()? {
+            alerts.push(Alert {
+                settled: AlertState::restore(reader)?,
+                now: AlertState::restore(reader)?,
+                told: AlertState::restore(reader)?,
+                told_at_ms: reader.signed()?,
+                baseline: match reader.bool()? {
+                    true => Some(Box::new(Baseline::restore(reader)?)),
+                    false => None,
+                },
+            });
+        }
+        Ok(Judge {
+            judged_to,
+            seen_to,
+            asleep,
+            history,
+            fixed_to,
+            alerts,
+            has_failed: false,
+        })
+    }
+}
+
+/// Looks at a group's result in a window, and at what the rules say of it.
+fn look<T>(
+    rules: &Rules,
+    group: &[u8],
+    window: Window,
+    result: Option<&str>,
+    usuals: &[Option<Usual>],
+    then: impl FnOnce(&Sight<'_>, Verdicts) -> T,
+) -> T {
+    let needs_zeros = result.is_none() && rules.iter().any(Rule::looks_at_silence);
+    let zeros = match needs_zeros {
+        true => rules.silent_result(group, rules.shown(window)),
+        false => None,
+    };
+    let json = result.or(zeros.as_deref());
+    let mut row = json.and_then(|json| rules.columns.decode(json));
+    let of_result = row.as_mut().filter(|_| result.is_some());
+    let has_failure =
+        of_result.is_some_and(|row| rules.iter().any(|rule| rule.failure(row).is_some()));
+    let sight = Sight {
+        rules,
+        group,
+        window,
+        json,
+        row: row.as_ref(),
+        is_silent: result.is_none(),
+        has_failure,
+        usuals,
+    };
+    let mut verdicts = Verdicts::OVER;
+    for (at, rule) in rules.iter().enumerate() {
+        verdicts.set(at, rule.judge(sight.row(rule), sight.usual(rule)));
+    }
+    then(&sight, verdicts)
+}
+
+impl Alert {
+    /// Says what has changed since this was last called.
+    fn tell(&mut self, sight: &Sight<'_>, rule: &Rule, said: &mut Vec<Said>) {
+        let (told, now) = (self.told.phase, self.now.phase);
+        if told == now {
+            return;
+        }
+        // Nobody should take an alert that has ended for one that has only just begun.
+        if now == Phase::Inactive || now == Phase::Pending {
+            self.end(sight, rule, None, said);
+        }
+        // A revised result can show an alert that has fired and is recovering already.
+        if now == Phase::Recovering && !told.is_up() {
+            let mut fired = self.now;
+            fired.phase = Phase::Firing;
+            self.say(sight, rule, fired, said);
+        }
+        if now != Phase::Inactive {
+            self.say(sight, rule, self.now, said);
+        }
+    }
+
+    fn usual(&self, rule: &Rule, window: Window) -> Option<Usual> {
+        let (season, sensitivity) = rule.season()?;
+        let nothing = Baseline::default();
+        let baseline = self.baseline.as_deref().unwrap_or(&nothing);
+        Some(baseline.usual(season, window, sensitivity))
+    }
+
+    /// Learns what is usual. Revised results come too late for that.
+    fn learn(&mut self, sight: &Sight<'_>, rule: &Rule) {
+        if let Some((season, _)) = rule.season()
+            && let Some(value) = rule.number(sight.row(rule))
+        {
+            let baseline = self.baseline.get_or_insert_default();
+            baseline.learn(season, sight.window, value);
+        }
+    }
+
+    fn remind(&mut self, sight: &Sight<'_>, rule: &Rule, said: &mut Vec<Said>) {
+        let told_for_ms = sight.window.end().saturating_sub(self.told_at_ms);
+        if self.told.phase.is_up() && told_for_ms >= REMIND_AFTER_MS {
+            self.say(sight, rule, self.now, said);
+        }
+    }
+
+    fn say(&mut self, sight: &Sight<'_>, rule: &Rule, state: AlertState, said: &mut Vec<Said>) {
+        let change = Change {
+            state: state.phase.name(),
+            before: self.told.phase.name(),
+            times: state,
+            reason: None,
+        };
+        said.push(sight.record(rule, change));
+        self.told = state;
+        self.told_at_ms = sight.window.end().max(self.told_at_ms);
+    }
+
+    /// Says that the alert has ended, if anything was said of it.
+    fn end(
+        &mut self,
+        sight: &Sight<'_>,
+        rule: &Rule,
+        reason: Option<String>,
+        said: &mut Vec<Said>,
+    ) {
+        let told = std::mem::take(&mut self.told);
+        if told.phase == Phase::Inactive {
+            return;
+        }
+        let change = Change {
+            state: match told.phase.is_up() {
+                true => "resolved",
+                false => "inactive",
+            },
+            before: told.phase.name(),
+            times: told,
+            reason,
+        };
+        said.push(sight.record(rule, change));
+    }
+}
+
+/// How an alert goes through the windows of a history.
+struct Course {
+    /// The times during which it was up and that are over.
+    over: Vec<Episode>,
+    last: AlertState,
+}
+
+struct Episode {
+    /// As it began to fire.
+    state: AlertState,
+    ended_at_ms: i64,
+}
+
+impl Course {
+    fn of(
+        history: &History,
+        windows: &WindowAssigner,
+        rule: &Rule,
+        at: usize,
+        settled: AlertState,
+    ) -> Course {
+        let mut over = Vec::new();
+        let mut up = settled.phase.is_up().then_some(settled);
+        let mut last = settled;
+        for (span, verdicts) in history.runs() {
+            let changed = |window: Window, now: AlertState| match now.phase.is_up() {
+                true => _ = up.get_or_insert(now),
+                false => over.extend(up.take().map(|state| Episode {
+                    state,
+                    ended_at_ms: window.end(),
+                })),
+            };
+            last = last.through(rule.patience, windows, span, verdicts.get(at), changed);
+        }
+        Course { over, last }
+    }
+
+    /// True if the alert was up at some time of this episode.
+    fn meets(&self, episode: &Episode) -> bool {
+        let begins_at_ms = episode.state.fired_at_ms;
+        let mut over = self.over.iter();
+        over.any(|other| {
+            other.state.fired_at_ms < episode.ended_at_ms && begins_at_ms < other.ended_at_ms
+        }) || self.last.phase.is_up() && self.last.fired_at_ms < episode.ended_at_ms
+    }
+}

@@ -1,0 +1,254 @@
+//! Alert rules, judged on the results of an aggregation.
+//!
+//! A topic with `rules` is a derived topic like others. Its job reads the results of the job that
+//! makes its source topic, and keeps for each group and window the latest result. Once a window is
+//! over, merge passes it to the group's [`Judge`], also if the group had no records in it. What the
+//! judge says is the job's result: each change of an alert is a record.
+//!
+//! ```text
+//! results of orders-per-minute -> combine -> merge: Judge -> shop-alerts
+//! ```
+//!
+//! A judge depends on the windows and results that it is given, and on the rules. So after a crash
+//! it says the same again, and merge's sequence numbers keep it from being written twice.
+
+mod backtest;
+mod baseline;
+mod columns;
+mod history;
+mod judge;
+mod record;
+mod rule;
+mod state;
+mod template;
+
+use super::job::Job;
+use super::plan::Plan;
+use crate::query::declaration::{Declaration, FORGET_AFTER_MS, Text};
+use crate::query::expression::check_condition;
+use crate::types::diagnostic::Diagnostic;
+use crate::types::value::Value;
+use crate::windowing::accumulator::{Accumulator, empty_row};
+use crate::windowing::window::{Window, WindowAssigner};
+
+use columns::Columns;
+use rule::{Mistakes, Silence};
+use template::Names;
+
+pub use backtest::{PastResult, backtest};
+pub use baseline::{Band, Usual};
+pub use judge::{Judge, Said};
+pub use rule::{Limit, Rule};
+pub use state::{AlertState, Patience, Phase, Verdict};
+
+/// For how many windows a silent group is judged, unless the declaration says for how long.
+const FORGET_WINDOWS: i64 = 10;
+
+/// The rules of an alert topic, compiled for the results that they are judged on.
+#[derive(Debug, Clone)]
+pub struct Rules {
+    rules: Vec<Rule>,
+    columns: Columns,
+    /// The windows that are judged: each holds at most one result of a group.
+    pub windows: WindowAssigner,
+    /// How long after its last result a group is judged.
+    pub forget_after_ms: i64,
+    /// Makes the results. Here without `having`, so that it has one for windows without records.
+    source: Plan,
+    /// The aggregates of a window without records; `None` if there are no such windows.
+    empty: Option<Vec<Accumulator>>,
+}
+
+impl Rules {
+    pub(crate) fn needs_level_31(&self) -> bool {
+        self.rules.iter().any(Rule::needs_level_31)
+    }
+
+    /// Compiles the rules of a declaration. `source` is the plan of the job that makes the source
+    /// topic.
+    pub fn compile(declaration: &Declaration, source: &Plan) -> Result<Rules, Vec<Diagnostic>> {
+        let mut mistakes = Mistakes {
+            declaration,
+            found: Vec::new(),
+        };
+        if let Some(reason) = why_not(source) {
+            let place = declaration.rules.first().map(|rule| rule.alert.clone());
+            let place = place.unwrap_or_default();
+            return Err(vec![declaration.diagnostic(&place, "from.topic", reason)]);
+        }
+        let columns = Columns::of(source);
+        let silence = match (&source.window, &source.results.having) {
+            (WindowAssigner::Session(_), _) => Silence::NoWindow,
+            (_, Some(_)) => Silence::Unknown,
+            (_, None) => Silence::NoRecords,
+        };
+        let windows = source.window.steps();
+        let length_ms = match silence {
+            // Sessions of a group end this far apart, or further.
+            Silence::NoWindow => source.window.reach_ms(),
+            _ => windows
+                .pane_at(0)
+                .map_or(0, |pane| pane.span.end().saturating_sub(pane.span.start())),
+        };
+        let rules = declaration.rules.iter().filter_map(|declared| {
+            Rule::compile(declared, &columns, length_ms, silence, &mut mistakes)
+        });
+        let mut rules: Vec<Rule> = rules.collect();
+        for (position, rule) in rules.iter_mut().enumerate() {
+            rule.position = position;
+        }
+        if !mistakes.found.is_empty() {
+            return Err(mistakes.found);
+        }
+        // With a group, a rule forgets what is usual for it. A shop may be closed at weekends.
+        let seasons = rules.iter().filter_map(Rule::season);
+        let season_ms = seasons.map(|(season, _)| season.length_ms()).max();
+        let forget_after_ms = declaration.forget_after_ms.unwrap_or_else(|| {
+            let windows_ms = length_ms.saturating_mul(FORGET_WINDOWS);
+            FORGET_AFTER_MS.max(windows_ms).max(season_ms.unwrap_or(0))
+        });
+        let mut source = source.clone();
+        source.results.having = None;
+        Ok(Rules {
+            rules,
+            columns,
+            windows,
+            forget_after_ms,
+            empty: (silence != Silence::NoWindow).then(|| empty_row(source.functions())),
+            source,
+        })
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = &Rule> {
+        self.rules.iter()
+    }
+
+    /// The rules that cannot be evaluated on a result, which is JSON, each with the cause.
+    pub fn failures(&self, result: &str) -> Vec<(&str, String)> {
+        let Some(mut row) = self.columns.decode(result) else {
+            return Vec::new();
+        };
+        let rules = self.rules.iter();
+        rules
+            .filter_map(|rule| Some((rule.alert.as_str(), rule.failure(&mut row)?)))
+            .collect()
+    }
+
+    /// The `$value` of a rule for a result in JSON. `None` if there is no such rule.
+    pub fn value_in(&self, alert: &str, result: &str) -> Option<Value<'static>> {
+        let rule = self.rules.iter().find(|rule| rule.alert == alert)?;
+        Some(rule.value(self.columns.decode(result).as_ref()))
+    }
+
+    pub(crate) fn without_rules(&self) -> Rules {
+        Rules {
+            rules: Vec::new(),
+            ..self.clone()
+        }
+    }
+
+    /// True if the results of both have the same groups and windows.
+    pub(crate) fn has_shape_of(&self, other: &Rules) -> bool {
+        let names = |rules: &Rules| {
+            Vec::from_iter(
+                rules
+                    .source
+                    .group_by
+                    .iter()
+                    .map(|column| column.name.clone()),
+            )
+        };
+        self.windows == other.windows && names(self) == names(other)
+    }
+
+    /// True if both say the same of all results, although their texts for people may differ.
+    fn judge_like(&self, other: &Rules) -> bool {
+        let mut pairs = self.rules.iter().zip(&other.rules);
+        self.windows == other.windows
+            && self.source.state_text() == other.source.state_text()
+            && self.rules.len() == other.rules.len()
+            && pairs.all(|(rule, other)| rule.judges_like(other))
+    }
+
+    /// How long a result has an influence on what is said of later ones.
+    pub fn memory_ms(&self) -> i64 {
+        let of_rules = self.rules.iter().map(|rule| {
+            let season_ms = rule.season().map_or(0, |(season, _)| season.memory_ms());
+            let Patience {
+                for_ms,
+                keep_firing_for_ms,
+            } = rule.patience;
+            season_ms.max(for_ms.saturating_add(keep_firing_for_ms))
+        });
+        of_rules.max().unwrap_or(0).max(self.forget_after_ms)
+    }
+
+    /// The result that stands for a window without records.
+    fn silent_result(&self, group: &[u8], window: Window) -> Option<String> {
+        let empty = self.empty.as_ref()?;
+        let result = self.source.result_value(group, window, 0, empty)?;
+        String::from_utf8(result).ok()
+    }
+
+    /// The window of the source's job that ends with a step.
+    fn shown(&self, step: Window) -> Window {
+        let shown = self.source.window.next_ending_after(step.end() - 1);
+        shown.unwrap_or(step)
+    }
+}
+
+/// Why no rules can be judged on a plan's results.
+fn why_not(source: &Plan) -> Option<String> {
+    let topic = &source.topic;
+    if source.rules.is_some() {
+        return Some(format!(
+            "'{topic}' has alerts itself; rules are judged on the results of an aggregation"
+        ));
+    }
+    if source.writes_records() {
+        return Some(format!(
+            "'{topic}' has single records; rules are judged on the results of windows, so count its \
+             records in another job"
+        ));
+    }
+    let mut groups = source.group_by.iter();
+    groups.any(|group| group.name == "alert").then(|| {
+        format!(
+            "the results in '{topic}' are grouped by a column 'alert', which is what an alert calls \
+             its own name; give the column another name"
+        )
+    })
+}
+
+/// Finds the mistakes in rules that show without the source's declaration.
+pub fn check_alone(declaration: &Declaration) -> Result<(), Vec<Diagnostic>> {
+    let mut mistakes = Mistakes {
+        declaration,
+        found: Vec::new(),
+    };
+    let names = Names {
+        labels: None,
+        columns: None,
+    };
+    for declared in &declaration.rules {
+        let mut check = |field: &str, text: Option<&Text>| {
+            if let Some(text) = text
+                && let Err(error) = check_condition(&text.text)
+            {
+                mistakes.add(declared, field, text, error);
+            }
+        };
+        check("expr", declared.expr.as_ref());
+        check("recover", declared.recover.as_ref());
+        rule::annotations(declared, names, &mut mistakes);
+    }
+    match mistakes.found.is_empty() {
+        true => Ok(()),
+        false => Err(mistakes.found),
+    }
+}
+
+#[cfg(test)]
+mod series;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,275 @@
+//! The records of an alert topic.
+//!
+//! ```text
+//! key    {"alert":"RevenueDropped","shop":"amber"}
+//! value  {"alert":"RevenueDropped","state":"firing","before":"pending",
+//!         "labels":{"shop":"amber","severity":"page"},
+//!         "annotations":{"summary":"amber took 12.3 in a minute"},
+//!         "value":12.3,"values":{"orders":3,"revenue":12.3},
+//!         "expr":"revenue < 100","source":"orders-per-minute",
+//!         "window_start":"2026-12-17T10:00:00.000Z","window_end":"2026-12-17T10:01:00.000Z",
+//!         "since":"2026-12-17T09:58:00.000Z","fired_at":"2026-12-17T10:01:00.000Z",
+//!         "notify":["ops"]}
+//! ```
+//!
+//! All records of an alert have the same key. `value` and `values` are null where there is no data.
+//! `reason` is there if an alert has ended for another reason than its rule.
+
+use super::Rules;
+use super::baseline::Usual;
+use super::judge::Said;
+use super::rule::{BAND, Rule};
+use super::state::AlertState;
+use super::template::{Values, for_people};
+use crate::formats::decode::{Field, Row};
+use crate::types::decimal::Decimal;
+use crate::types::timestamp::timestamp_text;
+use crate::types::value::{Value, write_json_string};
+use crate::windowing::window::Window;
+
+/// What there is to see of a group in a window.
+#[derive(Clone, Copy)]
+pub(super) struct Sight<'s> {
+    pub rules: &'s Rules,
+    pub group: &'s [u8],
+    pub window: Window,
+    /// The result of the window, or the zeros that stand for it.
+    pub json: Option<&'s str>,
+    pub row: Option<&'s Row<'s>>,
+    /// True if there is no result.
+    pub is_silent: bool,
+    /// True if some rule cannot be evaluated on the result.
+    pub has_failure: bool,
+    /// What is usual at this time, by rule. Empty if no rule asks.
+    pub usuals: &'s [Option<Usual>],
+}
+
+/// A change to be written.
+pub(super) struct Change {
+    pub state: &'static str,
+    pub before: &'static str,
+    /// Since when the alert is in question, and when it fired.
+    pub times: AlertState,
+    pub reason: Option<String>,
+}
+
+impl<'s> Sight<'s> {
+    /// The result as this rule looks at it.
+    pub fn row(&self, rule: &Rule) -> Option<&'s Row<'s>> {
+        self.row
+            .filter(|_| !self.is_silent || rule.looks_at_silence())
+    }
+
+    /// What is usual at this time for the value of a rule.
+    pub fn usual(&self, rule: &Rule) -> Option<&'s Usual> {
+        self.usuals.get(rule.position)?.as_ref()
+    }
+
+    /// The numbers of the rule's band, if it has one, with their names.
+    fn band(&self, rule: &Rule) -> impl Iterator<Item = (&'static str, Value<'static>)> + use<> {
+        let numbers = match self.usual(rule) {
+            Some(Usual::Band(band)) => [band.usual, band.lower, band.upper].to_vec(),
+            _ => Vec::new(),
+        };
+        BAND.into_iter().zip(numbers.into_iter().map(rounded))
+    }
+
+    pub fn record(&self, rule: &Rule, change: Change) -> Said {
+        let mut key = String::from("{\"alert\":");
+        write_json_string(&rule.alert, &mut key);
+        let mut group = String::new();
+        self.rules.source.write_group(self.group, &mut group);
+        if !group.is_empty() {
+            key.push(',');
+            key.push_str(&group);
+        }
+        key.push('}');
+        Said {
+            window: self.window,
+            key: key.into_bytes(),
+            value: self.value(rule, change).into_bytes(),
+        }
+    }
+
+    fn value(&self, rule: &Rule, change: Change) -> String {
+        let row = self.row(rule);
+        let value = rule.value(row);
+        let told = Told {
+            sight: self,
+            rule,
+            value: &value,
+        };
+        let mut json = String::with_capacity(512);
+        let mut member = |name: &str, write: &dyn Fn(&mut String)| {
+            json.push(if json.is_empty() { '{' } else { ',' });
+            write_json_string(name, &mut json);
+            json.push(':');
+            write(&mut json);
+        };
+        let text = |text: &str| {
+            let text = text.to_string();
+            move |json: &mut String| write_json_string(&text, json)
+        };
+        member("alert", &text(&rule.alert));
+        member("state", &text(change.state));
+        member("before", &text(change.before));
+        let labels = self.labels(rule);
+        member("labels", &|json| write_object(&labels, json));
+        let annotations = rule.annotations.iter();
+        let annotations: Vec<_> = annotations
+            .map(|(name, template)| (name.as_str(), template.render(&told)))
+            .collect();
+        member("annotations", &|json| write_object(&annotations, json));
+        member("value", &|json| value.write_json(json));
+        member("values", &|json| self.write_values(rule, row, json));
+        member("expr", &text(&rule.text));
+        member("source", &text(&self.rules.source.topic));
+        let (start, end) = self.bounds();
+        member("window_start", &text(&start));
+        member("window_end", &text(&end));
+        member("since", &text(&timestamp_text(change.times.since_ms)));
+        member("fired_at", &|json| match change.times.fired_at_ms {
+            0 => json.push_str("null"),
+            fired_at_ms => write_json_string(&timestamp_text(fired_at_ms), json),
+        });
+        if let Some(reason) = &change.reason {
+            member("reason", &text(reason));
+        }
+        member("notify", &|json| {
+            for (at, receiver) in rule.notify.iter().enumerate() {
+                json.push(if at == 0 { '[' } else { ',' });
+                write_json_string(receiver, json);
+            }
+            json.push_str(if rule.notify.is_empty() { "[]" } else { "]" });
+        });
+        json.push('}');
+        json
+    }
+
+    /// The columns of the group as text, then the labels of the rule.
+    fn labels<'l>(&'l self, rule: &'l Rule) -> Vec<(&'l str, String)> {
+        let groups = self.rules.source.group_by.iter();
+        let groups = groups.zip(self.rules.source.group_values(self.group));
+        let groups = groups.map(|(column, value)| (column.name.as_str(), label_text(&value)));
+        let own = rule.labels.iter();
+        let own = own.map(|(name, text)| (name.as_str(), text.clone()));
+        groups.chain(own).collect()
+    }
+
+    /// The window of the source's job, as text.
+    fn bounds(&self) -> (String, String) {
+        let text = |slot: usize| match self.row?.field(slot) {
+            Field::Value(Value::String(text)) => Some(text.to_string()),
+            _ => None,
+        };
+        let shown = self.rules.shown(self.window);
+        (
+            text(0).unwrap_or_else(|| timestamp_text(shown.start())),
+            text(1).unwrap_or_else(|| timestamp_text(shown.end())),
+        )
+    }
+
+    fn write_values(&self, rule: &Rule, row: Option<&Row<'_>>, json: &mut String) {
+        let Some(row) = row else {
+            json.push_str("null");
+            return;
+        };
+        json.push('{');
+        for (at, (name, value)) in self.rules.columns.values(row).enumerate() {
+            if at > 0 {
+                json.push(',');
+            }
+            write_json_string(name, json);
+            json.push(':');
+            match value {
+                Some(value) => value.write_json(json),
+                None => json.push_str(&self.list(name)),
+            }
+        }
+        for (name, value) in self.band(rule) {
+            json.push(',');
+            write_json_string(name, json);
+            json.push(':');
+            value.write_json(json);
+        }
+        json.push('}');
+    }
+
+    /// A column that is a list, as JSON.
+    fn list(&self, name: &str) -> String {
+        let result: Option<serde_json::Value> =
+            self.json.and_then(|json| serde_json::from_str(json).ok());
+        let column = result.as_ref().and_then(|result| result.get(name));
+        column.map_or("null".to_string(), ToString::to_string)
+    }
+}
+
+fn write_object(members: &[(&str, String)], json: &mut String) {
+    json.push('{');
+    for (at, (name, text)) in members.iter().enumerate() {
+        if at > 0 {
+            json.push(',');
+        }
+        write_json_string(name, json);
+        json.push(':');
+        write_json_string(text, json);
+    }
+    json.push('}');
+}
+
+/// The text of a group's column. NULL has none, as receivers take an empty label for a missing one.
+fn label_text(value: &Value<'_>) -> String {
+    match value {
+        Value::Null => String::new(),
+        Value::String(text) => text.to_string(),
+        other => other.to_json(),
+    }
+}
+
+/// What the texts of a rule may tell.
+struct Told<'t, 's> {
+    sight: &'t Sight<'s>,
+    rule: &'t Rule,
+    value: &'t Value<'static>,
+}
+
+impl Values for Told<'_, '_> {
+    fn label(&self, name: &str) -> Option<String> {
+        let labels = self.sight.labels(self.rule).into_iter();
+        let mut found = labels.filter(|(label, _)| *label == name);
+        found.next().map(|(_, text)| text)
+    }
+
+    fn value(&self) -> Option<String> {
+        Some(for_people(self.value))
+    }
+
+    fn column(&self, name: &str) -> Option<String> {
+        let row = self.sight.row(self.rule)?;
+        let mut columns = self.sight.rules.columns.values(row);
+        let Some((_, value)) = columns.find(|(column, _)| *column == name) else {
+            let mut band = self.sight.band(self.rule);
+            let (_, value) = band.find(|(number, _)| *number == name)?;
+            return Some(for_people(&value));
+        };
+        Some(match value {
+            Some(value) => for_people(value),
+            None => self.sight.list(name),
+        })
+    }
+}
+
+/// A number that was estimated, with four digits that say something.
+fn rounded(number: f64) -> Value<'static> {
+    let text = format!("{number:.3e}");
+    match Decimal::parse(&text) {
+        Ok(decimal) => Value::from_decimal(decimal.normalized()),
+        Err(_) => Value::Null,
+    }
+}
+
+/// A length of time as people write it, such as `1day`.
+pub(super) fn duration_text(milliseconds: i64) -> String {
+    let duration = std::time::Duration::from_millis(milliseconds.max(0).unsigned_abs());
+    humantime::format_duration(duration).to_string()
+}

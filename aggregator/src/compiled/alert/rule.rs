@@ -1,0 +1,499 @@
+//! A compiled rule: what it says of a result, and how its alerts are written.
+
+use super::baseline::{Season, Usual};
+use super::columns::Columns;
+use super::state::{Patience, Verdict};
+use super::template::{Names, Template};
+use crate::formats::decode::Row;
+use crate::query::declaration::{Declaration, Direction, NoData, Rule as DeclaredRule, Text};
+use crate::query::expression::{CompileError, Expression};
+use crate::types::diagnostic::Diagnostic;
+use crate::types::diagnostic::shortened;
+use crate::types::value::Value;
+
+/// See the top of this file.
+#[derive(Debug, Clone)]
+pub struct Rule {
+    pub alert: String,
+    /// Among the rules of the topic.
+    pub(super) position: usize,
+    /// The condition as it was written.
+    pub text: String,
+    condition: Condition,
+    /// What `$value` stands for.
+    value: Expression,
+    no_data: NoData,
+    pub(super) patience: Patience,
+    /// The receivers of its alerts.
+    pub(super) notify: Vec<String>,
+    pub(super) labels: Vec<(String, String)>,
+    pub(super) annotations: Vec<(String, Template)>,
+    /// True if the rule may say different things of two windows that both have no records.
+    pub(super) reads_window: bool,
+}
+
+/// What an alert is about.
+#[derive(Debug, Clone)]
+enum Condition {
+    Threshold {
+        holds: Expression,
+        recovery: Option<Expression>,
+    },
+    /// The value is not usual for its time.
+    Anomaly {
+        season: Season,
+        direction: Direction,
+        sensitivity: f64,
+    },
+}
+
+impl Condition {
+    fn is_same(&self, other: &Condition) -> bool {
+        match (self, other) {
+            (
+                Condition::Threshold { holds, recovery },
+                Condition::Threshold {
+                    holds: other_holds,
+                    recovery: other_recovery,
+                },
+            ) => {
+                holds.is_same(other_holds)
+                    && match (recovery, other_recovery) {
+                        (Some(recovery), Some(other)) => recovery.is_same(other),
+                        (recovery, other) => recovery.is_none() && other.is_none(),
+                    }
+            }
+            (
+                Condition::Anomaly {
+                    season,
+                    direction,
+                    sensitivity,
+                },
+                Condition::Anomaly {
+                    season: other_season,
+                    direction: other_direction,
+                    sensitivity: other_sensitivity,
+                },
+            ) => {
+                (season, direction, sensitivity)
+                    == (other_season, other_direction, other_sensitivity)
+            }
+            _ => false,
+        }
+    }
+}
+
+/// Beyond this value, an alert fires.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct Limit {
+    /// True if the alert is about values above the limit.
+    pub is_above: bool,
+    pub value: f64,
+}
+
+/// The names of a band's numbers among the values of an alert.
+pub(super) const BAND: [&str; 3] = ["usual", "lower", "upper"];
+
+/// The fields that are conditions.
+const CONDITIONS: [&str; 2] = ["expr", "recover"];
+
+/// What a condition may have in it if it was written for Prometheus.
+const PROMQL_SIGNS: [&str; 7] = ["{", "[", "absent(", " unless ", " by (", " by(", " offset "];
+
+/// Collects the mistakes in a declaration's rules.
+pub(super) struct Mistakes<'d> {
+    pub declaration: &'d Declaration,
+    pub found: Vec<Diagnostic>,
+}
+
+impl Mistakes<'_> {
+    pub fn add(&mut self, rule: &DeclaredRule, field: &str, text: &Text, error: CompileError) {
+        let path = format!("rules.{}.{field}", rule.alert.text);
+        let mut diagnostic = self.declaration.diagnostic(text, &path, error.reason);
+        (diagnostic.line, diagnostic.column) = text.place(error.line, error.column);
+        let is_promql =
+            CONDITIONS.contains(&field) && PROMQL_SIGNS.iter().any(|sign| text.text.contains(sign));
+        diagnostic.suggestion = error.suggestion.or_else(|| {
+            let hint = "this looks like PromQL; a rule is an SQL condition over the columns of the \
+                        results";
+            is_promql.then(|| hint.to_string())
+        });
+        self.found.push(diagnostic);
+    }
+}
+
+/// What a rule is about, compiled.
+struct About {
+    text: String,
+    value: Expression,
+    condition: Condition,
+    reads_window: bool,
+}
+
+/// What it means if a group has no result.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Silence {
+    /// There were no records.
+    NoRecords,
+    /// There were none, or `having` has left out the result.
+    Unknown,
+    /// There was no session.
+    NoWindow,
+}
+
+/// Checks the type of an expression.
+type Check = fn(&Expression) -> Result<(), CompileError>;
+
+/// The default of `anomaly.sensitivity`.
+const SENSITIVITY: f64 = 3.0;
+
+impl Rule {
+    /// See [`Expression::needs_level_31`].
+    pub(super) fn needs_level_31(&self) -> bool {
+        let conditions = match &self.condition {
+            Condition::Threshold { holds, recovery } => [Some(holds), recovery.as_ref()],
+            Condition::Anomaly { .. } => [None, None],
+        };
+        conditions
+            .into_iter()
+            .flatten()
+            .chain([&self.value])
+            .any(Expression::needs_level_31)
+    }
+
+    /// Compiles a rule over these columns. `window_ms` is the time from one window to the next.
+    /// `None` if the rule has mistakes.
+    pub(super) fn compile(
+        declared: &DeclaredRule,
+        columns: &Columns,
+        window_ms: i64,
+        silence: Silence,
+        mistakes: &mut Mistakes<'_>,
+    ) -> Option<Rule> {
+        let mut expression = |field: &str, text: &Text, check: Check| {
+            let compiled = columns.compile(&text.text).and_then(|compiled| {
+                check(&compiled.0)?;
+                Ok(compiled)
+            });
+            match compiled {
+                Ok(compiled) => Some(compiled),
+                Err(error) => {
+                    mistakes.add(declared, field, text, error);
+                    None
+                }
+            }
+        };
+        let about = match (&declared.expr, &declared.anomaly) {
+            (Some(expr), _) => {
+                let holds = expression("expr", expr, Expression::must_be_condition);
+                let recovery = declared
+                    .recover
+                    .as_ref()
+                    .map(|text| expression("recover", text, Expression::must_be_condition));
+                holds.and_then(|(holds, reads_window)| {
+                    let (recovery, recovery_reads_window) = match recovery {
+                        None => (None, false),
+                        Some(recovery) => {
+                            let (recovery, reads_window) = recovery?;
+                            (Some(recovery), reads_window)
+                        }
+                    };
+                    Some(About {
+                        text: expr.text.trim().to_string(),
+                        value: holds
+                            .compared(columns.first_value())
+                            .unwrap_or_else(|| holds.clone()),
+                        condition: Condition::Threshold { holds, recovery },
+                        reads_window: reads_window || recovery_reads_window,
+                    })
+                })
+            }
+            (None, Some(anomaly)) => {
+                let of = expression("anomaly.of", &anomaly.of, Expression::must_be_number);
+                let season = Season::new(anomaly.season_ms, window_ms);
+                if season.is_none() {
+                    let reason = "the season must be at least four windows long";
+                    let error = CompileError::new(reason);
+                    mistakes.add(declared, "anomaly.season", &anomaly.of, error);
+                }
+                let (text, direction) = (anomaly.of.text.trim(), anomaly.direction);
+                of.zip(season).map(|((value, _), season)| About {
+                    text: match direction {
+                        Direction::Below => format!("{text} below usual"),
+                        Direction::Above => format!("{text} above usual"),
+                        Direction::Both => format!("{text} unlike usual"),
+                    },
+                    value,
+                    condition: Condition::Anomaly {
+                        season,
+                        direction,
+                        sensitivity: anomaly.sensitivity.unwrap_or(SENSITIVITY),
+                    },
+                    // What is usual depends on the time.
+                    reads_window: true,
+                })
+            }
+            (None, None) => None,
+        };
+        if let Some(About {
+            condition:
+                Condition::Threshold {
+                    holds,
+                    recovery: Some(recovery),
+                },
+            ..
+        }) = &about
+            && let Some(text) = &declared.recover
+            && let Some(reason) = why_not_recovery(holds, recovery)
+        {
+            mistakes.add(declared, "recover", text, CompileError::new(reason));
+        }
+        let no_data = match (declared.no_data, silence) {
+            (Some(NoData::Zero), Silence::NoWindow) => {
+                let reason = "no_data: zero has no meaning here: sessions are never empty";
+                let error = CompileError::new(reason);
+                mistakes.add(declared, "no_data", &declared.alert, error);
+                NoData::Ok
+            }
+            (Some(no_data), _) => no_data,
+            (None, Silence::NoWindow | Silence::Unknown) => NoData::Ok,
+            (None, Silence::NoRecords) => NoData::Zero,
+        };
+        let is_of_sessions = silence == Silence::NoWindow;
+        if is_of_sessions && no_data == NoData::Ok && declared.for_ms > 0 {
+            let reason = "a session is judged once, when it ends, and the silence after it ends \
+                          what was pending; leave out 'for', or set 'no_data: keep' to wait for \
+                          the next session";
+            mistakes.add(declared, "for", &declared.alert, CompileError::new(reason));
+        }
+        // Otherwise the alert of a session would be over before anybody is told of it.
+        let keep_firing_for_ms = match declared.keep_firing_for_ms {
+            0 if is_of_sessions => window_ms,
+            declared_ms => declared_ms,
+        };
+        let labels: Vec<(String, String)> = declared
+            .labels
+            .iter()
+            .map(|(name, text)| (name.clone(), text.text.clone()))
+            .collect();
+        for (name, text) in &declared.labels {
+            if columns.group_names().any(|group| group == name) {
+                let reason = format!("the alerts have a label '{name}' already, from their group");
+                let error = CompileError::new(reason);
+                mistakes.add(declared, &format!("labels.{name}"), text, error);
+            }
+        }
+        let own = labels.iter().map(|(name, _)| name.as_str());
+        let label_names: Vec<&str> = columns.group_names().chain(own).collect();
+        let band = BAND.iter().copied().filter(|_| declared.anomaly.is_some());
+        let column_names: Vec<&str> = columns.value_names().chain(band).collect();
+        let names = Names {
+            labels: Some(&label_names),
+            columns: Some(&column_names),
+        };
+        let annotations = annotations(declared, names, mistakes);
+        let about = about?;
+        Some(Rule {
+            alert: declared.alert.text.clone(),
+            position: 0,
+            text: about.text,
+            value: about.value,
+            condition: about.condition,
+            no_data,
+            patience: Patience {
+                for_ms: declared.for_ms,
+                keep_firing_for_ms,
+            },
+            notify: match &declared.notify {
+                Some(notify) => notify.clone(),
+                None => mistakes.declaration.notify.clone(),
+            },
+            labels,
+            annotations,
+            reads_window: no_data == NoData::Zero && about.reads_window,
+        })
+    }
+
+    /// The column of the results that the rule is about. `None` if it is about a calculation.
+    pub fn column(&self) -> Option<&str> {
+        match &self.condition {
+            Condition::Threshold { holds, .. } => match holds.limit() {
+                Some((column, ..)) => Some(column),
+                None => self.value.field_name(),
+            },
+            Condition::Anomaly { .. } => self.value.field_name(),
+        }
+    }
+
+    /// `None` if the condition is not a column on one side of a number.
+    pub fn limit(&self) -> Option<Limit> {
+        match &self.condition {
+            Condition::Threshold { holds, .. } => {
+                let (_, is_above, value) = holds.limit()?;
+                Some(Limit { is_above, value })
+            }
+            Condition::Anomaly { .. } => None,
+        }
+    }
+
+    /// True if the rule is about values that are not usual.
+    pub fn goes_by_usual(&self) -> bool {
+        matches!(self.condition, Condition::Anomaly { .. })
+    }
+
+    /// True if both rules always lead to the same states of the same alerts.
+    pub(super) fn judges_like(&self, other: &Rule) -> bool {
+        self.is_same_alert(other)
+            && self.condition.is_same(&other.condition)
+            && self.no_data == other.no_data
+            && self.patience == other.patience
+    }
+
+    /// For how long a rule about what is usual only learns. 0 for others.
+    pub fn learning_ms(&self) -> i64 {
+        self.season().map_or(0, |(season, _)| season.learning_ms())
+    }
+
+    /// True if receivers take the alerts of both rules for the same ones.
+    pub(super) fn is_same_alert(&self, other: &Rule) -> bool {
+        self.alert == other.alert && self.labels == other.labels
+    }
+
+    /// True if the rule looks at the zeros that stand for a window without records.
+    pub(super) fn looks_at_silence(&self) -> bool {
+        self.no_data == NoData::Zero
+    }
+
+    /// What the rule says of a group's result in a window. Without records there is none, unless
+    /// the rule looks at zeros instead.
+    pub(super) fn judge(&self, result: Option<&Row<'_>>, usual: Option<&Usual>) -> Verdict {
+        let Some(row) = result else {
+            return self.without_data(None);
+        };
+        let holds = match &self.condition {
+            Condition::Threshold { holds, .. } => truth(holds, row),
+            Condition::Anomaly { direction, .. } => self.number(result).map(|value| match usual {
+                Some(Usual::Band(band)) => {
+                    value < band.lower && *direction != Direction::Above
+                        || value > band.upper && *direction != Direction::Below
+                }
+                _ => false,
+            }),
+        };
+        match holds {
+            Some(true) => Verdict::Holds,
+            Some(false) => self.unless_recovered(row),
+            None => self.without_data(Some(row)),
+        }
+    }
+
+    /// Says why the rule has no verdict on a result, if that is an error and not a NULL in it.
+    pub(super) fn failure(&self, row: &mut Row<'_>) -> Option<String> {
+        let undecided = match &self.condition {
+            Condition::Threshold { holds, recovery } => {
+                let mut conditions = std::iter::once(holds).chain(recovery);
+                conditions.find(|condition| truth(condition, row).is_none())?
+            }
+            Condition::Anomaly { .. } if self.number(Some(row)).is_some() => return None,
+            Condition::Anomaly { .. } => &self.value,
+        };
+        let errors_are_null = std::mem::replace(&mut row.errors_are_null, false);
+        let cause = match undecided.evaluate(row) {
+            Ok(Value::Null) => None,
+            Ok(other) => Some(format!("it is {}", other.type_name())),
+            Err(error) => Some(error.to_string()),
+        };
+        row.errors_are_null = errors_are_null;
+        let cause = cause?;
+        let value = shortened(&self.value(Some(row)).to_json());
+        Some(format!(
+            "`{}` fails on the value {value} ({cause})",
+            undecided.text()
+        ))
+    }
+
+    /// The season of an anomaly, and how wide its band is.
+    pub(super) fn season(&self) -> Option<(&Season, f64)> {
+        match &self.condition {
+            Condition::Threshold { .. } => None,
+            Condition::Anomaly {
+                season,
+                sensitivity,
+                ..
+            } => Some((season, *sensitivity)),
+        }
+    }
+
+    /// The value that the rule is about, if it is a number.
+    pub(super) fn number(&self, result: Option<&Row<'_>>) -> Option<f64> {
+        self.value(result).to_number()?.to_f64()
+    }
+
+    fn without_data(&self, row: Option<&Row<'_>>) -> Verdict {
+        match (self.no_data, row) {
+            (NoData::Firing, _) => Verdict::Holds,
+            (NoData::Keep, _) => Verdict::Unknown,
+            (NoData::Zero, Some(row)) => self.unless_recovered(row),
+            (NoData::Zero | NoData::Ok, _) => Verdict::Over,
+        }
+    }
+
+    fn unless_recovered(&self, row: &Row<'_>) -> Verdict {
+        let recovery = match &self.condition {
+            Condition::Threshold { recovery, .. } => recovery.as_ref(),
+            Condition::Anomaly { .. } => None,
+        };
+        // A threshold that cannot be compared with anything would keep the alert up for ever.
+        match recovery.and_then(|recovery| truth(recovery, row)) {
+            Some(false) => Verdict::Between,
+            _ => Verdict::Over,
+        }
+    }
+
+    /// The value that the rule is about.
+    pub(super) fn value(&self, result: Option<&Row<'_>>) -> Value<'static> {
+        let value = result.and_then(|row| self.value.evaluate(row).ok().map(Value::into_owned));
+        value.unwrap_or(Value::Null)
+    }
+}
+
+/// Says if a second threshold lies on the wrong side of the first one.
+fn why_not_recovery(holds: &Expression, recovery: &Expression) -> Option<String> {
+    let (column, is_above, limit) = holds.limit()?;
+    let (recovering, recovers_above, recovers_at) = recovery.limit()?;
+    let is_beyond = match is_above {
+        true => recovers_at <= limit,
+        false => recovers_at >= limit,
+    };
+    if column != recovering || is_above != recovers_above && is_beyond {
+        return None;
+    }
+    let sign = if is_above { '<' } else { '>' };
+    Some(format!(
+        "must lie on the other side of the threshold, such as {column} {sign} {limit}, or beyond"
+    ))
+}
+
+/// A truth value: `None` is SQL's UNKNOWN.
+fn truth(condition: &Expression, row: &Row<'_>) -> Option<bool> {
+    match condition.evaluate(row) {
+        Ok(Value::Bool(truth)) => Some(truth),
+        _ => None,
+    }
+}
+
+/// Compiles the texts for people.
+pub(super) fn annotations(
+    declared: &DeclaredRule,
+    names: Names<'_>,
+    mistakes: &mut Mistakes<'_>,
+) -> Vec<(String, Template)> {
+    let mut annotations = Vec::with_capacity(declared.annotations.len());
+    for (name, text) in &declared.annotations {
+        match Template::compile(&text.text, names) {
+            Ok(template) => annotations.push((name.clone(), template)),
+            Err(error) => mistakes.add(declared, &format!("annotations.{name}"), text, error),
+        }
+    }
+    annotations
+}

@@ -1,0 +1,356 @@
+//! Turns the records of a flow's topics into events, which combine sends to merge.
+//!
+//! ```text
+//! of a stream          its columns (see tuple.rs)
+//! of a table           flags u8 (1 has a value, 2 its time is a substitute) | key bytes | columns
+//! of a stateless job   the result: key optional bytes | value bytes
+//!                      | headers until the end, each: name bytes, value optional bytes
+//! ```
+
+use std::borrow::Cow;
+
+use streamgauge_protocol::batch::RecordRef;
+
+use super::selection::object;
+use super::tuple::{Columns, put_column, put_value};
+use super::{Conditions, Flow, Sink, failed_in, put_as_text, split_source};
+use crate::formats::decode::reading::Reading;
+use crate::formats::decode::rows::{Rows, Unread};
+use crate::formats::decode::{
+    DecodeError, Decoder, Field, JSON_DEPTH_MAX, PathStep, Projection, RecordInput, Row, path_text,
+    repaired, text_at, text_or_bytes,
+};
+use crate::formats::format::Format;
+use crate::formats::source::Source;
+use crate::query::event_time::EventTime;
+use crate::query::expression::Expression;
+use crate::types::codec::{CodecError, Reader, put_bytes, put_optional_bytes};
+use crate::types::value::Value;
+
+const HAS_VALUE: u8 = 1;
+const HAS_SUBSTITUTE_TIME: u8 = 2;
+
+/// A topic that a flow reads.
+#[derive(Debug)]
+pub struct Input {
+    pub source: Source,
+    pub is_table: bool,
+    pub event_time: EventTime,
+    /// True if the join names the topic's event time itself.
+    pub(super) has_own_time: bool,
+    /// True for a table whose format has no place for the job's time field.
+    pub(super) lacks_time: bool,
+    pub(crate) decoder: Decoder,
+    pub(crate) rows: Rows,
+    /// Each with its slot in the flow's rows.
+    pub(super) columns: Vec<(usize, InputColumn)>,
+    /// The parts of `where` that are about this input alone.
+    pub(crate) filter: Conditions,
+}
+
+/// Says where a column is found in a decoded record.
+#[derive(Debug)]
+pub(super) enum InputColumn {
+    Field {
+        slot: usize,
+        path: Vec<PathStep>,
+        /// True if the job writes the field as it is, even an object or an array.
+        is_written: bool,
+    },
+    WholeValue,
+    /// A field of the key, which has a `key_format`.
+    KeyField(Vec<PathStep>),
+    Own(Expression),
+    EventTime,
+}
+
+/// Memory for reading, reused from record to record.
+#[derive(Debug, Default)]
+pub(crate) struct Scratch<'a> {
+    /// By input.
+    rows: Vec<Row<'a>>,
+    part: Vec<u8>,
+    /// The input whose row has the fields of the record that was read last.
+    decoded: Option<usize>,
+}
+
+impl<'a> Scratch<'a> {
+    /// The input and the row of the record that was read last, if it could be decoded.
+    pub fn decoded(&self) -> Option<(usize, &Row<'a>)> {
+        Some((self.decoded?, self.rows.get(self.decoded?)?))
+    }
+
+    pub fn reuse<'b>(self) -> Scratch<'b> {
+        Scratch {
+            rows: self.rows.into_iter().map(Row::reuse).collect(),
+            part: self.part,
+            decoded: None,
+        }
+    }
+}
+
+/// The event of a table.
+pub(crate) struct TableChange<'a> {
+    /// The record's key, encoded like a join's key.
+    pub key: &'a [u8],
+    /// `None` deletes the key.
+    pub columns: Option<&'a [u8]>,
+    /// True if the job goes by a field that the record lacks, so that it has its Kafka timestamp.
+    pub has_substitute_time: bool,
+}
+
+impl TableChange<'_> {
+    pub fn decode(payload: &[u8]) -> Result<TableChange<'_>, CodecError> {
+        let mut reader = Reader::new("version of a table", payload);
+        let flags = reader.byte()?;
+        let key = reader.bytes()?;
+        let columns = reader.exact(reader.remaining())?;
+        Ok(TableChange {
+            key,
+            columns: (flags & HAS_VALUE != 0).then_some(columns),
+            has_substitute_time: flags & HAS_SUBSTITUTE_TIME != 0,
+        })
+    }
+}
+
+impl Flow {
+    /// See [`Reading::Event`].
+    pub(crate) fn read<'a>(
+        &self,
+        source: i32,
+        record: &RecordRef<'a>,
+        earliest_ms: i64,
+        scratch: &mut Scratch<'a>,
+        out: &mut Vec<u8>,
+    ) -> Reading {
+        self.try_read(source, record, earliest_ms, scratch, out)
+            .unwrap_or_else(|unread| unread.0)
+    }
+
+    fn try_read<'a>(
+        &self,
+        source: i32,
+        record: &RecordRef<'a>,
+        earliest_ms: i64,
+        scratch: &mut Scratch<'a>,
+        out: &mut Vec<u8>,
+    ) -> Result<Reading, Unread> {
+        let (number, partition) = split_source(source);
+        let Scratch {
+            rows,
+            part,
+            decoded,
+        } = scratch;
+        *decoded = None;
+        rows.resize_with(self.inputs.len(), Row::new);
+        let (input, row) = self
+            .inputs
+            .get(number)
+            .zip(rows.get_mut(number))
+            .ok_or("the job has no such input")?;
+        part.clear();
+        let is_deletion = match input.decode(partition, record, row) {
+            Ok(()) => false,
+            Err(_) if input.is_table && record.value.is_none() => true,
+            // Connect's older tombstones are envelopes with a null payload.
+            Err(Unread(Reading::Skipped))
+                if input.is_table && input.source.format == Format::ConnectJson =>
+            {
+                true
+            }
+            Err(unread) => return Err(unread),
+        };
+        *decoded = (!is_deletion).then_some(number);
+        if input.is_table {
+            let row = Some(&*row).filter(|_| !is_deletion);
+            return input.read_version(record, row, part, out);
+        }
+        let event_time = input.event_time.read(row, earliest_ms)?;
+        if !self.is_partitioned() && input.filter.is_empty() {
+            input.put_columns(row, event_time, out)?;
+            return Ok(Reading::Event {
+                event_time,
+                key_bytes: 0,
+            });
+        }
+        input.put_columns(row, event_time, part)?;
+        let mut columns = Columns::new(self);
+        columns.load(input.slots(), part);
+        columns.row.bad_values_are_null = row.bad_values_are_null;
+        // A value that is passed on as it is must be JSON that any reader takes.
+        let repaired = record.value.filter(|_| row.has_faults).and_then(repaired);
+        let record = &RecordRef {
+            value: repaired.as_deref().map(str::as_bytes).or(record.value),
+            ..*record
+        };
+        let event = self.event(input, record, &columns, part, event_time, out);
+        row.bad_values
+            .set(row.bad_values.get() + columns.row.bad_values.take());
+        event
+    }
+
+    /// Filters a record of a stream, and appends its event. `part` is the encoding of its columns.
+    fn event(
+        &self,
+        input: &Input,
+        record: &RecordRef<'_>,
+        columns: &Columns<'_>,
+        part: &[u8],
+        event_time: i64,
+        out: &mut Vec<u8>,
+    ) -> Result<Reading, Unread> {
+        if !input.filter.hold(&columns.row, "where")? {
+            return Ok(Reading::Filtered { event_time });
+        }
+        let key = match &self.sink {
+            _ if !self.is_partitioned() => None,
+            Sink::Records(selection) => object(&selection.key, columns)?,
+            Sink::Pattern(pattern) => Some(pattern.key_of(columns)?),
+            Sink::Windows(_) => None,
+        };
+        out.extend_from_slice(key.as_deref().unwrap_or_default());
+        let key_bytes = out.len();
+        match &self.sink {
+            Sink::Records(selection) if self.is_stateless() => {
+                let value = object(&selection.value, columns)?;
+                put_optional_bytes(out, key.as_deref().or(record.key));
+                put_bytes(out, value.as_deref().or(record.value).unwrap_or_default());
+                for header in record.headers {
+                    let header = header.map_err(|_| "the headers are damaged")?;
+                    put_bytes(out, header.key.as_bytes());
+                    put_optional_bytes(out, header.value);
+                }
+            }
+            _ => out.extend_from_slice(part),
+        }
+        Ok(Reading::Event {
+            event_time,
+            key_bytes,
+        })
+    }
+}
+
+impl Input {
+    pub(super) fn slots(&self) -> impl Iterator<Item = usize> {
+        self.columns.iter().map(|(slot, _)| *slot)
+    }
+
+    /// The slots of the columns that are fields, with their names.
+    pub(super) fn field_names(&self) -> impl Iterator<Item = (usize, String)> {
+        let input = self.source.alias.as_ref().unwrap_or(&self.source.topic);
+        self.columns
+            .iter()
+            .filter_map(move |(slot, column)| match column {
+                InputColumn::Field { path, .. } => {
+                    Some((*slot, format!("{input}.{}", path_text(path))))
+                }
+                _ => None,
+            })
+    }
+
+    /// `row` is `None` for a deletion.
+    fn read_version(
+        &self,
+        record: &RecordRef<'_>,
+        row: Option<&Row<'_>>,
+        key: &mut Vec<u8>,
+        out: &mut Vec<u8>,
+    ) -> Result<Reading, Unread> {
+        record.key.ok_or("the record of a table has no key")?;
+        match &self.rows.key {
+            Some(reader) => put_as_text(&reader.value(record.key)?, key),
+            None => text_or_bytes(record.key).encode(key),
+        }
+        let (mut flags, mut event_time) = (0, record.timestamp);
+        if let Some(row) = row {
+            flags |= HAS_VALUE;
+            match self.event_time.read(row, i64::MIN) {
+                Ok(time) if !self.lacks_time => event_time = time,
+                Err(reason) if self.has_own_time => return Err(reason.into()),
+                _ => flags |= HAS_SUBSTITUTE_TIME,
+            }
+        }
+        out.push(flags);
+        put_bytes(out, key);
+        if let Some(row) = row {
+            self.put_columns(row, event_time, out)?;
+        }
+        Ok(Reading::Event {
+            event_time,
+            key_bytes: 0,
+        })
+    }
+
+    fn decode<'a>(
+        &self,
+        partition: i32,
+        record: &RecordRef<'a>,
+        row: &mut Row<'a>,
+    ) -> Result<(), Unread> {
+        self.rows
+            .begin(&self.source.topic, record, &self.decoder, row)?;
+        Ok(self
+            .decoder
+            .decode(RecordInput::of(partition, record), row)?)
+    }
+
+    fn put_columns(&self, row: &Row<'_>, event_time: i64, out: &mut Vec<u8>) -> Result<(), Unread> {
+        for (_, column) in &self.columns {
+            match column {
+                InputColumn::Field {
+                    slot,
+                    path,
+                    is_written,
+                } => match row.field(*slot) {
+                    field @ (Field::Object | Field::Array) if *is_written => {
+                        put_column(
+                            field,
+                            text_at(&self.json(row)?, path).unwrap_or_default(),
+                            out,
+                        );
+                    }
+                    field => put_column(field, "", out),
+                },
+                InputColumn::WholeValue => {
+                    let json = self.json(row)?;
+                    check_depth(&json)?;
+                    put_column(&Field::Object, json.trim(), out);
+                }
+                InputColumn::KeyField(path) => {
+                    let reader = self.rows.key.as_ref().ok_or("the job has no key_format")?;
+                    put_value(&reader.field(row.record().key, path)?, out);
+                }
+                InputColumn::Own(own) => own
+                    .look(row, |value| put_value(value, out))
+                    .map_err(failed_in("from"))?,
+                InputColumn::EventTime => Value::Int(event_time).encode(out),
+            }
+        }
+        Ok(())
+    }
+
+    /// The value of a decoded record as JSON.
+    fn json<'a>(&self, row: &Row<'a>) -> Result<Cow<'a, str>, Unread> {
+        Ok(self
+            .decoder
+            .to_json(row.record().value.unwrap_or_default())?)
+    }
+}
+
+/// Checks that a value can still be read when it is a member of a result.
+fn check_depth(json: &str) -> Result<(), DecodeError> {
+    if json
+        .bytes()
+        .filter(|byte| matches!(byte, b'{' | b'['))
+        .count()
+        < JSON_DEPTH_MAX
+    {
+        return Ok(());
+    }
+    let result = format!("{{\"\":{json}}}");
+    let record = RecordInput {
+        value: Some(result.as_bytes()),
+        ..RecordInput::default()
+    };
+    Projection::default().decode(record, &mut Row::new())
+}

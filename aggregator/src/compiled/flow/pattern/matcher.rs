@@ -1,0 +1,383 @@
+//! Looks for a pattern among the events of one key, which come in the order of their times.
+//!
+//! Each event may begin a *run*, a partial match. A run offers each later event to the steps that
+//! may come next. The rules are those of Flink's automaton:
+//!
+//! - A `not` step holds from the first event of the step before. An event that fits it ends the
+//!   run, unless the same event completes the match.
+//! - A greedy repetition takes every event that it can, and never gives one back. At a reluctant or
+//!   optional step the run forks, and the branch that is complete first counts.
+//! - A match waits for the runs that began before it, because these have precedence.
+//!
+//! A run that could be a match, but could also grow or still meet a `not`, is decided when its time
+//! is up. In a strict pattern, the first event that does not fit ends its growth.
+
+use std::collections::VecDeque;
+
+use smallvec::SmallVec;
+
+use super::Pattern;
+use super::registers::{Event, Registers};
+use crate::formats::decode::Row;
+use crate::query::declaration::{AfterMatch, STEPS_MAX};
+use crate::types::codec::{CodecError, Reader, put_bool, put_signed, put_unsigned};
+use crate::windowing::accumulator::Position;
+
+/// The runs of one key.
+#[derive(Debug, Default)]
+pub(crate) struct Matcher {
+    /// In the order of their first events, and then of preference.
+    runs: VecDeque<Run>,
+    /// The number of the latest event, counted from 1.
+    events: u64,
+    latest_ms: i64,
+    /// True from when runs are given up until there is ample room again.
+    is_overfull: bool,
+}
+
+#[derive(Clone, Debug)]
+struct Run {
+    /// The number of its first event.
+    first: u64,
+    /// The number of the first event with which a match after this one may begin.
+    resume: u64,
+    step: usize,
+    /// How many events that step has taken.
+    count: u32,
+    phase: Phase,
+    registers: Registers,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    Open,
+    /// The run takes no more events, but a `not` can still end it.
+    Closed,
+    Matched,
+}
+
+/// A match.
+#[derive(Debug)]
+pub(crate) struct Found {
+    /// The event time at which the match was certain.
+    pub time: i64,
+    pub(super) registers: Registers,
+}
+
+impl Found {
+    pub fn last_event(&self) -> Position {
+        self.registers.last
+    }
+}
+
+/// An event while the runs are asked.
+struct Offer<'o> {
+    pattern: &'o Pattern,
+    event: Event<'o>,
+    number: u64,
+    /// The event's own time, which may be before that of its position.
+    time: i64,
+    /// For steps whose conditions are about the event alone: whether it fits.
+    known: [Option<bool>; STEPS_MAX],
+    failure: Option<String>,
+}
+
+impl Matcher {
+    /// Takes the next event. An error says why the event was not used everywhere.
+    pub fn add(
+        &mut self,
+        pattern: &Pattern,
+        row: &Row<'_>,
+        mut position: Position,
+        found: &mut Vec<Found>,
+    ) -> Result<(), String> {
+        let time = position.event_time;
+        if !self.runs.is_empty() {
+            // After the clock has released the events of a quiet stream, an earlier one may follow.
+            position.event_time = position.event_time.max(self.latest_ms);
+        }
+        self.latest_ms = position.event_time;
+        self.advance(pattern, self.latest_ms - 1, found);
+        self.events += 1;
+        let number = self.events;
+        let mut offer = Offer {
+            pattern,
+            event: Event { row, position },
+            number,
+            time,
+            known: [None; STEPS_MAX],
+            failure: None,
+        };
+        for _ in 0..self.runs.len() {
+            if let Some(run) = self.runs.pop_front() {
+                offer.make(run, &mut self.runs);
+            }
+        }
+        let registers = Registers::new(&pattern.registers, position);
+        let new = Run {
+            first: number,
+            resume: number + 1,
+            step: 0,
+            count: 0,
+            phase: Phase::Open,
+            registers,
+        };
+        offer.make(new, &mut self.runs);
+        self.drop_other_branches();
+        self.report(self.latest_ms, found);
+        let bounded = self.bound(pattern.partial_matches_max);
+        offer.failure.map_or(bounded, Err)
+    }
+
+    /// Decides the runs whose time is up once all events up to `time` have come.
+    pub fn advance(&mut self, pattern: &Pattern, time: i64, found: &mut Vec<Found>) {
+        while let Some(end) = self.first_end(pattern).filter(|end| *end <= time)
+            && let Some(run) = self.runs.front_mut()
+        {
+            match run.suffices(pattern) {
+                true => run.phase = Phase::Matched,
+                false => _ = self.runs.pop_front(),
+            }
+            self.report(end + 1, found);
+        }
+    }
+
+    /// The last time at which the oldest run can take an event.
+    pub fn first_end(&self, pattern: &Pattern) -> Option<i64> {
+        Some(self.runs.front()?.registers.start_ms + pattern.within_ms? - 1)
+    }
+
+    /// True if there will be a match even without a further event.
+    pub fn expects_match(&self, pattern: &Pattern) -> bool {
+        self.runs.iter().any(|run| run.suffices(pattern))
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.runs.is_empty()
+    }
+
+    /// Approximate memory.
+    pub fn bytes(&self) -> usize {
+        let registers = self.runs.iter().map(|run| run.registers.bytes());
+        self.runs.capacity() * size_of::<Run>() + registers.sum::<usize>()
+    }
+
+    /// A match makes the other runs with the same first event needless.
+    fn drop_other_branches(&mut self) {
+        let matched = self.runs.iter().filter(|run| run.phase == Phase::Matched);
+        let matched: SmallVec<[u64; 4]> = matched.map(|run| run.first).collect();
+        if !matched.is_empty() {
+            self.runs.retain(|run| {
+                run.phase == Phase::Matched || matched.binary_search(&run.first).is_err()
+            });
+        }
+    }
+
+    /// Takes out the matches that no earlier run can displace.
+    fn report(&mut self, time: i64, found: &mut Vec<Found>) {
+        while let Some(run) = self.runs.pop_front_if(|run| run.phase == Phase::Matched) {
+            let skipped = self.runs.partition_point(|other| other.first < run.resume);
+            self.runs.drain(..skipped);
+            found.push(Found {
+                time,
+                registers: run.registers,
+            });
+        }
+    }
+
+    /// Gives up the youngest runs if there are too many. Only the first time in a row is an error.
+    fn bound(&mut self, runs_max: usize) -> Result<(), String> {
+        if self.runs.len() <= runs_max {
+            self.is_overfull &= self.runs.len() > runs_max / 2;
+            return Ok(());
+        }
+        self.runs.truncate(runs_max);
+        match std::mem::replace(&mut self.is_overfull, true) {
+            true => Ok(()),
+            false => {
+                Err("pattern: a key has more partial matches than max_partial_matches".to_owned())
+            }
+        }
+    }
+
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        put_unsigned(out, self.events);
+        put_signed(out, self.latest_ms);
+        put_bool(out, self.is_overfull);
+        put_unsigned(out, self.runs.len() as u64);
+        for run in &self.runs {
+            for number in [
+                run.first,
+                run.resume,
+                run.step as u64,
+                run.count.into(),
+                run.phase as u64,
+            ] {
+                put_unsigned(out, number);
+            }
+            run.registers.encode(out);
+        }
+    }
+
+    pub fn decode(pattern: &Pattern, reader: &mut Reader<'_>) -> Result<Matcher, CodecError> {
+        let mut matcher = Matcher {
+            events: reader.unsigned()?,
+            latest_ms: reader.signed()?,
+            is_overfull: reader.bool()?,
+            runs: VecDeque::new(),
+        };
+        for _ in 0..reader.count()? {
+            matcher.runs.push_back(Run {
+                first: reader.unsigned()?,
+                resume: reader.unsigned()?,
+                step: reader.unsigned32()? as usize,
+                count: reader.unsigned32()?,
+                phase: match reader.unsigned()? {
+                    0 => Phase::Open,
+                    1 => Phase::Closed,
+                    2 => Phase::Matched,
+                    other => return Err(reader.unknown(other)),
+                },
+                registers: Registers::decode(&pattern.registers, reader)?,
+            });
+        }
+        Ok(matcher)
+    }
+}
+
+impl Run {
+    /// The steps from the present one on, each with its position and its events so far.
+    fn ahead<'p>(
+        &self,
+        pattern: &'p Pattern,
+    ) -> impl Iterator<Item = (usize, &'p super::Step, u32)> {
+        let steps = pattern.steps.iter().enumerate().skip(self.step);
+        steps.map(|(at, step)| (at, step, if at == self.step { self.count } else { 0 }))
+    }
+
+    /// True if every step has as many events as it needs.
+    fn suffices(&self, pattern: &Pattern) -> bool {
+        self.ahead(pattern)
+            .all(|(_, step, count)| step.quantifier.is_none_or(|times| count >= times.min))
+    }
+
+    /// True if no later event can change that the run is a match, or what it has.
+    fn is_complete(&self, pattern: &Pattern) -> bool {
+        self.ahead(pattern).all(|(_, step, count)| {
+            step.quantifier.is_some_and(|times| {
+                let stops = times.is_reluctant || self.phase == Phase::Closed;
+                count >= if stops { times.min } else { times.max }
+            })
+        })
+    }
+}
+
+impl Offer<'_> {
+    /// Offers the event to a run, and appends what becomes of the run.
+    fn make(&mut self, mut run: Run, runs: &mut VecDeque<Run>) {
+        let is_before = run.first < self.number && self.time < run.registers.last.event_time;
+        if run.phase == Phase::Matched || is_before {
+            return runs.push_back(run);
+        }
+        let takers = self.takers(&run);
+        if self.is_forbidden(&run) {
+            let taken = takers.iter().map(|step| self.take(run.clone(), *step));
+            return runs.extend(taken.filter(|run| run.phase == Phase::Matched));
+        }
+        if let Some((last, others)) = takers.split_last() {
+            runs.extend(others.iter().map(|step| self.take(run.clone(), *step)));
+            return runs.push_back(self.take(run, *last));
+        }
+        if run.first == self.number || self.pattern.is_strict && !run.suffices(self.pattern) {
+            return;
+        }
+        if self.pattern.is_strict {
+            run.phase = Phase::Closed;
+            if run.is_complete(self.pattern) {
+                run.phase = Phase::Matched;
+            }
+        }
+        runs.push_back(run);
+    }
+
+    /// The steps that take the event, the preferred one first.
+    fn takers(&mut self, run: &Run) -> SmallVec<[usize; 4]> {
+        let mut takers = SmallVec::new();
+        // Reluctant steps come after all later ones.
+        let mut eager = 0;
+        for (at, step, count) in run
+            .ahead(self.pattern)
+            .take_while(|_| run.phase == Phase::Open)
+        {
+            let Some(times) = step.quantifier else {
+                continue;
+            };
+            let takes = count < times.max && self.fits(run, at);
+            if takes {
+                takers.insert(eager, at);
+                eager += usize::from(!times.is_reluctant);
+            }
+            if count < times.min || takes && !times.is_reluctant && times.max > 1 {
+                break;
+            }
+        }
+        takers
+    }
+
+    /// True if the event fits a `not` step that holds for the run.
+    fn is_forbidden(&mut self, run: &Run) -> bool {
+        let ahead = run.ahead(self.pattern);
+        let mut reached = ahead.take_while(|(_, step, count)| {
+            *count > 0 || step.quantifier.is_none_or(|times| times.min == 0)
+        });
+        reached.any(|(at, step, _)| step.quantifier.is_none() && self.fits(run, at))
+    }
+
+    /// True if the event meets the condition of a step, and the step can take it.
+    fn fits(&mut self, run: &Run, at: usize) -> bool {
+        if let Some(known) = self.known[at] {
+            return known;
+        }
+        let (step, registers) = (&self.pattern.steps[at], &self.pattern.registers);
+        let row = run
+            .registers
+            .row_with(registers, &step.condition.registers, at, self.event);
+        let judged = row.and_then(|row| {
+            let holds = step.condition.expression.evaluate_predicate(&row);
+            self.event.row.bad_values.add(row.bad_values.get());
+            match holds {
+                Ok(true) if step.quantifier.is_some() => {
+                    Registers::check(registers, at, self.event).map(|()| true)
+                }
+                other => other.map_err(|error| error.to_string()),
+            }
+        });
+        let fits = judged.unwrap_or_else(|reason| {
+            self.failure
+                .get_or_insert_with(|| format!("step {}: {reason}", step.name));
+            false
+        });
+        self.known[at] = step.is_about_event.then_some(fits);
+        fits
+    }
+
+    fn take(&self, mut run: Run, step: usize) -> Run {
+        run.count = if step == run.step {
+            run.count.saturating_add(1)
+        } else {
+            1
+        };
+        run.step = step;
+        run.registers.add(&self.pattern.registers, step, self.event);
+        run.resume = run.resume.max(match self.pattern.after_match {
+            AfterMatch::PastLast => self.number + 1,
+            AfterMatch::ToFirst(target) if target == step && run.count == 1 => self.number,
+            AfterMatch::ToLast(target) if target == step => self.number,
+            _ => 0,
+        });
+        if run.is_complete(self.pattern) {
+            run.phase = Phase::Matched;
+        }
+        run
+    }
+}

@@ -1,0 +1,308 @@
+//! A record on its way through a flow, alone or joined with others.
+//!
+//! ```text
+//! tuple    position | has window u8, window | parts: count, each optional bytes
+//! part     the columns of one input, in the order of their slots
+//! column   a value (see value.rs), or u8 = 8 object, 9 array, 10 number out of range,
+//!          11 path without a container, each with a text: length u32 LE, UTF-8
+//! ```
+//!
+//! An object or an array into which a function looks is a value, with tag 12 or 13.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use smallvec::SmallVec;
+
+use super::{Flow, Sink, split_source};
+use crate::formats::decode::{Counter, Field, Row, repaired};
+use crate::types::codec::{CodecError, Reader, put_bool, put_optional_bytes, put_unsigned};
+use crate::types::timestamp::timestamp_text;
+use crate::types::value::{Value, nearest_double, write_json_string};
+use crate::windowing::accumulator::Position;
+use crate::windowing::partial::{SourceRecord, put_window, read_window};
+use crate::windowing::window::Window;
+
+const DOUBLE: u8 = 5;
+const OBJECT: u8 = 8;
+const ARRAY: u8 = 9;
+const OUT_OF_RANGE: u8 = 10;
+const NO_CONTAINER: u8 = 11;
+
+/// See the top of this file.
+#[derive(Clone, Debug)]
+pub(crate) struct Tuple {
+    /// The position of the latest of its records. Versions of tables do not count.
+    pub position: Position,
+    /// The window in which it is joined, if the joins go by windows.
+    pub window: Option<Window>,
+    /// By input.
+    parts: SmallVec<[Option<Arc<[u8]>>; 2]>,
+}
+
+impl Tuple {
+    pub fn new(position: Position, columns: Arc<[u8]>) -> Tuple {
+        let empty = Tuple {
+            position,
+            window: None,
+            parts: SmallVec::new(),
+        };
+        empty.with_part(split_source(position.partition).0, columns)
+    }
+
+    pub fn time(&self) -> i64 {
+        self.position.event_time
+    }
+
+    /// Adds the record of a later input.
+    pub fn with_part(mut self, input: usize, columns: Arc<[u8]>) -> Tuple {
+        self.parts.resize(input, None);
+        self.parts.push(Some(columns));
+        self
+    }
+
+    /// Joins a tuple of a later input to this one.
+    pub fn joined(&self, right: &Tuple) -> Tuple {
+        let later = right.parts.iter().skip(self.parts.len());
+        Tuple {
+            position: self.position.max(right.position),
+            window: self.window,
+            parts: self.parts.iter().chain(later).cloned().collect(),
+        }
+    }
+
+    /// Approximate memory.
+    pub fn bytes(&self) -> usize {
+        let parts = self.parts.iter().flatten();
+        size_of::<Tuple>() + parts.map(|part| part.len() + 32).sum::<usize>()
+    }
+
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        self.position.encode(out);
+        put_bool(out, self.window.is_some());
+        if let Some(window) = self.window {
+            put_window(out, window);
+        }
+        put_unsigned(out, self.parts.len() as u64);
+        for part in &self.parts {
+            put_optional_bytes(out, part.as_deref());
+        }
+    }
+
+    pub fn decode(reader: &mut Reader<'_>) -> Result<Tuple, CodecError> {
+        let position = Position::decode(reader)?;
+        let window = reader.bool()?.then(|| read_window(reader)).transpose()?;
+        let mut parts = SmallVec::new();
+        for _ in 0..reader.count()? {
+            parts.push(reader.optional_bytes()?.map(Arc::from));
+        }
+        Ok(Tuple {
+            position,
+            window,
+            parts,
+        })
+    }
+}
+
+/// The columns of a tuple, ready for expressions.
+#[derive(Debug)]
+pub(crate) struct Columns<'a> {
+    pub row: Row<'a>,
+    /// The slots that have no single value, with their JSON.
+    texts: Vec<(usize, &'a str)>,
+    /// Gets the count of the row's bad values in the end.
+    bad_values: &'a Counter,
+}
+
+impl Drop for Columns<'_> {
+    fn drop(&mut self) {
+        match self.row.bad_values.get() {
+            0 => {}
+            count => self.bad_values.add(count),
+        }
+    }
+}
+
+impl<'a> Columns<'a> {
+    /// All columns are NULL at first.
+    pub(super) fn new(flow: &'a Flow) -> Columns<'a> {
+        let mut row = Row::new();
+        row.fields
+            .resize_with(flow.slots, || Field::Value(Value::Null));
+        row.bad_values_are_null = flow.nulls_bad_values;
+        Columns {
+            row,
+            texts: Vec::new(),
+            bad_values: &flow.bad_values,
+        }
+    }
+
+    /// Takes the columns of one input. The bytes are this flow's own encoding; a damaged log is
+    /// noticed by its checksum before it gets here.
+    pub(super) fn load(&mut self, slots: impl Iterator<Item = usize>, mut part: &'a [u8]) {
+        for slot in slots {
+            let Some(field) = self.take_column(slot, &mut part) else {
+                return;
+            };
+            self.row.fields[slot] = field;
+        }
+    }
+
+    fn take_column(&mut self, slot: usize, part: &mut &'a [u8]) -> Option<Field<'a>> {
+        let (tag, rest) = part.split_first()?;
+        if !(OBJECT..=NO_CONTAINER).contains(tag) {
+            let value = Value::decode(part).ok()?;
+            let (Value::List(Cow::Borrowed(json)) | Value::Object(Cow::Borrowed(json))) = value
+            else {
+                return Some(Field::Value(value));
+            };
+            self.texts.push((slot, json));
+            return Some(Field::Nested(Cow::Borrowed(json)));
+        }
+        let (length, rest) = rest.split_first_chunk()?;
+        let (text, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+        *part = rest;
+        let text = std::str::from_utf8(text).ok()?;
+        if !text.is_empty() {
+            self.texts.push((slot, text));
+        }
+        Some(match *tag {
+            OBJECT => Field::Object,
+            ARRAY => Field::Array,
+            OUT_OF_RANGE => Field::NumberOutOfRange(text),
+            _ => Field::NoContainer("a value of another kind"),
+        })
+    }
+
+    /// The JSON of an object or array that the job writes whole.
+    pub(super) fn text(&self, slot: usize) -> Option<&'a str> {
+        let found = self.texts.iter().find(|(known, _)| *known == slot);
+        found.map(|(_, text)| *text)
+    }
+}
+
+impl Flow {
+    /// Returns the number of values that `bad_values: null` has made NULL in merge, and resets it.
+    pub(crate) fn take_bad_values(&self) -> u64 {
+        let of_matches = match &self.sink {
+            Sink::Pattern(pattern) => pattern.bad_values.take(),
+            Sink::Records(_) | Sink::Windows(_) => 0,
+        };
+        self.bad_values.take() + of_matches
+    }
+
+    pub(crate) fn columns_of<'a>(&'a self, tuple: &'a Tuple) -> Columns<'a> {
+        let mut columns = Columns::new(self);
+        for (input, part) in self.inputs.iter().zip(&tuple.parts) {
+            if let Some(part) = part {
+                columns.load(input.slots(), part);
+            }
+        }
+        let bounds = tuple
+            .window
+            .iter()
+            .flat_map(|window| [window.start(), window.end()]);
+        for (bound, slot) in bounds.zip(self.window_slots) {
+            if let Some(slot) = slot {
+                columns.row.fields[slot] =
+                    Field::Value(Value::String(timestamp_text(bound).into()));
+            }
+        }
+        columns
+    }
+
+    /// A tuple as a dead letter. Merge does not have its records, so the value is an object of the
+    /// columns that the job uses.
+    pub(crate) fn record_of(&self, tuple: &Tuple) -> SourceRecord {
+        let columns = self.columns_of(tuple);
+        let mut object = JsonObject::new();
+        for (slot, name) in self.inputs.iter().flat_map(|input| input.field_names()) {
+            if let Field::Value(value) = columns.row.field(slot) {
+                value.write_json(object.member(&name));
+            }
+        }
+        SourceRecord::at(tuple.position, object.finish())
+    }
+}
+
+/// Appends a column. `json` is the text of an object or array, or empty if nobody needs it.
+pub(super) fn put_column(field: &Field<'_>, json: &str, out: &mut Vec<u8>) {
+    let (tag, text) = match field {
+        Field::Value(value) => return put_value(value, out),
+        Field::Nested(json) => return Value::of_nested(Cow::Borrowed(json)).encode(out),
+        Field::Instant(time) => return Value::String(timestamp_text(*time).into()).encode(out),
+        Field::Object => (OBJECT, json),
+        Field::Array => (ARRAY, json),
+        Field::NumberOutOfRange(text) => (OUT_OF_RANGE, *text),
+        Field::NoContainer(_) => (NO_CONTAINER, ""),
+    };
+    let text = valid_json(text);
+    out.push(tag);
+    out.extend_from_slice(&(text.len() as u32).to_le_bytes());
+    out.extend_from_slice(text.as_bytes());
+}
+
+/// A text that results take as it is, without its faults. Empty if it cannot be written.
+fn valid_json(text: &str) -> Cow<'_, str> {
+    if text.is_empty() {
+        return Cow::Borrowed(text);
+    }
+    // CSV has numbers that JSON spells otherwise.
+    let number = || nearest_double(text).map(|double| Cow::Owned(double.to_json()));
+    repaired(text.as_bytes())
+        .or_else(number)
+        .unwrap_or_default()
+}
+
+/// Like [`Value::encode`], but a double stays a double.
+pub(super) fn put_value(value: &Value<'_>, out: &mut Vec<u8>) {
+    match value {
+        Value::Double(double) => {
+            out.push(DOUBLE);
+            out.extend_from_slice(&double.to_bits().to_le_bytes());
+        }
+        other => other.encode(out),
+    }
+}
+
+/// Writes a JSON object.
+pub(super) struct JsonObject(String);
+
+impl JsonObject {
+    pub fn new() -> JsonObject {
+        let mut text = String::with_capacity(128);
+        text.push('{');
+        JsonObject(text)
+    }
+
+    /// Begins a member. The caller appends its value.
+    pub fn member(&mut self, name: &str) -> &mut String {
+        if self.0.len() > 1 {
+            self.0.push(',');
+        }
+        write_json_string(name, &mut self.0);
+        self.0.push(':');
+        &mut self.0
+    }
+
+    pub fn finish(mut self) -> Vec<u8> {
+        self.0.push('}');
+        self.0.into_bytes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_flow_gets_the_count_of_bad_values_in_its_columns() {
+        let text = "topic: t\nfrom: { topic: s, bad_values: null }\nselect: [a]";
+        let flow = crate::validation::check::compile("t", text)
+            .unwrap()
+            .flow
+            .unwrap();
+        assert!(Columns::new(&flow).row.tolerate_bad_value());
+        assert_eq!([flow.take_bad_values(), flow.take_bad_values()], [1, 0]);
+    }
+}

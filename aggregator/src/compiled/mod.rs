@@ -1,0 +1,8 @@
+//! A compiled job: its plan, its joins and patterns, and its alert rules with their evaluation.
+
+pub mod alert;
+pub mod flow;
+pub mod job;
+pub mod observed;
+pub mod plan;
+pub mod upserts;

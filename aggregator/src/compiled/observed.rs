@@ -1,0 +1,235 @@
+//! Facts about the records that a combiner has read, from which [`crate::engine::health`] tells
+//! whether the job sees what its declaration names.
+//!
+//! ```text
+//! in a digest   bad values, skipped unsigned
+//!               | inputs: count, each: decoded unsigned | slots: count, each: seen u8
+//!               | samples: count, each: source signed | key, value optional bytes
+//! ```
+
+use std::fmt;
+use std::ops::Range;
+
+use streamgauge_protocol::batch::RecordRef;
+
+use super::flow::split_source;
+use crate::formats::decode::cell::Cell;
+use crate::formats::decode::columns::{Block, Outcome};
+use crate::formats::decode::{Field, Row};
+use crate::types::codec::{
+    CodecError, Reader, put_bool, put_optional_bytes, put_signed, put_unsigned,
+};
+use crate::types::value::Value;
+
+/// The most samples of one input.
+const SAMPLES_MAX: usize = 32;
+/// The most bytes in the samples of one input. The newest sample is kept whatever its size.
+const SAMPLE_BYTES_MAX: usize = 256 << 10;
+/// Once there are enough samples, one is replaced at most this often.
+const SAMPLE_INTERVAL_MS: i64 = 250;
+
+/// See the top of this file.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Observed {
+    /// The number of rows that were decoded, by input.
+    pub decoded: Vec<u64>,
+    /// By input, and by slot of its projection: true if some row had a value there that is not
+    /// NULL. Slots past the end were not seen.
+    pub seen: Vec<Vec<bool>>,
+    /// Recent source records, the oldest first.
+    pub samples: Vec<Sample>,
+    /// The number of values that `bad_values: null` has made NULL.
+    pub bad_values: u64,
+    /// The records without a row: header lines, blank lines and empty lists. They are among the
+    /// filtered ones.
+    pub skipped: u64,
+    /// By input: when a sample was last dropped for a newer one.
+    replaced_at_ms: Vec<Option<i64>>,
+}
+
+/// A copy of a source record.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Sample {
+    /// See [`super::flow::source_id`].
+    pub source: i32,
+    pub key: Option<Vec<u8>>,
+    pub value: Option<Vec<u8>>,
+}
+
+/// Leaves out the samples, which are users' data.
+impl fmt::Debug for Observed {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_struct("Observed")
+            .field("decoded", &self.decoded)
+            .field("seen", &self.seen)
+            .field("bad_values", &self.bad_values)
+            .field("skipped", &self.skipped)
+            .finish_non_exhaustive()
+    }
+}
+
+impl Sample {
+    pub fn input(&self) -> usize {
+        split_source(self.source).0
+    }
+
+    fn bytes(&self) -> usize {
+        self.key.iter().chain(&self.value).map(Vec::len).sum()
+    }
+}
+
+impl Observed {
+    /// Notes a decoded row.
+    #[inline]
+    pub(crate) fn note_row(&mut self, input: usize, row: &Row<'_>) {
+        self.bad_values += row.bad_values.take();
+        let seen = self.count(input, 1, row.fields.len());
+        for (seen, field) in seen.iter_mut().zip(&row.fields) {
+            *seen |= !matches!(field, Field::Value(Value::Null) | Field::NoContainer(_));
+        }
+    }
+
+    /// Leaves those records to be read one by one whose cells do not tell whether they have a field
+    /// that was not seen yet.
+    pub(crate) fn leave_unclear(&self, block: &mut Block<'_>) {
+        let seen = self.seen.first().map_or(&[][..], Vec::as_slice);
+        let slots = block.fields.iter().enumerate();
+        for (_, cells) in slots.filter(|(slot, _)| seen.get(*slot) != Some(&true)) {
+            for (outcome, cell) in block.outcomes.iter_mut().zip(*cells) {
+                if cell.is_null().is_none() {
+                    *outcome = Outcome::Undecided;
+                }
+            }
+        }
+    }
+
+    /// Notes the decoded records at these positions in the columns of the first input.
+    pub(crate) fn note_columns(&mut self, columns: &[&[Cell]], records: Range<usize>) {
+        let seen = self.count(0, records.len() as u64, columns.len());
+        for (seen, cells) in seen.iter_mut().zip(columns) {
+            let has_value = |cell: &Cell| *cell != Cell::NULL;
+            *seen = *seen || cells[records.clone()].iter().any(has_value);
+        }
+    }
+
+    /// Counts rows, and returns the input's flags with room for so many slots.
+    #[inline]
+    fn count(&mut self, input: usize, rows: u64, slots: usize) -> &mut [bool] {
+        if self.decoded.len() <= input {
+            self.decoded.resize(input + 1, 0);
+            self.seen.resize(input + 1, Vec::new());
+        }
+        self.decoded[input] += rows;
+        let seen = &mut self.seen[input];
+        if seen.len() < slots {
+            seen.resize(slots, false);
+        }
+        seen
+    }
+
+    /// Samples the first of these records, if samples are due.
+    pub(crate) fn sample<'a>(
+        &mut self,
+        source: i32,
+        records: impl Iterator<Item = RecordRef<'a>>,
+        now_ms: i64,
+    ) {
+        let (input, _) = split_source(source);
+        if self.replaced_at_ms.len() <= input {
+            self.replaced_at_ms.resize(input + 1, None);
+        }
+        let is_recent = |at_ms: i64| now_ms.abs_diff(at_ms) < SAMPLE_INTERVAL_MS.unsigned_abs();
+        if self.replaced_at_ms[input].is_some_and(is_recent) {
+            return;
+        }
+        for record in records.filter(|record| record.value.is_some()) {
+            let sample = Sample {
+                source,
+                key: record.key.map(<[u8]>::to_vec),
+                value: record.value.map(<[u8]>::to_vec),
+            };
+            if self.keep(sample) {
+                self.replaced_at_ms[input] = Some(now_ms);
+                return;
+            }
+        }
+    }
+
+    /// Returns true if older samples had to make room.
+    fn keep(&mut self, sample: Sample) -> bool {
+        let input = sample.input();
+        let (mut count, mut bytes) = (1, sample.bytes());
+        let before = self.samples.len();
+        self.samples.reverse();
+        self.samples.retain(|older| {
+            if older.input() != input {
+                return true;
+            }
+            (count, bytes) = (count + 1, bytes + older.bytes());
+            count <= SAMPLES_MAX && bytes <= SAMPLE_BYTES_MAX
+        });
+        self.samples.reverse();
+        self.samples.push(sample);
+        self.samples.len() <= before
+    }
+
+    /// Adds what another broker has observed.
+    pub(crate) fn add(&mut self, other: Observed) {
+        self.bad_values += other.bad_values;
+        self.skipped += other.skipped;
+        for (input, (rows, flags)) in other.decoded.iter().zip(&other.seen).enumerate() {
+            let seen = self.count(input, *rows, flags.len());
+            seen.iter_mut()
+                .zip(flags)
+                .for_each(|(seen, flag)| *seen |= flag);
+        }
+        for sample in other.samples {
+            self.keep(sample);
+        }
+    }
+
+    /// Keeps the newest sample alone: a digest is to stay small.
+    pub(crate) fn for_digest(mut self) -> Observed {
+        self.samples.drain(..self.samples.len().saturating_sub(1));
+        self.replaced_at_ms.clear();
+        self
+    }
+
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        put_unsigned(out, self.bad_values);
+        put_unsigned(out, self.skipped);
+        put_unsigned(out, self.decoded.len() as u64);
+        for (rows, flags) in self.decoded.iter().zip(&self.seen) {
+            put_unsigned(out, *rows);
+            put_unsigned(out, flags.len() as u64);
+            flags.iter().for_each(|flag| put_bool(out, *flag));
+        }
+        put_unsigned(out, self.samples.len() as u64);
+        for sample in &self.samples {
+            put_signed(out, sample.source.into());
+            put_optional_bytes(out, sample.key.as_deref());
+            put_optional_bytes(out, sample.value.as_deref());
+        }
+    }
+
+    pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Observed, CodecError> {
+        let mut observed = Observed {
+            bad_values: reader.unsigned()?,
+            skipped: reader.unsigned()?,
+            ..Observed::default()
+        };
+        for _ in 0..reader.count()? {
+            observed.decoded.push(reader.unsigned()?);
+            let flags = (0..reader.count()?).map(|_| reader.bool());
+            observed.seen.push(flags.collect::<Result<_, _>>()?);
+        }
+        for _ in 0..reader.count()? {
+            observed.samples.push(Sample {
+                source: reader.signed32()?,
+                key: reader.optional_bytes()?.map(<[u8]>::to_vec),
+                value: reader.optional_bytes()?.map(<[u8]>::to_vec),
+            });
+        }
+        Ok(observed)
+    }
+}

@@ -1,0 +1,149 @@
+//! Plans of alert topics: they keep the latest result of each group in each window, for the judge.
+
+use std::sync::Arc;
+
+use super::arguments::Arguments;
+use super::{Aggregate, GroupColumn, Plan, ResultColumns};
+use crate::compiled::alert::Rules;
+use crate::formats::decode::{Decoder, Projection, RecordInput, Row, Schemas};
+use crate::query::declaration::{Declaration, ResultKey};
+use crate::query::event_time::EventTime;
+use crate::query::expression::{Expression, compile};
+use crate::types::diagnostic::Diagnostic;
+use crate::windowing::accumulator::AggregateFunction;
+use crate::windowing::emission::Emission;
+
+impl Plan {
+    /// Compiles a declaration with `rules`. `source` is the plan of the job that makes the source
+    /// topic. `source_disorder_ms` is that of [`Plan::result_disorder_ms`].
+    pub fn compile_rules(
+        declaration: &Declaration,
+        source: &Plan,
+        source_disorder_ms: i64,
+    ) -> Result<Plan, Vec<Diagnostic>> {
+        let rules = Rules::compile(declaration, source)?;
+        let mistake = |error: crate::query::expression::CompileError| {
+            let place = declaration.rules.first().map(|rule| rule.alert.clone());
+            let place = place.unwrap_or_default();
+            vec![declaration.diagnostic(&place, "from.topic", error.reason)]
+        };
+        let mut projection = Projection::default();
+        let mut group_by = Vec::with_capacity(source.group_by.len());
+        for column in &source.group_by {
+            let field = format!("\"{}\"", column.name);
+            group_by.push(GroupColumn {
+                name: column.name.clone(),
+                expression: compile(&field, &mut projection).map_err(mistake)?,
+            });
+        }
+        // A result replaces the one before it, which has a lower offset in the same partition.
+        let latest = Aggregate {
+            name: "result".to_string(),
+            function: AggregateFunction::MaxBy,
+            argument: Some(Expression::whole_value()),
+            by: Some(compile("_offset", &mut projection).map_err(mistake)?),
+        };
+        let aggregates = vec![latest];
+        Ok(Plan {
+            topic: declaration.topic.clone(),
+            partitions: declaration.partitions,
+            source: declaration.from.clone(),
+            decoder: Decoder::of_results(source.avro.clone(), projection),
+            schemas: Schemas::default(),
+            avro: None,
+            predicate: None,
+            group_by,
+            functions: vec![AggregateFunction::MaxBy],
+            arguments: Arguments::new(&aggregates, true),
+            rows: Default::default(),
+            flow: None,
+            latest: None,
+            aggregates,
+            results: ResultColumns::default(),
+            window: rules.windows.clone(),
+            event_time: EventTime::Record,
+            // The results of windows that are over come in order. Early ones come before these.
+            max_out_of_orderness_ms: match source.emission {
+                Emission::OnClose => 0,
+                Emission::Every(_) | Emission::OnChange => {
+                    let disorder_ms = source.max_out_of_orderness_ms.max(source_disorder_ms);
+                    source.window.reach_ms().saturating_add(disorder_ms)
+                }
+            },
+            idle_timeout_ms: 0,
+            // Whatever the job has reported counts. An early result may lie in the future.
+            max_ahead_ms: i64::MAX,
+            allowed_lateness_ms: source.result_disorder_ms(source_disorder_ms),
+            emission: Emission::OnClose,
+            forget_after_ms: Some(rules.forget_after_ms),
+            key: ResultKey::Group,
+            late_topic: None,
+            dead_letter_topic: None,
+            limits: declaration.limits,
+            state_text: state_text(declaration),
+            rules: Some(Arc::new(rules)),
+        })
+    }
+
+    /// The name of a group, as merge has it, given its columns as a JSON object.
+    pub fn group_of_columns(&self, columns: &str) -> Option<Vec<u8>> {
+        self.group_of_result(None, Some(columns.as_bytes()))
+    }
+
+    /// The group of a result, given the record that has it; `None` if it is no result.
+    pub(crate) fn group_of_result(
+        &self,
+        key: Option<&[u8]>,
+        value: Option<&[u8]>,
+    ) -> Option<Vec<u8>> {
+        let mut row = Row::new();
+        let record = RecordInput {
+            // A result that was taken back has no value, but its key names the group as well.
+            value: value.or(key),
+            key,
+            ..RecordInput::default()
+        };
+        self.decoder.decode(record, &mut row).ok()?;
+        let mut group = Vec::new();
+        for column in &self.group_by {
+            let encoded = column
+                .expression
+                .look(&row, |value| value.encode(&mut group));
+            encoded.ok()?;
+        }
+        Some(group)
+    }
+}
+
+/// See [`Plan::state_text`]. Rules may change while the job runs; `merge` is told when.
+fn state_text(declaration: &Declaration) -> String {
+    format!("from.topic {}\nrules", declaration.from.topic)
+}
+
+/// Compiles alert rules over the results of another declaration, to find their mistakes. What runs
+/// comes from [`crate::validation::check::compile_over`], which knows all jobs that lead to these
+/// results.
+pub fn compile_rules(
+    declaration: &Declaration,
+    source: &Declaration,
+) -> Result<Plan, Vec<Diagnostic>> {
+    compile_rules_over(declaration, source, |_| 0)
+}
+
+pub(crate) fn compile_rules_over(
+    declaration: &Declaration,
+    source: &Declaration,
+    source_disorder_ms: impl FnOnce(&Plan) -> i64,
+) -> Result<Plan, Vec<Diagnostic>> {
+    if !source.rules.is_empty() {
+        let place = declaration.rules.first().map(|rule| rule.alert.clone());
+        let reason = format!(
+            "'{}' has alerts itself; rules are judged on the results of an aggregation",
+            source.topic
+        );
+        let place = place.unwrap_or_default();
+        return Err(vec![declaration.diagnostic(&place, "from.topic", reason)]);
+    }
+    let source = Plan::compile(source)?;
+    Plan::compile_rules(declaration, &source, source_disorder_ms(&source))
+}

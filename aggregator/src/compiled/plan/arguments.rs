@@ -1,0 +1,419 @@
+//! The values that a job's aggregates take from a record.
+//!
+//! Several aggregates often have the same argument, such as `amount` in a sum, a mean and a
+//! maximum. It is read once for all of them. A field stays where it lies in the row.
+//!
+//! A text that spells a number stays a text, because `min` and `max` compare it as one. Accumulators
+//! that need numbers read it themselves. A summary that only they use gets the number instead.
+
+use std::borrow::Cow;
+
+use super::Aggregate;
+use crate::formats::decode::cell::{Cell, Heaps};
+use crate::formats::decode::columns::Block;
+use crate::formats::decode::{Field, Row};
+use crate::query::expression::{Column, EvaluationError, Expression, StaticType};
+use crate::types::value::{Value, nearest_double};
+use crate::windowing::accumulator::row::{Place, RowState};
+use crate::windowing::accumulator::summary::Summary;
+use crate::windowing::accumulator::{Accumulator, AggregateFunction, Position};
+
+/// See the top of this file.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Arguments {
+    /// Everything that is checked and computed, in the order in which mistakes are reported.
+    steps: Vec<Step>,
+    /// The argument of each aggregate.
+    values: Vec<Source>,
+    /// The second argument of each aggregate. Empty unless the plan needs positions.
+    by: Vec<Source>,
+    /// Where combine keeps the state of each aggregate.
+    places: Vec<Place>,
+    /// The arguments that have a summary there.
+    summarised: Vec<Source>,
+    /// The summaries of functions that take a text as it is, such as `max`.
+    keeping_texts: Vec<usize>,
+    /// The arguments of the aggregates that have accumulators of their own there, each with the
+    /// second one.
+    own: Vec<(Source, Source)>,
+}
+
+/// Where an argument is found once the steps are done.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Source {
+    /// The argument of `count(*)`, which is there in every record.
+    Always,
+    /// There is no argument.
+    Never,
+    /// The field in this slot of the row.
+    Field(usize),
+    /// Whether the field in this slot is present. Objects and arrays are.
+    Presence(usize),
+    /// The position among the computed values.
+    Computed(usize),
+}
+
+#[derive(Clone, Debug)]
+struct Step {
+    /// The aggregate to name if the step fails.
+    name: String,
+    action: Action,
+}
+
+#[derive(Clone, Debug)]
+enum Action {
+    /// Checks that a field has a value, which may be NULL.
+    CheckValue(Expression),
+    /// Checks that one can tell whether a field is present.
+    CheckPresence(Expression),
+    /// Checks that a value found before is a number, a text that spells one, or NULL.
+    CheckNumber(Source),
+    ComputeValue(Expression),
+    ComputePresence(Expression),
+}
+
+impl Arguments {
+    pub(super) fn new(aggregates: &[Aggregate], needs_positions: bool) -> Arguments {
+        let mut arguments = Arguments::default();
+        if needs_positions {
+            for aggregate in aggregates {
+                let source = match &aggregate.by {
+                    None => Source::Never,
+                    Some(by) => arguments.value(&aggregate.name, by),
+                };
+                arguments.by.push(source);
+            }
+        }
+        for aggregate in aggregates {
+            let source = match (&aggregate.argument, aggregate.function) {
+                (None, _) => Source::Always,
+                (Some(argument), AggregateFunction::Count) => {
+                    arguments.presence(&aggregate.name, argument)
+                }
+                (Some(argument), _) => arguments.value(&aggregate.name, argument),
+            };
+            if aggregate.function.needs_numbers() {
+                arguments.add_step(&aggregate.name, Action::CheckNumber(source));
+            }
+            arguments.values.push(source);
+        }
+        for (at, aggregate) in aggregates.iter().enumerate() {
+            let place = arguments.place(at, aggregate);
+            if let Place::Summary(summary) = place
+                && !aggregate.function.needs_numbers()
+            {
+                arguments.keeping_texts.push(summary);
+            }
+            arguments.places.push(place);
+        }
+        arguments
+    }
+
+    fn place(&mut self, at: usize, aggregate: &Aggregate) -> Place {
+        let source = self.values[at];
+        if source == Source::Always && aggregate.function == AggregateFunction::Count {
+            return Place::Records;
+        }
+        let argument = aggregate.argument.as_ref();
+        let is_text = argument.is_some_and(|argument| argument.static_type() == StaticType::String);
+        if !Summary::serves(aggregate.function) || is_text && !matches!(source, Source::Presence(_))
+        {
+            let by = self.by.get(at).copied();
+            self.own.push((source, by.unwrap_or(Source::Never)));
+            return Place::Accumulator;
+        }
+        let known = self.summarised.iter().position(|known| *known == source);
+        Place::Summary(known.unwrap_or_else(|| {
+            self.summarised.push(source);
+            self.summarised.len() - 1
+        }))
+    }
+
+    pub(super) fn places(&self) -> &[Place] {
+        &self.places
+    }
+
+    fn value(&mut self, name: &str, argument: &Expression) -> Source {
+        if let Some(slot) = argument.field_slot() {
+            self.add_step(name, Action::CheckValue(argument.clone()));
+            return Source::Field(slot);
+        }
+        self.compute(name, Action::ComputeValue(argument.clone()))
+    }
+
+    fn presence(&mut self, name: &str, argument: &Expression) -> Source {
+        if let Some(slot) = argument.field_slot() {
+            self.add_step(name, Action::CheckPresence(argument.clone()));
+            return Source::Presence(slot);
+        }
+        self.compute(name, Action::ComputePresence(argument.clone()))
+    }
+
+    fn compute(&mut self, name: &str, action: Action) -> Source {
+        self.add_step(name, action.clone());
+        let computing = self.steps.iter().filter(|step| step.action.computes());
+        let position = computing
+            .enumerate()
+            .find_map(|(at, step)| step.action.is_like(&action).then_some(at));
+        position.map_or(Source::Never, Source::Computed)
+    }
+
+    /// Adds a step unless an equal one comes before it.
+    fn add_step(&mut self, name: &str, action: Action) {
+        if !self.steps.iter().any(|step| step.action.is_like(&action)) {
+            let name = name.to_string();
+            self.steps.push(Step { name, action });
+        }
+    }
+
+    /// Checks all arguments of a record, and computes those that are more than a field into
+    /// `computed`. `Err` says why the record is bad.
+    pub(crate) fn read(
+        &self,
+        row: &Row<'_>,
+        computed: &mut Vec<Value<'static>>,
+    ) -> Result<(), Cow<'static, str>> {
+        computed.clear();
+        let mut has_long_numbers = false;
+        for step in &self.steps {
+            step.run(row, computed, &mut has_long_numbers)?;
+        }
+        if has_long_numbers {
+            // These have no value in the row. They follow in reverse, to be found from the end.
+            computed.extend(row.fields.iter().rev().map(|field| match field {
+                Field::NumberOutOfRange(text) => nearest_double(text).unwrap_or(Value::Null),
+                _ => Value::Null,
+            }));
+        }
+        Ok(())
+    }
+
+    /// Like [`Arguments::read`]. Records that it would find bad become undecided.
+    pub(super) fn read_block<'c>(&self, block: &mut Block<'c>) -> ArgumentColumns<'c> {
+        let mut computed = Vec::new();
+        let has_texts = std::cell::Cell::new(false);
+        for Step { action, .. } in &self.steps {
+            let cells = match action {
+                Action::CheckValue(argument) | Action::ComputeValue(argument) => {
+                    argument.values(block)
+                }
+                Action::CheckPresence(argument) | Action::ComputePresence(argument) => {
+                    argument.presences(block)
+                }
+                Action::CheckNumber(source) => {
+                    block.require(&source.column(block, &computed), |cell, heaps| {
+                        cell.number().is_some() || is_number_or_null(cell, heaps, &has_texts)
+                    });
+                    continue;
+                }
+            };
+            block.require(&cells, |cell, _| cell.is_value());
+            if action.computes() {
+                computed.push(cells);
+            }
+        }
+        let column = |source: &Source| source.column(block, &computed);
+        let mut columns = ArgumentColumns {
+            summarised: self.summarised.iter().map(column).collect(),
+            own: self
+                .own
+                .iter()
+                .map(|(value, by)| (column(value), column(by)))
+                .collect(),
+        };
+        for (summary, cells) in columns.summarised.iter_mut().enumerate() {
+            if has_texts.get() && !self.keeping_texts.contains(&summary) {
+                read_numbers(cells.to_mut(), &mut block.heaps);
+            }
+        }
+        columns
+    }
+
+    /// Adds the record to a row of combine.
+    #[inline]
+    pub(super) fn add_to_row(
+        &self,
+        record: &Row<'_>,
+        computed: &[Value<'static>],
+        position: Position,
+        row: &mut RowState<'_>,
+    ) {
+        for (summary, source) in self.summarised.iter().enumerate() {
+            match source.find(record, computed) {
+                text @ Value::String(_) if !self.keeping_texts.contains(&summary) => {
+                    row.summarise(summary, &text.to_number().unwrap_or(Value::Null));
+                }
+                value => row.summarise(summary, value),
+            }
+        }
+        if !self.own.is_empty() {
+            let find = |source: &Source| source.find(record, computed);
+            let own = self.own.iter().map(|(value, by)| (find(value), find(by)));
+            row.add_to_own(own, position);
+        }
+    }
+
+    /// Adds the record to accumulators, one for each aggregate.
+    pub(crate) fn add(
+        &self,
+        record: &Row<'_>,
+        computed: &[Value<'static>],
+        position: Position,
+        accumulators: &mut [Accumulator],
+    ) {
+        for (at, (accumulator, value)) in accumulators.iter_mut().zip(&self.values).enumerate() {
+            let by = self.by.get(at).unwrap_or(&Source::Never);
+            accumulator.add_at(
+                value.find(record, computed),
+                by.find(record, computed),
+                position,
+            );
+        }
+    }
+}
+
+#[inline(never)]
+fn is_number_or_null(cell: &Cell, heaps: &Heaps<'_>, has_texts: &std::cell::Cell<bool>) -> bool {
+    heaps.value(cell).is_some_and(|value| match value {
+        Value::String(_) => {
+            has_texts.set(true);
+            value.to_number().is_some()
+        }
+        _ => value.is_null() || value.is_number(),
+    })
+}
+
+/// Replaces the texts that spell numbers by these.
+fn read_numbers(cells: &mut [Cell], heaps: &mut Heaps<'_>) {
+    for cell in cells {
+        if let Some(text @ Value::String(_)) = heaps.value(cell)
+            && let Some(number) = text.to_number()
+        {
+            *cell = heaps.computed.put_value(&number);
+        }
+    }
+}
+
+/// The arguments of a block of records, in the order of those in [`Arguments`].
+pub(crate) struct ArgumentColumns<'c> {
+    pub summarised: Vec<Column<'c>>,
+    pub own: Vec<(Column<'c>, Column<'c>)>,
+}
+
+impl ArgumentColumns<'_> {
+    pub fn count(&self) -> usize {
+        self.summarised.len() + self.own.len()
+    }
+}
+
+impl Source {
+    fn column<'c>(self, block: &Block<'c>, computed: &[Column<'c>]) -> Column<'c> {
+        const ONE: Cell = Cell::of_number(1, 0);
+        match self {
+            Source::Always => vec![ONE; block.heads.len()].into(),
+            Source::Never => vec![Cell::NULL; block.heads.len()].into(),
+            Source::Field(slot) => block.fields[slot].into(),
+            Source::Presence(slot) => {
+                let cells = block.fields[slot].iter();
+                cells
+                    .map(|cell| if *cell == Cell::NULL { Cell::NULL } else { ONE })
+                    .collect()
+            }
+            Source::Computed(at) => computed[at].clone(),
+        }
+    }
+
+    #[inline]
+    fn find<'r>(self, row: &'r Row<'_>, computed: &'r [Value<'static>]) -> &'r Value<'r> {
+        const ONE: &Value<'static> = &Value::Int(1);
+        const NULL: &Value<'static> = &Value::Null;
+        match self {
+            Source::Always => ONE,
+            Source::Never => NULL,
+            Source::Field(slot) => match row.field(slot) {
+                Field::Value(value) => value,
+                Field::NumberOutOfRange(text) if nearest_double(text).is_some() => {
+                    computed.iter().nth_back(slot).unwrap_or(NULL)
+                }
+                _ => NULL,
+            },
+            Source::Presence(slot) => match row.field(slot) {
+                Field::Value(Value::Null) | Field::NoContainer(_) => NULL,
+                _ => ONE,
+            },
+            Source::Computed(at) => computed.get(at).unwrap_or(NULL),
+        }
+    }
+}
+
+impl Step {
+    #[inline]
+    fn run(
+        &self,
+        row: &Row<'_>,
+        computed: &mut Vec<Value<'static>>,
+        has_long_numbers: &mut bool,
+    ) -> Result<(), Cow<'static, str>> {
+        let bad = |error: EvaluationError| Cow::Owned(format!("{}: {error}", self.name));
+        match &self.action {
+            Action::CheckValue(field) => {
+                if !matches!(
+                    field.field_slot().map(|slot| row.field(slot)),
+                    Some(Field::Value(_))
+                ) {
+                    *has_long_numbers |= field.look(row, |value| value.is_number()).map_err(bad)?;
+                }
+            }
+            Action::CheckPresence(field) => _ = field.is_present(row).map_err(bad)?,
+            Action::CheckNumber(source) => {
+                let value = match source {
+                    Source::Field(slot) => match row.field(*slot) {
+                        Field::Value(value) => value,
+                        _ => return Ok(()),
+                    },
+                    _ => source.find(row, computed),
+                };
+                if !value.is_null()
+                    && !value.is_number()
+                    && value.to_number().is_none()
+                    && !row.tolerate_bad_value()
+                {
+                    return Err(Cow::Owned(format!(
+                        "{}: needs a number, got {}",
+                        self.name,
+                        value.name_as_no_number()
+                    )));
+                }
+            }
+            Action::ComputeValue(expression) => {
+                let value = expression.evaluate(row).map_err(bad)?;
+                computed.push(value.into_owned());
+            }
+            Action::ComputePresence(expression) => {
+                let present = expression.is_present(row).map_err(bad)?;
+                computed.push(if present { Value::Int(1) } else { Value::Null });
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Action {
+    fn computes(&self) -> bool {
+        matches!(self, Action::ComputeValue(_) | Action::ComputePresence(_))
+    }
+
+    /// True if both do the same. The texts of expressions are not compared: that of a filtered
+    /// argument names its aggregate.
+    fn is_like(&self, other: &Action) -> bool {
+        use Action::*;
+        match (self, other) {
+            (CheckValue(left), CheckValue(right))
+            | (CheckPresence(left), CheckPresence(right))
+            | (ComputeValue(left), ComputeValue(right))
+            | (ComputePresence(left), ComputePresence(right)) => left.is_same(right),
+            (CheckNumber(left), CheckNumber(right)) => left == right,
+            _ => false,
+        }
+    }
+}

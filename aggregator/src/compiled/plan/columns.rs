@@ -1,0 +1,69 @@
+//! The plan over a block of decoded records: the counterpart of `Job::read`.
+
+use super::Plan;
+use super::arguments::ArgumentColumns;
+use crate::formats::decode::columns::{Block, Wanted};
+use crate::query::event_time::EventTime;
+use crate::query::expression::{Column, Expression};
+
+/// All that combine needs of the records of a block.
+pub(crate) struct Readings<'c> {
+    pub block: Block<'c>,
+    /// If the times follow a clock, they are still to be raised to the earliest one possible.
+    pub times: Vec<i64>,
+    pub groups: Vec<Column<'c>>,
+    pub arguments: ArgumentColumns<'c>,
+}
+
+impl Plan {
+    /// The columns that the job reads; `None` if it needs whole records.
+    pub fn wanted(&self) -> Option<Wanted> {
+        let projection = self.decoder.projection();
+        if self.reads_whole_records() || projection.reads_headers() {
+            return None;
+        }
+        let time = match &self.event_time {
+            EventTime::Field { expression, .. } => Some(expression),
+            _ => None,
+        };
+        let groups = self.group_by.iter().map(|column| &column.expression);
+        let arguments = self
+            .aggregates
+            .iter()
+            .flat_map(|call| call.argument.iter().chain(&call.by));
+        let mut expressions = groups.chain(arguments).chain(&self.predicate).chain(time);
+        Some(Wanted::new(
+            projection,
+            expressions.any(Expression::reads_key),
+        ))
+    }
+
+    pub(crate) fn read_block<'c>(&self, mut block: Block<'c>) -> Readings<'c> {
+        let times = self.event_time.read_block(&mut block);
+        if let Some(predicate) = &self.predicate {
+            predicate.filter(&mut block);
+        }
+        let groups = self.group_by.iter().map(|column| {
+            let cells = column.expression.values(&mut block);
+            block.require(&cells, |cell, _| cell.is_value());
+            cells
+        });
+        Readings {
+            times,
+            groups: groups.collect(),
+            arguments: self.arguments.read_block(&mut block),
+            block,
+        }
+    }
+}
+
+impl Readings<'_> {
+    /// Replaces `group` by the canonical bytes of a record's group.
+    #[inline]
+    pub fn encode_group(&self, at: usize, group: &mut Vec<u8>) {
+        group.clear();
+        for cells in &self.groups {
+            self.block.heaps.encode(&cells[at], group);
+        }
+    }
+}

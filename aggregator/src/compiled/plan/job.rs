@@ -1,0 +1,272 @@
+//! The plan as a [`Job`]: from records to rows, and from accumulators to results.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use streamgauge_protocol::batch::RecordRef;
+
+use super::{Latest, Plan};
+use crate::compiled::alert::Rules;
+use crate::compiled::flow::{self, Flow, Sink, split_source};
+use crate::compiled::job::{Job, ResultText};
+use crate::compiled::observed::{Observed, Sample};
+use crate::formats::decode::reading::{Reading, Split};
+use crate::formats::decode::rows::{ROWS_MAX, Rows, Unread};
+use crate::formats::decode::{RecordInput, Row};
+use crate::query::declaration::ResultKey;
+use crate::query::expression::EvaluationError;
+use crate::types::value::Value;
+use crate::windowing::accumulator::row::{Place, RowState};
+use crate::windowing::accumulator::{Accumulator, AggregateFunction, Position};
+use crate::windowing::emission::Emission;
+use crate::windowing::window::{Window, WindowAssigner};
+
+/// The record that was read last, with the arguments of the aggregates.
+#[derive(Debug, Default)]
+pub struct Inputs<'a> {
+    row: Row<'a>,
+    /// The arguments that are more than a field.
+    computed: Vec<Value<'static>>,
+    position: Position,
+    /// True if `row` has the fields of the record.
+    is_decoded: bool,
+    /// With `unnest`: how many rows of the record were read before.
+    index: i64,
+    of_flow: flow::Scratch<'a>,
+}
+
+impl Job for Plan {
+    type Scratch<'a> = Inputs<'a>;
+
+    fn next_scratch<'a>(last: Inputs<'_>) -> Inputs<'a> {
+        Inputs {
+            row: last.row.reuse(),
+            of_flow: last.of_flow.reuse(),
+            ..Inputs::default()
+        }
+    }
+
+    fn functions(&self) -> &[AggregateFunction] {
+        &self.functions
+    }
+
+    fn windows(&self) -> WindowAssigner {
+        match self.flow.as_ref().map(|flow| &flow.sink) {
+            Some(Sink::Windows(grouping)) => grouping.windows.clone(),
+            _ => self.window.clone(),
+        }
+    }
+
+    fn shown_start(&self, window: Window) -> i64 {
+        self.shown(window).start()
+    }
+
+    fn flow(&self) -> Option<&Arc<Flow>> {
+        self.flow.as_ref()
+    }
+
+    fn latest(&self) -> Option<&Arc<Latest>> {
+        self.latest.as_ref()
+    }
+
+    fn max_out_of_orderness_ms(&self) -> i64 {
+        self.max_out_of_orderness_ms
+    }
+
+    fn idle_timeout_ms(&self) -> Option<i64> {
+        // The job that makes the results says how far they are complete.
+        let is_told = self.event_time.follows_clock() || self.rules.is_some();
+        (!is_told).then_some(self.idle_timeout_ms)
+    }
+
+    fn allowed_lateness_ms(&self) -> i64 {
+        self.allowed_lateness_ms
+    }
+
+    fn max_ahead_ms(&self) -> i64 {
+        self.max_ahead_ms
+    }
+
+    fn emission(&self) -> Emission {
+        self.emission
+    }
+
+    fn forget_after_ms(&self) -> Option<i64> {
+        self.forget_after_ms
+    }
+
+    fn rules(&self) -> Option<&Arc<Rules>> {
+        self.rules.as_ref()
+    }
+
+    fn keeps_latest_only(&self) -> bool {
+        self.key == ResultKey::Group
+    }
+
+    fn keeps_late_records(&self) -> bool {
+        self.late_topic.is_some()
+    }
+
+    fn keeps_dead_letters(&self) -> bool {
+        self.dead_letter_topic.is_some()
+    }
+
+    fn may_split(&self, source_partition: i32) -> bool {
+        self.rows(split_source(source_partition).0)
+            .is_some_and(Rows::may_split)
+    }
+
+    fn split<'a>(&self, source_partition: i32, record: &RecordRef<'a>) -> Split<'a> {
+        let rows = self.rows(split_source(source_partition).0);
+        rows.map_or(Split::Whole, |rows| rows.split(record))
+    }
+
+    fn may_delegate(&self) -> bool {
+        let mut inputs = self.flow.iter().flat_map(|flow| &flow.inputs);
+        self.latest.is_none() && !self.rows.unnests() && !inputs.any(|input| input.rows.unnests())
+    }
+
+    fn read<'a>(
+        &self,
+        source_partition: i32,
+        record: &RecordRef<'a>,
+        earliest_ms: i64,
+        scratch: &mut Inputs<'a>,
+        group: &mut Vec<u8>,
+    ) -> Reading {
+        self.try_read(source_partition, record, earliest_ms, group, scratch)
+            .unwrap_or_else(|Unread(reading)| {
+                group.clear();
+                reading
+            })
+    }
+
+    #[inline]
+    fn observe(&self, scratch: &Inputs<'_>, observed: &mut Observed) {
+        let own = scratch.is_decoded.then_some((0, &scratch.row));
+        if let Some((input, row)) = own.or_else(|| scratch.of_flow.decoded()) {
+            observed.note_row(input, row);
+        }
+    }
+
+    fn add(&self, scratch: &Inputs<'_>, accumulators: &mut [Accumulator]) {
+        self.arguments.add(
+            &scratch.row,
+            &scratch.computed,
+            scratch.position,
+            accumulators,
+        );
+    }
+
+    fn places(&self) -> Vec<Place> {
+        self.arguments.places().to_vec()
+    }
+
+    fn add_to_row(&self, scratch: &Inputs<'_>, row: &mut RowState<'_>) {
+        self.arguments
+            .add_to_row(&scratch.row, &scratch.computed, scratch.position, row);
+    }
+
+    fn write_group_key(&self, group: &[u8], out: &mut String) {
+        out.push('{');
+        self.write_group(group, out);
+        out.push('}');
+    }
+
+    fn write_result_key<'t>(
+        &self,
+        group_key: &str,
+        window: Window,
+        text: &'t mut ResultText,
+    ) -> &'t [u8] {
+        self.write_key(group_key, window, text)
+    }
+
+    fn write_result_value<'t>(
+        &self,
+        group: &[u8],
+        group_key: &str,
+        window: Window,
+        revision: u32,
+        accumulators: &[Accumulator],
+        text: &'t mut ResultText,
+    ) -> Option<&'t [u8]> {
+        self.write_value(group, group_key, window, revision, accumulators, text)
+    }
+}
+
+impl Plan {
+    /// Decodes a sample, and passes on each of its rows with the number of its input.
+    pub fn visit_rows(&self, sample: &Sample, mut visit: impl FnMut(usize, &Row<'_>)) {
+        let input = sample.input();
+        let record = RecordInput {
+            key: sample.key.as_deref(),
+            value: sample.value.as_deref(),
+            ..RecordInput::default()
+        };
+        if let Some((rows, decoder)) = self.rows(input).zip(self.decoders().get(input)) {
+            rows.visit(decoder, record, |row| visit(input, row));
+        }
+    }
+
+    fn try_read<'a>(
+        &self,
+        source_partition: i32,
+        record: &RecordRef<'a>,
+        earliest_ms: i64,
+        group: &mut Vec<u8>,
+        inputs: &mut Inputs<'a>,
+    ) -> Result<Reading, Unread> {
+        if let Some(flow) = &self.flow {
+            return Ok(flow.read(
+                source_partition,
+                record,
+                earliest_ms,
+                &mut inputs.of_flow,
+                group,
+            ));
+        }
+        let row = &mut inputs.row;
+        inputs.is_decoded = false;
+        self.rows
+            .begin(&self.source.topic, record, &self.decoder, row)?;
+        let input = RecordInput {
+            value: match self.rules {
+                None => record.value,
+                // A result that was taken back has no value, but its key names the group as well.
+                Some(_) => record.value.or(record.key),
+            },
+            ..RecordInput::of(source_partition, record)
+        };
+        self.decoder.decode(input, row)?;
+        inputs.is_decoded = true;
+        row.record.value = record.value;
+        let event_time = self.event_time.read(row, earliest_ms)?;
+        let bad = |part: &str, error: EvaluationError| Cow::Owned(format!("{part}: {error}"));
+        if let Some(predicate) = &self.predicate
+            && !predicate
+                .evaluate_predicate(row)
+                .map_err(|error| bad("where", error))?
+        {
+            return Ok(Reading::Filtered { event_time });
+        }
+        for column in &self.group_by {
+            column
+                .expression
+                .look(row, |value| value.encode(group))
+                .map_err(|error| bad("group_by", error))?;
+        }
+        self.arguments.read(row, &mut inputs.computed)?;
+        inputs.position = Position {
+            event_time,
+            partition: source_partition,
+            offset: record.offset,
+        };
+        if self.rows.unnests() {
+            // Rows of one record and time count in the order of their list.
+            inputs.position.offset = record.offset.wrapping_mul(ROWS_MAX as i64) + inputs.index;
+            inputs.index += 1;
+        }
+        Ok(Reading::Row { event_time })
+    }
+}

@@ -1,0 +1,73 @@
+//! The step `Latest`, as far as combine needs it: which earlier records of an upsert topic a record
+//! replaces. `merge/latest` has the state.
+
+use std::sync::Arc;
+
+use streamgauge_protocol::batch::RecordRef;
+
+use super::Plan;
+use crate::compiled::upserts::{UpsertKey, Upserts};
+use crate::formats::decode::{Decoder, Field, PathStep, Projection, RecordInput, Row};
+use crate::types::timestamp::read_timestamp;
+use crate::types::value::Value;
+
+/// Turns the upserts of a job's source into inserts and retractions.
+#[derive(Debug)]
+pub struct Latest {
+    pub upserts: Upserts,
+    decoder: Decoder,
+    window_start: usize,
+    revision: usize,
+}
+
+impl Plan {
+    /// True for aggregations of one topic, and for filters that keep the keys of their records.
+    pub fn can_take_upserts(&self) -> bool {
+        match &self.flow {
+            None => self.rules.is_none(),
+            Some(flow) => flow.keeps_keys(),
+        }
+    }
+
+    /// The plan that reads its source in this way, if it [can](Plan::can_take_upserts).
+    pub fn with_upserts(mut self, upserts: Option<Upserts>) -> Plan {
+        self.latest = upserts.filter(|_| self.can_take_upserts()).map(|upserts| {
+            let mut projection = Projection::default();
+            let mut slot = |name: &str| projection.slot(&[PathStep::Field(name.to_owned())]);
+            Arc::new(Latest {
+                upserts,
+                window_start: slot("window_start"),
+                revision: slot("revision"),
+                decoder: Decoder::new(&self.source.format, projection, &self.schemas),
+            })
+        });
+        self
+    }
+}
+
+impl Latest {
+    /// If the record says that it revises a result: the start of its window.
+    pub(crate) fn revised_from(&self, record: &RecordRef<'_>) -> Option<i64> {
+        let mut row = Row::new();
+        self.decoder
+            .decode(RecordInput::of(0, record), &mut row)
+            .ok()?;
+        let Field::Value(Value::Int(1..)) = row.field(self.revision) else {
+            return None;
+        };
+        let start = match row.field(self.window_start) {
+            Field::Value(Value::String(text)) => read_timestamp(text),
+            _ => None,
+        };
+        Some(start.unwrap_or(record.timestamp))
+    }
+
+    /// The record replaces those of its key whose timestamps lie between this time and its own.
+    pub(crate) fn replaces_from(&self, record: &RecordRef<'_>) -> i64 {
+        let of_session = match self.upserts.key {
+            UpsertKey::Session => self.revised_from(record),
+            UpsertKey::Key | UpsertKey::KeyAndTimestamp => None,
+        };
+        of_session.unwrap_or(record.timestamp)
+    }
+}

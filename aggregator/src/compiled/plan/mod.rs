@@ -1,0 +1,503 @@
+//! A declaration compiled into what runs: the fields to read, the filter, the group key, the
+//! aggregates and the windows.
+//!
+//! A plan is a [`Job`]: combine and merge run it. Results are JSON. The key is an object of the
+//! group columns, `window_start` and `window_end`, so that it names one result. The group alone
+//! chooses the partition. The value is an object of `window_start`, `window_end`, the group columns
+//! and the aggregates, in the declared order. A result that replaces an earlier one has `revision`
+//! (1, 2 …) after the bounds. Window bounds are
+//! ISO-8601 in UTC with milliseconds (`2026-11-22T10:00:00.000Z`): they are unambiguous, and sort
+//! by time when sorted as text.
+
+pub(crate) mod alerts;
+mod arguments;
+mod columns;
+mod formats;
+mod job;
+mod latest;
+mod reader;
+mod result;
+mod write;
+
+use std::sync::Arc;
+
+use super::alert::Rules;
+use super::flow::{self, Flow, Grouping};
+use crate::formats::decode::naming::Naming;
+use crate::formats::decode::rows::Rows;
+use crate::formats::decode::{Decoder, Projection, Schemas};
+use crate::formats::encode::AvroResults;
+use crate::formats::format::{Csv, Format};
+use crate::formats::source::Source;
+use crate::query::declaration::{
+    COLUMNS_MAX, Declaration, FORGET_AFTER_MS, Limits, ResultKey, Text,
+};
+use crate::query::expression::{
+    CompileError, Expression, InnerAggregates, compile, compile_aggregate, is_aggregate_call,
+};
+use crate::types::diagnostic::Diagnostic;
+use crate::windowing::accumulator::AggregateFunction;
+use crate::windowing::emission::Emission;
+use crate::windowing::window::WindowAssigner;
+
+pub(crate) use arguments::Arguments;
+pub(crate) use columns::Readings;
+
+pub use crate::query::event_time::EventTime;
+pub use crate::types::timestamp::{TimeReading, read_timestamp, timestamp_text};
+pub use latest::Latest;
+pub use reader::{ResultReader, StoredResult, group_text};
+pub use result::{ResultColumn, ResultColumns, ResultSource};
+
+/// A compiled job.
+#[derive(Clone, Debug)]
+pub struct Plan {
+    /// The derived topic.
+    pub topic: String,
+    /// Number of partitions of the derived topic; `None` means the broker's default.
+    pub partitions: Option<i32>,
+    pub source: Source,
+    pub decoder: Decoder,
+    /// The runtime puts here the schemas for which combine stops.
+    pub schemas: Schemas,
+    /// If set, the runtime turns each result into Avro with this.
+    pub avro: Option<Arc<AvroResults>>,
+    pub predicate: Option<Expression>,
+    pub group_by: Vec<GroupColumn>,
+    pub aggregates: Vec<Aggregate>,
+    pub results: ResultColumns,
+    /// Single milliseconds if the job has no windows.
+    pub window: WindowAssigner,
+    pub event_time: EventTime,
+    pub max_out_of_orderness_ms: i64,
+    pub idle_timeout_ms: i64,
+    pub max_ahead_ms: i64,
+    pub allowed_lateness_ms: i64,
+    pub emission: Emission,
+    /// See [`super::job::Job::forget_after_ms`].
+    pub forget_after_ms: Option<i64>,
+    pub key: ResultKey,
+    pub late_topic: Option<String>,
+    pub dead_letter_topic: Option<String>,
+    pub limits: Limits,
+    /// See [`super::job::Job::rules`].
+    pub rules: Option<Arc<Rules>>,
+    /// See [`super::job::Job::flow`]. A flow reads and filters its records itself.
+    pub flow: Option<Arc<Flow>>,
+    /// See [`super::job::Job::latest`].
+    pub latest: Option<Arc<Latest>>,
+    rows: Rows,
+    functions: Vec<AggregateFunction>,
+    arguments: Arguments,
+    state_text: String,
+}
+
+/// A column of the group key.
+#[derive(Clone, Debug)]
+pub struct GroupColumn {
+    pub name: String,
+    pub expression: Expression,
+}
+
+/// A result column that aggregates records, or an aggregate inside an expression over results.
+#[derive(Clone, Debug)]
+pub struct Aggregate {
+    pub name: String,
+    pub function: AggregateFunction,
+    /// `None` for `count(*)`.
+    pub argument: Option<Expression>,
+    /// The second argument of `min_by` and `max_by`.
+    pub by: Option<Expression>,
+}
+
+impl Plan {
+    /// Compiles all expressions and reports every mistake. For a declaration with `rules` there is
+    /// [`Plan::compile_rules`].
+    pub fn compile(declaration: &Declaration) -> Result<Plan, Vec<Diagnostic>> {
+        if let Some(rule) = declaration.rules.first() {
+            let reason = "need the declaration of the source topic";
+            return Err(vec![declaration.diagnostic(&rule.alert, "rules", reason)]);
+        }
+        let mut mistakes = Vec::new();
+        let mut projection = Projection::with_naming(flow::naming(declaration));
+        let is_flow = projection.naming.columns.is_some();
+        let mut report = |place: &Text, field: &str, error: CompileError| {
+            mistakes.push(declaration.mistake(place, field, error));
+        };
+        let mut predicate = None;
+        if let Some(text) = declaration.predicate.as_ref().filter(|_| !is_flow) {
+            let compiled = compile(&text.text, &mut projection).and_then(|expression| {
+                expression.must_be_condition()?;
+                Ok(expression)
+            });
+            match compiled {
+                Ok(expression) => predicate = Some(expression),
+                Err(error) => report(text, "where", error),
+            }
+        }
+        let mut group_by = Vec::with_capacity(declaration.group_by.len());
+        for column in &declaration.group_by {
+            match compile(&column.expression.text, &mut projection) {
+                Ok(expression) => group_by.push(GroupColumn {
+                    name: column.name.clone(),
+                    expression,
+                }),
+                Err(error) => report(
+                    &column.expression,
+                    &format!("group_by.{}", column.name),
+                    error,
+                ),
+            }
+        }
+        let mut aggregates = Vec::with_capacity(declaration.aggregate.len());
+        let mut aggregate_texts = Vec::new();
+        for column in &declaration.aggregate {
+            let text = &column.expression.text;
+            let compiled = match is_aggregate_call(text) {
+                Ok(true) => compile_aggregate(text, &mut projection),
+                Ok(false) => continue,
+                Err(error) => Err(error),
+            };
+            match compiled {
+                Ok(call) => {
+                    aggregate_texts.push(call.text);
+                    aggregates.push(Aggregate {
+                        name: column.name.clone(),
+                        function: call.function,
+                        argument: call.argument,
+                        by: call.by,
+                    });
+                }
+                Err(error) => {
+                    // Stands in for the column, so that the expressions over it are checked all the
+                    // same.
+                    aggregate_texts.push(String::new());
+                    aggregates.push(Aggregate {
+                        name: column.name.clone(),
+                        function: AggregateFunction::Min,
+                        argument: None,
+                        by: None,
+                    });
+                    report(
+                        &column.expression,
+                        &format!("aggregate.{}", column.name),
+                        error,
+                    );
+                }
+            }
+        }
+        let mut results = ResultColumns::default();
+        let mut inner = InnerAggregates {
+            projection: &mut projection,
+            calls: Vec::new(),
+        };
+        let known: Vec<_> = aggregates.iter().zip(&aggregate_texts).collect();
+        match ResultColumns::compile(declaration, &group_by, &known, &mut inner) {
+            Ok(compiled) => results = compiled,
+            Err(errors) => errors
+                .into_iter()
+                .for_each(|(place, field, error)| report(place, &field, error)),
+        }
+        for call in inner.calls {
+            aggregate_texts.push(call.text.clone());
+            aggregates.push(Aggregate {
+                name: call.text,
+                function: call.function,
+                argument: call.argument,
+                by: call.by,
+            });
+        }
+        if let Some(column) = declaration.aggregate.first()
+            && aggregates.len() > COLUMNS_MAX
+        {
+            let error = CompileError::new(format!("has more than {COLUMNS_MAX} aggregates"));
+            report(&column.expression, "aggregate", error);
+        }
+        // The inputs of a flow read their times themselves.
+        let mut of_input =
+            Projection::with_naming(Naming::of_one(declaration.from.alias.as_deref()));
+        let timed = if is_flow {
+            &mut of_input
+        } else {
+            &mut projection
+        };
+        let event_time = EventTime::compile(&declaration.time, timed).unwrap_or_else(|error| {
+            report(
+                &declaration.time.field.clone().unwrap_or_default(),
+                "time.field",
+                error,
+            );
+            EventTime::Record
+        });
+        let window = match &declaration.window {
+            Some(window) => window.assigner(),
+            None => WindowAssigner::tumbling(1, 0),
+        };
+        let functions: Vec<_> = aggregates
+            .iter()
+            .map(|aggregate| aggregate.function)
+            .collect();
+        let needs_positions = functions.iter().any(|function| function.needs_position());
+        let arguments = Arguments::new(&aggregates, needs_positions);
+        let schemas = Schemas::default();
+        let flow = window.clone().filter(|_| is_flow).map(|windows| {
+            let grouping = Grouping {
+                windows,
+                group_by: group_by.clone(),
+                functions: functions.clone(),
+                arguments: arguments.clone(),
+            };
+            Arc::new(Flow::compile(
+                declaration,
+                &mut projection,
+                grouping,
+                &schemas,
+                &mut mistakes,
+            ))
+        });
+        if window.is_none() && mistakes.is_empty() {
+            let place = Text {
+                line: 1,
+                column: 1,
+                ..Text::default()
+            };
+            mistakes.push(declaration.diagnostic(&place, "window", "no such windows can be"));
+        }
+        let Some(window) = window.filter(|_| mistakes.is_empty()) else {
+            return Err(mistakes);
+        };
+        let mut state_text = state_text(
+            declaration,
+            predicate.as_ref(),
+            &group_by,
+            &aggregates,
+            &aggregate_texts,
+            &event_time,
+            &window,
+        );
+        let of_flow = flow.iter().flat_map(|flow| flow.state_lines.clone());
+        for line in results.texts().chain(of_flow) {
+            state_text.push('\n');
+            state_text.push_str(&line);
+        }
+        let (rows, decoder) = Rows::new(&declaration.from, projection, &schemas);
+        formats::check_fields(declaration, &decoder)?;
+        let columns = match flow.as_ref().filter(|flow| !flow.aggregates()) {
+            Some(flow) => flow.columns(),
+            None => formats::window_columns(&group_by, &aggregates, &results),
+        };
+        Ok(Plan {
+            topic: declaration.topic.clone(),
+            partitions: declaration.partitions,
+            source: declaration.from.clone(),
+            decoder,
+            rows,
+            schemas,
+            avro: formats::avro_results(declaration, columns)?,
+            predicate,
+            group_by,
+            functions,
+            arguments,
+            flow,
+            aggregates,
+            results,
+            window,
+            event_time,
+            max_out_of_orderness_ms: declaration.time.max_out_of_orderness_ms,
+            idle_timeout_ms: declaration.time.idle_timeout_ms,
+            max_ahead_ms: declaration.time.max_ahead_ms,
+            allowed_lateness_ms: declaration.allowed_lateness_ms,
+            emission: declaration.emit,
+            forget_after_ms: declaration
+                .reports_empty
+                .then(|| declaration.forget_after_ms.unwrap_or(FORGET_AFTER_MS)),
+            key: declaration.key,
+            late_topic: declaration.late.as_ref().map(|side| side.topic.clone()),
+            dead_letter_topic: declaration
+                .dead_letter
+                .as_ref()
+                .map(|side| side.topic.clone()),
+            limits: declaration.limits,
+            rules: None,
+            latest: None,
+            state_text,
+        })
+    }
+
+    /// How far a result may lie behind an earlier one of the same partition, by their timestamps,
+    /// in milliseconds. `source_disorder_ms` is the same for the job's source; 0 unless that has
+    /// results of another job.
+    ///
+    /// A window is reported after one of its records has come, or after one of the group's for a
+    /// window without records. That record has moved the watermark, and windows that had ended long
+    /// enough before get no more records.
+    pub fn result_disorder_ms(&self, source_disorder_ms: i64) -> i64 {
+        let of_flow = self.flow.as_ref().map_or(0, |flow| flow.reach_ms());
+        self.window
+            .reach_ms()
+            .saturating_add(of_flow)
+            .saturating_add(self.forget_after_ms.unwrap_or(0))
+            .saturating_add(self.max_out_of_orderness_ms.max(source_disorder_ms))
+            .saturating_add(self.allowed_lateness_ms)
+    }
+
+    /// The topics that the job reads, `from` first, each with its event time. Tables have none that
+    /// would move the watermark.
+    pub fn inputs(&self) -> Vec<(&Source, Option<&EventTime>)> {
+        let Some(flow) = &self.flow else {
+            return vec![(&self.source, Some(&self.event_time))];
+        };
+        let inputs = flow.inputs.iter();
+        inputs
+            .map(|input| {
+                (
+                    &input.source,
+                    (!input.is_table).then_some(&input.event_time),
+                )
+            })
+            .collect()
+    }
+
+    /// The decoder of each of [`Plan::inputs`].
+    pub fn decoders(&self) -> Vec<&Decoder> {
+        match &self.flow {
+            Some(flow) => flow.inputs.iter().map(|input| &input.decoder).collect(),
+            None => vec![&self.decoder],
+        }
+    }
+
+    /// True if an expression has a function, operator or literal that brokers below
+    /// metadata.version 31 refuse.
+    pub fn needs_level_31(&self) -> bool {
+        let mut decoders = self.decoders().into_iter().chain([&self.decoder]);
+        let reads_dotted_column = |(decoder, (source, _)): (&Decoder, (&Source, _))| {
+            let has_dots = |csv: &Csv| csv.columns.iter().any(|(name, _)| name.contains('.'));
+            let mut paths = (0..).map(|slot| decoder.projection().path(slot));
+            matches!(&source.format, Format::Csv(csv) if has_dots(csv))
+                && paths
+                    .find(|path| path.len() != 1)
+                    .is_some_and(|path| !path.is_empty())
+        };
+        decoders.any(|decoder| decoder.projection().needs_level_31())
+            || self
+                .rules
+                .as_ref()
+                .is_some_and(|rules| rules.needs_level_31())
+            || self
+                .decoders()
+                .into_iter()
+                .zip(self.inputs())
+                .any(reads_dotted_column)
+    }
+
+    /// True if the job reads each record by itself, and has no use for shared columns.
+    fn reads_whole_records(&self) -> bool {
+        let has_steps = self.flow.is_some() || self.rules.is_some() || self.latest.is_some();
+        has_steps || self.rows.unnests() || self.rows.key.is_some()
+    }
+
+    /// The reader of the rows of an input.
+    fn rows(&self, input: usize) -> Option<&Rows> {
+        match &self.flow {
+            Some(flow) => flow.inputs.get(input).map(|input| &input.rows),
+            None => Some(&self.rows),
+        }
+    }
+
+    /// The names of [`Plan::inputs`].
+    pub fn source_topics(&self) -> Vec<&str> {
+        self.inputs()
+            .into_iter()
+            .map(|(source, _)| &*source.topic)
+            .collect()
+    }
+
+    /// The topics whose records have the end of a window as event time, if another job makes them.
+    pub fn chained_topics(&self) -> impl Iterator<Item = &str> {
+        let inputs = self.inputs().into_iter();
+        inputs.filter_map(|(source, time)| time?.is_end_of_result().then_some(&*source.topic))
+    }
+
+    /// True if the job writes single records, not the results of windows.
+    pub fn writes_records(&self) -> bool {
+        self.flow.as_ref().is_some_and(|flow| !flow.aggregates())
+    }
+
+    /// See [`Flow::result_delay_ms`].
+    pub fn result_delay_ms(&self) -> i64 {
+        self.flow.as_ref().map_or(0, |flow| flow.result_delay_ms())
+    }
+
+    /// See [`Flow::is_stateless`]. The results of such a job are in the order in which it has read
+    /// them, so [`Plan::result_disorder_ms`] does not hold for a backlog.
+    pub fn is_stateless(&self) -> bool {
+        self.flow.as_ref().is_some_and(|flow| flow.is_stateless())
+    }
+
+    /// See [`Flow::is_partitioned`]. A rollup is not: a revision may move a row to another group,
+    /// and a tombstone does not name the group.
+    pub fn is_partitioned(&self) -> bool {
+        match &self.flow {
+            Some(flow) => flow.is_partitioned(),
+            None => self.latest.is_none(),
+        }
+    }
+
+    /// The meaning of the job's state, as text. Two plans with equal text can continue from each
+    /// other's state. The text is for comparing plans that one program has compiled; another
+    /// version may write it differently.
+    pub fn state_text(&self) -> &str {
+        &self.state_text
+    }
+}
+
+/// Has one line for each part, such as `group_by name = canonical SQL`. The first word of a line
+/// names the declaration's field.
+fn state_text(
+    declaration: &Declaration,
+    predicate: Option<&Expression>,
+    group_by: &[GroupColumn],
+    aggregates: &[Aggregate],
+    aggregate_texts: &[String],
+    event_time: &EventTime,
+    window: &WindowAssigner,
+) -> String {
+    let mut lines = vec![
+        format!("from.topic {}", declaration.from.topic),
+        format!("from.format {:?}", declaration.from.format),
+        format!("format {:?}", declaration.format),
+        format!("from.as {:?}", declaration.from.alias),
+        format!("time {}", event_time.text()),
+        format!("where {}", predicate.map_or("", Expression::text)),
+        format!("window {window:?}"),
+        format!("allowed_lateness {}", declaration.allowed_lateness_ms),
+    ];
+    let from = &declaration.from;
+    lines.extend([
+        format!("from.unnest {:?}", from.unnest),
+        format!("from.key_format {:?}", from.key_format),
+        format!("from.bad_values {:?}", from.bad_values),
+    ]);
+    if declaration.reports_empty {
+        let forget_after_ms = declaration.forget_after_ms.unwrap_or(FORGET_AFTER_MS);
+        lines.push(format!("empty {forget_after_ms}"));
+    }
+    if declaration.key == ResultKey::Group {
+        lines.push("key group".to_owned());
+    }
+    lines.extend(
+        group_by
+            .iter()
+            .map(|column| format!("group_by {} = {}", column.name, column.expression.text())),
+    );
+    lines.extend(
+        aggregates
+            .iter()
+            .zip(aggregate_texts)
+            .map(|(aggregate, text)| format!("aggregate {} = {text}", aggregate.name)),
+    );
+    lines.join("\n")
+}
+
+#[cfg(test)]
+mod tests;

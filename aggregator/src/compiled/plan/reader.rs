@@ -1,0 +1,243 @@
+//! Reads results back from a derived topic: the other side of `job.rs`.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use streamgauge_protocol::batch::{BatchRecords, RecordError, RecordRef};
+
+use super::Plan;
+use crate::formats::decode::{Field, PathStep, Projection, RecordInput, Row};
+use crate::formats::encode::AvroResults;
+use crate::types::timestamp::read_timestamp;
+use crate::types::value::Value;
+
+/// Reads the results of one plan.
+#[derive(Debug)]
+pub struct ResultReader {
+    projection: Projection,
+    avro: Option<Arc<AvroResults>>,
+    window_start: usize,
+    window_end: usize,
+    groups: Vec<usize>,
+    columns: Vec<usize>,
+    /// Keeps memory, and what was learned of the records, from batch to batch.
+    row: Row<'static>,
+}
+
+/// A record of a derived topic.
+#[derive(Debug)]
+pub struct StoredResult<'r> {
+    pub offset: i64,
+    /// `None` if the record does not say.
+    pub window_start: Option<i64>,
+    pub window_end: i64,
+    pub key: Option<&'r [u8]>,
+    /// The JSON text; `None` if the record takes an earlier result back.
+    pub value: Option<&'r [u8]>,
+    groups: &'r [usize],
+    columns: &'r [usize],
+    row: &'r Row<'r>,
+}
+
+impl ResultReader {
+    pub fn new(plan: &Plan) -> ResultReader {
+        let mut projection = Projection::default();
+        let mut slot = |name: &str| projection.slot(&[PathStep::Field(name.to_owned())]);
+        let window_start = slot("window_start");
+        let window_end = slot("window_end");
+        let groups = plan.group_by.iter();
+        let groups = groups.map(|column| slot(&column.name)).collect();
+        let columns = plan.results.columns.iter();
+        let columns = columns.map(|column| slot(&column.name)).collect();
+        ResultReader {
+            projection,
+            avro: plan.avro.clone(),
+            window_start,
+            window_end,
+            groups,
+            columns,
+            row: Row::new(),
+        }
+    }
+
+    /// Passes on the results of a batch in their order. Records that are no results are left out:
+    /// a client may have written them.
+    pub fn read(
+        &mut self,
+        records: &BatchRecords,
+        mut take: impl FnMut(&StoredResult<'_>),
+    ) -> Result<(), RecordError> {
+        let mut texts = Vec::new();
+        if let Some(avro) = &self.avro {
+            texts.extend(
+                records
+                    .iter()
+                    .map_while(Result::ok)
+                    .map(|record| avro.to_json(record.value?)),
+            );
+        }
+        let mut row = std::mem::take(&mut self.row).reuse();
+        for (at, record) in records.iter().enumerate() {
+            let mut record = record?;
+            if let Some(Some(json)) = texts.get(at) {
+                record.value = Some(json.as_bytes());
+            }
+            if let Some(result) = self.read_one(&record, &mut row) {
+                take(&result);
+            }
+        }
+        self.row = row.reuse();
+        Ok(())
+    }
+
+    fn read_one<'r, 'a: 'r>(
+        &'r self,
+        record: &RecordRef<'a>,
+        row: &'r mut Row<'a>,
+    ) -> Option<StoredResult<'r>> {
+        let input = RecordInput {
+            // The key has the group and, usually, the window.
+            value: record.value.or(record.key),
+            ..RecordInput::default()
+        };
+        self.projection.decode(input, row).ok()?;
+        row.approximate_numbers();
+        let row: &'r Row<'a> = row;
+        let time = |slot| match row.field(slot) {
+            Field::Value(Value::String(text)) => read_timestamp(text),
+            _ => None,
+        };
+        let window_end = match record.value {
+            Some(_) => time(self.window_end)?,
+            None => time(self.window_end).unwrap_or(record.timestamp.saturating_add(1)),
+        };
+        Some(StoredResult {
+            offset: record.offset,
+            window_start: time(self.window_start),
+            window_end,
+            key: record.key,
+            value: record.value,
+            groups: &self.groups,
+            columns: &self.columns,
+            row,
+        })
+    }
+}
+
+impl StoredResult<'_> {
+    /// The values of the group columns.
+    pub fn group(&self) -> impl Iterator<Item = &Value<'_>> {
+        self.groups.iter().map(|slot| match self.row.field(*slot) {
+            Field::Value(value) => value,
+            _ => &Value::Null,
+        })
+    }
+
+    /// Appends the group columns as JSON values with commas between them. Equal groups have equal
+    /// texts.
+    pub fn write_group(&self, out: &mut String) {
+        for (at, value) in self.group().enumerate() {
+            if at > 0 {
+                out.push(',');
+            }
+            value.write_json(out);
+        }
+    }
+
+    /// The columns as numbers, in the declared order. NaN stands for whatever is no number. A text
+    /// is the number that it spells, true is 1 and false is 0.
+    pub fn numbers(&self) -> impl Iterator<Item = f64> {
+        self.columns.iter().map(|slot| match self.row.field(*slot) {
+            Field::Value(Value::Bool(value)) => f64::from(u8::from(*value)),
+            Field::Value(value) => {
+                let number = value.to_number().and_then(|number| number.to_f64());
+                number.unwrap_or(f64::NAN)
+            }
+            Field::NumberOutOfRange(text) => text.parse().unwrap_or(f64::NAN),
+            _ => f64::NAN,
+        })
+    }
+}
+
+/// A group's value as people read it: text without quotes.
+pub fn group_text<'v>(value: &'v Value<'_>) -> Cow<'v, str> {
+    value.to_text()
+}
+
+#[cfg(test)]
+mod tests {
+    use streamgauge_protocol::batch::BatchBuilder;
+
+    use super::*;
+    use crate::compiled::job::Job;
+    use crate::validation::check::compile;
+    use crate::windowing::accumulator::Accumulator;
+    use crate::windowing::window::Window;
+
+    #[test]
+    fn charts_get_the_numbers_that_texts_spell() {
+        let text = "topic: t\nfrom: { topic: s }\ntime: record\nwindow: { tumbling: 1m }\n\
+                    aggregate: { a: max(a), b: max(b), c: max(c) }\n";
+        let value = br#"{"window_end":"2026-01-01T00:00:00Z","a":"9.5","b":1e-45,"c":"-"}"#;
+        let batch = BatchBuilder::new().record(0, None, Some(value));
+        let batch = BatchRecords::open(&batch.build().unwrap(), 1 << 20).unwrap();
+        let mut found = Vec::new();
+        ResultReader::new(&compile("t", text).unwrap())
+            .read(&batch, |result| found.extend(result.numbers()))
+            .unwrap();
+        assert_eq!(format!("{found:?}"), "[9.5, 1e-45, NaN]");
+    }
+
+    #[test]
+    fn results_are_read_as_they_were_written() {
+        let text = "topic: t\nfrom: { topic: s }\ntime: record\ngroup_by: [shop, size]\n\
+                    window: { tumbling: 1m }\n\
+                    aggregate: { n: count(*), top: 'top_k(x, 3)', is_busy: n > 1, m: max(x) }\n";
+        let plan = compile("t", text).unwrap();
+        let mut group = Vec::new();
+        Value::String("am\"ber".into()).encode(&mut group);
+        Value::Int(7).encode(&mut group);
+        let window = Window::new(60_000, 120_000).unwrap();
+        let functions = plan.functions().iter();
+        let mut accumulators: Vec<Accumulator> = functions
+            .map(|function| Accumulator::new(*function))
+            .collect();
+        for accumulator in &mut accumulators {
+            accumulator.add(&Value::Int(5));
+            accumulator.add(&Value::Int(3));
+        }
+        let key = plan.result_key(plan.group_key(&group), window);
+        let value = plan.result_value(&group, window, 1, &accumulators).unwrap();
+        let time = window.max_timestamp();
+        let batch = BatchBuilder::new()
+            .record(time, Some(&key), Some(&value))
+            .record(time, Some(b"k"), Some(b"written by a client"))
+            .record(time, Some(&key), None)
+            .record(time, Some(plan.group_key(&group).as_bytes()), None);
+        let batch = BatchRecords::open(&batch.build().unwrap(), 1 << 20).unwrap();
+        let mut reader = ResultReader::new(&plan);
+        let mut found = Vec::new();
+        reader
+            .read(&batch, |result| {
+                let mut group = String::new();
+                result.write_group(&mut group);
+                assert_eq!(group, "\"am\\\"ber\",7");
+                assert_eq!(
+                    result.group().map(group_text).collect::<Vec<_>>(),
+                    ["am\"ber", "7"]
+                );
+                let span = (result.window_start, result.window_end);
+                let numbers: Vec<f64> = result.numbers().collect();
+                found.push((result.offset, span, result.value.is_some(), numbers));
+            })
+            .unwrap();
+        let span = (Some(60_000), 120_000);
+        assert_eq!(found.len(), 3);
+        let (offset, first_span, is_there, numbers) = &found[0];
+        assert_eq!((*offset, *first_span, *is_there), (0, span, true));
+        assert_eq!((numbers[0], numbers[2], numbers[3]), (2.0, 1.0, 5.0));
+        assert!(numbers[1].is_nan(), "a list is no number");
+        assert_eq!((found[1].0, found[1].1, found[1].2), (2, span, false));
+        assert_eq!((found[2].1, found[2].2), ((None, 120_000), false));
+    }
+}

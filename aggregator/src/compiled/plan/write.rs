@@ -1,0 +1,150 @@
+//! Writes the keys and values of results as JSON; the top of mod.rs describes them.
+
+use std::borrow::Cow;
+
+use super::{Plan, ResultSource};
+use crate::compiled::job::ResultText;
+use crate::query::declaration::ResultKey;
+use crate::types::timestamp::timestamp_text;
+use crate::types::value::Value;
+use crate::windowing::accumulator::Accumulator;
+use crate::windowing::window::Window;
+
+impl Plan {
+    /// See [`crate::compiled::job::Job::write_result_key`].
+    pub(super) fn write_key<'t>(
+        &self,
+        group_key: &str,
+        window: Window,
+        text: &'t mut ResultText,
+    ) -> &'t [u8] {
+        self.turn_to(window, text);
+        let json = &mut text.key;
+        json.clear();
+        json.extend_from_slice(group_key.as_bytes());
+        if self.key == ResultKey::Window {
+            // The bounds become members of the group's object, after its columns.
+            json.pop();
+            if !self.group_by.is_empty() {
+                json.push(b',');
+            }
+            json.extend_from_slice(text.bounds.as_bytes());
+            json.push(b'}');
+        }
+        json
+    }
+
+    /// See [`crate::compiled::job::Job::write_result_value`].
+    pub(super) fn write_value<'t>(
+        &self,
+        group: &[u8],
+        group_key: &str,
+        window: Window,
+        revision: u32,
+        accumulators: &[Accumulator],
+        text: &'t mut ResultText,
+    ) -> Option<&'t [u8]> {
+        self.turn_to(window, text);
+        let computed = if self.results.is_plain() {
+            None
+        } else {
+            let times = text
+                .times
+                .iter()
+                .map(|time| Value::String(Cow::Borrowed(time)));
+            let leading = times.chain(self.group_values(group)).collect();
+            Some(self.results.evaluate(leading, accumulators)?)
+        };
+        let json = &mut text.value;
+        json.clear();
+        json.push('{');
+        json.push_str(&text.bounds);
+        if revision > 0 {
+            json.push_str(",\"revision\":");
+            Value::Int(revision.into()).write_json(json);
+        }
+        if let Some(columns) = group_key
+            .strip_prefix('{')
+            .and_then(|rest| rest.strip_suffix('}'))
+            && !columns.is_empty()
+        {
+            json.push(',');
+            json.push_str(columns);
+        }
+        for (at, column) in self.results.columns.iter().enumerate() {
+            json.push(',');
+            write_name(&column.name, json);
+            let value = computed.as_ref().and_then(|computed| computed.value(at));
+            match (value, &column.source) {
+                (Some(value), _) => value.write_json(json),
+                (None, ResultSource::Aggregate(index)) => match accumulators.get(*index) {
+                    Some(accumulator) => accumulator.write_json(json),
+                    None => json.push_str("null"),
+                },
+                (None, ResultSource::Expression(_)) => json.push_str("null"),
+            }
+        }
+        json.push('}');
+        Some(json.as_bytes())
+    }
+
+    /// Writes the texts that all results of a window share, unless they are there.
+    fn turn_to(&self, window: Window, text: &mut ResultText) {
+        if text.window.replace(window) == Some(window) {
+            return;
+        }
+        let shown = self.shown(window);
+        text.times = [shown.start(), shown.end(), shown.max_timestamp()].map(timestamp_text);
+        let [start, end, _] = &text.times;
+        text.bounds.clear();
+        text.bounds.extend([
+            "\"window_start\":\"",
+            start,
+            "\",\"window_end\":\"",
+            end,
+            "\"",
+        ]);
+    }
+
+    /// The declared window for one of the job's windows, which are steps after some window joins.
+    pub(super) fn shown(&self, window: Window) -> Window {
+        let joined = self
+            .flow
+            .as_ref()
+            .and_then(|flow| flow.join_windows.as_ref());
+        joined
+            .and_then(|windows| windows.next_ending_after(window.max_timestamp()))
+            .unwrap_or(window)
+    }
+
+    /// Writes the columns of a group as members of a JSON object.
+    pub(crate) fn write_group(&self, group: &[u8], json: &mut String) {
+        for (at, (column, value)) in self
+            .group_by
+            .iter()
+            .zip(self.group_values(group))
+            .enumerate()
+        {
+            if at > 0 {
+                json.push(',');
+            }
+            write_name(&column.name, json);
+            value.write_json(json);
+        }
+    }
+
+    pub(crate) fn group_values<'g>(&self, mut group: &'g [u8]) -> impl Iterator<Item = Value<'g>> {
+        // These bytes are this plan's own encoding. A damaged log is noticed by its checksum before
+        // it gets here.
+        self.group_by
+            .iter()
+            .map(move |_| Value::decode(&mut group).unwrap_or(Value::Null))
+    }
+}
+
+/// Names of columns are letters, digits and `_`, so they need no escapes.
+fn write_name(name: &str, json: &mut String) {
+    json.push('"');
+    json.push_str(name);
+    json.push_str("\":");
+}

@@ -1,0 +1,425 @@
+//! Digests: how other brokers fold records for a job's combiner.
+//!
+//! The leader of a source partition does not know the job's watermark. But that is never above the
+//! partition's own, so a record that is on time by the partition's watermark is on time for the
+//! job. A [`Digester`] folds such records into rows. All others, and those that cannot be read, are
+//! *leftovers*: they travel whole, and the combiner judges them. So a digest has the same effect as
+//! its records would have had, and one that is lost or refused costs nothing but time.
+//!
+//! ```text
+//! digest   records in, filtered, rows unsigned
+//!          | runs: count, each: source signed | to offset signed | watermark signed | active u8
+//!              | leftovers: count, each: watermark signed | a batch with the record, bytes
+//!          | internal partitions: count, each:
+//!              starts of panes: count, each signed | records of partials: count, each bytes
+//!          | if the start asks for it and the broker knows of it: see `observed.rs`
+//! ```
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use streamgauge_protocol::batch::{BatchBuilder, BatchRecords, RecordRef};
+
+use super::{CombineError, Combiner, CombinerConfig, Source};
+use crate::compiled::job::Job;
+use crate::compiled::observed::Observed;
+use crate::engine::version::Scope;
+use crate::formats::decode::reading::Reading;
+use crate::types::codec::{CodecError, Reader, put_bool, put_bytes, put_signed, put_unsigned};
+
+/// Says where a digest begins.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DigestStart {
+    internal_partitions: i32,
+    decompressed_bytes_max: usize,
+    /// The watermark by which the combiner judges.
+    watermark: i64,
+    sources: BTreeMap<i32, SourceStart>,
+    scope: Scope,
+    /// True if the combiner can read a digest that ends with [`Observed`].
+    #[serde(default)]
+    observes: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+struct SourceStart {
+    offset: i64,
+    watermark: i64,
+    disorder_ms: i64,
+}
+
+/// See the top of this file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Digest {
+    /// Without the leftovers.
+    records_in: u64,
+    filtered: u64,
+    rows: u64,
+    runs: Vec<Run>,
+    /// By internal partition.
+    shares: Vec<Share>,
+    observed: Option<Observed>,
+}
+
+/// Records of one source partition that were read in a row.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Run {
+    source: i32,
+    to_offset: i64,
+    watermark: i64,
+    is_active: bool,
+    leftovers: Vec<Leftover>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Leftover {
+    /// The watermark of the record's partition when the record came.
+    watermark: i64,
+    batch: Bytes,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Share {
+    pane_starts: Vec<i64>,
+    records: Vec<Bytes>,
+}
+
+/// Makes a digest.
+pub struct Digester<J: Job> {
+    /// Has one source at a time, so that it judges by that source's watermark.
+    combiner: Combiner<J>,
+    sources: BTreeMap<i32, Source>,
+    watermark: i64,
+    runs: Vec<Run>,
+    leftovers: usize,
+    observes: bool,
+}
+
+impl<J: Job> Digester<J> {
+    pub fn new(job: Arc<J>, start: DigestStart) -> Digester<J> {
+        let config = CombinerConfig {
+            decompressed_bytes_max: start.decompressed_bytes_max,
+            ..CombinerConfig::new(start.internal_partitions.max(1), 1)
+        };
+        let mut combiner = Combiner::new(job, config);
+        combiner.set_scope(start.scope);
+        for (partition, from) in start.sources {
+            combiner.assign_source(partition, 0, from.offset, 0);
+            if let Some(source) = combiner.sources.get_mut(&partition) {
+                source.state.watermark = from.watermark;
+                source.disorder_ms = from.disorder_ms;
+            }
+        }
+        Digester {
+            sources: std::mem::take(&mut combiner.sources),
+            combiner,
+            watermark: start.watermark,
+            runs: Vec::new(),
+            leftovers: 0,
+            observes: start.observes,
+        }
+    }
+
+    /// Each source partition with its next offset, in the order in which to read them.
+    pub fn positions(&self) -> Vec<(i32, i64)> {
+        let mut sources = Vec::from_iter(&self.sources);
+        sources.sort_by_key(|(_, source)| source.state.watermark);
+        sources
+            .into_iter()
+            .map(|(partition, source)| (*partition, source.next_offset))
+            .collect()
+    }
+
+    /// The lowest watermark of the source partitions.
+    pub fn watermark(&self) -> i64 {
+        self.sources
+            .values()
+            .map(|source| source.state.watermark)
+            .min()
+            .unwrap_or(i64::MAX)
+    }
+
+    pub fn has_leftovers(&self) -> bool {
+        self.leftovers > 0
+    }
+
+    /// Lets `read` add records of one source partition. It must not flush: the digest is complete
+    /// when the combiner is full.
+    pub fn read<T>(
+        &mut self,
+        partition: i32,
+        read: impl FnOnce(&mut Combiner<J>) -> Result<T, CombineError>,
+    ) -> Result<T, CombineError> {
+        let missing = || CombineError::NotAssigned(partition);
+        let mut source = self.sources.remove(&partition).ok_or_else(missing)?;
+        // A record with a usable event time clears this.
+        source.is_quiet = true;
+        self.combiner.watermark = self.watermark.max(source.state.watermark);
+        self.combiner.sources.insert(partition, source);
+        self.combiner.leftovers = Some(Vec::new());
+        let outcome = read(&mut self.combiner);
+        let source = self
+            .combiner
+            .sources
+            .remove(&partition)
+            .ok_or_else(missing)?;
+        let leftovers = self.combiner.leftovers.take().unwrap_or_default();
+        self.leftovers += leftovers.len();
+        self.runs.push(Run {
+            source: partition,
+            to_offset: source.next_offset,
+            watermark: source.state.watermark,
+            is_active: !source.is_quiet,
+            leftovers,
+        });
+        self.sources.insert(partition, source);
+        outcome
+    }
+
+    pub fn finish(mut self) -> Digest {
+        self.combiner.encode_rows();
+        let shares = self.combiner.internals.iter_mut().map(|internal| Share {
+            pane_starts: internal.open_panes.starts(),
+            records: internal.builder.take_records(),
+        });
+        let counters = self.combiner.counters;
+        Digest {
+            records_in: counters.records_in.saturating_sub(self.leftovers as u64),
+            filtered: counters.filtered,
+            rows: counters.rows_out,
+            runs: self.runs,
+            shares: shares.collect(),
+            observed: self.observes.then(|| counters.observed.for_digest()),
+        }
+    }
+}
+
+impl<J: Job> Combiner<J> {
+    /// False for a partition that is idle, and while some internal partitions have its next records
+    /// already. See also [`Job::may_delegate`].
+    pub fn may_delegate(&self, partition: i32) -> bool {
+        let source = self.sources.get(&partition);
+        let source = source.filter(|_| self.job.may_delegate());
+        source.is_some_and(|source| source.next_offset >= source.covered_max && !source.state.idle)
+    }
+
+    /// The start of a digest of these source partitions.
+    pub fn digest_start(&self, partitions: &[i32]) -> DigestStart {
+        let sources = partitions
+            .iter()
+            .filter_map(|partition| Some((*partition, self.source_start(*partition)?)));
+        DigestStart {
+            internal_partitions: self.config.internal_partition_count,
+            decompressed_bytes_max: self.config.decompressed_bytes_max,
+            watermark: self.watermark.max(self.internal_watermark_max),
+            sources: sources.collect(),
+            scope: self.scope.clone(),
+            observes: true,
+        }
+    }
+
+    fn source_start(&self, partition: i32) -> Option<SourceStart> {
+        let source = self
+            .sources
+            .get(&partition)
+            .filter(|_| self.may_delegate(partition))?;
+        Some(SourceStart {
+            offset: source.next_offset,
+            watermark: source.state.watermark,
+            disorder_ms: source.disorder_ms,
+        })
+    }
+
+    /// Takes a digest as if it read the records. Returns false, and changes nothing, if the
+    /// combiner has gone on since `start` or lacks the schema of a leftover.
+    pub fn add_digest(
+        &mut self,
+        start: &DigestStart,
+        digest: Digest,
+        now_ms: i64,
+    ) -> Result<bool, CombineError> {
+        let fits = digest.shares.len() == self.internals.len()
+            && digest
+                .runs
+                .iter()
+                .all(|run| self.continues(start, run.source) && self.can_judge(run));
+        if !fits {
+            return Ok(false);
+        }
+        self.counters.records_in += digest.records_in;
+        self.counters.filtered += digest.filtered;
+        self.counters.rows_out += digest.rows;
+        if let Some(observed) = digest.observed {
+            self.counters.observed.add(observed);
+        }
+        for (internal, share) in self.internals.iter_mut().zip(digest.shares) {
+            for pane in share
+                .pane_starts
+                .into_iter()
+                .filter_map(|start| self.assigner.watched_at(start))
+            {
+                internal.open_panes.add(pane);
+            }
+            internal.has_data |= !share.records.is_empty();
+            internal.open_panes.have_changed |= !share.records.is_empty();
+            self.encoded_bytes += share.records.iter().map(Bytes::len).sum::<usize>();
+            internal.builder.add_records(share.records);
+        }
+        // The rows stand for all runs, so no flush may come between these.
+        let bytes_max = std::mem::replace(&mut self.config.pending_bytes_max, usize::MAX);
+        let added = digest
+            .runs
+            .iter()
+            .try_for_each(|run| self.add_run(run, now_ms));
+        self.config.pending_bytes_max = bytes_max;
+        added.map(|()| true)
+    }
+
+    /// True if the partition stands where it did, and its rows are still on time.
+    fn continues(&self, start: &DigestStart, partition: i32) -> bool {
+        let judged_at = self.watermark.max(self.internal_watermark_max);
+        start.sources.get(&partition).is_some_and(|from| {
+            self.source_start(partition) == Some(*from)
+                && judged_at <= start.watermark.max(from.watermark)
+        })
+    }
+
+    fn can_judge(&self, run: &Run) -> bool {
+        run.leftovers.iter().all(|leftover| {
+            let Ok(records) = BatchRecords::open(&leftover.batch, 0) else {
+                return false;
+            };
+            records.iter().flatten().all(|record| {
+                let reading = self.job.read(
+                    run.source,
+                    &record,
+                    0,
+                    &mut Default::default(),
+                    &mut Vec::new(),
+                );
+                !matches!(reading, Reading::NeedsSchema { .. })
+            })
+        })
+    }
+
+    fn add_run(&mut self, run: &Run, now_ms: i64) -> Result<(), CombineError> {
+        for leftover in &run.leftovers {
+            self.advance_watermark(run.source, leftover.watermark)?;
+            if !self
+                .add_batch(run.source, &leftover.batch, now_ms)?
+                .complete
+            {
+                return Err(CombineError::Leftover(run.source));
+            }
+        }
+        if run.is_active {
+            self.expect_records(run.source, now_ms)?;
+        }
+        self.advance_watermark(run.source, run.watermark)?;
+        self.skip_to(run.source, run.to_offset)
+    }
+
+    /// In a digester: keeps the record for the job's combiner, and returns true.
+    #[cold]
+    pub(super) fn leaves_over(&mut self, record: &RecordRef<'_>, watermark: i64) -> bool {
+        let Some(leftovers) = &mut self.leftovers else {
+            return false;
+        };
+        let headers = Vec::from_iter(record.headers.map_while(Result::ok));
+        let mut builder = BatchBuilder::new().base_offset(record.offset);
+        builder.push(record.timestamp, record.key, record.value, &headers);
+        // The combiner refuses a digest with a batch that it cannot open.
+        let batch = builder.build().unwrap_or_default();
+        self.encoded_bytes += batch.len();
+        leftovers.push(Leftover { watermark, batch });
+        true
+    }
+}
+
+impl Digest {
+    /// False if the combiner would have had less work with the records themselves.
+    pub fn saves_work(&self) -> bool {
+        /// A leftover costs the combiner about as much as so many records.
+        const LEFTOVER_RECORDS: usize = 8;
+        let leftovers: usize = self.runs.iter().map(|run| run.leftovers.len()).sum();
+        self.records_in > (leftovers * LEFTOVER_RECORDS) as u64
+    }
+
+    /// The number of records that the other broker has dealt with.
+    pub fn records(&self) -> u64 {
+        self.records_in
+    }
+
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        for count in [self.records_in, self.filtered, self.rows] {
+            put_unsigned(out, count);
+        }
+        put_list(out, &self.runs, |out, run| {
+            for number in [run.source.into(), run.to_offset, run.watermark] {
+                put_signed(out, number);
+            }
+            put_bool(out, run.is_active);
+            put_list(out, &run.leftovers, |out, leftover| {
+                put_signed(out, leftover.watermark);
+                put_bytes(out, &leftover.batch);
+            });
+        });
+        put_list(out, &self.shares, |out, share| {
+            put_list(out, &share.pane_starts, |out, start| {
+                put_signed(out, *start)
+            });
+            put_list(out, &share.records, |out, record| put_bytes(out, record));
+        });
+        if let Some(observed) = &self.observed {
+            observed.encode(out);
+        }
+    }
+
+    pub fn decode(bytes: &Bytes) -> Result<Digest, CodecError> {
+        let mut reader = Reader::new("digest", bytes);
+        let slice = |reader: &mut Reader<'_>| Ok(bytes.slice_ref(reader.bytes()?));
+        let digest = Digest {
+            records_in: reader.unsigned()?,
+            filtered: reader.unsigned()?,
+            rows: reader.unsigned()?,
+            runs: read_list(&mut reader, |reader| {
+                Ok(Run {
+                    source: reader.signed32()?,
+                    to_offset: reader.signed()?,
+                    watermark: reader.signed()?,
+                    is_active: reader.bool()?,
+                    leftovers: read_list(reader, |reader| {
+                        Ok(Leftover {
+                            watermark: reader.signed()?,
+                            batch: slice(reader)?,
+                        })
+                    })?,
+                })
+            })?,
+            shares: read_list(&mut reader, |reader| {
+                Ok(Share {
+                    pane_starts: read_list(reader, |reader| reader.signed())?,
+                    records: read_list(reader, slice)?,
+                })
+            })?,
+            observed: (!reader.is_empty())
+                .then(|| Observed::decode(&mut reader))
+                .transpose()?,
+        };
+        reader.finish().map(|()| digest)
+    }
+}
+
+fn put_list<T>(out: &mut Vec<u8>, items: &[T], put: impl Fn(&mut Vec<u8>, &T)) {
+    put_unsigned(out, items.len() as u64);
+    items.iter().for_each(|item| put(out, item));
+}
+
+fn read_list<T>(
+    reader: &mut Reader<'_>,
+    read: impl Fn(&mut Reader<'_>) -> Result<T, CodecError>,
+) -> Result<Vec<T>, CodecError> {
+    (0..reader.count()?).map(|_| read(reader)).collect()
+}

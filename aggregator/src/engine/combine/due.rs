@@ -1,0 +1,76 @@
+//! What a flush would bring. The runtime flushes by it: exactness does not depend on when rows are
+//! passed on, but results do.
+
+use super::Combiner;
+use crate::compiled::job::Job;
+use crate::windowing::emission::Emission;
+use crate::windowing::watermark::WATERMARK_MIN;
+
+/// A flow may have something due in every millisecond. It is told the time in steps of this length.
+const AWAITED_STEP_MS: i64 = 50;
+
+/// What the next flush brings that somebody waits for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Due {
+    /// Nothing but rows and covers for later.
+    Nothing,
+    /// Records for windows that merge may have reported, or the first ones after a quiet time.
+    Refinement,
+    /// The end of a window.
+    Result,
+}
+
+impl<J: Job> Combiner<J> {
+    /// For flows: takes [`crate::engine::merge::Merger::next_due`] of an internal partition.
+    pub fn note_awaited(&mut self, internal_partition: usize, time: Option<i64>) {
+        if let Some(internal) = self.internals.get_mut(internal_partition) {
+            internal.awaited = time;
+        }
+    }
+
+    /// The end of the first window that merge has yet to report, as far as known here; `None` if
+    /// there is none.
+    pub fn first_end(&self) -> Option<i64> {
+        // The reports of another job are worth waiting for only once.
+        let goes_by_reports = self.reported_to().is_some();
+        let sent = self.internals.iter().filter_map(|internal| {
+            let panes = &internal.open_panes;
+            let reached = match goes_by_reports {
+                true => internal.watermark.max(internal.told_to_report),
+                false => internal.watermark,
+            };
+            let awaited = internal.awaited.filter(|time| *time > reached);
+            let end = awaited.map(|time| time - time.rem_euclid(AWAITED_STEP_MS) + AWAITED_STEP_MS);
+            end.or_else(|| panes.next_end(&self.assigner, reached))
+        });
+        sent.chain(self.pending.first_end()).min()
+    }
+
+    pub fn due(&self) -> Due {
+        let is_over = |end: i64, watermark: i64| end.saturating_sub(1) <= watermark;
+        let reached = self
+            .watermark
+            .max(self.reported_to().unwrap_or(WATERMARK_MIN));
+        match self.first_end() {
+            // Any event may give a result.
+            _ if self.job.sends_events() && self.encoded_bytes > 0 => Due::Refinement,
+            Some(end) if is_over(end, self.internal_watermark_max) => Due::Refinement,
+            Some(end) if is_over(end, reached) => Due::Result,
+            _ if self.job.emission() == Emission::OnChange && !self.pending.is_empty() => {
+                Due::Refinement
+            }
+            _ if self.has_woken() => Due::Refinement,
+            _ => Due::Nothing,
+        }
+    }
+
+    /// True if merge still tells other jobs that all sources are idle, and so that no results are
+    /// to be expected.
+    fn has_woken(&self) -> bool {
+        let mut sent = self
+            .internals
+            .iter()
+            .flat_map(|internal| internal.sent.values());
+        sent.all(|cover| cover.state.idle) && self.sources.values().any(|source| !source.state.idle)
+    }
+}

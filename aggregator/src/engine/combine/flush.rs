@@ -1,0 +1,169 @@
+//! Flushing: when an internal partition gets a batch, and what merge knows afterwards.
+
+use super::{Combiner, SourceCover};
+use crate::compiled::job::Job;
+use crate::windowing::emission::Emission;
+use crate::windowing::partial::{Cover, PartialBatch, PartialHeader};
+use crate::windowing::watermark::{SourceWatermark, WATERMARK_MIN, job_watermark};
+use crate::windowing::window::WindowAssigner;
+
+impl<J: Job> Combiner<J> {
+    /// Makes a batch if there are rows for the internal partition, if its covers close a window, if
+    /// a window is over by the clock, or if the last covers were sent long enough ago.
+    pub(super) fn flush_internal(&mut self, index: usize, now_ms: i64) -> Option<PartialBatch> {
+        let sole = self.is_sole();
+        let over_by_clock = self.over_by_clock(now_ms);
+        let wanted = self.wanted_report;
+        let unheld = self.unheld_watermark(self.internals.get(index)?);
+        let internal = self.internals.get_mut(index)?;
+        let report_to = over_by_clock.filter(|time| {
+            let panes = &internal.open_panes;
+            let is_wanted =
+                wanted <= *time && wanted > internal.watermark.max(internal.told_to_report);
+            is_wanted
+                || internal.awaited.is_some_and(|awaited| awaited <= *time)
+                || panes.have_due(&self.assigner, internal.watermark, *time)
+        });
+        let reaches_awaited = internal
+            .awaited
+            .is_some_and(|awaited| internal.watermark < awaited && awaited <= self.watermark);
+        // Events change windows when they are released.
+        internal.open_panes.have_changed |=
+            reaches_awaited || report_to.is_some() && internal.awaited.is_some();
+        let is_early_due = self.reports_early
+            && internal.open_panes.have_changed
+            && match self.job.emission() {
+                Emission::OnClose => false,
+                Emission::OnChange => true,
+                Emission::Every(interval_ms) => internal
+                    .early_at_ms
+                    .is_none_or(|early| now_ms.saturating_sub(early) >= interval_ms),
+            };
+        let mut covers = Vec::new();
+        for (partition, source) in &self.sources {
+            let Some(sent) = internal.sent.get(partition) else {
+                continue;
+            };
+            let state = source.covered_state(self.watermark, unheld);
+            // A watermark that was sent to merge never goes back.
+            let watermark = state.watermark.max(sent.state.watermark);
+            let news = source.next_offset > sent.to_offset
+                || watermark > sent.state.watermark
+                || state.idle != sent.state.idle
+                || source.leader_epoch != sent.leader_epoch;
+            let is_covered = match source.next_offset < sent.to_offset {
+                // Merge has more than was read here. It must still wait for what comes after that.
+                true => sent.state.idle && !state.idle,
+                false => news || report_to.is_some() || is_early_due,
+            };
+            if !is_covered {
+                continue;
+            }
+            covers.push(Cover {
+                source_partition: *partition,
+                leader_epoch: source.leader_epoch,
+                from_offset: sent.to_offset,
+                to_offset: source.next_offset.max(sent.to_offset),
+                watermark,
+                idle: state.idle,
+                initial: internal.unreported.contains(partition),
+            });
+        }
+        if covers.is_empty() {
+            assert!(
+                !internal.has_data,
+                "rows for internal partition {index} without a cover of their records"
+            );
+            return None;
+        }
+        let due = internal
+            .sent_at_ms
+            .is_none_or(|sent| now_ms.saturating_sub(sent) >= self.config.empty_cover_interval_ms);
+        let (told, reached) = (internal.watermark, self.watermark);
+        let closes_window = internal
+            .open_panes
+            .close_between(&self.assigner, told, reached)
+            || reaches_awaited
+            || (!sole && crosses_pane_end(&self.assigner, told, reached));
+        if !internal.has_data && !due && !closes_window && report_to.is_none() && !is_early_due {
+            return None;
+        }
+        for cover in &covers {
+            let state = SourceWatermark {
+                watermark: cover.watermark,
+                idle: cover.idle,
+            };
+            let sent = SourceCover {
+                leader_epoch: cover.leader_epoch,
+                to_offset: cover.to_offset,
+                state,
+                combiner_id: self.config.combiner_id,
+            };
+            internal.unreported.remove(&cover.source_partition);
+            internal.sent.insert(cover.source_partition, sent);
+        }
+        internal.sent_at_ms = Some(now_ms);
+        internal.has_data = false;
+        let watermark_limit = match sole {
+            true => internal.watermark,
+            // The covers of other combiners move merge's watermark as well. No limit is needed,
+            // because records whose windows they could close go to merge whole.
+            false => i64::MAX,
+        };
+        let sources = &self.sources;
+        let told = internal
+            .sent
+            .iter()
+            .filter(|(partition, _)| sources.contains_key(partition))
+            .map(|(_, cover)| cover.state);
+        if let Some(reached) = job_watermark(told) {
+            internal.watermark = internal.watermark.max(reached);
+        }
+        if sole {
+            // Merge goes there before it adds these rows, even if the covers do not say so: a
+            // source that was idle then may hold the watermark back again.
+            internal.watermark = internal.watermark.max(internal.judged_at);
+        }
+        internal.open_panes.close(internal.watermark);
+        if let Some(time) = report_to {
+            internal.open_panes.report(time);
+            internal.told_to_report = internal.told_to_report.max(time);
+        }
+        if is_early_due {
+            internal.early_at_ms = Some(now_ms);
+            internal.open_panes.have_changed = false;
+        }
+        self.internal_watermark_max = self.internal_watermark_max.max(internal.watermark);
+        let builder = std::mem::take(&mut internal.builder);
+        for cover in covers.iter().filter(|cover| cover.idle) {
+            if let Some(source) = self.sources.get_mut(&cover.source_partition) {
+                source.unconfirmed = true;
+            }
+        }
+        let header = PartialHeader {
+            combiner_id: self.config.combiner_id,
+            source_partition_count: self.config.source_partition_count,
+            watermark_limit,
+            report_to: report_to.unwrap_or(WATERMARK_MIN),
+            reports_open: is_early_due,
+            records: 0,
+            covers,
+        };
+        Some(builder.finish(index as i32, header))
+    }
+}
+
+/// True if a window ends between the two watermarks. This combiner may have put nothing into it,
+/// but another one may have.
+fn crosses_pane_end(assigner: &WindowAssigner, told: i64, now: i64) -> bool {
+    if now <= told {
+        return false;
+    }
+    match (
+        assigner.pane_at(told.saturating_add(1)),
+        assigner.pane_at(now.saturating_add(1)),
+    ) {
+        (Some(before), Some(after)) => before != after,
+        _ => true,
+    }
+}

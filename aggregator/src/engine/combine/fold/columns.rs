@@ -1,0 +1,388 @@
+//! Folds records that are [decoded already](crate::formats::decode::columns).
+//!
+//! This takes only records that are on time and in order in every respect. All others go through
+//! `add_record`, in their turn. So the partials are the same as from the batches, except during a
+//! [bypass](super::bypass).
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::known_rows::ROOT;
+use super::{EVENT_TIMES, Fold, may_meet_closed_session};
+use crate::compiled::job::Job;
+use crate::compiled::plan::{Plan, Readings};
+use crate::engine::combine::pending::RowIndex;
+use crate::engine::combine::{Added, CombineError, Combiner};
+use crate::formats::decode::cell::{Cell, TEXT_BYTES_MAX};
+use crate::formats::decode::columns::{Columns, Outcome};
+use crate::types::value::Value;
+use crate::windowing::accumulator::Position;
+use crate::windowing::accumulator::summary::Summary;
+use crate::windowing::partial::RowTime;
+use crate::windowing::window::{Pane, SessionWindows};
+
+/// So many records are evaluated together. Their columns stay in the processor's first cache.
+const BLOCK_RECORDS: usize = if cfg!(test) { 16 } else { 512 };
+
+/// The records of a run that count. Each step of folding is a short loop over all of them.
+#[derive(Default)]
+struct Run {
+    /// For each record: its position in the block, and a node of the known rows, in the end its
+    /// row.
+    records: Vec<(u32, u32)>,
+    group: Vec<u8>,
+}
+
+impl Combiner<Plan> {
+    /// Like [`Combiner::add_batch`], for all batches before [`Columns::rest`]. `places` is what
+    /// [`crate::formats::decode::columns::Wanted::columns_of`] gives for this job.
+    pub fn add_columns(
+        &mut self,
+        source_partition: i32,
+        columns: &Columns,
+        places: &[usize],
+        now_ms: i64,
+    ) -> Result<Added, CombineError> {
+        let mut fold = self
+            .begin_fold(source_partition, now_ms)
+            .ok_or(CombineError::NotAssigned(source_partition))?;
+        if let Some((_, records)) = columns.batches.last() {
+            self.sample(&fold, records, now_ms);
+        }
+        let complete = self.add_blocks(&mut fold, columns, places);
+        if complete {
+            fold.next_offset = fold
+                .next_offset
+                .max(columns.end_offset.min(fold.end_offset));
+        }
+        self.end_fold(&fold, now_ms);
+        Ok(Added {
+            next_offset: fold.next_offset,
+            complete,
+        })
+    }
+
+    fn add_blocks(&mut self, fold: &mut Fold<Plan>, columns: &Columns, places: &[usize]) -> bool {
+        let plan = Arc::clone(&self.job);
+        let (mut run, mut scratch) = (Run::default(), None);
+        // The end of the batch from which a record was read last, and its remaining records.
+        let mut reading = None;
+        let mut is_complete = true;
+        let first = columns
+            .heads
+            .partition_point(|head| head.offset < fold.next_offset);
+        let end = columns
+            .heads
+            .partition_point(|head| head.offset < fold.end_offset);
+        'blocks: for start in (first..end).step_by(BLOCK_RECORDS) {
+            let records = start..end.min(start + BLOCK_RECORDS);
+            let mut readings = plan.read_block(columns.block(
+                &plan.source.topic,
+                fold.source_partition,
+                places,
+                records,
+            ));
+            self.counters.observed.leave_unclear(&mut readings.block);
+            let mut at = 0;
+            while let Some(head) = readings.block.heads.get(at) {
+                if self.is_full() {
+                    is_complete = false;
+                    break 'blocks;
+                }
+                let taken = self.add_usual(fold, &mut readings, at, &mut run);
+                if taken > 0 {
+                    at += taken;
+                    continue;
+                }
+                reading.take_if(|(end, _)| *end <= start + at);
+                let (_, records) = reading.get_or_insert_with(|| {
+                    let batch = columns
+                        .batches
+                        .partition_point(|(end, _)| *end <= start + at);
+                    let (end, records) = &columns.batches[batch];
+                    (*end, records.iter().map_while(Result::ok))
+                });
+                let Some(record) = records.find(|record| record.offset == head.offset) else {
+                    unreachable!("record {} was decoded from this batch", head.offset);
+                };
+                let scratch = scratch
+                    .get_or_insert_with(|| Plan::next_scratch(std::mem::take(&mut self.scratch)));
+                run.group.clear();
+                self.add_record(fold, &record, scratch, &mut run.group);
+                if self.missing_schema.is_some() {
+                    is_complete = false;
+                    break 'blocks;
+                }
+                fold.next_offset = head.offset + 1;
+                at += 1;
+            }
+        }
+        if let Some(scratch) = scratch {
+            self.scratch = Plan::next_scratch(scratch);
+        }
+        is_complete
+    }
+
+    /// Folds the usual records from `from` on, and returns their number.
+    fn add_usual(
+        &mut self,
+        fold: &mut Fold<Plan>,
+        readings: &mut Readings<'_>,
+        from: usize,
+        run: &mut Run,
+    ) -> usize {
+        let heads = readings.block.heads;
+        // Merge may have the first records after a restart.
+        if fold.always_whole || fold.next_offset < fold.covered_max {
+            return 0;
+        }
+        // Each of these may keep a cell of each record.
+        let keepers = 1 + readings.groups.len() + readings.arguments.count();
+        let room =
+            (self.config.pending_bytes_max - self.pending_bytes()) / (keepers * TEXT_BYTES_MAX);
+        let records = from..heads.len().min(from + room.max(1));
+        run.records.clear();
+        let end = match fold.sessions {
+            Some(sessions) => self.find_sessions(fold, &sessions, readings, records, run),
+            None => {
+                self.known_rows.keep_bounds();
+                self.find_panes(fold, readings, records, run)
+            }
+        };
+        self.counters.records_in += (end - from) as u64;
+        self.counters
+            .observed
+            .note_columns(&readings.block.fields, from..end);
+        self.counters.filtered += (end - from - run.records.len()) as u64;
+        if fold.sessions.is_none() {
+            self.bypass(fold, readings, &mut run.records, &mut run.group);
+            self.find_rows(fold, readings, run);
+        }
+        self.add_values(fold.source_partition, readings, &run.records);
+        if let Some(last) = heads[from..end].last() {
+            fold.next_offset = last.offset + 1;
+        }
+        end - from
+    }
+
+    /// Moves the watermarks up to the first unusual record, and returns its position. Each record
+    /// that counts gets the node of its pane.
+    #[inline(never)]
+    fn find_panes(
+        &mut self,
+        fold: &mut Fold<Plan>,
+        readings: &mut Readings<'_>,
+        mut records: Range<usize>,
+        run: &mut Run,
+    ) -> usize {
+        while !records.is_empty()
+            && let Some(mut latest) = fold.usual_time(readings, records.start)
+            && let Some(pane) = fold.pane_at(latest)
+        {
+            // Any record brings the watermark this far, and none closes its own window.
+            let watermark = self.watermark.max(fold.state.watermark.min(fold.others));
+            if pane
+                .first
+                .is_closed_at(fold.job.late_at(watermark.max(self.internal_watermark_max)))
+            {
+                break;
+            }
+            let (start, heaps) = (Cell::of_number(pane.span.start(), 0), &readings.block.heaps);
+            let node = self.known_rows.node(ROOT, &start, heaps);
+            let usual = fold.usual_times();
+            let span = usual.start.max(pane.span.start())..usual.end.min(pane.span.end());
+            let (follows_clock, mut state) = (fold.job.event_time.follows_clock(), fold.state);
+            let outcomes = &readings.block.outcomes[records.clone()];
+            let mut count = 0;
+            for (time, outcome) in readings.times[records.clone()].iter_mut().zip(outcomes) {
+                if follows_clock {
+                    *time = state.watermark.saturating_add(1).max(*time);
+                    state.observe(*time, fold.bound_ms);
+                }
+                if *outcome == Outcome::Undecided || !span.contains(time) {
+                    break;
+                }
+                latest = latest.max(*time);
+                count += 1;
+            }
+            self.observe(fold, latest);
+            run.add(records.start as u32, &outcomes[..count], node);
+            records.start += count;
+        }
+        records.start
+    }
+
+    /// Goes from the nodes of panes to rows.
+    #[inline(never)]
+    fn find_rows(&mut self, fold: &mut Fold<Plan>, readings: &Readings<'_>, run: &mut Run) {
+        let (Run { records, group }, heaps) = (run, &readings.block.heaps);
+        if !self.known_rows.is_of_use(records.len()) {
+            for (at, node) in records {
+                *node = self.row_by_bytes(fold, readings, *at as usize, group);
+            }
+            return;
+        }
+        let (last, leading) = match readings.groups.split_last() {
+            Some((last, leading)) => (&last[..], leading),
+            None => (&[Cell::NULL; BLOCK_RECORDS][..], &[][..]),
+        };
+        for cells in leading {
+            for (at, node) in records.iter_mut() {
+                *node = self.known_rows.node(*node, &cells[*at as usize], heaps);
+            }
+        }
+        let mut rest = &mut records[..];
+        while let [(at, node), others @ ..] = self.known_rows.follow(rest, last, heaps) {
+            let row = self.row_by_bytes(fold, readings, *at as usize, group);
+            self.known_rows
+                .insert(*node, &last[*at as usize], heaps, row);
+            (*node, rest) = (row, others);
+        }
+    }
+
+    #[inline(never)]
+    fn row_by_bytes(
+        &mut self,
+        fold: &mut Fold<Plan>,
+        readings: &Readings<'_>,
+        at: usize,
+        group: &mut Vec<u8>,
+    ) -> u32 {
+        readings.encode_group(at, group);
+        let (pane, offset) = (
+            fold.pane_at(readings.times[at]),
+            readings.block.heads[at].offset,
+        );
+        match pane.and_then(|pane| self.row(fold, offset, &pane, RowTime::First, group)) {
+            Some(RowIndex(row)) => row,
+            None => unreachable!("record {offset} is in a run, so it has a pane and no cover"),
+        }
+    }
+
+    /// Does for sessions what `find_panes` and `find_rows` do.
+    fn find_sessions(
+        &mut self,
+        fold: &mut Fold<Plan>,
+        sessions: &SessionWindows,
+        readings: &mut Readings<'_>,
+        records: Range<usize>,
+        run: &mut Run,
+    ) -> usize {
+        let mut take = |at| {
+            let time = fold.usual_time(readings, at)?;
+            if readings.block.outcomes[at] == Outcome::Counts {
+                let pane = fold.assigner.pane_at(time)?;
+                let late_at = fold
+                    .job
+                    .late_at(self.watermark.max(self.internal_watermark_max));
+                let is_late = may_meet_closed_session(&pane, late_at);
+                readings.encode_group(at, &mut run.group);
+                let row = match self
+                    .pending
+                    .session(sessions, pane.span, &run.group, late_at, is_late)
+                {
+                    Some(row) => row,
+                    None if is_late => return None,
+                    None => self.row(
+                        fold,
+                        readings.block.heads[at].offset,
+                        &pane,
+                        RowTime::First,
+                        &run.group,
+                    )?,
+                };
+                self.pending.extend_session(row, pane.span);
+                run.records.push((at as u32, row.0));
+            }
+            self.observe(fold, time);
+            Some(())
+        };
+        records
+            .clone()
+            .find(|at| take(*at).is_none())
+            .unwrap_or(records.end)
+    }
+
+    #[inline(never)]
+    fn add_values(&mut self, partition: i32, readings: &Readings<'_>, records: &[(u32, u32)]) {
+        let (arguments, block) = (&readings.arguments, &readings.block);
+        let value = |cell| block.heaps.value(cell).unwrap_or(Value::Null);
+        let records = records
+            .iter()
+            .map(|(at, row)| (*at as usize, RowIndex(*row)));
+        self.pending.count(records.clone().map(|(_, row)| row));
+        for (summary, cells) in arguments.summarised.iter().enumerate() {
+            let (cells, mut records) = (&cells[..], records.clone());
+            let add = |at: usize, summary: &mut Summary| match cells[at].number() {
+                Some((number, scale)) => summary.add_number(number, scale),
+                None => cells[at] == Cell::NULL,
+            };
+            while let Some((at, row)) = self.pending.summarise(summary, &mut records, add) {
+                self.pending
+                    .change(row, false, |row| row.summarise(summary, &value(&cells[at])));
+            }
+        }
+        if arguments.own.is_empty() {
+            return;
+        }
+        for (at, row) in records {
+            let head = &block.heads[at];
+            let position = Position {
+                event_time: readings.times[at],
+                partition,
+                offset: head.offset,
+            };
+            self.pending.change(row, head.is_large, |row| {
+                for (accumulator, (cells, by)) in row.own.iter_mut().zip(&arguments.own) {
+                    let by = if by[at] == Cell::NULL {
+                        &Value::Null
+                    } else {
+                        &value(&by[at])
+                    };
+                    accumulator.add_at(&value(&cells[at]), by, position);
+                }
+            });
+        }
+    }
+}
+
+impl Run {
+    /// Adds the records that count, without a branch that the processor would have to guess.
+    fn add(&mut self, first: u32, outcomes: &[Outcome], node: u32) {
+        let mut length = self.records.len();
+        self.records.resize(length + outcomes.len(), (0, node));
+        let records = &mut self.records[..];
+        for (at, outcome) in (first..).zip(outcomes) {
+            records[length].0 = at;
+            length += usize::from(*outcome == Outcome::Counts);
+        }
+        self.records.truncate(length);
+    }
+}
+
+impl Fold<Plan> {
+    fn usual_times(&self) -> Range<i64> {
+        self.times.start.max(EVENT_TIMES.start)
+            ..self.times.end.min(EVENT_TIMES.end).min(self.latest_ms)
+    }
+
+    /// Settles the event time of the next record. `None` if the record or its time is unusual.
+    #[inline]
+    fn usual_time(&self, readings: &mut Readings<'_>, at: usize) -> Option<i64> {
+        let time = &mut readings.times[at];
+        if self.job.event_time.follows_clock() {
+            *time = self.state.watermark.saturating_add(1).max(*time);
+        }
+        let is_usual =
+            readings.block.outcomes[at] != Outcome::Undecided && self.usual_times().contains(time);
+        is_usual.then_some(*time)
+    }
+
+    #[inline]
+    pub(super) fn pane_at(&mut self, time: i64) -> Option<Pane> {
+        if !self.pane.is_some_and(|pane| pane.span.contains(time)) {
+            self.pane = self.assigner.pane_at(time);
+        }
+        self.pane.filter(|pane| pane.span.contains(time))
+    }
+}

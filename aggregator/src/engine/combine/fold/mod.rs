@@ -1,0 +1,569 @@
+//! Folding: turns each record into a part of a row, a late candidate or a dead letter.
+
+pub(super) mod bypass;
+mod columns;
+mod events;
+pub(super) mod known_rows;
+mod rows;
+mod upserts;
+
+use std::borrow::Cow;
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use streamgauge_protocol::batch::{BatchRecords, RecordError, RecordRef};
+use streamgauge_protocol::partitioner::partition_for_key;
+
+use super::Combiner;
+use super::pending::RowIndex;
+use crate::compiled::job::Job;
+use crate::formats::decode::columns::is_large;
+use crate::formats::decode::reading::Reading;
+use crate::windowing::accumulator::{Accumulator, encode_all};
+use crate::windowing::partial::{RowTime, SourceRecord, encode_dead_letter, encode_late_candidate};
+use crate::windowing::watermark::SourceWatermark;
+use crate::windowing::window::{Pane, SessionWindows, WindowAssigner};
+
+/// Values that stay the same over the records of a batch, or that are kept in registers meanwhile.
+struct Fold<J> {
+    job: Arc<J>,
+    assigner: WindowAssigner,
+    /// The pane of the last record that had one, unless the windows are sessions. The next record
+    /// mostly has the same.
+    pane: Option<Pane>,
+    /// The sessions of the job, if that is what its windows are.
+    sessions: Option<SessionWindows>,
+    source_partition: i32,
+    bound_ms: i64,
+    /// The latest event time that is taken.
+    latest_ms: i64,
+    always_whole: bool,
+    /// See [`Job::latest`].
+    takes_upserts: bool,
+    /// See [`Job::may_split`].
+    may_split: bool,
+    covered_max: i64,
+    /// How far the other sources let the watermark go.
+    others: i64,
+    state: SourceWatermark,
+    /// Whether any record had a usable event time.
+    is_active: bool,
+    next_offset: i64,
+    /// See [`Combiner::end_offset`].
+    end_offset: i64,
+    /// The event times that windows of this version of the job hold. No pane crosses these bounds.
+    times: Range<i64>,
+}
+
+/// Windows of other event times could lie outside of what 64 bits hold.
+const EVENT_TIMES: Range<i64> = i64::MIN / 4..i64::MAX / 4;
+
+const FROM_THE_FUTURE: &str = "time: further ahead of the broker's clock than time.max_ahead";
+
+/// True if a session that was closed at `late_at` could touch the record. The record must not
+/// become a part of it, so merge has to close that session first.
+fn may_meet_closed_session(pane: &Pane, late_at: i64) -> bool {
+    // A session that ends right after an instant is closed at that instant, and touches a record at
+    // its end.
+    pane.span.start() <= late_at.saturating_add(1)
+}
+
+/// How a record that is late for some of its windows goes to merge.
+enum Judgement {
+    Row(RowTime),
+    /// Whole, because it is late for all of its windows, or may be.
+    Candidate {
+        judged_at: i64,
+    },
+}
+
+impl<J: Job> Combiner<J> {
+    fn begin_fold(&mut self, source_partition: i32, now_ms: i64) -> Option<Fold<J>> {
+        let others = self
+            .sources
+            .iter()
+            .filter(|(partition, _)| **partition != source_partition)
+            .map(|(_, source)| source.watermark_max());
+        let others = others.min().unwrap_or(i64::MAX);
+        let sole = self.is_sole();
+        let source = self.sources.get(&source_partition)?;
+        self.missing_schema = None;
+        Some(Fold {
+            job: self.job.clone(),
+            assigner: self.assigner.clone(),
+            pane: None,
+            sessions: match self.assigner {
+                WindowAssigner::Session(sessions) => Some(sessions),
+                _ => None,
+            },
+            source_partition,
+            bound_ms: self.job.max_out_of_orderness_ms().max(source.disorder_ms),
+            latest_ms: now_ms.saturating_add(self.job.max_ahead_ms()),
+            always_whole: source.unconfirmed && !sole,
+            takes_upserts: self.job.latest().is_some(),
+            may_split: self.job.may_split(source_partition),
+            covered_max: source.covered_max,
+            others,
+            state: source.state,
+            is_active: false,
+            next_offset: source.next_offset,
+            end_offset: self.end_offset(source_partition),
+            times: self.scope.times.start..self.scope.last_end_ms,
+        })
+    }
+
+    /// Folds the records of a batch. Returns false if the combiner had to stop before the end.
+    pub(super) fn add_records(
+        &mut self,
+        source_partition: i32,
+        records: &BatchRecords,
+        now_ms: i64,
+    ) -> Result<bool, RecordError> {
+        let Some(mut fold) = self.begin_fold(source_partition, now_ms) else {
+            return Ok(true);
+        };
+        let mut group = Vec::new();
+        let mut scratch = J::next_scratch(std::mem::take(&mut self.scratch));
+        let mut outcome = Ok(true);
+        self.sample(&fold, records, now_ms);
+        for record in records.iter() {
+            let record = match record {
+                Ok(record) => record,
+                Err(error) => {
+                    outcome = Err(error);
+                    break;
+                }
+            };
+            if !(fold.next_offset..fold.end_offset).contains(&record.offset) {
+                continue;
+            }
+            if self.is_full() {
+                outcome = Ok(false);
+                break;
+            }
+            group.clear();
+            self.add_record(&mut fold, &record, &mut scratch, &mut group);
+            if self.missing_schema.is_some() {
+                outcome = Ok(false);
+                break;
+            }
+            fold.next_offset = record.offset + 1;
+        }
+        self.scratch = J::next_scratch(scratch);
+        self.end_fold(&fold, now_ms);
+        outcome
+    }
+
+    fn sample(&mut self, fold: &Fold<J>, records: &BatchRecords, now_ms: i64) {
+        let unread = records
+            .iter()
+            .map_while(Result::ok)
+            .filter(|record| (fold.next_offset..fold.end_offset).contains(&record.offset));
+        self.counters
+            .observed
+            .sample(fold.source_partition, unread, now_ms);
+    }
+
+    fn end_fold(&mut self, fold: &Fold<J>, now_ms: i64) {
+        if let Some(source) = self.sources.get_mut(&fold.source_partition) {
+            source.next_offset = fold.next_offset;
+            if fold.is_active {
+                source.state = SourceWatermark {
+                    idle: false,
+                    ..fold.state
+                };
+                source.is_quiet = false;
+                source.active_at_ms = now_ms;
+                self.grace.raise(fold.state.watermark);
+                self.grace.update(self.counters.records_in, now_ms);
+            }
+        }
+    }
+
+    #[inline]
+    fn add_record<'a>(
+        &mut self,
+        fold: &mut Fold<J>,
+        record: &RecordRef<'a>,
+        scratch: &mut J::Scratch<'a>,
+        group: &mut Vec<u8>,
+    ) {
+        if fold.may_split && self.add_if_split(fold, record, scratch, group) {
+            return;
+        }
+        let reading = self.read(fold, record, scratch, group);
+        self.add_reading(fold, record, reading, scratch, group);
+    }
+
+    #[inline]
+    fn read<'a>(
+        &mut self,
+        fold: &Fold<J>,
+        record: &RecordRef<'a>,
+        scratch: &mut J::Scratch<'a>,
+        group: &mut Vec<u8>,
+    ) -> Reading {
+        let earliest_ms = fold.state.watermark.saturating_add(1);
+        let reading = fold
+            .job
+            .read(fold.source_partition, record, earliest_ms, scratch, group);
+        fold.job.observe(scratch, &mut self.counters.observed);
+        reading
+    }
+
+    #[inline]
+    fn add_reading(
+        &mut self,
+        fold: &mut Fold<J>,
+        record: &RecordRef<'_>,
+        reading: Reading,
+        scratch: &J::Scratch<'_>,
+        group: &[u8],
+    ) {
+        self.counters.records_in += 1;
+        let earliest_ms = fold.state.watermark.saturating_add(1);
+        if fold.takes_upserts && !matches!(reading, Reading::NeedsSchema { .. }) {
+            return self.add_upsert(fold, record, reading, scratch, group);
+        }
+        let (event_time, wanted) = match reading {
+            Reading::Skipped => {
+                self.counters.observed.skipped += 1;
+                self.counters.filtered += 1;
+                return;
+            }
+            Reading::Row { event_time } => (event_time, true),
+            Reading::Filtered { event_time } => (event_time, false),
+            Reading::NeedsSchema { id } => {
+                self.counters.records_in -= 1;
+                self.missing_schema = Some(id);
+                return;
+            }
+            Reading::Event {
+                event_time,
+                key_bytes,
+            } => {
+                let (key, payload) = group.split_at(key_bytes);
+                return self.add_event(fold, record, event_time, key, payload);
+            }
+            Reading::Bad { reason } => {
+                let partition = self.partition_of_source(fold);
+                return self.add_dead_letter(fold, record, partition, reason);
+            }
+        };
+        if !EVENT_TIMES.contains(&event_time) {
+            let partition = self.partition_of_source(fold);
+            let reason = Cow::Borrowed("event time out of range");
+            return self.add_dead_letter(fold, record, partition, reason);
+        }
+        // A time that the watermark has reached does no harm. A clock that was ahead may have moved
+        // the watermark there, and the times that follow a clock never go back.
+        if event_time > fold.latest_ms && event_time > earliest_ms {
+            return self.add_from_the_future(fold, record, wanted, group);
+        }
+        // The record is judged by the watermark before its own event time, because Flink's operator
+        // sees the record first. It could not close its own window anyway.
+        let watermark = self.watermark;
+        self.observe(fold, event_time);
+        let pane = match fold.pane {
+            _ if !wanted => None,
+            Some(pane) if pane.span.contains(event_time) => Some(pane),
+            _ if !fold.times.contains(&event_time) => {
+                return self.add_of_another_version(fold, record, scratch, event_time, group);
+            }
+            _ => fold.assigner.pane_at(event_time),
+        };
+        let Some(pane) = pane else {
+            // The filter excludes the record, or it lies between two windows.
+            self.counters.filtered += 1;
+            return;
+        };
+        let late_at = fold.job.late_at(watermark.max(self.internal_watermark_max));
+        let is_late = match fold.sessions {
+            None => {
+                fold.pane = Some(pane);
+                pane.first.is_closed_at(late_at)
+            }
+            Some(_) => may_meet_closed_session(&pane, late_at),
+        };
+        let session = fold
+            .sessions
+            .filter(|_| !fold.always_whole)
+            .and_then(|sessions| {
+                self.pending
+                    .session(&sessions, pane.span, group, late_at, is_late)
+            });
+        let row = if let Some(row) = session {
+            self.unless_covered(fold, record.offset, row)
+                .inspect(|row| self.pending.extend_session(*row, pane.span))
+        } else if is_late || fold.always_whole {
+            if self.leaves_over(record, fold.state.watermark) {
+                return;
+            }
+            match self.judge(fold, watermark, &pane, group) {
+                Judgement::Row(time) => self.row(fold, record.offset, &pane, time, group),
+                Judgement::Candidate { judged_at } => {
+                    return self.add_late_candidate(
+                        fold, record, scratch, judged_at, event_time, &pane, group,
+                    );
+                }
+            }
+        } else {
+            self.row(fold, record.offset, &pane, RowTime::First, group)
+        };
+        let Some(row) = row else {
+            return;
+        };
+        self.pending.update(row, is_large(record), |row| {
+            fold.job.add_to_row(scratch, row);
+        });
+    }
+
+    /// A record for the windows of a version that has ended is late.
+    #[cold]
+    fn add_of_another_version(
+        &mut self,
+        fold: &Fold<J>,
+        record: &RecordRef<'_>,
+        scratch: &J::Scratch<'_>,
+        event_time: i64,
+        group: &[u8],
+    ) {
+        let is_late = self
+            .scope
+            .answers_for_late(event_time, fold.source_partition, record.offset);
+        let Some(pane) = is_late.then(|| fold.assigner.pane_at(event_time)).flatten() else {
+            self.counters.filtered += 1;
+            return;
+        };
+        if !self.leaves_over(record, fold.state.watermark) {
+            self.add_late_candidate(
+                fold,
+                record,
+                scratch,
+                self.watermark,
+                event_time,
+                &pane,
+                group,
+            );
+        }
+    }
+
+    /// Moves the watermarks by a record's event time.
+    #[inline]
+    fn observe(&mut self, fold: &mut Fold<J>, event_time: i64) {
+        fold.state.observe(event_time, fold.bound_ms);
+        fold.is_active = true;
+        self.watermark = self.watermark.max(fold.state.watermark.min(fold.others));
+    }
+
+    /// Finds or adds the row of a record. `None` if merge has the record already.
+    #[inline(always)]
+    fn row(
+        &mut self,
+        fold: &Fold<J>,
+        offset: i64,
+        pane: &Pane,
+        time: RowTime,
+        group: &[u8],
+    ) -> Option<RowIndex> {
+        let hash = match fold.sessions {
+            None => self.pending.hash(pane, group),
+            // The table has one session for each group.
+            Some(_) => self.pending.hash_group(group),
+        };
+        if fold.sessions.is_none()
+            && let Some(row) = self.pending.find(hash, pane, time, group)
+        {
+            return self.unless_covered(fold, offset, row);
+        }
+        let partition = self.partition_of_group(fold, group);
+        if offset < fold.covered_max && self.is_covered(fold, offset, partition) {
+            return None;
+        }
+        Some(match fold.sessions {
+            None => self.pending.insert(hash, pane, time, group, partition),
+            Some(_) => self
+                .pending
+                .insert_session(hash, pane, time, group, partition),
+        })
+    }
+
+    /// `None` if merge has the record already.
+    #[inline]
+    fn unless_covered(&self, fold: &Fold<J>, offset: i64, row: RowIndex) -> Option<RowIndex> {
+        let is_covered = offset < fold.covered_max
+            && self.is_covered(fold, offset, self.pending.internal_partition(row));
+        (!is_covered).then_some(row)
+    }
+
+    /// Decides how a record goes to merge whose first window was over, as far as the greatest
+    /// watermark of all internal partitions tells.
+    fn judge(&self, fold: &Fold<J>, watermark: i64, pane: &Pane, group: &[u8]) -> Judgement {
+        let partition = self.partition_of_group(fold, group);
+        let internal = self.internals.get(partition as usize);
+        let judged_at = internal.map_or(watermark, |internal| watermark.max(internal.watermark));
+        let late_at = fold.job.late_at(judged_at);
+        if fold.always_whole || pane.last.is_closed_at(late_at) {
+            return Judgement::Candidate { judged_at };
+        }
+        if fold.sessions.is_some() {
+            return Judgement::Row(match may_meet_closed_session(pane, late_at) {
+                true => RowTime::At(judged_at),
+                false => RowTime::First,
+            });
+        }
+        // A window that ends right after an instant is over at that instant.
+        let closed = fold
+            .assigner
+            .last_ending_by(pane, late_at.saturating_add(1));
+        // The watermark at which the last of these windows closed stands for all up to now. So
+        // records that missed the same windows share a row.
+        Judgement::Row(closed.map_or(RowTime::First, |window| {
+            let lateness = judged_at.saturating_sub(late_at);
+            RowTime::At(window.max_timestamp().saturating_add(lateness))
+        }))
+    }
+
+    /// Sends a record whole, unless merge has it already.
+    #[allow(clippy::too_many_arguments)]
+    fn add_late_candidate(
+        &mut self,
+        fold: &Fold<J>,
+        record: &RecordRef<'_>,
+        scratch: &J::Scratch<'_>,
+        judged_at: i64,
+        event_time: i64,
+        pane: &Pane,
+        group: &[u8],
+    ) {
+        let partition = self.partition_of_group(fold, group);
+        if record.offset < fold.covered_max && self.is_covered(fold, record.offset, partition) {
+            return;
+        }
+        let Some(internal) = self.internals.get_mut(partition as usize) else {
+            return;
+        };
+        let accumulators = accumulators_of(&*self.job, scratch);
+        let whole = source_record(fold.source_partition, record, self.job.keeps_late_records());
+        let encoded = encode_late_candidate(
+            judged_at,
+            self.pending.len(),
+            event_time,
+            pane.span,
+            group,
+            |out| encode_all(&accumulators, out),
+            &whole,
+        );
+        self.encoded_bytes += encoded.len();
+        internal.builder.add_encoded(encoded);
+        internal.judged_at = internal.judged_at.max(judged_at);
+        if fold.sessions.is_some() {
+            internal.open_panes.reopen();
+        }
+        internal.has_data = true;
+        self.counters.late_candidates += 1;
+    }
+
+    /// See "Times from the future".
+    #[cold]
+    fn add_from_the_future(
+        &mut self,
+        fold: &Fold<J>,
+        record: &RecordRef<'_>,
+        wanted: bool,
+        group: &[u8],
+    ) {
+        if !wanted {
+            self.counters.filtered += 1;
+            return;
+        }
+        let partition = self.partition_of_group(fold, group);
+        self.add_dead_letter(fold, record, partition, Cow::Borrowed(FROM_THE_FUTURE));
+    }
+
+    fn partition_of_group(&self, fold: &Fold<J>, group: &[u8]) -> i32 {
+        if self.config.internal_partition_count == 1 {
+            return 0;
+        }
+        partition_for_key(
+            fold.job.group_key(group).as_bytes(),
+            self.config.internal_partition_count,
+        )
+    }
+
+    /// The internal partition for records without a group.
+    fn partition_of_source(&self, fold: &Fold<J>) -> i32 {
+        self.dead_letter_partition(fold.source_partition)
+    }
+
+    /// The internal partition that gets the unreadable records of a source partition.
+    pub fn dead_letter_partition(&self, source_partition: i32) -> i32 {
+        source_partition.rem_euclid(self.config.internal_partition_count)
+    }
+
+    fn add_dead_letter(
+        &mut self,
+        fold: &Fold<J>,
+        record: &RecordRef<'_>,
+        partition: i32,
+        reason: Cow<'static, str>,
+    ) {
+        if self.leaves_over(record, fold.state.watermark) {
+            return;
+        }
+        if self.job.keeps_dead_letters()
+            && self
+                .scope
+                .answers_for_unreadable(fold.source_partition, record.offset)
+        {
+            let covered =
+                record.offset < fold.covered_max && self.is_covered(fold, record.offset, partition);
+            if let (false, Some(internal)) = (covered, self.internals.get_mut(partition as usize)) {
+                let encoded = encode_dead_letter(
+                    &reason,
+                    &source_record(fold.source_partition, record, true),
+                );
+                self.encoded_bytes += encoded.len();
+                internal.builder.add_encoded(encoded);
+                internal.has_data = true;
+            }
+        }
+        let latest = self.counters.count_bad(reason);
+        latest.replace(fold.source_partition, record);
+    }
+
+    #[cold]
+    fn is_covered(&self, fold: &Fold<J>, offset: i64, internal_partition: i32) -> bool {
+        let internal = self.internals.get(internal_partition as usize);
+        let cover = internal.and_then(|internal| internal.sent.get(&fold.source_partition));
+        cover.is_some_and(|cover| offset < cover.to_offset)
+    }
+}
+
+/// The accumulators of the record that was last read into `scratch`, alone.
+fn accumulators_of<J: Job>(job: &J, scratch: &J::Scratch<'_>) -> Vec<Accumulator> {
+    let functions = job.functions().iter().copied();
+    let mut accumulators: Vec<_> = functions.map(Accumulator::new).collect();
+    job.add(scratch, &mut accumulators);
+    accumulators
+}
+
+fn source_record(source_partition: i32, record: &RecordRef<'_>, whole: bool) -> SourceRecord {
+    let headers = record.headers.filter(|_| whole).map_while(Result::ok);
+    SourceRecord {
+        source_partition,
+        offset: record.offset,
+        timestamp: record.timestamp,
+        key: record.key.filter(|_| whole).map(Bytes::copy_from_slice),
+        value: record.value.filter(|_| whole).map(Bytes::copy_from_slice),
+        headers: headers
+            .map(|header| {
+                (
+                    Bytes::copy_from_slice(header.key.as_bytes()),
+                    header.value.map(Bytes::copy_from_slice),
+                )
+            })
+            .collect(),
+    }
+}

@@ -1,0 +1,61 @@
+//! Folds a record that has several rows: the elements of a list, or lines.
+//!
+//! No flush comes between the rows of a record, so covers account for them exactly once as they do
+//! for records. Each row is counted, late or unreadable by itself.
+
+use streamgauge_protocol::batch::RecordRef;
+
+use super::Fold;
+use crate::compiled::job::Job;
+use crate::engine::combine::Combiner;
+use crate::formats::decode::reading::{Reading, Split};
+use crate::windowing::watermark::WATERMARK_MIN;
+
+impl<J: Job> Combiner<J> {
+    /// Returns false, and does nothing, if the record is a single row.
+    #[inline(never)]
+    pub(super) fn add_if_split<'a>(
+        &mut self,
+        fold: &mut Fold<J>,
+        record: &RecordRef<'a>,
+        scratch: &mut J::Scratch<'a>,
+        group: &mut Vec<u8>,
+    ) -> bool {
+        let reading = match fold.job.split(fold.source_partition, record) {
+            Split::Whole => return false,
+            Split::Unread(reading) => reading,
+            Split::Rows(values) if values.is_empty() => Reading::Skipped,
+            // A digest cannot leave over some rows of a record.
+            Split::Rows(_) if self.leaves_over(record, fold.state.watermark) => {
+                self.counters.records_in += 1;
+                return true;
+            }
+            Split::Rows(values) => {
+                let mut own = J::next_scratch(std::mem::take(scratch));
+                // Senders do not sort their batches, so no row makes another of its record late.
+                let others = std::mem::replace(&mut fold.others, WATERMARK_MIN);
+                for value in &values {
+                    let row = RecordRef {
+                        value: Some(value),
+                        ..*record
+                    };
+                    group.clear();
+                    let reading = self.read(fold, &row, &mut own, group);
+                    self.add_reading(fold, &row, reading, &own, group);
+                    if self.missing_schema.is_some() {
+                        // Only the key's schema can be missing here, and the first row needs it.
+                        break;
+                    }
+                }
+                fold.others = others;
+                if fold.is_active {
+                    self.watermark = self.watermark.max(fold.state.watermark.min(others));
+                }
+                *scratch = J::next_scratch(own);
+                return true;
+            }
+        };
+        self.add_reading(fold, record, reading, scratch, group);
+        true
+    }
+}

@@ -1,0 +1,104 @@
+//! Sends the records of a source with upserts to merge one by one.
+//!
+//! Every record is sent, also one that is filtered out or unreadable: it still replaces the record
+//! before it. All records of a source partition go to the same internal partition, in their order.
+
+use std::borrow::Cow;
+
+use streamgauge_protocol::batch::RecordRef;
+
+use super::{EVENT_TIMES, FROM_THE_FUTURE, Fold, accumulators_of};
+use crate::compiled::job::Job;
+use crate::engine::combine::Combiner;
+use crate::formats::decode::reading::Reading;
+use crate::types::codec::put_bytes;
+use crate::windowing::accumulator::encode_all;
+use crate::windowing::partial::Upsert;
+use crate::windowing::watermark::UNORDERED;
+
+impl<J: Job> Combiner<J> {
+    #[inline(never)]
+    pub(super) fn add_upsert(
+        &mut self,
+        fold: &mut Fold<J>,
+        record: &RecordRef<'_>,
+        reading: Reading,
+        scratch: &J::Scratch<'_>,
+        group: &[u8],
+    ) {
+        let job = fold.job.clone();
+        let Some(latest) = job.latest() else { return };
+        let (partition, watermark) = (self.partition_of_source(fold), self.watermark);
+        // The source's job has checked the times, and its early results lie in the future.
+        let is_chained = latest.upserts.lag_ms.is_some();
+        let row = self.upserted_row(fold, record, reading, is_chained, scratch, group);
+        let row = row.unwrap_or_else(|reason| {
+            self.add_dead_letter(fold, record, partition, reason);
+            None
+        });
+        // Such a source moves the watermark by its promises alone, so only a reset is behind it.
+        let may_be_recomputed = is_chained && fold.bound_ms == UNORDERED;
+        let payload = Upsert {
+            may_be_recomputed,
+            key: record.key,
+            timestamp: record.timestamp,
+            replaces_from: latest.replaces_from(record),
+            is_revision: row.is_none()
+                && job.flow().is_some()
+                && (record.value.is_none() || latest.revised_from(record).is_some()),
+            row: row.as_ref().map(|(_, row)| &row[..]),
+        }
+        .encode();
+        let event_time = row.as_ref().map_or(record.timestamp, |(time, _)| *time);
+        let may_be_late = row.is_some() && job.flow().is_none() && !may_be_recomputed;
+        let pane = fold.assigner.pane_at(event_time).filter(|_| may_be_late);
+        let is_behind = |at| pane.is_some_and(|pane| pane.last.is_closed_at(job.late_at(at)));
+        self.send_event(
+            fold, record, partition, watermark, event_time, &payload, is_behind,
+        );
+    }
+
+    /// Moves the watermark, and returns the record's event time and row if it has one. An error is
+    /// the reason why the record is unreadable.
+    fn upserted_row(
+        &mut self,
+        fold: &mut Fold<J>,
+        record: &RecordRef<'_>,
+        reading: Reading,
+        is_chained: bool,
+        scratch: &J::Scratch<'_>,
+        group: &[u8],
+    ) -> Result<Option<(i64, Vec<u8>)>, Cow<'static, str>> {
+        let (event_time, row) = match reading {
+            _ if record.value.is_none() => return Ok(None),
+            Reading::Bad { reason } => return Err(reason),
+            Reading::Skipped | Reading::NeedsSchema { .. } => {
+                self.counters.observed.skipped += 1;
+                self.counters.filtered += 1;
+                return Ok(None);
+            }
+            Reading::Filtered { event_time } => (event_time, None),
+            Reading::Event {
+                event_time,
+                key_bytes,
+            } => (event_time, group.get(key_bytes..).map(<[u8]>::to_vec)),
+            Reading::Row { event_time } => {
+                let mut row = Vec::new();
+                put_bytes(&mut row, group);
+                encode_all(&accumulators_of(&*fold.job, scratch), &mut row);
+                (event_time, fold.assigner.pane_at(event_time).and(Some(row)))
+            }
+        };
+        if !EVENT_TIMES.contains(&event_time) {
+            return Err(Cow::Borrowed("event time out of range"));
+        }
+        let latest_ms = fold.latest_ms.max(fold.state.watermark.saturating_add(1));
+        if is_chained || event_time <= latest_ms {
+            self.observe(fold, event_time);
+        } else if row.is_some() && fold.job.flow().is_none() {
+            return Err(Cow::Borrowed(FROM_THE_FUTURE));
+        }
+        self.counters.filtered += u64::from(row.is_none());
+        Ok(row.map(|row| (event_time, row)))
+    }
+}

@@ -1,0 +1,250 @@
+//! Idleness: when a source partition without records stops holding back the watermark.
+//!
+//! A partition is idle once all its records have been read and none has arrived for the job's idle
+//! timeout. Records without a usable event time do not count as activity: a device with a wrong
+//! clock would otherwise hold all windows open.
+//!
+//! **The grace period.** A producer's batches for different partitions arrive one after the other.
+//! If the first one moved the watermark alone, the records in the others would be late, although
+//! the producer sent all in order. So an idle partition lets the watermark go only as far as the
+//! other partitions had come a grace period ago. This holds at all times, because a burst may also
+//! begin while some partitions are active, or just before one becomes idle.
+//!
+//! A record that arrives within the grace period after a later one is therefore judged as if its
+//! partition had never been idle. A job without idle partitions does not wait at all.
+//!
+//! Merge knows nothing of this. While an idle partition holds the watermark back, its covers show
+//! it as active, with the combiner's watermark.
+
+use std::collections::VecDeque;
+
+use super::{CombineError, Combiner, Internal, Source};
+use crate::compiled::job::Job;
+use crate::windowing::watermark::{SourceWatermark, WATERMARK_MIN, job_watermark};
+
+/// The usual grace period. It covers a producer's linger time, a new connection, a few retries at
+/// Kafka's default backoff of 100 ms, a slow sync and the lag of a follower.
+const GRACE_MS: i64 = 1_000;
+
+/// The grace period after a backlog. Its batches are large and queue up in the producer, so seconds
+/// may pass until each partition has had one. This is the Java client's request timeout.
+const BACKLOG_GRACE_MS: i64 = 30_000;
+
+/// A backlog has at least this many records within the usual grace period, and moves the watermark
+/// by more than both grace periods together.
+const BACKLOG_RECORDS_MIN: u64 = 1_000;
+
+/// The resolution of grace periods. It bounds the number of [`Advance`]s to about 600.
+const STEP_MS: i64 = 50;
+
+/// The greatest watermark of all source partitions, now and a grace period ago.
+#[derive(Debug)]
+pub(super) struct Grace {
+    /// Neither period is longer than the idle timeout.
+    usual_ms: i64,
+    backlog_ms: i64,
+    greatest: i64,
+    /// The advances whose grace period is not over, the oldest first.
+    waiting: VecDeque<Advance>,
+    /// The latest advance whose grace period is over.
+    released: Advance,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Advance {
+    at_ms: i64,
+    watermark: i64,
+    /// The number of records that the combiner had read by then.
+    records: u64,
+    is_backlog: bool,
+}
+
+impl Grace {
+    pub fn new(idle_timeout_ms: Option<i64>) -> Grace {
+        let timeout_ms = idle_timeout_ms.unwrap_or(0);
+        Grace {
+            usual_ms: GRACE_MS.min(timeout_ms),
+            backlog_ms: BACKLOG_GRACE_MS.min(timeout_ms),
+            greatest: WATERMARK_MIN,
+            waiting: VecDeque::new(),
+            released: Advance {
+                at_ms: 0,
+                watermark: WATERMARK_MIN,
+                records: 0,
+                is_backlog: false,
+            },
+        }
+    }
+
+    /// Takes a partition's watermark. Its grace period begins with the next [`Grace::update`].
+    pub fn raise(&mut self, watermark: i64) {
+        self.greatest = self.greatest.max(watermark);
+    }
+
+    /// Begins the grace period of what was raised, and ends those that are over.
+    pub fn update(&mut self, records: u64, now_ms: i64) {
+        let at_ms = now_ms.saturating_add((STEP_MS - now_ms.rem_euclid(STEP_MS)) % STEP_MS);
+        // A later advance is from before the clock was set back.
+        while self
+            .waiting
+            .pop_back_if(|last| last.at_ms > at_ms)
+            .is_some()
+        {}
+        let advance = Advance {
+            at_ms,
+            watermark: self.greatest,
+            records,
+            is_backlog: false,
+        };
+        match self.waiting.back_mut() {
+            Some(last) if last.at_ms == at_ms => *last = advance,
+            Some(last) if last.watermark == self.greatest => last.records = records,
+            None if self.released.watermark == self.greatest => self.released.records = records,
+            _ => self.waiting.push_back(advance),
+        }
+        while self.next_release_ms().is_some_and(|at_ms| at_ms <= now_ms) {
+            let is_backlog = self.begins_with_backlog();
+            match self.waiting.front_mut() {
+                Some(first) if is_backlog && !first.is_backlog => first.is_backlog = true,
+                _ => self.released = self.waiting.pop_front().unwrap_or(self.released),
+            }
+        }
+    }
+
+    fn next_release_ms(&self) -> Option<i64> {
+        let first = self.waiting.front()?;
+        Some(first.at_ms.saturating_add(match first.is_backlog {
+            true => self.backlog_ms,
+            false => self.usual_ms,
+        }))
+    }
+
+    /// True if a backlog came in the usual grace period of the oldest waiting advance.
+    fn begins_with_backlog(&self) -> bool {
+        let Some(first) = self.waiting.front() else {
+            return false;
+        };
+        let end_ms = first.at_ms.saturating_add(self.usual_ms);
+        let within = self.waiting.iter().take_while(|next| next.at_ms <= end_ms);
+        within.last().is_some_and(|last| {
+            let moved_ms = last.watermark.saturating_sub(self.released.watermark);
+            last.records.saturating_sub(self.released.records) >= BACKLOG_RECORDS_MIN
+                && moved_ms > self.usual_ms + self.backlog_ms
+        })
+    }
+}
+
+impl Source {
+    /// The partition keeps the job's watermark at or below this.
+    pub(super) fn watermark_max(&self) -> i64 {
+        match self.state.idle {
+            true => self.state.watermark.max(self.idle_to),
+            false => self.state.watermark,
+        }
+    }
+
+    /// The state for the partition's covers. `watermark` is the combiner's; for `unheld`, see
+    /// [`Combiner::unheld_watermark`].
+    pub(super) fn covered_state(&self, watermark: i64, unheld: i64) -> SourceWatermark {
+        match self.state.idle && self.watermark_max() < unheld {
+            true => SourceWatermark {
+                watermark: self.state.watermark.max(watermark),
+                idle: false,
+            },
+            false => self.state,
+        }
+    }
+}
+
+impl<J: Job> Combiner<J> {
+    /// Call this when the partition has unread records. From then on it holds back the watermark
+    /// again: otherwise records of other partitions, read first, could make its records late.
+    pub fn has_unread(&mut self, source_partition: i32) -> Result<(), CombineError> {
+        let source = self
+            .sources
+            .get_mut(&source_partition)
+            .ok_or(CombineError::NotAssigned(source_partition))?;
+        source.state.idle = false;
+        source.is_quiet = false;
+        Ok(())
+    }
+
+    /// Call this when records are on their way to the partition, although none may be there yet. It
+    /// holds back the watermark for at least the idle timeout.
+    pub fn expect_records(
+        &mut self,
+        source_partition: i32,
+        now_ms: i64,
+    ) -> Result<(), CombineError> {
+        self.has_unread(source_partition)?;
+        if let Some(source) = self.sources.get_mut(&source_partition) {
+            source.active_at_ms = now_ms;
+        }
+        Ok(())
+    }
+
+    /// Call this again and again while all records of the partition have been read. After the idle
+    /// timeout, each call lets the watermark pass what the others had a grace period ago.
+    pub fn caught_up(&mut self, source_partition: i32, now_ms: i64) -> Result<(), CombineError> {
+        self.grace.update(self.counters.records_in, now_ms);
+        let is_table = self.is_table(source_partition);
+        let source = self
+            .sources
+            .get_mut(&source_partition)
+            .ok_or(CombineError::NotAssigned(source_partition))?;
+        let quiet_ms = now_ms.saturating_sub(source.active_at_ms);
+        let timeout_ms = self.job.idle_timeout_ms();
+        if is_table || timeout_ms.is_some_and(|timeout_ms| quiet_ms >= timeout_ms) {
+            source.state.idle = true;
+            source.is_quiet = true;
+            source.idle_to = source.idle_to.max(self.grace.released.watermark);
+            self.advance_watermark_of_job();
+        }
+        Ok(())
+    }
+
+    /// When to call [`Combiner::caught_up`] again because a grace period ends; `None` if no idle
+    /// partition waits for that.
+    pub fn grace_ends_at_ms(&self) -> Option<i64> {
+        let mut sources = self.sources.values();
+        let waits = sources.any(|source| source.state.idle && source.idle_to < i64::MAX);
+        self.grace.next_release_ms().filter(|_| waits)
+    }
+
+    /// The first value of [`Source::idle_to`]. After a restart, a partition that merge knows as
+    /// idle gets the whole idle timeout again: its producers may be looking for a new leader.
+    pub(super) fn first_idle_to(&self, source_partition: i32) -> i64 {
+        if self.is_table(source_partition) || self.job.idle_timeout_ms().is_none() {
+            return i64::MAX;
+        }
+        // An internal partition that has missed a batch may still need the records before it.
+        let reached = self.internals.iter().map(|internal| internal.watermark);
+        reached.min().unwrap_or(WATERMARK_MIN)
+    }
+
+    fn is_table(&self, source_partition: i32) -> bool {
+        let flow = self.job.flow();
+        flow.is_some_and(|flow| flow.is_table(source_partition))
+    }
+
+    /// The watermark that covers would give an internal partition without grace periods. After a
+    /// crash, it may have records that this combiner has yet to read again.
+    pub(super) fn unheld_watermark(&self, internal: &Internal) -> i64 {
+        let states = self.sources.iter().map(|(partition, source)| {
+            let mut state = source.state;
+            if let Some(sent) = internal.sent.get(partition) {
+                state.raise(sent.state.watermark);
+            }
+            state
+        });
+        job_watermark(states).unwrap_or(WATERMARK_MIN)
+    }
+
+    pub(super) fn advance_watermark_of_job(&mut self) {
+        let unheld = job_watermark(self.sources.values().map(|source| source.state));
+        let held = self.sources.values().map(Source::watermark_max).min();
+        self.watermark = self
+            .watermark
+            .max(unheld.min(held).unwrap_or(WATERMARK_MIN));
+    }
+}

@@ -1,0 +1,659 @@
+//! Combine: folds the records of a job's source partitions into partial rows, by pane and group.
+//!
+//! A [`Combiner`] handles the source partitions that a broker combines for a job: usually all of
+//! them, but several combiners may share a job. It is a state machine without I/O: the runtime
+//! hands it committed batches ([`Combiner::add_batch`]) and appends what [`Combiner::flush`]
+//! returns, one record batch for each internal partition. The covers in these batches tell merge
+//! what it needs to take each record exactly once (see partial/mod.rs).
+//!
+//! **Times from the future.** A record whose event time is too far ahead of the broker's clock does
+//! not move the watermark. It becomes a dead letter in the internal partition of its group, where
+//! its row would have been. So a record that is read again later, when its time may be in order,
+//! still counts once: that partition has it already. A record whose time its partition's watermark
+//! has reached before is taken.
+//!
+//! **Order of reading.** The runtime next reads the partition that [`Combiner::pick`] names: the
+//! one with the lowest watermark. So the partitions stay within one chunk of each other in event
+//! time, and about the same records of a backlog are late as if it had been read live. (Flink calls
+//! this watermark alignment.)
+//!
+//! **Lateness.** The combiner's watermark is the minimum over its active partitions, or the
+//! greatest if all are idle. If all windows of a record were over at that watermark (less the job's
+//! allowed lateness) when the record arrived, the whole record goes to merge, which judges it by
+//! the watermark of the whole job. All other records are folded into rows. If some of a record's
+//! windows were over, its row says so ([`RowTime::At`]), and merge closes these windows before it
+//! adds the row. So no window gets a record that came after its end, wherever the flushes fall.
+//!
+//! This is safe only if merge never closes a window into which combine still folds records. With
+//! all of the job's partitions in one combiner that holds, because merge's watermark follows from
+//! the covers: for each internal partition, the combiner tracks the watermark that its covers lead
+//! to, and it judges by the greater of the two. With several combiners it could fail for a
+//! partition that merge does not wait for, because the partition was just assigned or is marked
+//! idle. All records of such a partition go to merge whole, until [`Combiner::confirm_active`] says
+//! that merge waits for it again.
+//!
+//! **Idleness.** A partition without records for the job's idle timeout holds back the watermark
+//! only for a short grace period (`idleness.rs`). When all partitions are idle, the greatest
+//! watermark counts (see watermark.rs).
+//!
+//! **Quiet streams.** A partition is quiet while it is idle and this combiner has seen its end.
+//! When all partitions are quiet, the combiner compares the windows that merge has not reported yet
+//! with its broker's clock, and names the time up to which merge is to report them. Such a batch
+//! has a cover of every partition, so merge refuses it if another combiner has read on meanwhile.
+//!
+//! If the sources have the results of another job, that job can tell up to where it has reported
+//! them ([`Combiner::note_reported`]). Merge then goes by that time instead of the clock.
+//!
+//! **Flows** send each record as an event (`fold/events.rs`). Combine does not know what merge
+//! makes of these, so the runtime tells it which time merge waits for ([`Combiner::note_awaited`]).
+//! The partitions of a table have no watermark: they are read first, hold everything back while
+//! they have unread records, and are idle otherwise.
+//!
+//! **Other brokers** fold the records of the partitions that they lead; see [`digest`].
+//!
+//! **After a crash**, and when merge refuses a batch, the runtime builds a new combiner. It tells
+//! it what every internal partition has covered ([`Combiner::set_internal_state`]) and reads each
+//! source partition from the lowest such offset. The combiner skips exactly those records that an
+//! internal partition already has.
+
+mod counters;
+pub mod digest;
+pub mod due;
+mod flush;
+mod fold;
+mod idleness;
+mod open_panes;
+pub mod pending;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use streamgauge_protocol::batch::{BatchError, BatchHeader, BatchRecords};
+use thiserror::Error;
+
+use super::version::Scope;
+use crate::compiled::job::Job;
+use crate::windowing::partial::{PartialBatch, PartialBatchBuilder, RowTime};
+use crate::windowing::watermark::{SourceWatermark, WATERMARK_MIN};
+use crate::windowing::window::{Window, WindowAssigner};
+
+pub use streamgauge_protocol::partitioner;
+
+pub use crate::compiled::observed::{Observed, Sample};
+pub use counters::{BAD_REASONS_MAX, BAD_VALUE_BYTES_MAX, BadRecord, BadRecords, CombinerCounters};
+use fold::known_rows::KnownRows;
+use idleness::Grace;
+use open_panes::OpenPanes;
+use pending::PendingRows;
+
+/// Bounds and cadence of one combiner.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CombinerConfig {
+    /// Distinct for each broker, because merge must know which source partitions share a combiner.
+    pub combiner_id: i32,
+    /// Number of partitions of the internal topic, which the derived topic has as well.
+    pub internal_partition_count: i32,
+    /// Number of partitions of the source topic, including those that other combiners handle.
+    pub source_partition_count: i32,
+    /// Once this many bytes are pending, the combiner takes no more records until the runtime
+    /// flushes.
+    pub pending_bytes_max: usize,
+    /// How often covers are sent that come without rows and close no window.
+    pub empty_cover_interval_ms: i64,
+    /// The most that one source batch may decompress to.
+    pub decompressed_bytes_max: usize,
+}
+
+impl CombinerConfig {
+    /// For a combiner of all source partitions: 4 MiB pending, an empty cover each second, 64 MiB
+    /// decompressed.
+    pub fn new(internal_partition_count: i32, source_partition_count: i32) -> CombinerConfig {
+        CombinerConfig {
+            combiner_id: 0,
+            internal_partition_count,
+            source_partition_count,
+            pending_bytes_max: 4 << 20,
+            empty_cover_interval_ms: 1000,
+            decompressed_bytes_max: 64 << 20,
+        }
+    }
+}
+
+/// The state of a source partition in one internal partition, as merge knows it: where its covers
+/// end, and what the last cover said.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SourceCover {
+    pub leader_epoch: i32,
+    pub to_offset: i64,
+    pub state: SourceWatermark,
+    /// The combiner that sent the last cover.
+    pub combiner_id: i32,
+}
+
+/// How far [`Combiner::add_batch`] got.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Added {
+    /// The source partition's next offset.
+    pub next_offset: i64,
+    /// False if the combiner has stopped. Fetch its [`Combiner::missing_schema`] if it has one, and
+    /// flush it otherwise. Then pass the same batch again.
+    pub complete: bool,
+}
+
+#[derive(Debug, Error)]
+pub enum CombineError {
+    #[error("source partition {0} is not assigned")]
+    NotAssigned(i32),
+    #[error("a record of source partition {0} that another broker has left over cannot be judged")]
+    Leftover(i32),
+    #[error("internal partition {0} does not exist")]
+    UnknownInternalPartition(i32),
+    #[error("source partition {partition}, batch at offset {base_offset}: {error}")]
+    Batch {
+        partition: i32,
+        base_offset: i64,
+        error: BatchError,
+    },
+}
+
+/// The state machine that the top of this file describes.
+#[derive(Debug)]
+pub struct Combiner<J: Job> {
+    job: Arc<J>,
+    /// Between batches: what the job keeps of the last one.
+    scratch: J::Scratch<'static>,
+    config: CombinerConfig,
+    assigner: WindowAssigner,
+    sources: BTreeMap<i32, Source>,
+    internals: Vec<Internal>,
+    pending: PendingRows,
+    known_rows: KnownRows,
+    /// So many more records bypass the pending rows.
+    pub(crate) bypass_left: usize,
+    encoded_bytes: usize,
+    /// The watermark of the sources: the highest it has been since the last one was assigned.
+    watermark: i64,
+    grace: Grace,
+    /// The greatest [`Internal::watermark`].
+    internal_watermark_max: i64,
+    /// See [`Combiner::want_report`].
+    wanted_report: i64,
+    missing_schema: Option<i32>,
+    scope: Scope,
+    /// See [`Combiner::report_only_by_watermark`].
+    reports_early: bool,
+    /// Set in a [`digest::Digester`].
+    leftovers: Option<Vec<digest::Leftover>>,
+    counters: CombinerCounters,
+}
+
+#[derive(Debug)]
+struct Source {
+    leader_epoch: i32,
+    next_offset: i64,
+    state: SourceWatermark,
+    /// When the last record with a usable event time was read, or when the partition was assigned.
+    active_at_ms: i64,
+    /// While the partition is idle, the watermark may pass its own up to here.
+    idle_to: i64,
+    /// The highest offset up to which any internal partition has covered this source.
+    covered_max: i64,
+    /// True while merge may not be waiting for this partition: see "Lateness".
+    unconfirmed: bool,
+    /// See "Quiet streams".
+    is_quiet: bool,
+    /// See [`Combiner::note_reported`].
+    reported_to: i64,
+    /// See [`Combiner::set_disorder`].
+    disorder_ms: i64,
+}
+
+#[derive(Debug, Default)]
+struct Internal {
+    /// For each source partition, what merge will know once it has applied everything sent.
+    sent: BTreeMap<i32, SourceCover>,
+    /// Source partitions of which merge knows nothing and for which no cover was sent.
+    unreported: BTreeSet<i32>,
+    /// Merge's watermark once it has applied everything sent, as far as this combiner's covers move
+    /// it.
+    watermark: i64,
+    builder: PartialBatchBuilder,
+    has_data: bool,
+    open_panes: OpenPanes,
+    sent_at_ms: Option<i64>,
+    /// When merge was last told to report open windows.
+    early_at_ms: Option<i64>,
+    /// The latest watermark that rows and candidates name at which they arrived.
+    judged_at: i64,
+    /// Merge was told to report the windows that are over at this time.
+    told_to_report: i64,
+    /// See [`Combiner::note_awaited`].
+    awaited: Option<i64>,
+}
+
+impl<J: Job> Combiner<J> {
+    pub fn new(job: Arc<J>, config: CombinerConfig) -> Combiner<J> {
+        assert!(
+            config.internal_partition_count > 0,
+            "a job without internal partitions"
+        );
+        let internals = (0..config.internal_partition_count).map(|_| Internal {
+            watermark: WATERMARK_MIN,
+            judged_at: WATERMARK_MIN,
+            told_to_report: WATERMARK_MIN,
+            open_panes: OpenPanes::new(job.forget_after_ms()),
+            ..Internal::default()
+        });
+        Combiner {
+            assigner: job.windows(),
+            pending: PendingRows::new(job.functions(), &job.places()),
+            internals: internals.collect(),
+            grace: Grace::new(job.idle_timeout_ms()),
+            job,
+            known_rows: KnownRows::default(),
+            bypass_left: 0,
+            scratch: Default::default(),
+            config,
+            sources: BTreeMap::new(),
+            encoded_bytes: 0,
+            watermark: WATERMARK_MIN,
+            internal_watermark_max: WATERMARK_MIN,
+            wanted_report: WATERMARK_MIN,
+            missing_schema: None,
+            scope: Scope::default(),
+            reports_early: true,
+            leftovers: None,
+            counters: CombinerCounters::default(),
+        }
+    }
+
+    /// Restricts the combiner to the share of one version of the job.
+    pub fn set_scope(&mut self, scope: Scope) {
+        self.scope = scope;
+    }
+
+    /// Makes the combiner ask for no reports by the clock, and for none of open windows.
+    pub fn report_only_by_watermark(&mut self) {
+        self.reports_early = false;
+    }
+
+    /// The offset at which the scope ends a source partition.
+    pub fn end_offset(&self, source_partition: i32) -> i64 {
+        self.scope.reads_to.of(source_partition).unwrap_or(i64::MAX)
+    }
+
+    /// Sets what merge has in an internal partition: its covers, its watermark and its open panes.
+    /// Call this for every internal partition, also for empty ones, before the first
+    /// source is assigned. To take on more sources later, make a new combiner.
+    pub fn set_internal_state(
+        &mut self,
+        internal_partition: i32,
+        covers: impl IntoIterator<Item = (i32, SourceCover)>,
+        watermark: i64,
+        open_panes: impl IntoIterator<Item = Window>,
+    ) -> Result<(), CombineError> {
+        let index = usize::try_from(internal_partition).ok();
+        let internal = index
+            .and_then(|index| self.internals.get_mut(index))
+            .ok_or(CombineError::UnknownInternalPartition(internal_partition))?;
+        internal.sent = covers.into_iter().collect();
+        internal.watermark = internal.watermark.max(watermark);
+        for span in open_panes {
+            if let Some(pane) = self.assigner.pane_at(span.start()) {
+                internal.open_panes.add(pane);
+            }
+        }
+        self.internal_watermark_max = self.internal_watermark_max.max(internal.watermark);
+        Ok(())
+    }
+
+    /// Takes on a source partition in the given leader epoch, and returns the offset from which to
+    /// read it. That is the lowest offset up to which an internal partition has covered the source;
+    /// one without a cover counts as `start_offset`. (Where merge has no cover of the source, it
+    /// begins at whatever offset the first cover names.)
+    pub fn assign_source(
+        &mut self,
+        source_partition: i32,
+        leader_epoch: i32,
+        start_offset: i64,
+        now_ms: i64,
+    ) -> i64 {
+        let covers = || {
+            self.internals
+                .iter()
+                .filter_map(|internal| internal.sent.get(&source_partition))
+        };
+        let covered_max = covers()
+            .map(|cover| cover.to_offset)
+            .max()
+            .unwrap_or(start_offset);
+        let some_have_none = self
+            .internals
+            .iter()
+            .any(|internal| !internal.sent.contains_key(&source_partition));
+        let least = covers().min_by_key(|cover| cover.to_offset);
+        let (next_offset, state) = match least {
+            Some(cover) if !some_have_none || cover.to_offset <= start_offset => {
+                (cover.to_offset, cover.state)
+            }
+            _ => (start_offset, SourceWatermark::NEW),
+        };
+        for internal in &mut self.internals {
+            if !internal.sent.contains_key(&source_partition) {
+                internal.unreported.insert(source_partition);
+            }
+            internal
+                .sent
+                .entry(source_partition)
+                .or_insert(SourceCover {
+                    leader_epoch,
+                    to_offset: next_offset,
+                    state: SourceWatermark::NEW,
+                    combiner_id: self.config.combiner_id,
+                });
+        }
+        let source = Source {
+            leader_epoch,
+            next_offset,
+            state,
+            active_at_ms: now_ms,
+            idle_to: self.first_idle_to(source_partition),
+            covered_max,
+            unconfirmed: true,
+            is_quiet: false,
+            reported_to: WATERMARK_MIN,
+            disorder_ms: 0,
+        };
+        self.sources.insert(source_partition, source);
+        self.grace.raise(state.watermark);
+        // The old watermark did not include this source, so it no longer applies. What merge knows
+        // stays.
+        self.watermark = WATERMARK_MIN;
+        next_offset
+    }
+
+    /// Gives up a source partition. Flushes first, because a pending row may hold records of
+    /// several sources. Those records were committed, so merge takes them unless the partition's
+    /// next combiner was faster.
+    pub fn revoke_source(&mut self, source_partition: i32, now_ms: i64) -> Vec<PartialBatch> {
+        let batches = self.flush(now_ms);
+        self.sources.remove(&source_partition);
+        for internal in &mut self.internals {
+            internal.sent.remove(&source_partition);
+            internal.unreported.remove(&source_partition);
+        }
+        batches
+    }
+
+    /// Says how far the records of a source partition are known to lie behind earlier ones. The
+    /// job's own bound counts if it is greater.
+    pub fn set_disorder(&mut self, source_partition: i32, disorder_ms: i64) {
+        if let Some(source) = self.sources.get_mut(&source_partition) {
+            source.disorder_ms = disorder_ms;
+        }
+    }
+
+    /// Call this when the source topic has grown.
+    pub fn set_source_partition_count(&mut self, count: i32) {
+        self.config.source_partition_count = self.config.source_partition_count.max(count);
+    }
+
+    /// Chooses the partition to read next among those with unread records: the one with the lowest
+    /// watermark.
+    pub fn pick(&self, available: &[i32]) -> Option<i32> {
+        let known = available.iter().filter_map(|partition| {
+            Some((self.sources.get(partition)?.state.watermark, *partition))
+        });
+        known.min().map(|(_, partition)| partition)
+    }
+
+    /// Folds a committed batch of a source partition. Records below the partition's next offset are
+    /// skipped, so a batch may be passed again. Control batches only move the offset. The caller
+    /// must skip aborted transactions itself, with [`Combiner::skip_to`].
+    pub fn add_batch(
+        &mut self,
+        source_partition: i32,
+        batch: &Bytes,
+        now_ms: i64,
+    ) -> Result<Added, CombineError> {
+        let failed = |base_offset, error| CombineError::Batch {
+            partition: source_partition,
+            base_offset,
+            error,
+        };
+        let reads_to = self.end_offset(source_partition);
+        let source = self
+            .sources
+            .get_mut(&source_partition)
+            .ok_or(CombineError::NotAssigned(source_partition))?;
+        let header =
+            BatchHeader::parse(batch).map_err(|error| failed(source.next_offset, error))?;
+        let end_offset = reads_to.min(header.last_offset() + 1);
+        if end_offset <= source.next_offset || header.is_internal() {
+            return Ok(Added {
+                next_offset: source.next_offset,
+                complete: true,
+            });
+        }
+        if header.is_control() {
+            source.next_offset = end_offset;
+            return Ok(Added {
+                next_offset: end_offset,
+                complete: true,
+            });
+        }
+        let records = BatchRecords::open(batch, self.config.decompressed_bytes_max)
+            .map_err(|error| failed(header.base_offset, error))?;
+        let result = self.add_records(source_partition, &records, now_ms);
+        let complete =
+            result.map_err(|error| failed(header.base_offset, BatchError::Records(error)))?;
+        let source = self
+            .sources
+            .get_mut(&source_partition)
+            .ok_or(CombineError::NotAssigned(source_partition))?;
+        if complete {
+            source.next_offset = end_offset;
+        }
+        Ok(Added {
+            next_offset: source.next_offset,
+            complete,
+        })
+    }
+
+    /// The id of the schema for want of which the last batch was not completed.
+    pub fn missing_schema(&self) -> Option<i32> {
+        self.missing_schema
+    }
+
+    /// Skips offsets that hold no records for this job.
+    pub fn skip_to(&mut self, source_partition: i32, offset: i64) -> Result<(), CombineError> {
+        let offset = offset.min(self.end_offset(source_partition));
+        let source = self
+            .sources
+            .get_mut(&source_partition)
+            .ok_or(CombineError::NotAssigned(source_partition))?;
+        source.next_offset = source.next_offset.max(offset);
+        Ok(())
+    }
+
+    /// Raises a partition's watermark when the broker knows, for instance from append times, that
+    /// no record at or below `at_least` can arrive any more.
+    pub fn advance_watermark(
+        &mut self,
+        source_partition: i32,
+        at_least: i64,
+    ) -> Result<(), CombineError> {
+        let source = self
+            .sources
+            .get_mut(&source_partition)
+            .ok_or(CombineError::NotAssigned(source_partition))?;
+        source.state.raise(at_least);
+        self.grace.raise(at_least);
+        self.advance_watermark_of_job();
+        Ok(())
+    }
+
+    /// Call this when all records of a partition have been read, and the job that makes them has
+    /// reported all windows that are over at this time: by its watermark, or by the clock. It may
+    /// still revise these reports.
+    pub fn note_reported(
+        &mut self,
+        source_partition: i32,
+        time_ms: i64,
+    ) -> Result<(), CombineError> {
+        let source = self
+            .sources
+            .get_mut(&source_partition)
+            .ok_or(CombineError::NotAssigned(source_partition))?;
+        source.reported_to = source.reported_to.max(time_ms);
+        Ok(())
+    }
+
+    /// Call this if somebody wants to know when the windows are reported that are over at this
+    /// time, even if there are none. On a quiet stream, nobody would tell otherwise.
+    pub fn want_report(&mut self, time_ms: i64) {
+        self.wanted_report = self.wanted_report.max(time_ms);
+    }
+
+    /// Confirms that merge has a cover in every internal partition that shows the source partition
+    /// active, and that its watermark is nowhere above `watermark`. Needed only where several
+    /// combiners share a job.
+    pub fn confirm_active(
+        &mut self,
+        source_partition: i32,
+        watermark: i64,
+    ) -> Result<(), CombineError> {
+        let source = self
+            .sources
+            .get_mut(&source_partition)
+            .ok_or(CombineError::NotAssigned(source_partition))?;
+        source.unconfirmed = source.state.idle;
+        self.internal_watermark_max = self.internal_watermark_max.max(watermark);
+        for internal in &mut self.internals {
+            internal.watermark = internal.watermark.max(watermark);
+        }
+        Ok(())
+    }
+
+    /// Takes out everything pending: at most one batch for each internal partition. Each is to be
+    /// appended as one record batch, in the order of the flushes.
+    pub fn flush(&mut self, now_ms: i64) -> Vec<PartialBatch> {
+        self.encode_rows();
+        let indexes = 0..self.internals.len();
+        indexes
+            .filter_map(|index| self.flush_internal(index, now_ms))
+            .collect()
+    }
+
+    /// True if the combiner takes no more records before a flush.
+    pub fn is_full(&self) -> bool {
+        self.pending_bytes() >= self.config.pending_bytes_max
+    }
+
+    /// Moves the pending rows into the batches of their internal partitions.
+    fn encode_rows(&mut self) {
+        if self.bypass_left == 0 {
+            let (rows, records) = (self.pending.len(), self.pending.records());
+            self.bypass_left = fold::bypass::records_to_bypass(rows, records);
+        }
+        let internals = &mut self.internals;
+        let counters = &mut self.counters;
+        let assigner = &self.assigner;
+        let mut last_watched = vec![None; internals.len()];
+        self.pending.drain(
+            |internal_partition, pane, time, order, group, accumulators| {
+                let Some(internal) = internals.get_mut(internal_partition as usize) else {
+                    return;
+                };
+                internal
+                    .builder
+                    .add_row(time, order, pane.span, group, accumulators);
+                let watched = match assigner {
+                    // There are too many sessions to watch each of them.
+                    WindowAssigner::Session(sessions) => sessions.watched(pane.span),
+                    _ => Some(*pane),
+                };
+                if let Some(pane) = watched
+                    && last_watched[internal_partition as usize].replace(pane.span)
+                        != Some(pane.span)
+                {
+                    internal.open_panes.add(pane);
+                }
+                if let RowTime::At(time) = time {
+                    internal.judged_at = internal.judged_at.max(time);
+                }
+                internal.has_data = true;
+                counters.rows_out += 1;
+            },
+        );
+        self.known_rows.clear();
+        self.encoded_bytes = 0;
+    }
+
+    /// Approximate number of bytes that wait for the next flush.
+    pub fn pending_bytes(&self) -> usize {
+        self.pending.bytes() + self.encoded_bytes
+    }
+
+    /// The next offset to read from a source partition.
+    pub fn next_offset(&self, source_partition: i32) -> Option<i64> {
+        self.sources
+            .get(&source_partition)
+            .map(|source| source.next_offset)
+    }
+
+    /// The watermark of this combiner's source partitions.
+    pub fn watermark(&self) -> i64 {
+        self.watermark
+    }
+
+    /// Each source partition's own watermark and whether it is idle. Shows an operator which
+    /// partition holds the job back.
+    pub fn source_watermarks(&self) -> impl Iterator<Item = (i32, SourceWatermark)> + '_ {
+        self.sources
+            .iter()
+            .map(|(partition, source)| (*partition, source.state))
+    }
+
+    pub fn counters(&self) -> &CombinerCounters {
+        &self.counters
+    }
+
+    /// True if this combiner has all of the job's source partitions, so that its watermark is the
+    /// job's.
+    fn is_sole(&self) -> bool {
+        self.sources.len() as i64 >= i64::from(self.config.source_partition_count)
+    }
+
+    /// The time up to which windows are over by the clock; `None` unless all source partitions are
+    /// quiet, or the job that makes their records has gone by the clock.
+    fn over_by_clock(&self, now_ms: i64) -> Option<i64> {
+        let all_quiet = self.is_sole() && self.sources.values().all(|source| source.is_quiet);
+        match all_quiet {
+            _ if !self.reports_early => None,
+            true => Some(
+                now_ms
+                    .saturating_sub(self.job.max_out_of_orderness_ms())
+                    .saturating_sub(1),
+            ),
+            false => self.reported_to().filter(|time| *time > self.watermark),
+        }
+    }
+
+    /// The time up to which the sources have all reports of another job; `None` if that is not
+    /// known.
+    fn reported_to(&self) -> Option<i64> {
+        let mut sources = self.sources.values();
+        let is_told = sources.any(|source| source.reported_to > WATERMARK_MIN);
+        // What lies before the watermark of a partition has been reported, too.
+        let sources = self.sources.values();
+        let reported = sources.map(|source| source.reported_to.max(source.state.watermark));
+        let least = reported.min().filter(|_| is_told && self.is_sole());
+        least.filter(|time| *time > WATERMARK_MIN)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,117 @@
+//! The warnings that follow from a job's counters alone.
+
+use super::{Warning, WarningKind};
+use crate::compiled::plan::Plan;
+use crate::engine::merge::MergeObserved;
+
+/// The counters of combine and merge, summed over all partitions.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Counts {
+    pub results: u64,
+    pub left_out_by_having: u64,
+    pub lookups: u64,
+    pub lookup_misses: u64,
+    pub bad_values: u64,
+    pub rule_errors: u64,
+}
+
+impl Counts {
+    /// Adds what one partition's merge has counted.
+    pub fn with(self, merge: &MergeObserved) -> Counts {
+        Counts {
+            results: self.results,
+            left_out_by_having: self.left_out_by_having + merge.left_out_by_having,
+            lookups: self.lookups + merge.lookups,
+            lookup_misses: self.lookup_misses + merge.lookup_misses,
+            bad_values: self.bad_values + merge.bad_values,
+            rule_errors: self.rule_errors + merge.rule_errors,
+        }
+    }
+}
+
+/// The warnings that follow from the counters. This is cheap.
+pub fn of_counts(plan: &Plan, counts: &Counts) -> Vec<Warning> {
+    let warnings = [
+        on_having(plan, counts),
+        on_lookups(plan, counts),
+        on_bad_values(counts),
+        on_rules(counts),
+    ];
+    warnings.into_iter().flatten().collect()
+}
+
+/// The reason why a job with joins has no result after the end of its records, if no counter has
+/// one. A job that still runs may merely be waiting for partners.
+pub fn on_no_results(plan: &Plan) -> Option<Warning> {
+    let flow = plan.flow.as_ref().filter(|flow| !flow.joins.is_empty())?;
+    let filter = match flow.filter.is_empty() {
+        true => "",
+        false => ", or where left out all joined records",
+    };
+    Some(Warning::new(
+        WarningKind::NothingJoined,
+        format!("no record found a partner{filter}"),
+        "compare the join's `on` and `within` with the records",
+    ))
+}
+
+/// Such as `1 result` and `2 results`.
+pub fn count_text(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+fn on_having(plan: &Plan, counts: &Counts) -> Option<Warning> {
+    let having = plan.results.having.as_ref()?;
+    if counts.left_out_by_having == 0 || counts.results > 0 {
+        return None;
+    }
+    let results = count_text(counts.left_out_by_having, "result");
+    Some(Warning::new(
+        WarningKind::AllLeftOutByHaving,
+        format!("{results} left out by having, and none kept"),
+        &format!("`{}` was never true", having.text()),
+    ))
+}
+
+fn on_lookups(plan: &Plan, counts: &Counts) -> Option<Warning> {
+    let (misses, lookups) = (counts.lookup_misses, counts.lookups);
+    if misses == 0 {
+        return None;
+    }
+    let summary = format!("{misses} of {} missed", count_text(lookups, "table lookup"));
+    if misses < lookups {
+        return Some(Warning::new(WarningKind::LookupsMissed, summary, ""));
+    }
+    let inputs = plan.flow.iter().flat_map(|flow| &flow.inputs);
+    let tables = inputs.filter(|input| input.is_table);
+    let tables: Vec<&str> = tables.map(|input| &*input.source.topic).collect();
+    let advice = format!(
+        "compare the join's `on` with the keys in '{}'. If these are not plain text, declare \
+         their encoding as the join's key_format. A row is found only from its own time on",
+        tables.join("', '")
+    );
+    Some(Warning::new(
+        WarningKind::AllLookupsMissed,
+        summary,
+        &advice,
+    ))
+}
+
+fn on_bad_values(counts: &Counts) -> Option<Warning> {
+    (counts.bad_values > 0).then(|| {
+        let values = count_text(counts.bad_values, "value");
+        let summary = format!("{values} of the wrong type made NULL by bad_values");
+        Warning::new(WarningKind::BadValues, summary, "")
+    })
+}
+
+fn on_rules(counts: &Counts) -> Option<Warning> {
+    (counts.rule_errors > 0).then(|| {
+        let results = count_text(counts.rule_errors, "result");
+        Warning::new(
+            WarningKind::EarlierRuleErrors,
+            format!("a rule could not be evaluated on {results}"),
+            "streamgauge alert test names the rule and the cause",
+        )
+    })
+}

@@ -1,0 +1,275 @@
+//! Finds the fields that a job names and no record has, and what their author probably meant.
+
+use std::collections::BTreeSet;
+
+use super::shape::{SampleField, fields_of};
+use super::{Warning, WarningKind, samples_as_json};
+use crate::compiled::observed::Observed;
+use crate::compiled::plan::Plan;
+use crate::formats::decode::{Decoder, PathStep, path_text};
+use crate::query::event_time::EventTime;
+
+/// The most fields of one input that get a warning.
+const WARNINGS_MAX: usize = 20;
+/// The most fields that are listed if none is near.
+const LISTED_MAX: usize = 12;
+
+/// A field that no record has.
+struct Missing {
+    /// As the declaration has it.
+    text: String,
+    /// Without the positions of elements.
+    names: Vec<String>,
+    has_elements: bool,
+}
+
+/// A warning for each field that was NULL in all records.
+pub(super) fn missing(plan: &Plan, observed: &Observed) -> Vec<Warning> {
+    let inputs = plan.inputs();
+    let mut warnings = Vec::new();
+    for (input, (source, _)) in inputs.iter().enumerate() {
+        let missing = missing_in(plan, observed, input);
+        if missing.is_empty() {
+            continue;
+        }
+        let unnest = source.unnest.join(".");
+        let fields = fields_of(&samples_as_json(plan, observed, input), &unnest);
+        let subject = match inputs.len() {
+            1 => "no record".to_owned(),
+            _ => format!("no record of '{}'", source.topic),
+        };
+        let found = explain(&missing, &fields, plan.state_text());
+        warnings.extend(found.into_iter().map(|(field, advice)| {
+            let summary = format!("{subject} has `{}`", field.text);
+            Warning::new(WarningKind::MissingField, summary, &advice)
+        }));
+    }
+    warnings
+}
+
+fn missing_in(plan: &Plan, observed: &Observed, input: usize) -> Vec<Missing> {
+    let decoders = plan.decoders();
+    let (Some(decoder), Some(seen)) = (decoders.get(input), observed.seen.get(input)) else {
+        return Vec::new();
+    };
+    if observed.decoded.get(input).is_none_or(|rows| *rows == 0) {
+        return Vec::new();
+    }
+    let optional = optional_slots(plan, input, seen);
+    let is_missing = |slot: usize| seen.get(slot) != Some(&true) && !optional.contains(&slot);
+    let paths = paths(decoder).filter(|(slot, _)| is_missing(*slot));
+    let missing = paths.map(|(_, path)| {
+        let names = path.iter().filter_map(|step| match step {
+            PathStep::Field(name) => Some(name.clone()),
+            PathStep::Element(_) => None,
+        });
+        let names: Vec<String> = names.collect();
+        Missing {
+            text: path_text(path),
+            has_elements: names.len() < path.len(),
+            names,
+        }
+    });
+    missing.take(WARNINGS_MAX).collect()
+}
+
+/// The slots that a decoder fills, with their paths.
+pub(super) fn paths(decoder: &Decoder) -> impl Iterator<Item = (usize, &[PathStep])> {
+    let paths = (0..).map(|slot| (slot, decoder.projection().path(slot)));
+    paths.take_while(|(_, path)| !path.is_empty())
+}
+
+/// The slots that a job does without. A table is searched for the job's time field, and need not
+/// have it. The time `window_time` is found in that field or in `window_end`.
+fn optional_slots(plan: &Plan, input: usize, seen: &[bool]) -> Vec<usize> {
+    let (time, is_table) = match plan.flow.as_ref().and_then(|flow| flow.inputs.get(input)) {
+        Some(input) => (&input.event_time, input.is_table),
+        None => (&plan.event_time, false),
+    };
+    let EventTime::Field {
+        expression,
+        window_end,
+        ..
+    } = time
+    else {
+        return Vec::new();
+    };
+    let slots = Vec::from_iter(expression.field_slot().into_iter().chain(*window_end));
+    match is_table || slots.iter().any(|slot| seen.get(*slot) == Some(&true)) {
+        true => slots,
+        false => Vec::from_iter(*window_end),
+    }
+}
+
+/// The advice for each missing field. `sql` has the job's expressions.
+fn explain<'m>(
+    missing: &'m [Missing],
+    fields: &[SampleField],
+    sql: &str,
+) -> Vec<(&'m Missing, String)> {
+    // The other operands of a subtraction that was meant as a name.
+    let mut operands = BTreeSet::new();
+    let mut explained = Vec::new();
+    for field in missing {
+        let advice = match hyphenated(field, fields, sql) {
+            Some((meant, rest)) => {
+                operands.extend(rest.split('-'));
+                on_hyphen(meant)
+            }
+            None => advice(field, fields, sql),
+        };
+        explained.push((field, advice));
+    }
+    explained.retain(|(field, _)| {
+        let first = field.names.first();
+        first.is_none_or(|first| !operands.contains(first.as_str()))
+    });
+    explained
+}
+
+/// The field whose name goes on with a hyphen where the missing one ends, and the rest of its name.
+fn hyphenated<'f>(
+    missing: &Missing,
+    fields: &'f [SampleField],
+    sql: &str,
+) -> Option<(&'f SampleField, &'f str)> {
+    let (last, start) = (missing.names.last()?, missing.names.join(".") + "-");
+    fields.iter().find_map(|field| {
+        let length = field.names().join(".").strip_prefix(&start)?.len();
+        let name = field.names().last()?;
+        let rest = name.get(name.len().checked_sub(length)?..)?;
+        let subtraction = format!("{last} - {}", rest.replace('-', " - "));
+        sql.contains(&subtraction).then_some((field, rest))
+    })
+}
+
+fn on_hyphen(meant: &SampleField) -> String {
+    let spelling = meant.spelling();
+    format!(
+        "a hyphen in a name is a subtraction: write `{spelling}`{}",
+        in_yaml(&spelling)
+    )
+}
+
+/// Says how to quote an expression that YAML would otherwise take apart.
+fn in_yaml(spelling: &str) -> String {
+    if spelling.starts_with('"') {
+        let quoted = spelling.replace('\'', "''");
+        format!(", and in YAML quote an expression that begins with it: '{quoted}'")
+    } else if spelling.contains("['") {
+        format!(", and inside YAML's [ ] or {{ }} quote the expression: \"{spelling}\"")
+    } else {
+        String::new()
+    }
+}
+
+fn advice(missing: &Missing, fields: &[SampleField], sql: &str) -> String {
+    let wanted = missing.names.join(".");
+    if is_compared_in_double_quotes(&wanted, sql) {
+        return format!(
+            "double quotes name a field, and texts stand in single quotes: write '{wanted}'"
+        );
+    }
+    let texts = fields.iter().filter(|field| field.holds_json);
+    for field in texts {
+        if let Some(rest) = wanted.strip_prefix(&(field.names().join(".") + ".")) {
+            let text = field.spelling();
+            return format!("`{text}` is a text with JSON: write json_value({text}, '$.{rest}')");
+        }
+    }
+    let ranked = fields.iter().filter_map(|field| {
+        let distance = distance(&wanted, &field.names().join("."))?;
+        Some(((distance, field.names().len()), field))
+    });
+    let Some((_, nearest)) = ranked.min_by_key(|(rank, _)| *rank) else {
+        return listing(fields);
+    };
+    let spelling = nearest.spelling();
+    match nearest.within_list() {
+        Some((list, name)) if !missing.has_elements => format!(
+            "`{name}` is inside the list `{list}`: declare from.unnest: {list} to get a row for \
+             each element, and write `{name}`"
+        ),
+        _ if nearest.names().join(".") != wanted => {
+            let quoting = in_yaml(&spelling);
+            match quoting.strip_prefix(", and i") {
+                Some(rest) => format!("did you mean `{spelling}`? I{rest}"),
+                None => format!("did you mean `{spelling}`?"),
+            }
+        }
+        _ if !nearest.has_value => "it is null wherever it is present".to_owned(),
+        _ if spelling != missing.text => format!("did you mean `{spelling}`?"),
+        _ => String::new(),
+    }
+}
+
+/// True if the name stands in double quotes where a text usually does.
+fn is_compared_in_double_quotes(name: &str, sql: &str) -> bool {
+    const BEFORE_TEXTS: [&str; 7] = ["=", "<>", "LIKE", "IN (", "THEN", "ELSE", "||"];
+    // A line of the plan's text begins with `column = `, which is no comparison.
+    let expressions = sql.lines().map(|line| match line.split_once(" = ") {
+        Some((_, rest)) if !line.starts_with("where") && !line.starts_with("join") => rest,
+        _ => line,
+    });
+    let quoted = format!("\"{name}\"");
+    for expression in expressions {
+        for (at, _) in expression.match_indices(&quoted) {
+            let before = expression[..at].trim_end();
+            let is_listed = before.ends_with(',') && before.contains(" IN (");
+            if is_listed || BEFORE_TEXTS.iter().any(|sign| before.ends_with(sign)) {
+                return true;
+            }
+        }
+    }
+    false
+}
+
+/// How unlikely it is that `present` was meant by `wanted`; `None` if it surely was not.
+fn distance(wanted: &str, present: &str) -> Option<usize> {
+    if wanted == present {
+        return Some(0);
+    }
+    if wanted.starts_with(&format!("{present}.")) {
+        return None;
+    }
+    // Letter case and separators, as in `orderId` and `order_id`, make no difference.
+    let parts = |path: &str| -> Vec<String> {
+        let letters = |part: &str| part.replace(['_', '-', '@', ' '], "").to_lowercase();
+        path.split('.').map(letters).collect()
+    };
+    let (wanted, present) = (parts(wanted), parts(present));
+    let typos = |wanted: &[String], present: &[String]| {
+        let (wanted, present) = (wanted.concat(), present.concat());
+        let edits = strsim::damerau_levenshtein(&wanted, &present);
+        let length = wanted.chars().count().max(present.chars().count());
+        let allowed = if length < 3 { 0 } else { 1 + length / 6 };
+        (edits <= allowed.min(3)).then_some(edits)
+    };
+    // A prefix such as `payload.` was forgotten, or is one too many.
+    let shared = wanted.len().min(present.len());
+    let tails = (
+        &wanted[wanted.len() - shared..],
+        &present[present.len() - shared..],
+    );
+    let lasts = (&wanted[wanted.len() - 1..], &present[present.len() - 1..]);
+    let distances = [
+        typos(&wanted, &present).map(|edits| 1 + 3 * edits),
+        typos(tails.0, tails.1).map(|edits| 2 + 3 * edits),
+        typos(lasts.0, lasts.1).map(|edits| 6 + 3 * edits),
+    ];
+    distances.into_iter().flatten().min()
+}
+
+/// Names the top-level fields.
+fn listing(fields: &[SampleField]) -> String {
+    let top = fields.iter().filter(|field| field.names().len() == 1);
+    let mut names: Vec<String> = top.map(SampleField::spelling).collect();
+    if names.is_empty() {
+        return String::new();
+    }
+    if names.len() > LISTED_MAX {
+        names.truncate(LISTED_MAX);
+        names.push("…".to_owned());
+    }
+    format!("recent records have {}", names.join(", "))
+}

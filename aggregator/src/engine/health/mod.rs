@@ -1,0 +1,194 @@
+//! Diagnoses a job that runs without an error and yet computes nothing, or the wrong thing.
+//!
+//! Combine and merge only count and keep a few sample records. This module turns those facts into
+//! [`Warning`]s, for the broker and for `job test` alike. [`Recent`] decides whether a job is
+//! *blind*: most of its recent records are unreadable or late.
+
+mod counts;
+mod fields;
+mod filter;
+mod recent;
+mod shape;
+mod texts;
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::combine::CombinerCounters;
+use crate::compiled::observed::Observed;
+use crate::compiled::plan::Plan;
+use crate::formats::decode::{CSV_HEADER_IN_ANOTHER_ORDER, repaired};
+
+pub use counts::{Counts, count_text, of_counts, on_no_results};
+pub use recent::{Fates, Progress, Recent, Sight};
+
+/// Something that probably makes the results of a job differ from what its author wants.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Warning {
+    pub kind: WarningKind,
+    /// The problem in a few words. It quotes nothing but the declaration, so it may be shown to
+    /// users who may not read the source topic.
+    pub summary: String,
+    /// The summary with its cause and remedy. It may quote source records.
+    pub text: String,
+}
+
+/// The kinds of warnings, the most serious first.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum WarningKind {
+    RuleError,
+    MissingField,
+    AllLookupsMissed,
+    /// A job over a derived topic counts each revision as a new record.
+    CountsRevisions,
+    NumbersAsTexts,
+    AllLeftOutByWhere,
+    AllLeftOutByHaving,
+    /// Only a trial has this.
+    NothingJoined,
+    /// Some table lookups found no row.
+    LookupsMissed,
+    BadValues,
+    /// Rules failed on results that are no longer recent.
+    EarlierRuleErrors,
+    /// Follows from the declarations alone.
+    Declaration,
+    /// A kind of a newer broker.
+    #[default]
+    #[serde(other)]
+    Other,
+}
+
+impl WarningKind {
+    /// The kinds that put the results as a whole in doubt, with their names in JSON and metrics.
+    pub const SERIOUS: [(WarningKind, &str); 7] = [
+        (WarningKind::RuleError, "rule_error"),
+        (WarningKind::MissingField, "missing_field"),
+        (WarningKind::AllLookupsMissed, "all_lookups_missed"),
+        (WarningKind::CountsRevisions, "counts_revisions"),
+        (WarningKind::NumbersAsTexts, "numbers_as_texts"),
+        (WarningKind::AllLeftOutByWhere, "all_left_out_by_where"),
+        (WarningKind::AllLeftOutByHaving, "all_left_out_by_having"),
+    ];
+
+    pub fn is_serious(self) -> bool {
+        WarningKind::SERIOUS.iter().any(|(kind, _)| *kind == self)
+    }
+}
+
+impl Warning {
+    fn new(kind: WarningKind, summary: String, advice: &str) -> Warning {
+        let text = match advice {
+            "" => summary.clone(),
+            advice => format!("{summary}; {advice}"),
+        };
+        Warning {
+            kind,
+            summary,
+            text,
+        }
+    }
+
+    pub fn of_counted_revisions() -> Warning {
+        Warning::new(
+            WarningKind::CountsRevisions,
+            "the job counts every revision of its source's results".to_owned(),
+            "to correct it, raise metadata.version to 31 with kafka-features",
+        )
+    }
+
+    pub fn of_declaration(text: String) -> Warning {
+        Warning::new(WarningKind::Declaration, text, "")
+    }
+}
+
+/// The warnings that follow from the source records. This decodes the samples again, so call it
+/// about once a second at most.
+pub fn of_records(plan: &Plan, counters: &CombinerCounters) -> Vec<Warning> {
+    let observed = &counters.observed;
+    if plan.rules.is_some() {
+        let samples = observed.samples.iter();
+        let results = samples.filter_map(|it| plan.decoder.to_json(it.value.as_deref()?).ok());
+        return of_results(plan, results);
+    }
+    let mut warnings = fields::missing(plan, observed);
+    warnings.extend(shape_of_source(plan, counters));
+    warnings.extend(texts::compared(plan, observed));
+    warnings.extend(filter::all_left_out(plan, counters));
+    warnings
+}
+
+/// The warning for a source whose records are not laid out as it is declared.
+fn shape_of_source(plan: &Plan, counters: &CombinerCounters) -> Option<Warning> {
+    let observed = &counters.observed;
+    if counters.bad.contains_key(CSV_HEADER_IN_ANOTHER_ORDER) {
+        let summary = "a header line has the columns in another order".to_owned();
+        let advice =
+            "cells are read by position: list the columns in from.format.csv as the file has them";
+        return Some(Warning::new(WarningKind::MissingField, summary, advice));
+    }
+    let mut sources = plan.inputs().into_iter().enumerate();
+    let (_, (source, _)) = sources.find(|(input, (source, _))| {
+        !source.unnest.is_empty() && observed.decoded.get(*input).is_none_or(|rows| *rows == 0)
+    })?;
+    (observed.skipped > 0).then(|| {
+        let summary = format!("no record has an element in `{}`", source.unnest.join("."));
+        Warning::new(
+            WarningKind::MissingField,
+            summary,
+            "compare unnest with an example",
+        )
+    })
+}
+
+/// A warning for each rule of an alert topic's plan that cannot be evaluated on one of these
+/// results, which are JSON.
+pub fn of_results(plan: &Plan, results: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<Warning> {
+    let Some(rules) = &plan.rules else {
+        return Vec::new();
+    };
+    let mut failures = BTreeMap::new();
+    for result in results {
+        failures.extend(rules.failures(result.as_ref()));
+    }
+    let warnings = failures.into_iter().map(|(alert, cause)| {
+        let advice = format!(
+            "{cause}. The rule treats such a result as no data: mend the rule, or convert the \
+             column with try_cast in the declaration of '{}'",
+            plan.source.topic
+        );
+        Warning::new(WarningKind::RuleError, rule_error_summary(alert), &advice)
+    });
+    warnings.collect()
+}
+
+/// How many records combine has read, where each element of an unnested list is one.
+pub fn rows_in(counters: &CombinerCounters) -> u64 {
+    let decoded = counters.observed.decoded.iter().sum();
+    counters.records_in.max(decoded)
+}
+
+/// The [`Warning::summary`] for a rule that cannot be evaluated.
+pub fn rule_error_summary(alert: &str) -> String {
+    format!("rule {alert} cannot be evaluated")
+}
+
+/// The sample records of one input, as JSON. Those that cannot be decoded are left out.
+fn samples_as_json(plan: &Plan, observed: &Observed, input: usize) -> Vec<serde_json::Value> {
+    let decoders = plan.decoders();
+    let samples = observed.samples.iter();
+    let samples = samples.filter(|sample| sample.input() == input);
+    let parsed = samples.filter_map(|sample| {
+        let value = sample.value.as_deref()?;
+        let json = decoders.get(input)?.to_json(value).ok();
+        let json = repaired(json.as_deref().map_or(value, str::as_bytes))?;
+        serde_json::from_str(&json).ok()
+    });
+    parsed.collect()
+}
+
+#[cfg(test)]
+mod tests;

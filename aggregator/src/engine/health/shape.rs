@@ -1,0 +1,166 @@
+//! The fields that sample records have, and how an expression names them.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+
+use crate::query::expression::is_bare_name;
+use crate::types::diagnostic::shortened;
+
+/// The most fields that are collected from the samples of one input.
+const FIELDS_MAX: usize = 2_000;
+/// The most elements of one list that are looked at.
+const ELEMENTS_MAX: usize = 16;
+/// The most values that are looked at. Pairs are walked twice, which doubles at each depth.
+const VISITS_MAX: usize = 50_000;
+/// The name of a record that is a list.
+const WHOLE_VALUE: &str = "value";
+
+/// A field of the samples.
+#[derive(Debug, Default)]
+pub(super) struct SampleField {
+    /// The names from the top of the record. Lists add none.
+    names: Vec<String>,
+    /// How many of the names `from.unnest` takes away.
+    unnested: usize,
+    /// For each other list around the field, how many names lead to it.
+    lists: Vec<usize>,
+    /// False if it is null wherever it is present.
+    pub has_value: bool,
+    /// True if it is a text that begins like a JSON object.
+    pub holds_json: bool,
+}
+
+/// The fields of these records. `unnest` is the path in `from.unnest`, or empty.
+pub(super) fn fields_of(records: &[Value], unnest: &str) -> Vec<SampleField> {
+    let mut walk = Walk {
+        unnest: format!("{unnest}."),
+        names: Vec::new(),
+        lists: Vec::new(),
+        fields: BTreeMap::new(),
+        visits: 0,
+    };
+    for record in records {
+        match record {
+            Value::Array(_) => walk.member(WHOLE_VALUE, record),
+            _ => walk.descend(record),
+        }
+    }
+    walk.fields.into_values().collect()
+}
+
+struct Walk {
+    /// With a dot at the end.
+    unnest: String,
+    names: Vec<String>,
+    lists: Vec<usize>,
+    fields: BTreeMap<Vec<String>, SampleField>,
+    visits: usize,
+}
+
+impl Walk {
+    /// The parser has bounded the depth.
+    fn descend(&mut self, value: &Value) {
+        self.visits += 1;
+        match value {
+            _ if self.visits > VISITS_MAX => {}
+            Value::Object(members) => {
+                for (name, member) in members {
+                    self.member(name, member);
+                }
+            }
+            Value::Array(elements) => {
+                for (name, member) in elements.iter().filter_map(key_and_value) {
+                    self.member(name, member);
+                }
+                self.lists.push(self.names.len());
+                for element in elements.iter().take(ELEMENTS_MAX) {
+                    self.descend(element);
+                }
+                self.lists.pop();
+            }
+            _ => {}
+        }
+    }
+
+    fn member(&mut self, name: &str, value: &Value) {
+        if self.fields.len() >= FIELDS_MAX || self.visits > VISITS_MAX {
+            return;
+        }
+        self.names.push(shortened(name));
+        let is_unnested = |length: &usize| {
+            let list = self.names[..*length].join(".");
+            self.unnest.starts_with(&format!("{list}."))
+        };
+        let (unnested, lists): (Vec<usize>, Vec<usize>) =
+            self.lists.iter().copied().partition(is_unnested);
+        let field = self.fields.entry(self.names.clone());
+        let field = field.or_insert_with(|| SampleField {
+            names: self.names.clone(),
+            unnested: unnested.last().copied().unwrap_or(0),
+            lists,
+            ..SampleField::default()
+        });
+        field.has_value |= !value.is_null();
+        field.holds_json |= value.as_str().is_some_and(|text| text.starts_with('{'));
+        self.descend(value);
+        self.names.pop();
+    }
+}
+
+/// An element of a list of key/value pairs, which a path reads like a member of an object.
+fn key_and_value(element: &Value) -> Option<(&str, &Value)> {
+    let first = |names: &[&str]| names.iter().find_map(|name| element.get(name));
+    let key = first(&["key", "Key", "name", "Name"])?;
+    Some((key.as_str()?, first(&["value", "Value"])?))
+}
+
+impl SampleField {
+    /// The names by which an expression reaches the field, lists aside.
+    pub fn names(&self) -> &[String] {
+        &self.names[self.unnested..]
+    }
+
+    /// If the field is inside a list: the list's path for `from.unnest`, and the field's name then.
+    pub fn within_list(&self) -> Option<(String, String)> {
+        let (list, rest) = self.names.split_at(*self.lists.last()?);
+        Some((spelling(list), spelling(rest)))
+    }
+
+    /// The field as an expression. It takes the first element of each list on its way.
+    pub fn spelling(&self) -> String {
+        let mut text = String::new();
+        for (at, name) in self.names.iter().enumerate().skip(self.unnested) {
+            for _ in self.lists.iter().filter(|length| **length == at) {
+                text.push_str("[1]");
+            }
+            push_name(&mut text, name);
+        }
+        text
+    }
+}
+
+fn spelling(names: &[String]) -> String {
+    let mut text = String::new();
+    for name in names {
+        push_name(&mut text, name);
+    }
+    text
+}
+
+/// A key with dots needs no quotes, since a path finds it.
+fn push_name(path: &mut String, name: &str) {
+    let is_plain = |part: &str| {
+        let is_word = |letter: char| letter.is_alphanumeric() || letter == '_';
+        part.chars().all(is_word) && part.starts_with(|first: char| !first.is_ascii_digit())
+    };
+    let is_keyword = path.is_empty() && !name.contains('.') && !is_bare_name(name);
+    let is_bare = name.split('.').all(is_plain) && !is_keyword;
+    let step = match (is_bare, path.is_empty()) {
+        (true, true) => name.to_owned(),
+        (true, false) => format!(".{name}"),
+        (false, true) => format!("\"{}\"", name.replace('"', "\"\"")),
+        (false, false) => format!("['{}']", name.replace('\'', "''")),
+    };
+    path.push_str(&step);
+}

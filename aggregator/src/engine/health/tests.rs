@@ -1,0 +1,364 @@
+//! Runs jobs over a few records, and checks the warnings that they get.
+
+use streamgauge_protocol::batch::BatchBuilder;
+
+use super::*;
+use crate::compiled::flow::source_id;
+use crate::tools::trial::{Outcome, Trial};
+use crate::validation::check::{SourceTopic, compile, compile_over};
+
+const NOW_MS: i64 = 1_767_268_801_000;
+const HEAD: &str = "topic: t\ntime: record\nwindow: { tumbling: 1m }\n";
+
+/// `inputs` has the values of each input's records. All have the key `k`.
+fn run(plan: &Plan, inputs: &[&[&str]]) -> Outcome {
+    let sources: Vec<i32> = (0..inputs.len()).map(|input| source_id(input, 0)).collect();
+    let mut trial = Trial::new(plan.clone(), &sources, NOW_MS);
+    for (source, values) in sources.iter().zip(inputs).rev() {
+        let mut batch = BatchBuilder::new();
+        for value in *values {
+            batch.push(NOW_MS, Some(b"k"), Some(value.as_bytes()), &[]);
+        }
+        trial.add(*source, &batch.build().unwrap()).unwrap();
+    }
+    for source in sources {
+        trial.end(source).unwrap();
+    }
+    trial.conclude().unwrap()
+}
+
+fn warnings_of(text: &str, inputs: &[&[&str]]) -> Vec<String> {
+    let plan = compile("t", text).unwrap();
+    let warnings = run(&plan, inputs).warnings(&plan).into_iter();
+    warnings.map(|warning| warning.text).collect()
+}
+
+/// Checks that the job gets exactly one warning for each of `expected`, which is a part of it.
+#[track_caller]
+fn check_text(text: &str, inputs: &[&[&str]], expected: &[&str]) {
+    let warnings = warnings_of(text, inputs);
+    let mut pairs = warnings.iter().zip(expected);
+    assert!(
+        warnings.len() == expected.len() && pairs.all(|(warning, part)| warning.contains(part)),
+        "{text}\nnot {expected:#?}\nbut {warnings:#?}"
+    );
+}
+
+#[track_caller]
+fn check(body: &str, records: &[&str], expected: &[&str]) {
+    let text = format!("{HEAD}from: {{ topic: s }}\n{body}\n");
+    check_text(&text, &[records], expected);
+}
+
+#[track_caller]
+fn check_sum(field: &str, record: &str, expected: &str) {
+    let body = format!("aggregate:\n  n: sum({field})");
+    check(&body, &[record], &[expected]);
+}
+
+#[test]
+fn a_missing_field_is_named_with_the_nearest_one() {
+    let expected = "no record has `amout`; did you mean `amount`?";
+    check_sum("amout", r#"{"amount":3,"account":1}"#, expected);
+    for (field, record, meant) in [
+        ("Amount", r#"{"amount":3}"#, "amount"),
+        ("order_total", r#"{"orderTotal":3}"#, "orderTotal"),
+        ("amount", r#"{"payload":{"amount":3}}"#, "payload.amount"),
+        ("amout", r#"{"payload":{"amount":3}}"#, "payload.amount"),
+        ("payload.amount", r#"{"amount":3}"#, "amount"),
+        ("before.n", r#"{"before":null,"after":{"n":3}}"#, "after.n"),
+        (
+            "after.price",
+            r#"{"payload":{"before":{"price":1},"after":{"price":3}}}"#,
+            "payload.after.price",
+        ),
+        ("timestamp", r#"{"@timestamp":3}"#, "\"@timestamp\""),
+        (
+            "items[1].prise",
+            r#"{"items":[{"price":3}]}"#,
+            "items[1].price",
+        ),
+        ("log.levl", r#"{"log.level":3,"other":NaN}"#, "log.level"),
+        (
+            "tags.cod",
+            r#"{"tags":[{"key":"code","value":3}]}"#,
+            "tags.code",
+        ),
+        ("größe", r#"{"Größe":3}"#, "Größe"),
+    ] {
+        check_sum(field, record, &format!("did you mean `{meant}`?"));
+    }
+}
+
+#[test]
+fn without_a_near_name_the_fields_are_listed() {
+    check_sum(
+        "price",
+        r#"{"a":1,"b":{"c":2}}"#,
+        "recent records have a, b",
+    );
+    check_sum("x", r#"{"y":1}"#, "recent records have y");
+    check_sum(
+        "price",
+        r#"{"price":null}"#,
+        "it is null wherever it is present",
+    );
+}
+
+#[test]
+fn a_field_that_one_record_has_is_not_missing() {
+    let mut records = vec![r#"{"a":1}"#; 500];
+    records.push(r#"{"b":1}"#);
+    check("aggregate: { n: sum(b) }", &records, &[]);
+    check("aggregate: { n: sum(b) }", &["no JSON"], &[]);
+}
+
+#[test]
+fn window_time_is_not_missing_in_results_that_have_window_end() {
+    let text = "topic: t\nfrom: { topic: s }\ntime: { field: window_time }\n\
+                window: { tumbling: 1h }\naggregate: { n: count(*) }\n";
+    check_text(text, &[&[r#"{"window_end":"2026-01-01T12:00:00Z"}"#]], &[]);
+    check_text(text, &[&["{}"]], &["no record has `window_time`"]);
+}
+
+#[test]
+fn a_field_inside_a_list_needs_unnest() {
+    let record = r#"{"logs":[{"scopes":[{"bytes":3}]}]}"#;
+    for field in ["bytes", "logs.scopes.bytes"] {
+        check_sum(field, record, "declare from.unnest: logs.scopes ");
+    }
+}
+
+#[test]
+fn names_under_unnest_are_those_of_the_elements_and_of_what_surrounds_them() {
+    let record = r#"{"host":2,"logs":[{"bytes":"3","tags":[{"size":1}]},{"bytes":"4"}]}"#;
+    for (expression, expected) in [
+        ("sum(bytes + host)", &[][..]),
+        ("sum(byts)", &["did you mean `bytes`?"]),
+        ("sum(hots)", &["did you mean `host`?"]),
+        ("sum(size)", &["declare from.unnest: logs.tags "]),
+        ("max(bytes)", &["compared numbers as texts"]),
+    ] {
+        let from = "from: { topic: s, unnest: logs }";
+        let text = format!("{HEAD}{from}\naggregate:\n  n: {expression}\n");
+        check_text(&text, &[&[record]], expected);
+    }
+}
+
+#[test]
+fn values_that_became_null_are_counted() {
+    let text =
+        format!("{HEAD}from: {{ topic: s, bad_values: null }}\naggregate: {{ n: sum(a) }}\n");
+    let records = [r#"{"a":"-"}"#, r#"{"a":1}"#, r#"{"a":"-"}"#];
+    check_text(
+        &text,
+        &[&records],
+        &["2 values of the wrong type made NULL"],
+    );
+}
+
+#[test]
+fn the_fields_of_other_formats_are_found_too() {
+    for (format, record, field, meant) in [
+        ("logfmt", "level=info took=3", "tok", "took"),
+        (
+            "connect_json",
+            r#"{"schema":null,"payload":{"price":3}}"#,
+            "prize",
+            "price",
+        ),
+    ] {
+        let from = format!("from: {{ topic: s, format: {format} }}");
+        let text = format!("{HEAD}{from}\naggregate: {{ n: sum({field}) }}\n");
+        check_text(&text, &[&[record]], &[&format!("did you mean `{meant}`?")]);
+    }
+}
+
+#[test]
+fn a_field_inside_a_text_needs_json_value() {
+    let record = r#"{"message":"{\"bytes\":3}"}"#;
+    check_sum("message.bytes", record, "json_value(message, '$.bytes')");
+}
+
+#[test]
+fn a_text_in_double_quotes_is_a_field() {
+    let (quotes, none) = ("texts stand in single quotes: write 'paid'", "none kept");
+    let record = [r#"{"status":"paid"}"#];
+    for condition in ["status = \"paid\"", "status IN ('x', \"paid\")"] {
+        let body = format!("where: {condition}\naggregate: {{ n: count(*) }}");
+        check(&body, &record, &[quotes, none]);
+    }
+    let body = "aggregate:\n  n: count(*) filter (where status <> \"paid\")";
+    check(body, &record, &[quotes]);
+    let body = "group_by: { s: '\"Status\"' }\naggregate: { n: count(*) }";
+    check(body, &record, &["did you mean `status`?"]);
+}
+
+#[test]
+fn a_hyphen_in_a_name_is_a_subtraction() {
+    let group = |name: &str| format!("group_by: [g: {name}]\naggregate: {{ n: count(*) }}");
+    let expected = "write `labels['app-tier']`, and inside YAML's [ ] or { } quote the expression: \
+                    \"labels['app-tier']\"";
+    let record = r#"{"labels":{"app-tier":"web"},"x-request-id":"7"}"#;
+    check(&group("labels.app-tier"), &[record], &[expected]);
+    check(&group("x-request-id"), &[record], &["'\"x-request-id\"'"]);
+    check(&group("\"labels['app-tier']\""), &[record], &[]);
+    check(&group("'\"x-request-id\"'"), &[record], &[]);
+}
+
+#[test]
+fn a_filter_that_leaves_out_everything_shows_the_values_that_it_met() {
+    let body = "where: status = 'paid'\naggregate: { n: count(*) }";
+    let (upper, lower) = (r#"{"status":"PAID"}"#, r#"{"status":"paid"}"#);
+    let expected = "2 records left out by where, and none kept; `status = 'paid'` was never true: \
+                    in recent records, status is 'PAID'";
+    check(body, &[upper, "{", upper], &[expected]);
+    check(body, &[upper, "{", "{", lower], &[]);
+    let filter = "topic: t\nfrom: { topic: s }\nwhere: status = 'paid'\n";
+    check_text(filter, &[&[upper, upper]], &[expected]);
+    check_text(filter, &[&[upper, lower]], &[]);
+}
+
+#[test]
+fn having_that_leaves_out_everything_is_named() {
+    let body = "group_by: [k]\naggregate: { n: count(*) }\nhaving: n >= 2";
+    let (a, b) = (r#"{"k":"a"}"#, r#"{"k":"b"}"#);
+    check(body, &[a], &["1 result left out by having"]);
+    check(body, &[a, b, b], &[]);
+}
+
+#[test]
+fn numbers_that_are_ordered_as_texts_are_named() {
+    let records = [
+        r#"{"a":"9.5","b":"30.0","name":"x","n":1}"#,
+        r#"{"a":"-","b":"4","name":"y","n":2}"#,
+    ];
+    for (expression, is_warned) in [
+        ("max(a)", true),
+        ("min(b) filter (where n > 0)", true),
+        ("max_by(name, b)", true),
+        ("count(*) filter (where a > b)", true),
+        ("max(name)", false),
+        ("max(n)", false),
+        ("max(cast(b as double))", false),
+        ("max(cast(n as string))", false),
+        ("count(*) filter (where a = b)", false),
+        ("count(*) filter (where a > '5')", false),
+    ] {
+        let expected = ["`m` compared numbers as texts"];
+        let expected = &expected[..usize::from(is_warned)];
+        check(
+            &format!("aggregate:\n  m: {expression}"),
+            &records,
+            expected,
+        );
+    }
+    let filter = "topic: t\nfrom: { topic: s }\nwhere: a > b\n";
+    let expected = "write cast(a as double) and cast(b as double)";
+    check_text(filter, &[&records], &[expected]);
+}
+
+#[test]
+fn lookups_that_miss_are_counted_and_all_of_them_name_key_format() {
+    let text = "topic: t\nfrom: { topic: s, as: s }\ntime: { field: t, unit: ms }\n\
+                join: { table: u, as: u, on: u.key = s.id }\nselect: [s.id, u.name]\n";
+    let [hit, miss] = ["k", "x"].map(|id| format!(r#"{{"id":"{id}","t":{NOW_MS}}}"#));
+    let table: &[&str] = &[r#"{"name":"a"}"#];
+    check_text(text, &[&[&hit], table], &[]);
+    check_text(text, &[&[&hit, &miss], table], &["1 of 2 table lookups"]);
+    check_text(text, &[&[&miss], table], &["key_format"]);
+    let expected = "no record of 'u' has `name`; did you mean `Name`?";
+    check_text(text, &[&[&hit], &[r#"{"Name":"a"}"#]], &[expected]);
+}
+
+#[test]
+fn a_rule_that_cannot_be_evaluated_is_named_and_counted() {
+    let source = "topic: s\nfrom: { topic: r }\ntime: record\nwindow: { tumbling: 1m }\n\
+                  aggregate: { slowest: max(x), n: count(*) }\n";
+    let rules = "topic: t\nfrom: { topic: s }\nrules:\n\
+                 - { alert: Slow, expr: slowest > 2 }\n\
+                 - { alert: Either, expr: slowest > 2 or n > 0 }\n\
+                 - { alert: Odd, anomaly: { of: slowest } }\n";
+    let plan = compile_over("t", rules, |_| SourceTopic::of(Some(source))).unwrap();
+    let failing = |slowest: &str| {
+        let result = format!(r#"{{"slowest":{slowest},"n":1}}"#);
+        let outcome = run(&plan, &[&[&result]]);
+        let warnings = of_records(&plan, &outcome.counters).into_iter();
+        let summaries: Vec<String> = warnings.map(|warning| warning.summary).collect();
+        assert_eq!(outcome.merge.rule_errors, u64::from(!summaries.is_empty()));
+        summaries
+    };
+    assert_eq!(failing("\"-\""), ["Odd", "Slow"].map(rule_error_summary));
+    for fine in ["9.5", "\"9.5\"", "6.02e40", "null"] {
+        assert_eq!(failing(fine), [""; 0], "{fine}");
+    }
+}
+
+#[test]
+fn the_kinds_have_the_same_names_in_json_and_metrics() {
+    for (kind, name) in WarningKind::SERIOUS {
+        assert_eq!(serde_json::json!(kind), name);
+    }
+    let newer: Warning = serde_json::from_str(r#"{"kind":"newer","text":"a"}"#).unwrap();
+    assert_eq!(newer.kind, WarningKind::Other);
+}
+
+#[test]
+fn a_few_texts_are_enough_to_warn_of_their_order() {
+    let mut dashes = vec![r#"{"b":"30.0"}"#, r#"{"b":"9.5"}"#];
+    dashes.extend([r#"{"b":"-"}"#; 20]);
+    let max = "aggregate: { m: max(b) }";
+    check(max, &dashes, &["`m` compared numbers as texts"]);
+    let placeholder = [r#"{"b":30}"#, r#"{"b":9.5}"#, r#"{"b":"-"}"#];
+    check(
+        max,
+        &placeholder,
+        &["\"-\" is greater than every number: write try_cast(b as double)"],
+    );
+    let greatest = "aggregate:\n  m: sum(greatest(a, b))";
+    check(
+        greatest,
+        &[r#"{"a":"30","b":"9"}"#],
+        &["`m` compared numbers as texts"],
+    );
+}
+
+#[test]
+fn an_inner_list_that_no_record_has_is_named() {
+    let job = |path: &str| {
+        format!("{HEAD}from: {{ topic: s, unnest: {path} }}\naggregate: {{ n: count(*) }}\n")
+    };
+    let records = [
+        r#"{"m":[{"sum":{"points":[1]}}]}"#,
+        r#"{"m":[{"gauge":{"points":[1]}}]}"#,
+    ];
+    check_text(&job("m.gauge.points"), &[&records], &[]);
+    check_text(
+        &job("m.gauge.pionts"),
+        &[&records],
+        &["no record has an element in `m.gauge.pionts`"],
+    );
+}
+
+#[test]
+fn a_header_line_in_another_order_is_named() {
+    let from = "from: { topic: s, format: { csv: [fare: number, tip: number] } }";
+    let job = format!("{HEAD}{from}\naggregate: {{ n: sum(fare) }}\n");
+    check_text(
+        &job,
+        &[&["tip,fare", "1,10"]],
+        &["the columns in another order"],
+    );
+}
+
+#[test]
+fn pairs_within_pairs_take_bounded_time() {
+    let nested = (0..60).fold("1".to_owned(), |inner, _| {
+        format!(r#"[{{"key":"value","value":{inner}}}]"#)
+    });
+    check_sum(
+        "amount",
+        &format!(r#"{{"a":{nested}}}"#),
+        "no record has `amount`",
+    );
+}

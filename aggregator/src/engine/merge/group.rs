@@ -1,0 +1,189 @@
+//! What the operator of a job's windows needs of one group.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use super::operator::{Report, Reported, Reporter};
+use super::state::{StateReader, StateWriter};
+use crate::compiled::alert::{Rules, Usual};
+use crate::types::codec::CodecError;
+use crate::windowing::accumulator::Accumulator;
+use crate::windowing::accumulator::aggregates::Aggregates;
+use crate::windowing::accumulator::row::RowLayout;
+use crate::windowing::window::Window;
+
+/// The state of one group.
+pub(super) trait GroupWindows: Debug + Send {
+    /// Decides which windows there are.
+    type Assigner: Debug + Send;
+
+    /// True if small groups may be packed; see [`super::groups`].
+    const PACKS: bool = true;
+
+    fn new() -> Self;
+
+    /// Drops the whole state, but keeps its memory for that of another group.
+    fn clear(&mut self);
+
+    /// The last window of a pane if all its windows are closed at `late_at`. A row of that pane is
+    /// then late.
+    fn late_window(
+        &self,
+        assigner: &Self::Assigner,
+        pane: Window,
+        late_at: i64,
+    ) -> Result<Option<Window>, CodecError>;
+
+    /// Adds a row that is not late. It counts in all windows that are open at `late_at`.
+    fn add(&mut self, rules: &Shared<Self::Assigner>, pane: Window, row: Aggregates, late_at: i64);
+
+    /// The time in the abridged state of a group that has only this pane, once a row is added.
+    /// `None` if such a row may do more than change the aggregates. See [`super::shortcut`].
+    fn abridged_time(_rules: &Shared<Self::Assigner>, _pane: Window, _late_at: i64) -> Option<i64> {
+        None
+    }
+
+    /// The first window with something to report.
+    fn next(&self) -> Option<Window>;
+
+    /// True if the group has records in [`GroupWindows::next`]. Only empty windows have none.
+    fn has_records_in_next(&self) -> bool;
+
+    /// The last open window of which early results are written, if only the latest one of a group
+    /// counts. `over_at` is the time up to which windows are over.
+    fn latest_open(assigner: &Self::Assigner, over_at: i64) -> Option<Window>;
+
+    /// Reports [`GroupWindows::next`].
+    fn report(
+        &mut self,
+        rules: &Shared<Self::Assigner>,
+        late_at: i64,
+        reporter: &mut GroupReporter<'_>,
+    );
+
+    /// Drops what only windows closed at `late_at` need.
+    fn forget(&mut self, assigner: &Self::Assigner, late_at: i64);
+
+    /// The time at which the last window closes that holds anything. `None` if there is none.
+    fn last_close(&self, assigner: &Self::Assigner) -> Option<i64>;
+
+    /// Adds the panes that hold rows and have windows left to report.
+    fn open_panes(&self, assigner: &Self::Assigner, panes: &mut BTreeSet<Window>);
+
+    /// See [`super::operator::Operator::usual_at`].
+    fn usual_at(
+        &self,
+        _assigner: &Self::Assigner,
+        _alert: &str,
+        _starts_ms: &[i64],
+    ) -> Option<Vec<Usual>> {
+        None
+    }
+
+    /// The assigner with other alert rules; `None` if the group has none.
+    fn with_rules(_rules: &Arc<Rules>) -> Option<Self::Assigner> {
+        None
+    }
+
+    /// Goes on under other alert rules than those of `assigner`.
+    fn change_rules(
+        &mut self,
+        _assigner: &Self::Assigner,
+        _later: &Self::Assigner,
+        _reporter: &mut GroupReporter<'_>,
+    ) {
+    }
+
+    /// Approximate memory, besides the value itself. Takes the same short time however much there
+    /// is.
+    fn bytes(&self) -> usize;
+
+    /// Writes the state. Equal states give equal bytes.
+    fn save(&self, writer: &mut StateWriter<'_>);
+
+    /// Reads what [`GroupWindows::save`] wrote, into a group without state.
+    fn restore(
+        &mut self,
+        assigner: &Self::Assigner,
+        reader: &mut StateReader<'_, '_>,
+    ) -> Result<(), CodecError>;
+}
+
+/// What all groups of a job have in common.
+#[derive(Debug)]
+pub(super) struct Shared<A> {
+    pub assigner: A,
+    pub layout: RowLayout,
+}
+
+/// Takes the reports of one group.
+pub(super) struct GroupReporter<'a> {
+    pub reporter: &'a mut dyn Reporter,
+    pub layout: &'a RowLayout,
+    pub group: &'a [u8],
+    pub group_key: &'a str,
+    /// Memory for the accumulators that are reported.
+    pub accumulators: &'a mut Vec<Accumulator>,
+    /// The time up to which windows are over; see [`Due::over_at`](super::operator::Due::over_at).
+    pub over_at: i64,
+}
+
+impl GroupReporter<'_> {
+    /// Reports the aggregates of a window, and returns what has then been reported of it.
+    pub fn report(
+        &mut self,
+        window: Window,
+        aggregates: &mut Aggregates,
+        before: Reported,
+    ) -> Reported {
+        let mut memory = std::mem::take(self.accumulators);
+        let reported = aggregates.lend(self.layout, &mut memory, |accumulators| {
+            self.report_accumulators(window, accumulators, before)
+        });
+        *self.accumulators = memory;
+        reported
+    }
+
+    /// Like [`GroupReporter::report`], with one accumulator for each of the job's functions.
+    pub fn report_accumulators(
+        &mut self,
+        window: Window,
+        accumulators: &[Accumulator],
+        before: Reported,
+    ) -> Reported {
+        self.reporter.report(Report {
+            group: self.group,
+            group_key: self.group_key,
+            window,
+            accumulators,
+            before,
+        })
+    }
+
+    /// See [`Reporter::write_record`].
+    pub fn write(&mut self, key: Vec<u8>, window: Window, value: Vec<u8>) {
+        self.reporter.write_record(key, window, value);
+    }
+
+    /// Takes back the result of a window that there is no longer.
+    pub fn retract(&mut self, window: Window) {
+        // If all results of the group have one key, the next one takes its place.
+        if !self.reporter.keeps_latest_only() {
+            self.reporter.retract(self.group_key, window);
+        }
+    }
+
+    /// See [`crate::compiled::job::Job::keeps_latest_only`].
+    pub fn keeps_latest_only(&self) -> bool {
+        self.reporter.keeps_latest_only()
+    }
+
+    /// True if the result of a window must not be written, since it would replace that of a later
+    /// one.
+    pub fn is_outdated(&self, window: Window, reported: &BTreeMap<Window, Reported>) -> bool {
+        let mut later = reported.range((Bound::Excluded(window), Bound::Unbounded));
+        self.keeps_latest_only() && later.any(|(_, reported)| reported.is_shown)
+    }
+}

@@ -1,0 +1,258 @@
+//! The operator of a job whose source has upserts.
+//!
+//! ```text
+//! upserts -> Latest (by the source's key) -> inserts and retractions -> windows, or records
+//! ```
+//!
+//! Nothing waits for the watermark here: the windows keep their rows and compute a changed group
+//! again, so the order of the keys does not matter.
+//!
+//! **A reset of the source** writes results for windows that are closed here. Where the job goes by
+//! the source's watermark, these are dropped and not counted as late, because the broker starts a
+//! version of this job that reads them.
+//!
+//! Each item of a snapshot begins with a byte that says whose it is.
+
+mod keys;
+mod rows;
+mod sessions;
+mod spans;
+mod windows;
+
+use super::operator::{Added, Due, Extent, Operator, Reporter, StateSize};
+use super::store::{AnyStore, put_item, put_items};
+use crate::compiled::flow::Written;
+use crate::compiled::job::Job;
+use crate::compiled::upserts::Upserts;
+use crate::types::codec::{CodecError, Reader, put_signed};
+use crate::windowing::accumulator::decode_all;
+use crate::windowing::partial::{Event, RowBytes, Upsert};
+use crate::windowing::watermark::WATERMARK_MIN;
+use crate::windowing::window::Window;
+
+use keys::{Insert, LatestKeys};
+use windows::RetractingWindows;
+
+const KEYS: u8 = 0;
+const GROUPS: u8 = 1;
+/// The item with the state that belongs to no key.
+const HEAD: u8 = 255;
+
+/// A filter forgets a key at the latest when it has seen a result that is this much newer.
+const FILTER_MEMORY_MS: i64 = 3_600_000;
+
+/// See the top of this file.
+#[derive(Debug)]
+pub(super) struct LatestOperator {
+    upserts: Upserts,
+    keys: LatestKeys,
+    /// `None` for a filter.
+    windows: Option<RetractingWindows>,
+    /// For a filter: the keys of results up to this timestamp may have been forgotten.
+    forgotten_to: i64,
+    /// The latest timestamp of a source record.
+    newest: i64,
+    /// The first item of the snapshot that is being written.
+    head: Option<Vec<u8>>,
+}
+
+impl LatestOperator {
+    pub fn new(job: &impl Job, upserts: Upserts) -> LatestOperator {
+        LatestOperator {
+            upserts,
+            keys: LatestKeys::new(upserts.key),
+            windows: job.flow().is_none().then(|| RetractingWindows::new(job)),
+            forgotten_to: WATERMARK_MIN,
+            newest: WATERMARK_MIN,
+            head: None,
+        }
+    }
+
+    /// Writes the record of a filter, and a tombstone for each earlier one that it does not
+    /// overwrite.
+    fn pass_on(
+        &mut self,
+        event: &Event<'_>,
+        upsert: &Upsert<'_>,
+        reporter: &mut dyn Reporter,
+    ) -> Result<(), CodecError> {
+        let time = event.position.event_time;
+        let written = upsert
+            .row
+            .map(|row| Written::decode(row, time))
+            .transpose()?;
+        let insert = written.as_ref().map(|_| Insert {
+            group: &[],
+            expiry: upsert.timestamp,
+        });
+        let Some(changes) = self.keys.upsert(event.position, upsert, insert, true) else {
+            return Ok(());
+        };
+        if let Some(key) = upsert.key {
+            let may_have_passed = upsert.is_revision || upsert.timestamp <= self.forgotten_to;
+            if written.is_none() && !changes.was_known && may_have_passed {
+                reporter.write_tombstone(key, upsert.timestamp);
+            }
+            let earlier = changes
+                .retracted
+                .iter()
+                .map(|row| row.id.position.event_time);
+            for timestamp in earlier {
+                let is_overwritten =
+                    written.is_some() && (timestamp == time || self.keys.has_one_per_key());
+                if !is_overwritten {
+                    reporter.write_tombstone(key, timestamp);
+                }
+            }
+        }
+        if let Some(written) = written {
+            reporter.write_single(written);
+        }
+        Ok(())
+    }
+
+    fn stores(&self) -> impl Iterator<Item = &dyn AnyStore<()>> {
+        let groups = self.windows.iter().map(|windows| &windows.groups as _);
+        std::iter::once(&self.keys.store as &dyn AnyStore<()>).chain(groups)
+    }
+
+    /// In the order of [`KEYS`] and [`GROUPS`].
+    fn stores_mut(&mut self) -> impl Iterator<Item = &mut dyn AnyStore<()>> {
+        let groups = self
+            .windows
+            .iter_mut()
+            .map(|windows| &mut windows.groups as _);
+        std::iter::once(&mut self.keys.store as &mut dyn AnyStore<()>).chain(groups)
+    }
+}
+
+impl Operator for LatestOperator {
+    fn add(&mut self, _row: &RowBytes<'_>, _late_at: i64) -> Result<Added, CodecError> {
+        Err(Reader::new("partial row", &[]).invalid("the job takes upserts"))
+    }
+
+    fn add_event(
+        &mut self,
+        event: &Event<'_>,
+        late_at: i64,
+        reporter: &mut dyn Reporter,
+    ) -> Result<Added, CodecError> {
+        let upsert = Upsert::decode(event.payload)?;
+        self.newest = self.newest.max(upsert.timestamp);
+        let Some(windows) = &mut self.windows else {
+            return self
+                .pass_on(event, &upsert, reporter)
+                .map(|()| Added::Counted);
+        };
+        let (mut insert, mut accumulators, mut late) = (None, &[][..], None);
+        if let Some(row) = upsert.row {
+            let mut reader = Reader::new("row of an upsert", row);
+            let group = reader.bytes()?;
+            accumulators = reader.exact(reader.remaining())?;
+            decode_all(&windows.rules.functions, accumulators, &mut Vec::new())?;
+            match windows.expiry(group, event.position.event_time, late_at) {
+                Ok(expiry) => insert = Some(Insert { group, expiry }),
+                Err(window) => late = window.filter(|_| !upsert.may_be_recomputed),
+            }
+        }
+        if let Some(changes) = self.keys.upsert(event.position, &upsert, insert, false) {
+            for row in &changes.retracted {
+                windows.retract(&row.group, row.id, late_at);
+            }
+            if let Some((insert, id)) = insert.zip(changes.inserted) {
+                windows.insert(insert.group, id, accumulators, late_at);
+            }
+        }
+        Ok(late.map_or(Added::Counted, Added::Late))
+    }
+
+    fn report(&mut self, due: Due, late_at: i64, reporter: &mut dyn Reporter) -> bool {
+        let Some(windows) = &mut self.windows else {
+            let by_records = self.newest.saturating_sub(FILTER_MEMORY_MS);
+            let by_watermark = self.upserts.lag_ms.map_or(WATERMARK_MIN, |_| late_at);
+            self.forgotten_to = self.forgotten_to.max(by_records).max(by_watermark);
+            self.keys.forget(self.forgotten_to, |_| None);
+            return true;
+        };
+        if !windows.report(due, late_at, reporter) {
+            return false;
+        }
+        self.keys
+            .forget(late_at, |row| windows.kept_until(&row.group, row.id));
+        true
+    }
+
+    fn has_due(&self, over_at: i64, late_at: i64) -> bool {
+        let mut expiries = self.stores().filter_map(|store| store.expiry());
+        self.next_due().is_some_and(|time| time <= over_at) || expiries.any(|time| time <= late_at)
+    }
+
+    fn next_due(&self) -> Option<i64> {
+        self.windows.as_ref()?.groups.deadline()
+    }
+
+    fn open_panes(&self) -> Vec<Window> {
+        // Combine goes by `next_due` instead.
+        Vec::new()
+    }
+
+    fn newest_result_ms(&self) -> Option<i64> {
+        let is_chained_rollup = self.windows.is_some() && self.upserts.lag_ms.is_some();
+        (is_chained_rollup && self.newest > WATERMARK_MIN).then_some(self.newest)
+    }
+
+    fn size(&self) -> StateSize {
+        StateSize {
+            windows: usize::from(self.next_due().is_some()),
+            // The source's keys are no groups of this job, so a declared limit does not count them.
+            groups: self
+                .windows
+                .as_ref()
+                .map_or(0, |windows| windows.groups.size().groups),
+            bytes: self.stores().map(|store| store.size().bytes).sum(),
+        }
+    }
+
+    fn begin_save(&mut self, extent: Extent) {
+        let mut head = Vec::new();
+        put_signed(&mut head, self.forgotten_to);
+        put_signed(&mut head, self.newest);
+        self.head = Some(head);
+        self.stores_mut().for_each(|store| store.begin_save(extent));
+    }
+
+    fn save(&mut self, out: &mut Vec<u8>, bytes: usize) {
+        if let Some(head) = self.head.take() {
+            put_item(out, HEAD, &head);
+        }
+        for (owner, store) in [KEYS, GROUPS].into_iter().zip(self.stores_mut()) {
+            while out.len() < bytes
+                && let Some(items) = store.save()
+            {
+                put_items(out, owner, &items);
+            }
+        }
+    }
+
+    fn early_bytes(&self) -> usize {
+        self.stores().map(|store| store.early_bytes()).sum()
+    }
+
+    fn restore(&mut self, item: &[u8]) -> Result<(), CodecError> {
+        let mut reader = Reader::new("snapshot of upserts", item);
+        let owner = reader.byte()?;
+        if owner == HEAD {
+            (self.forgotten_to, self.newest) = (reader.signed()?, reader.signed()?);
+            return reader.finish();
+        }
+        let item = reader.exact(reader.remaining())?;
+        match self.stores_mut().nth(owner.into()) {
+            Some(store) => store.restore(&(), item),
+            None => Err(reader.unknown(owner.into())),
+        }
+    }
+
+    fn finish_restore(&mut self) {
+        self.stores_mut().for_each(|store| store.finish_restore());
+    }
+}

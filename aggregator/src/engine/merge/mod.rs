@@ -1,0 +1,745 @@
+//! Merge: turns partial rows into results. Each internal partition has one [`Merger`], which makes
+//! the results of the derived partition with the same number.
+//!
+//! Everything a merger does follows from the internal log alone. After a crash it restores a
+//! snapshot, replays the log from the snapshot's offset, and gives each output the same sequence
+//! number as before. The runtime asks the derived partition how many outputs it has and appends
+//! only the later ones, so each output is there exactly once.
+//!
+//! **Taking a batch.** The merger takes a batch only if every cover in it continues the merger's
+//! cover of that source partition: it begins where that one ends, and its leader epoch is not
+//! older. Where the merger has no cover, the batch's cover must be an initial one. Otherwise the
+//! whole batch is refused ([`Outputs::refused`]): it is a replay, or it comes from an older leader
+//! epoch of the source, or a batch before it was lost. The sender then starts anew from the
+//! merger's covers.
+//!
+//! The merger also refuses a batch if its own watermark is above the batch's limit. For a moment
+//! two brokers may combine the same sources. The one that has read less of a source could then send
+//! rows for windows that the other's covers have already closed.
+//!
+//! **Time.** The watermark is the minimum over all source partitions of the job that are not marked
+//! idle, or the greatest if all are; a partition that has never reported holds it back. When it has
+//! reached the last millisecond of a window, merge reports the window: in the order of the windows
+//! and, within one, of the group keys. An [`Operator`] keeps the windows.
+//!
+//! **Order within a batch.** First come the rows whose records were on time for all their windows.
+//! Everything else has the watermark at which it arrived. For each such item, in the order of these
+//! watermarks, merge first reports what was over then. So a window gets only records that arrived
+//! before its end, however many of them one batch brings.
+//!
+//! **Quiet streams.** Without records the watermark stays. So when all source partitions are quiet,
+//! combine says which windows are over by its broker's clock ([`PartialHeader::report_to`]), and
+//! merge reports them too. These windows stay open: records that come for them after all count.
+//! Their groups are then reported again when the window is over once more, by the clock or by the
+//! watermark. A group that has not changed since its last report is not reported again.
+//!
+//! **Lateness.** A candidate is late if all its windows were over when it arrived. The watermark at
+//! that moment is the one by which its combiner judged it, lowered to what the merger knows of the
+//! sources of other combiners. A candidate that is not late is added as a row.
+//!
+//! A window gets records until the watermark is past its end by the job's allowed lateness. If some
+//! come after its report, their groups are reported again at once.
+
+mod alerts;
+mod group;
+mod groups;
+mod index;
+mod latest;
+pub mod operator;
+mod order;
+mod packed;
+mod panes;
+mod results;
+mod sessions;
+mod shortcut;
+mod slots;
+mod state;
+mod steps;
+mod store;
+mod timeline;
+mod unsaved;
+mod windows;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use streamgauge_protocol::batch::{BatchError, BatchHeader, BatchRecords};
+use thiserror::Error;
+
+use super::combine::SourceCover;
+use super::snapshot::SnapshotWriter;
+use super::version::Scope;
+use crate::compiled::alert::Usual;
+use crate::compiled::job::Job;
+use crate::query::declaration::Limits;
+use crate::types::codec::CodecError;
+use crate::types::levels::LevelError;
+use crate::windowing::accumulator::row::RowLayout;
+use crate::windowing::partial::{
+    Cover, DeadLetter, Partial, PartialHeader, RowTime, SourceRecord, decode_header, decode_partial,
+};
+use crate::windowing::watermark::{SourceWatermark, WATERMARK_MIN, job_watermark, least_active};
+use crate::windowing::window::{Window, WindowAssigner};
+
+use alerts::AlertsOfGroup;
+use groups::FETCHED_MAX;
+use latest::LatestOperator;
+use operator::{Added, Due, Operator, StateSize};
+use panes::{PaneRules, PanesOfGroup};
+use sessions::SessionsOfGroup;
+use steps::{Row, Step, Steps};
+use timeline::Timeline;
+use windows::Windows;
+
+/// Bounds of one merger.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct MergerConfig {
+    /// While the state is larger than this, only batches that close a window are applied; see
+    /// [`MergeError::StateFull`].
+    pub state_bytes_max: usize,
+    /// The most that one internal batch may decompress to.
+    pub decompressed_bytes_max: usize,
+    /// After so many results, or windows of groups that have none, the next ones wait for
+    /// [`Merger::go_on`].
+    pub results_max: usize,
+    /// The number of partitions to which the merger writes results. That is 1 unless the job has a
+    /// single internal partition; see [`crate::compiled::flow::Flow::is_partitioned`].
+    pub targets: usize,
+}
+
+impl Default for MergerConfig {
+    /// 1 GiB of state, 256 MiB for a batch, 2,000 results at once.
+    fn default() -> MergerConfig {
+        MergerConfig {
+            state_bytes_max: 1 << 30,
+            decompressed_bytes_max: 256 << 20,
+            results_max: 2_000,
+            targets: 1,
+        }
+    }
+}
+
+/// Why a batch was not applied.
+#[derive(Debug, Error)]
+pub enum MergeError {
+    #[error("internal partition {internal_partition}, batch at offset {offset}: {error}")]
+    Batch {
+        internal_partition: i32,
+        offset: i64,
+        error: BatchError,
+    },
+    /// The merger must be restored after this error: part of the batch may be in its state.
+    #[error("internal partition {internal_partition}, batch at offset {offset}: {error}")]
+    Corrupt {
+        internal_partition: i32,
+        offset: i64,
+        error: CodecError,
+    },
+    /// Another version of the program wrote the batch. Nothing has changed.
+    #[error(transparent)]
+    Level(#[from] LevelError),
+    /// Nothing has changed and nothing is lost: apply the batch again with a higher bound.
+    #[error(
+        "internal partition {internal_partition}: {} bytes of state are past a limit",
+        size.bytes
+    )]
+    StateFull {
+        internal_partition: i32,
+        size: StateSize,
+    },
+}
+
+/// A record of the derived topic.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ResultRecord {
+    pub key: Option<Bytes>,
+    /// `None` takes back an earlier result with the same key.
+    pub value: Option<Bytes>,
+    pub headers: Vec<(Bytes, Option<Bytes>)>,
+    /// The window's last millisecond, or the event time of a single record.
+    pub timestamp: i64,
+    /// Says which of the [`MergerConfig::targets`] gets the result.
+    pub target: usize,
+    /// How many results this merger made for that target before this one.
+    pub sequence: u64,
+}
+
+/// A record that arrived after its window was over.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LateRecord {
+    /// The whole record if the job keeps late records; otherwise without key, value and headers.
+    pub record: SourceRecord,
+    pub event_time: i64,
+    pub window: Window,
+    /// The watermark that had closed the window.
+    pub watermark: i64,
+    /// How many late records this merger had before this one.
+    pub sequence: u64,
+}
+
+/// A record that could not be read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DeadLetterRecord {
+    pub letter: DeadLetter,
+    /// True if combine could read the record, and so has not counted it.
+    pub is_from_merge: bool,
+    /// How many dead letters this merger had before this one.
+    pub sequence: u64,
+}
+
+/// A batch that was not taken.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Refusal {
+    /// The combiner that sent the batch. If it still runs, it must start anew; a refused replay
+    /// needs no action.
+    pub combiner_id: i32,
+    pub reason: RefusalReason,
+}
+
+/// Why a batch was not taken.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RefusalReason {
+    /// A cover does not continue what the merger has of that source partition. This is the first
+    /// such cover.
+    Cover {
+        cover: Cover,
+        known: Option<SourceCover>,
+    },
+    /// The merger's watermark is above the batch's limit.
+    Watermark { limit: i64, reached: i64 },
+}
+
+/// The outputs of one batch.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Outputs {
+    pub results: Vec<ResultRecord>,
+    pub late: Vec<LateRecord>,
+    pub dead_letters: Vec<DeadLetterRecord>,
+    pub refused: Option<Refusal>,
+    /// The size of the values that the operator has made.
+    pub bytes: usize,
+}
+
+impl Outputs {
+    /// A join can make many large results of little state, so their number alone is no bound.
+    const BYTES_MAX: usize = 8 << 20;
+
+    fn is_full(&self, results_max: usize) -> bool {
+        self.results.len() >= results_max || self.bytes >= Outputs::BYTES_MAX
+    }
+}
+
+/// Counters that are part of the state: they depend on the internal log alone.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct MergerCounters {
+    pub batches: u64,
+    pub batches_refused: u64,
+    pub rows: u64,
+    /// Outputs so far, which are also the next sequence numbers.
+    pub results: u64,
+    pub late: u64,
+    pub dead_letters: u64,
+    /// Rows whose windows had all been closed. Combine prevents them; if there were one, its
+    /// records would be in no result and in no late topic.
+    pub rows_for_closed_windows: u64,
+}
+
+/// Counters that tell why a job has no results, or wrong ones. They are not in snapshots: they
+/// count from when the merger was made, and include what it has replayed.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MergeObserved {
+    pub left_out_by_having: u64,
+    /// Lookups in tables, and those of them that found no row with the key.
+    pub lookups: u64,
+    pub lookup_misses: u64,
+    /// Values that `bad_values: null` has made NULL after a join or in a pattern.
+    pub bad_values: u64,
+    /// Evaluations of alert rules that failed.
+    pub rule_errors: u64,
+}
+
+/// The state machine that the top of this file describes.
+#[derive(Debug)]
+pub struct Merger<J> {
+    pub(crate) job: Arc<J>,
+    pub(crate) config: MergerConfig,
+    /// See [`Merger::set_limits`].
+    limits: Limits,
+    pub(crate) internal_partition: i32,
+    /// All internal offsets below this one have been applied.
+    pub(crate) next_offset: i64,
+    pub(crate) source_partition_count: i32,
+    pub(crate) sources: BTreeMap<i32, SourceCover>,
+    pub(crate) watermark: i64,
+    /// See [`Merger::reported_to`]. Not in snapshots: after a restart, combine tells it again.
+    reported_to: i64,
+    pub(crate) operator: Box<dyn Operator>,
+    pub(crate) counters: MergerCounters,
+    observed: MergeObserved,
+    /// The number of results so far, by target.
+    pub(crate) sequences: Vec<u64>,
+    /// The steps of the last batch that are left.
+    steps: Steps,
+    scope: Scope,
+    /// Set while a snapshot is being written.
+    pub(crate) snapshot: Option<SnapshotWriter>,
+}
+
+impl<J: Job> Merger<J> {
+    /// An empty merger that begins at the start of its internal partition. `source_partition_count`
+    /// is the number of source partitions known so far; covers may raise it.
+    pub fn new(
+        job: Arc<J>,
+        internal_partition: i32,
+        source_partition_count: i32,
+        config: MergerConfig,
+    ) -> Merger<J> {
+        let layout = RowLayout::new(job.functions(), &job.places());
+        let operator: Box<dyn Operator> = match (job.rules(), job.windows()) {
+            (Some(rules), _) => {
+                let rules = Arc::clone(rules);
+                Box::new(Windows::<AlertsOfGroup>::new(rules, layout))
+            }
+            (None, WindowAssigner::Session(sessions)) => {
+                Box::new(Windows::<SessionsOfGroup>::new(sessions, layout))
+            }
+            (None, windows) => {
+                let rules = PaneRules::new(windows, job.forget_after_ms(), job.functions());
+                Box::new(Windows::<PanesOfGroup>::new(rules, layout))
+            }
+        };
+        let operator: Box<dyn Operator> = match (job.latest(), job.flow()) {
+            (Some(latest), _) => Box::new(LatestOperator::new(&*job, latest.upserts)),
+            (None, Some(flow)) => Box::new(Timeline::new(Arc::clone(flow), operator)),
+            (None, None) => operator,
+        };
+        Merger {
+            sequences: vec![0; config.targets.max(1)],
+            job,
+            config,
+            limits: Limits::default(),
+            internal_partition,
+            next_offset: 0,
+            source_partition_count,
+            sources: BTreeMap::new(),
+            watermark: WATERMARK_MIN,
+            reported_to: WATERMARK_MIN,
+            operator,
+            counters: MergerCounters::default(),
+            observed: MergeObserved::default(),
+            steps: Steps::new(),
+            scope: Scope::default(),
+            snapshot: None,
+        }
+    }
+
+    /// Applies one committed record batch of the internal partition. A batch that was applied
+    /// before changes nothing. Unless [`Merger::is_done`] afterwards, there are more outputs.
+    pub fn apply_batch(&mut self, batch: &Bytes) -> Result<Outputs, MergeError> {
+        let failed = |offset, error| MergeError::Batch {
+            internal_partition: self.internal_partition,
+            offset,
+            error,
+        };
+        let header = BatchHeader::parse(batch).map_err(|error| failed(self.next_offset, error))?;
+        if header.is_internal() || header.last_offset() < self.next_offset {
+            return Ok(Outputs::default());
+        }
+        if header.is_control() {
+            self.next_offset = header.last_offset() + 1;
+            return Ok(Outputs::default());
+        }
+        let records = BatchRecords::open(batch, self.config.decompressed_bytes_max)
+            .map_err(|error| failed(header.base_offset, error))?;
+        let mut values = Vec::new();
+        for record in records.iter() {
+            let record =
+                record.map_err(|error| failed(header.base_offset, BatchError::Records(error)))?;
+            values.push(record.value.unwrap_or_default());
+        }
+        self.apply(header.base_offset, header.last_offset() + 1, &values)
+    }
+
+    /// Applies one batch, given as the values of its records. The batch takes up the offsets
+    /// `[base_offset, end_offset)`.
+    pub fn apply(
+        &mut self,
+        base_offset: i64,
+        end_offset: i64,
+        values: &[&[u8]],
+    ) -> Result<Outputs, MergeError> {
+        assert!(self.is_done(), "the batch before has outputs left");
+        if end_offset <= self.next_offset {
+            return Ok(Outputs::default());
+        }
+        let internal_partition = self.internal_partition;
+        let corrupt = |error| match error {
+            CodecError::Level(error) => MergeError::Level(error),
+            error => MergeError::Corrupt {
+                internal_partition,
+                offset: base_offset,
+                error,
+            },
+        };
+        let (header, partials) = decode_batch(values).map_err(corrupt)?;
+        if let Some(refusal) = self.refusal(&header) {
+            self.next_offset = end_offset;
+            self.counters.batches_refused += 1;
+            return Ok(Outputs {
+                refused: Some(refusal),
+                ..Outputs::default()
+            });
+        }
+        let watermark_after = self.watermark_after(&header);
+        self.check_state_bytes(header.records > 0, watermark_after)?;
+
+        self.take_covers(&header);
+        let mut outputs = Outputs::default();
+        let others = self.least_of_other_combiners(header.combiner_id);
+        let mut timed = Vec::new();
+        let mut decoded = Vec::new();
+        for partial in partials {
+            match partial {
+                Partial::Rows(rows) => {
+                    for row in rows.iter() {
+                        let row = row.map_err(corrupt)?;
+                        if decoded.len() == FETCHED_MAX {
+                            self.add_rows(&decoded).map_err(corrupt)?;
+                            decoded.clear();
+                        }
+                        self.counters.rows += 1;
+                        match row.time {
+                            RowTime::First => decoded.push(row),
+                            // A candidate came before the row with its number.
+                            RowTime::At(time) => {
+                                let step = Step::Row(Row::new(&row));
+                                timed.push(((time.min(others), row.order, 1), step));
+                            }
+                        }
+                    }
+                }
+                Partial::LateCandidate(candidate) => {
+                    let time = candidate.judged_at.min(others);
+                    let order = (time, candidate.row.order, 0);
+                    timed.push((order, Step::candidate(candidate)));
+                }
+                Partial::Events(events) => {
+                    for event in events.iter() {
+                        self.counters.rows += 1;
+                        let added = event.and_then(|event| self.add_event(&event, &mut outputs));
+                        self.counters.rows_for_closed_windows +=
+                            u64::from(added.map_err(corrupt)? != Added::Counted);
+                    }
+                }
+                Partial::Straggler(straggler) => {
+                    timed.push((
+                        (straggler.judged_at.min(others), 0, 0),
+                        Step::Straggler(straggler),
+                    ));
+                }
+                Partial::DeadLetter(letter) => {
+                    outputs.dead_letters.push(DeadLetterRecord {
+                        letter,
+                        is_from_merge: false,
+                        sequence: self.counters.dead_letters,
+                    });
+                    self.counters.dead_letters += 1;
+                }
+            }
+        }
+        self.add_rows(&decoded).map_err(corrupt)?;
+        timed.sort_by_key(|(order, _)| *order);
+        for ((time, ..), step) in timed {
+            self.steps.extend([Step::Advance(time), step]);
+        }
+        self.steps.push_back(Step::Advance(watermark_after));
+        self.steps.push_back(Step::Report(Due {
+            over_at: header.report_to,
+            and_open: header.reports_open,
+        }));
+        self.counters.batches += 1;
+        self.next_offset = end_offset;
+        self.take_steps(&mut outputs)?;
+        Ok(outputs)
+    }
+
+    /// The first internal offset that has not been applied.
+    pub fn next_offset(&self) -> i64 {
+        self.next_offset
+    }
+
+    pub fn watermark(&self) -> i64 {
+        self.watermark
+    }
+
+    /// All windows that are over at this time have been reported: by the watermark, or by the
+    /// clock. Those after the watermark may be reported again.
+    pub fn reported_to(&self) -> i64 {
+        self.reported_to.max(self.watermark)
+    }
+
+    /// The offset up to which this merger has covered a source partition; `None` if it has no
+    /// cover.
+    pub fn cover(&self, source_partition: i32) -> Option<i64> {
+        self.sources
+            .get(&source_partition)
+            .map(|cover| cover.to_offset)
+    }
+
+    /// The covers to pass to [`super::combine::Combiner::set_internal_state`].
+    pub fn covers(&self) -> impl Iterator<Item = (i32, SourceCover)> + '_ {
+        self.sources
+            .iter()
+            .map(|(partition, cover)| (*partition, *cover))
+    }
+
+    /// The panes to pass to [`super::combine::Combiner::set_internal_state`].
+    pub fn open_panes(&self) -> Vec<Window> {
+        self.operator.open_panes()
+    }
+
+    /// For a rollup that goes by its source's watermark: the latest time of a result that it has
+    /// read. Early results may be any length of time ahead of that watermark, and of the clock.
+    pub fn newest_result_ms(&self) -> Option<i64> {
+        self.operator.newest_result_ms()
+    }
+
+    /// The watermark at which there is something to report next.
+    pub fn next_due(&self) -> Option<i64> {
+        self.operator.next_due()
+    }
+
+    /// The number of results so far, by target.
+    pub fn sequences(&self) -> &[u64] {
+        &self.sequences
+    }
+
+    pub fn counters(&self) -> MergerCounters {
+        self.counters
+    }
+
+    pub fn observed(&self) -> MergeObserved {
+        self.observed
+    }
+
+    /// The size of the windows' state.
+    pub fn state_size(&self) -> StateSize {
+        self.operator.size()
+    }
+
+    /// Changes the bound from [`MergerConfig`].
+    pub fn set_state_bytes_max(&mut self, bytes: usize) {
+        self.config.state_bytes_max = bytes;
+    }
+
+    /// Sets the limits of the job's declaration. Past one of them, no batch with rows is applied,
+    /// even if it ends a window.
+    pub fn set_limits(&mut self, limits: Limits) {
+        self.limits = limits;
+    }
+
+    /// What is usual for a group in the windows that begin at these times, by the rule of an alert.
+    /// `None` if the rule does not go by that, or the group is not known.
+    pub fn usual_at(&self, group: &[u8], alert: &str, starts_ms: &[i64]) -> Option<Vec<Usual>> {
+        self.operator.usual_at(group, alert, starts_ms)
+    }
+
+    /// Restricts the outputs from here on. Snapshots do not have the scope.
+    pub fn set_scope(&mut self, scope: Scope) {
+        self.scope = scope;
+    }
+
+    /// Ends all alerts, because the job ends.
+    pub fn end_alerts(&mut self) -> Outputs {
+        let mut outputs = Outputs::default();
+        if let Some(rules) = self.job.rules() {
+            let none = Arc::new(rules.without_rules());
+            let (operator, mut results) = self.reporting(&mut outputs);
+            operator.change_rules(&none, &mut results);
+        }
+        outputs
+    }
+
+    /// Goes on under other alert rules. Alerts whose rules are gone end.
+    pub fn change_rules(&mut self, job: Arc<J>) -> Outputs {
+        assert!(self.is_done(), "the batch before has outputs left");
+        let mut outputs = Outputs::default();
+        if let Some(rules) = job.rules() {
+            let (operator, mut results) = self.reporting(&mut outputs);
+            operator.change_rules(rules, &mut results);
+        }
+        self.job = job;
+        outputs
+    }
+
+    /// True if the batch, a later one of the log, ends a window. The state then becomes smaller, so
+    /// it is worth applying the batches up to there even if the state is full. `ahead` has the
+    /// latest covers, by source partition, of the batches between, and gets those of this one.
+    pub fn is_relief(&self, batch: &Bytes, ahead: &mut BTreeMap<i32, Cover>) -> bool {
+        let Ok(records) = BatchRecords::open(batch, self.config.decompressed_bytes_max) else {
+            return false;
+        };
+        let first = records.iter().next().and_then(Result::ok);
+        // The records of checkpoints have keys.
+        let first = first.filter(|record| record.key.is_none());
+        let header = first.and_then(|record| decode_header(record.value?).ok());
+        let Some(mut header) = header else {
+            return false;
+        };
+        for cover in &header.covers {
+            let latest = ahead.entry(cover.source_partition).or_insert(*cover);
+            if latest.to_offset <= cover.to_offset {
+                *latest = *cover;
+            }
+        }
+        header.covers = ahead.values().copied().collect();
+        self.relieves_state(self.watermark_after(&header))
+    }
+
+    fn refusal(&self, header: &PartialHeader) -> Option<Refusal> {
+        let of_cover = header.covers.iter().find_map(|cover| {
+            let known = self.sources.get(&cover.source_partition).copied();
+            let fits = match known {
+                None => cover.initial,
+                Some(known) => {
+                    cover.from_offset == known.to_offset && cover.leader_epoch >= known.leader_epoch
+                }
+            };
+            (!fits).then_some(RefusalReason::Cover {
+                cover: *cover,
+                known,
+            })
+        });
+        let of_watermark = || {
+            (self.watermark > header.watermark_limit).then_some(RefusalReason::Watermark {
+                limit: header.watermark_limit,
+                reached: self.watermark,
+            })
+        };
+        Some(Refusal {
+            combiner_id: header.combiner_id,
+            reason: of_cover.or_else(of_watermark)?,
+        })
+    }
+
+    fn watermark_after(&self, header: &PartialHeader) -> i64 {
+        let mut states: BTreeMap<i32, SourceWatermark> = self
+            .sources
+            .iter()
+            .map(|(partition, cover)| (*partition, cover.state))
+            .collect();
+        for cover in &header.covers {
+            states.insert(
+                cover.source_partition,
+                SourceWatermark {
+                    watermark: cover.watermark,
+                    idle: cover.idle,
+                },
+            );
+        }
+        let expected = self
+            .source_partition_count
+            .max(header.source_partition_count);
+        if i64::from(expected) > states.len() as i64 {
+            return self.watermark;
+        }
+        let sources = states.into_values();
+        job_watermark(sources).map_or(self.watermark, |reached| self.watermark.max(reached))
+    }
+
+    fn take_covers(&mut self, header: &PartialHeader) {
+        self.source_partition_count = self
+            .source_partition_count
+            .max(header.source_partition_count);
+        for cover in &header.covers {
+            let known = SourceCover {
+                leader_epoch: cover.leader_epoch,
+                to_offset: cover.to_offset,
+                state: SourceWatermark {
+                    watermark: cover.watermark,
+                    idle: cover.idle,
+                },
+                combiner_id: header.combiner_id,
+            };
+            self.sources.insert(cover.source_partition, known);
+        }
+    }
+
+    /// The minimum watermark over the active sources of all other combiners: `i64::MAX` if there
+    /// are none, `WATERMARK_MIN` while some source has never reported.
+    fn least_of_other_combiners(&self, combiner_id: i32) -> i64 {
+        if i64::from(self.source_partition_count) > self.sources.len() as i64 {
+            return WATERMARK_MIN;
+        }
+        let others = self
+            .sources
+            .values()
+            .filter(|cover| cover.combiner_id != combiner_id)
+            .map(|cover| cover.state);
+        least_active(others).unwrap_or(i64::MAX)
+    }
+
+    fn frees_state(&self, watermark_after: i64) -> bool {
+        let late_at = self.job.late_at(watermark_after);
+        self.operator.has_due(late_at, late_at)
+    }
+
+    /// True if so much ends that the state may be too large for a moment.
+    fn relieves_state(&self, watermark_after: i64) -> bool {
+        let state_bytes_max = self.config.state_bytes_max;
+        // Where windows overlap, nearly every batch ends one, and that frees little. Flows drop
+        // their records just as slowly.
+        let bytes_max = match self.job.windows().has_overlaps() || self.job.sends_events() {
+            true => state_bytes_max.saturating_add(state_bytes_max / 4),
+            false => usize::MAX,
+        };
+        let size = self.operator.size();
+        size.bytes <= bytes_max
+            && size.exceeded(self.limits).is_none()
+            && self.frees_state(watermark_after)
+    }
+
+    fn check_state_bytes(&self, has_rows: bool, watermark_after: i64) -> Result<(), MergeError> {
+        let size = self.operator.size();
+        let state_bytes_max = self.config.state_bytes_max;
+        let fits = size.bytes <= state_bytes_max && size.exceeded(self.limits).is_none();
+        if fits || !has_rows || self.relieves_state(watermark_after) {
+            return Ok(());
+        }
+        Err(MergeError::StateFull {
+            internal_partition: self.internal_partition,
+            size,
+        })
+    }
+}
+
+/// Decodes the header and every record after it, so that a batch is known to be whole before
+/// anything changes.
+fn decode_batch<'a>(values: &[&'a [u8]]) -> Result<(PartialHeader, Vec<Partial<'a>>), CodecError> {
+    let (first, rest) = values.split_first().ok_or(CodecError::Truncated {
+        what: "partial batch",
+    })?;
+    let header = decode_header(first)?;
+    if header.records as usize != rest.len() {
+        let detail = format!(
+            "{} records where the header says {}",
+            rest.len(),
+            header.records
+        );
+        return Err(CodecError::Invalid {
+            what: "partial batch",
+            detail,
+        });
+    }
+    let partials = rest
+        .iter()
+        .map(|value| decode_partial(value))
+        .collect::<Result<_, _>>()?;
+    Ok((header, partials))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,201 @@
+//! The border between the exactly-once half of merge and the windows of a job.
+//!
+//! The merger knows covers, watermarks and sequence numbers. An [`Operator`] knows what its rows
+//! amount to. It depends on its calls alone, so a replay gives the same reports.
+
+use std::fmt::Debug;
+use std::sync::Arc;
+
+use super::MergeObserved;
+use crate::compiled::alert::{Rules, Usual};
+use crate::compiled::flow::Written;
+use crate::query::declaration::Limits;
+use crate::types::codec::CodecError;
+use crate::windowing::accumulator::Accumulator;
+use crate::windowing::partial::{Event, RowBytes, SourceRecord};
+use crate::windowing::window::Window;
+
+/// Keeps rows, and reports the groups of windows that are over.
+pub trait Operator: Debug + Send {
+    /// Adds a row to all its windows that are open at `late_at`.
+    fn add(&mut self, row: &RowBytes<'_>, late_at: i64) -> Result<Added, CodecError>;
+
+    /// Adds a few dozen rows, which is faster than one by one. Returns how many were late.
+    fn add_all(&mut self, rows: &[RowBytes<'_>], late_at: i64) -> Result<u64, CodecError> {
+        rows.iter()
+            .map(|row| Ok(u64::from(self.add(row, late_at)? != Added::Counted)))
+            .sum()
+    }
+
+    /// Adds an event of a flow, unless it is late at `late_at`.
+    fn add_event(
+        &mut self,
+        _event: &Event<'_>,
+        _late_at: i64,
+        _reporter: &mut dyn Reporter,
+    ) -> Result<Added, CodecError> {
+        Err(CodecError::Invalid {
+            what: "event",
+            detail: "the job takes rows".to_owned(),
+        })
+    }
+
+    /// Reports the groups that have changed since their last report, in all windows that are due.
+    /// Windows that are closed at `late_at` get no more records, so their state can go. Reports are
+    /// in the order of the windows and, within one, of the group keys.
+    ///
+    /// Returns false if the reporter was full before the end. The next call must then be the same.
+    fn report(&mut self, due: Due, late_at: i64, reporter: &mut dyn Reporter) -> bool;
+
+    /// True if [`Operator::report`] would report or drop something.
+    fn has_due(&self, over_at: i64, late_at: i64) -> bool;
+
+    /// The first time at which there may be something to report.
+    fn next_due(&self) -> Option<i64>;
+
+    /// The panes that hold rows and have windows left to report, in their order.
+    fn open_panes(&self) -> Vec<Window>;
+
+    /// See [`super::Merger::newest_result_ms`].
+    fn newest_result_ms(&self) -> Option<i64> {
+        None
+    }
+
+    fn size(&self) -> StateSize;
+
+    /// See [`crate::compiled::alert::Judge::usual_at`]. `None` for groups that are not known.
+    fn usual_at(&self, _group: &[u8], _alert: &str, _starts_ms: &[i64]) -> Option<Vec<Usual>> {
+        None
+    }
+
+    /// Takes other alert rules, if this operator judges any.
+    fn change_rules(&mut self, _rules: &Arc<Rules>, _reporter: &mut dyn Reporter) {}
+
+    /// Begins to save the state as it is now. A snapshot before must be complete, unless this one
+    /// has everything.
+    fn begin_save(&mut self, extent: Extent);
+
+    /// Appends the next items of the state that is being saved, each as length-prefixed bytes:
+    /// about `bytes` of them, and nothing once all are written. The operator may be used between
+    /// the calls.
+    fn save(&mut self, out: &mut Vec<u8>, bytes: usize);
+
+    /// How much of the state that is being saved had to be encoded already, because it has changed
+    /// since.
+    fn early_bytes(&self) -> usize;
+
+    /// Takes an item that [`Operator::save`] wrote. Begin with an operator without state. Later
+    /// snapshots with changes go over earlier ones.
+    fn restore(&mut self, item: &[u8]) -> Result<(), CodecError>;
+
+    /// Announces the items that are restored next. This changes nothing but their speed.
+    fn expect_items(&self, _items: &[&[u8]]) {}
+
+    /// Call this after the last item, and before any other use.
+    fn finish_restore(&mut self);
+}
+
+/// How much of the state a snapshot has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Extent {
+    Everything,
+    /// The groups that have changed since the snapshot before.
+    Changes,
+}
+
+/// The windows to report.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Due {
+    /// Windows that are over at this time.
+    pub over_at: i64,
+    /// Also those that are not, if they have records.
+    pub and_open: bool,
+}
+
+/// The outcome of adding a row.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Added {
+    Counted,
+    /// All windows of the row were closed. This is the last of them.
+    Late(Window),
+}
+
+/// Takes the reports of an operator.
+pub trait Reporter {
+    /// Appends the group as the key of its results has it.
+    fn write_group_key(&self, group: &[u8], out: &mut String);
+
+    /// True if the next reports must wait. So many were made in this call, with results or without.
+    fn is_full(&self, reports: usize) -> bool;
+
+    /// See [`crate::compiled::job::Job::keeps_latest_only`].
+    fn keeps_latest_only(&self) -> bool;
+
+    /// Makes the result of a group in a window.
+    fn report(&mut self, report: Report<'_>) -> Reported;
+
+    /// Takes back the result of a window that there is no longer.
+    fn retract(&mut self, group_key: &str, window: Window);
+
+    /// Writes a record that is no result of a window, but was caused by one.
+    fn write_record(&mut self, key: Vec<u8>, window: Window, value: Vec<u8>);
+
+    /// Writes a record of a flow.
+    fn write_single(&mut self, written: Written);
+
+    /// Takes back a record that a flow has written.
+    ///
+    /// Only this crate's operator for upserts calls this, with the merger's own reporter.
+    fn write_tombstone(&mut self, _key: &[u8], _timestamp: i64) {}
+
+    /// Tells of a record with which an expression of a flow could not compute.
+    fn unreadable(&mut self, reason: String, record: SourceRecord);
+
+    /// The counters to raise; `None` if nobody reads them.
+    fn observed(&mut self) -> Option<&mut MergeObserved> {
+        None
+    }
+}
+
+/// The state of a group in a window that is over.
+#[derive(Debug)]
+pub struct Report<'a> {
+    pub group: &'a [u8],
+    /// From [`Reporter::write_group_key`].
+    pub group_key: &'a str,
+    pub window: Window,
+    pub accumulators: &'a [Accumulator],
+    pub before: Reported,
+}
+
+/// The results that were reported for a group in a window.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Reported {
+    /// How many there were.
+    pub results: u32,
+    /// False if there was none, or if the last one has taken the result back.
+    pub is_shown: bool,
+}
+
+/// The size of an operator's state.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct StateSize {
+    /// Windows that have something to report.
+    pub windows: usize,
+    pub groups: usize,
+    /// Approximate memory.
+    pub bytes: usize,
+}
+
+impl StateSize {
+    /// The name and the value of a declared limit that this size exceeds.
+    pub fn exceeded(&self, limits: Limits) -> Option<(&'static str, usize)> {
+        let past =
+            |name, size, limit: Option<usize>| Some((name, limit.filter(|limit| size > *limit)?));
+        past(Limits::STATE, self.bytes, limits.state_bytes).or(past(
+            Limits::GROUPS,
+            self.groups,
+            limits.groups,
+        ))
+    }
+}

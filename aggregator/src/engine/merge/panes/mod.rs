@@ -1,0 +1,460 @@
+//! Windows made of panes: tumbling, hopping, cumulative.
+
+mod totals;
+
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use super::group::{GroupReporter, GroupWindows, Shared};
+use super::groups::PACKED_BYTES_MAX;
+use super::operator::Reported;
+use super::state::{StateReader, StateWriter};
+use crate::types::codec::CodecError;
+use crate::windowing::accumulator::aggregates::Aggregates;
+use crate::windowing::accumulator::row::RowLayout;
+use crate::windowing::accumulator::summary::Summary;
+use crate::windowing::accumulator::{Accumulator, AggregateFunction, empty_row};
+use crate::windowing::window::{Pane, Window, WindowAssigner};
+
+use totals::{DIRECT_MAX, Totals, panes_within};
+
+/// The windows of a job, and what is reported of those without records.
+#[derive(Debug)]
+pub(super) struct PaneRules {
+    windows: WindowAssigner,
+    /// The pane that was asked for last. Most rows of a batch are in the same one.
+    latest: Cell<Option<Pane>>,
+    /// See [`crate::compiled::job::Job::forget_after_ms`].
+    forget_after_ms: Option<i64>,
+    /// The aggregates of a window without records.
+    empty: Vec<Accumulator>,
+}
+
+impl PaneRules {
+    pub fn new(
+        windows: WindowAssigner,
+        forget_after_ms: Option<i64>,
+        functions: &[AggregateFunction],
+    ) -> PaneRules {
+        PaneRules {
+            windows,
+            latest: Cell::new(None),
+            forget_after_ms,
+            empty: empty_row(functions),
+        }
+    }
+
+    /// See [`WindowAssigner::pane_at`].
+    fn pane_at(&self, timestamp: i64) -> Option<Pane> {
+        if let Some(pane) = self.latest.get()
+            && pane.span.contains(timestamp)
+        {
+            return Some(pane);
+        }
+        let pane = self.windows.pane_at(timestamp);
+        self.latest.set(pane);
+        pane
+    }
+}
+
+/// One group: its panes, and how far its windows have been reported.
+#[derive(Debug)]
+pub(super) struct PanesOfGroup {
+    /// In the order of time.
+    panes: VecDeque<PaneRow>,
+    next: Option<Window>,
+    /// Windows that end by this time have been reported, or can no longer be.
+    reported_to: i64,
+    /// When the group is known, so that its windows without records are reported. Empty unless the
+    /// job wants these.
+    known: Vec<Known>,
+    /// Results of windows that may still get records.
+    reported: BTreeMap<Window, Reported>,
+    /// The windows among them that got records since.
+    changed: BTreeSet<Window>,
+    totals: Option<Box<Totals>>,
+    /// The memory of the panes.
+    bytes: usize,
+}
+
+/// A stretch of time in which windows without records are reported.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Known {
+    /// Windows that end later: they come after the first one with records.
+    from: i64,
+    /// Windows that begin earlier.
+    until: i64,
+}
+
+/// The aggregates of a group in a pane.
+#[derive(Debug)]
+struct PaneRow {
+    span: Window,
+    aggregates: Aggregates,
+}
+
+impl PaneRow {
+    fn bytes(&self) -> usize {
+        size_of::<PaneRow>() + self.aggregates.heap_bytes()
+    }
+}
+
+impl PanesOfGroup {
+    /// Adds a row to its pane.
+    fn add_row(&mut self, layout: &RowLayout, span: Window, aggregates: Aggregates) {
+        if self.totals.as_ref().is_some_and(|totals| totals.have(span)) {
+            self.totals = None;
+        }
+        // Mostly it is the last pane.
+        let later = self.panes.iter().rev();
+        let later = later.take_while(|row| row.span.start() > span.start());
+        let at = self.panes.len() - later.count();
+        if let Some(row) = at.checked_sub(1).and_then(|at| self.panes.get_mut(at))
+            && row.span == span
+        {
+            let before = row.bytes();
+            row.aggregates.merge(layout, aggregates);
+            self.bytes = (self.bytes + row.bytes()).saturating_sub(before);
+            return;
+        }
+        let row = PaneRow { span, aggregates };
+        self.bytes += row.bytes();
+        self.panes.insert(at, row);
+    }
+
+    /// Notes that the open windows of a pane have changed.
+    fn note_change(&mut self, rules: &PaneRules, pane: &Pane, late_at: i64) {
+        // A window that ends right after an instant is closed at that instant.
+        let closed_to = late_at.saturating_add(1);
+        let mut window = rules.windows.first_ending_after(pane, closed_to);
+        let mut first_changed = None;
+        while let Some(changed) = window
+            && changed.end() <= self.reported_to
+        {
+            self.changed.insert(changed);
+            first_changed.get_or_insert(changed);
+            window = rules.windows.first_ending_after(pane, changed.end());
+        }
+        self.reported_to = self.reported_to.max(closed_to);
+        let due = first_changed.or(window);
+        self.next = match (rules.forget_after_ms, due) {
+            (Some(forget_after_ms), Some(due)) => {
+                self.note_known(Known {
+                    from: due.end(),
+                    until: pane.span.end().saturating_add(forget_after_ms),
+                });
+                self.find_next(rules)
+            }
+            _ => self.next.into_iter().chain(due).min(),
+        };
+    }
+
+    fn note_known(&mut self, mut known: Known) {
+        self.known.retain(|other| {
+            let is_apart = other.until < known.from || known.until < other.from;
+            if !is_apart {
+                known.from = known.from.min(other.from);
+                known.until = known.until.max(other.until);
+            }
+            is_apart
+        });
+        self.known.push(known);
+    }
+
+    /// Finds the first window with something to report.
+    fn find_next(&self, rules: &PaneRules) -> Option<Window> {
+        let is_done = |row: &PaneRow| {
+            let pane = rules.pane_at(row.span.start());
+            pane.is_none_or(|pane| pane.last.end() <= self.reported_to)
+        };
+        let first = self.panes.get(self.panes.partition_point(is_done));
+        let unreported = first.and_then(|row| {
+            let pane = rules.pane_at(row.span.start())?;
+            rules.windows.first_ending_after(&pane, self.reported_to)
+        });
+        let changed = self.changed.first().copied();
+        let empty = self.known.iter().filter_map(|known| {
+            let from = self.reported_to.max(known.from);
+            let window = rules.windows.next_ending_after(from)?;
+            (window.start() < known.until).then_some(window)
+        });
+        changed.into_iter().chain(unreported).chain(empty).min()
+    }
+
+    /// Reports the sum of a window's panes.
+    fn report_total(
+        &mut self,
+        rules: &Shared<PaneRules>,
+        window: Window,
+        before: Reported,
+        reporter: &mut GroupReporter<'_>,
+    ) -> Reported {
+        let layout = &rules.layout;
+        let range = panes_within(&self.panes, window);
+        let mut sum = Aggregates::default();
+        match range.len() {
+            0 => return reporter.report_accumulators(window, &rules.assigner.empty, before),
+            1 => {
+                let row = &mut self.panes[range.start];
+                return reporter.report(window, &mut row.aggregates, before);
+            }
+            2..=DIRECT_MAX => {
+                for row in self.panes.range(range) {
+                    sum.merge_copy(layout, &row.aggregates);
+                }
+            }
+            _ => {
+                let panes = &self.panes;
+                let mut totals = self.totals.take().filter(|totals| totals.can_reach(window));
+                totals
+                    .get_or_insert_with(|| Box::new(Totals::new(layout, panes, window)))
+                    .total(layout, panes, window, &mut sum);
+                self.totals = totals;
+            }
+        }
+        reporter.report(window, &mut sum, before)
+    }
+}
+
+impl GroupWindows for PanesOfGroup {
+    type Assigner = PaneRules;
+
+    fn new() -> PanesOfGroup {
+        PanesOfGroup {
+            panes: VecDeque::new(),
+            next: None,
+            reported_to: i64::MIN,
+            known: Vec::new(),
+            reported: BTreeMap::new(),
+            changed: BTreeSet::new(),
+            totals: None,
+            bytes: 0,
+        }
+    }
+
+    fn clear(&mut self) {
+        self.panes.clear();
+        self.next = None;
+        self.reported_to = i64::MIN;
+        self.known.clear();
+        // Clearing a B-tree takes time even if it is empty.
+        if !self.reported.is_empty() || !self.changed.is_empty() {
+            self.reported.clear();
+            self.changed.clear();
+        }
+        self.totals = None;
+        self.bytes = 0;
+    }
+
+    fn late_window(
+        &self,
+        rules: &PaneRules,
+        pane: Window,
+        late_at: i64,
+    ) -> Result<Option<Window>, CodecError> {
+        // An upgrade can bring new rules for a time zone. Records may then lie between two windows.
+        let last = rules.pane_at(pane.start()).map(|pane| pane.last);
+        let last = last.unwrap_or(pane);
+        Ok(last.is_closed_at(late_at).then_some(last))
+    }
+
+    fn add(&mut self, rules: &Shared<PaneRules>, pane: Window, row: Aggregates, late_at: i64) {
+        if let Ok(pane) = pane_of(&rules.assigner, pane) {
+            self.add_row(&rules.layout, pane.span, row);
+            self.note_change(&rules.assigner, &pane, late_at);
+        }
+    }
+
+    fn abridged_time(rules: &Shared<PaneRules>, span: Window, late_at: i64) -> Option<i64> {
+        let pane = rules.assigner.pane_at(span.start())?;
+        let is_open_window =
+            [pane.span, pane.first, pane.last] == [span; 3] && !span.is_closed_at(late_at);
+        let bytes = size_of::<PaneRow>() + rules.layout.summaries * size_of::<Summary>();
+        let is_packed = rules.layout.own.is_empty() && bytes <= PACKED_BYTES_MAX;
+        (is_open_window && is_packed && rules.assigner.forget_after_ms.is_none())
+            .then(|| late_at.saturating_add(1))
+    }
+
+    fn next(&self) -> Option<Window> {
+        self.next
+    }
+
+    fn has_records_in_next(&self) -> bool {
+        self.next
+            .is_some_and(|next| !panes_within(&self.panes, next).is_empty())
+    }
+
+    fn latest_open(rules: &PaneRules, over_at: i64) -> Option<Window> {
+        rules.windows.next_ending_after(over_at.saturating_add(1))
+    }
+
+    fn report(
+        &mut self,
+        rules: &Shared<PaneRules>,
+        late_at: i64,
+        reporter: &mut GroupReporter<'_>,
+    ) {
+        let Some(window) = self.next else {
+            return;
+        };
+        let mut reported = self.reported.get(&window).copied().unwrap_or_default();
+        if !reporter.is_outdated(window, &self.reported) {
+            reported = self.report_total(rules, window, reported, reporter);
+        }
+        self.changed.remove(&window);
+        if !window.is_closed_at(late_at) {
+            self.reported.insert(window, reported);
+        }
+        self.reported_to = self.reported_to.max(window.end());
+        self.next = self.find_next(&rules.assigner);
+    }
+
+    fn forget(&mut self, rules: &PaneRules, late_at: i64) {
+        let next = self.next;
+        let is_closed = |row: &mut PaneRow| {
+            let is_over = || {
+                let pane = rules.pane_at(row.span.start());
+                pane.is_none_or(|pane| pane.last.is_closed_at(late_at))
+            };
+            // Closed windows may still be due in the same report. None of them begins before the
+            // next one.
+            next.is_none_or(|next| row.span.end() <= next.start()) && is_over()
+        };
+        while let Some(row) = self.panes.pop_front_if(is_closed) {
+            self.bytes = self.bytes.saturating_sub(row.bytes());
+        }
+        let reported_to = self.reported_to;
+        self.known.retain(|known| {
+            let left = rules.windows.next_ending_after(reported_to.max(known.from));
+            left.is_some_and(|window| window.start() < known.until)
+        });
+        while let Some(entry) = self.reported.first_entry()
+            && entry.key().is_closed_at(late_at)
+            && next.is_none_or(|next| *entry.key() < next)
+        {
+            entry.remove();
+        }
+    }
+
+    fn last_close(&self, rules: &PaneRules) -> Option<i64> {
+        let row = self.panes.back();
+        let pane = row.and_then(|row| rules.pane_at(row.span.start()));
+        let reported = self.reported.last_key_value().map(|(window, _)| *window);
+        let last = pane.map(|pane| pane.last).max(reported)?;
+        Some(last.max_timestamp())
+    }
+
+    fn open_panes(&self, rules: &PaneRules, panes: &mut BTreeSet<Window>) {
+        if let Some(next) = self.next {
+            let spans = self.panes.iter().rev().map(|row| row.span);
+            panes.extend(spans.take_while(|span| span.start() >= next.start()));
+        }
+        // The last pane is gone when windows without records are reported.
+        let until = self.known.iter().map(|known| known.until).max();
+        if let (Some(until), Some(forget_after_ms)) = (until, rules.forget_after_ms) {
+            let last = rules.pane_at(until - forget_after_ms - 1);
+            panes.extend(last.map(|pane| pane.span));
+        }
+    }
+
+    fn bytes(&self) -> usize {
+        // The memory of a window in a B-tree that is two thirds full.
+        const WINDOW_BYTES: usize = size_of::<(Window, Reported)>() * 3 / 2;
+        let windows = self.reported.len() + self.changed.len();
+        let totals = self.totals.as_ref().map_or(0, |totals| totals.bytes());
+        self.bytes + windows * WINDOW_BYTES + totals
+    }
+
+    /// ```text
+    /// reported to signed
+    /// | known: count, each: from signed, until signed
+    /// | panes: count, each: start signed, length unsigned, accumulators bytes
+    /// | reported windows: count, each:
+    ///     start signed, length unsigned, results unsigned, is shown u8
+    /// | changed windows: count, each: start signed, length unsigned
+    /// ```
+    fn save(&self, writer: &mut StateWriter<'_>) {
+        // A group of tumbling windows mostly has one pane, which is its next window.
+        let only = self.panes.front().filter(|row| {
+            self.panes.len() == 1
+                && self.next == Some(row.span)
+                && self.known.is_empty()
+                && self.reported.is_empty()
+                && self.changed.is_empty()
+        });
+        writer.time(self.reported_to);
+        if writer.abridges(only.is_some())
+            && let Some(row) = only
+        {
+            return writer.aggregates(&row.aggregates);
+        }
+        writer.count(self.known.len());
+        for known in &self.known {
+            writer.time(known.from);
+            writer.time(known.until);
+        }
+        writer.count(self.panes.len());
+        for row in &self.panes {
+            writer.window(row.span);
+            writer.aggregates(&row.aggregates);
+        }
+        writer.count(self.reported.len());
+        for (window, reported) in &self.reported {
+            writer.reported(*window, *reported);
+        }
+        writer.count(self.changed.len());
+        for window in &self.changed {
+            writer.window(*window);
+        }
+    }
+
+    fn restore(
+        &mut self,
+        rules: &PaneRules,
+        reader: &mut StateReader<'_, '_>,
+    ) -> Result<(), CodecError> {
+        self.reported_to = reader.time()?;
+        if let Some(span) = reader.abridged()? {
+            let row = PaneRow {
+                span,
+                aggregates: reader.aggregates()?,
+            };
+            (self.next, self.bytes) = (Some(span), row.bytes());
+            self.panes.push_back(row);
+            return Ok(());
+        }
+        for _ in 0..reader.count()? {
+            self.known.push(Known {
+                from: reader.time()?,
+                until: reader.time()?,
+            });
+        }
+        for _ in 0..reader.count()? {
+            let span = reader.window()?;
+            let aggregates = reader.aggregates()?;
+            // Rows in a gap between windows have no pane, and no result.
+            if let Ok(pane) = pane_of(rules, span) {
+                self.add_row(reader.layout(), pane.span, aggregates);
+            }
+        }
+        for _ in 0..reader.count()? {
+            let (window, reported) = reader.reported()?;
+            self.reported.insert(window, reported);
+        }
+        for _ in 0..reader.count()? {
+            self.changed.insert(reader.window()?);
+        }
+        self.next = reader.next(|| self.find_next(rules));
+        Ok(())
+    }
+}
+
+/// The pane in which a row's records are now. It may end at another time than when the row was
+/// written: an upgrade can bring new rules for a time zone.
+fn pane_of(rules: &PaneRules, span: Window) -> Result<Pane, CodecError> {
+    let pane = rules.pane_at(span.start());
+    pane.ok_or_else(|| CodecError::Invalid {
+        what: "partial row",
+        detail: format!("{span:?} is in no window of the job"),
+    })
+}

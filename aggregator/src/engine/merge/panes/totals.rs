@@ -1,0 +1,126 @@
+//! The sums of a group's panes, for windows that follow one another.
+//!
+//! A window of an hour that is reported every second has 3,600 panes. To add them up each time
+//! would cost more than everything else. So the sums are kept in two parts, around a `middle`:
+//!
+//! ```text
+//!                        middle
+//! panes    . . [a b c d e f | g h i]
+//! older        sums of a..f, b..f, c..f …    one is dropped when its first pane leaves the window
+//! newer                      sum of g..i     grows with the window's end
+//! ```
+//!
+//! A window is the first of the older sums plus the newer one. Once the window begins behind the
+//! middle, the older sums are made anew. So a pane is added up about three times, however many
+//! windows it is in. (The field calls this algorithm two stacks. It needs no subtraction, which
+//! `min` and `max` do not have.)
+
+use std::collections::VecDeque;
+
+use super::PaneRow;
+use crate::windowing::accumulator::aggregates::Aggregates;
+use crate::windowing::accumulator::row::RowLayout;
+use crate::windowing::window::Window;
+
+/// Up to this many panes are added up each time.
+pub(super) const DIRECT_MAX: usize = 4;
+
+/// See the top of this file.
+#[derive(Debug)]
+pub(super) struct Totals {
+    /// Sums from a pane's start to the middle, with the longest one last.
+    older: Vec<(i64, Aggregates)>,
+    newer: Aggregates,
+    middle: i64,
+    /// The end of the last window.
+    end: i64,
+}
+
+impl Totals {
+    /// Adds up the panes of a window.
+    pub fn new(layout: &RowLayout, panes: &VecDeque<PaneRow>, window: Window) -> Totals {
+        let range = panes_within(panes, window);
+        // Sums that grow with their panes, such as sets of values, would take too much memory. Of
+        // these, fewer are kept.
+        let spacing = match layout.grows() {
+            true => range.len().isqrt().max(1),
+            false => 1,
+        };
+        let mut older = Vec::with_capacity(range.len() / spacing + 1);
+        let mut sum = Aggregates::default();
+        for (count, row) in (1..).zip(panes.range(range).rev()) {
+            sum.merge_copy(layout, &row.aggregates);
+            if count % spacing == 0 {
+                older.push((row.span.start(), sum.clone()));
+            }
+        }
+        Totals {
+            older,
+            newer: Aggregates::default(),
+            middle: window.end(),
+            end: window.end(),
+        }
+    }
+
+    /// Approximate memory. Takes the same short time however much there is.
+    pub fn bytes(&self) -> usize {
+        let older = self.older.last().map_or(0, |(_, sum)| sum.heap_bytes());
+        // The older sums become smaller towards the middle.
+        let older = self.older.len() * (size_of::<(i64, Aggregates)>() + older);
+        size_of::<Totals>() + self.newer.heap_bytes() + older
+    }
+
+    /// True if the sums can go on to this window.
+    pub fn can_reach(&self, window: Window) -> bool {
+        window.start() < self.middle && window.end() >= self.end
+    }
+
+    /// True if the sums hold this pane, so that a change of it makes them worthless.
+    pub fn have(&self, pane: Window) -> bool {
+        pane.end() <= self.end
+    }
+
+    /// Adds up the panes of a window. It must not begin before the last one.
+    pub fn total(
+        &mut self,
+        layout: &RowLayout,
+        panes: &VecDeque<PaneRow>,
+        window: Window,
+        into: &mut Aggregates,
+    ) {
+        let added = Window::new(self.end, window.end());
+        for row in added
+            .iter()
+            .flat_map(|added| panes.range(panes_within(panes, *added)))
+        {
+            self.newer.merge_copy(layout, &row.aggregates);
+        }
+        self.end = window.end();
+        let has_left = |older: &(i64, _)| older.0 < window.start();
+        while self.older.last().is_some_and(has_left) {
+            self.older.pop();
+        }
+        let kept_from = match self.older.last() {
+            Some((start, sum)) => {
+                into.merge_copy(layout, sum);
+                *start
+            }
+            None => self.middle,
+        };
+        let between = Window::new(window.start(), kept_from);
+        for row in between
+            .iter()
+            .flat_map(|between| panes.range(panes_within(panes, *between)))
+        {
+            into.merge_copy(layout, &row.aggregates);
+        }
+        into.merge_copy(layout, &self.newer);
+    }
+}
+
+/// The positions of the panes that lie within a window.
+pub(super) fn panes_within(panes: &VecDeque<PaneRow>, window: Window) -> std::ops::Range<usize> {
+    let start = panes.partition_point(|row| row.span.start() < window.start());
+    let end = panes.partition_point(|row| row.span.end() <= window.end());
+    start..end.max(start)
+}

@@ -1,0 +1,206 @@
+//! Turns what an operator reports into numbered outputs.
+
+use bytes::{Bytes, BytesMut};
+use streamgauge_protocol::partitioner::partition_for_key;
+
+use super::operator::{Operator, Report, Reported, Reporter};
+use super::{DeadLetterRecord, MergeObserved, Merger, MergerCounters, Outputs, ResultRecord};
+use crate::compiled::flow::Written;
+use crate::compiled::job::{Job, ResultText};
+use crate::engine::version::Scope;
+use crate::windowing::partial::{DeadLetter, SourceRecord};
+use crate::windowing::window::Window;
+
+/// Results without a key change their partition after so many, which keeps batches large.
+const KEYLESS_RUN: u64 = 256;
+
+/// See the top of this file.
+pub(super) struct Results<'a, J> {
+    job: &'a J,
+    scope: &'a Scope,
+    outputs: &'a mut Outputs,
+    counters: &'a mut MergerCounters,
+    observed: &'a mut MergeObserved,
+    sequences: &'a mut [u64],
+    results_max: usize,
+    text: ResultText,
+    blocks: Blocks,
+}
+
+impl<J: Job> Merger<J> {
+    /// The operator, and a reporter for it that fills `outputs`.
+    pub(super) fn reporting<'a>(
+        &'a mut self,
+        outputs: &'a mut Outputs,
+    ) -> (&'a mut dyn Operator, Results<'a, J>) {
+        let results = Results {
+            job: &*self.job,
+            scope: &self.scope,
+            outputs,
+            counters: &mut self.counters,
+            observed: &mut self.observed,
+            sequences: &mut self.sequences,
+            results_max: self.config.results_max,
+            text: ResultText::default(),
+            blocks: Blocks::default(),
+        };
+        (&mut *self.operator, results)
+    }
+}
+
+impl<J: Job> Results<'_, J> {
+    fn write(&mut self, group_key: &str, window: Window, value: Option<Bytes>) {
+        let (target, sequence) = self.number(Some(group_key.as_bytes()));
+        self.outputs.bytes += value.as_ref().map_or(0, Bytes::len);
+        let key = self.job.write_result_key(group_key, window, &mut self.text);
+        self.outputs.results.push(ResultRecord {
+            key: Some(self.blocks.copy(key)),
+            value,
+            headers: Vec::new(),
+            timestamp: window.max_timestamp(),
+            target,
+            sequence,
+        });
+    }
+
+    /// Chooses the target of the next result, and its sequence number there.
+    fn number(&mut self, key: Option<&[u8]>) -> (usize, u64) {
+        let target = match (self.sequences.len(), key) {
+            (1, _) => 0,
+            (targets, Some(key)) => partition_for_key(key, targets as i32) as usize,
+            (targets, None) => (self.counters.results / KEYLESS_RUN % targets as u64) as usize,
+        };
+        self.counters.results += 1;
+        self.sequences[target] += 1;
+        (target, self.sequences[target] - 1)
+    }
+}
+
+impl<J: Job> Reporter for Results<'_, J> {
+    fn write_group_key(&self, group: &[u8], out: &mut String) {
+        self.job.write_group_key(group, out);
+    }
+
+    fn is_full(&self, reports: usize) -> bool {
+        reports >= self.results_max || self.outputs.is_full(self.results_max)
+    }
+
+    fn keeps_latest_only(&self) -> bool {
+        self.job.keeps_latest_only()
+    }
+
+    fn report(&mut self, report: Report<'_>) -> Reported {
+        let Report {
+            group,
+            window,
+            before,
+            accumulators,
+            ..
+        } = report;
+        if !self.scope.times.contains(&self.job.shown_start(window)) {
+            return before;
+        }
+        let value = self
+            .job
+            .write_result_value(
+                group,
+                report.group_key,
+                window,
+                before.results,
+                accumulators,
+                &mut self.text,
+            )
+            .map(|value| self.blocks.copy(value));
+        self.observed.left_out_by_having += u64::from(value.is_none());
+        if value.is_none() && !before.is_shown {
+            return before;
+        }
+        let reported = Reported {
+            results: before.results.saturating_add(1),
+            is_shown: value.is_some(),
+        };
+        self.write(report.group_key, window, value);
+        reported
+    }
+
+    fn retract(&mut self, group_key: &str, window: Window) {
+        self.write(group_key, window, None);
+    }
+
+    fn write_record(&mut self, key: Vec<u8>, window: Window, value: Vec<u8>) {
+        self.write_single(Written {
+            key: Some(key),
+            value,
+            headers: Vec::new(),
+            timestamp: window.max_timestamp(),
+        });
+    }
+
+    fn write_single(&mut self, written: Written) {
+        if !self.scope.times.contains(&written.timestamp) {
+            return;
+        }
+        let (target, sequence) = self.number(written.key.as_deref());
+        self.outputs.bytes += written.value.len() + written.key.as_ref().map_or(0, Vec::len);
+        self.outputs.results.push(ResultRecord {
+            key: written.key.map(Bytes::from),
+            value: Some(written.value.into()),
+            headers: written.headers,
+            timestamp: written.timestamp,
+            target,
+            sequence,
+        });
+    }
+
+    fn write_tombstone(&mut self, key: &[u8], timestamp: i64) {
+        let (target, sequence) = self.number(Some(key));
+        self.outputs.bytes += key.len();
+        self.outputs.results.push(ResultRecord {
+            key: Some(self.blocks.copy(key)),
+            value: None,
+            headers: Vec::new(),
+            timestamp,
+            target,
+            sequence,
+        });
+    }
+
+    fn unreadable(&mut self, reason: String, record: SourceRecord) {
+        if !self
+            .scope
+            .answers_for_unreadable(record.source_partition, record.offset)
+        {
+            return;
+        }
+        self.outputs.bytes += record.value.as_ref().map_or(0, Bytes::len);
+        self.outputs.dead_letters.push(DeadLetterRecord {
+            letter: DeadLetter { reason, record },
+            is_from_merge: true,
+            sequence: self.counters.dead_letters,
+        });
+        self.counters.dead_letters += 1;
+    }
+
+    fn observed(&mut self) -> Option<&mut MergeObserved> {
+        Some(self.observed)
+    }
+}
+
+/// Memory that results share, so that they need no allocations of their own.
+#[derive(Default)]
+struct Blocks {
+    rest: BytesMut,
+    /// The size of the last block. Blocks grow, because many reports have only a few results.
+    block_bytes: usize,
+}
+
+impl Blocks {
+    fn copy(&mut self, bytes: &[u8]) -> Bytes {
+        if self.rest.capacity() < bytes.len() {
+            self.block_bytes = (2 * self.block_bytes).clamp(512, 32 << 10);
+            self.rest = BytesMut::with_capacity(self.block_bytes.max(bytes.len()));
+        }
+        self.rest.extend_from_slice(bytes);
+        self.rest.split().freeze()
+    }
+}

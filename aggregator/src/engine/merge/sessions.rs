@@ -1,0 +1,454 @@
+//! Sessions: the windows of a group that end once it had no record for a while.
+//!
+//! A group's records are kept in *parts*. Parts that touch are one session. Normally a session is
+//! one part. But if sessions have a maximum, no part reaches beyond a time at which a long session
+//! would be cut. Once a session is longer than the maximum, each of its parts is a window of its
+//! own. This follows from the times of the records alone, so it does not matter in which order they
+//! arrive.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
+
+use super::group::{GroupReporter, GroupWindows, Shared};
+use super::operator::Reported;
+use super::state::{StateReader, StateWriter};
+use crate::types::codec::CodecError;
+use crate::windowing::accumulator::aggregates::Aggregates;
+use crate::windowing::accumulator::row::RowLayout;
+use crate::windowing::window::{SessionWindows, Window};
+
+/// See the top of this file.
+#[derive(Debug)]
+pub(super) struct SessionsOfGroup {
+    /// In the order of time.
+    parts: VecDeque<Part>,
+    /// Results of windows that may still get records, or grow.
+    reported: BTreeMap<Window, Reported>,
+    next: Option<Window>,
+    /// The memory of the parts.
+    bytes: usize,
+}
+
+#[derive(Debug)]
+struct Part {
+    bounds: Bounds,
+    /// `None` once the part's window is closed. The bounds then still show that a session goes on.
+    aggregates: Option<Aggregates>,
+    /// True if it got records since its last report.
+    has_changed: bool,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Bounds {
+    /// From the first record to the end of the pause after the last one.
+    span: Window,
+    /// True if the session is known to be longer than the maximum, from parts that are no longer
+    /// there.
+    is_long: bool,
+}
+
+impl Part {
+    fn bytes(&self) -> usize {
+        let aggregates = self.aggregates.as_ref();
+        size_of::<Part>() + aggregates.map_or(0, Aggregates::heap_bytes)
+    }
+}
+
+/// The windows that the parts of a session amount to, each with its parts.
+fn windows(sessions: &SessionWindows, parts: &[Bounds]) -> Vec<(Window, Range<usize>)> {
+    let (Some(first), Some(last)) = (parts.first(), parts.last()) else {
+        return Vec::new();
+    };
+    let length = last.span.end().abs_diff(first.span.start());
+    let is_long = parts.iter().any(|part| part.is_long)
+        || sessions
+            .max_ms()
+            .is_some_and(|max| length > max.unsigned_abs());
+    if !is_long {
+        let window = Window::new(first.span.start(), last.span.end());
+        return window
+            .into_iter()
+            .map(|window| (window, 0..parts.len()))
+            .collect();
+    }
+    let cut = parts.iter().enumerate().filter_map(|(at, part)| {
+        let end = part.span.end().min(sessions.cell(part.span.start()).end());
+        Some((Window::new(part.span.start(), end)?, at..at + 1))
+    });
+    cut.collect()
+}
+
+impl SessionsOfGroup {
+    /// The parts that touch one another, around a range of them.
+    fn around(&self, range: Range<usize>, span: Window) -> Range<usize> {
+        let mut start = range.start;
+        let mut from = span.start();
+        while let Some(before) = start.checked_sub(1).and_then(|at| self.parts.get(at))
+            && before.bounds.span.end() >= from
+        {
+            from = before.bounds.span.start();
+            start -= 1;
+        }
+        let mut end = range.end;
+        let mut to = span.end();
+        while let Some(after) = self.parts.get(end)
+            && after.bounds.span.start() <= to
+        {
+            to = after.bounds.span.end();
+            end += 1;
+        }
+        start..end
+    }
+
+    /// The session that a part belongs to.
+    fn session_of(&self, at: usize) -> Range<usize> {
+        match self.parts.get(at) {
+            Some(part) => self.around(at..at + 1, part.bounds.span),
+            None => at..at,
+        }
+    }
+
+    fn bounds(&self, parts: Range<usize>) -> Vec<Bounds> {
+        self.parts.range(parts).map(|part| part.bounds).collect()
+    }
+
+    /// The windows of a session, each with its parts.
+    fn windows(
+        &self,
+        sessions: &SessionWindows,
+        session: Range<usize>,
+    ) -> impl Iterator<Item = (Window, Range<usize>)> + use<> {
+        let first = session.start;
+        let windows = windows(sessions, &self.bounds(session)).into_iter();
+        windows.map(move |(window, parts)| (window, first + parts.start..first + parts.end))
+    }
+
+    /// The parts with which a new one becomes one part, and the bounds of that.
+    fn place(&self, sessions: &SessionWindows, span: Window) -> (Range<usize>, Bounds) {
+        let cell = sessions.cell(span.start());
+        let start = self.parts.partition_point(|part| {
+            let part = part.bounds.span;
+            part.end() < span.start() || part.start() < cell.start()
+        });
+        let touching = self.parts.range(start..).take_while(|part| {
+            let part = part.bounds.span;
+            part.start() <= span.end() && part.start() < cell.end()
+        });
+        let mut bounds = Bounds {
+            span,
+            is_long: false,
+        };
+        let mut end = start;
+        for part in touching {
+            bounds.span = bounds.span.hull(part.bounds.span);
+            bounds.is_long |= part.bounds.is_long;
+            end += 1;
+        }
+        (start..end, bounds)
+    }
+
+    /// The first window with news, from the session of this part on.
+    fn find_next(&self, sessions: &SessionWindows, mut at: usize) -> Option<Window> {
+        while at < self.parts.len() {
+            let session = self.session_of(at);
+            at = session.end;
+            let mut windows = self.windows(sessions, session);
+            let next = windows.find(|(window, parts)| {
+                let mut parts = self.parts.range(parts.clone());
+                let is_reported = self.reported.contains_key(window);
+                parts.any(|part| part.aggregates.is_some() && (part.has_changed || !is_reported))
+            });
+            if let Some((window, _)) = next {
+                return Some(window);
+            }
+        }
+        None
+    }
+
+    /// The reported windows that overlap with this one.
+    fn overlapping(&self, window: Window) -> Vec<Window> {
+        let reported = self.reported.keys().copied().rev();
+        let mut found: Vec<Window> = reported
+            .take_while(|other| other.end() > window.start())
+            .filter(|other| other.start() < window.end())
+            .collect();
+        found.reverse();
+        found
+    }
+
+    /// Drops a part of a window that is over.
+    fn forget_part(&mut self, sessions: &SessionWindows, at: usize, window: Window, late_at: i64) {
+        let Some(part) = self.parts.get_mut(at) else {
+            return;
+        };
+        let before = part.bytes();
+        let span = part.bounds.span;
+        let was_cut = part.bounds.is_long || window.end() < span.end();
+        if was_cut && sessions.max_ms().is_some() && !span.is_closed_at(late_at) {
+            // The session may go on behind the time at which it was cut.
+            part.bounds.is_long = true;
+            part.aggregates = None;
+            part.has_changed = false;
+            self.bytes = (self.bytes + part.bytes()).saturating_sub(before);
+            return;
+        }
+        self.bytes = self.bytes.saturating_sub(before);
+        self.parts.remove(at);
+        if let Some(next) = self.parts.get_mut(at).filter(|_| was_cut) {
+            next.bounds.is_long |= next.bounds.span.start() <= span.end();
+        }
+    }
+
+    /// Reports the sum of a window's parts.
+    fn report_total(
+        &mut self,
+        layout: &RowLayout,
+        window: Window,
+        range: Range<usize>,
+        before: Reported,
+        reporter: &mut GroupReporter<'_>,
+    ) -> Reported {
+        let mut parts = self.parts.range_mut(range);
+        let mut aggregates = parts.by_ref().filter_map(|part| part.aggregates.as_mut());
+        let Some(first) = aggregates.next() else {
+            return before;
+        };
+        let Some(second) = aggregates.next() else {
+            return reporter.report(window, first, before);
+        };
+        let mut sum = first.clone();
+        sum.merge_copy(layout, second);
+        for more in aggregates {
+            sum.merge_copy(layout, more);
+        }
+        reporter.report(window, &mut sum, before)
+    }
+}
+
+impl GroupWindows for SessionsOfGroup {
+    type Assigner = SessionWindows;
+
+    fn new() -> SessionsOfGroup {
+        SessionsOfGroup {
+            parts: VecDeque::new(),
+            reported: BTreeMap::new(),
+            next: None,
+            bytes: 0,
+        }
+    }
+
+    fn clear(&mut self) {
+        self.parts.clear();
+        self.reported.clear();
+        self.next = None;
+        self.bytes = 0;
+    }
+
+    fn late_window(
+        &self,
+        sessions: &SessionWindows,
+        pane: Window,
+        late_at: i64,
+    ) -> Result<Option<Window>, CodecError> {
+        let end = pane.end().min(sessions.cell(pane.start()).end());
+        let alone = Window::new(pane.start(), end).unwrap_or(pane);
+        if !alone.is_closed_at(late_at) {
+            return Ok(None);
+        }
+        // The row may still belong to a session that is open.
+        let (range, bounds) = self.place(sessions, pane);
+        let session = self.around(range.clone(), bounds.span);
+        let at = range.start - session.start;
+        let mut parts = self.bounds(session.start..range.start);
+        parts.push(bounds);
+        parts.extend(self.bounds(range.end..session.end));
+        let mut windows = windows(sessions, &parts).into_iter();
+        let window = windows.find(|(_, range)| range.contains(&at));
+        let window = window.map_or(alone, |(window, _)| window);
+        Ok(window.is_closed_at(late_at).then_some(window))
+    }
+
+    fn add(
+        &mut self,
+        rules: &Shared<SessionWindows>,
+        pane: Window,
+        row: Aggregates,
+        _late_at: i64,
+    ) {
+        let sessions = &rules.assigner;
+        let (range, bounds) = self.place(sessions, pane);
+        let at = range.start;
+        // The row is mostly smaller than what it is added to.
+        let mut sum: Option<Aggregates> = None;
+        for part in self.parts.drain(range) {
+            self.bytes = self.bytes.saturating_sub(part.bytes());
+            match (&mut sum, part.aggregates) {
+                (Some(sum), Some(aggregates)) => sum.merge(&rules.layout, aggregates),
+                (None, aggregates) => sum = aggregates,
+                (Some(_), None) => {}
+            }
+        }
+        let aggregates = match sum {
+            Some(mut sum) => {
+                sum.merge(&rules.layout, row);
+                sum
+            }
+            None => row,
+        };
+        let added = Part {
+            bounds,
+            aggregates: Some(aggregates),
+            has_changed: true,
+        };
+        self.bytes += added.bytes();
+        self.parts.insert(at, added);
+        // The session has news now. An earlier one may have had some before.
+        let session = self.session_of(at);
+        let first = self.parts.get(session.start);
+        let start = first.map_or(pane.start(), |part| part.bounds.span.start());
+        if self.next.is_none_or(|next| next.end() >= start) {
+            self.next = self.find_next(sessions, session.start);
+        }
+    }
+
+    fn next(&self) -> Option<Window> {
+        self.next
+    }
+
+    fn has_records_in_next(&self) -> bool {
+        true
+    }
+
+    fn latest_open(_sessions: &SessionWindows, _over_at: i64) -> Option<Window> {
+        None
+    }
+
+    fn report(
+        &mut self,
+        rules: &Shared<SessionWindows>,
+        _late_at: i64,
+        reporter: &mut GroupReporter<'_>,
+    ) {
+        let sessions = &rules.assigner;
+        let Some(next) = self.next else {
+            return;
+        };
+        let before = |part: &Part| part.bounds.span.start() < next.start();
+        let at = self.parts.partition_point(before);
+        let session = self.session_of(at);
+        let mut windows = self.windows(sessions, session);
+        if let Some((_, range)) = windows.find(|(window, _)| *window == next) {
+            for part in self.parts.range_mut(range.clone()) {
+                part.has_changed = false;
+            }
+            let mut before = Reported::default();
+            // Earlier results of the same session had other bounds if it has grown since.
+            for window in self.overlapping(next) {
+                let reported = self.reported.remove(&window).unwrap_or_default();
+                before.results = before.results.max(reported.results);
+                if window == next || reporter.keeps_latest_only() {
+                    before.is_shown |= reported.is_shown;
+                } else if reported.is_shown {
+                    reporter.retract(window);
+                }
+            }
+            let reported = match reporter.is_outdated(next, &self.reported) {
+                true => before,
+                false => self.report_total(&rules.layout, next, range, before, reporter),
+            };
+            self.reported.insert(next, reported);
+        }
+        self.next = self.find_next(sessions, at);
+    }
+
+    fn forget(&mut self, sessions: &SessionWindows, late_at: i64) {
+        let next = self.next;
+        let is_over = |window: &Window| {
+            window.is_closed_at(late_at) && next.is_none_or(|next| *window < next)
+        };
+        loop {
+            let session = self.session_of(0);
+            let (length, count) = (session.len(), self.parts.len());
+            let over = self.windows(sessions, session);
+            let over: Vec<_> = over.filter(|(window, _)| is_over(window)).collect();
+            for (window, parts) in over.into_iter().rev() {
+                self.reported.remove(&window);
+                for at in parts.rev() {
+                    self.forget_part(sessions, at, window, late_at);
+                }
+            }
+            // The next session ends later.
+            if length == 0 || self.parts.len() + length > count {
+                return;
+            }
+        }
+    }
+
+    fn last_close(&self, _sessions: &SessionWindows) -> Option<i64> {
+        let part = self.parts.back().map(|part| part.bounds.span);
+        let reported = self.reported.last_key_value().map(|(window, _)| *window);
+        part.max(reported).map(|span| span.max_timestamp())
+    }
+
+    fn open_panes(&self, sessions: &SessionWindows, panes: &mut BTreeSet<Window>) {
+        let mut at = 0;
+        while at < self.parts.len() {
+            let session = self.session_of(at);
+            at = session.end;
+            let windows = self.windows(sessions, session);
+            let watched = windows.filter_map(|(window, _)| sessions.watched(window));
+            panes.extend(watched.map(|pane| pane.span));
+        }
+    }
+
+    fn bytes(&self) -> usize {
+        self.bytes + self.reported.len() * size_of::<(Window, Reported)>()
+    }
+
+    /// ```text
+    /// parts: count, each:
+    ///   start signed, length unsigned, accumulators bytes, flags u8 (1 long, 2 changed)
+    /// | reported windows: count, each:
+    ///     start signed, length unsigned, results unsigned, is shown u8
+    /// ```
+    fn save(&self, writer: &mut StateWriter<'_>) {
+        writer.count(self.parts.len());
+        for part in &self.parts {
+            writer.window(part.bounds.span);
+            writer.aggregates_if_any(part.aggregates.as_ref());
+            writer.flags(u8::from(part.bounds.is_long) | u8::from(part.has_changed) << 1);
+        }
+        writer.count(self.reported.len());
+        for (window, reported) in &self.reported {
+            writer.reported(*window, *reported);
+        }
+    }
+
+    fn restore(
+        &mut self,
+        sessions: &SessionWindows,
+        reader: &mut StateReader<'_, '_>,
+    ) -> Result<(), CodecError> {
+        for _ in 0..reader.count()? {
+            let span = reader.window()?;
+            let aggregates = reader.aggregates_if_any()?;
+            let flags = reader.flags()?;
+            let part = Part {
+                bounds: Bounds {
+                    span,
+                    is_long: flags & 1 != 0,
+                },
+                aggregates,
+                has_changed: flags & 2 != 0,
+            };
+            self.bytes += part.bytes();
+            self.parts.push_back(part);
+        }
+        for _ in 0..reader.count()? {
+            let (window, reported) = reader.reported()?;
+            self.reported.insert(window, reported);
+        }
+        self.next = reader.next(|| self.find_next(sessions, 0));
+        Ok(())
+    }
+}

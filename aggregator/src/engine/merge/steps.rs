@@ -1,0 +1,193 @@
+//! The end of a batch, in steps.
+//!
+//! One batch can end very many windows: after a pause in the stream, or if the windows overlap. So
+//! the results of a batch are made in portions, between which other work can be done. What is left
+//! to do waits here meanwhile.
+
+use std::collections::VecDeque;
+
+use super::operator::{Added, Due};
+use super::{LateRecord, MergeError, Merger, Outputs};
+use crate::compiled::job::Job;
+use crate::types::codec::CodecError;
+use crate::windowing::partial::{Event, LateCandidate, RowBytes, RowTime, SourceRecord, Straggler};
+use crate::windowing::watermark::WATERMARK_MIN;
+use crate::windowing::window::Window;
+
+/// See the top of this file.
+#[derive(Debug)]
+pub(crate) enum Step {
+    /// Raises the watermark, and reports what is then over.
+    Advance(i64),
+    Report(Due),
+    Row(Row),
+    Straggler(Straggler),
+    Candidate {
+        row: Row,
+        event_time: i64,
+        record: SourceRecord,
+    },
+}
+
+/// A row that outlives its batch.
+#[derive(Debug)]
+pub(crate) struct Row {
+    pane: Window,
+    group: Box<[u8]>,
+    accumulators: Box<[u8]>,
+}
+
+impl Row {
+    pub fn new(row: &RowBytes<'_>) -> Row {
+        Row {
+            pane: row.pane,
+            group: row.group.into(),
+            accumulators: row.accumulators.into(),
+        }
+    }
+
+    fn bytes(&self) -> RowBytes<'_> {
+        RowBytes {
+            time: RowTime::First,
+            order: 0,
+            pane: self.pane,
+            group: &self.group,
+            accumulators: &self.accumulators,
+        }
+    }
+}
+
+impl Step {
+    pub fn candidate(candidate: LateCandidate<'_>) -> Step {
+        Step::Candidate {
+            row: Row::new(&candidate.row),
+            event_time: candidate.event_time,
+            record: candidate.record,
+        }
+    }
+}
+
+impl<J: Job> Merger<J> {
+    /// True if everything that was applied has given all its outputs. Otherwise
+    /// [`Merger::go_on`] comes first.
+    pub fn is_done(&self) -> bool {
+        self.steps.is_empty()
+    }
+
+    /// Makes the next outputs of the last batch.
+    pub fn go_on(&mut self) -> Result<Outputs, MergeError> {
+        let mut outputs = Outputs::default();
+        self.take_steps(&mut outputs)?;
+        Ok(outputs)
+    }
+
+    pub(super) fn take_steps(&mut self, outputs: &mut Outputs) -> Result<(), MergeError> {
+        while !outputs.is_full(self.config.results_max)
+            && let Some(step) = self.steps.pop_front()
+        {
+            let taken = match step {
+                Step::Advance(watermark) if watermark <= self.watermark => Ok(()),
+                Step::Advance(watermark) => {
+                    self.watermark = watermark;
+                    self.steps.push_front(Step::Report(Due {
+                        over_at: WATERMARK_MIN,
+                        and_open: false,
+                    }));
+                    Ok(())
+                }
+                Step::Report(due) => {
+                    if !self.report(due, outputs) {
+                        self.steps.push_front(Step::Report(due));
+                        return Ok(());
+                    }
+                    Ok(())
+                }
+                Step::Row(row) => self.add_rows(&[row.bytes()]),
+                Step::Candidate {
+                    row,
+                    event_time,
+                    record,
+                } => {
+                    let added = match event_time < self.scope.times.start {
+                        true => Ok(Added::Late(row.pane)),
+                        false => self.operator.add(&row.bytes(), self.late_at()),
+                    };
+                    added.map(|added| self.note_if_late(added, event_time, record, outputs))
+                }
+                Step::Straggler(straggler) => {
+                    let added = self.add_event(&straggler.event(), outputs);
+                    added.map(|added| {
+                        self.note_if_late(added, straggler.event_time, straggler.record, outputs)
+                    })
+                }
+            };
+            taken.map_err(|error| MergeError::Corrupt {
+                internal_partition: self.internal_partition,
+                offset: self.next_offset,
+                error,
+            })?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn add_rows(&mut self, rows: &[RowBytes<'_>]) -> Result<(), CodecError> {
+        self.counters.rows_for_closed_windows += self.operator.add_all(rows, self.late_at())?;
+        Ok(())
+    }
+
+    pub(super) fn add_event(
+        &mut self,
+        event: &Event<'_>,
+        outputs: &mut Outputs,
+    ) -> Result<Added, CodecError> {
+        let late_at = self.late_at();
+        let (operator, mut results) = self.reporting(outputs);
+        operator.add_event(event, late_at, &mut results)
+    }
+
+    fn note_if_late(
+        &mut self,
+        added: Added,
+        event_time: i64,
+        record: SourceRecord,
+        outputs: &mut Outputs,
+    ) {
+        if let Added::Late(window) = added
+            && self
+                .scope
+                .answers_for_late(event_time, record.source_partition, record.offset)
+        {
+            outputs.late.push(LateRecord {
+                record,
+                event_time,
+                window,
+                watermark: self.watermark,
+                sequence: self.counters.late,
+            });
+            self.counters.late += 1;
+        }
+    }
+
+    /// Reports the groups that have changed in the windows that are over: at the watermark, or at
+    /// the given time if that is later. Returns false if there is more.
+    fn report(&mut self, due: Due, outputs: &mut Outputs) -> bool {
+        let late_at = self.late_at();
+        let due = Due {
+            over_at: self.watermark.max(due.over_at),
+            ..due
+        };
+        let (operator, mut results) = self.reporting(outputs);
+        let is_done = operator.report(due, late_at, &mut results);
+        if is_done {
+            self.reported_to = self.reported_to.max(due.over_at);
+        }
+        is_done
+    }
+
+    /// Windows that are closed at this time get no more records.
+    fn late_at(&self) -> i64 {
+        self.job.late_at(self.watermark)
+    }
+}
+
+pub(super) type Steps = VecDeque<Step>;

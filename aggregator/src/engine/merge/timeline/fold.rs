@@ -1,0 +1,98 @@
+//! Folds joined tuples into rows for the job's windows, as combine does with the records of other
+//! jobs.
+
+use foldhash::fast::RandomState;
+use indexmap::IndexMap;
+
+use crate::compiled::flow::tuple::Tuple;
+use crate::compiled::flow::{Grouping, failed_in};
+use crate::engine::merge::operator::{Added, Operator};
+use crate::formats::decode::Row;
+use crate::types::codec::put_signed;
+use crate::types::value::Value;
+use crate::windowing::accumulator::{Accumulator, encode_all};
+use crate::windowing::partial::{RowBytes, RowTime};
+use crate::windowing::window::Window;
+
+/// So many rows are gathered at most before the windows get them.
+const ROWS_MAX: usize = 4096;
+
+/// The rows that the windows do not have yet.
+#[derive(Debug, Default)]
+pub(super) struct Fold {
+    /// By the group and, after it, the start of the pane.
+    rows: IndexMap<Vec<u8>, Folded, RandomState>,
+    key: Vec<u8>,
+    computed: Vec<Value<'static>>,
+}
+
+#[derive(Debug)]
+struct Folded {
+    pane: Window,
+    group_bytes: usize,
+    accumulators: Vec<Accumulator>,
+}
+
+impl Fold {
+    pub fn add(&mut self, grouping: &Grouping, tuple: &Tuple, row: &Row<'_>) -> Result<(), String> {
+        let time = tuple
+            .window
+            .map_or(tuple.time(), |window| window.max_timestamp());
+        let Some(pane) = grouping.windows.pane_at(time) else {
+            return Ok(());
+        };
+        self.key.clear();
+        for column in &grouping.group_by {
+            let encoded = column
+                .expression
+                .look(row, |value| value.encode(&mut self.key));
+            encoded.map_err(failed_in("group_by"))?;
+        }
+        grouping.arguments.read(row, &mut self.computed)?;
+        let group_bytes = self.key.len();
+        put_signed(&mut self.key, pane.span.start());
+        let at = self.rows.get_index_of(&self.key).unwrap_or_else(|| {
+            let new = Folded {
+                pane: pane.span,
+                group_bytes,
+                accumulators: grouping
+                    .functions
+                    .iter()
+                    .copied()
+                    .map(Accumulator::new)
+                    .collect(),
+            };
+            self.rows.insert_full(self.key.clone(), new).0
+        });
+        grouping.arguments.add(
+            row,
+            &self.computed,
+            tuple.position,
+            &mut self.rows[at].accumulators,
+        );
+        Ok(())
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.rows.len() >= ROWS_MAX
+    }
+
+    /// Hands all rows to the windows that are open at `late_at`.
+    pub fn flush(&mut self, windows: &mut dyn Operator, late_at: i64) {
+        let mut accumulators = Vec::new();
+        for (key, row) in self.rows.drain(..) {
+            accumulators.clear();
+            encode_all(&row.accumulators, &mut accumulators);
+            let row = RowBytes {
+                time: RowTime::First,
+                order: 0,
+                pane: row.pane,
+                group: &key[..row.group_bytes],
+                accumulators: &accumulators,
+            };
+            let added = windows.add(&row, late_at);
+            // Records whose windows are closed were refused before they were joined.
+            debug_assert_eq!(added, Ok(Added::Counted), "{row:?} at {late_at}");
+        }
+    }
+}

@@ -1,0 +1,249 @@
+//! The operator of a [flow](crate::compiled::flow): releases events in the order of their times,
+//! and takes them through the joins to the job's records, pattern or windows.
+//!
+//! Each stage has a store whose cells have deadlines. The timeline always takes the earliest
+//! deadline of all, and the earliest stage among equal ones. So a stage decides that a record is
+//! alone, or that an event has not come, only after everything before that time has passed it.
+//!
+//! **Quiet streams.** The clock reaches deadlines like the watermark, but drops nothing. Records
+//! that come after all still find their partners and their partial matches.
+
+mod fold;
+mod join;
+mod matches;
+mod operator;
+mod queue;
+mod table;
+
+use std::sync::Arc;
+
+use super::operator::{Operator, Reporter};
+use super::store::{AnyStore, Store};
+use crate::compiled::flow::tuple::Tuple;
+use crate::compiled::flow::{Flow, Sink, split_source};
+use crate::query::declaration::Within;
+use crate::windowing::watermark::WATERMARK_MIN;
+
+use fold::Fold;
+use join::{Partners, Side};
+use matches::Search;
+use queue::Moment;
+use table::Table;
+
+/// See the top of this file.
+#[derive(Debug)]
+pub(super) struct Timeline {
+    flow: Arc<Flow>,
+    /// The entry first, then one stage for each join, which so has the number of its input.
+    stages: Vec<Stage>,
+    /// Empty unless the flow aggregates.
+    windows: Box<dyn Operator>,
+    fold: Fold,
+    /// Tuples on their way, the next one last. Empty between two reports.
+    work: Vec<Work>,
+    /// The `late_at` of the last complete report.
+    late_at: i64,
+    /// The first item of the snapshot that is being written.
+    head: Option<Vec<u8>>,
+    /// Memory for the key of a join.
+    key: Vec<u8>,
+}
+
+#[derive(Debug)]
+enum Stage {
+    /// The entry, or the place where a pattern waits for what outer joins pass on late.
+    Queue(Store<Moment>),
+    Join(Store<Partners>),
+    Table(Table),
+    Pattern(Store<Search>),
+}
+
+/// A tuple on its way to a stage, or to the sink after the last one.
+#[derive(Debug)]
+struct Work {
+    stage: usize,
+    side: Side,
+    tuple: Tuple,
+}
+
+impl Timeline {
+    pub fn new(flow: Arc<Flow>, windows: Box<dyn Operator>) -> Timeline {
+        let mut stages = vec![Stage::Queue(Store::default())];
+        stages.extend(flow.joins.iter().map(|join| match join.within {
+            Within::Table => Stage::Table(Table::default()),
+            _ => Stage::Join(Store::default()),
+        }));
+        if let Sink::Pattern(_) = flow.sink {
+            stages.extend((flow.delay_ms > 0).then(|| Stage::Queue(Store::default())));
+            stages.push(Stage::Pattern(Store::default()));
+        }
+        Timeline {
+            flow,
+            stages,
+            windows,
+            fold: Fold::default(),
+            work: Vec::new(),
+            late_at: WATERMARK_MIN,
+            head: None,
+            key: Vec::new(),
+        }
+    }
+
+    /// Does everything that is due at `over_at`. Returns false if the reporter was full before.
+    fn advance(&mut self, over_at: i64, reporter: &mut dyn Reporter) -> bool {
+        let mut steps = 0;
+        loop {
+            let next = self.work.pop();
+            let waiting = self.work.len();
+            match next {
+                Some(work) => {
+                    if let Err(reason) = self.take(&work, reporter) {
+                        reporter.unreadable(reason, self.flow.record_of(&work.tuple));
+                    }
+                }
+                None => match self.first_deadline() {
+                    Some((time, stage)) if time <= over_at => self.fire(stage, reporter),
+                    _ => return true,
+                },
+            }
+            self.work[waiting..].reverse();
+            if self.fold.is_full() {
+                self.flush_rows();
+            }
+            steps += 1;
+            if reporter.is_full(steps) {
+                return false;
+            }
+        }
+    }
+
+    /// The earliest deadline, with its stage.
+    fn first_deadline(&self) -> Option<(i64, usize)> {
+        let stages = self.stages.iter().enumerate();
+        stages
+            .filter_map(|(at, stage)| Some((stage.store().deadline()?, at)))
+            .min()
+    }
+
+    fn fire(&mut self, at: usize, reporter: &mut dyn Reporter) {
+        let onward = |tuple| Work {
+            stage: at + 1,
+            side: Side::Left,
+            tuple,
+        };
+        match (&mut self.stages[at], &self.flow.sink) {
+            (Stage::Queue(entry), _) if at == 0 => {
+                for tuple in entry.pop() {
+                    let (stage, side) = match split_source(tuple.position.partition) {
+                        (0, _) => (1, Side::Left),
+                        (input, _) => (input, Side::Right),
+                    };
+                    self.work.push(Work { stage, side, tuple });
+                }
+            }
+            (Stage::Queue(queue), _) => self.work.extend(queue.pop().map(onward)),
+            (Stage::Join(partners), _) => self.work.extend(partners.pop_alone().map(onward)),
+            (Stage::Pattern(searches), Sink::Pattern(pattern)) => {
+                searches.fire(|key, search| search.end_first(&self.flow, pattern, key, reporter));
+            }
+            (Stage::Pattern(_) | Stage::Table(_), _) => unreachable!("stage {at} has no deadlines"),
+        }
+    }
+
+    /// Gives a tuple to its stage. An error says why it is unreadable.
+    fn take(&mut self, work: &Work, reporter: &mut dyn Reporter) -> Result<(), String> {
+        let (flow, at, tuple) = (&*self.flow, work.stage, &work.tuple);
+        let is_joined = at == flow.inputs.len();
+        if is_joined
+            && !flow.filter.is_empty()
+            && !flow.filter.hold(&flow.columns_of(tuple).row, "where")?
+        {
+            return Ok(());
+        }
+        let pass_on = &mut |tuple| {
+            self.work.push(Work {
+                stage: at + 1,
+                side: Side::Left,
+                tuple,
+            })
+        };
+        match (self.stages.get_mut(at), &flow.sink) {
+            (Some(Stage::Join(partners)), _) => partners.add(
+                flow,
+                &flow.joins[at - 1],
+                work.side,
+                tuple,
+                &mut self.key,
+                pass_on,
+            )?,
+            (Some(Stage::Table(table)), _) => {
+                let is_found = table.look_up(flow, at, tuple, &mut self.key, pass_on)?;
+                if let Some((is_found, observed)) = is_found.zip(reporter.observed()) {
+                    observed.lookups += 1;
+                    observed.lookup_misses += u64::from(!is_found);
+                }
+            }
+            (Some(Stage::Queue(queue)), _) => {
+                queue.push(tuple.time() + flow.delay_ms, tuple.clone())
+            }
+            (Some(Stage::Pattern(searches)), Sink::Pattern(pattern)) => {
+                searches.add(flow, pattern, tuple, reporter)?
+            }
+            (_, Sink::Records(selection)) => {
+                reporter.write_single(selection.write(&flow.columns_of(tuple), tuple.time())?)
+            }
+            (_, Sink::Windows(grouping)) => {
+                self.fold
+                    .add(grouping, tuple, &flow.columns_of(tuple).row)?
+            }
+            (None, Sink::Pattern(_)) => unreachable!("a pattern is the last stage"),
+        }
+        Ok(())
+    }
+
+    fn flush_rows(&mut self) {
+        let late_at = self.delayed(self.late_at);
+        self.fold.flush(&mut *self.windows, late_at);
+    }
+
+    /// Drops what only late records could need.
+    fn forget(&mut self, late_at: i64, reporter: &mut dyn Reporter) {
+        for stage in &mut self.stages {
+            match (stage, &self.flow.sink) {
+                (Stage::Join(partners), _) => partners.forget(late_at),
+                (Stage::Table(table), _) => table.forget(late_at),
+                (Stage::Pattern(searches), Sink::Pattern(pattern)) => {
+                    searches.expire(late_at, |key, search| {
+                        search.end_first(&self.flow, pattern, key, reporter)
+                    });
+                }
+                (Stage::Queue(_) | Stage::Pattern(_), _) => {}
+            }
+        }
+    }
+
+    /// The time of the windows, given that of the job.
+    fn delayed(&self, time: i64) -> i64 {
+        time.saturating_sub(self.flow.result_delay_ms())
+    }
+}
+
+impl Stage {
+    fn store(&self) -> &dyn AnyStore<Flow> {
+        match self {
+            Stage::Queue(store) => store,
+            Stage::Join(store) => store,
+            Stage::Table(table) => &table.rows,
+            Stage::Pattern(store) => store,
+        }
+    }
+
+    fn store_mut(&mut self) -> &mut dyn AnyStore<Flow> {
+        match self {
+            Stage::Queue(store) => store,
+            Stage::Join(store) => store,
+            Stage::Table(table) => &mut table.rows,
+            Stage::Pattern(store) => store,
+        }
+    }
+}

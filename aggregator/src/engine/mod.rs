@@ -1,0 +1,7 @@
+//! The state machines that run a compiled job: combine and merge, with checkpoints and versions.
+
+pub mod combine;
+pub mod health;
+pub mod merge;
+pub mod snapshot;
+pub mod version;

@@ -1,0 +1,312 @@
+//! The encoding of a merger's state: a stream, cut into chunks that fit into records and have a
+//! checksum each.
+//!
+//! ```text
+//! chunk    CRC-32C u32 LE of what follows | level u8 | last u8 | number u32 LE | stream bytes
+//! stream   items, each as bytes: the head, then those of the operator of the job's windows
+//!          (see merge/windows)
+//! head     internal partition signed32 | next offset signed | source partitions signed32
+//!          | watermark signed | counters: 7 times unsigned
+//!          | sources: count, each: a cover (see partial/mod.rs) from = to, combiner signed32
+//!          | if the merger has several targets: the number of results of each, unsigned
+//! ```
+//!
+//! A snapshot has the whole state, or the groups that have changed since the snapshot before.
+//! Chunks are made one at a time, while merge goes on. So a large state is never encoded as a
+//! whole, and nobody waits for it.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use streamgauge_protocol::batch::header::crc32c;
+use thiserror::Error;
+
+use super::combine::SourceCover;
+use super::merge::operator::Extent;
+use super::merge::{Merger, MergerConfig, MergerCounters};
+use crate::compiled::job::Job;
+use crate::types::codec::{CodecError, Reader, put_bytes, put_signed, put_unsigned};
+use crate::types::levels::{self, Format, LevelError, Levels};
+use crate::windowing::partial::{Cover, put_cover, read_cover};
+use crate::windowing::watermark::SourceWatermark;
+
+const CHUNK_HEADER_BYTES: usize = 10;
+
+/// So many items are restored together. Their groups fit the cache of a processor.
+const ITEMS_MAX: usize = 64;
+
+/// A chunk is at most this long. Tests have small states and want several chunks.
+pub const SNAPSHOT_CHUNK_BYTES_MAX: usize = if cfg!(test) { 160 } else { 256 * 1024 };
+
+/// Why chunks cannot be restored as a snapshot of this merger.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub enum SnapshotError {
+    #[error("snapshot chunk {number} is shorter than its header")]
+    Truncated { number: usize },
+    #[error(transparent)]
+    Level(#[from] LevelError),
+    #[error("snapshot chunk {number} fails its checksum")]
+    Checksum { number: usize },
+    #[error("snapshot chunk {number} is missing or out of order")]
+    Order { number: usize },
+    #[error("snapshot of internal partition {found}, not of {expected}")]
+    Partition { expected: i32, found: i32 },
+    #[error("snapshot: {0}")]
+    Codec(#[from] CodecError),
+}
+
+/// A piece of a snapshot.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SnapshotChunk {
+    pub bytes: Bytes,
+    /// True if the snapshot is complete with it.
+    pub is_last: bool,
+}
+
+/// A snapshot that is being written.
+#[derive(Debug)]
+pub(crate) struct SnapshotWriter {
+    /// The next chunk's number.
+    number: u32,
+    /// The bytes of the stream that come next.
+    encoded: Bytes,
+}
+
+impl<J: Job> Merger<J> {
+    /// Begins a snapshot of the state after everything below [`Merger::next_offset`]. One with
+    /// changes can be restored only after the snapshot before, which must be complete.
+    pub fn begin_snapshot(&mut self, extent: Extent) {
+        self.operator.begin_save(extent);
+        let mut encoded = Vec::new();
+        put_bytes(&mut encoded, &self.encode_head());
+        self.snapshot = Some(SnapshotWriter {
+            number: 0,
+            encoded: Bytes::from(encoded),
+        });
+    }
+
+    /// The next chunk of the snapshot that was begun; `None` after the last one. Batches may be
+    /// applied between the chunks.
+    pub fn next_chunk(&mut self) -> Option<SnapshotChunk> {
+        let writer = self.snapshot.as_mut()?;
+        let mut chunk = Vec::with_capacity(SNAPSHOT_CHUNK_BYTES_MAX);
+        chunk.resize(CHUNK_HEADER_BYTES, 0);
+        let mut is_last = false;
+        while chunk.len() < SNAPSHOT_CHUNK_BYTES_MAX {
+            let room = SNAPSHOT_CHUNK_BYTES_MAX - chunk.len();
+            if writer.encoded.is_empty() {
+                let mut encoded = Vec::new();
+                self.operator.save(&mut encoded, room);
+                if encoded.is_empty() {
+                    is_last = true;
+                    break;
+                }
+                writer.encoded = Bytes::from(encoded);
+            }
+            let piece = writer.encoded.split_to(room.min(writer.encoded.len()));
+            chunk.extend_from_slice(&piece);
+        }
+        seal_chunk(&mut chunk, writer.number, is_last);
+        writer.number += 1;
+        if is_last {
+            self.snapshot = None;
+        }
+        Some(SnapshotChunk {
+            bytes: Bytes::from(chunk),
+            is_last,
+        })
+    }
+
+    /// Memory that the snapshot takes because merge goes on while it is written. Let the snapshot
+    /// catch up before this becomes much.
+    pub fn snapshot_bytes(&self) -> usize {
+        self.operator.early_bytes()
+    }
+
+    /// Restores a merger from a snapshot of everything and those with changes after it. The chunks
+    /// must be in their original order.
+    pub fn restore<C: IntoIterator<Item = Bytes>>(
+        job: Arc<J>,
+        internal_partition: i32,
+        config: MergerConfig,
+        snapshots: impl IntoIterator<Item = C>,
+    ) -> Result<Merger<J>, SnapshotError> {
+        let mut merger = Merger::new(job, internal_partition, 0, config);
+        for chunks in snapshots {
+            let mut has_head = false;
+            read_items(chunks, |mut items| {
+                if !has_head && let Some(head) = items.split_off_first() {
+                    has_head = true;
+                    merger.restore_head(head)?;
+                }
+                merger.operator.expect_items(items);
+                items
+                    .iter()
+                    .try_for_each(|item| Ok(merger.operator.restore(item)?))
+            })?;
+        }
+        merger.operator.finish_restore();
+        Ok(merger)
+    }
+
+    fn restore_head(&mut self, head: &[u8]) -> Result<(), SnapshotError> {
+        let mut reader = Reader::new("snapshot", head);
+        let found = reader.signed32()?;
+        if found != self.internal_partition {
+            return Err(SnapshotError::Partition {
+                expected: self.internal_partition,
+                found,
+            });
+        }
+        self.next_offset = reader.signed()?;
+        self.source_partition_count = reader.signed32()?;
+        self.watermark = reader.signed()?;
+        self.counters = MergerCounters {
+            batches: reader.unsigned()?,
+            batches_refused: reader.unsigned()?,
+            rows: reader.unsigned()?,
+            results: reader.unsigned()?,
+            late: reader.unsigned()?,
+            dead_letters: reader.unsigned()?,
+            rows_for_closed_windows: reader.unsigned()?,
+        };
+        self.sources.clear();
+        for _ in 0..reader.count()? {
+            let cover = read_cover(&mut reader)?;
+            let known = SourceCover {
+                leader_epoch: cover.leader_epoch,
+                to_offset: cover.to_offset,
+                state: SourceWatermark {
+                    watermark: cover.watermark,
+                    idle: cover.idle,
+                },
+                combiner_id: reader.signed32()?,
+            };
+            self.sources.insert(cover.source_partition, known);
+        }
+        match &mut self.sequences[..] {
+            [only] => *only = self.counters.results,
+            several => {
+                for sequence in several {
+                    *sequence = reader.unsigned()?;
+                }
+            }
+        }
+        Ok(reader.finish()?)
+    }
+
+    fn encode_head(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        put_signed(&mut out, i64::from(self.internal_partition));
+        put_signed(&mut out, self.next_offset);
+        put_signed(&mut out, i64::from(self.source_partition_count));
+        put_signed(&mut out, self.watermark);
+        let MergerCounters {
+            batches,
+            batches_refused,
+            rows,
+            results,
+            late,
+            dead_letters,
+            rows_for_closed_windows,
+        } = self.counters;
+        for counter in [
+            batches,
+            batches_refused,
+            rows,
+            results,
+            late,
+            dead_letters,
+            rows_for_closed_windows,
+        ] {
+            put_unsigned(&mut out, counter);
+        }
+        put_unsigned(&mut out, self.sources.len() as u64);
+        for (partition, known) in &self.sources {
+            let cover = Cover {
+                source_partition: *partition,
+                leader_epoch: known.leader_epoch,
+                from_offset: known.to_offset,
+                to_offset: known.to_offset,
+                watermark: known.state.watermark,
+                idle: known.state.idle,
+                initial: false,
+            };
+            put_cover(&mut out, &cover);
+            put_signed(&mut out, i64::from(known.combiner_id));
+        }
+        if self.sequences.len() > 1 {
+            for sequence in &self.sequences {
+                put_unsigned(&mut out, *sequence);
+            }
+        }
+        out
+    }
+}
+
+/// Fills in the header of a chunk.
+fn seal_chunk(chunk: &mut [u8], number: u32, is_last: bool) {
+    chunk[4] = Levels::KNOWN.snapshots;
+    chunk[5] = u8::from(is_last);
+    chunk[6..CHUNK_HEADER_BYTES].copy_from_slice(&number.to_le_bytes());
+    let checksum = crc32c(&chunk[4..]);
+    chunk[..4].copy_from_slice(&checksum.to_le_bytes());
+}
+
+/// The stream bytes of a chunk, which must have this number, and whether it is the last one.
+fn open_chunk(chunk: &[u8], number: usize) -> Result<(&[u8], bool), SnapshotError> {
+    let Some((header, piece)) = chunk.split_first_chunk::<CHUNK_HEADER_BYTES>() else {
+        return Err(SnapshotError::Truncated { number });
+    };
+    let [c0, c1, c2, c3, level, last, n0, n1, n2, n3] = *header;
+    if crc32c(&chunk[4..]) != u32::from_le_bytes([c0, c1, c2, c3]) {
+        return Err(SnapshotError::Checksum { number });
+    }
+    levels::check(Format::Snapshots, level)?;
+    if u32::from_le_bytes([n0, n1, n2, n3]) as usize != number {
+        return Err(SnapshotError::Order { number });
+    }
+    Ok((piece, last == 1))
+}
+
+/// Checks the chunks, and passes the items of the stream to `take`.
+fn read_items(
+    chunks: impl IntoIterator<Item = Bytes>,
+    mut take: impl FnMut(&[&[u8]]) -> Result<(), SnapshotError>,
+) -> Result<(), SnapshotError> {
+    // The beginning of an item whose end is in a later chunk.
+    let mut rest = Vec::new();
+    let mut number = 0;
+    let mut is_complete = false;
+    for chunk in chunks {
+        if is_complete {
+            return Err(SnapshotError::Order { number });
+        }
+        let (piece, is_last) = open_chunk(&chunk, number)?;
+        rest.extend_from_slice(piece);
+        let mut reader = Reader::new("snapshot", &rest);
+        let mut items = Vec::new();
+        loop {
+            let mut ahead = reader.clone();
+            match ahead.bytes() {
+                Ok(item) => items.push(item),
+                Err(CodecError::Truncated { .. }) => break,
+                Err(error) => return Err(error.into()),
+            }
+            reader = ahead;
+        }
+        items.chunks(ITEMS_MAX).try_for_each(&mut take)?;
+        let taken = rest.len() - reader.remaining();
+        rest.drain(..taken);
+        is_complete = is_last;
+        number += 1;
+    }
+    match (is_complete, rest.is_empty()) {
+        (false, _) => Err(SnapshotError::Order { number }),
+        (true, true) => Ok(()),
+        (true, false) => Err(CodecError::Truncated { what: "snapshot" }.into()),
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

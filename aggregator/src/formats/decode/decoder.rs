@@ -1,0 +1,302 @@
+//! Decodes the records of one input of a job, in the format that its declaration names.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use super::binary::{Slots, split_schema_id};
+use super::schemas::{SCHEMAS_MAX, Schemas, WriterSchema};
+use super::{
+    DecodeError, Field, PLAIN_FIELD, Projection, ROOT, RecordInput, Row, avro, connect, csv, lines,
+    protobuf, repaired,
+};
+use crate::formats::encode::AvroResults;
+use crate::formats::format::{Format, Plain};
+use crate::formats::schema::SchemaType;
+use crate::types::value::Value;
+
+/// Bounds the JSON of a binary value, in which each element repeats the names of its fields.
+const JSON_BYTES_MAX: usize = 16 << 20;
+
+#[derive(Clone, Debug)]
+pub struct Decoder {
+    projection: Projection,
+    method: Method,
+}
+
+#[derive(Clone, Debug)]
+enum Method {
+    Json,
+    JsonAfterId,
+    BySchema(SchemaType, Schemas),
+    Csv(csv::Reader),
+    Plain(Plain),
+    Connect(connect::Reader),
+    Lines(lines::Reader),
+    /// See [`Decoder::of_results`].
+    Results(Arc<AvroResults>),
+}
+
+/// The readers that were compiled for a row, sorted by schema id. They lie in the row so that
+/// decoding takes no lock.
+#[derive(Debug, Default)]
+pub(super) struct Readers(Vec<(i32, Reader)>);
+
+#[derive(Debug)]
+enum Reader {
+    Avro(avro::Reader),
+    Protobuf(protobuf::Reader),
+}
+
+impl Decoder {
+    /// All expressions over the input must have been compiled into `projection`.
+    pub fn new(format: &Format, projection: Projection, schemas: &Schemas) -> Decoder {
+        let method = match format {
+            Format::Json => Method::Json,
+            Format::JsonSchema => Method::JsonAfterId,
+            Format::Avro => Method::BySchema(SchemaType::Avro, schemas.clone()),
+            Format::Protobuf => Method::BySchema(SchemaType::Protobuf, schemas.clone()),
+            Format::Csv(csv) => Method::Csv(csv::Reader::new(csv, &projection)),
+            Format::ConnectJson => Method::Connect(connect::Reader::new(&projection)),
+            Format::Lines(format) => Method::Lines(lines::Reader::new(*format, &projection)),
+            Format::Plain(plain) => Method::Plain(*plain),
+        };
+        Decoder { projection, method }
+    }
+
+    /// For alert rules, which need the group of a result and its JSON. Results in Avro have their
+    /// group in the key, and need no registry: their schema follows from their declaration.
+    pub(crate) fn of_results(avro: Option<Arc<AvroResults>>, projection: Projection) -> Decoder {
+        Decoder {
+            projection,
+            method: avro.map_or(Method::Json, Method::Results),
+        }
+    }
+
+    pub fn projection(&self) -> &Projection {
+        &self.projection
+    }
+
+    /// Fails if the format has a fixed list of fields, and an expression reads another.
+    pub fn check_fields(&self) -> Result<(), String> {
+        let known = match &self.method {
+            Method::Csv(reader) => reader.names(),
+            Method::Plain(_) => vec![PLAIN_FIELD],
+            Method::Lines(reader) => reader.known_names().unwrap_or_default(),
+            _ => Vec::new(),
+        };
+        if known.is_empty() {
+            return Ok(());
+        }
+        // `window_time` reads `window_end` if a record lacks it.
+        let fallback = known.contains(&"window_time").then_some("window_end");
+        let served = [&known, fallback.as_slice()].concat();
+        match self.projection.unknown_field(&served) {
+            Some(name) => Err(format!("has no field '{name}', only {}", known.join(", "))),
+            None => Ok(()),
+        }
+    }
+
+    /// The whole value of a record that was decoded, as JSON in which the projection's paths hold.
+    /// This may fail with [`DecodeError::NeedsSchema`] too.
+    pub fn to_json<'a>(&self, value: &'a [u8]) -> Result<Cow<'a, str>, DecodeError> {
+        let json = match &self.method {
+            Method::Json => return valid_json(value),
+            Method::JsonAfterId => return valid_json(split_schema_id(value)?.1),
+            Method::BySchema(_, schemas) => {
+                let (id, payload) = split_schema_id(value)?;
+                let json = schemas.get(id)?.to_json(payload, JSON_BYTES_MAX);
+                json.ok_or(DecodeError::Unfit("the value cannot be written as JSON"))?
+            }
+            Method::Csv(reader) => reader.to_json(value)?,
+            Method::Connect(reader) => valid_json(reader.to_json(value)?.as_bytes())?.into_owned(),
+            Method::Lines(reader) => reader.to_json(value)?,
+            Method::Plain(plain) => read_plain(*plain, value)?.to_json(),
+            Method::Results(avro) => avro.to_json(value).ok_or(DecodeError::NotOfSchema)?,
+        };
+        Ok(Cow::Owned(match json.starts_with('{') {
+            true => json,
+            false => format!("{{\"{PLAIN_FIELD}\":{json}}}"),
+        }))
+    }
+
+    /// Decodes one record into `row`, which must not be used with another decoder. After
+    /// [`DecodeError::NeedsSchema`] the record is to be decoded again; other errors make it bad.
+    #[inline]
+    pub fn decode<'a>(
+        &self,
+        record: RecordInput<'a>,
+        row: &mut Row<'a>,
+    ) -> Result<(), DecodeError> {
+        match self.method {
+            Method::Json => {
+                let decoded = self.projection.decode(record, row);
+                decoded.map_err(|error| unless_blank(error, record.value))
+            }
+            _ => {
+                row.record = record;
+                self.decode_value(row)
+            }
+        }
+    }
+
+    #[inline(never)]
+    fn decode_value(&self, row: &mut Row<'_>) -> Result<(), DecodeError> {
+        let value = row.record.value.ok_or(match self.method {
+            // Debezium sends a tombstone after each delete, for the sake of compaction.
+            Method::Connect(_) => DecodeError::NoData,
+            _ => DecodeError::NoValue,
+        })?;
+        let projection = &self.projection;
+        match &self.method {
+            Method::Json => self.decode_json(Some(value), row),
+            Method::JsonAfterId => self.decode_json(Some(split_schema_id(value)?.1), row),
+            Method::BySchema(wanted, schemas) => {
+                let (id, payload) = split_schema_id(value)?;
+                let at = match row.readers.0.binary_search_by_key(&id, |(id, _)| *id) {
+                    Ok(at) => at,
+                    Err(_) => row
+                        .readers
+                        .add(id, self.compile(*wanted, schemas.get(id)?)?),
+                };
+                let slots = Slots::cleared(projection, &mut row.fields);
+                let read = match &mut row.readers.0[at].1 {
+                    Reader::Avro(reader) => reader.read(payload, slots),
+                    Reader::Protobuf(reader) => reader.read(payload, &projection.nodes, slots),
+                };
+                read.ok_or(DecodeError::NotOfSchema)?;
+                projection.fill_kept_json(row, || self.to_json(value))
+            }
+            Method::Csv(reader) => {
+                let slots = Slots::cleared(projection, &mut row.fields);
+                let bad_values = reader.read(value, row.bad_values_are_null, slots)?;
+                row.bad_values.set(row.bad_values.get() + bad_values);
+                Ok(())
+            }
+            Method::Lines(reader) if !reader.needs_json(projection) => {
+                reader.read(value, Slots::cleared(projection, &mut row.fields))
+            }
+            Method::Lines(_) | Method::Connect(_) => self.decode_as_json(value, row),
+            Method::Plain(plain) => {
+                let value = read_plain(*plain, value)?;
+                if let Some(node) = projection.nodes[ROOT].member(PLAIN_FIELD) {
+                    Slots::cleared(projection, &mut row.fields).store(node, Field::Value(value));
+                }
+                Ok(())
+            }
+            Method::Results(avro) => {
+                row.value_as_json = avro.to_json(value);
+                match row.value_as_json {
+                    Some(_) => self.decode_json(row.record.key, row),
+                    // The key stands in for the value of a result that was taken back.
+                    None => self.decode_json(Some(value), row),
+                }
+            }
+        }
+    }
+
+    /// Decodes `json` in place of the record's value.
+    fn decode_json<'a>(
+        &self,
+        json: Option<&'a [u8]>,
+        row: &mut Row<'a>,
+    ) -> Result<(), DecodeError> {
+        let record = row.record;
+        let decoded = self.projection.decode(
+            RecordInput {
+                value: json,
+                ..record
+            },
+            row,
+        );
+        row.record = record;
+        decoded
+    }
+
+    /// Decodes the JSON of a value. The row cannot borrow from that, and gets copies.
+    fn decode_as_json(&self, value: &[u8], row: &mut Row<'_>) -> Result<(), DecodeError> {
+        let json = self.to_json(value)?;
+        let mut of_json = Row::new();
+        self.projection.scan(Some(json.as_bytes()), &mut of_json)?;
+        of_json.approximate_numbers();
+        row.fields.clear();
+        row.fields.extend(of_json.fields.into_iter().map(owned));
+        Ok(())
+    }
+
+    #[cold]
+    fn compile(&self, wanted: SchemaType, schema: WriterSchema) -> Result<Reader, DecodeError> {
+        let nodes = &self.projection.nodes;
+        Err(DecodeError::Unfit(match (schema, wanted) {
+            (WriterSchema::Avro(schema), SchemaType::Avro) => {
+                return Ok(Reader::Avro(avro::Reader::new(&schema, nodes)));
+            }
+            (WriterSchema::Protobuf(file), SchemaType::Protobuf) => {
+                return Ok(Reader::Protobuf(protobuf::Reader::new(file, nodes)));
+            }
+            (WriterSchema::Avro(_), _) => "the value has the format avro",
+            (WriterSchema::Protobuf(_), _) => "the value has the format protobuf",
+            (WriterSchema::Json, _) => "the value has the format json_schema",
+        }))
+    }
+}
+
+impl Readers {
+    /// Returns the reader's position.
+    fn add(&mut self, id: i32, reader: Reader) -> usize {
+        if self.0.len() >= SCHEMAS_MAX {
+            self.0.clear();
+        }
+        let at = self.0.partition_point(|(known, _)| *known < id);
+        self.0.insert(at, (id, reader));
+        at
+    }
+}
+
+/// Files of JSON lines may have blank lines, which tools pass on.
+#[cold]
+fn unless_blank(error: DecodeError, value: Option<&[u8]>) -> DecodeError {
+    match value.is_some_and(|value| value.trim_ascii().is_empty()) {
+        true => DecodeError::NoData,
+        false => error,
+    }
+}
+
+fn owned<'a>(field: Field<'_>) -> Field<'a> {
+    match field {
+        Field::Value(value) => Field::Value(value.into_owned()),
+        Field::Object => Field::Object,
+        Field::Array => Field::Array,
+        Field::Nested(json) => Field::Nested(json.into_owned().into()),
+        Field::NoContainer(kind) => Field::NoContainer(kind),
+        Field::NumberOutOfRange(_) => Field::NumberOutOfRange(""),
+        Field::Instant(time) => Field::Instant(time),
+    }
+}
+
+fn read_plain(plain: Plain, value: &[u8]) -> Result<Value<'_>, DecodeError> {
+    let eight = || {
+        value
+            .try_into()
+            .map_err(|_| DecodeError::Unfit("the value is not 8 bytes long"))
+    };
+    let four = || {
+        value
+            .try_into()
+            .map_err(|_| DecodeError::Unfit("the value is not 4 bytes long"))
+    };
+    Ok(match plain {
+        Plain::Text => Value::String(Cow::Borrowed(utf8(value)?)),
+        Plain::Long => Value::Int(i64::from_be_bytes(eight()?)),
+        Plain::Integer => Value::Int(i32::from_be_bytes(four()?).into()),
+        Plain::Double => Value::Double(f64::from_be_bytes(eight()?)),
+    })
+}
+
+/// The value without the faults that jobs tolerate in JSON.
+fn valid_json(value: &[u8]) -> Result<Cow<'_, str>, DecodeError> {
+    repaired(value).ok_or(DecodeError::Unfit("the value is not JSON"))
+}
+
+fn utf8(value: &[u8]) -> Result<&str, DecodeError> {
+    std::str::from_utf8(value).map_err(|_| DecodeError::Unfit("the value is no text in UTF-8"))
+}

@@ -1,0 +1,211 @@
+//! JSON as text: the parts of a value, the content of a string, and the repair of faults.
+//!
+//! Senders often write values that are almost JSON. The scanner tolerates these faults, because
+//! the extent of each value is still certain:
+//!
+//! | fault | meaning |
+//! |---|---|
+//! | bytes that are not UTF-8, a lone surrogate | U+FFFD |
+//! | an unknown escape, as in `"C:\dir"` | the backslash and the letter |
+//! | a control character in a string | that character |
+//! | leading zeros | the number without them |
+//! | `NaN`, `Infinity`, `-Infinity`, `nan`, `inf` | a bad value; a string when it is passed on |
+//! | a byte order mark before the value, NUL bytes after it | nothing |
+
+use std::borrow::Cow;
+use std::ops::Range;
+
+use super::json::Scanner;
+use crate::types::value::write_json_string;
+
+pub(super) const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+
+/// The bytes of a JSON value.
+#[derive(Clone, Copy)]
+pub(super) struct Source<'a> {
+    pub bytes: &'a [u8],
+    /// The same bytes, if they are UTF-8.
+    pub text: Option<&'a str>,
+}
+
+impl<'a> Source<'a> {
+    #[inline]
+    pub fn of_bytes(bytes: &'a [u8]) -> Source<'a> {
+        let text = std::str::from_utf8(bytes).ok();
+        Source { bytes, text }
+    }
+
+    #[inline]
+    pub fn of_text(text: &'a str) -> Source<'a> {
+        Source {
+            bytes: text.as_bytes(),
+            text: Some(text),
+        }
+    }
+
+    #[inline]
+    pub fn part(&self, range: Range<usize>) -> &'a [u8] {
+        self.bytes.get(range).unwrap_or_default()
+    }
+
+    #[inline]
+    pub fn part_as_text(&self, range: Range<usize>) -> Cow<'a, str> {
+        match self.text {
+            Some(text) => Cow::Borrowed(text.get(range).unwrap_or_default()),
+            None => String::from_utf8_lossy(self.part(range)),
+        }
+    }
+
+    /// The content of a string, given the bytes between its quotes.
+    pub fn string(&self, between_quotes: Range<usize>) -> Cow<'a, str> {
+        let raw = self.part_as_text(between_quotes);
+        match raw.contains('\\') {
+            true => Cow::Owned(unescape(&raw)),
+            false => raw,
+        }
+    }
+}
+
+/// A member of an object, or an element of an array.
+pub(super) struct Child {
+    /// The bytes between the quotes; empty for an element.
+    pub name: Range<usize>,
+    pub value: Range<usize>,
+}
+
+/// The texts of the members of an object, each with its name as written, or those of the elements
+/// of an array. They keep their faults. `None` if the text is malformed.
+pub(crate) fn children(text: &str) -> Option<Vec<(&str, &str)>> {
+    let mut scanner = Scanner::skipping(Source::of_text(text));
+    let start = scanner.skip_prefix();
+    let children = scanner.children_at(start)?.into_iter();
+    children
+        .map(|child| Some((text.get(child.name)?, text.get(child.value)?)))
+        .collect()
+}
+
+/// A value of any type as valid JSON. It is borrowed unless it has faults. `None` if it is
+/// malformed.
+pub(crate) fn repaired(bytes: &[u8]) -> Option<Cow<'_, str>> {
+    let source = Source::of_bytes(bytes);
+    let mut scanner = Scanner::skipping(source);
+    let value = scanner.whole(None).ok()?;
+    Some(match source.text {
+        Some(text) if !scanner.has_faults => Cow::Borrowed(text),
+        _ => Cow::Owned(compact(source.part(value))),
+    })
+}
+
+/// True if a text is a JSON object or array.
+pub(super) fn holds_json(text: &str) -> bool {
+    text.trim_start().starts_with(['{', '['])
+        && Scanner::skipping(Source::of_text(text)).whole(None).is_ok()
+}
+
+/// Writes a value that the scanner accepts as valid JSON without white space.
+pub(crate) fn compact(value: &[u8]) -> String {
+    let source = Source::of_bytes(value);
+    let mut json = String::with_capacity(value.len());
+    let mut at = 0;
+    while let Some(byte) = value.get(at) {
+        if b"{}[],: \n\r\t".contains(byte) {
+            json.extend(byte.is_ascii_punctuation().then_some(char::from(*byte)));
+            at += 1;
+            continue;
+        }
+        let Some(end) = Scanner::skipping(source).skip_value_at(at) else {
+            break;
+        };
+        match byte {
+            b'"' => write_json_string(&source.string(at + 1..end - 1), &mut json),
+            _ => write_word(&source.part_as_text(at..end), &mut json),
+        }
+        at = end;
+    }
+    json
+}
+
+/// Appends a number, `true`, `false` or `null`.
+fn write_word(word: &str, json: &mut String) {
+    if let Some((_, string)) = not_finite(word.as_bytes()) {
+        return json.push_str(string);
+    }
+    let mut digits = word.strip_prefix('-').unwrap_or(word);
+    json.extend((digits.len() < word.len()).then_some('-'));
+    while let [b'0', b'0'..=b'9', ..] = digits.as_bytes() {
+        digits = &digits[1..];
+    }
+    json.push_str(digits);
+}
+
+/// Reads NaN or an infinity at the start of the bytes, as Python, Java or C write them. Returns its
+/// length, and the JSON string that stands for it.
+pub(super) fn not_finite(bytes: &[u8]) -> Option<(usize, &'static str)> {
+    let sign = usize::from(matches!(bytes.first(), Some(b'+' | b'-')));
+    let word = ["nan", "infinity", "inf"].into_iter().find(|word| {
+        let start = bytes.get(sign..sign + word.len());
+        start.is_some_and(|start| start.eq_ignore_ascii_case(word.as_bytes()))
+    })?;
+    let string = match (word, bytes.first()) {
+        ("nan", _) => "\"NaN\"",
+        (_, Some(b'-')) => "\"-Infinity\"",
+        _ => "\"Infinity\"",
+    };
+    Some((sign + word.len(), string))
+}
+
+pub(super) fn unescape(raw: &str) -> String {
+    let mut text = String::with_capacity(raw.len());
+    let mut rest = raw;
+    while let Some((clean, after)) = rest.split_once('\\') {
+        text.push_str(clean);
+        let (letter, length) = match escape(after.as_bytes()) {
+            Escape::Valid(letter, length) => (letter, length),
+            Escape::LoneSurrogate => (char::REPLACEMENT_CHARACTER, "uD83D".len()),
+            Escape::Unknown => ('\\', 0),
+        };
+        text.push(letter);
+        rest = after.get(length..).unwrap_or_default();
+    }
+    text + rest
+}
+
+pub(super) enum Escape {
+    /// A character, and the number of bytes after the backslash that stand for it.
+    Valid(char, usize),
+    LoneSurrogate,
+    Unknown,
+}
+
+/// Reads an escape from the bytes after its backslash.
+pub(super) fn escape(bytes: &[u8]) -> Escape {
+    let letter = match bytes.first() {
+        Some(letter @ (b'"' | b'\\' | b'/')) => char::from(*letter),
+        Some(b'b') => '\u{8}',
+        Some(b'f') => '\u{c}',
+        Some(b'n') => '\n',
+        Some(b'r') => '\r',
+        Some(b't') => '\t',
+        _ => return unicode_escape(bytes),
+    };
+    Escape::Valid(letter, 1)
+}
+
+fn unicode_escape(bytes: &[u8]) -> Escape {
+    let unit = |at: usize, prefix: &[u8]| {
+        let digits = bytes.get(at..)?.strip_prefix(prefix)?.first_chunk::<4>()?;
+        digits.iter().try_fold(0, |unit, digit| {
+            Some(unit << 4 | char::from(*digit).to_digit(16)?)
+        })
+    };
+    let (code, length) = match (unit(0, b"u"), unit(5, b"\\u")) {
+        (None, _) => return Escape::Unknown,
+        (Some(high @ 0xd800..0xdc00), Some(low @ 0xdc00..0xe000)) => {
+            (0x10000 + ((high - 0xd800) << 10) + (low - 0xdc00), 11)
+        }
+        (Some(unit), _) => (unit, 5),
+    };
+    char::from_u32(code).map_or(Escape::LoneSurrogate, |letter| {
+        Escape::Valid(letter, length)
+    })
+}

@@ -1,0 +1,448 @@
+//! Decodes a record's value into the few fields that a plan reads, in one pass. [`Decoder`] chooses
+//! the reader of the declared format. The rules here are those of JSON, which the others follow.
+//!
+//! The value must be a JSON object, apart from the faults that `json_text.rs` lists. The decoder
+//! picks out the fields of the plan's [`Projection`] and skips everything else. Rules:
+//! - a missing field and JSON `null` are both SQL NULL, and so is any path through a scalar;
+//! - of duplicate keys the last one wins, as in Jackson, serde_json and JavaScript;
+//! - a path also finds keys with dots, and names in lists of key/value pairs (see `search.rs`);
+//! - a path that looks for a member in any other array, for an element in an object, or for either
+//!   in a text that holds JSON, is an error when it is used;
+//! - numbers are exact; one that needs more than 38 digits is the nearest double when it is used.
+
+pub(crate) mod avro;
+mod binary;
+pub(crate) mod cell;
+pub mod columns;
+mod connect;
+mod csv;
+mod decoder;
+mod json;
+mod json_text;
+mod layouts;
+mod lines;
+pub(crate) mod naming;
+mod projection;
+mod protobuf;
+pub(crate) mod reading;
+pub(crate) mod rows;
+mod scalar;
+mod schemas;
+mod search;
+
+use std::borrow::Cow;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use streamgauge_protocol::batch::RecordRef;
+
+use crate::formats::decode::naming::Naming;
+use crate::types::decimal::{Decimal, DecimalError};
+use crate::types::timestamp::timestamp_text;
+use crate::types::value::{Value, nearest_double};
+use json_text::{Source, holds_json};
+use layouts::{Fields, Layouts, Notes};
+
+pub use binary::split_schema_id;
+pub(crate) use csv::CSV_HEADER_IN_ANOTHER_ORDER;
+pub use decoder::Decoder;
+pub(crate) use json_text::{children, compact, repaired};
+pub use schemas::{Schemas, WriterSchema};
+pub(crate) use search::{Locator, text_at};
+
+/// The position of the whole value in a projection's tree.
+const ROOT: usize = 0;
+/// The name by which expressions read a value that has no named parts.
+const PLAIN_FIELD: &str = "value";
+
+/// The deepest nesting that is accepted in a record.
+pub const JSON_DEPTH_MAX: usize = 128;
+
+/// The kind of [`Field::NoContainer`] for which `json_value` is the remedy.
+pub(crate) const JSON_TEXT: &str = "a text that holds JSON";
+
+/// A step of a path into a JSON value.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum PathStep {
+    /// A member of an object.
+    Field(String),
+    /// An element of an array, counted from 1 as in SQL and Flink.
+    Element(u32),
+}
+
+/// A path in SQL notation, for messages: `customer.addresses[1].city`.
+pub fn path_text(path: &[PathStep]) -> String {
+    let mut text = String::new();
+    for step in path {
+        match step {
+            PathStep::Field(name) => {
+                if !text.is_empty() {
+                    text.push('.');
+                }
+                text.push_str(name);
+            }
+            PathStep::Element(index) => text.push_str(&format!("[{index}]")),
+        }
+    }
+    text
+}
+
+/// A record as the decoder gets it. Everything is borrowed from the batch.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RecordInput<'a> {
+    pub partition: i32,
+    pub offset: i64,
+    /// The record's Kafka timestamp in milliseconds.
+    pub timestamp: i64,
+    pub key: Option<&'a [u8]>,
+    pub value: Option<&'a [u8]>,
+}
+
+impl<'a> RecordInput<'a> {
+    #[inline]
+    pub(crate) fn of(partition: i32, record: &RecordRef<'a>) -> RecordInput<'a> {
+        RecordInput {
+            partition,
+            offset: record.offset,
+            timestamp: record.timestamp,
+            key: record.key,
+            value: record.value,
+        }
+    }
+}
+
+/// The content of a projected path in one record.
+#[derive(Clone, Debug)]
+pub enum Field<'a> {
+    Value(Value<'a>),
+    Object,
+    Array,
+    /// An object or an array as valid JSON: see [`Projection::keep_json`]. A second variant with a
+    /// [`Value`] would make all fields larger.
+    Nested(Cow<'a, str>),
+    /// The path leads through a value of this kind, in which its next step means nothing.
+    NoContainer(&'static str),
+    /// A number that needs more than 38 digits, as text. Binary formats leave the text empty.
+    /// NaN and the infinities of JSON are here too, as the JSON strings that stand for them.
+    NumberOutOfRange(&'a str),
+    /// A timestamp in milliseconds, in place of its text. Only a slot that nothing but the event
+    /// time reads has this: see [`Projection::note_time`].
+    Instant(i64),
+}
+
+const _: () = assert!(size_of::<Field<'_>>() == size_of::<Value<'_>>());
+
+impl<'a> Field<'a> {
+    /// `None` if the text is no number.
+    fn number(text: &'a str) -> Option<Field<'a>> {
+        if let Ok(whole) = text.parse() {
+            return Some(Field::Value(Value::Int(whole)));
+        }
+        match Decimal::parse_lenient(text) {
+            Ok(decimal) => Some(Field::Value(Value::from_decimal(decimal))),
+            Err(DecimalError::OutOfRange) if text.parse::<f64>().is_ok() => {
+                Some(Field::NumberOutOfRange(text))
+            }
+            Err(_) => None,
+        }
+    }
+
+    fn holds_json(&self) -> bool {
+        matches!(self, Field::Value(Value::String(text)) if holds_json(text))
+    }
+
+    /// `None` unless the field has a value.
+    fn write_json(&self, out: &mut String) -> Option<()> {
+        match self {
+            Field::Value(value) => value.write_json(out),
+            Field::Nested(json) => out.push_str(json),
+            Field::NumberOutOfRange(text) => nearest_double(text)?.write_json(out),
+            Field::Instant(time) => Value::String(timestamp_text(*time).into()).write_json(out),
+            _ => return None,
+        }
+        Some(())
+    }
+}
+
+/// A decoded record, with a slot for each path of the projection. It is reused from record to
+/// record, but only with one projection.
+#[derive(Debug, Default)]
+pub struct Row<'a> {
+    pub(crate) fields: Vec<Field<'a>>,
+    pub(crate) record: RecordInput<'a>,
+    /// The topic from which the records come.
+    pub(crate) topic: String,
+    /// The record's headers. They may stay empty unless [`Projection::reads_headers`] is true.
+    pub(crate) headers: Vec<(&'a str, Option<&'a [u8]>)>,
+    /// True for the columns of a result. A record with a value that cannot be computed is bad, but
+    /// a result has no dead-letter topic.
+    pub(crate) errors_are_null: bool,
+    /// `from.bad_values: null`: a value of the wrong type is NULL, and the record still counts.
+    pub(crate) bad_values_are_null: bool,
+    /// The number of values that became NULL that way since the caller last took it.
+    pub(crate) bad_values: Counter,
+    /// The record's key as `key_format` reads it; `None` without that setting.
+    pub(crate) key: Option<Value<'static>>,
+    /// True if the JSON that was decoded last is not valid as it is. See [`repaired`].
+    pub(crate) has_faults: bool,
+    /// The JSON of a result in Avro, for alert rules.
+    pub(crate) value_as_json: Option<String>,
+    layouts: Layouts,
+    readers: decoder::Readers,
+}
+
+/// A count that expressions raise through a shared row. Unlike a `Cell`, it keeps rows `Sync`.
+#[derive(Debug, Default)]
+pub(crate) struct Counter(AtomicU64);
+
+impl Counter {
+    pub fn get(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    pub fn set(&self, count: u64) {
+        self.0.store(count, Ordering::Relaxed);
+    }
+
+    pub fn add(&self, count: u64) {
+        self.0.fetch_add(count, Ordering::Relaxed);
+    }
+
+    /// Returns the count, and resets it.
+    pub fn take(&self) -> u64 {
+        self.0.swap(0, Ordering::Relaxed)
+    }
+}
+
+impl<'a> Row<'a> {
+    pub fn new() -> Row<'a> {
+        Row::default()
+    }
+
+    /// An empty row for other records, which may live shorter or longer. It keeps the memory and
+    /// the layouts of this one.
+    pub(crate) fn reuse<'b>(mut self) -> Row<'b> {
+        self.headers.clear();
+        // Both are collected in the same memory, since the types differ in their lifetimes only.
+        let fields = self.fields.into_iter().map(|_| Field::Value(Value::Null));
+        Row {
+            fields: fields.collect(),
+            headers: self.headers.into_iter().map(|_| ("", None)).collect(),
+            record: RecordInput::default(),
+            topic: self.topic,
+            errors_are_null: self.errors_are_null,
+            bad_values_are_null: self.bad_values_are_null,
+            bad_values: self.bad_values,
+            key: None,
+            has_faults: false,
+            value_as_json: None,
+            layouts: self.layouts.after_clearing(),
+            readers: self.readers,
+        }
+    }
+
+    /// Takes what the decoder does not get of the next record.
+    #[inline]
+    pub(crate) fn begin(
+        &mut self,
+        topic: &str,
+        record: &RecordRef<'a>,
+        with_headers: bool,
+    ) -> Result<(), &'static str> {
+        if with_headers {
+            self.headers.clear();
+            for header in record.headers {
+                let header = header.map_err(|_| "the headers are damaged")?;
+                self.headers.push((header.key, header.value));
+            }
+        }
+        if self.topic.is_empty() {
+            self.topic.push_str(topic);
+        }
+        Ok(())
+    }
+
+    /// The record that was decoded last.
+    pub fn record(&self) -> &RecordInput<'a> {
+        &self.record
+    }
+
+    /// Replaces the numbers that need more than 38 digits by their nearest doubles.
+    pub(crate) fn approximate_numbers(&mut self) {
+        for field in &mut self.fields {
+            if let Field::NumberOutOfRange(text) = field
+                && let Some(double) = nearest_double(text)
+            {
+                *field = Field::Value(double);
+            }
+        }
+    }
+
+    /// Counts a value of the wrong type if it is to be NULL. Returns false if it is an error.
+    #[cold]
+    pub(crate) fn tolerate_bad_value(&self) -> bool {
+        if self.bad_values_are_null {
+            self.bad_values.add(1);
+        }
+        self.bad_values_are_null
+    }
+
+    pub(crate) fn field(&self, slot: usize) -> &Field<'a> {
+        const NULL: &Field<'static> = &Field::Value(Value::Null);
+        self.fields.get(slot).unwrap_or(NULL)
+    }
+}
+
+/// Why a record could not be decoded. Such a record is bad, whatever the plan would do with it.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum DecodeError {
+    #[error("the record has no value (it is a tombstone)")]
+    NoValue,
+    #[error("the value is not UTF-8 (byte {position})")]
+    NotUtf8 { position: usize },
+    #[error("the value is not JSON: {reason} at byte {position}")]
+    Malformed {
+        position: usize,
+        reason: &'static str,
+    },
+    #[error("the value is JSON, but not an object")]
+    NotAnObject,
+    #[error("the value is nested more than {JSON_DEPTH_MAX} deep")]
+    TooDeep,
+    /// The only error that does not make the record bad: the schema must be fetched first.
+    #[error("schema {id} has not been fetched")]
+    NeedsSchema { id: i32 },
+    #[error("{}", self.kind())]
+    NoSchemaId,
+    #[error("{}", self.kind())]
+    UnknownSchema,
+    #[error("{}", self.kind())]
+    InvalidSchema,
+    #[error("{}", self.kind())]
+    NotOfSchema,
+    /// A header line, a comment or a blank line. It is skipped, and is no dead letter.
+    #[error("{}", self.kind())]
+    NoData,
+    /// The value is not of the declared format, for this reason.
+    #[error("{0}")]
+    Unfit(&'static str),
+}
+
+impl DecodeError {
+    /// The kind of mistake without its position, for counting.
+    pub fn kind(&self) -> &'static str {
+        match self {
+            DecodeError::NoValue => "the record has no value",
+            DecodeError::NotUtf8 { .. } => "the value is not UTF-8",
+            DecodeError::Malformed { .. } => "the value is not JSON",
+            DecodeError::NotAnObject => "the value is JSON, but not an object",
+            DecodeError::TooDeep => "the value is nested too deep",
+            DecodeError::NeedsSchema { .. } => "the schema has not been fetched",
+            DecodeError::NoSchemaId => "the value does not begin with a schema id",
+            DecodeError::UnknownSchema => "the registry has no schema with the value's id",
+            DecodeError::InvalidSchema => "the value's schema cannot be parsed",
+            DecodeError::NotOfSchema => "the value does not fit its schema",
+            DecodeError::NoData => "the value is a header line, a comment or a blank line",
+            DecodeError::Unfit(reason) => reason,
+        }
+    }
+}
+
+/// The paths that a plan reads, as a tree that the decoder walks beside the JSON text.
+#[derive(Clone, Debug)]
+pub struct Projection {
+    nodes: Vec<Node>,
+    paths: Vec<Vec<PathStep>>,
+    reads_headers: bool,
+    needs_level_31: bool,
+    /// The slots with [`Projection::keep_json`].
+    kept_json: Vec<usize>,
+    /// Says what the names in expressions mean.
+    pub(crate) naming: Naming,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Node {
+    fields: Vec<(Box<str>, usize)>,
+    /// The nodes further below, each by the key with dots that leads there. Shorter keys are first.
+    dotted: Vec<(Box<str>, usize)>,
+    elements: Vec<(u32, usize)>,
+    slot: Option<usize>,
+    /// Slots strictly below this node.
+    below: Vec<usize>,
+    /// True if the slot was asked for more than once.
+    is_shared: bool,
+    /// See [`Projection::note_time`].
+    is_only_time: bool,
+    /// See [`Projection::keep_json`].
+    keeps_json: bool,
+}
+
+impl Projection {
+    /// Decodes one record into `row` and drops the row's former content.
+    pub fn decode<'a>(
+        &self,
+        record: RecordInput<'a>,
+        row: &mut Row<'a>,
+    ) -> Result<(), DecodeError> {
+        row.record = record;
+        row.has_faults = false;
+        if let Some(bytes) = record.value
+            && row.layouts.decode(
+                bytes,
+                bytes.len(),
+                &self.nodes,
+                &mut row.fields,
+                &mut Fields,
+            )
+        {
+            return Ok(());
+        }
+        self.scan(record.value, row)
+    }
+
+    /// Decodes a value of no known layout.
+    fn scan<'a>(&self, value: Option<&'a [u8]>, row: &mut Row<'a>) -> Result<(), DecodeError> {
+        row.layouts.note_clearing();
+        row.fields.clear();
+        row.fields
+            .resize_with(self.paths.len(), || Field::Value(Value::Null));
+        let bytes = value.ok_or(DecodeError::NoValue)?;
+        if split_schema_id(bytes).is_ok() {
+            return Err(DecodeError::Unfit(
+                "the value is not JSON, and seems to begin with a schema id",
+            ));
+        }
+        let mut notes = row.layouts.wants_notes().then(Notes::default);
+        let mut scanner = json::Scanner::new(Source::of_bytes(bytes), &self.nodes, &mut row.fields)
+            .with_notes(notes.as_mut());
+        scanner
+            .record()
+            .map_err(|error| match std::str::from_utf8(bytes) {
+                Ok(_) => error,
+                Err(invalid) => DecodeError::NotUtf8 {
+                    position: invalid.valid_up_to(),
+                },
+            })?;
+        row.has_faults = scanner.has_faults;
+        if let Some(notes) = notes.filter(|_| !row.has_faults) {
+            row.layouts.learn(bytes, &notes, &self.nodes, &row.fields);
+        }
+        Ok(())
+    }
+}
+
+/// The bytes of a key or header: a string if they are UTF-8, otherwise bytes.
+pub(crate) fn text_or_bytes(bytes: Option<&[u8]>) -> Value<'_> {
+    match bytes {
+        None => Value::Null,
+        Some(bytes) => match std::str::from_utf8(bytes) {
+            Ok(text) => Value::String(Cow::Borrowed(text)),
+            Err(_) => Value::Bytes(Cow::Borrowed(bytes)),
+        },
+    }
+}
+
+#[cfg(test)]
+mod format_tests;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,84 @@
+//! The meaning of a name that begins with the name of an input or of a pattern's step.
+//!
+//! In a flow, expressions are evaluated long after the records were read. So
+//! everything that they take from a record, its key and headers too, becomes a [`FlowColumn`].
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::PathStep;
+use crate::types::timestamp::TimeReading;
+
+/// See the top of this file. By default, all names are fields of one record.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Naming {
+    /// `from` first.
+    pub inputs: Vec<InputName>,
+    /// False if a name without an input is a field of the first one.
+    pub needs_input: bool,
+    /// True if joined records have `window_start` and `window_end`.
+    pub has_window: bool,
+    /// The columns so far, by slot. `None` unless the job is a flow.
+    pub columns: Option<Vec<FlowColumn>>,
+    /// The slots of the columns into which functions look. The inputs must keep their JSON.
+    pub nested: BTreeSet<usize>,
+    pub time_fields: Vec<TimeField>,
+    /// The steps of a pattern, while its expressions are compiled.
+    pub steps: Vec<String>,
+    /// The inputs that were named since this was last cleared.
+    pub used_inputs: BTreeSet<usize>,
+    /// The same for steps. `None` stands for a name without a step.
+    pub used_steps: BTreeSet<Option<usize>>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct InputName {
+    pub name: String,
+    pub is_table: bool,
+}
+
+/// A value that expressions of a flow use.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum FlowColumn {
+    /// A value from the record of the input with this number.
+    Of(usize, Origin),
+    WindowStart,
+    WindowEnd,
+}
+
+/// The place of a value in a record.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Origin {
+    /// A field of the value, or the whole value.
+    Path(Vec<PathStep>),
+    /// The key, a header or the like.
+    Own(Metadata),
+    EventTime,
+}
+
+/// What a record has beside its value.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Metadata {
+    Key,
+    Timestamp,
+    Partition,
+    Offset,
+    Topic,
+    Header(Box<str>),
+}
+
+/// The field with an input's event time.
+#[derive(Clone, Debug)]
+pub(crate) struct TimeField {
+    pub input: usize,
+    pub path: Vec<PathStep>,
+    pub reading: Arc<TimeReading>,
+    /// Reads literals, which have the field's zone but not its format.
+    pub of_literals: Arc<TimeReading>,
+}
+
+impl PartialEq for TimeField {
+    fn eq(&self, other: &TimeField) -> bool {
+        self.input == other.input && self.path == other.path
+    }
+}

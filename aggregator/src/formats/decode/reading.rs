@@ -1,0 +1,33 @@
+//! What becomes of a source record when a job reads it.
+
+use std::borrow::Cow;
+
+/// The outcome of splitting a record into rows.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Split<'a> {
+    /// The record is one row.
+    Whole,
+    /// The values of the rows. An empty list has none.
+    Rows(Vec<Cow<'a, [u8]>>),
+    /// The record gives no rows, for this reason.
+    Unread(Reading),
+}
+
+/// The outcome of evaluating a record.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Reading {
+    /// The record counts towards its window.
+    Row { event_time: i64 },
+    /// The record is an event of a flow. In place of the group there is the event's payload, after
+    /// `key_bytes` that choose its internal partition.
+    Event { event_time: i64, key_bytes: usize },
+    /// The job's filter excludes the record, but its event time still moves the watermark.
+    Filtered { event_time: i64 },
+    /// The record has no data and no event time, like the header line of a CSV file.
+    Skipped,
+    /// The record cannot be read. There are only a few different reasons, and each is counted
+    /// separately.
+    Bad { reason: Cow<'static, str> },
+    /// The record is to be read again once the runtime has asked the registry for this schema.
+    NeedsSchema { id: i32 },
+}

@@ -1,0 +1,172 @@
+//! Turns a source record into the rows that a job evaluates: the settings of a source beside its
+//! `format`.
+
+mod key;
+mod unnest;
+
+use std::borrow::Cow;
+
+use streamgauge_protocol::batch::RecordRef;
+
+use super::{DecodeError, Decoder, Projection, RecordInput, Row, Schemas};
+use crate::formats::decode::reading::{Reading, Split};
+use crate::formats::format::Format;
+use crate::formats::source::{BadValues, Source};
+
+pub(crate) use key::KeyReader;
+use unnest::Unnest;
+
+/// The most rows of one record.
+pub(crate) const ROWS_MAX: usize = 1 << 17;
+/// The most bytes in the rows of one record. Each row repeats what surrounds its element, and the
+/// record's key and headers.
+const BYTES_MAX: usize = 64 << 20;
+const TOO_MANY_ROWS: &str = "the record gives more than 131,072 rows, or more than 64 MiB";
+
+/// Reads the records of one input of a job.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Rows {
+    unnest: Option<Unnest>,
+    /// True if each line of a value is a row.
+    has_lines: bool,
+    pub key: Option<KeyReader>,
+    nulls_bad_values: bool,
+}
+
+impl Rows {
+    /// Also returns the decoder of the rows. All expressions over the input must have been compiled
+    /// into `projection`.
+    pub fn new(source: &Source, projection: Projection, schemas: &Schemas) -> (Rows, Decoder) {
+        let unnest = (!source.unnest.is_empty()).then(|| Unnest::new(source, &projection, schemas));
+        let format = unnest.as_ref().map_or(&source.format, |_| &Format::Json);
+        let rows = Rows {
+            has_lines: matches!(format, Format::Lines(_)),
+            unnest,
+            key: source
+                .key_format
+                .as_ref()
+                .map(|format| KeyReader::new(format, schemas)),
+            nulls_bad_values: source.bad_values == BadValues::Null,
+        };
+        (rows, Decoder::new(format, projection, schemas))
+    }
+
+    pub fn unnests(&self) -> bool {
+        self.unnest.is_some()
+    }
+
+    /// False if each record is one row.
+    pub fn may_split(&self) -> bool {
+        self.unnests() || self.has_lines
+    }
+
+    /// See [`crate::compiled::job::Job::split`].
+    pub fn split<'a>(&self, record: &RecordRef<'a>) -> Split<'a> {
+        let split = self.split_value(record.value);
+        let Split::Rows(rows) = &split else {
+            return split;
+        };
+        let length = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
+        let headers = record.headers.map_while(Result::ok);
+        let headers = headers.map(|header| header.key.len() + length(header.value) + 2);
+        let repeated_bytes = length(record.key) + headers.sum::<usize>();
+        match rows.len() > ROWS_MAX || rows.len().saturating_mul(repeated_bytes) > BYTES_MAX {
+            true => Split::Unread(Unread::from(TOO_MANY_ROWS).0),
+            false => split,
+        }
+    }
+
+    fn split_value<'a>(&self, value: Option<&'a [u8]>) -> Split<'a> {
+        match (value, &self.unnest) {
+            (Some(value), Some(unnest)) => match unnest.rows(value) {
+                Ok(rows) => Split::Rows(rows.into_iter().map(Cow::Owned).collect()),
+                Err(unread) => Split::Unread(unread.0),
+            },
+            (Some(value), None) if self.has_lines && value.trim_ascii().contains(&b'\n') => {
+                let lines = value.split(|byte| *byte == b'\n');
+                let lines = lines.filter(|line| !line.trim_ascii().is_empty());
+                Split::Rows(lines.take(ROWS_MAX + 1).map(Cow::Borrowed).collect())
+            }
+            _ => Split::Whole,
+        }
+    }
+
+    /// Gives a row what the decoder does not: the record's headers and its key.
+    #[inline]
+    pub fn begin<'a>(
+        &self,
+        topic: &str,
+        record: &RecordRef<'a>,
+        decoder: &Decoder,
+        row: &mut Row<'a>,
+    ) -> Result<(), Unread> {
+        row.begin(topic, record, decoder.projection().reads_headers())?;
+        row.bad_values_are_null = self.nulls_bad_values;
+        if let Some(reader) = &self.key {
+            row.key = Some(reader.value(record.key)?);
+        }
+        Ok(())
+    }
+
+    /// Decodes the rows of a record again, and passes on those that can be decoded.
+    pub fn visit(
+        &self,
+        decoder: &Decoder,
+        record: RecordInput<'_>,
+        mut visit: impl FnMut(&Row<'_>),
+    ) {
+        let values = match self.split_value(record.value) {
+            Split::Whole => Vec::from_iter(record.value.map(Cow::Borrowed)),
+            Split::Rows(values) => values,
+            Split::Unread(_) => Vec::new(),
+        };
+        let mut row = Row::new();
+        row.bad_values_are_null = self.nulls_bad_values;
+        row.key = self
+            .key
+            .as_ref()
+            .and_then(|reader| reader.value(record.key).ok());
+        for value in &values {
+            let record = RecordInput {
+                value: Some(value),
+                ..record
+            };
+            if decoder.decode(record, &mut row).is_ok() {
+                visit(&row);
+            }
+        }
+    }
+}
+
+/// The outcome for a record that gives no row.
+pub(crate) struct Unread(pub Reading);
+
+impl<R: Into<Cow<'static, str>>> From<R> for Unread {
+    fn from(reason: R) -> Unread {
+        Unread(Reading::Bad {
+            reason: reason.into(),
+        })
+    }
+}
+
+impl From<DecodeError> for Unread {
+    fn from(error: DecodeError) -> Unread {
+        match error {
+            DecodeError::NeedsSchema { id } => Unread(Reading::NeedsSchema { id }),
+            DecodeError::NoData => Unread(Reading::Skipped),
+            error => error.kind().into(),
+        }
+    }
+}
+
+/// Any value of a format as valid JSON.
+fn json_of<'a>(decoder: &Decoder, bytes: &'a [u8]) -> Result<Cow<'a, str>, DecodeError> {
+    let record = RecordInput {
+        value: Some(bytes),
+        ..RecordInput::default()
+    };
+    match decoder.decode(record, &mut Row::new()) {
+        Ok(()) | Err(DecodeError::NotAnObject) => decoder.to_json(bytes),
+        Err(error) => Err(error),
+    }
+}

@@ -1,0 +1,105 @@
+//! The schemas that a job has got from the registry. The runtime fetches them, and decoders look
+//! them up.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use prost_reflect::FileDescriptor;
+
+use super::DecodeError;
+use crate::formats::schema::{SchemaError, SchemaText, SchemaType, avro, protobuf};
+
+/// The most schemas that are kept, as in Confluent's clients.
+pub(super) const SCHEMAS_MAX: usize = 1000;
+
+/// The schema with which a record was written.
+#[derive(Clone, Debug)]
+pub enum WriterSchema {
+    Avro(Arc<avro::Schema>),
+    Protobuf(FileDescriptor),
+    /// JSON is read without its schema.
+    Json,
+}
+
+impl WriterSchema {
+    pub fn parse(schema: &SchemaText) -> Result<WriterSchema, SchemaError> {
+        let SchemaText {
+            text, references, ..
+        } = schema;
+        Ok(match schema.schema_type {
+            SchemaType::Avro => WriterSchema::Avro(avro::Schema::parse(text, references)?.into()),
+            SchemaType::Protobuf => {
+                WriterSchema::Protobuf(protobuf::parse_for_records(text, references)?)
+            }
+            SchemaType::Json => WriterSchema::Json,
+        })
+    }
+
+    /// The bytes after a schema id as JSON, for people. `None` if they do not fit the schema, or
+    /// if the text would be much longer than `bytes_max`.
+    pub fn to_json(&self, payload: &[u8], bytes_max: usize) -> Option<String> {
+        match self {
+            _ if payload.len() > bytes_max => None,
+            WriterSchema::Avro(schema) => super::avro::to_json(schema, payload, bytes_max),
+            WriterSchema::Protobuf(file) => super::protobuf::to_json(file, payload, bytes_max),
+            WriterSchema::Json => {
+                serde_json::from_slice::<serde::de::IgnoredAny>(payload).ok()?;
+                String::from_utf8(payload.to_vec()).ok()
+            }
+        }
+    }
+}
+
+/// Schemas by their ids. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub struct Schemas(Arc<Mutex<Answers>>);
+
+#[derive(Debug, Default)]
+struct Answers {
+    known: HashMap<i32, Result<WriterSchema, SchemaError>>,
+    unknown: HashSet<i32>,
+}
+
+impl Schemas {
+    /// Keeps a schema, or the reason why it cannot be parsed.
+    pub fn insert(&self, id: i32, schema: Result<WriterSchema, SchemaError>) {
+        let known = &mut self.lock().known;
+        if known.len() >= SCHEMAS_MAX {
+            known.clear();
+        }
+        known.insert(id, schema);
+    }
+
+    /// Notes that the registry has no such schema. Records with this id are bad from now on.
+    pub fn insert_unknown(&self, id: i32) {
+        let unknown = &mut self.lock().unknown;
+        if unknown.len() >= SCHEMAS_MAX {
+            unknown.clear();
+        }
+        unknown.insert(id);
+    }
+
+    /// Call this before decoding records that may be younger than the registry's answers. An id
+    /// may have been given out since.
+    pub fn forget_unknown(&self) {
+        self.lock().unknown.clear();
+    }
+
+    pub fn has_unknown(&self) -> bool {
+        !self.lock().unknown.is_empty()
+    }
+
+    pub fn get(&self, id: i32) -> Result<WriterSchema, DecodeError> {
+        let answers = self.lock();
+        match answers.known.get(&id) {
+            Some(Ok(schema)) => Ok(schema.clone()),
+            Some(Err(_)) => Err(DecodeError::InvalidSchema),
+            None if answers.unknown.contains(&id) => Err(DecodeError::UnknownSchema),
+            None => Err(DecodeError::NeedsSchema { id }),
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Answers> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

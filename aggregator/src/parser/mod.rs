@@ -1,0 +1,35 @@
+//! Reads declarations from YAML and SQL, and reports all their validation errors at once.
+
+mod read;
+mod sql;
+pub mod yaml;
+
+use crate::query::declaration::{Dashboard, Declaration};
+use crate::types::diagnostic::Diagnostic;
+
+/// Everything that a file declares.
+#[derive(Clone, Debug, Default)]
+pub struct Documents {
+    pub declarations: Vec<Declaration>,
+    pub dashboards: Vec<Dashboard>,
+}
+
+impl Documents {
+    /// Like [`Declaration::parse_all`], for files that may have dashboards too.
+    pub fn parse(text: &str, file_name: &str) -> Result<Documents, Vec<Diagnostic>> {
+        read::parse(text, file_name)
+    }
+}
+
+impl Declaration {
+    /// Reads a file of one or several documents. Returns either all declarations, with valid
+    /// expressions, or every mistake.
+    pub fn parse_all(text: &str, file_name: &str) -> Result<Vec<Declaration>, Vec<Diagnostic>> {
+        Documents::parse(text, file_name).map(|documents| documents.declarations)
+    }
+}
+
+#[cfg(test)]
+mod source_tests;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,697 @@
+//! Turns YAML nodes into a [`Declaration`] and collects every mistake on the way.
+
+mod dashboard;
+mod duration;
+mod format;
+mod join;
+mod level;
+mod limits;
+mod pattern;
+mod query;
+mod rules;
+mod source;
+mod statement;
+mod time;
+mod typing;
+mod window;
+
+use std::collections::HashSet;
+
+use indexmap::IndexMap;
+
+use super::Documents;
+use super::yaml::{Kind, Node, documents};
+use crate::compiled::plan::Plan;
+use crate::compiled::plan::alerts::compile_rules;
+use crate::query::declaration::{
+    COLUMNS_MAX, Column, DECLARATION_BYTES_MAX, Dashboard, Declaration, SideTopic, Text,
+    WindowKind, is_column_name, path,
+};
+use crate::types::diagnostic::{Diagnostic, did_you_mean};
+use crate::windowing::emission::Emission;
+use query::Query;
+use source::SOURCE_FIELDS;
+
+pub(super) const FIELDS: &[&str] = &[
+    "topic",
+    "description",
+    "partitions",
+    "format",
+    "from",
+    "time",
+    "sql",
+    "join",
+    "pattern",
+    "select",
+    "where",
+    "group_by",
+    "window",
+    "aggregate",
+    "having",
+    "allowed_lateness",
+    "emit",
+    "empty",
+    "forget_after",
+    "key",
+    "late",
+    "dead_letter",
+    "limits",
+    "rules",
+    "notify",
+    "blind_alert",
+    "configs",
+];
+/// How many windows may hold the same record if each record can give all of them new results.
+const REFINED_MAX: i64 = 1_000;
+const RESULT_COLUMNS: [&str; 3] = ["window_start", "window_end", "revision"];
+
+pub(super) fn parse(written: &str, file: &str) -> Result<Documents, Vec<Diagnostic>> {
+    let mut reader = Reader {
+        file,
+        mistakes: Vec::new(),
+        warnings: Vec::new(),
+        needs_level_31: false,
+    };
+    let text = written.strip_prefix('\u{feff}').unwrap_or(written);
+    if text.len() > DECLARATION_BYTES_MAX {
+        reader.mistake(
+            &Text::default(),
+            "",
+            format!("is longer than {DECLARATION_BYTES_MAX} bytes"),
+            None,
+        );
+        return Err(reader.mistakes);
+    }
+    let lines: Vec<&str> = text.split_inclusive('\n').collect();
+    let line = |number: usize| lines.get(number.checked_sub(1)?).copied();
+    let documents = match documents(text) {
+        Ok(documents) => documents,
+        Err(error) => {
+            let advice = line(error.place.line).and_then(typing::advice_on_yaml);
+            // A key without its plain space shows only where the next one begins.
+            let before = line(error.place.line.saturating_sub(1));
+            let advice =
+                advice.or_else(|| typing::advice_on_characters(before?, "the line before"));
+            reader.mistake(&error.place, "", error.reason, advice);
+            return Err(reader.mistakes);
+        }
+    };
+    let mut declarations: Vec<Declaration> = Vec::new();
+    let mut dashboards: Vec<Dashboard> = Vec::new();
+    for (at, document) in documents.iter().enumerate() {
+        if matches!(document.root.kind, Kind::Null) {
+            continue;
+        }
+        let from = if at == 0 {
+            0
+        } else {
+            document.first_line.saturating_sub(1)
+        };
+        let to = documents
+            .get(at + 1)
+            .map_or(lines.len(), |next| next.first_line.saturating_sub(1));
+        let own_text = lines.get(from..to.max(from)).unwrap_or_default().concat();
+        if dashboard::is_dashboard(&document.root) {
+            if let Some(read) = reader.dashboard(&document.root, own_text) {
+                if dashboards.iter().any(|other| other.name == read.name) {
+                    let reason = format!("'{}' is declared twice in this file", read.name);
+                    reader.mistake(&document.root.place, "dashboard", reason, None);
+                }
+                dashboards.push(read);
+            }
+            continue;
+        }
+        reader.needs_level_31 = written.len() != text.len();
+        let Some(mut declaration) = reader.declaration(&document.root, own_text) else {
+            continue;
+        };
+        declaration.needs_level_31 = reader.needs_level_31;
+        declaration.warnings = std::mem::take(&mut reader.warnings);
+        if declarations
+            .iter()
+            .any(|other| other.topic == declaration.topic)
+        {
+            reader.mistake(
+                &document.root.place,
+                "topic",
+                format!("'{}' is declared twice in this file", declaration.topic),
+                None,
+            );
+        }
+        declarations.push(declaration);
+    }
+    for declaration in &declarations {
+        let mut others = declarations.iter();
+        let source = others.find(|other| other.topic == declaration.from.topic);
+        if let Some(source) = source.filter(|_| !declaration.rules.is_empty())
+            && let Err(mut mistakes) = compile_rules(declaration, source)
+        {
+            // Some show without the source as well.
+            mistakes.retain(|mistake| !reader.mistakes.contains(mistake));
+            reader.mistakes.extend(mistakes);
+        }
+    }
+    if declarations.is_empty() && dashboards.is_empty() && reader.mistakes.is_empty() {
+        reader.mistake(
+            &Text {
+                line: 1,
+                column: 1,
+                ..Text::default()
+            },
+            "",
+            "holds no declaration",
+            None,
+        );
+    }
+    for mistake in &mut reader.mistakes {
+        if let Some(advice) =
+            line(mistake.line).and_then(|it| typing::advice_on_characters(it, "the line"))
+        {
+            mistake.suggestion = Some(match mistake.suggestion.take() {
+                Some(other) => format!("{other}; {advice}"),
+                None => advice,
+            });
+        }
+    }
+    reader
+        .mistakes
+        .sort_by_key(|mistake| (mistake.line, mistake.column));
+    if reader.mistakes.is_empty() {
+        Ok(Documents {
+            declarations,
+            dashboards,
+        })
+    } else {
+        Err(reader.mistakes)
+    }
+}
+
+struct Reader<'f> {
+    file: &'f str,
+    mistakes: Vec<Diagnostic>,
+    /// This and the next are about the declaration that is being read.
+    warnings: Vec<Diagnostic>,
+    needs_level_31: bool,
+}
+
+/// A mapping whose entries are taken one by one.
+struct Mapping<'n> {
+    place: &'n Text,
+    path: String,
+    entries: &'n [(Text, Node)],
+}
+
+impl Mapping<'_> {
+    fn path(&self, field: &str) -> String {
+        if self.path.is_empty() {
+            field.to_string()
+        } else {
+            format!("{}.{field}", self.path)
+        }
+    }
+}
+
+impl Reader<'_> {
+    fn mistake(
+        &mut self,
+        place: &Text,
+        field: &str,
+        reason: impl Into<String>,
+        suggestion: Option<String>,
+    ) {
+        self.mistakes.push(Diagnostic {
+            file: self.file.to_string(),
+            line: place.line,
+            column: place.column,
+            field: field.to_string(),
+            reason: reason.into(),
+            suggestion,
+        });
+    }
+
+    fn warn(&mut self, place: &Text, field: &str, reason: String, suggestion: Option<String>) {
+        let warning = Diagnostic {
+            file: self.file.to_string(),
+            line: place.line,
+            column: place.column,
+            field: field.to_string(),
+            reason,
+            suggestion,
+        };
+        if !self.warnings.contains(&warning) {
+            self.warnings.push(warning);
+        }
+    }
+
+    /// `None` if a mistake makes the declaration unusable; the mistakes are in `self.mistakes`.
+    fn declaration(&mut self, root: &Node, text: String) -> Option<Declaration> {
+        let mapping = self.mapping(root, "", FIELDS)?;
+        self.note_fields_of_level_31(&mapping, &["blind_alert"]);
+        self.note_functions_of_level_31(&mapping);
+        let topic = self.topic(&mapping, "topic", true);
+        let description = self
+            .text(&mapping, "description", false)
+            .map(|text| text.text);
+        let partitions = self.text(&mapping, "partitions", false).and_then(|text| {
+            let parsed = text.text.parse::<i32>().ok().filter(|count| *count >= 1);
+            if parsed.is_none() {
+                self.mistake(
+                    &text,
+                    "partitions",
+                    format!("'{}' is not a whole number of at least 1", text.text),
+                    None,
+                );
+            }
+            parsed
+        });
+        if self.find(&mapping, "rules").is_some() {
+            let head = rules::Head {
+                topic,
+                description,
+                partitions,
+                text,
+            };
+            return self.alerts(&mapping, head);
+        }
+        let reason = "has an effect with 'rules' only";
+        self.refuse_fields(&mapping, &["notify", "blind_alert"], reason);
+        let sql = self.text(&mapping, "sql", false);
+        let mut query = match &sql {
+            None => self.query(&mapping),
+            Some(sql) => self.statement(&mapping, sql),
+        };
+        if let Some(time) = &query.time {
+            time::inherit_time(&mut query.join, time);
+        }
+        if query.select.is_some() {
+            self.refuse_beside_records(&mapping, &query);
+        }
+        let window = query.window.as_ref();
+        let first_mistake = self.mistakes.len();
+        let allowed_lateness_ms = self
+            .duration(&mapping, "allowed_lateness", false)
+            .unwrap_or(0);
+        let emit = self.emit(&mapping).unwrap_or_default();
+        let empty = self.choice(&mapping, "empty", &[("zero", true)]);
+        let reports_empty = empty.unwrap_or(false);
+        let forget_after = self.duration(&mapping, "forget_after", false);
+        let refines = emit != Emission::OnClose || allowed_lateness_ms > 0;
+        if refines && window.is_some_and(|window| window.overlap() > REFINED_MAX) {
+            let reason = "a record would be in more than 1,000 windows; with 'emit' or \
+                          'allowed_lateness' each of them would get a new result";
+            self.mistake(mapping.place, "window.every", reason, None);
+        }
+        let is_session =
+            window.is_some_and(|window| matches!(window.kind, WindowKind::Session { .. }));
+        if reports_empty && is_session {
+            let reason = "sessions are never empty; use other windows";
+            self.mistake(mapping.place, "empty", reason, None);
+        } else if forget_after.is_some() && !reports_empty {
+            let reason = "has an effect with 'empty: zero' only";
+            self.mistake(mapping.place, "forget_after", reason, None);
+        }
+        let (key, key_columns) = self.key(&mapping, &query);
+        let late = self.side_topic(&mapping, "late");
+        let dead_letter = self.side_topic(&mapping, "dead_letter");
+        let configs = self.configs(&mapping);
+        self.column_names(&query.group_by, &query.aggregate);
+        let complete = topic.is_some() && query.is_complete;
+        // Placeholders stand in for missing parts, so that the expressions are checked all the
+        // same.
+        let declaration = Declaration {
+            topic: topic.unwrap_or_default(),
+            format: self.result_format(&mapping),
+            description,
+            partitions,
+            from: query.from.unwrap_or_default(),
+            time: query.time.unwrap_or_default(),
+            sql,
+            join: query.join,
+            pattern: query.pattern,
+            select: query.select,
+            predicate: query.predicate,
+            group_by: query.group_by,
+            window: query.window,
+            aggregate: query.aggregate,
+            having: query.having,
+            key_columns,
+            allowed_lateness_ms,
+            emit,
+            reports_empty,
+            forget_after_ms: forget_after,
+            key,
+            late,
+            dead_letter,
+            limits: self.limits(&mapping),
+            rules: Vec::new(),
+            notify: Vec::new(),
+            blind_alert: true,
+            configs,
+            text,
+            file: self.file.to_string(),
+            warnings: Vec::new(),
+            needs_level_31: false,
+        };
+        match Plan::compile(&declaration) {
+            Ok(plan) => self.needs_level_31 |= plan.decoder.projection().needs_level_31(),
+            Err(mistakes) => self.mistakes.extend(mistakes),
+        }
+        if declaration.sql.is_some() {
+            self.name_statement(first_mistake);
+        }
+        if !complete {
+            return None;
+        }
+        self.topics_differ(&declaration, mapping.place);
+        Some(declaration)
+    }
+
+    fn topics_differ(&mut self, declaration: &Declaration, place: &Text) {
+        let mut seen: HashSet<&str> = declaration.sources().map(|source| &*source.topic).collect();
+        let topics = [
+            ("topic", Some(&declaration.topic)),
+            (
+                "late.topic",
+                declaration.late.as_ref().map(|side| &side.topic),
+            ),
+            (
+                "dead_letter.topic",
+                declaration.dead_letter.as_ref().map(|side| &side.topic),
+            ),
+        ];
+        for (field, topic) in topics {
+            // Late and bad records may share a topic. Neither may go into the source topic, where
+            // the job would read them again.
+            let shared = field == "dead_letter.topic"
+                && declaration.late.as_ref().map(|side| &side.topic) == topic;
+            if let Some(topic) = topic
+                && !seen.insert(topic)
+                && !shared
+            {
+                self.mistake(
+                    place,
+                    field,
+                    format!("'{topic}' is already the source or the derived topic"),
+                    None,
+                );
+            }
+        }
+    }
+
+    fn column_names(&mut self, group_by: &[Column], aggregate: &[Column]) {
+        let mut seen = HashSet::new();
+        for (field, column) in group_by
+            .iter()
+            .map(|column| ("group_by", column))
+            .chain(aggregate.iter().map(|column| ("aggregate", column)))
+        {
+            let path = format!("{field}.{}", column.name);
+            if RESULT_COLUMNS.contains(&column.name.as_str()) {
+                self.mistake(
+                    &column.expression,
+                    &path,
+                    "is the name of a column that results have anyway; choose another",
+                    None,
+                );
+            } else if !seen.insert(column.name.as_str()) {
+                self.mistake(
+                    &column.expression,
+                    &path,
+                    format!("the column '{}' is named twice", column.name),
+                    Some(column.advice_on_clash()),
+                );
+            }
+        }
+    }
+
+    fn emit(&mut self, mapping: &Mapping<'_>) -> Option<Emission> {
+        let node = self.find(mapping, "emit")?;
+        if let Kind::Map(_) = node.kind {
+            let inner = self.mapping(node, "emit", &["every"])?;
+            return self.positive_duration(&inner, "every").map(Emission::Every);
+        }
+        let choices = [
+            ("on_close", Emission::OnClose),
+            ("on_change", Emission::OnChange),
+        ];
+        self.choice(mapping, "emit", &choices)
+    }
+
+    fn side_topic(&mut self, mapping: &Mapping<'_>, field: &str) -> Option<SideTopic> {
+        let node = self.find(mapping, field)?;
+        let inner = self.mapping(node, field, &["topic"])?;
+        Some(SideTopic {
+            topic: self.topic(&inner, "topic", true)?,
+        })
+    }
+
+    fn configs(&mut self, mapping: &Mapping<'_>) -> IndexMap<String, String> {
+        let mut configs = IndexMap::new();
+        let Some(node) = self.find(mapping, "configs") else {
+            return configs;
+        };
+        let Kind::Map(entries) = &node.kind else {
+            self.mistake(
+                &node.place,
+                "configs",
+                "must be a mapping of topic configs",
+                None,
+            );
+            return configs;
+        };
+        for (key, value) in entries {
+            let path = format!("configs.{}", key.text);
+            if key.text == "aggregation" {
+                self.mistake(
+                    key,
+                    &path,
+                    "is the declaration itself and cannot be set here",
+                    None,
+                );
+            } else if key.text == "aggregation.reset" {
+                self.mistake(
+                    key,
+                    &path,
+                    "would reset the job at every apply; use apply --from",
+                    None,
+                );
+            } else if !matches!(value.kind, Kind::Scalar) {
+                self.mistake(&value.place, &path, "must be a single value", None);
+            } else if configs
+                .insert(key.text.clone(), value.place.text.clone())
+                .is_some()
+            {
+                self.mistake(key, &path, "is given twice", None);
+            }
+        }
+        configs
+    }
+
+    /// `bare` allows paths without a name.
+    fn columns(&mut self, node: &Node, path: &str, bare: bool) -> Option<Vec<Column>> {
+        let mut columns = Vec::new();
+        let hint = if bare {
+            "must be a list such as [shop, country: customer.country]"
+        } else {
+            "must be a mapping of name: aggregate"
+        };
+        let entries: Vec<&(Text, Node)> = match &node.kind {
+            Kind::Map(entries) => entries.iter().collect(),
+            Kind::List(items) if bare => {
+                for item in items {
+                    match &item.kind {
+                        Kind::Scalar => columns.push(self.unnamed_column(&item.place)),
+                        Kind::Map(entries) => columns
+                            .extend(entries.iter().filter_map(|entry| self.column(entry, path))),
+                        _ => self.mistake(&item.place, path, hint, None),
+                    }
+                }
+                Vec::new()
+            }
+            _ => {
+                self.mistake(&node.place, path, hint, None);
+                return None;
+            }
+        };
+        columns.extend(
+            entries
+                .into_iter()
+                .filter_map(|entry| self.column(entry, path)),
+        );
+        if columns.len() > COLUMNS_MAX {
+            self.mistake(
+                &node.place,
+                path,
+                format!("has more than {COLUMNS_MAX} columns"),
+                None,
+            );
+            return None;
+        }
+        for column in &columns {
+            if !is_column_name(&column.name) {
+                let suggestion = bare.then(|| advice_on_naming(&column.expression.text));
+                self.mistake(
+                    &column.expression,
+                    path,
+                    format!(
+                        "'{}' is no column name (letters, digits and _)",
+                        column.name
+                    ),
+                    suggestion,
+                );
+            }
+        }
+        Some(columns)
+    }
+
+    /// A column that is named after the last step of its path.
+    fn unnamed_column(&mut self, expression: &Text) -> Column {
+        let text = &expression.text;
+        let of_path = path::column_name(text).filter(|_| !is_column_name(text));
+        self.needs_level_31 |= of_path.is_some();
+        Column {
+            name: of_path.unwrap_or_else(|| text.clone()),
+            expression: expression.clone(),
+        }
+    }
+
+    fn column(&mut self, (name, node): &(Text, Node), path: &str) -> Option<Column> {
+        if let Kind::Scalar = node.kind {
+            return Some(Column {
+                name: name.text.clone(),
+                expression: node.place.clone(),
+            });
+        }
+        self.mistake(
+            &node.place,
+            &format!("{path}.{}", name.text),
+            "must be an SQL expression",
+            None,
+        );
+        None
+    }
+
+    fn mapping<'n>(&mut self, node: &'n Node, path: &str, known: &[&str]) -> Option<Mapping<'n>> {
+        let Kind::Map(entries) = &node.kind else {
+            let reason = format!("must be a mapping with the fields {}", known.join(", "));
+            self.mistake(&node.place, path, reason, None);
+            return None;
+        };
+        let mapping = Mapping {
+            place: &node.place,
+            path: path.to_string(),
+            entries,
+        };
+        let mut seen = HashSet::new();
+        for (key, _) in entries {
+            let field = mapping.path(&key.text);
+            if !known.contains(&key.text.as_str()) {
+                let suggestion = did_you_mean(&key.text, known.iter().copied())
+                    .or_else(|| Some(format!("known are {}", known.join(", "))));
+                self.mistake(key, &field, "unknown field", suggestion);
+            } else if !seen.insert(key.text.as_str()) {
+                self.mistake(key, &field, "is given twice", None);
+            }
+        }
+        Some(mapping)
+    }
+
+    fn find<'n>(&mut self, mapping: &Mapping<'n>, field: &str) -> Option<&'n Node> {
+        mapping
+            .entries
+            .iter()
+            .find(|(key, node)| key.text == field && !matches!(node.kind, Kind::Null))
+            .map(|(_, node)| node)
+    }
+
+    fn required<'n>(&mut self, mapping: &Mapping<'n>, field: &str) -> Option<&'n Node> {
+        let found = self.find(mapping, field);
+        if found.is_none() {
+            self.mistake(mapping.place, &mapping.path(field), "is missing", None);
+        }
+        found
+    }
+
+    fn text(&mut self, mapping: &Mapping<'_>, field: &str, required: bool) -> Option<Text> {
+        let node = if required {
+            self.required(mapping, field)?
+        } else {
+            self.find(mapping, field)?
+        };
+        if let Kind::Scalar = node.kind {
+            return Some(node.place.clone());
+        }
+        self.mistake(
+            &node.place,
+            &mapping.path(field),
+            "must be a single text",
+            None,
+        );
+        None
+    }
+
+    /// Reads a topic name by Kafka's rules (`org.apache.kafka.common.internals.Topic`).
+    fn topic(&mut self, mapping: &Mapping<'_>, field: &str, required: bool) -> Option<String> {
+        let text = self.text(mapping, field, required)?;
+        self.topic_name(text, &mapping.path(field))
+    }
+
+    fn topic_name(&mut self, text: Text, path: &str) -> Option<String> {
+        let legal = text
+            .text
+            .chars()
+            .all(|letter| letter.is_ascii_alphanumeric() || "._-".contains(letter));
+        if !legal
+            || text.text.is_empty()
+            || text.text.len() > 249
+            || text.text == "."
+            || text.text == ".."
+        {
+            let reason = format!(
+                "'{}' is no topic name (1 to 249 of a-z, A-Z, 0-9, '.', '_' and '-')",
+                text.text
+            );
+            self.mistake(&text, path, reason, None);
+            return None;
+        }
+        Some(text.text)
+    }
+
+    fn choice<T: Copy>(
+        &mut self,
+        mapping: &Mapping<'_>,
+        field: &str,
+        choices: &[(&str, T)],
+    ) -> Option<T> {
+        let text = self.text(mapping, field, false)?;
+        let chosen = choices
+            .iter()
+            .find(|(name, _)| self.is_word(&text, name))
+            .map(|(_, choice)| *choice);
+        if chosen.is_none() {
+            let names: Vec<&str> = choices.iter().map(|(name, _)| *name).collect();
+            let reason = format!("'{}' is none of {}", text.text, names.join(", "));
+            self.mistake(
+                &text,
+                &mapping.path(field),
+                reason,
+                did_you_mean(&text.text, names),
+            );
+        }
+        chosen
+    }
+}
+
+/// Advice for an expression that gives its column no name.
+fn advice_on_naming(expression: &str) -> String {
+    let (parent, key) = expression.rsplit_once('.').unwrap_or(("", expression));
+    let is_key = key.contains('-') && key.split('-').all(is_column_name);
+    let advice = format!("name it: 'some_name: {expression}'");
+    match parent {
+        _ if !is_key => advice,
+        "" => format!("for a key with a hyphen write \"`{key}`\"; for a difference, {advice}"),
+        _ => format!(
+            "for a key with a hyphen write \"{parent}['{key}']\"; for a difference, {advice}"
+        ),
+    }
+}

@@ -1,0 +1,317 @@
+//! Reads a declaration with `rules`.
+
+use std::collections::HashSet;
+
+use indexmap::IndexMap;
+
+use super::{FIELDS, Kind, Mapping, Node, Reader};
+use crate::compiled::alert;
+use crate::formats::format::Format;
+use crate::formats::source::BadValues;
+use crate::query::declaration::rule::{Anomaly, Direction, NoData, RULES_MAX, Rule};
+use crate::query::declaration::{Declaration, ResultKey, Text, Time, is_column_name};
+use crate::windowing::emission::Emission;
+
+/// The fields that mean something beside `rules`.
+const ALERT_FIELDS: [&str; 10] = [
+    "topic",
+    "description",
+    "partitions",
+    "from",
+    "rules",
+    "notify",
+    "blind_alert",
+    "forget_after",
+    "limits",
+    "configs",
+];
+const RULE_FIELDS: [&str; 10] = [
+    "alert",
+    "expr",
+    "anomaly",
+    "for",
+    "keep_firing_for",
+    "recover",
+    "no_data",
+    "notify",
+    "labels",
+    "annotations",
+];
+/// The default of `season`.
+const WEEK_MS: i64 = 7 * 86_400_000;
+const SENSITIVITIES: std::ops::RangeInclusive<f64> = 1.0..=20.0;
+/// Names that receivers give the alert's name.
+const ALERT_NAMES: [&str; 2] = ["alert", "alertname"];
+/// The longest name of an alert, a label or a receiver, in bytes.
+const NAME_BYTES_MAX: usize = 200;
+
+/// What all declarations begin with.
+pub(super) struct Head {
+    pub topic: Option<String>,
+    pub description: Option<String>,
+    pub partitions: Option<i32>,
+    /// The declaration as written.
+    pub text: String,
+}
+
+impl Reader<'_> {
+    pub(super) fn alerts(&mut self, mapping: &Mapping<'_>, head: Head) -> Option<Declaration> {
+        let not_here = FIELDS.iter().filter(|field| !ALERT_FIELDS.contains(field));
+        for field in not_here {
+            if let Some(node) = self.find(mapping, field) {
+                let reason = "has no effect beside 'rules', which are judged on the results in the \
+                              topic of 'from'";
+                self.mistake(&node.place, field, reason, None);
+            }
+        }
+        let from = self.required(mapping, "from");
+        let from = from.and_then(|node| self.source(node, None));
+        if from
+            .as_ref()
+            .is_some_and(|from| from.format != Format::Json)
+        {
+            let reason = "has no effect beside 'rules', which take the format from the declaration \
+                          of their source";
+            self.mistake(mapping.place, "from.format", reason, None);
+        }
+        if let Some(from) = &from {
+            let settings = [
+                ("from.key_format", from.key_format.is_some()),
+                ("from.unnest", !from.unnest.is_empty()),
+                ("from.bad_values", from.bad_values != BadValues::Reject),
+            ];
+            for (field, _) in settings.iter().filter(|(_, is_set)| *is_set) {
+                let reason = "has no effect beside 'rules'; it belongs to the job that reads the \
+                              records";
+                self.mistake(mapping.place, field, reason, None);
+            }
+        }
+        let blind_alert = self.choice(mapping, "blind_alert", &[("true", true), ("false", false)]);
+        let forget_after_ms = self.duration(mapping, "forget_after", false);
+        if forget_after_ms == Some(0) {
+            let reason = "must be greater than 0";
+            self.mistake(mapping.place, "forget_after", reason, None);
+        }
+        let configs = self.configs(mapping);
+        let limits = self.limits(mapping);
+        let notify = self.notify(mapping);
+        let rules = self.find(mapping, "rules")?;
+        let Kind::List(nodes) = &rules.kind else {
+            let reason = "must be a list of rules, each with 'alert' and 'expr'";
+            self.mistake(&rules.place, "rules", reason, None);
+            return None;
+        };
+        if nodes.is_empty() || nodes.len() > RULES_MAX {
+            let reason = format!("needs 1 to {RULES_MAX} rules, but has {}", nodes.len());
+            self.mistake(&rules.place, "rules", reason, None);
+            return None;
+        }
+        let read: Vec<Rule> = nodes.iter().filter_map(|node| self.rule(node)).collect();
+        let mut names = HashSet::new();
+        for rule in &read {
+            if !names.insert(&rule.alert.text) {
+                let path = format!("rules.{}", rule.alert.text);
+                let reason = "is the name of two alerts; receivers could not tell them apart, so \
+                              give each rule its own";
+                self.mistake(&rule.alert, &path, reason, None);
+            }
+        }
+        let are_complete = read.len() == nodes.len() && head.topic.is_some() && from.is_some();
+        // What windows and groups there are follows from the source topic's declaration.
+        let declaration = Declaration {
+            topic: head.topic.unwrap_or_default(),
+            format: Default::default(),
+            description: head.description,
+            partitions: head.partitions,
+            from: from.unwrap_or_default(),
+            time: Time::default(),
+            sql: None,
+            predicate: None,
+            group_by: Vec::new(),
+            window: None,
+            join: Vec::new(),
+            pattern: None,
+            select: None,
+            key_columns: Vec::new(),
+            aggregate: Vec::new(),
+            having: None,
+            allowed_lateness_ms: 0,
+            emit: Emission::OnClose,
+            reports_empty: false,
+            forget_after_ms,
+            key: ResultKey::Window,
+            late: None,
+            dead_letter: None,
+            limits,
+            rules: read,
+            notify,
+            blind_alert: blind_alert.unwrap_or(true),
+            configs,
+            text: head.text,
+            file: self.file.to_string(),
+            warnings: Vec::new(),
+            needs_level_31: false,
+        };
+        if let Err(mistakes) = alert::check_alone(&declaration) {
+            self.mistakes.extend(mistakes);
+        }
+        if !are_complete {
+            return None;
+        }
+        self.topics_differ(&declaration, mapping.place);
+        Some(declaration)
+    }
+
+    fn rule(&mut self, node: &Node) -> Option<Rule> {
+        // Its name says in the other mistakes which rule is meant.
+        let name = match &node.kind {
+            Kind::Map(entries) => entries.iter().find(|(key, _)| key.text == "alert"),
+            _ => None,
+        };
+        let path = match name {
+            Some((_, name)) => format!("rules.{}", name.place.text),
+            None => "rules".to_string(),
+        };
+        let mapping = self.mapping(node, &path, &RULE_FIELDS)?;
+        let alert = self.text(&mapping, "alert", true);
+        let alert = alert.and_then(|alert| self.name(alert, &mapping.path("alert")));
+        let expr = self.text(&mapping, "expr", false);
+        let anomaly = self.find(&mapping, "anomaly").map(|node| {
+            let path = mapping.path("anomaly");
+            self.anomaly(node, &path)
+        });
+        if expr.is_some() == anomaly.is_some() {
+            let reason = "needs either 'expr' or 'anomaly'";
+            self.mistake(mapping.place, &path, reason, None);
+        }
+        let choices = [
+            ("zero", NoData::Zero),
+            ("firing", NoData::Firing),
+            ("ok", NoData::Ok),
+            ("keep", NoData::Keep),
+        ];
+        let for_ms = self.duration(&mapping, "for", false).unwrap_or(0);
+        let keep_firing_for_ms = self.duration(&mapping, "keep_firing_for", false);
+        let recover = self.text(&mapping, "recover", false);
+        if let (Some(recover), Some(_)) = (&recover, &anomaly) {
+            let reason = "has an effect with 'expr' only; 'keep_firing_for' also holds an alert up";
+            self.mistake(recover, &mapping.path("recover"), reason, None);
+        }
+        let no_data = self.choice(&mapping, "no_data", &choices);
+        let has_receivers = self.find(&mapping, "notify").is_some();
+        let labels = self.texts(&mapping, "labels");
+        for (label, text) in &labels {
+            let path = format!("{path}.labels.{label}");
+            if ALERT_NAMES.contains(&label.as_str()) {
+                let reason = "is what receivers call the alert's name; choose another";
+                self.mistake(text, &path, reason, None);
+            } else if !is_column_name(label) || label.len() > NAME_BYTES_MAX {
+                let reason = format!("'{label}' is no label name (letters, digits and _)");
+                self.mistake(text, &path, reason, None);
+            } else if text.text.contains("{{") {
+                let reason = "is the same for all groups; a text that changes is an annotation";
+                self.mistake(text, &path, reason, None);
+            }
+        }
+        Some(Rule {
+            alert: alert?,
+            expr,
+            anomaly: match anomaly {
+                Some(anomaly) => Some(anomaly?),
+                None => None,
+            },
+            for_ms,
+            keep_firing_for_ms: keep_firing_for_ms.unwrap_or(0),
+            recover,
+            no_data,
+            notify: has_receivers.then(|| self.notify(&mapping)),
+            labels,
+            annotations: self.texts(&mapping, "annotations"),
+        })
+    }
+
+    fn anomaly(&mut self, node: &Node, path: &str) -> Option<Anomaly> {
+        let fields = ["of", "direction", "season", "sensitivity"];
+        let mapping = self.mapping(node, path, &fields)?;
+        let directions = [
+            ("below", Direction::Below),
+            ("above", Direction::Above),
+            ("both", Direction::Both),
+        ];
+        let direction = self.choice(&mapping, "direction", &directions);
+        let season_ms = self.duration(&mapping, "season", false);
+        let sensitivity = self.text(&mapping, "sensitivity", false).and_then(|text| {
+            let number: Option<f64> = text.text.parse().ok();
+            let number = number.filter(|number| SENSITIVITIES.contains(number));
+            if number.is_none() {
+                let reason = format!("'{}' is no number from 1 to 20", text.text);
+                self.mistake(&text, &mapping.path("sensitivity"), reason, None);
+            }
+            number
+        });
+        Some(Anomaly {
+            of: self.text(&mapping, "of", true)?,
+            direction: direction.unwrap_or_default(),
+            season_ms: season_ms.unwrap_or(WEEK_MS),
+            sensitivity,
+        })
+    }
+
+    fn texts(&mut self, mapping: &Mapping<'_>, field: &str) -> IndexMap<String, Text> {
+        let mut texts = IndexMap::new();
+        let Some(node) = self.find(mapping, field) else {
+            return texts;
+        };
+        let path = mapping.path(field);
+        let Kind::Map(entries) = &node.kind else {
+            let reason = "must be a mapping of names to texts";
+            self.mistake(&node.place, &path, reason, None);
+            return texts;
+        };
+        for (name, value) in entries {
+            let path = format!("{path}.{}", name.text);
+            if !matches!(value.kind, Kind::Scalar) {
+                self.mistake(&value.place, &path, "must be a single text", None);
+            } else if texts
+                .insert(name.text.clone(), value.place.clone())
+                .is_some()
+            {
+                self.mistake(name, &path, "is given twice", None);
+            }
+        }
+        texts
+    }
+
+    fn notify(&mut self, mapping: &Mapping<'_>) -> Vec<String> {
+        let Some(node) = self.find(mapping, "notify") else {
+            return Vec::new();
+        };
+        let path = mapping.path("notify");
+        let names: Vec<&Node> = match &node.kind {
+            Kind::List(items) => items.iter().collect(),
+            _ => vec![node],
+        };
+        let names = names.into_iter().filter_map(|name| {
+            if !matches!(name.kind, Kind::Scalar) {
+                let reason = "must be a list of receivers, by their names in the broker's settings";
+                self.mistake(&name.place, &path, reason, None);
+                return None;
+            }
+            Some(self.name(name.place.clone(), &path)?.text)
+        });
+        names.collect()
+    }
+
+    /// Checks the name of an alert or a receiver.
+    fn name(&mut self, name: Text, path: &str) -> Option<Text> {
+        let text = &name.text;
+        let is_good = !text.trim().is_empty()
+            && text.len() <= NAME_BYTES_MAX
+            && !text.chars().any(char::is_control);
+        if !is_good {
+            let reason = format!("must be a name of 1 to {NAME_BYTES_MAX} bytes in one line");
+            self.mistake(&name, path, reason, None);
+        }
+        is_good.then_some(name)
+    }
+}

@@ -1,0 +1,95 @@
+//! Reads how a topic is read: the field `from`, and the same settings of a join.
+
+use super::{Kind, Mapping, Node, Reader};
+use crate::formats::source::{BadValues, Source, Start};
+use crate::query::declaration::path::{UNNEST_STEPS_MAX, unnest_names};
+use crate::query::declaration::{Text, is_column_name};
+
+/// The fields of `from`, which each join has too.
+pub(super) const SOURCE_FIELDS: &[&str] = &[
+    "topic",
+    "as",
+    "format",
+    "key_format",
+    "unnest",
+    "bad_values",
+    "start",
+];
+
+impl Reader<'_> {
+    /// `read_by_sql` is the topic that an SQL statement reads.
+    pub(super) fn source(&mut self, node: &Node, read_by_sql: Option<&Text>) -> Option<Source> {
+        let mapping = self.mapping(node, "from", SOURCE_FIELDS)?;
+        let topic = self.topic(&mapping, "topic", read_by_sql.is_none());
+        if let (Some(topic), Some(read)) = (&topic, read_by_sql)
+            && *topic != read.text
+        {
+            let reason = format!("is '{topic}', but the statement reads '{}'", read.text);
+            self.mistake(&node.place, "from.topic", reason, None);
+        }
+        self.source_of(
+            &mapping,
+            read_by_sql.map(|read| read.text.clone()).or(topic),
+        )
+    }
+
+    pub(super) fn source_of(
+        &mut self,
+        mapping: &Mapping<'_>,
+        topic: Option<String>,
+    ) -> Option<Source> {
+        self.note_fields_of_level_31(mapping, &["key_format", "unnest", "bad_values"]);
+        let format = self.source_format(mapping, "format").unwrap_or_default();
+        let key_format = self.source_format(mapping, "key_format");
+        let unnest = self.unnest(mapping).unwrap_or_default();
+        let bad_values = self.bad_values(mapping).unwrap_or_default();
+        let starts = [("earliest", Start::Earliest), ("latest", Start::Latest)];
+        let start = self.choice(mapping, "start", &starts).unwrap_or_default();
+        let alias = self.text(mapping, "as", false);
+        if let Some(alias) = alias.as_ref().filter(|alias| !is_column_name(&alias.text)) {
+            let reason = format!("'{}' is no name (letters, digits and _)", alias.text);
+            self.mistake(alias, &mapping.path("as"), reason, None);
+        }
+        Some(Source {
+            topic: topic?,
+            alias: alias.map(|alias| alias.text),
+            format,
+            key_format,
+            unnest,
+            bad_values,
+            start,
+        })
+    }
+
+    pub(super) fn refuse_unnest_of_table(&mut self, mapping: &Mapping<'_>) {
+        let reason = "cannot be used with a table, which has one row for each key";
+        self.refuse_fields(mapping, &["unnest"], reason);
+    }
+
+    fn unnest(&mut self, mapping: &Mapping<'_>) -> Option<Vec<String>> {
+        let text = self.text(mapping, "unnest", false)?;
+        let names = unnest_names(&text.text);
+        if names.is_none() {
+            let reason = format!(
+                "'{}' is no path of 1 to {UNNEST_STEPS_MAX} names",
+                text.text
+            );
+            let advice = "write names with dots between them, such as Records or batch.events, or \
+                          value for a record that is a list; backticks quote a name";
+            self.mistake(&text, &mapping.path("unnest"), reason, Some(advice.into()));
+        }
+        names
+    }
+
+    fn bad_values(&mut self, mapping: &Mapping<'_>) -> Option<BadValues> {
+        // Everywhere else, YAML's null stands for a field that is left out.
+        let is_null = |(key, node): &(Text, Node)| {
+            key.text == "bad_values" && matches!(node.kind, Kind::Null)
+        };
+        if mapping.entries.iter().any(is_null) {
+            return Some(BadValues::Null);
+        }
+        let choices = [("reject", BadValues::Reject), ("null", BadValues::Null)];
+        self.choice(mapping, "bad_values", &choices)
+    }
+}

@@ -1,0 +1,245 @@
+//! Puts an SQL statement in the place of the fields that it replaces.
+
+use super::{Kind, Mapping, Node, Query, Reader, SOURCE_FIELDS};
+use crate::formats::source::Source;
+use crate::parser::sql::{self, Joined, TimeColumn};
+use crate::query::declaration::TIMES;
+use crate::query::declaration::{Join, JoinTime, Pattern, Text, Time, Within};
+use crate::types::diagnostic::Diagnostic;
+
+/// The fields that a statement replaces.
+const REPLACED: [&str; 6] = [
+    "select",
+    "where",
+    "group_by",
+    "window",
+    "aggregate",
+    "having",
+];
+
+impl Reader<'_> {
+    /// Reads what is computed of what, from an SQL statement.
+    pub(super) fn statement(&mut self, mapping: &Mapping<'_>, sql: &Text) -> Query {
+        for field in REPLACED {
+            if let Some(node) = self.find(mapping, field) {
+                let reason = "belongs into the statement, since 'sql' is given";
+                self.mistake(&node.place, field, reason, None);
+            }
+        }
+        let statement = match sql::read(sql) {
+            Ok(statement) => statement,
+            Err(refusal) => {
+                let place = Text {
+                    line: refusal.line,
+                    column: refusal.column,
+                    ..Text::default()
+                };
+                self.mistake(&place, "sql", refusal.reason, refusal.suggestion);
+                return Query::default();
+            }
+        };
+        self.needs_level_31 |= statement.has_name_of_key;
+        let from = self.source_of_statement(mapping, statement.topic, statement.alias);
+        let time = match (statement.time, self.find(mapping, "time")) {
+            (Some(TimeColumn(field)), _) => self.time_of_statement(mapping, field),
+            (None, Some(node)) => self.time(node, None),
+            (None, None) => Some(Time::default()),
+        };
+        let field = time.as_ref().and_then(|time| time.field.as_ref());
+        let mut join: Vec<Join> = statement
+            .joins
+            .into_iter()
+            .map(|joined| self.joined(joined, field))
+            .collect();
+        if let Some(node) = self.find(mapping, "join") {
+            self.settings_of_joins(node, &mut join, field);
+        }
+        let mut pattern = statement.pattern;
+        if let Some(node) = self.find(mapping, "pattern") {
+            self.settings_of_pattern(node, pattern.as_mut());
+        }
+        Query {
+            is_complete: from.is_some() && time.is_some(),
+            from,
+            time,
+            join,
+            predicate: statement.predicate,
+            pattern,
+            select: statement.select,
+            group_by: statement.group_by,
+            window: statement.window,
+            aggregate: statement.aggregate,
+            having: statement.having,
+        }
+    }
+
+    fn source_of_statement(
+        &mut self,
+        mapping: &Mapping<'_>,
+        topic: Text,
+        alias: Option<String>,
+    ) -> Option<Source> {
+        let name = self.topic_name(topic.clone(), "sql");
+        let Some(node) = self.find(mapping, "from") else {
+            return Some(Source {
+                topic: name?,
+                alias,
+                ..Source::default()
+            });
+        };
+        let mut source = self.source(node, Some(&topic))?;
+        if let (Some(written), Some(alias)) = (&source.alias, &alias)
+            && written != alias
+        {
+            let reason = format!("is '{written}', but the statement calls the topic '{alias}'");
+            self.mistake(&node.place, "from.as", reason, None);
+        }
+        source.alias = alias.or(source.alias);
+        name.and(Some(source))
+    }
+
+    /// `of_job` is the job's time field.
+    fn joined(&mut self, joined: Joined, of_job: Option<&Text>) -> Join {
+        let time = joined
+            .time
+            .filter(|own| time_name(own.0.as_ref()) != time_name(of_job));
+        Join {
+            source: Source {
+                topic: self.topic_name(joined.topic, "sql").unwrap_or_default(),
+                alias: Some(joined.alias),
+                ..Source::default()
+            },
+            time: time.map(|TimeColumn(field)| JoinTime {
+                field,
+                ..JoinTime::default()
+            }),
+            on: joined.on,
+            kind: joined.kind,
+            within: joined.within,
+        }
+    }
+
+    /// Reads `join` beside a statement, where it says how the joined topics are read.
+    fn settings_of_joins(&mut self, node: &Node, joins: &mut [Join], of_job: Option<&Text>) {
+        let nodes = match &node.kind {
+            Kind::List(nodes) => nodes.as_slice(),
+            _ => std::slice::from_ref(node),
+        };
+        let mut unset: Vec<&mut Join> = joins.iter_mut().collect();
+        for node in nodes {
+            let Some(mapping) = self.mapping(node, "join", &[SOURCE_FIELDS, &["time"]].concat())
+            else {
+                continue;
+            };
+            let topic = self.topic(&mapping, "topic", false);
+            let Some(source) = self.source_of(&mapping, Some(String::new())) else {
+                continue;
+            };
+            let is_meant = |join: &mut &mut Join| {
+                (topic.is_some() || source.alias.is_some())
+                    && topic
+                        .as_ref()
+                        .is_none_or(|topic| *topic == join.source.topic)
+                    && (source.alias.is_none() || source.alias == join.source.alias)
+            };
+            let meant: Vec<_> = unset.extract_if(.., is_meant).collect();
+            if meant.is_empty() {
+                let reason =
+                    "must name a join of the statement by 'topic' or 'as', and each only once";
+                self.mistake(&node.place, "join", reason, None);
+            }
+            for join in meant {
+                let Source { topic, alias, .. } = std::mem::take(&mut join.source);
+                join.source = Source {
+                    topic,
+                    alias,
+                    ..source.clone()
+                };
+                self.time_of_join(&mapping, join, of_job);
+            }
+        }
+    }
+
+    fn time_of_join(&mut self, mapping: &Mapping<'_>, join: &mut Join, of_job: Option<&Text>) {
+        let is_table = join.within == Within::Table;
+        if is_table {
+            let reason = "has no effect on a table, which is always read from its beginning";
+            self.refuse_fields(mapping, &["start"], reason);
+            self.refuse_unnest_of_table(mapping);
+        }
+        let Some(time) = self.join_time(mapping) else {
+            return;
+        };
+        let written = time_name(time.field.as_ref());
+        let of_statement = time_name(join.time.as_ref().map_or(of_job, |own| own.field.as_ref()));
+        if !is_table && written != of_statement {
+            let reason =
+                format!("is '{written}', but the statement's join goes by '{of_statement}'");
+            self.mistake(mapping.place, "join.time", reason, None);
+        }
+        join.time = Some(time);
+    }
+
+    /// Reads `pattern` beside a statement, where it has only the bound on state.
+    fn settings_of_pattern(&mut self, node: &Node, pattern: Option<&mut Pattern>) {
+        let Some(pattern) = pattern else {
+            let reason = "belongs into the statement as MATCH_RECOGNIZE, since 'sql' is given";
+            return self.mistake(&node.place, "pattern", reason, None);
+        };
+        if let Some(mapping) = self.mapping(node, "pattern", &["max_partial_matches"])
+            && let Some(bound) = self.partial_matches_max(&mapping)
+        {
+            pattern.partial_matches_max = bound;
+        }
+    }
+
+    fn time_of_statement(&mut self, mapping: &Mapping<'_>, field: Option<Text>) -> Option<Time> {
+        let Some(node) = self.find(mapping, "time") else {
+            return Some(Time {
+                field,
+                ..Time::default()
+            });
+        };
+        let time = self.time(node, field.as_ref())?;
+        let written = match &node.kind {
+            Kind::Scalar => Some(node.place.text.as_str()),
+            Kind::Map(entries) => {
+                let mut entries = entries.iter();
+                let entry = entries.find(|(name, _)| name.text == "field");
+                entry.map(|(_, node)| node.place.text.as_str())
+            }
+            _ => None,
+        };
+        let of_statement = time_name(field.as_ref());
+        // `$rowtime` stands for whatever time the record has.
+        let agrees = |written: &&str| {
+            *written == of_statement
+                || field.is_none() && TIMES.iter().any(|time| time.eq_ignore_ascii_case(written))
+        };
+        if let Some(written) = written.filter(|written| !agrees(written)) {
+            let reason =
+                format!("is '{written}', but the statement's windows go by '{of_statement}'");
+            self.mistake(&node.place, "time", reason, None);
+        }
+        Some(time)
+    }
+
+    /// Gives the mistakes since `first` that were found in parts of the statement the name of its
+    /// field.
+    pub(super) fn name_statement(&mut self, first: usize) {
+        let is_part = |mistake: &Diagnostic| {
+            let field = mistake.field.split('.').next().unwrap_or_default();
+            REPLACED.contains(&field)
+                || ["join", "pattern"].contains(&field)
+                || mistake.field == "time.field"
+        };
+        let mistakes = self.mistakes.iter_mut().skip(first);
+        for mistake in mistakes.filter(|mistake| is_part(mistake)) {
+            mistake.field = "sql".to_string();
+        }
+    }
+}
+
+fn time_name(field: Option<&Text>) -> &str {
+    field.map_or("record", |field| &field.text)
+}

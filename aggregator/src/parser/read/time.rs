@@ -1,0 +1,124 @@
+//! Reads the field `time`, of a job and of a join.
+
+use super::{Kind, Mapping, Node, Reader};
+use crate::query::declaration::TIMES;
+use crate::query::declaration::{Clock, IDLE_TIMEOUT_MS, Join, JoinTime, MAX_AHEAD_MS, Text, Time};
+use crate::query::event_time::EventTime;
+use crate::types::diagnostic::did_you_mean;
+use crate::types::timestamp::Unit;
+
+/// The settings that name a time field and say how it is read.
+const OF_FIELD: [&str; 4] = ["field", "unit", "format", "time_zone"];
+const OF_WATERMARK: [&str; 3] = ["max_out_of_orderness", "idle_timeout", "max_ahead"];
+
+impl Reader<'_> {
+    /// `read_by_sql` is the field by which the windows of an SQL statement go.
+    pub(super) fn time(&mut self, node: &Node, read_by_sql: Option<&Text>) -> Option<Time> {
+        if let Kind::Scalar = node.kind {
+            return Some(Time {
+                clock: self.clock(&node.place),
+                ..Time::default()
+            });
+        }
+        let mapping = self.mapping(node, "time", &[&OF_FIELD[..], &OF_WATERMARK].concat())?;
+        let field = read_by_sql
+            .cloned()
+            .or_else(|| self.text(&mapping, "field", false));
+        let JoinTime {
+            field,
+            unit,
+            format,
+            time_zone,
+        } = self.time_field(&mapping, field);
+        if field.is_none() {
+            let reason = "belongs to a field; the record timestamp is always milliseconds";
+            if unit.is_some() {
+                self.mistake(&node.place, "time.unit", reason, None);
+            }
+            self.refuse_fields(&mapping, &["format"], reason);
+            let reason = "belongs to a field; the zone of days and months is window.time_zone";
+            self.refuse_fields(&mapping, &["time_zone"], reason);
+        }
+        let mut duration = |field| self.duration(&mapping, field, false);
+        let time = Time {
+            clock: None,
+            field,
+            unit,
+            format,
+            time_zone,
+            max_out_of_orderness_ms: duration("max_out_of_orderness").unwrap_or(0),
+            idle_timeout_ms: duration("idle_timeout").unwrap_or(IDLE_TIMEOUT_MS),
+            max_ahead_ms: duration("max_ahead").unwrap_or(MAX_AHEAD_MS),
+        };
+        if time.idle_timeout_ms == 0 {
+            let reason = "must be greater than 0";
+            self.mistake(&node.place, "time.idle_timeout", reason, None);
+        }
+        Some(time)
+    }
+
+    fn clock(&mut self, name: &Text) -> Option<Clock> {
+        if self.is_word(name, "append") {
+            return Some(Clock::Append);
+        }
+        if self.is_word(name, "processing") {
+            return Some(Clock::Processing);
+        }
+        if !self.is_word(name, "record") {
+            let reason = format!(
+                "'{}' is neither 'record', 'append', 'processing' nor a mapping such as \
+                 {{ field: order_time }}",
+                name.text
+            );
+            self.mistake(name, "time", reason, did_you_mean(&name.text, TIMES));
+        }
+        None
+    }
+
+    pub(super) fn join_time(&mut self, mapping: &Mapping<'_>) -> Option<JoinTime> {
+        let node = self.find(mapping, "time")?;
+        if matches!(node.kind, Kind::Scalar) && self.is_word(&node.place, "record") {
+            return Some(JoinTime::default());
+        }
+        let time = self.mapping(node, &mapping.path("time"), &OF_FIELD)?;
+        let field = self.text(&time, "field", true);
+        Some(self.time_field(&time, field))
+    }
+
+    fn time_field(&mut self, mapping: &Mapping<'_>, field: Option<Text>) -> JoinTime {
+        self.note_fields_of_level_31(mapping, &["format", "time_zone"]);
+        let units = [
+            ("s", Unit::S),
+            ("ms", Unit::Ms),
+            ("us", Unit::Us),
+            ("ns", Unit::Ns),
+        ];
+        JoinTime {
+            field,
+            unit: self.choice(mapping, "unit", &units),
+            format: self.time_format(mapping),
+            time_zone: self.time_zone(mapping).unwrap_or_default(),
+        }
+    }
+
+    fn time_format(&mut self, mapping: &Mapping<'_>) -> Option<String> {
+        let text = self.text(mapping, "format", false)?;
+        if let Err(reason) = EventTime::check_format(&text.text) {
+            let advice = "write a pattern such as 'dd/MM/yyyy HH:mm:ss' or '%d/%m/%Y %H:%M:%S'; \
+                          ISO-8601, RFC 2822, access logs and epochs need none";
+            self.mistake(&text, &mapping.path("format"), reason, Some(advice.into()));
+            return None;
+        }
+        Some(text.text)
+    }
+}
+
+/// Gives the time field of each join those settings of the job that it leaves out.
+pub(super) fn inherit_time(joins: &mut [Join], of_job: &Time) {
+    let times = joins.iter_mut().filter_map(|join| join.time.as_mut());
+    for time in times.filter(|time| time.field.is_some()) {
+        time.unit = time.unit.or(of_job.unit);
+        time.format = time.format.take().or_else(|| of_job.format.clone());
+        time.time_zone = time.time_zone.take().or_else(|| of_job.time_zone.clone());
+    }
+}

@@ -1,0 +1,332 @@
+//! The columns of SELECT, and expressions over records and results.
+
+use sqlparser::tokenizer::Token;
+
+use super::term::{Term, Writer, are_equal, as_name, closing, split, text_of};
+use super::window::{WINDOW_COLUMNS, WindowCall, auxiliary};
+use super::{Group, Refusal};
+use crate::query::declaration::{COLUMNS_MAX, Column, Text, is_column_name, path};
+use crate::query::expression::is_aggregate;
+
+/// A column of SELECT.
+pub(super) struct Item<'t> {
+    pub(super) terms: &'t [Term],
+    alias: Option<&'t Term>,
+}
+
+impl Item<'_> {
+    /// The alias, or else the name of the field.
+    pub(super) fn name(&self) -> Result<String, Refusal> {
+        if let Some(alias) = self.alias {
+            let name = alias.name().unwrap_or_default();
+            return match is_column_name(name) {
+                true => Ok(name.to_string()),
+                false => Err(alias.refuse(format!(
+                    "'{name}' is no column name (letters, digits and _)"
+                ))),
+            };
+        }
+        path_name(self.terms).ok_or_else(|| self.needs_name())
+    }
+
+    fn needs_name(&self) -> Refusal {
+        let text = text_of(self.terms).text;
+        let refusal = self.terms[0].refuse(format!("'{text}' needs a name"));
+        refusal.suggest(format!("write {text} AS some_name"))
+    }
+
+    /// See [`super::Statement::has_name_of_key`].
+    pub(super) fn has_name_of_key(&self) -> bool {
+        self.alias.is_none() && is_named_by_key(self.terms)
+    }
+}
+
+/// See [`super::Statement::has_name_of_key`].
+pub(super) fn has_name_of_key(items: &[Item<'_>], groups: &[Group]) -> bool {
+    let is_selected = |group: &Group| items.iter().any(|item| are_equal(item.terms, &group.terms));
+    let is_named = |group: &Group| is_named_by_key(&group.terms) && !is_selected(group);
+    items.iter().any(Item::has_name_of_key) || groups.iter().any(is_named)
+}
+
+fn is_named_by_key(terms: &[Term]) -> bool {
+    field_name(terms).is_none() && path_name(terms).is_some()
+}
+
+/// The name that any path gives its column, also one with brackets.
+fn path_name(terms: &[Term]) -> Option<String> {
+    field_name(terms).or_else(|| path::column_name(&text_of(terms).text))
+}
+
+/// The last name of a path such as `customer.country`.
+fn field_name(terms: &[Term]) -> Option<String> {
+    let name = terms.last()?.name()?;
+    (is_path(terms) && is_column_name(name)).then(|| name.to_string())
+}
+
+/// True for names with dots between them.
+pub(super) fn is_path(terms: &[Term]) -> bool {
+    let fits = |(at, term): (usize, &Term)| match at % 2 {
+        0 => term.name().is_some(),
+        _ => term.token == Token::Period,
+    };
+    terms.len() % 2 == 1 && terms.iter().enumerate().all(fits)
+}
+
+/// True for `*` alone, or after the name of one of these tables.
+pub(super) fn is_star(terms: &[Term], tables: &[&str]) -> bool {
+    match terms {
+        [star] => star.token == Token::Mul,
+        [table, dot, star] if dot.token == Token::Period && star.token == Token::Mul => {
+            table.name().is_some_and(|name| tables.contains(&name))
+        }
+        _ => false,
+    }
+}
+
+/// Reads a list of columns whose expressions stay as they are.
+pub(super) fn plain(terms: &[Term]) -> Result<Vec<Column>, Refusal> {
+    let column = |item: &Item<'_>| {
+        if item.has_name_of_key() {
+            return Err(item.needs_name());
+        }
+        Ok(Column {
+            name: item.name()?,
+            expression: text_of(item.terms),
+        })
+    };
+    items(terms)?.iter().map(column).collect()
+}
+
+pub(super) fn items(selected: &[Term]) -> Result<Vec<Item<'_>>, Refusal> {
+    let items = split(selected);
+    if items.len() > COLUMNS_MAX {
+        return Err(selected[0].refuse(format!("SELECT has more than {COLUMNS_MAX} columns")));
+    }
+    let items = items.into_iter().map(|terms| match terms {
+        [] => Err(selected[0].refuse("SELECT has an empty column")),
+        [star] | [.., star] if star.token == Token::Mul => {
+            let refusal = star.refuse("* is not supported beside other columns, joins or GROUP BY");
+            Err(refusal.suggest("name the columns of the result"))
+        }
+        [terms @ .., word, alias] if word.is("AS") && alias.name().is_some() => Ok(Item {
+            terms,
+            alias: Some(alias),
+        }),
+        [terms @ .., alias] if is_bare_alias(terms, alias) => Ok(Item {
+            terms,
+            alias: Some(alias),
+        }),
+        terms => Ok(Item { terms, alias: None }),
+    });
+    let items: Vec<Item<'_>> = items.collect::<Result<_, _>>()?;
+    match items.iter().find(|item| item.terms.is_empty()) {
+        Some(item) => Err(item.alias.unwrap_or(&selected[0]).refuse("names no column")),
+        None => Ok(items),
+    }
+}
+
+/// True if the last term of a column names it without AS, as in `SUM(amount) revenue`.
+fn is_bare_alias(terms: &[Term], alias: &Term) -> bool {
+    const OPERATORS: [&str; 21] = [
+        "AND", "OR", "NOT", "IS", "IN", "LIKE", "ILIKE", "BETWEEN", "CASE", "WHEN", "THEN", "ELSE",
+        "FROM", "DISTINCT", "ESCAPE", "AS", "ANY", "ALL", "INTERVAL", "TO", "DIV",
+    ];
+    const ENDS: [&str; 5] = ["END", "NULL", "TRUE", "FALSE", "UNKNOWN"];
+    let Some(before) = terms.last() else {
+        return false;
+    };
+    let ends_value = match &before.token {
+        Token::Word(_) => !before.is_any(&OPERATORS),
+        Token::Number(..) | Token::SingleQuotedString(_) => true,
+        _ => before.closes(),
+    };
+    ends_value && alias.name().is_some() && !alias.is_any(&ENDS) && !alias.is_any(&OPERATORS)
+}
+
+/// Gives the groups the names that they have in SELECT, or else those of their fields.
+pub(super) fn name_groups(all: &[Item<'_>], groups: &mut [Group]) -> Result<(), Refusal> {
+    for group in groups {
+        let mut items = all.iter();
+        let item = items.find(|item| are_equal(item.terms, &group.terms));
+        let name = match item {
+            Some(item) => item.name()?,
+            None => path_name(&group.terms).ok_or_else(|| {
+                let text = text_of(&group.terms).text;
+                let refusal = group.terms[0].refuse(format!("the group '{text}' needs a name"));
+                refusal.suggest(format!("select it too: {text} AS some_name"))
+            })?,
+        };
+        // The group is in the result even if SELECT leaves it out, so its name is taken. Flink,
+        // too, looks for the names in GROUP BY among the fields and not in SELECT.
+        let other = all.iter().find(|item| {
+            let alias = item.alias.and_then(Term::name);
+            alias == Some(&*name) && !are_equal(item.terms, &group.terms)
+        });
+        if let (Some(other), Some(alias)) = (other, other.and_then(|item| item.alias)) {
+            let reason = format!("'{name}' in GROUP BY is a field, and here it is something else");
+            let text = text_of(other.terms).text;
+            return Err(alias
+                .refuse(reason)
+                .suggest(format!("choose another name, or write {text} in GROUP BY")));
+        }
+        group.name = Some(name);
+    }
+    Ok(())
+}
+
+/// The columns of the result besides the groups and the bounds of the window.
+pub(super) fn columns(items: &[Item<'_>], names: &Names<'_>) -> Result<Vec<Column>, Refusal> {
+    let mut columns = Vec::new();
+    for item in items {
+        let expression = names.over_results(item.terms)?;
+        // Every result has these two.
+        let is_bound = ["window_start", "window_end"].contains(&expression.text.as_str());
+        let alias = item.alias.and_then(Term::name);
+        if is_bound && alias.is_none_or(|alias| alias == expression.text) {
+            continue;
+        }
+        let name = item.name()?;
+        let mut groups = names.groups.iter();
+        let group = groups.find(|group| are_equal(item.terms, &group.terms));
+        if group.is_some_and(|group| group.name.as_deref() == Some(&*name)) {
+            continue;
+        }
+        if group.is_none() && field_name(item.terms).is_some() {
+            let field = expression.text.as_str();
+            let is_alias = |other: &Item<'_>| other.alias.and_then(Term::name) == Some(field);
+            let is_column = WINDOW_COLUMNS.contains(&field) || items.iter().any(is_alias);
+            if !is_column || field == name {
+                let refusal = item.terms[0].refuse(format!("'{field}' is not in GROUP BY"));
+                let suggestion = format!("add it there, or take an aggregate: MAX({field})");
+                return Err(refusal.suggest(suggestion));
+            }
+        }
+        columns.push(Column { name, expression });
+    }
+    Ok(columns)
+}
+
+/// The meaning of names in expressions.
+pub(super) struct Names<'t> {
+    pub(super) groups: &'t [Group],
+    pub(super) window: &'t WindowCall,
+    /// True if a table function added the columns of the window to the records.
+    pub(super) has_window_columns: bool,
+}
+
+impl Names<'_> {
+    /// An expression over records: a condition of WHERE, or the argument of an aggregate.
+    pub(super) fn over_records(&self, terms: &[Term]) -> Result<Text, Refusal> {
+        let mut writer = Writer::default();
+        self.write_over_records(terms, &mut writer)?;
+        Ok(writer.finish())
+    }
+
+    fn write_over_records(&self, terms: &[Term], writer: &mut Writer) -> Result<(), Refusal> {
+        for (at, term) in terms.iter().enumerate() {
+            let is_member = at > 0 && terms[at - 1].token == Token::Period;
+            let is_window = self.has_window_columns && !is_member && term.is_any(&WINDOW_COLUMNS);
+            // As a field of the record it would be NULL, and nobody would notice.
+            if is_window {
+                let reason = format!("{} cannot be used here", term.text());
+                return Err(term
+                    .refuse(reason)
+                    .suggest("only in SELECT and HAVING, or alone in GROUP BY"));
+            }
+            writer.push(term);
+        }
+        Ok(())
+    }
+
+    /// An expression over the columns of a result. The groups and the bounds of the window get the
+    /// names that they have there; the arguments of aggregates stay as they are.
+    pub(super) fn over_results(&self, terms: &[Term]) -> Result<Text, Refusal> {
+        let mut writer = Writer::default();
+        let mut at = 0;
+        while let Some(term) = terms.get(at) {
+            let is_called = terms
+                .get(at + 1)
+                .is_some_and(|next| next.token == Token::LParen);
+            let close = if is_called {
+                closing(terms, at + 1)
+            } else {
+                None
+            };
+            if let (Some(name), Some(mut close)) = (term.name(), close) {
+                if let Some(column) = auxiliary(&terms[at..=close], self.window)? {
+                    writer.push_as(column, term);
+                    at = close + 1;
+                    continue;
+                }
+                if is_aggregate(name) {
+                    if let [filter, open, ..] = &terms[close + 1..]
+                        && filter.is("FILTER")
+                        && open.token == Token::LParen
+                        && let Some(end) = closing(terms, close + 2)
+                    {
+                        close = end;
+                    }
+                    self.write_over_records(&terms[at..=close], &mut writer)?;
+                    at = close + 1;
+                    continue;
+                }
+            }
+            let groups = self.groups.iter();
+            let group = groups
+                .filter(|group| stands_at(&group.terms, terms, at))
+                .max_by_key(|group| group.terms.len());
+            if let Some(group) = group {
+                let name = group.name.as_deref().unwrap_or_default();
+                match group.terms.as_slice() {
+                    [field] if field.name() == Some(name) => writer.push(term),
+                    _ => writer.push_as(&as_name(name).unwrap_or_default(), term),
+                }
+                at += group.terms.len();
+                continue;
+            }
+            writer.push(term);
+            at += 1;
+        }
+        Ok(writer.finish())
+    }
+}
+
+/// True if `part` stands at this position of `terms` as a value of its own.
+fn stands_at(part: &[Term], terms: &[Term], at: usize) -> bool {
+    let Some(found) = terms.get(at..at + part.len()) else {
+        return false;
+    };
+    if !are_equal(found, part) {
+        return false;
+    }
+    let before = at.checked_sub(1).and_then(|at| terms.get(at));
+    let after = terms.get(at + part.len());
+    if is_one_value(part) {
+        let continues = [Token::Period, Token::LBracket, Token::LParen];
+        return before.is_none_or(|term| term.token != Token::Period)
+            && after.is_none_or(|term| !continues.contains(&term.token));
+    }
+    // In `2 * a + b`, there is no `a + b`.
+    before.is_none_or(|term| term.token == Token::Comma || term.opens())
+        && after.is_none_or(|term| term.token == Token::Comma || term.closes())
+}
+
+/// True for a field, a path, or a call: no operator around it can take a part of it away.
+fn is_one_value(terms: &[Term]) -> bool {
+    let mut at = 1;
+    if terms.first().is_some_and(|term| term.name().is_none()) {
+        return false;
+    }
+    while let Some(term) = terms.get(at) {
+        if term.token == Token::Period {
+            at += 2;
+        } else if term.opens()
+            && let Some(close) = closing(terms, at)
+        {
+            at = close + 1;
+        } else {
+            return false;
+        }
+    }
+    true
+}

@@ -1,0 +1,362 @@
+//! The words and signs of a statement, each with its place in the file, and texts made of them.
+
+use sqlparser::dialect::GenericDialect;
+use sqlparser::tokenizer::{Token, Tokenizer, Whitespace};
+
+use super::Refusal;
+use crate::query::declaration::Text;
+use crate::query::declaration::text::Part;
+use crate::query::expression::is_bare_name;
+
+/// The longest statement, in bytes.
+const STATEMENT_BYTES_MAX: usize = 64 * 1024;
+
+/// A word, a literal or a sign.
+#[derive(Clone, Debug)]
+pub(super) struct Term {
+    pub(super) token: Token,
+    /// The term in an expression; as written, unless [`normalised`] changed it.
+    text: String,
+    /// True if white space stands before it.
+    is_spaced: bool,
+    line: usize,
+    column: usize,
+}
+
+impl Term {
+    /// True for this keyword, in any case, without quotes.
+    pub(super) fn is(&self, keyword: &str) -> bool {
+        matches!(&self.token, Token::Word(word)
+            if word.quote_style.is_none() && word.value.eq_ignore_ascii_case(keyword))
+    }
+
+    pub(super) fn is_any(&self, keywords: &[&str]) -> bool {
+        keywords.iter().any(|keyword| self.is(keyword))
+    }
+
+    /// The name that the term is, without quotes.
+    pub(super) fn name(&self) -> Option<&str> {
+        match &self.token {
+            Token::Word(word) => Some(&word.value),
+            _ => None,
+        }
+    }
+
+    pub(super) fn is_quoted(&self) -> bool {
+        matches!(&self.token, Token::Word(word) if word.quote_style.is_some())
+    }
+
+    pub(super) fn opens(&self) -> bool {
+        matches!(self.token, Token::LParen | Token::LBracket | Token::LBrace)
+    }
+
+    pub(super) fn closes(&self) -> bool {
+        matches!(self.token, Token::RParen | Token::RBracket | Token::RBrace)
+    }
+
+    pub(super) fn text(&self) -> &str {
+        &self.text
+    }
+
+    /// The same term with white space before it.
+    pub(super) fn spaced(&self) -> Term {
+        Term {
+            is_spaced: true,
+            ..self.clone()
+        }
+    }
+
+    /// Another text at this term's place.
+    pub(super) fn replaced(&self, text: &str) -> Term {
+        Term {
+            token: Token::make_word(text, None),
+            text: text.to_owned(),
+            ..self.spaced()
+        }
+    }
+
+    pub(super) fn refuse(&self, reason: impl Into<String>) -> Refusal {
+        Refusal {
+            line: self.line,
+            column: self.column,
+            reason: reason.into(),
+            suggestion: None,
+        }
+    }
+}
+
+/// Splits a statement into its terms. Comments are left out.
+pub(super) fn read(statement: &Text) -> Result<Vec<Term>, Refusal> {
+    let refuse = |position: usize, reason: String| {
+        let (line, column) = statement.place_at(position);
+        Refusal {
+            line,
+            column,
+            reason,
+            suggestion: None,
+        }
+    };
+    if statement.text.len() > STATEMENT_BYTES_MAX {
+        let reason = format!("the statement is longer than {STATEMENT_BYTES_MAX} bytes");
+        return Err(refuse(0, reason));
+    }
+    let mut walk = Walk::new(&statement.text);
+    let tokens = Tokenizer::new(&GenericDialect {}, &statement.text)
+        .tokenize_with_location()
+        .map_err(|error| {
+            let (position, _) = walk.to(error.location.line, error.location.column);
+            refuse(position, format!("is not SQL: {}", error.message))
+        })?;
+    let mut terms = Vec::new();
+    let mut is_spaced = false;
+    for token in tokens {
+        let (position, from) = walk.to(token.span.start.line, token.span.start.column);
+        match &token.token {
+            Token::Whitespace(Whitespace::MultiLineComment(comment))
+                if comment.starts_with('+') =>
+            {
+                return Err(refuse(position, "hints are not supported".to_string()));
+            }
+            Token::Whitespace(_) => {
+                is_spaced = true;
+                continue;
+            }
+            Token::EOF => break,
+            _ => {}
+        }
+        let (_, to) = walk.to(token.span.end.line, token.span.end.column);
+        let (line, column) = statement.place_at(position);
+        terms.push(Term {
+            token: token.token,
+            text: statement.text.get(from..to).unwrap_or_default().to_string(),
+            is_spaced,
+            line,
+            column,
+        });
+        is_spaced = false;
+    }
+    Ok(terms)
+}
+
+/// Finds the positions of lines and columns, which are asked for in ascending order.
+struct Walk<'t> {
+    letters: std::iter::Peekable<std::str::CharIndices<'t>>,
+    end: usize,
+    position: usize,
+    line: u64,
+    column: u64,
+}
+
+impl<'t> Walk<'t> {
+    fn new(text: &'t str) -> Walk<'t> {
+        Walk {
+            letters: text.char_indices().peekable(),
+            end: text.len(),
+            position: 0,
+            line: 1,
+            column: 1,
+        }
+    }
+
+    /// The position in characters and in bytes.
+    fn to(&mut self, line: u64, column: u64) -> (usize, usize) {
+        while (self.line, self.column) < (line, column)
+            && let Some((_, letter)) = self.letters.next()
+        {
+            self.position += 1;
+            if letter == '\n' {
+                (self.line, self.column) = (self.line + 1, 1);
+            } else {
+                self.column += 1;
+            }
+        }
+        let byte = self.letters.peek().map_or(self.end, |(byte, _)| *byte);
+        (self.position, byte)
+    }
+}
+
+/// The terms as an expression over records has them: without the name of the table before a field,
+/// and with quotes only where they are needed, so that the SQL form and the YAML form of a job are
+/// the same job. `$rowtime`, Confluent's name of the record timestamp, becomes `_timestamp`.
+pub(super) fn normalised(terms: &[Term], tables: &[&str]) -> Vec<Term> {
+    let mut normalised: Vec<Term> = Vec::with_capacity(terms.len());
+    let mut at = 0;
+    while let Some(term) = terms.get(at) {
+        let is_member = at > 0 && terms[at - 1].token == Token::Period;
+        let mut next = terms[at + 1..].iter();
+        if !is_member
+            && term.name().is_some_and(|name| tables.contains(&name))
+            && next.next().is_some_and(|next| next.token == Token::Period)
+            && next.next().is_some_and(|next| next.name().is_some())
+        {
+            let first = normalised.len();
+            let skipped = terms[at + 2].clone();
+            normalised.push(name_as_needed(skipped, is_member));
+            normalised[first].is_spaced = term.is_spaced;
+            at += 3;
+            continue;
+        }
+        normalised.push(name_as_needed(term.clone(), is_member));
+        at += 1;
+    }
+    normalised
+}
+
+/// Like [`normalised`], where fields keep the name of their topic or variable before them.
+pub(super) fn qualified(terms: &[Term]) -> Vec<Term> {
+    let terms = paths(terms).flat_map(|path| path.iter().enumerate());
+    let written = terms.map(|(at, term)| match (at, term.name()) {
+        // The quotes tell a field of this name from the key of a table.
+        (2, Some(name)) if name.eq_ignore_ascii_case("key") => term.clone(),
+        _ => name_as_needed(term.clone(), at > 2),
+    });
+    written.collect()
+}
+
+/// Divides the terms into runs that dots connect, such as `c.user.id`, and single other terms.
+pub(super) fn paths(terms: &[Term]) -> impl Iterator<Item = &[Term]> {
+    terms.chunk_by(|term, next| term.token == Token::Period || next.token == Token::Period)
+}
+
+fn name_as_needed(mut term: Term, is_member: bool) -> Term {
+    let name = match &term.token {
+        Token::Placeholder(name) => name,
+        Token::Word(word) if word.quote_style.is_some() => &word.value,
+        _ => return term,
+    };
+    if name.eq_ignore_ascii_case("$rowtime") && !is_member {
+        term.token = Token::make_word("_timestamp", None);
+        term.text = "_timestamp".to_string();
+        return term;
+    }
+    if term.is_quoted() {
+        term.text = as_name(name).unwrap_or(term.text);
+    }
+    term
+}
+
+/// The name as an expression has it: in quotes only if it needs them. `None` if it cannot be
+/// written so.
+pub(super) fn as_name(name: &str) -> Option<String> {
+    let is_plain = name.starts_with(|letter: char| letter.is_ascii_alphabetic())
+        && name
+            .chars()
+            .all(|letter| letter.is_ascii_alphanumeric() || letter == '_');
+    if is_plain && is_bare_name(name) {
+        Some(name.to_string())
+    } else if name.contains(['"', '\\']) {
+        None
+    } else {
+        Some(format!("\"{name}\""))
+    }
+}
+
+/// True if both have the same terms. The case of function names and keywords does not count.
+pub(super) fn are_equal(left: &[Term], right: &[Term]) -> bool {
+    let is_call = |terms: &[Term], at: usize| {
+        let next = terms.get(at + 1);
+        next.is_some_and(|next| next.token == Token::LParen)
+    };
+    const WORDS: [&str; 17] = [
+        "AND", "AS", "BETWEEN", "CASE", "DISTINCT", "ELSE", "END", "FILTER", "ILIKE", "IN", "IS",
+        "LIKE", "NOT", "NULL", "OR", "THEN", "WHEN",
+    ];
+    left.len() == right.len()
+        && left
+            .iter()
+            .zip(right)
+            .enumerate()
+            .all(|(at, (one, other))| {
+                one.text == other.text
+                    || ((is_call(left, at) || one.is_any(&WORDS))
+                        && one.text.eq_ignore_ascii_case(&other.text))
+            })
+}
+
+/// The terms between commas that are in no brackets.
+pub(super) fn split(terms: &[Term]) -> Vec<&[Term]> {
+    let mut depth = 0_usize;
+    terms
+        .split(|term| {
+            if term.opens() {
+                depth += 1;
+            } else if term.closes() {
+                depth = depth.saturating_sub(1);
+            }
+            depth == 0 && term.token == Token::Comma
+        })
+        .collect()
+}
+
+/// The position of the bracket that closes the one at `open`.
+pub(super) fn closing(terms: &[Term], open: usize) -> Option<usize> {
+    let mut depth = 0_usize;
+    for (at, term) in terms.iter().enumerate().skip(open) {
+        if term.opens() {
+            depth += 1;
+        } else if term.closes() {
+            depth = depth.checked_sub(1)?;
+            if depth == 0 {
+                return Some(at);
+            }
+        }
+    }
+    None
+}
+
+/// The terms between the parentheses, if all of `terms` is a call of a function.
+pub(super) fn arguments(terms: &[Term]) -> Option<&[Term]> {
+    let [name, open, .., _] = terms else {
+        return None;
+    };
+    let is_call = name.name().is_some()
+        && open.token == Token::LParen
+        && closing(terms, 1) == Some(terms.len() - 1);
+    is_call.then(|| &terms[2..terms.len() - 1])
+}
+
+/// Makes a text from terms.
+#[derive(Default)]
+pub(super) struct Writer {
+    text: String,
+    length: usize,
+    parts: Vec<Part>,
+}
+
+impl Writer {
+    pub(super) fn push(&mut self, term: &Term) {
+        self.push_as(&term.text, term);
+    }
+
+    /// Writes `text` in place of a term, or of several that begin with it.
+    pub(super) fn push_as(&mut self, text: &str, term: &Term) {
+        if term.is_spaced && !self.text.is_empty() {
+            self.text.push(' ');
+            self.length += 1;
+        }
+        self.parts.push(Part {
+            start: self.length,
+            line: term.line,
+            column: term.column,
+        });
+        self.text.push_str(text);
+        self.length += text.chars().count();
+    }
+
+    pub(super) fn finish(self) -> Text {
+        let first = self.parts.first();
+        Text {
+            text: self.text,
+            line: first.map_or(0, |part| part.line),
+            column: first.map_or(0, |part| part.column),
+            parts: self.parts,
+        }
+    }
+}
+
+/// The terms as one text.
+pub(super) fn text_of(terms: &[Term]) -> Text {
+    let mut writer = Writer::default();
+    terms.iter().for_each(|term| writer.push(term));
+    writer.finish()
+}

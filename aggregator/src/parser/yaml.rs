@@ -1,0 +1,164 @@
+//! YAML as a tree of nodes with positions. Scalars stay text, because only the reader of a field
+//! knows what `1m` or `5` means.
+
+use saphyr_parser::{Event, Parser, ScalarStyle};
+use serde_json::{Map, Value};
+
+use crate::query::declaration::Text;
+
+const DEPTH_MAX: usize = 16;
+const NODES_MAX: usize = 20_000;
+
+#[derive(Clone, Debug)]
+pub struct Node {
+    pub place: Text,
+    pub kind: Kind,
+}
+
+#[derive(Clone, Debug)]
+pub enum Kind {
+    /// The text is in [`Node::place`].
+    Scalar,
+    Null,
+    List(Vec<Node>),
+    Map(Vec<(Text, Node)>),
+}
+
+pub struct Document {
+    pub root: Node,
+    pub first_line: usize,
+}
+
+/// A syntax error and its position.
+pub struct YamlError {
+    pub place: Text,
+    pub reason: String,
+}
+
+impl Node {
+    /// The node as JSON in which every scalar is a text. If a key is there twice, the last counts.
+    pub fn to_json(&self) -> Value {
+        match &self.kind {
+            Kind::Scalar => Value::String(self.place.text.clone()),
+            Kind::Null => Value::Null,
+            Kind::List(items) => Value::Array(items.iter().map(Node::to_json).collect()),
+            Kind::Map(entries) => {
+                let entries = entries.iter();
+                let entries = entries.map(|(key, value)| (key.text.clone(), value.to_json()));
+                Value::Object(entries.collect::<Map<_, _>>())
+            }
+        }
+    }
+}
+
+enum Open {
+    List(Text, Vec<Node>),
+    Map(Text, Vec<(Text, Node)>, Option<Text>),
+}
+
+/// Reads all documents of a file.
+pub fn documents(text: &str) -> Result<Vec<Document>, YamlError> {
+    let mut documents = Vec::new();
+    let mut open: Vec<Open> = Vec::new();
+    let mut first_line = 1;
+    let mut nodes = 0;
+    let mut unread = text.chars();
+    let mut read = 0;
+    for event in Parser::new_from_str(text) {
+        let (event, span) = event.map_err(|error| {
+            let marker = error.marker();
+            let place = Text {
+                line: marker.line().max(1),
+                column: marker.col() + 1,
+                ..Text::default()
+            };
+            YamlError {
+                place,
+                reason: format!("is not YAML: {}", error.info()),
+            }
+        })?;
+        let mut place = Text {
+            line: span.start.line().max(1),
+            column: span.start.col() + 1,
+            ..Text::default()
+        };
+        let fail = |place: &Text, reason: &str| YamlError {
+            place: place.clone(),
+            reason: reason.to_string(),
+        };
+        nodes += 1;
+        if nodes > NODES_MAX {
+            return Err(fail(&place, "has too many parts"));
+        }
+        let node = match event {
+            Event::DocumentStart(explicit) => {
+                first_line = if explicit { place.line } else { 1 };
+                continue;
+            }
+            Event::Alias(_) => return Err(fail(&place, "YAML aliases are not supported")),
+            Event::Scalar(value, style, ..) => {
+                let is_null = style == ScalarStyle::Plain && matches!(&*value, "" | "~" | "null");
+                // Expressions count their columns from the start of the text, which is behind an
+                // opening quote.
+                let is_quoted =
+                    matches!(style, ScalarStyle::SingleQuoted | ScalarStyle::DoubleQuoted);
+                place.column += usize::from(is_quoted);
+                place.text = value.into_owned();
+                // The quotes of a quoted text are no part of it.
+                let quotes = if is_quoted { 2 } else { 0 };
+                let is_plain = span.start.line() == span.end.line()
+                    && span.len() == place.text.chars().count() + quotes;
+                if !is_plain && let Some(skipped) = span.start.index().checked_sub(read) {
+                    if skipped > 0 {
+                        unread.nth(skipped - 1);
+                    }
+                    read += skipped;
+                    let written = unread.clone().take(span.len());
+                    place.find_parts(written.skip(quotes / 2));
+                }
+                Node {
+                    place,
+                    kind: if is_null { Kind::Null } else { Kind::Scalar },
+                }
+            }
+            Event::SequenceStart(..) | Event::MappingStart(..) if open.len() >= DEPTH_MAX => {
+                return Err(fail(&place, "is nested too deep"));
+            }
+            Event::SequenceStart(..) => {
+                open.push(Open::List(place, Vec::new()));
+                continue;
+            }
+            Event::MappingStart(..) => {
+                open.push(Open::Map(place, Vec::new(), None));
+                continue;
+            }
+            Event::SequenceEnd | Event::MappingEnd => match open.pop() {
+                Some(Open::List(place, items)) => Node {
+                    place,
+                    kind: Kind::List(items),
+                },
+                Some(Open::Map(place, entries, _)) => Node {
+                    place,
+                    kind: Kind::Map(entries),
+                },
+                None => continue,
+            },
+            _ => continue,
+        };
+        match open.last_mut() {
+            None => documents.push(Document {
+                root: node,
+                first_line,
+            }),
+            Some(Open::List(_, items)) => items.push(node),
+            Some(Open::Map(_, entries, pending)) => match pending.take() {
+                Some(key) => entries.push((key, node)),
+                None if matches!(node.kind, Kind::List(_) | Kind::Map(_)) => {
+                    return Err(fail(&node.place, "a key must be a name"));
+                }
+                None => *pending = Some(node.place),
+            },
+        }
+    }
+    Ok(documents)
+}

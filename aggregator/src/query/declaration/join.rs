@@ -1,0 +1,97 @@
+//! The field `join`.
+
+use schemars::{Schema, SchemaGenerator, json_schema};
+use serde_json::json;
+
+use super::Text;
+use crate::formats::source::Source;
+use crate::types::timestamp::Unit;
+
+/// The most joins of one declaration.
+pub const JOINS_MAX: usize = 8;
+
+/// A topic whose records are joined to what `from` and the joins before give.
+#[derive(Clone, Debug)]
+pub struct Join {
+    pub source: Source,
+    /// `None` if the job's `time` applies.
+    pub time: Option<JoinTime>,
+    pub on: Text,
+    pub kind: JoinKind,
+    pub within: Within,
+}
+
+/// The event time of a joined topic. Settings that the join leaves out are those of the job.
+#[derive(Clone, Debug, Default)]
+pub struct JoinTime {
+    /// `None` for the record timestamp.
+    pub field: Option<Text>,
+    pub unit: Option<Unit>,
+    pub format: Option<String>,
+    pub time_zone: Option<String>,
+}
+
+/// Says which records count without a partner.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum JoinKind {
+    #[default]
+    Inner,
+    Left,
+    Right,
+    Full,
+}
+
+impl JoinKind {
+    pub fn keeps_left(self) -> bool {
+        matches!(self, JoinKind::Left | JoinKind::Full)
+    }
+
+    pub fn keeps_right(self) -> bool {
+        matches!(self, JoinKind::Right | JoinKind::Full)
+    }
+}
+
+/// Says which records of the joined topic can be partners, by their times.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Within {
+    /// At most so long before or after the left record, both ends included. One bound may be
+    /// negative, but not their sum.
+    Interval { before_ms: i64, after_ms: i64 },
+    /// In the same window of the job.
+    SameWindow,
+    /// The topic is a table: the version of each key at the left record's time.
+    Table,
+}
+
+pub(super) fn schema(generator: &mut SchemaGenerator) -> Schema {
+    let text = |description: &str| json!({ "type": "string", "description": description });
+    let object = |properties| json!({ "type": "object", "properties": properties, "additionalProperties": false });
+    let bounds = object(json!({
+        "before": text("How long before the left record a partner may lie. Default: 0s."),
+        "after": text("How long after the left record a partner may lie. Default: 0s."),
+    }));
+    let time = object(json!({
+        "field": text("The field that holds the event time."),
+        "unit": generator.subschema_for::<Unit>(),
+        "format": text("The pattern of the field's texts, such as dd/MM/yyyy HH:mm:ss."),
+        "time_zone": text("The zone of texts that name none, e.g. Asia/Kolkata."),
+    }));
+    let own = json!({
+        "table": text("A topic in which each record is a new version of its key."),
+        "on": text("SQL condition with at least one equality between the two sides."),
+        "type": { "enum": ["inner", "left", "right", "full"] },
+        "within": { "anyOf": [text("A duration in both directions, or 'same window'."), bounds] },
+        "time": { "anyOf": [{ "const": "record" }, time] },
+    });
+    let source = <Source as schemars::JsonSchema>::json_schema(generator);
+    let properties = source.get("properties").into_iter().chain([&own]);
+    let properties = properties.filter_map(|properties| properties.as_object().cloned());
+    let mut join = object(serde_json::Value::Object(properties.flatten().collect()));
+    join["oneOf"] = json!([
+        { "required": ["topic", "on", "within"] },
+        { "required": ["table", "on"] },
+        // Beside `sql`.
+        { "propertyNames": { "not": { "enum": ["table", "on", "type", "within"] } } },
+    ]);
+    json_schema!({ "type": "array", "maxItems": JOINS_MAX, "items": join })
+}

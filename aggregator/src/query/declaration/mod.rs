@@ -1,0 +1,401 @@
+//! The YAML that declares a derived topic. All mistakes in it are reported at once.
+//!
+//! ```yaml
+//! topic: orders-per-minute
+//! from: { topic: orders }
+//! time: { field: order_time, max_out_of_orderness: 5s, idle_timeout: 10s }
+//! where: status = 'paid'
+//! group_by: [shop, country: customer.country]
+//! window: { tumbling: 1m }
+//! aggregate: { orders: count(*), revenue: sum(amount) }
+//! late: { topic: orders-late }
+//! ```
+//!
+//! An SQL statement in the field `sql` may take the place of most others. A declaration with
+//! `rules` has a form of its own: its topic gets the alerts of another derived topic.
+//!
+//! The structs here define the format. The JSON Schema for editors is generated from them,
+//! including the doc comments.
+
+pub(crate) mod dashboard;
+mod join;
+pub(crate) mod path;
+mod pattern;
+pub(crate) mod rule;
+pub(crate) mod text;
+pub(crate) mod window;
+
+use indexmap::IndexMap;
+use schemars::JsonSchema;
+
+use super::expression::CompileError;
+use crate::types::diagnostic::Diagnostic;
+use crate::windowing::emission::Emission;
+
+pub use dashboard::{CHARTS_MAX, ChartSize, Dashboard, DashboardChart};
+pub use join::{JOINS_MAX, Join, JoinKind, JoinTime, Within};
+pub use path::UNNEST_STEPS_MAX;
+pub use pattern::{AfterMatch, PARTIAL_MATCHES_MAX, Pattern, Quantifier, STEPS_MAX, Step};
+pub use rule::{Anomaly, Direction, NoData, RULES_MAX, Rule};
+
+pub use crate::formats::format::{Csv, CsvType, Format, LineFormat, Plain, ResultFormat};
+pub use crate::formats::source::{BadValues, Source, Start};
+pub use crate::types::timestamp::Unit;
+pub use text::Text;
+pub use window::{Window, WindowKind};
+
+/// The longest declaration file, in bytes.
+pub const DECLARATION_BYTES_MAX: usize = 256 * 1024;
+/// The default of `time.idle_timeout`, in milliseconds.
+pub const IDLE_TIMEOUT_MS: i64 = 10_000;
+/// The default of `time.max_ahead`, in milliseconds.
+pub const MAX_AHEAD_MS: i64 = 3_600_000;
+/// The default of `forget_after`, in milliseconds.
+pub const FORGET_AFTER_MS: i64 = 86_400_000;
+/// The most aggregates, and the most group columns, of one declaration.
+pub const COLUMNS_MAX: usize = 100;
+/// The event times that need no mapping.
+pub(crate) const TIMES: [&str; 3] = ["record", "append", "processing"];
+
+/// A derived topic: aggregates, joined records or matches of a pattern, which the broker makes from
+/// other topics.
+#[derive(Clone, Debug, JsonSchema)]
+#[schemars(deny_unknown_fields, transform = schema::forms)]
+pub struct Declaration {
+    /// The derived topic that receives the results.
+    pub topic: String,
+    /// A description for human readers.
+    #[schemars(default)]
+    pub description: Option<String>,
+    /// Partitions of the derived topic. Default: the broker's num.partitions.
+    #[schemars(range(min = 1))]
+    pub partitions: Option<i32>,
+    /// The format of the results' values: json (default), or avro with a schema in the registry.
+    #[schemars(default)]
+    pub format: ResultFormat,
+    /// The source topic.
+    pub from: Source,
+    /// Event time: `record` for the Kafka record timestamp, `append` for the time at which the
+    /// broker stored the record, `processing` for the time at which the job reads it, or a mapping.
+    #[schemars(schema_with = "schema::time")]
+    pub time: Time,
+    /// An SQL statement in place of `join`, `where`, `pattern`, `select`, `group_by`, `window`,
+    /// `aggregate` and `having`. It also names the source topic and the field with the event time.
+    #[schemars(with = "Option<String>")]
+    pub sql: Option<Text>,
+    /// Topics and tables whose records are joined to those of `from`, one after the other.
+    #[schemars(schema_with = "join::schema", default)]
+    pub join: Vec<Join>,
+    /// A sequence of events to look for. Each match becomes a record.
+    #[schemars(schema_with = "pattern::schema", default)]
+    pub pattern: Option<Pattern>,
+    /// The columns of a job that does not aggregate: names, or `name: SQL expression`. Default:
+    /// whole records.
+    // `None` for aggregations and alerts, and empty for whole records.
+    #[schemars(schema_with = "schema::group_by", default)]
+    pub select: Option<Vec<Column>>,
+    /// SQL condition; records for which it is not true are left out.
+    #[schemars(rename = "where", with = "Option<String>")]
+    pub predicate: Option<Text>,
+    /// Columns that form the group key: names, or `name: SQL expression`. Without any, all records
+    /// are one group.
+    #[schemars(schema_with = "schema::group_by", default)]
+    pub group_by: Vec<Column>,
+    /// The windows: their kind with their size, and what else the kind needs.
+    #[schemars(schema_with = "window::schema")]
+    pub window: Option<Window>,
+    /// The result columns: `name: aggregate`, such as sum(amount), or `name: SQL expression` over
+    /// other result columns, such as failed / orders.
+    #[schemars(schema_with = "schema::aggregate")]
+    pub aggregate: Vec<Column>,
+    /// SQL condition over result columns; results for which it is not true are left out.
+    #[schemars(with = "Option<String>")]
+    pub having: Option<Text>,
+    /// How long after the end of a window, in event time, its records still count, e.g. 2m. Each of
+    /// them refines the result: the new one has the same key and a `revision`. Default: 0s.
+    #[schemars(rename = "allowed_lateness", with = "Option<String>")]
+    pub allowed_lateness_ms: i64,
+    /// When results are written: `on_close` (default), once a window is over; `on_change`, also
+    /// whenever it has changed; or `{ every: 1s }`, also whenever it has changed, but at most so
+    /// often. Each result replaces the one before.
+    #[schemars(schema_with = "schema::emit")]
+    pub emit: Emission,
+    /// `zero`: a group that had records gets results for windows without any, too, with counts and
+    /// sums of 0. Default: only windows with records have results.
+    #[schemars(rename = "empty", schema_with = "schema::empty")]
+    pub reports_empty: bool,
+    /// With `empty: zero`, how long after its last record a group is reported. With `rules`, how
+    /// long after its last result a group is judged; its alerts then resolve. Default: 1d, and for
+    /// rules at least ten windows.
+    #[schemars(rename = "forget_after", with = "Option<String>")]
+    pub forget_after_ms: Option<i64>,
+    /// The key of results: `window` (default), the group columns with `window_start` and
+    /// `window_end`; or `group`, the group columns alone, so that a compacted topic keeps the
+    /// latest window of each group. For a job that does not aggregate: a list of columns.
+    #[schemars(schema_with = "schema::key", default)]
+    pub key: ResultKey,
+    /// The field `key` of a job that does not aggregate.
+    #[schemars(skip)]
+    pub key_columns: Vec<Column>,
+    /// The topic for records that come too late for their window. Default: they are only counted.
+    pub late: Option<SideTopic>,
+    /// The topic for records that cannot be read. Default: they are only counted.
+    pub dead_letter: Option<SideTopic>,
+    /// Bounds of the job's state. A job that is past one waits, and loses nothing, until it is
+    /// raised.
+    #[schemars(default)]
+    pub limits: Limits,
+    /// Alert rules over the results in the source topic, which must be a derived topic itself. Each
+    /// change of an alert's state becomes a record of this topic. Most other fields belong to
+    /// aggregations.
+    #[schemars(default)]
+    pub rules: Vec<Rule>,
+    /// Who is told of the alerts: receivers, by their names in the broker's settings.
+    #[schemars(default)]
+    pub notify: Vec<String>,
+    /// With `rules`: whether an alert of its own fires when most recent records behind the rules
+    /// are unreadable or late. Default: true.
+    #[schemars(with = "Option<bool>")]
+    pub blind_alert: bool,
+    /// Topic configs of the derived topic, by Kafka's names, e.g. retention.ms.
+    #[schemars(schema_with = "schema::configs", default)]
+    pub configs: IndexMap<String, String>,
+    /// The declaration as written, which is the value of the derived topic's config `aggregation`.
+    #[schemars(skip)]
+    pub text: String,
+    #[schemars(skip)]
+    pub(crate) file: String,
+    /// Warnings about settings that are valid, but probably not meant.
+    #[schemars(skip)]
+    pub warnings: Vec<Diagnostic>,
+    #[schemars(skip)]
+    pub(crate) needs_level_31: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, JsonSchema)]
+#[schemars(rename_all = "lowercase")]
+pub enum ResultKey {
+    #[default]
+    Window,
+    Group,
+}
+
+/// Event time and its watermark.
+#[derive(Clone, Debug, JsonSchema)]
+#[schemars(deny_unknown_fields)]
+pub struct Time {
+    /// The clock that gives the event times; `None` if the records do.
+    #[schemars(skip)]
+    pub clock: Option<Clock>,
+    /// The field that holds the event time: ISO-8601 or another unambiguous text, or an epoch
+    /// number. Default: the Kafka record timestamp.
+    #[schemars(with = "Option<String>")]
+    pub field: Option<Text>,
+    /// The unit of epoch numbers. Default: the one that gives a year from 1980 to 2199.
+    pub unit: Option<Unit>,
+    /// The pattern of the field's texts, as in Java (dd/MM/yyyy HH:mm:ss) or strftime
+    /// (%d/%m/%Y %H:%M:%S).
+    pub format: Option<String>,
+    /// The zone of texts that name none, e.g. Asia/Kolkata. Default: UTC.
+    pub time_zone: Option<String>,
+    /// How far a record may lie behind the latest one and still be on time, e.g. 5s. Default: 0s,
+    /// as in Flink.
+    #[schemars(rename = "max_out_of_orderness", with = "Option<String>")]
+    pub max_out_of_orderness_ms: i64,
+    /// After this long without records, a source partition no longer holds the windows open. When
+    /// all partitions are that quiet, the broker's clock reports the windows that are over.
+    /// Default: 10s.
+    #[schemars(rename = "idle_timeout", with = "Option<String>")]
+    pub idle_timeout_ms: i64,
+    /// How far a record's event time may be ahead of the broker's clock. A record further ahead
+    /// counts as unreadable, so that a single wrong time cannot close all windows. Default: 1h.
+    #[schemars(rename = "max_ahead", with = "Option<String>")]
+    pub max_ahead_ms: i64,
+}
+
+/// A clock that gives a record its event time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Clock {
+    /// The broker's, when it stores the record.
+    Append,
+    /// The job's, when it reads the record.
+    Processing,
+}
+
+/// A topic for records that do not get into the results.
+#[derive(Clone, Debug, PartialEq, Eq, JsonSchema)]
+#[schemars(deny_unknown_fields)]
+pub struct SideTopic {
+    /// The topic's name.
+    pub topic: String,
+}
+
+/// Bounds of the state of each partition of a job.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, JsonSchema, serde::Serialize, serde::Deserialize,
+)]
+#[schemars(deny_unknown_fields)]
+pub struct Limits {
+    /// Memory, e.g. 256MiB. The broker's streamgauge.aggregation.state.max.bytes holds as well.
+    #[schemars(rename = "state_per_partition", with = "Option<String>")]
+    pub state_bytes: Option<usize>,
+    /// The number of groups, with the keys of joins, tables and patterns.
+    #[schemars(rename = "groups_per_partition", range(min = 1))]
+    pub groups: Option<usize>,
+}
+
+impl Limits {
+    /// The fields, as messages name them.
+    pub const STATE: &str = "limits.state_per_partition";
+    pub const GROUPS: &str = "limits.groups_per_partition";
+
+    /// The higher of each two limits.
+    pub fn max(self, other: Limits) -> Limits {
+        let higher = |one: Option<usize>, other: Option<usize>| Some(one?.max(other?));
+        Limits {
+            state_bytes: higher(self.state_bytes, other.state_bytes),
+            groups: higher(self.groups, other.groups),
+        }
+    }
+}
+
+/// A named expression.
+#[derive(Clone, Debug)]
+pub struct Column {
+    pub name: String,
+    pub expression: Text,
+}
+
+impl Column {
+    /// Advice for a column that has the name of another.
+    pub(crate) fn advice_on_clash(&self) -> String {
+        let expression = &self.expression.text;
+        format!("name one of them: 'other_name: {expression}', or AS other_name in SQL")
+    }
+}
+
+impl Default for Time {
+    /// The Kafka record timestamp.
+    fn default() -> Time {
+        Time {
+            clock: None,
+            field: None,
+            unit: None,
+            format: None,
+            time_zone: None,
+            max_out_of_orderness_ms: 0,
+            idle_timeout_ms: IDLE_TIMEOUT_MS,
+            max_ahead_ms: MAX_AHEAD_MS,
+        }
+    }
+}
+
+impl Declaration {
+    /// The topics that the job reads: `from`, then those of its joins.
+    pub fn sources(&self) -> impl Iterator<Item = &Source> {
+        std::iter::once(&self.from).chain(self.join.iter().map(|join| &join.source))
+    }
+
+    /// True if the text has a field, format, function or spelling that brokers below
+    /// metadata.version 31 refuse.
+    pub fn needs_level_31(&self) -> bool {
+        self.needs_level_31
+    }
+
+    /// A mistake in the expression at `place`.
+    pub(crate) fn mistake(&self, place: &Text, field: &str, error: CompileError) -> Diagnostic {
+        let (line, column) = place.place(error.line, error.column);
+        Diagnostic {
+            line,
+            column,
+            suggestion: error.suggestion,
+            ..self.diagnostic(place, field, error.reason)
+        }
+    }
+
+    pub(crate) fn diagnostic(
+        &self,
+        place: &Text,
+        field: &str,
+        reason: impl Into<String>,
+    ) -> Diagnostic {
+        Diagnostic {
+            file: self.file.clone(),
+            line: place.line,
+            column: place.column,
+            field: field.to_string(),
+            reason: reason.into(),
+            suggestion: None,
+        }
+    }
+}
+
+/// True if a column of a result can have this name.
+pub(crate) fn is_column_name(name: &str) -> bool {
+    let is_plain = |letter: char| letter.is_alphanumeric() || letter == '_';
+    !name.is_empty() && name.chars().all(is_plain)
+}
+
+/// The JSON Schema of a declaration, for editors.
+pub fn json_schema() -> serde_json::Value {
+    schemars::schema_for!(Declaration).to_value()
+}
+
+/// The JSON Schema of a dashboard, for editors.
+pub fn dashboard_json_schema() -> serde_json::Value {
+    schemars::schema_for!(Dashboard).to_value()
+}
+
+mod schema {
+    use schemars::{Schema, SchemaGenerator, json_schema};
+    use serde_json::json;
+
+    /// Declares what the forms of a declaration need.
+    pub(super) fn forms(schema: &mut Schema) {
+        schema.insert("required".to_string(), json!(["topic"]));
+        let fields = json!({ "required": ["from", "time", "window", "aggregate"] });
+        let statement = json!({ "required": ["sql"] });
+        let rules = json!({ "required": ["from", "rules"] });
+        let others = ["aggregate", "sql", "rules"].map(|field| json!({ "required": [field] }));
+        let records = json!({ "required": ["from"], "not": { "anyOf": others } });
+        schema.insert(
+            "oneOf".to_string(),
+            json!([fields, statement, rules, records]),
+        );
+    }
+
+    pub(super) fn key(generator: &mut SchemaGenerator) -> Schema {
+        let word = generator.subschema_for::<super::ResultKey>();
+        json_schema!({ "anyOf": [word, group_by(generator)] })
+    }
+
+    pub(super) fn time(generator: &mut SchemaGenerator) -> Schema {
+        let mapping = generator.subschema_for::<super::Time>();
+        json_schema!({ "anyOf": [{ "enum": super::TIMES }, mapping] })
+    }
+
+    pub(super) fn group_by(_: &mut SchemaGenerator) -> Schema {
+        let named = json!({ "type": "object", "additionalProperties": { "type": "string" } });
+        json_schema!({ "anyOf": [{ "type": "array", "items": { "anyOf": [{ "type": "string" }, named] } }, named] })
+    }
+
+    pub(super) fn emit(_: &mut SchemaGenerator) -> Schema {
+        let every = json!({ "every": { "type": "string" } });
+        json_schema!({ "anyOf": [
+            { "enum": ["on_close", "on_change"] },
+            { "type": "object", "properties": every, "required": ["every"], "additionalProperties": false },
+        ] })
+    }
+
+    pub(super) fn empty(_: &mut SchemaGenerator) -> Schema {
+        json_schema!({ "const": "zero" })
+    }
+
+    pub(super) fn aggregate(_: &mut SchemaGenerator) -> Schema {
+        json_schema!({ "type": "object", "minProperties": 1, "additionalProperties": { "type": "string" } })
+    }
+
+    pub(super) fn configs(_: &mut SchemaGenerator) -> Schema {
+        json_schema!({ "type": "object", "additionalProperties": { "type": ["string", "number", "boolean"] } })
+    }
+}

@@ -1,0 +1,63 @@
+//! Paths outside expressions: the column name that a path gives, and the path of `unnest`.
+
+use sqlparser::dialect::GenericDialect;
+use sqlparser::tokenizer::{Token, Tokenizer};
+
+/// The most names in the path of `unnest`.
+pub const UNNEST_STEPS_MAX: usize = 16;
+
+/// The name of a column that is declared by its path alone: `host` for `tags.host`, and `app_tier`
+/// for `labels['app-tier']`. `None` if the expression is no path, or ends with an index.
+pub(crate) fn column_name(expression: &str) -> Option<String> {
+    let tokens = tokens(expression);
+    let [Token::Word(first), rest @ ..] = tokens.as_slice() else {
+        return None;
+    };
+    let (mut last, mut rest) = (Some(&first.value), rest);
+    while !rest.is_empty() {
+        (last, rest) = match rest {
+            [Token::Period, Token::Word(word), rest @ ..] => (Some(&word.value), rest),
+            [Token::LBracket, step, Token::RBracket, rest @ ..] => match step {
+                Token::SingleQuotedString(key) => (Some(key), rest),
+                Token::Number(..) => (None, rest),
+                _ => return None,
+            },
+            _ => return None,
+        };
+    }
+    let words = last?.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
+    let words: Vec<&str> = words.filter(|word| !word.is_empty()).collect();
+    (!words.is_empty()).then(|| words.join("_"))
+}
+
+/// The tokens of an SQL text without white space; none if it is not SQL.
+pub(crate) fn tokens(text: &str) -> Vec<Token> {
+    let tokens = Tokenizer::new(&GenericDialect {}, text).tokenize();
+    let mut tokens = tokens.unwrap_or_default();
+    tokens.retain(|token| !matches!(token, Token::Whitespace(_)));
+    tokens
+}
+
+/// Splits the path of `unnest` at its dots. Backticks quote a name.
+pub(crate) fn unnest_names(path: &str) -> Option<Vec<String>> {
+    let mut names = Vec::new();
+    let mut rest = path.trim();
+    loop {
+        let (name, after) = match rest.strip_prefix('`') {
+            Some(quoted) => quoted.split_once('`')?,
+            None => {
+                let (name, after) = rest.split_at(rest.find('.').unwrap_or(rest.len()));
+                let is_odd = |letter: char| letter.is_whitespace() || "`'\"[]()*,".contains(letter);
+                (name != "$" && !name.contains(is_odd)).then_some((name, after))?
+            }
+        };
+        if name.is_empty() || names.len() == UNNEST_STEPS_MAX {
+            return None;
+        }
+        names.push(name.to_owned());
+        if after.is_empty() {
+            return Some(names);
+        }
+        rest = after.strip_prefix('.')?;
+    }
+}

@@ -1,0 +1,123 @@
+//! The field `window`.
+
+use schemars::{Schema, SchemaGenerator, json_schema};
+use serde_json::json;
+
+use crate::windowing::window::{Length, WindowAssigner};
+
+/// How many windows may hold the same record.
+pub(crate) const OVERLAP_MAX: i64 = 100_000;
+
+/// The windows.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Window {
+    pub kind: WindowKind,
+    /// How far the windows are shifted from where they would begin.
+    pub offset_ms: i64,
+    /// Whose calendar and clock the windows follow. `None` means UTC.
+    pub time_zone: Option<String>,
+}
+
+/// The kind and size of the windows.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum WindowKind {
+    Tumbling { size: Length },
+    Hopping { size: Length, every: Length },
+    Cumulative { size: Length, every: Length },
+    Session { gap_ms: i64, max_ms: Option<i64> },
+}
+
+impl Window {
+    /// `None` if there are no such windows, for instance if the offset is too large.
+    pub fn assigner(&self) -> Option<WindowAssigner> {
+        let (size, every, is_cumulative) = match self.kind {
+            WindowKind::Tumbling { size } => (size, size, false),
+            WindowKind::Hopping { size, every } => (size, every, false),
+            WindowKind::Cumulative { size, every } => (size, every, true),
+            WindowKind::Session { gap_ms, max_ms } => {
+                return WindowAssigner::session(gap_ms, max_ms);
+            }
+        };
+        let offset_ms = self.offset_ms;
+        let time_zone = self.time_zone.as_deref().unwrap_or("UTC");
+        let starts = if is_cumulative { size } else { every };
+        let are_months = |length| matches!(length, Length::Months(_));
+        // In UTC, all days have 24 hours. Weeks still have to begin on Monday.
+        let is_fixed = time_zone == "UTC"
+            && !matches!(starts, Length::Weeks(_))
+            && !are_months(size)
+            && !are_months(every);
+        match (is_fixed, is_cumulative) {
+            (true, false) => WindowAssigner::hopping(size.about_ms(), every.about_ms(), offset_ms),
+            (true, true) => {
+                WindowAssigner::cumulative(size.about_ms(), every.about_ms(), offset_ms)
+            }
+            (false, false) => WindowAssigner::calendar_hopping(size, every, time_zone, offset_ms),
+            (false, true) => WindowAssigner::calendar_cumulative(size, every, time_zone, offset_ms),
+        }
+    }
+}
+
+impl Window {
+    /// About how many windows hold the same record.
+    pub fn overlap(&self) -> i64 {
+        match self.kind {
+            WindowKind::Tumbling { .. } | WindowKind::Session { .. } => 1,
+            WindowKind::Hopping { size, every } | WindowKind::Cumulative { size, every } => {
+                size.about_ms() / every.about_ms().max(1)
+            }
+        }
+    }
+}
+
+/// One object for each kind of windows, so that editors offer only what belongs together.
+pub(super) fn schema(_: &mut SchemaGenerator) -> Schema {
+    let text = |description: &str| json!({ "type": "string", "description": description });
+    let offset =
+        text("How far the windows are shifted, e.g. 6h for days from 06:00 to 06:00. Default: 0s.");
+    let time_zone =
+        text("Whose days, weeks and months the windows follow, e.g. Europe/Berlin. Default: UTC.");
+    json_schema!({ "anyOf": [
+        {
+            "type": "object",
+            "properties": {
+                "tumbling": text("The size of windows without gaps or overlaps, e.g. 1m or 1mo."),
+                "offset": offset,
+                "time_zone": time_zone,
+            },
+            "required": ["tumbling"],
+            "additionalProperties": false,
+        },
+        {
+            "type": "object",
+            "properties": {
+                "hopping": text("The size of windows that overlap, e.g. 5m."),
+                "every": text("The time from the start of a window to that of the next."),
+                "offset": offset,
+                "time_zone": time_zone,
+            },
+            "required": ["hopping", "every"],
+            "additionalProperties": false,
+        },
+        {
+            "type": "object",
+            "properties": {
+                "cumulative": text("The full size of windows that grow from one start, e.g. 1d."),
+                "every": text("The step by which they grow, with a result for each."),
+                "offset": offset,
+                "time_zone": time_zone,
+            },
+            "required": ["cumulative", "every"],
+            "additionalProperties": false,
+        },
+        {
+            "type": "object",
+            "properties": {
+                "session": text("The pause without a record after which a session ends, e.g. 30m."),
+                "max": text("Longer sessions are cut at multiples of this time. Default: never."),
+            },
+            "required": ["session"],
+            "additionalProperties": false,
+        },
+    ] })
+}

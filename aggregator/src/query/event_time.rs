@@ -1,0 +1,214 @@
+//! A record's event time, in milliseconds since the epoch.
+
+use std::borrow::Cow;
+
+use super::declaration::{Clock, JoinTime, Time};
+use super::expression::{CompileError, Expression, compile};
+use crate::formats::decode::cell::{Cell, Heaps};
+use crate::formats::decode::columns::{Block, Outcome};
+use crate::formats::decode::{Field, PathStep, Projection, Row};
+use crate::types::timestamp::Unit;
+use crate::types::timestamp::{PLAUSIBLE_MS, TimeReading};
+use crate::types::value::Value;
+
+/// The source of the event time.
+#[derive(Clone, Debug)]
+pub enum EventTime {
+    /// The Kafka record timestamp.
+    Record,
+    /// The time at which the broker stored the record. Records of before the topic had append times
+    /// count at their own timestamps, but not before those that they follow.
+    Append,
+    /// The clock at which the job reads the record.
+    Processing,
+    Field {
+        expression: Expression,
+        unit: Option<Unit>,
+        reading: TimeReading,
+        /// If the field is `window_time`, which results do not have: the slot of `window_end`.
+        window_end: Option<usize>,
+    },
+}
+
+impl EventTime {
+    pub(crate) fn compile(
+        time: &Time,
+        projection: &mut Projection,
+    ) -> Result<EventTime, CompileError> {
+        Ok(match (&time.field, time.clock) {
+            (Some(_), _) => {
+                let field = JoinTime {
+                    field: time.field.clone(),
+                    unit: time.unit,
+                    format: time.format.clone(),
+                    time_zone: time.time_zone.clone(),
+                };
+                EventTime::of_join(&field, projection)?
+            }
+            (None, None) => EventTime::Record,
+            (None, Some(Clock::Append)) => EventTime::Append,
+            (None, Some(Clock::Processing)) => EventTime::Processing,
+        })
+    }
+
+    pub(crate) fn of_join(
+        time: &JoinTime,
+        projection: &mut Projection,
+    ) -> Result<EventTime, CompileError> {
+        let Some(field) = &time.field else {
+            return Ok(EventTime::Record);
+        };
+        let (format, zone) = (time.format.as_deref(), time.time_zone.as_deref());
+        let reading = TimeReading::new(time.unit, format, zone).map_err(CompileError::new)?;
+        let expression = compile(&field.text, projection)?;
+        // Decoders read the texts of a noted field as UTC, once for all jobs.
+        if let Some(slot) = expression.field_slot()
+            && reading.reads_texts_as_usual()
+        {
+            projection.note_time(slot);
+        }
+        let window_end = (expression.text() == "window_time")
+            .then(|| projection.slot(&[PathStep::Field("window_end".to_owned())]));
+        Ok(EventTime::Field {
+            expression,
+            unit: time.unit,
+            reading,
+            window_end,
+        })
+    }
+
+    /// `Err` says why a text is no `time.format`.
+    pub(crate) fn check_format(format: &str) -> Result<(), String> {
+        TimeReading::new(None, Some(format), None).map(|_| ())
+    }
+
+    pub(crate) fn text(&self) -> String {
+        match self {
+            EventTime::Record => "record".to_string(),
+            EventTime::Append => "append".to_string(),
+            EventTime::Processing => "processing".to_string(),
+            EventTime::Field {
+                expression,
+                reading,
+                ..
+            } => format!("{} {reading}", expression.text()),
+        }
+    }
+
+    /// True if a clock of the brokers gives the times. They then follow the order of the records,
+    /// and the clock alone tells when a window is over.
+    pub fn follows_clock(&self) -> bool {
+        matches!(self, EventTime::Append | EventTime::Processing)
+    }
+
+    /// True if a result of another job has its window's end as event time here, give or take a
+    /// millisecond.
+    pub fn is_end_of_result(&self) -> bool {
+        match self {
+            EventTime::Record => true,
+            EventTime::Field {
+                expression, unit, ..
+            } => unit.is_none() && matches!(expression.text(), "window_end" | "window_time"),
+            EventTime::Append | EventTime::Processing => false,
+        }
+    }
+
+    /// `Err` says why the record is bad. The text holds no data of the record, so that reasons can
+    /// be counted. For `earliest_ms` see [`crate::compiled::job::Job::read`]. With
+    /// [`EventTime::Processing`] the runtime keeps the watermark right behind its clock, so that
+    /// this is the clock's time.
+    pub fn read(&self, row: &Row<'_>, earliest_ms: i64) -> Result<i64, Cow<'static, str>> {
+        let timestamp = row.record().timestamp;
+        let (expression, reading, window_end) = match self {
+            EventTime::Processing => return Ok(earliest_ms),
+            EventTime::Record | EventTime::Append if timestamp < 0 => {
+                return Err("time: the record has no timestamp".into());
+            }
+            EventTime::Record => return Ok(timestamp),
+            EventTime::Append => return Ok(timestamp.max(earliest_ms)),
+            EventTime::Field {
+                expression,
+                reading,
+                window_end,
+                ..
+            } => (expression, reading, window_end),
+        };
+        match expression.field_slot().map(|slot| row.field(slot)) {
+            Some(Field::Value(value)) => {
+                let time = match window_end.filter(|_| value.is_null()) {
+                    Some(slot) => window_time(row.field(slot), timestamp),
+                    None => reading.read(value, timestamp),
+                };
+                return time.map_err(Cow::Borrowed);
+            }
+            Some(Field::Instant(time)) => return Ok(*time),
+            _ => {}
+        }
+        expression
+            .look(row, |value| {
+                reading.read(value, timestamp).map_err(Cow::Borrowed)
+            })
+            .unwrap_or_else(|error| Err(Cow::Owned(format!("time: {error}"))))
+    }
+
+    /// Like [`EventTime::read`] without an earliest time. Records without a time become undecided.
+    pub(crate) fn read_block(&self, block: &mut Block<'_>) -> Vec<i64> {
+        let settle = |(time, outcome): (Option<i64>, &mut Outcome)| {
+            time.unwrap_or_else(|| {
+                *outcome = Outcome::Undecided;
+                0
+            })
+        };
+        match self {
+            EventTime::Processing => vec![i64::MIN; block.heads.len()],
+            EventTime::Record | EventTime::Append => {
+                let times = block
+                    .heads
+                    .iter()
+                    .map(|head| (head.timestamp >= 0).then_some(head.timestamp));
+                times.zip(&mut block.outcomes).map(settle).collect()
+            }
+            EventTime::Field {
+                expression,
+                unit,
+                reading,
+                ..
+            } => {
+                let is_in_ms = *unit == Some(Unit::Ms) || *reading == TimeReading::default();
+                let cells = expression.values(block);
+                // Mostly all times are of one simple kind, and then need no loop with branches.
+                let is_plausible = |cell: &Cell| matches!(cell.number(), Some((time, 0)) if PLAUSIBLE_MS.contains(&time));
+                if cells.iter().all(|cell| cell.instant().is_some())
+                    || is_in_ms && cells.iter().all(is_plausible)
+                {
+                    return cells.iter().map(|cell| cell.bits() as i64).collect();
+                }
+                let times = cells.iter().zip(block.heads).map(|(cell, head)| {
+                    cell.instant()
+                        .or_else(|| time_of_cell(cell, &block.heaps, reading, head.timestamp))
+                });
+                times.zip(&mut block.outcomes).map(settle).collect()
+            }
+        }
+    }
+}
+
+#[inline(never)]
+fn time_of_cell(
+    cell: &Cell,
+    heaps: &Heaps<'_>,
+    reading: &TimeReading,
+    sent_ms: i64,
+) -> Option<i64> {
+    reading.read(&heaps.value(cell)?, sent_ms).ok()
+}
+
+/// The last millisecond of a result's window.
+#[cold]
+fn window_time(window_end: &Field<'_>, sent_ms: i64) -> Result<i64, &'static str> {
+    let end = match window_end {
+        Field::Value(value) => value,
+        _ => &Value::Null,
+    };
+    Ok(TimeReading::default().read(end, sent_ms)? - 1)
+}

@@ -1,0 +1,341 @@
+//! Evaluation over a block of records at once.
+//!
+//! Comparisons and logic over fields and literals are loops over columns. Any other expression is
+//! evaluated as usual, over a row that is filled from the columns. A cell is either what
+//! `evaluate.rs` gives for the record, or no value.
+
+use std::borrow::Cow;
+
+use super::evaluate::compare;
+use super::{Comparison, Expression, Node};
+use crate::formats::decode::cell::{Cell, Heaps};
+use crate::formats::decode::columns::{Block, Outcome};
+use crate::formats::decode::{Field, Row};
+use crate::types::value::{Value, read_instant};
+
+/// A cell for each record of a block. Only those of records that count have a meaning.
+pub(crate) type Column<'c> = Cow<'c, [Cell]>;
+
+/// Bits, so that logic needs no branches. Neither bit is SQL's UNKNOWN.
+type Truth = u8;
+const UNKNOWN: Truth = 0;
+const FALSE: Truth = 1;
+const TRUE: Truth = 2;
+const UNDECIDED: Truth = 3;
+
+impl Expression {
+    /// See [`Expression::evaluate`].
+    pub(crate) fn values<'c>(&self, block: &mut Block<'c>) -> Column<'c> {
+        values(&self.node, block)
+            .unwrap_or_else(|| self.by_rows(block, |expression, row| expression.evaluate(row).ok()))
+    }
+
+    /// 1 where [`Expression::is_present`] holds, NULL elsewhere.
+    pub(crate) fn presences<'c>(&self, block: &mut Block<'c>) -> Column<'c> {
+        let cells = values(&self.node, block).unwrap_or_else(|| {
+            self.by_rows(block, |expression, row| {
+                Some(if expression.is_present(row).ok()? {
+                    Value::Int(1)
+                } else {
+                    Value::Null
+                })
+            })
+        });
+        let presence = |cell: &Cell| match cell.is_null() {
+            Some(false) => Cell::of_number(1, 0),
+            _ => *cell,
+        };
+        cells.iter().map(presence).collect()
+    }
+
+    /// Applies [`Expression::evaluate_predicate`] to the outcomes.
+    pub(crate) fn filter(&self, block: &mut Block<'_>) {
+        const OUTCOMES: [Outcome; 4] = [
+            Outcome::Filtered,
+            Outcome::Filtered,
+            Outcome::Counts,
+            Outcome::Undecided,
+        ];
+        let truths = truths(&self.node, block).unwrap_or_else(|| {
+            let cells = self.by_rows(block, |expression, row| {
+                expression.evaluate_predicate(row).ok().map(Value::Bool)
+            });
+            cells.iter().map(truth_of).collect()
+        });
+        for (outcome, truth) in block.outcomes.iter_mut().zip(truths) {
+            if *outcome == Outcome::Counts {
+                *outcome = OUTCOMES[usize::from(truth & 3)];
+            }
+        }
+    }
+
+    pub(crate) fn reads_key(&self) -> bool {
+        let mut reads_key = false;
+        self.node
+            .visit(&mut |node| reads_key |= matches!(node, Node::Key));
+        reads_key
+    }
+
+    fn by_rows<'c>(
+        &self,
+        block: &mut Block<'c>,
+        evaluate: impl for<'r> Fn(&'r Expression, &'r Row<'_>) -> Option<Value<'r>>,
+    ) -> Column<'c> {
+        let (mut slots, mut keys, mut row) = (Vec::new(), &[][..], Row::new());
+        self.node.visit(&mut |node| match node {
+            Node::Field { slot, .. } if !slots.contains(slot) => slots.push(*slot),
+            Node::Key => keys = block.keys,
+            Node::Topic => row.topic = block.topic.to_owned(),
+            _ => {}
+        });
+        row.fields = vec![Field::Value(Value::Null); block.fields.len()];
+        row.record.partition = block.partition;
+        let heap = block.heaps.decoded;
+        let mut cell_at = |at: usize| {
+            if block.outcomes[at] != Outcome::Counts {
+                return None;
+            }
+            row.record.offset = block.heads[at].offset;
+            row.record.timestamp = block.heads[at].timestamp;
+            row.record.key = match keys.get(at) {
+                None | Some(&Cell::NULL) => None,
+                Some(key) => Some(heap.text(key)?),
+            };
+            for slot in &slots {
+                row.fields[*slot] = heap.field(&block.fields[*slot][at])?;
+            }
+            Some(block.heaps.computed.put_value(&evaluate(self, &row)?))
+        };
+        (0..block.heads.len())
+            .map(|at| cell_at(at).unwrap_or(Cell::UNDECIDED))
+            .collect()
+    }
+}
+
+/// `None` if the node needs rows.
+fn values<'c>(node: &Node, block: &mut Block<'c>) -> Option<Column<'c>> {
+    Some(match node {
+        Node::Field { slot, .. } => Cow::Borrowed(*block.fields.get(*slot)?),
+        Node::Key => Cow::Borrowed(block.keys),
+        Node::Literal(value) => {
+            vec![block.heaps.computed.put_value(value); block.heads.len()].into()
+        }
+        Node::Case {
+            operand: None,
+            branches,
+            otherwise,
+        } => {
+            let mut cells = values(otherwise, block)?.into_owned();
+            for (condition, result) in branches.iter().rev() {
+                let (truths, results) = (truths(condition, block)?, values(result, block)?);
+                for ((cell, truth), result) in cells.iter_mut().zip(truths).zip(&*results) {
+                    match truth {
+                        TRUE => *cell = *result,
+                        UNDECIDED => *cell = Cell::UNDECIDED,
+                        _ => {}
+                    }
+                }
+            }
+            cells.into()
+        }
+        _ => {
+            const CELLS: [Cell; 4] = [Cell::NULL, Cell::FALSE, Cell::TRUE, Cell::UNDECIDED];
+            let truths = truths(node, block)?.into_iter();
+            truths.map(|truth| CELLS[usize::from(truth & 3)]).collect()
+        }
+    })
+}
+
+/// `None` if the node needs rows.
+fn truths(node: &Node, block: &mut Block<'_>) -> Option<Vec<Truth>> {
+    Some(match node {
+        Node::Field { .. } | Node::Literal(_) => {
+            values(node, block)?.iter().map(truth_of).collect()
+        }
+        Node::Not(inner) => negated_if(true, truths(inner, block)?),
+        Node::And(parts) => junction(FALSE, parts.iter().map(|part| truths(part, block)))?,
+        Node::Or(parts) => junction(TRUE, parts.iter().map(|part| truths(part, block)))?,
+        Node::Compare(comparison, left, right) => {
+            compared(*comparison, &values(left, block)?, right, block)?
+        }
+        Node::IsNull(inner, negated) => {
+            let truth = |cell: &Cell| cell.is_null().map_or(UNDECIDED, of_bool);
+            negated_if(*negated, values(inner, block)?.iter().map(truth).collect())
+        }
+        Node::InList {
+            needle,
+            list,
+            negated,
+        } => {
+            let needles = values(needle, block)?;
+            let parts = list
+                .iter()
+                .map(|item| compared(Comparison::Equal, &needles, item, block));
+            negated_if(*negated, junction(TRUE, parts)?)
+        }
+        Node::Between {
+            value,
+            low,
+            high,
+            negated,
+        } => {
+            let cells = values(value, block)?;
+            let above = compared(Comparison::GreaterOrEqual, &cells, low, block);
+            let below = compared(Comparison::LessOrEqual, &cells, high, block);
+            negated_if(*negated, junction(FALSE, [above, below].into_iter())?)
+        }
+        _ => return None,
+    })
+}
+
+#[inline]
+fn of_bool(value: bool) -> Truth {
+    FALSE + Truth::from(value)
+}
+
+#[inline]
+fn truth_of(cell: &Cell) -> Truth {
+    match cell.boolean() {
+        Some(value) => of_bool(value),
+        None if *cell == Cell::NULL => UNKNOWN,
+        None => UNDECIDED,
+    }
+}
+
+fn negated_if(is_negated: bool, mut truths: Vec<Truth>) -> Vec<Truth> {
+    if is_negated {
+        truths
+            .iter_mut()
+            .for_each(|truth| *truth = (*truth & FALSE) << 1 | *truth >> 1);
+    }
+    truths
+}
+
+/// AND or OR. The first part that is absorbing or undecided gives the result.
+fn junction(
+    absorbing: Truth,
+    mut parts: impl Iterator<Item = Option<Vec<Truth>>>,
+) -> Option<Vec<Truth>> {
+    let mut truths = parts.next()??;
+    for part in parts {
+        for (truth, next) in truths.iter_mut().zip(part?) {
+            let joined = if next & absorbing != 0 {
+                next
+            } else {
+                *truth & next
+            };
+            *truth = if *truth & absorbing != 0 {
+                *truth
+            } else {
+                joined
+            };
+        }
+    }
+    Some(truths)
+}
+
+fn compared(
+    comparison: Comparison,
+    left: &[Cell],
+    right: &Node,
+    block: &mut Block<'_>,
+) -> Option<Vec<Truth>> {
+    let Node::Literal(literal) = right else {
+        let right = values(right, block)?;
+        let pairs = left.iter().zip(&*right);
+        return Some(
+            pairs
+                .map(|(left, right)| compare_any(comparison, left, right, &block.heaps))
+                .collect(),
+        );
+    };
+    let right = block.heaps.computed.put_value(literal);
+    let any = |left| compare_any(comparison, left, &right, &block.heaps);
+    let by_order = [-1, 0, 1].map(|order| of_bool(comparison.holds(order.cmp(&0))));
+    let [less, equal, greater] = by_order;
+    // Times of different spellings can be equal.
+    let is_time = matches!(literal, Value::String(text) if read_instant(text).is_some());
+    if right.is_short_text() && less == greater && !is_time {
+        let truths = left.iter().map(|left| match left.is_short_text() {
+            true => [less, equal][usize::from(*left == right)],
+            false => any(left),
+        });
+        return Some(truths.collect());
+    }
+    // By the scale of a cell: its factor, and the literal at their common scale.
+    let scaled: [_; 8] = std::array::from_fn(|of_cell| {
+        let (mantissa, scale) = right.number()?;
+        let common = scale.max(of_cell as u32);
+        let factor = |scale| 10i64.checked_pow(common - scale);
+        Some((
+            factor(of_cell as u32)?,
+            mantissa.checked_mul(factor(scale)?)?,
+        ))
+    });
+    let of_number = |left: &Cell| {
+        let (mantissa, scale) = left.number()?;
+        let (factor, right) = (*scaled.get(scale as usize)?)?;
+        Some(by_order[(mantissa.checked_mul(factor)?.cmp(&right) as isize + 1) as usize])
+    };
+    Some(
+        left.iter()
+            .map(|left| of_number(left).unwrap_or_else(|| any(left)))
+            .collect(),
+    )
+}
+
+fn compare_any(comparison: Comparison, left: &Cell, right: &Cell, heaps: &Heaps<'_>) -> Truth {
+    let (Some(left), Some(right)) = (heaps.value(left), heaps.value(right)) else {
+        return UNDECIDED;
+    };
+    compare(comparison, &left, &right).map_or(UNDECIDED, |truth| truth.map_or(UNKNOWN, of_bool))
+}
+
+impl Node {
+    /// Passes this node and all below it to `see`.
+    pub(crate) fn visit<'n>(&'n self, see: &mut dyn FnMut(&'n Node)) {
+        see(self);
+        let mut visit = |node: &'n Node| node.visit(see);
+        match self {
+            Node::Literal(_)
+            | Node::Field { .. }
+            | Node::Key
+            | Node::WholeValue
+            | Node::Timestamp
+            | Node::Partition
+            | Node::Offset
+            | Node::Topic
+            | Node::Header(_) => {}
+            Node::Not(inner)
+            | Node::Nested(inner)
+            | Node::EventTime(inner, _)
+            | Node::IsNull(inner, _)
+            | Node::IsTruth(inner, ..)
+            | Node::Like { text: inner, .. }
+            | Node::Negate(inner)
+            | Node::Cast(inner, ..) => visit(inner),
+            Node::And(parts) | Node::Or(parts) | Node::Concat(parts) | Node::Call(_, parts) => {
+                parts.iter().for_each(visit)
+            }
+            Node::Compare(_, left, right) | Node::Arithmetic(_, left, right) => {
+                [&**left, right].into_iter().for_each(visit)
+            }
+            Node::InList { needle, list, .. } => list.iter().chain([&**needle]).for_each(visit),
+            Node::Between {
+                value, low, high, ..
+            } => [&**value, low, high].into_iter().for_each(visit),
+            Node::Case {
+                operand,
+                branches,
+                otherwise,
+            } => {
+                let parts = branches.iter().flat_map(|(when, then)| [when, then]);
+                parts
+                    .chain(operand.as_deref())
+                    .chain([&**otherwise])
+                    .for_each(visit);
+            }
+            Node::Prepared(call) => [&call.1, &call.2].into_iter().for_each(visit),
+        }
+    }
+}

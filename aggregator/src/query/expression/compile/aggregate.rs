@@ -1,0 +1,344 @@
+//! Compiles the calls of aggregate functions, such as `sum(amount) FILTER (WHERE …)`.
+
+use sqlparser::ast::{self, Expr, FunctionArgExpr, FunctionArguments};
+
+use super::names::bare_name;
+use super::{CompileError, Compiler, Scope, parse, refuse, want};
+use crate::formats::decode::Projection;
+use crate::query::expression::function::Function;
+use crate::query::expression::{Expression, Node, StaticType};
+use crate::types::decimal::Decimal;
+use crate::types::diagnostic::did_you_mean;
+use crate::types::value::Value;
+use crate::windowing::accumulator::list::Order;
+use crate::windowing::accumulator::{AggregateFunction, LIST_MAX, Share, TOP_MAX};
+
+/// The aggregate functions by name. `count(DISTINCT x)` is told from `count(x)` by its argument.
+const AGGREGATES: &[(&str, Arguments)] = &[
+    ("count", Arguments::One(AggregateFunction::Count)),
+    ("count_if", Arguments::Condition),
+    ("sum", Arguments::One(AggregateFunction::Sum)),
+    ("min", Arguments::One(AggregateFunction::Min)),
+    ("max", Arguments::One(AggregateFunction::Max)),
+    ("avg", Arguments::One(AggregateFunction::Avg)),
+    ("var_pop", Arguments::One(AggregateFunction::VarPop)),
+    ("var_samp", Arguments::One(AggregateFunction::VarSamp)),
+    ("stddev_pop", Arguments::One(AggregateFunction::StddevPop)),
+    ("stddev_samp", Arguments::One(AggregateFunction::StddevSamp)),
+    ("first_value", Arguments::One(AggregateFunction::FirstValue)),
+    ("last_value", Arguments::One(AggregateFunction::LastValue)),
+    (
+        "min_by",
+        Arguments::Two(AggregateFunction::MinBy, Order::Least),
+    ),
+    (
+        "max_by",
+        Arguments::Two(AggregateFunction::MaxBy, Order::Greatest),
+    ),
+    (
+        "array_agg",
+        Arguments::Limited("limit", LIST_MAX, |limit| AggregateFunction::ArrayAgg {
+            limit,
+        }),
+    ),
+    (
+        "median",
+        Arguments::One(AggregateFunction::Percentile(Share::HALF)),
+    ),
+    (
+        "percentile",
+        Arguments::Share(AggregateFunction::Percentile),
+    ),
+    (
+        "top_k",
+        Arguments::Limited("k", TOP_MAX, |k| AggregateFunction::TopK { k }),
+    ),
+    (
+        "approx_top_k",
+        Arguments::Limited("k", TOP_MAX, |k| AggregateFunction::ApproxTopK { k }),
+    ),
+    (
+        "approx_count_distinct",
+        Arguments::One(AggregateFunction::ApproxCountDistinct),
+    ),
+    (
+        "approx_percentile",
+        Arguments::Share(AggregateFunction::ApproxPercentile),
+    ),
+];
+
+/// The arguments that an aggregate function takes.
+#[derive(Clone, Copy)]
+enum Arguments {
+    /// `f(x)`
+    One(AggregateFunction),
+    /// `count_if(condition)`
+    Condition,
+    /// `f(x, y)`, or `f(x, y, limit)` for a list in this order.
+    Two(AggregateFunction, Order),
+    /// `f(x, k)`: the name of `k`, the most that it may be, and the function for it.
+    Limited(&'static str, u32, fn(u32) -> AggregateFunction),
+    /// `f(x, p)`, with `p` from 0 to 1.
+    Share(fn(Share) -> AggregateFunction),
+}
+
+impl Arguments {
+    fn usage(self, name: &str) -> String {
+        match self {
+            Arguments::One(AggregateFunction::Count) => {
+                "count(*), count(x) or count(DISTINCT x)".to_string()
+            }
+            Arguments::One(_) => format!("{name}(x)"),
+            Arguments::Condition => format!("{name}(condition)"),
+            Arguments::Two(..) => format!("{name}(x, y) or {name}(x, y, limit)"),
+            Arguments::Limited(parameter, ..) => format!("{name}(x, {parameter})"),
+            Arguments::Share(_) => format!("{name}(x, p)"),
+        }
+    }
+}
+
+/// A compiled aggregate such as `sum(amount) FILTER (WHERE …)`. The filter is folded into the
+/// argument.
+#[derive(Clone, Debug)]
+pub struct AggregateCall {
+    pub function: AggregateFunction,
+    /// `None` only for `count(*)`.
+    pub argument: Option<Expression>,
+    /// The second argument of `min_by` and `max_by`.
+    pub by: Option<Expression>,
+    /// The canonical SQL text.
+    pub text: String,
+}
+
+/// The type of an aggregate's result; `None` if it is a list.
+pub fn result_type(
+    function: AggregateFunction,
+    argument: Option<&Expression>,
+) -> Option<StaticType> {
+    use AggregateFunction::*;
+    match function {
+        function if function.is_list() => None,
+        Min | Max | FirstValue | LastValue | MinBy | MaxBy => {
+            Some(argument.map_or(StaticType::Unknown, Expression::static_type))
+        }
+        _ => Some(StaticType::Number),
+    }
+}
+
+/// True if `name` is an aggregate function.
+pub fn is_aggregate(name: &str) -> bool {
+    find(name).is_some()
+}
+
+fn find(name: &str) -> Option<&'static (&'static str, Arguments)> {
+    AGGREGATES
+        .iter()
+        .find(|(known, _)| name.eq_ignore_ascii_case(known))
+}
+
+/// Tells an aggregate from an expression over other result columns. An unknown function counts as
+/// an aggregate, so that [`compile_aggregate`] refuses it with the names that it may be.
+pub fn is_aggregate_call(text: &str) -> Result<bool, CompileError> {
+    Ok(match parse(text)? {
+        Expr::Function(call) if bare_name(&call).is_none() => {
+            let name = call.name.to_string();
+            Function::find(&name).is_none() && !name.eq_ignore_ascii_case("header")
+        }
+        _ => false,
+    })
+}
+
+/// Compiles an aggregate call such as `avg(amount)`.
+pub fn compile_aggregate(
+    text: &str,
+    projection: &mut Projection,
+) -> Result<AggregateCall, CompileError> {
+    compile_call(&parse(text)?, projection)
+}
+
+pub(super) fn compile_call(
+    parsed: &Expr,
+    projection: &mut Projection,
+) -> Result<AggregateCall, CompileError> {
+    let Expr::Function(call) = parsed else {
+        return Err(refuse(
+            parsed,
+            "is not an aggregate: expected a call such as count(*) or sum(amount)",
+        ));
+    };
+    let name = call.name.to_string();
+    let Some((canonical_name, signature)) = find(&name) else {
+        let names = || AGGREGATES.iter().map(|(known, _)| *known);
+        let mut error = refuse(parsed, format!("unknown aggregate function '{name}'"));
+        error.suggestion = did_you_mean(&name, names()).or_else(|| {
+            Some(format!(
+                "known are {}",
+                names().collect::<Vec<_>>().join(", ")
+            ))
+        });
+        return Err(error);
+    };
+    let mut compiler = Compiler::new(Scope::Record(projection));
+    let arguments = compiler.arguments(call, parsed)?;
+    let mut counted = None;
+    let (function, argument, by) = match (signature, arguments.as_slice()) {
+        (Arguments::Condition, [FunctionArgExpr::Expr(condition)]) => {
+            compiler.require_level_31();
+            counted = Some(compiler.typed(condition, StaticType::Boolean, canonical_name, 1)?);
+            (AggregateFunction::Count, None, None)
+        }
+        (Arguments::One(function), [FunctionArgExpr::Expr(argument)]) => {
+            (*function, Some(argument), None)
+        }
+        (Arguments::One(AggregateFunction::Count), [FunctionArgExpr::Wildcard]) => {
+            (AggregateFunction::Count, None, None)
+        }
+        (
+            Arguments::Two(function, _),
+            [FunctionArgExpr::Expr(argument), FunctionArgExpr::Expr(by)],
+        ) => (*function, Some(argument), Some(by)),
+        (
+            Arguments::Two(_, order),
+            [
+                FunctionArgExpr::Expr(argument),
+                FunctionArgExpr::Expr(by),
+                FunctionArgExpr::Expr(limit),
+            ],
+        ) => {
+            let (limit, order) = (read_limit(limit, "limit", TOP_MAX)?, *order);
+            (
+                AggregateFunction::ListBy { limit, order },
+                Some(argument),
+                Some(by),
+            )
+        }
+        (
+            Arguments::Limited(parameter, most, function),
+            [
+                FunctionArgExpr::Expr(argument),
+                FunctionArgExpr::Expr(limit),
+            ],
+        ) => {
+            let number = read_limit(limit, parameter, *most)?;
+            (function(number), Some(argument), None)
+        }
+        (
+            Arguments::Share(function),
+            [
+                FunctionArgExpr::Expr(argument),
+                FunctionArgExpr::Expr(share),
+            ],
+        ) => {
+            let number = Decimal::parse(&share.to_string()).ok().and_then(Share::new);
+            let Some(number) = number else {
+                let reason = format!(
+                    "p must be a number from 0 to 1 with at most 9 digits, such as 0.99, but is \
+                     '{share}'"
+                );
+                return Err(refuse(share, reason));
+            };
+            (function(number), Some(argument), None)
+        }
+        _ => {
+            let usage = signature.usage(canonical_name);
+            return Err(refuse(
+                parsed,
+                format!("{canonical_name} is written {usage}"),
+            ));
+        }
+    };
+    let function = match (function, is_distinct(call)) {
+        (function, false) => function,
+        (AggregateFunction::Count, true) if argument.is_some() => AggregateFunction::CountDistinct,
+        _ => {
+            return Err(refuse(
+                parsed,
+                "DISTINCT is supported only in count(DISTINCT x)",
+            ));
+        }
+    };
+    let mut filter = None;
+    if let Some(condition) = &call.filter {
+        let (node, static_type) = compiler.node(condition, 1)?;
+        want(condition, static_type, StaticType::Boolean, "FILTER")?;
+        filter = Some(node);
+    }
+    let filter = match (filter, counted) {
+        (Some(filter), Some(counted)) => Some(Node::And(vec![filter, counted])),
+        (filter, counted) => filter.or(counted),
+    };
+    let mut expression = |argument: &Expr| -> Result<Expression, CompileError> {
+        let (node, static_type) = compiler.node(argument, 1)?;
+        if function.needs_numbers() {
+            compiler.check(
+                argument,
+                &node,
+                static_type,
+                StaticType::Number,
+                canonical_name,
+            )?;
+        }
+        Ok(compiler.filtered(&filter, node, static_type, parsed))
+    };
+    let by = by.map(&mut expression).transpose()?;
+    let argument = match argument {
+        Some(argument) => Some(expression(argument)?),
+        None if filter.is_none() => None,
+        None => {
+            let one = Node::Literal(Value::Int(1));
+            Some(compiler.filtered(&filter, one, StaticType::Number, parsed))
+        }
+    };
+    // Function names are case-insensitive, so their case must not make another aggregate.
+    let text = parsed.to_string().replacen(&name, canonical_name, 1);
+    Ok(AggregateCall {
+        function,
+        argument,
+        by,
+        text,
+    })
+}
+
+fn read_limit(limit: &Expr, parameter: &str, most: u32) -> Result<u32, CompileError> {
+    let number = limit.to_string().parse().ok();
+    let number = number.filter(|number| (1..=most).contains(number));
+    number.ok_or_else(|| {
+        let reason =
+            format!("{parameter} must be a whole number from 1 to {most}, but is '{limit}'");
+        refuse(limit, reason)
+    })
+}
+
+impl Compiler<'_, '_> {
+    /// The argument where the filter is true, and NULL elsewhere, which every aggregate skips.
+    fn filtered(
+        &self,
+        filter: &Option<Node>,
+        argument: Node,
+        static_type: StaticType,
+        call: &Expr,
+    ) -> Expression {
+        let node = match filter {
+            None => argument,
+            Some(condition) => Node::Case {
+                operand: None,
+                branches: vec![(condition.clone(), argument)],
+                otherwise: Box::new(Node::Literal(Value::Null)),
+            },
+        };
+        Expression {
+            node,
+            text: call.to_string(),
+            static_type,
+            needs_level_31: self.needs_level_31,
+        }
+    }
+}
+
+fn is_distinct(call: &ast::Function) -> bool {
+    matches!(
+        &call.args,
+        FunctionArguments::List(list)
+            if list.duplicate_treatment == Some(ast::DuplicateTreatment::Distinct)
+    )
+}

@@ -1,0 +1,72 @@
+//! Takes a condition over several inputs apart, to find the keys of joins and early filters.
+
+use std::collections::BTreeSet;
+
+use sqlparser::ast::{BinaryOperator, Expr};
+
+use super::{CompileError, Compiler, Scope, parse, want};
+use crate::formats::decode::Projection;
+use crate::query::expression::{Expression, StaticType};
+
+/// A part of a condition that AND connects with the others.
+#[derive(Debug)]
+pub(crate) struct Conjunct {
+    pub whole: Operand,
+    /// The two sides, if the part is an equality.
+    pub sides: Option<(Operand, Operand)>,
+}
+
+/// An expression, and the inputs that it reads.
+#[derive(Debug)]
+pub(crate) struct Operand {
+    pub expression: Expression,
+    pub inputs: BTreeSet<usize>,
+}
+
+pub(crate) fn compile_conjuncts(
+    text: &str,
+    projection: &mut Projection,
+) -> Result<Vec<Conjunct>, CompileError> {
+    let parsed = parse(text)?;
+    let mut conjuncts = Vec::new();
+    let mut left_over = vec![&parsed];
+    while let Some(part) = left_over.pop() {
+        let sides = match part {
+            Expr::Nested(inner) => {
+                left_over.push(inner);
+                continue;
+            }
+            Expr::BinaryOp {
+                left,
+                op: BinaryOperator::And,
+                right,
+            } => {
+                left_over.extend([&**right, &**left]);
+                continue;
+            }
+            Expr::BinaryOp {
+                left,
+                op: BinaryOperator::Eq,
+                right,
+            } => Some((operand(left, projection)?, operand(right, projection)?)),
+            _ => None,
+        };
+        let whole = operand(part, projection)?;
+        want(
+            part,
+            whole.expression.static_type,
+            StaticType::Boolean,
+            "a condition",
+        )?;
+        conjuncts.push(Conjunct { whole, sides });
+    }
+    Ok(conjuncts)
+}
+
+fn operand(part: &Expr, projection: &mut Projection) -> Result<Operand, CompileError> {
+    projection.naming.used_inputs.clear();
+    let scope = Scope::Record(projection);
+    let expression = Compiler::new(scope).expression(part)?;
+    let inputs = std::mem::take(&mut projection.naming.used_inputs);
+    Ok(Operand { expression, inputs })
+}

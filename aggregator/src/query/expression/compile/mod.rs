@@ -1,0 +1,737 @@
+//! Compiles SQL text into the tree. Names are bound to the projection. An expression that cannot
+//! work is refused, with the position of the mistake.
+
+mod aggregate;
+pub(super) mod conjuncts;
+pub(super) mod matches;
+mod names;
+pub(super) mod operands;
+
+use std::collections::BTreeSet;
+
+use sqlparser::ast::{
+    self, BinaryOperator, CastKind, CeilFloorKind, DataType, ExactNumberInfo, Expr, Spanned,
+    UnaryOperator,
+};
+use sqlparser::dialect::GenericDialect;
+use sqlparser::parser::Parser;
+use sqlparser::tokenizer::{Token, Tokenizer};
+
+use super::evaluate::lower;
+use super::function::Function;
+use super::{
+    Arithmetic, CastTarget, Comparison, EXPRESSION_BYTES_MAX, EXPRESSION_DEPTH_MAX,
+    EXPRESSION_TOKENS_MAX, Expression, LikePattern, LikeStep, Node, StaticType,
+};
+use crate::formats::decode::Projection;
+use crate::types::decimal::Decimal;
+use crate::types::value::{Value, nearest_double};
+
+pub(crate) use names::returning;
+
+pub use aggregate::{
+    AggregateCall, compile_aggregate, is_aggregate, is_aggregate_call, result_type,
+};
+
+/// Why an expression cannot be compiled, and the position in its text, counted from 1.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{reason}")]
+pub struct CompileError {
+    pub reason: String,
+    pub line: usize,
+    pub column: usize,
+    pub suggestion: Option<String>,
+}
+
+impl CompileError {
+    /// An error about the expression as a whole.
+    pub fn new(reason: impl Into<String>) -> CompileError {
+        CompileError {
+            reason: reason.into(),
+            line: 1,
+            column: 1,
+            suggestion: None,
+        }
+    }
+}
+
+/// A column of a result, as the expressions over results know it.
+#[derive(Clone, Copy, Debug)]
+pub struct ResultName<'n> {
+    pub name: &'n str,
+    /// `None` for a list, which expressions cannot use.
+    pub static_type: Option<StaticType>,
+    /// The canonical text of the aggregate that the column is.
+    pub aggregate: Option<&'n str>,
+}
+
+/// The aggregates that stand inside expressions over results. Each is there only once, however
+/// often it is used.
+#[derive(Debug)]
+pub struct InnerAggregates<'p> {
+    pub projection: &'p mut Projection,
+    pub calls: Vec<AggregateCall>,
+}
+
+impl InnerAggregates<'_> {
+    /// Returns the position of the aggregate.
+    fn add(&mut self, call: AggregateCall) -> usize {
+        let mut known = self.calls.iter();
+        known
+            .position(|known| known.text == call.text)
+            .unwrap_or_else(|| {
+                self.calls.push(call);
+                self.calls.len() - 1
+            })
+    }
+}
+
+/// Compiles a scalar expression; fields that it reads are added to `projection`.
+pub fn compile(text: &str, projection: &mut Projection) -> Result<Expression, CompileError> {
+    let parsed = parse(text)?;
+    let mut compiler = Compiler::new(Scope::Record(projection));
+    compiler.expression(&parsed)
+}
+
+/// Compiles an expression over the columns of a result. It is evaluated over a row whose fields are
+/// these columns, in this order, and then the aggregates that stand inside expressions. Dividing by
+/// zero gives NULL, since a result cannot be bad. Also returns the positions of the fields that the
+/// expression uses.
+pub fn compile_over_results(
+    text: &str,
+    columns: &[ResultName<'_>],
+    inner: &mut InnerAggregates<'_>,
+) -> Result<(Expression, BTreeSet<usize>), CompileError> {
+    let parsed = parse(text)?;
+    let mut used = BTreeSet::new();
+    let mut compiler = Compiler::new(Scope::Result {
+        columns,
+        used: &mut used,
+        inner: Some(inner),
+    });
+    let expression = compiler.expression(&parsed)?;
+    Ok((expression, used))
+}
+
+/// Compiles an expression over the columns of results that are there already, so that nothing can
+/// be aggregated for it. Otherwise like [`compile_over_results`].
+pub fn compile_over_columns(
+    text: &str,
+    columns: &[ResultName<'_>],
+) -> Result<(Expression, BTreeSet<usize>), CompileError> {
+    let parsed = parse(text)?;
+    let mut used = BTreeSet::new();
+    let mut compiler = Compiler::new(Scope::Result {
+        columns,
+        used: &mut used,
+        inner: None,
+    });
+    let expression = compiler.expression(&parsed)?;
+    Ok((expression, used))
+}
+
+/// Checks a condition over the columns of results that are not known yet.
+pub fn check_condition(text: &str) -> Result<(), CompileError> {
+    let parsed = parse(text)?;
+    let mut compiler = Compiler::new(Scope::AnyResult);
+    compiler.expression(&parsed)?.must_be_condition()
+}
+
+/// True if the word is a name without quotes. Many of SQL's keywords are, such as `status`.
+pub(crate) fn is_bare_name(word: &str) -> bool {
+    match parse(word) {
+        Ok(Expr::Identifier(name)) => name.value == word,
+        Ok(Expr::Function(call)) => names::bare_name(&call).is_some(),
+        _ => false,
+    }
+}
+
+pub(crate) fn parse(text: &str) -> Result<Expr, CompileError> {
+    let plain = |reason: String, line, column| CompileError {
+        reason,
+        line,
+        column,
+        suggestion: None,
+    };
+    if text.len() > EXPRESSION_BYTES_MAX {
+        return Err(plain(
+            format!("is longer than {EXPRESSION_BYTES_MAX} bytes"),
+            1,
+            1,
+        ));
+    }
+    let from_parser = |error: sqlparser::parser::ParserError| {
+        // The parser appends the position to its message.
+        let message = error.to_string();
+        let message = message
+            .strip_prefix("sql parser error: ")
+            .unwrap_or(&message);
+        let (reason, place) = message.rsplit_once(" at Line: ").unwrap_or((message, ""));
+        let (line, column) = place.split_once(", Column: ").unwrap_or(("1", "1"));
+        plain(
+            format!("is not an SQL expression: {reason}"),
+            line.parse().unwrap_or(1),
+            column.parse().unwrap_or(1),
+        )
+    };
+    let tokens = Tokenizer::new(&GenericDialect {}, text)
+        .tokenize_with_location()
+        .map_err(|error| from_parser(error.into()))?;
+    let words = tokens
+        .iter()
+        .filter(|token| !matches!(token.token, Token::Whitespace(_)));
+    if words.count() > EXPRESSION_TOKENS_MAX {
+        return Err(plain(
+            format!("has more than {EXPRESSION_TOKENS_MAX} words and signs"),
+            1,
+            1,
+        ));
+    }
+    let mut parser = Parser::new(&GenericDialect {})
+        .with_recursion_limit(EXPRESSION_DEPTH_MAX)
+        .with_tokens_with_locations(tokens);
+    let parsed = parser.parse_expr().map_err(from_parser)?;
+    let next = parser.peek_token();
+    if next.token != Token::EOF {
+        let start = next.span.start;
+        return Err(plain(
+            format!("is not an SQL expression: unexpected '{}'", next.token),
+            start.line as usize,
+            start.column as usize,
+        ));
+    }
+    Ok(parsed)
+}
+
+fn refuse(at: &Expr, reason: impl Into<String>) -> CompileError {
+    let start = at.span().start;
+    CompileError {
+        reason: reason.into(),
+        line: (start.line as usize).max(1),
+        column: (start.column as usize).max(1),
+        suggestion: None,
+    }
+}
+
+fn want(at: &Expr, found: StaticType, wanted: StaticType, user: &str) -> Result<(), CompileError> {
+    if found == wanted || found == StaticType::Unknown || wanted == StaticType::Unknown {
+        return Ok(());
+    }
+    Err(refuse(
+        at,
+        format!(
+            "{user} needs {}, but '{at}' is {}",
+            wanted.name(),
+            found.name()
+        ),
+    ))
+}
+
+struct Compiler<'p, 'i> {
+    scope: Scope<'p, 'i>,
+    /// See [`Expression::needs_level_31`].
+    needs_level_31: bool,
+}
+
+/// The meaning of names.
+enum Scope<'p, 'i> {
+    /// Fields of a record's value, and the record's own columns.
+    Record(&'p mut Projection),
+    /// Columns of a result; `used` collects the positions of those that were named.
+    Result {
+        columns: &'p [ResultName<'p>],
+        used: &'p mut BTreeSet<usize>,
+        /// `None` if the results are there already.
+        inner: Option<&'p mut InnerAggregates<'i>>,
+    },
+    /// Columns of results that are not known yet.
+    AnyResult,
+    /// The events of a pattern's match.
+    Match(matches::MatchScope<'p>),
+}
+
+type Typed = (Node, StaticType);
+
+const NULL: Node = Node::Literal(Value::Null);
+
+impl<'p, 'i> Compiler<'p, 'i> {
+    fn new(scope: Scope<'p, 'i>) -> Compiler<'p, 'i> {
+        Compiler {
+            scope,
+            needs_level_31: false,
+        }
+    }
+
+    fn require_level_31(&mut self) {
+        self.needs_level_31 = true;
+        match &mut self.scope {
+            Scope::Record(projection) => projection.require_level_31(),
+            Scope::Match(scope) => scope.projection.require_level_31(),
+            Scope::Result {
+                inner: Some(inner), ..
+            } => inner.projection.require_level_31(),
+            Scope::Result { inner: None, .. } | Scope::AnyResult => {}
+        }
+    }
+
+    fn expression(&mut self, parsed: &Expr) -> Result<Expression, CompileError> {
+        let (node, static_type) = self.node(parsed, 0)?;
+        Ok(Expression {
+            node,
+            text: parsed.to_string(),
+            static_type,
+            needs_level_31: self.needs_level_31,
+        })
+    }
+
+    fn node(&mut self, expr: &Expr, depth: usize) -> Result<Typed, CompileError> {
+        if depth > EXPRESSION_DEPTH_MAX {
+            return Err(refuse(
+                expr,
+                format!(
+                    "is nested more than {EXPRESSION_DEPTH_MAX} deep; write long OR chains as IN (…)"
+                ),
+            ));
+        }
+        if let Scope::Match(scope) = &mut self.scope
+            && let Some(reference) = scope.reference(expr, depth)?
+        {
+            return Ok(reference);
+        }
+        let depth = depth + 1;
+        let boolean = |node| (node, StaticType::Boolean);
+        Ok(match expr {
+            Expr::Nested(inner) => self.node(inner, depth)?,
+            Expr::Value(value) => {
+                let literal = literal(expr, &value.value)?;
+                if let (Node::Literal(Value::Double(_)), _) = literal {
+                    self.require_level_31();
+                }
+                literal
+            }
+            Expr::TypedString(_) => self.timestamp(expr)?,
+            Expr::Identifier(name) => self.column(expr, std::slice::from_ref(name))?,
+            Expr::CompoundIdentifier(names) => self.column(expr, names)?,
+            Expr::CompoundFieldAccess { root, access_chain } => {
+                self.path(expr, root, access_chain)?
+            }
+            Expr::BinaryOp { left, op, right } => self.binary(expr, left, op, right, depth)?,
+            Expr::UnaryOp {
+                op: UnaryOperator::Not,
+                expr: inner,
+            } => boolean(Node::Not(Box::new(self.typed(
+                inner,
+                StaticType::Boolean,
+                "NOT",
+                depth,
+            )?))),
+            Expr::UnaryOp {
+                op: UnaryOperator::Minus,
+                expr: inner,
+            } => {
+                let inner = self.typed(inner, StaticType::Number, "-", depth)?;
+                (Node::Negate(Box::new(inner)), StaticType::Number)
+            }
+            Expr::UnaryOp {
+                op: UnaryOperator::Plus,
+                expr: inner,
+            } => match self.node(inner, depth)? {
+                (number, StaticType::Number) => (number, StaticType::Number),
+                (node, found) => {
+                    // Negating twice reads a text as a number.
+                    self.check(inner, &node, found, StaticType::Number, "+")?;
+                    let negated = Node::Negate(Box::new(node));
+                    (Node::Negate(Box::new(negated)), StaticType::Number)
+                }
+            },
+            Expr::IsNull(inner) => {
+                boolean(Node::IsNull(Box::new(self.node(inner, depth)?.0), false))
+            }
+            Expr::IsNotNull(inner) => {
+                boolean(Node::IsNull(Box::new(self.node(inner, depth)?.0), true))
+            }
+            Expr::IsUnknown(inner) => boolean(Node::IsNull(
+                Box::new(self.typed(inner, StaticType::Boolean, "IS UNKNOWN", depth)?),
+                false,
+            )),
+            Expr::IsNotUnknown(inner) => boolean(Node::IsNull(
+                Box::new(self.typed(inner, StaticType::Boolean, "IS UNKNOWN", depth)?),
+                true,
+            )),
+            Expr::IsTrue(inner) => self.is_truth(inner, true, false, depth)?,
+            Expr::IsNotTrue(inner) => self.is_truth(inner, true, true, depth)?,
+            Expr::IsFalse(inner) => self.is_truth(inner, false, false, depth)?,
+            Expr::IsNotFalse(inner) => self.is_truth(inner, false, true, depth)?,
+            Expr::IsDistinctFrom(left, right) => {
+                self.comparison(Comparison::DistinctFrom, left, right, depth)?
+            }
+            Expr::IsNotDistinctFrom(left, right) => {
+                self.comparison(Comparison::NotDistinctFrom, left, right, depth)?
+            }
+            Expr::InList {
+                expr: needle,
+                list,
+                negated,
+            } => {
+                let (node, items) = self.compared(needle, &Vec::from_iter(list), depth)?;
+                boolean(Node::InList {
+                    needle: Box::new(node),
+                    list: items,
+                    negated: *negated,
+                })
+            }
+            Expr::Between {
+                expr: inner,
+                negated,
+                low,
+                high,
+            } => {
+                let (value, bounds) = self.compared(inner, &[low, high], depth)?;
+                let mut bounds = bounds.into_iter();
+                let mut bound = || Box::new(bounds.next().unwrap_or(NULL));
+                boolean(Node::Between {
+                    value: Box::new(value),
+                    low: bound(),
+                    high: bound(),
+                    negated: *negated,
+                })
+            }
+            Expr::Like {
+                negated,
+                any: false,
+                expr: inner,
+                pattern,
+                escape_char,
+            }
+            | Expr::ILike {
+                negated,
+                any: false,
+                expr: inner,
+                pattern,
+                escape_char,
+            } => {
+                let text = self.typed(inner, StaticType::String, "LIKE", depth)?;
+                let ignores_case = matches!(expr, Expr::ILike { .. });
+                if ignores_case {
+                    self.require_level_31();
+                }
+                boolean(Node::Like {
+                    text: Box::new(text),
+                    pattern: like_pattern(pattern, escape_char.as_deref(), ignores_case)?,
+                    negated: *negated,
+                })
+            }
+            Expr::Case {
+                operand,
+                conditions,
+                else_result,
+                ..
+            } => {
+                let branches = conditions.iter();
+                let branches = branches.map(|branch| (&branch.condition, &branch.result));
+                let branches: Vec<_> = branches.collect();
+                self.case(operand.as_deref(), &branches, else_result.as_deref(), depth)?
+            }
+            Expr::Cast {
+                kind,
+                expr: inner,
+                data_type,
+                format: None,
+                ..
+            } => {
+                let (target, static_type) = cast_target(expr, data_type)?;
+                let lenient = matches!(kind, CastKind::TryCast | CastKind::SafeCast);
+                (
+                    Node::Cast(Box::new(self.node(inner, depth)?.0), target, lenient),
+                    static_type,
+                )
+            }
+            Expr::Ceil {
+                expr: inner,
+                field: CeilFloorKind::DateTimeField(ast::DateTimeField::NoDateTime),
+            } => self.call(expr, Function::Ceil, &[inner], depth)?,
+            Expr::Floor {
+                expr: inner,
+                field: CeilFloorKind::DateTimeField(ast::DateTimeField::NoDateTime),
+            } => self.call(expr, Function::Floor, &[inner], depth)?,
+            Expr::Substring {
+                expr: inner,
+                substring_from: Some(from),
+                substring_for,
+                ..
+            } => {
+                let mut arguments: Vec<&Expr> = vec![inner, from];
+                arguments.extend(substring_for.as_deref());
+                self.call(expr, Function::Substring, &arguments, depth)?
+            }
+            Expr::Trim {
+                trim_where: None,
+                trim_what: None,
+                expr: inner,
+                trim_characters: None,
+            } => self.call(expr, Function::Trim, &[inner], depth)?,
+            Expr::Function(call) => self.function(expr, call, depth)?,
+            other => {
+                return Err(refuse(
+                    other,
+                    format!("'{other}' is not supported in expressions"),
+                ));
+            }
+        })
+    }
+
+    /// Each branch is its condition, or its value of the operand, and its result.
+    fn case(
+        &mut self,
+        operand: Option<&Expr>,
+        branches: &[(&Expr, &Expr)],
+        otherwise: Option<&Expr>,
+        depth: usize,
+    ) -> Result<Typed, CompileError> {
+        let whens: Vec<&Expr> = branches.iter().map(|(when, _)| *when).collect();
+        let (operand, mut values) = match operand {
+            None => (None, Vec::new().into_iter()),
+            Some(operand) => {
+                let (operand, values) = self.compared(operand, &whens, depth)?;
+                (Some(Box::new(operand)), values.into_iter())
+            }
+        };
+        let mut types = Vec::new();
+        let mut nodes = Vec::with_capacity(branches.len());
+        for (when, then) in branches {
+            let condition = match values.next() {
+                Some(value) => value,
+                None => self.typed(when, StaticType::Boolean, "WHEN", depth)?,
+            };
+            let (result, found) = self.node(then, depth)?;
+            types.push(found);
+            nodes.push((condition, result));
+        }
+        let otherwise = otherwise.map(|last| self.node(last, depth)).transpose()?;
+        types.extend(otherwise.as_ref().map(|(_, found)| *found));
+        types.dedup();
+        let node = Node::Case {
+            operand,
+            branches: nodes,
+            otherwise: Box::new(otherwise.map_or(NULL, |(node, _)| node)),
+        };
+        Ok(match types[..] {
+            [common] => (node, common),
+            _ => (node, StaticType::Unknown),
+        })
+    }
+
+    fn is_truth(
+        &mut self,
+        inner: &Expr,
+        wanted: bool,
+        negated: bool,
+        depth: usize,
+    ) -> Result<Typed, CompileError> {
+        let inner = self.typed(inner, StaticType::Boolean, "IS TRUE/FALSE", depth)?;
+        Ok((
+            Node::IsTruth(Box::new(inner), wanted, negated),
+            StaticType::Boolean,
+        ))
+    }
+
+    fn comparison(
+        &mut self,
+        comparison: Comparison,
+        left: &Expr,
+        right: &Expr,
+        depth: usize,
+    ) -> Result<Typed, CompileError> {
+        let (left, mut right) = self.compared(left, &[right], depth)?;
+        let right = right.pop().unwrap_or(NULL);
+        Ok((
+            Node::Compare(comparison, Box::new(left), Box::new(right)),
+            StaticType::Boolean,
+        ))
+    }
+
+    fn binary(
+        &mut self,
+        expr: &Expr,
+        left: &Expr,
+        operator: &BinaryOperator,
+        right: &Expr,
+        depth: usize,
+    ) -> Result<Typed, CompileError> {
+        let comparison = match operator {
+            BinaryOperator::Eq => Some(Comparison::Equal),
+            BinaryOperator::NotEq => Some(Comparison::NotEqual),
+            BinaryOperator::Lt => Some(Comparison::Less),
+            BinaryOperator::LtEq => Some(Comparison::LessOrEqual),
+            BinaryOperator::Gt => Some(Comparison::Greater),
+            BinaryOperator::GtEq => Some(Comparison::GreaterOrEqual),
+            _ => None,
+        };
+        if let Some(comparison) = comparison {
+            return self.comparison(comparison, left, right, depth);
+        }
+        let arithmetic = match operator {
+            BinaryOperator::Plus => Some(Arithmetic::Add),
+            BinaryOperator::Minus => Some(Arithmetic::Subtract),
+            BinaryOperator::Multiply => Some(Arithmetic::Multiply),
+            BinaryOperator::Divide => Some(Arithmetic::Divide),
+            BinaryOperator::Modulo => Some(Arithmetic::Modulo),
+            _ => None,
+        };
+        if let Some(arithmetic) = arithmetic {
+            let user = operator.to_string();
+            let left = self.typed(left, StaticType::Number, &user, depth)?;
+            let mut right = self.typed(right, StaticType::Number, &user, depth)?;
+            if matches!(arithmetic, Arithmetic::Divide | Arithmetic::Modulo) {
+                right = self.divisor(right);
+            }
+            return Ok((
+                Node::Arithmetic(arithmetic, Box::new(left), Box::new(right)),
+                StaticType::Number,
+            ));
+        }
+        match operator {
+            BinaryOperator::And | BinaryOperator::Or => {
+                // The parser nests a chain of equal operators to the left. Here the chain becomes
+                // one level.
+                let user = operator.to_string();
+                let mut parts = vec![self.typed(right, StaticType::Boolean, &user, depth)?];
+                let mut rest = left;
+                while let Expr::BinaryOp { left, op, right } = rest
+                    && op == operator
+                {
+                    parts.push(self.typed(right, StaticType::Boolean, &user, depth)?);
+                    rest = left;
+                }
+                parts.push(self.typed(rest, StaticType::Boolean, &user, depth)?);
+                parts.reverse();
+                let node = if *operator == BinaryOperator::And {
+                    Node::And(parts)
+                } else {
+                    Node::Or(parts)
+                };
+                Ok((node, StaticType::Boolean))
+            }
+            BinaryOperator::StringConcat => {
+                let parts = vec![self.node(left, depth)?.0, self.node(right, depth)?.0];
+                Ok((Node::Concat(parts), StaticType::String))
+            }
+            other => Err(refuse(
+                expr,
+                format!("the operator '{other}' is not supported"),
+            )),
+        }
+    }
+}
+
+fn literal(expr: &Expr, value: &ast::Value) -> Result<Typed, CompileError> {
+    Ok(match value {
+        ast::Value::Null => (Node::Literal(Value::Null), StaticType::Unknown),
+        ast::Value::Boolean(value) => (Node::Literal(Value::Bool(*value)), StaticType::Boolean),
+        ast::Value::SingleQuotedString(text) => (
+            Node::Literal(Value::String(text.clone().into())),
+            StaticType::String,
+        ),
+        ast::Value::Number(text, _) => {
+            let padded = if text.starts_with('.') {
+                format!("0{text}")
+            } else {
+                text.trim_end_matches('.').to_string()
+            };
+            let number = Decimal::parse(&padded)
+                .map(Value::from_decimal)
+                .or_else(|error| {
+                    let refusal = || refuse(expr, format!("the number {text} {error}"));
+                    nearest_double(text).ok_or_else(refusal)
+                })?;
+            (Node::Literal(number), StaticType::Number)
+        }
+        other => {
+            return Err(refuse(
+                expr,
+                format!("the literal {other} is not supported"),
+            ));
+        }
+    })
+}
+
+fn string_literal(expr: &Expr) -> Option<&str> {
+    match expr {
+        Expr::Value(value) => match &value.value {
+            ast::Value::SingleQuotedString(text) => Some(text),
+            _ => None,
+        },
+        _ => None,
+    }
+}
+
+fn like_pattern(
+    pattern: &Expr,
+    escape: Option<&Expr>,
+    ignores_case: bool,
+) -> Result<LikePattern, CompileError> {
+    let text = string_literal(pattern)
+        .ok_or_else(|| refuse(pattern, "the LIKE pattern must be a string literal"))?;
+    let escape = escape.map(|escape| {
+        let letter = string_literal(escape).and_then(|text| text.parse::<char>().ok());
+        letter.ok_or_else(|| refuse(escape, "ESCAPE needs one character"))
+    });
+    let escape = escape.transpose()?;
+    let exactly = |letter| match ignores_case {
+        true => LikeStep::Caseless(lower(letter)),
+        false => LikeStep::Char(letter),
+    };
+    let mut steps = Vec::new();
+    let mut letters = text.chars();
+    while let Some(letter) = letters.next() {
+        steps.push(match letter {
+            letter if Some(letter) == escape => {
+                let escaped = letters.next().map(exactly);
+                escaped.ok_or_else(|| refuse(pattern, "the LIKE pattern ends in its escape"))?
+            }
+            '_' => LikeStep::AnyChar,
+            '%' => LikeStep::AnyText,
+            letter => exactly(letter),
+        });
+    }
+    Ok(LikePattern(steps))
+}
+
+fn cast_target(
+    expr: &Expr,
+    data_type: &DataType,
+) -> Result<(CastTarget, StaticType), CompileError> {
+    Ok(match data_type {
+        DataType::BigInt(None) | DataType::Int(None) | DataType::Integer(None) => {
+            (CastTarget::BigInt, StaticType::Number)
+        }
+        DataType::Decimal(info) | DataType::Numeric(info) | DataType::Dec(info) => {
+            let scale = match info {
+                ExactNumberInfo::None => None,
+                ExactNumberInfo::Precision(_) => Some(0),
+                ExactNumberInfo::PrecisionAndScale(_, scale) => Some(
+                    u32::try_from(*scale)
+                        .ok()
+                        .filter(|scale| *scale <= 38)
+                        .ok_or_else(|| refuse(expr, "the scale must be 0 to 38"))?,
+                ),
+            };
+            (CastTarget::Decimal(scale), StaticType::Number)
+        }
+        DataType::Double(_) | DataType::DoublePrecision | DataType::Float(_) => {
+            (CastTarget::Double, StaticType::Number)
+        }
+        DataType::Varchar(None) | DataType::String(None) | DataType::Text => {
+            (CastTarget::String, StaticType::String)
+        }
+        DataType::Boolean | DataType::Bool => (CastTarget::Boolean, StaticType::Boolean),
+        other => {
+            return Err(refuse(
+                expr,
+                format!(
+                    "cannot cast to {other}; known are BIGINT, DECIMAL(p, s), DOUBLE, VARCHAR and BOOLEAN"
+                ),
+            ));
+        }
+    })
+}

@@ -1,0 +1,210 @@
+//! Compiles operands whose reading depends on their use: texts as numbers, times in comparisons
+//! and functions, and fields into which a function looks.
+
+use sqlparser::ast::{self, DataType, Expr};
+
+use super::{CompileError, Compiler, Scope, Typed, refuse, string_literal, want};
+use crate::formats::decode::Projection;
+use crate::formats::decode::naming::TimeField;
+use crate::formats::decode::naming::{FlowColumn, Origin};
+use crate::query::expression::function::Function;
+use crate::query::expression::{Node, StaticType};
+use crate::types::timestamp::read_timestamp;
+use crate::types::value::{Value, read_instant, read_number};
+
+impl Compiler<'_, '_> {
+    /// Compiles an operand of `user` that must have a type.
+    pub(super) fn typed(
+        &mut self,
+        expr: &Expr,
+        wanted: StaticType,
+        user: &str,
+        depth: usize,
+    ) -> Result<Node, CompileError> {
+        let (node, found) = self.node(expr, depth)?;
+        self.check(expr, &node, found, wanted, user)?;
+        Ok(node)
+    }
+
+    pub(super) fn check(
+        &mut self,
+        expr: &Expr,
+        node: &Node,
+        found: StaticType,
+        wanted: StaticType,
+        user: &str,
+    ) -> Result<(), CompileError> {
+        if (found, wanted) != (StaticType::String, StaticType::Number) {
+            return want(expr, found, wanted, user);
+        }
+        if !may_spell_number(node) {
+            return want(expr, found, wanted, user)
+                .map_err(|error| suggest_cast(error, expr, node));
+        }
+        self.require_level_31();
+        Ok(())
+    }
+
+    /// Compiles `first`, and the values with which it is compared. `first` is compiled only once:
+    /// twice at each level of a nested BETWEEN would take for ever.
+    pub(super) fn compared(
+        &mut self,
+        first: &Expr,
+        others: &[&Expr],
+        depth: usize,
+    ) -> Result<(Node, Vec<Node>), CompileError> {
+        let (left, left_type) = self.node(first, depth)?;
+        let (mut nodes, mut types) = (vec![left], vec![left_type]);
+        for other in others {
+            let (right, right_type) = self.node(other, depth)?;
+            let mismatch = || {
+                let (left_type, right_type) = (left_type.name(), right_type.name());
+                let reason =
+                    format!("cannot compare '{first}' ({left_type}) with '{other}' ({right_type})");
+                refuse(first, reason)
+            };
+            let text = match (left_type, right_type) {
+                (StaticType::String, StaticType::Number) => Some((first, &nodes[0])),
+                (StaticType::Number, StaticType::String) => Some((*other, &right)),
+                (StaticType::Unknown, _) | (_, StaticType::Unknown) => None,
+                _ if left_type == right_type => None,
+                _ => return Err(mismatch()),
+            };
+            if let Some((expr, node)) = text {
+                if !may_spell_number(node) && !matches!(node, Node::Literal(Value::Timestamp(_))) {
+                    return Err(suggest_cast(mismatch(), expr, node));
+                }
+                self.require_level_31();
+            }
+            nodes.push(right);
+            types.push(right_type);
+        }
+        let all: Vec<&Expr> = [first].into_iter().chain(others.iter().copied()).collect();
+        self.compare_in_event_time(&all, &types, &mut nodes);
+        let left = nodes.remove(0);
+        Ok((left, nodes))
+    }
+
+    /// Where the job's time field is compared with nothing but times, reads it as the event time. A literal
+    /// without a zone is then in the field's zone.
+    fn compare_in_event_time(
+        &mut self,
+        operands: &[&Expr],
+        types: &[StaticType],
+        nodes: &mut [Node],
+    ) {
+        const BOUNDS: [&str; 4] = ["window_start", "window_end", "match_start", "match_end"];
+        let is_time = |at: usize| match &nodes[at] {
+            Node::Field { name, .. } => {
+                types[at] == StaticType::String && BOUNDS.contains(&&**name)
+            }
+            _ => time_literal(operands[at]).is_some(),
+        };
+        let others: Vec<usize> = (0..nodes.len()).filter(|at| !is_time(*at)).collect();
+        let [only] = others[..] else { return };
+        let Some(field) = self.time_field(&nodes[only]) else {
+            return;
+        };
+        for (expr, node) in operands.iter().zip(nodes) {
+            let Some((text, in_utc)) = time_literal(expr) else {
+                *node = self.as_time(node.clone());
+                continue;
+            };
+            let time = field.read_literal(text);
+            *node = Node::Literal(Value::Timestamp(time.unwrap_or(in_utc)));
+        }
+    }
+
+    /// An operand that is used as a time.
+    pub(super) fn as_time(&mut self, node: Node) -> Node {
+        match self.time_field(&node) {
+            Some(field) => Node::EventTime(Box::new(node), field),
+            None => node,
+        }
+    }
+
+    /// An operand into which a function looks, so that it may be an object or a list.
+    pub(super) fn as_nested(&mut self, node: Node) -> Node {
+        let Some((projection, slot)) = self.record_field(&node) else {
+            return node;
+        };
+        match projection.naming.columns {
+            Some(_) => _ = projection.naming.nested.insert(slot),
+            None => projection.keep_json(slot),
+        }
+        Node::Nested(Box::new(node))
+    }
+
+    fn time_field(&mut self, node: &Node) -> Option<TimeField> {
+        let (projection, slot) = self.record_field(node)?;
+        let (input, path) = match &projection.naming.columns {
+            None => (0, projection.path(slot)),
+            Some(columns) => match columns.get(slot)? {
+                FlowColumn::Of(input, Origin::Path(path)) => (*input, &path[..]),
+                _ => return None,
+            },
+        };
+        let mut fields = projection.naming.time_fields.iter();
+        fields
+            .find(|field| field.input == input && field.path == path)
+            .cloned()
+    }
+
+    /// The projection and the slot, if the node is a field of a record.
+    fn record_field(&mut self, node: &Node) -> Option<(&mut Projection, usize)> {
+        let Node::Field { slot, .. } = node else {
+            return None;
+        };
+        match &mut self.scope {
+            Scope::Record(projection) => Some((projection, *slot)),
+            Scope::Match(scope) => {
+                let slot = scope.field_slot(*slot)?;
+                Some((scope.projection, slot))
+            }
+            Scope::Result { .. } | Scope::AnyResult => None,
+        }
+    }
+
+    /// Compiles `TIMESTAMP '…'` or `DATE '…'`. Results have it as text, so that is its static type.
+    pub(super) fn timestamp(&mut self, expr: &Expr) -> Result<Typed, CompileError> {
+        let Some((_, time)) = time_literal(expr) else {
+            let reason = format!("{expr} is no time; write TIMESTAMP '2026-03-02 10:01:00'");
+            return Err(refuse(expr, reason));
+        };
+        self.require_level_31();
+        Ok((Node::Literal(Value::Timestamp(time)), StaticType::String))
+    }
+}
+
+/// The text of a literal that spells a time, and that time. Without a zone it is in UTC.
+pub(crate) fn time_literal(expr: &Expr) -> Option<(&str, i64)> {
+    let Expr::TypedString(typed) = expr else {
+        let text = string_literal(expr)?;
+        return Some((text, read_instant(text)?));
+    };
+    match (&typed.data_type, &typed.value.value) {
+        (DataType::Timestamp(..) | DataType::Date, ast::Value::SingleQuotedString(text)) => {
+            Some((text, read_timestamp(text)?))
+        }
+        _ => None,
+    }
+}
+
+/// False for the expressions of type string whose use as a number is most likely a mistake.
+fn may_spell_number(node: &Node) -> bool {
+    match node {
+        Node::Literal(Value::String(text)) => read_number(text).is_some(),
+        Node::Literal(_) | Node::Field { .. } | Node::Topic | Node::Call(Function::Hash, _) => {
+            false
+        }
+        _ => true,
+    }
+}
+
+fn suggest_cast(mut error: CompileError, expr: &Expr, node: &Node) -> CompileError {
+    error.suggestion = match node {
+        Node::Field { .. } => Some(format!("if it spells a number: cast({expr} as decimal)")),
+        _ => time_literal(expr).map(|(text, _)| format!("a time is written TIMESTAMP '{text}'")),
+    };
+    error
+}

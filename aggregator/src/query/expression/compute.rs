@@ -1,0 +1,129 @@
+//! Arithmetic and casts over single values.
+
+use std::borrow::Cow;
+
+use super::evaluate::error;
+use super::{Arithmetic, CastTarget, EvaluationError};
+use crate::types::decimal::Decimal;
+use crate::types::value::{Value, read_number};
+
+pub(super) fn arithmetic<'r>(
+    operator: Arithmetic,
+    left: &Value<'_>,
+    right: &Value<'_>,
+) -> Result<Value<'r>, EvaluationError> {
+    let subject = match operator {
+        Arithmetic::Add => "+",
+        Arithmetic::Subtract => "-",
+        Arithmetic::Multiply => "*",
+        Arithmetic::Divide => "/",
+        Arithmetic::Modulo => "%",
+    };
+    if left.is_null() || right.is_null() {
+        return Ok(Value::Null);
+    }
+    if let (Value::Int(left), Value::Int(right)) = (left, right) {
+        let result = match operator {
+            Arithmetic::Add => left.checked_add(*right),
+            Arithmetic::Subtract => left.checked_sub(*right),
+            Arithmetic::Multiply => left.checked_mul(*right),
+            Arithmetic::Divide | Arithmetic::Modulo => None,
+        };
+        if let Some(result) = result {
+            return Ok(Value::Int(result));
+        }
+    }
+    if matches!(left, Value::String(_)) || matches!(right, Value::String(_)) {
+        let number = |value: &Value<'_>| value.to_number().ok_or_else(|| no_number(subject, value));
+        return arithmetic(operator, &number(left)?, &number(right)?);
+    }
+    if matches!(left, Value::Double(_)) || matches!(right, Value::Double(_)) {
+        let double = |value: &Value<'_>| value.to_f64().ok_or_else(|| no_number(subject, value));
+        let (left, right) = (double(left)?, double(right)?);
+        return Ok(Value::Double(match operator {
+            Arithmetic::Add => left + right,
+            Arithmetic::Subtract => left - right,
+            Arithmetic::Multiply => left * right,
+            Arithmetic::Divide => left / right,
+            Arithmetic::Modulo => left % right,
+        }));
+    }
+    let number = |value: &Value<'_>| value.as_decimal().ok_or_else(|| no_number(subject, value));
+    let (left, right) = (number(left)?, number(right)?);
+    let result = match operator {
+        Arithmetic::Add => left.checked_add(right),
+        Arithmetic::Subtract => left.checked_sub(right),
+        Arithmetic::Multiply => left.checked_mul(right),
+        Arithmetic::Divide | Arithmetic::Modulo if right.is_zero() => {
+            return Err(error(subject, "division by zero"));
+        }
+        Arithmetic::Divide => left.checked_div(right),
+        Arithmetic::Modulo => left.checked_rem(right),
+    };
+    result
+        .map(Value::from_decimal)
+        .ok_or_else(|| error(subject, "the result needs more than 38 digits"))
+}
+
+fn no_number(subject: &str, value: &Value<'_>) -> EvaluationError {
+    let found = value.name_as_no_number();
+    error(subject, format!("needs a number, got {found}"))
+}
+
+/// The decimal that stands for a value in a cast. Fraction digits beyond the 38th are rounded.
+fn exact(value: &Value<'_>) -> Option<Decimal> {
+    match value {
+        Value::String(text) => exact(&read_number(text)?),
+        Value::Double(value) => Decimal::from_f64_exact(*value)
+            .or_else(|| Decimal::parse(&value.to_string()).ok())
+            .or_else(|| Decimal::parse(&format!("{value:.38}")).ok()),
+        Value::Bool(value) => Some(Decimal::from(i64::from(*value))),
+        other => other.as_decimal(),
+    }
+}
+
+pub(super) fn cast(value: Value<'_>, target: CastTarget) -> Result<Value<'_>, EvaluationError> {
+    let fail = |value: &Value<'_>, name: &str| {
+        // Without the value itself, so that reasons can be counted.
+        error(
+            "CAST",
+            format!("{} is not {name}", value.name_as_no_number()),
+        )
+    };
+    Ok(match (target, value) {
+        (_, Value::Null) => Value::Null,
+        (CastTarget::String, value @ Value::String(_)) => value,
+        (CastTarget::String, value @ Value::Bytes(_)) => return Err(fail(&value, "text")),
+        (CastTarget::String, value) => Value::String(Cow::Owned(value.to_text().into_owned())),
+        (CastTarget::Double, Value::Double(value)) => Value::Double(value),
+        (CastTarget::Double, Value::String(text)) => {
+            let parsed = text
+                .trim()
+                .parse()
+                .map_err(|_| fail(&Value::String(text.as_ref().into()), "a number"))?;
+            Value::Double(parsed)
+        }
+        (CastTarget::Double, value) => Value::Double(
+            exact(&value)
+                .ok_or_else(|| fail(&value, "a number"))?
+                .to_f64(),
+        ),
+        (CastTarget::BigInt, value) => {
+            // This cuts towards zero, as in Flink.
+            let whole = exact(&value).and_then(|decimal| decimal.truncate(0).to_i64());
+            Value::Int(whole.ok_or_else(|| fail(&value, "a BIGINT"))?)
+        }
+        (CastTarget::Decimal(scale), value) => {
+            let decimal = exact(&value).ok_or_else(|| fail(&value, "a DECIMAL"))?;
+            Value::from_decimal(scale.map_or(decimal, |scale| decimal.round(scale)))
+        }
+        (CastTarget::Boolean, Value::Bool(value)) => Value::Bool(value),
+        (CastTarget::Boolean, Value::String(text)) if text.eq_ignore_ascii_case("true") => {
+            Value::Bool(true)
+        }
+        (CastTarget::Boolean, Value::String(text)) if text.eq_ignore_ascii_case("false") => {
+            Value::Bool(false)
+        }
+        (CastTarget::Boolean, value) => return Err(fail(&value, "a BOOLEAN")),
+    })
+}

@@ -1,0 +1,463 @@
+//! Evaluation: SQL's three-valued logic over one decoded row.
+
+use std::borrow::Cow;
+use std::cmp::Ordering;
+
+use super::compute::{arithmetic, cast};
+use super::function::{Function, append_text};
+use super::{Arithmetic, Comparison, EvaluationError, Expression, LikePattern, LikeStep, Node};
+use crate::formats::decode::{Field, Row, text_or_bytes};
+use crate::types::value::{Value, nearest_double};
+
+impl Expression {
+    /// The value for a row. Text borrows from the row or the expression wherever it can.
+    pub fn evaluate<'r>(&'r self, row: &'r Row<'_>) -> Result<Value<'r>, EvaluationError> {
+        evaluate(&self.node, row)
+    }
+
+    /// Passes the value for a row to `look`, by reference where it lies in the row or the
+    /// expression.
+    #[inline]
+    pub fn look<T>(
+        &self,
+        row: &Row<'_>,
+        look: impl FnOnce(&Value<'_>) -> T,
+    ) -> Result<T, EvaluationError> {
+        match in_place(&self.node, row) {
+            Some(value) => Ok(look(value)),
+            None => Ok(look(&evaluate(&self.node, row)?)),
+        }
+    }
+
+    /// The result of a predicate: TRUE passes, FALSE and NULL do not.
+    pub fn evaluate_predicate(&self, row: &Row<'_>) -> Result<bool, EvaluationError> {
+        Ok(truth(&self.node, row)? == Some(true))
+    }
+
+    /// True if the value is not NULL. Objects and arrays count as present, although they have no
+    /// value of their own.
+    pub fn is_present(&self, row: &Row<'_>) -> Result<bool, EvaluationError> {
+        Ok(!is_null(&self.node, row)?)
+    }
+}
+
+pub(super) fn error(subject: &str, reason: impl Into<String>) -> EvaluationError {
+    EvaluationError {
+        subject: subject.to_string(),
+        reason: reason.into(),
+    }
+}
+
+/// Over a result, what cannot be computed is NULL (see [`Row::errors_are_null`]). So it is over a
+/// record with `from.bad_values: null`, where it is counted. This is applied to each node, so that
+/// one part of a condition cannot decide the whole.
+fn or_null<T>(
+    result: Result<T, EvaluationError>,
+    null: T,
+    row: &Row<'_>,
+) -> Result<T, EvaluationError> {
+    match result {
+        Err(_) if row.errors_are_null || row.tolerate_bad_value() => Ok(null),
+        result => result,
+    }
+}
+
+fn evaluate<'r>(node: &'r Node, row: &'r Row<'_>) -> Result<Value<'r>, EvaluationError> {
+    or_null(try_evaluate(node, row), Value::Null, row)
+}
+
+/// The value of a field or a literal, where it lies.
+#[inline]
+fn in_place<'r>(node: &'r Node, row: &'r Row<'_>) -> Option<&'r Value<'r>> {
+    match node {
+        Node::Literal(value) => Some(value),
+        Node::Field { slot, .. } => match row.field(*slot) {
+            Field::Value(value) => Some(value),
+            _ => None,
+        },
+        _ => None,
+    }
+}
+
+/// The value of a node that is only looked at. Fields and literals, which most operands are, stay
+/// where they lie.
+#[inline]
+fn operand<'r>(node: &'r Node, row: &'r Row<'_>) -> Result<Cow<'r, Value<'r>>, EvaluationError> {
+    match in_place(node, row) {
+        Some(value) => Ok(Cow::Borrowed(value)),
+        None => evaluate(node, row).map(Cow::Owned),
+    }
+}
+
+fn try_evaluate<'r>(node: &'r Node, row: &'r Row<'_>) -> Result<Value<'r>, EvaluationError> {
+    let record = row.record();
+    Ok(match node {
+        Node::Literal(value) => value.reborrow(),
+        Node::Field { slot, name } => field_value(row.field(*slot), name)?,
+        Node::Nested(inner) => match field_of(inner, row) {
+            Some(Field::Nested(json)) => Value::of_nested(Cow::Borrowed(json)),
+            _ => evaluate(inner, row)?,
+        },
+        Node::EventTime(inner, field) => {
+            let value = evaluate(inner, row)?;
+            field
+                .read(&value, record.timestamp)
+                .map_or(value, Value::Timestamp)
+        }
+        Node::Key => match &row.key {
+            Some(key) => key.reborrow(),
+            None => text_or_bytes(record.key),
+        },
+        Node::WholeValue => match &row.value_as_json {
+            Some(json) => Value::String(Cow::Borrowed(json)),
+            None => text_or_bytes(record.value),
+        },
+        Node::Timestamp => Value::Int(record.timestamp),
+        Node::Partition => Value::Int(record.partition.into()),
+        Node::Offset => Value::Int(record.offset),
+        Node::Topic => Value::String(Cow::Borrowed(&row.topic)),
+        // If several headers have this name, the last one counts, as in Kafka's `lastHeader`.
+        Node::Header(name) => text_or_bytes(
+            row.headers
+                .iter()
+                .rev()
+                .find(|(header, _)| *header == &**name)
+                .and_then(|(_, value)| *value),
+        ),
+        Node::Not(_)
+        | Node::And(_)
+        | Node::Or(_)
+        | Node::Compare(..)
+        | Node::IsNull(..)
+        | Node::IsTruth(..)
+        | Node::InList { .. }
+        | Node::Between { .. }
+        | Node::Like { .. } => truth(node, row)?.map_or(Value::Null, Value::Bool),
+        Node::Arithmetic(operator, left, right) => {
+            arithmetic(*operator, &*operand(left, row)?, &*operand(right, row)?)?
+        }
+        Node::Negate(inner) => match evaluate(inner, row)? {
+            Value::Double(value) => Value::Double(-value),
+            value => arithmetic(Arithmetic::Subtract, &Value::Int(0), &value)?,
+        },
+        Node::Concat(parts) => {
+            let mut text = String::new();
+            for part in parts {
+                match evaluate(part, row)? {
+                    Value::Null => return Ok(Value::Null),
+                    value => append_text(&value, &mut text),
+                }
+            }
+            Value::String(Cow::Owned(text))
+        }
+        Node::Case {
+            operand,
+            branches,
+            otherwise,
+        } => evaluate(chosen(operand.as_deref(), branches, otherwise, row)?, row)?,
+        Node::Cast(inner, _, true)
+            if field_of(inner, row).is_some_and(|field| field_value(field, "").is_err()) =>
+        {
+            Value::Null
+        }
+        Node::Cast(inner, target, lenient) => match cast(evaluate(inner, row)?, *target) {
+            Err(_) if *lenient => Value::Null,
+            result => result?,
+        },
+        Node::Call(Function::Coalesce, arguments) => {
+            for argument in arguments {
+                let value = evaluate(argument, row)?;
+                if !value.is_null() {
+                    return Ok(value);
+                }
+            }
+            Value::Null
+        }
+        Node::Prepared(call) => {
+            let (function, first, second) = &**call;
+            function.apply(&*operand(first, row)?, &*operand(second, row)?)?
+        }
+        Node::Call(function, arguments) => function.apply(
+            arguments
+                .iter()
+                .map(|argument| evaluate(argument, row))
+                .collect::<Result<_, _>>()?,
+        )?,
+    })
+}
+
+fn field_of<'r>(node: &Node, row: &'r Row<'_>) -> Option<&'r Field<'r>> {
+    match node {
+        Node::Field { slot, .. } => Some(row.field(*slot)),
+        _ => None,
+    }
+}
+
+#[inline]
+fn field_value<'r>(field: &'r Field<'_>, name: &str) -> Result<Value<'r>, EvaluationError> {
+    Ok(match field {
+        Field::Value(value) => value.reborrow(),
+        Field::Instant(time) => {
+            Value::String(crate::types::timestamp::timestamp_text(*time).into())
+        }
+        Field::Array => return Err(not_single(name, "an array")),
+        Field::Object => return Err(not_single(name, "an object")),
+        Field::Nested(json) => {
+            let kind = Value::of_nested(Cow::Borrowed(json)).type_name();
+            return Err(not_single(name, kind));
+        }
+        Field::NoContainer(kind) => {
+            return Err(error(name, format!("the path leads through {kind}")));
+        }
+        Field::NumberOutOfRange(text) => nearest_double(text).ok_or_else(|| match *text {
+            "" => error(name, "the number needs more than 38 digits"),
+            _ => error(name, "the number is NaN or infinite"),
+        })?,
+    })
+}
+
+fn not_single(name: &str, kind: &str) -> EvaluationError {
+    error(name, format!("is {kind}, not a single value"))
+}
+
+/// The result of the first branch of a CASE whose condition is true, or whose value equals that of
+/// the operand. Without such a branch, the result of ELSE.
+fn chosen<'n>(
+    operand: Option<&Node>,
+    branches: &'n [(Node, Node)],
+    otherwise: &'n Node,
+    row: &Row<'_>,
+) -> Result<&'n Node, EvaluationError> {
+    let operand = operand.map(|operand| evaluate(operand, row)).transpose()?;
+    for (condition, result) in branches {
+        let is_chosen = match &operand {
+            None => truth(condition, row)?,
+            Some(operand) => compare_with(Comparison::Equal, operand, condition, row)?,
+        };
+        if is_chosen == Some(true) {
+            return Ok(result);
+        }
+    }
+    Ok(otherwise)
+}
+
+/// A truth value: `None` is SQL's UNKNOWN.
+fn truth(node: &Node, row: &Row<'_>) -> Result<Option<bool>, EvaluationError> {
+    or_null(try_truth(node, row), None, row)
+}
+
+fn try_truth(node: &Node, row: &Row<'_>) -> Result<Option<bool>, EvaluationError> {
+    Ok(match node {
+        Node::Not(inner) => truth(inner, row)?.map(|value| !value),
+        Node::And(parts) => junction(parts, row, false)?,
+        Node::Or(parts) => junction(parts, row, true)?,
+        Node::Compare(comparison, left, right) => {
+            match (in_place(left, row), in_place(right, row)) {
+                (Some(left), Some(right)) => compare(*comparison, left, right)?,
+                _ => compare(*comparison, &evaluate(left, row)?, &evaluate(right, row)?)?,
+            }
+        }
+        Node::IsNull(inner, negated) => Some(is_null(inner, row)? != *negated),
+        Node::IsTruth(inner, wanted, negated) => {
+            Some((truth(inner, row)? == Some(*wanted)) != *negated)
+        }
+        Node::InList {
+            needle,
+            list,
+            negated,
+        } => {
+            let needle = operand(needle, row)?;
+            let mut found = Some(false);
+            for item in list {
+                match compare_with(Comparison::Equal, &needle, item, row)? {
+                    Some(true) => {
+                        found = Some(true);
+                        break;
+                    }
+                    None => found = None,
+                    Some(false) => {}
+                }
+            }
+            found.map(|found| found != *negated)
+        }
+        Node::Between {
+            value,
+            low,
+            high,
+            negated,
+        } => {
+            let value = evaluate(value, row)?;
+            let above = compare_with(Comparison::GreaterOrEqual, &value, low, row)?;
+            let within = if above == Some(false) {
+                above
+            } else {
+                match compare_with(Comparison::LessOrEqual, &value, high, row)? {
+                    Some(true) => above,
+                    below => below,
+                }
+            };
+            within.map(|within| within != *negated)
+        }
+        Node::Like {
+            text,
+            pattern,
+            negated,
+        } => match &*operand(text, row)? {
+            Value::Null => None,
+            Value::String(text) => Some(pattern.matches(text) != *negated),
+            other => {
+                return Err(error(
+                    "LIKE",
+                    format!("needs a string, got {}", other.type_name()),
+                ));
+            }
+        },
+        other => match &*operand(other, row)? {
+            Value::Null => None,
+            Value::Bool(value) => Some(*value),
+            value => {
+                let subject = if let Node::Field { name, .. } = other {
+                    name
+                } else {
+                    "condition"
+                };
+                return Err(error(
+                    subject,
+                    format!("needs a boolean, got {}", value.type_name()),
+                ));
+            }
+        },
+    })
+}
+
+/// Evaluates AND (`absorbing` is false) or OR (`absorbing` is true). A part with the absorbing
+/// value decides the result at once. Otherwise the result is unknown if any part is.
+fn junction(
+    parts: &[Node],
+    row: &Row<'_>,
+    absorbing: bool,
+) -> Result<Option<bool>, EvaluationError> {
+    let mut result = Some(!absorbing);
+    for part in parts {
+        match truth(part, row)? {
+            Some(value) if value == absorbing => return Ok(Some(absorbing)),
+            Some(_) => {}
+            None => result = None,
+        }
+    }
+    Ok(result)
+}
+
+/// Objects and arrays are not NULL, and neither is a number with too many digits.
+fn is_null(node: &Node, row: &Row<'_>) -> Result<bool, EvaluationError> {
+    if let Some(Field::Object | Field::Array | Field::Nested(_) | Field::NumberOutOfRange(_)) =
+        field_of(node, row)
+    {
+        return Ok(false);
+    }
+    // An aggregate with a FILTER is compiled to a CASE.
+    if let Node::Case {
+        operand,
+        branches,
+        otherwise,
+    } = node
+    {
+        let result = chosen(operand.as_deref(), branches, otherwise, row)?;
+        return is_null(result, row);
+    }
+    Ok(operand(node, row)?.is_null())
+}
+
+/// Compares a value that is already computed with a part of the expression.
+fn compare_with(
+    comparison: Comparison,
+    left: &Value<'_>,
+    right: &Node,
+    row: &Row<'_>,
+) -> Result<Option<bool>, EvaluationError> {
+    let compared = compare(comparison, left, &*operand(right, row)?);
+    or_null(compared, None, row)
+}
+
+pub(super) fn compare(
+    comparison: Comparison,
+    left: &Value<'_>,
+    right: &Value<'_>,
+) -> Result<Option<bool>, EvaluationError> {
+    if left.is_null() || right.is_null() {
+        let same = left.is_null() && right.is_null();
+        return Ok(match comparison {
+            Comparison::DistinctFrom => Some(!same),
+            Comparison::NotDistinctFrom => Some(same),
+            _ => None,
+        });
+    }
+    let order = left.compare_as_written(right);
+    let order = order.ok_or_else(|| error("comparison", incomparable(left, right)))?;
+    Ok(Some(comparison.holds(order)))
+}
+
+/// The reason why two values cannot be compared.
+pub(super) fn incomparable(left: &Value<'_>, right: &Value<'_>) -> String {
+    let name = |value: &Value<'_>, other: &Value<'_>| match other.is_number() {
+        true => value.name_as_no_number(),
+        false => value.type_name(),
+    };
+    let (left, right) = (name(left, right), name(right, left));
+    format!("cannot compare {left} with {right}")
+}
+
+impl Comparison {
+    #[inline]
+    pub(super) fn holds(self, order: Ordering) -> bool {
+        match self {
+            Comparison::Equal | Comparison::NotDistinctFrom => order == Ordering::Equal,
+            Comparison::NotEqual | Comparison::DistinctFrom => order != Ordering::Equal,
+            Comparison::Less => order == Ordering::Less,
+            Comparison::LessOrEqual => order != Ordering::Greater,
+            Comparison::Greater => order == Ordering::Greater,
+            Comparison::GreaterOrEqual => order != Ordering::Less,
+        }
+    }
+}
+
+/// The form in which ILIKE compares a character.
+pub(super) fn lower(letter: char) -> char {
+    letter.to_lowercase().next().unwrap_or(letter)
+}
+
+impl LikePattern {
+    /// Matches greedily, and goes back only to the last `%`. There is no recursion, and the time is
+    /// at most proportional to text length times pattern length.
+    pub(crate) fn matches(&self, text: &str) -> bool {
+        let steps = &self.0;
+        let (mut at, mut rest) = (0, text.chars());
+        let mut retry: Option<(usize, std::str::Chars<'_>)> = None;
+        loop {
+            let before = rest.clone();
+            match (steps.get(at), rest.next()) {
+                (Some(LikeStep::AnyText), _) => {
+                    rest = before.clone();
+                    retry = Some((at + 1, before));
+                    at += 1;
+                }
+                (None, None) => return true,
+                (Some(LikeStep::AnyChar), Some(_)) => at += 1,
+                (Some(LikeStep::Char(wanted)), Some(found)) if *wanted == found => at += 1,
+                (Some(LikeStep::Caseless(wanted)), Some(found)) if *wanted == lower(found) => {
+                    at += 1
+                }
+                _ => {
+                    let Some((step, from)) = &mut retry else {
+                        return false;
+                    };
+                    if from.next().is_none() {
+                        return false;
+                    }
+                    at = *step;
+                    rest = from.clone();
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,332 @@
+//! SQL expressions over a record, compiled to a small tree that is evaluated without allocating in
+//! the common cases.
+//!
+//! The language is SQL's (parsed by `sqlparser`). Names are fields of the record's JSON value:
+//! `amount`, `customer.country`, `items[1].price` (arrays count from 1, as in SQL and Flink). A
+//! name in double quotes may contain any characters. The record's own columns are `_key`,
+//! `_timestamp` (milliseconds), `_partition`, `_offset`, `_topic` and `header('name')`; in double
+//! quotes, such a name is an ordinary field.
+//!
+//! NULL follows SQL's three-valued logic. Numbers are exact: `/` divides decimals (`5 / 2` is
+//! `2.5`, because JSON does not distinguish `5` from `5.0`). A text that spells a number is that
+//! number wherever only a number makes sense, and texts that spell times are compared as instants.
+//! Any other value of the wrong type is an error that makes the record bad, unless
+//! `from.bad_values` makes it NULL.
+//!
+//! The same language serves for expressions over the columns of a result
+//! ([`compile_over_results`]).
+
+mod columns;
+mod compile;
+mod compute;
+mod evaluate;
+mod function;
+mod naming;
+mod time_field;
+
+pub(crate) use columns::Column;
+pub(crate) use compile::conjuncts::{Conjunct, compile_conjuncts};
+pub(crate) use compile::matches::{MatchExpression, Register, RegisterKind, compile_over_match};
+pub(crate) use compile::operands::time_literal;
+pub use compile::{
+    AggregateCall, CompileError, InnerAggregates, ResultName, check_condition, compile,
+    compile_aggregate, compile_over_columns, compile_over_results, is_aggregate, is_aggregate_call,
+    result_type,
+};
+pub(crate) use compile::{is_bare_name, parse, returning};
+
+use crate::formats::decode::naming::TimeField;
+use crate::types::value::Value;
+pub(crate) use function::Function;
+use function::Prepared;
+
+/// The longest text of an expression, in bytes.
+pub const EXPRESSION_BYTES_MAX: usize = 4096;
+/// The most words and signs in an expression. This bounds the parser's tree, which is walked by
+/// recursion.
+pub const EXPRESSION_TOKENS_MAX: usize = 400;
+/// The deepest nesting of an expression; a chain of ANDs or ORs counts as one level.
+pub const EXPRESSION_DEPTH_MAX: usize = 50;
+
+/// An expression's type, as far as it is known before any record is seen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StaticType {
+    /// Depends on the record.
+    Unknown,
+    Boolean,
+    Number,
+    String,
+}
+
+impl StaticType {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            StaticType::Unknown => "of unknown type",
+            StaticType::Boolean => "a boolean",
+            StaticType::Number => "a number",
+            StaticType::String => "a string",
+        }
+    }
+}
+
+/// A compiled expression. Belongs to the [`Projection`](crate::formats::decode::Projection) that it
+/// was compiled with.
+#[derive(Clone, Debug)]
+pub struct Expression {
+    pub(crate) node: Node,
+    pub(crate) text: String,
+    pub(crate) static_type: StaticType,
+    needs_level_31: bool,
+}
+
+impl Expression {
+    /// The canonical SQL text.
+    pub fn text(&self) -> &str {
+        &self.text
+    }
+
+    pub fn static_type(&self) -> StaticType {
+        self.static_type
+    }
+
+    /// True if it has a function, an operator or a literal that brokers below metadata.version 31
+    /// refuse.
+    pub fn needs_level_31(&self) -> bool {
+        self.needs_level_31
+    }
+
+    /// The slot of the field, if the expression is a field and nothing else.
+    pub(crate) fn field_slot(&self) -> Option<usize> {
+        match &self.node {
+            Node::Field { slot, .. } => Some(*slot),
+            _ => None,
+        }
+    }
+
+    /// True if both always give the same value. Their texts may differ.
+    pub(crate) fn is_same(&self, other: &Expression) -> bool {
+        self.node == other.node
+    }
+
+    /// The record's value as a whole.
+    pub(crate) fn whole_value() -> Expression {
+        Expression {
+            node: Node::WholeValue,
+            text: "value".to_string(),
+            static_type: StaticType::String,
+            needs_level_31: false,
+        }
+    }
+
+    /// An expression that nobody has written.
+    pub(crate) fn of_node(node: Node) -> Expression {
+        Expression {
+            node,
+            text: String::new(),
+            static_type: StaticType::Unknown,
+            needs_level_31: false,
+        }
+    }
+
+    /// What the first comparison in a condition is about: its left side, or the right one if the
+    /// left one is a constant. Those of fields before `first_slot` count only if there are no
+    /// others. `None` if there is no comparison.
+    pub(crate) fn compared(&self, first_slot: usize) -> Option<Expression> {
+        let is_wanted = |node: &Node| match node {
+            Node::Field { slot, .. } => *slot >= first_slot,
+            _ => true,
+        };
+        let found = self.node.compared(&is_wanted);
+        let node = found.or_else(|| self.node.compared(&|_| true))?;
+        Some(Expression::of_node(node.clone()))
+    }
+
+    /// The name of the field, if the expression is a field and nothing else.
+    pub(crate) fn field_name(&self) -> Option<&str> {
+        match &self.node {
+            Node::Field { name, .. } => Some(name),
+            _ => None,
+        }
+    }
+
+    /// If a condition does nothing but compare a field with a number by size: the field, whether
+    /// the condition holds above the number, and the number.
+    pub(crate) fn limit(&self) -> Option<(&str, bool, f64)> {
+        let Node::Compare(comparison, left, right) = &self.node else {
+            return None;
+        };
+        let is_greater = match comparison {
+            Comparison::Greater | Comparison::GreaterOrEqual => true,
+            Comparison::Less | Comparison::LessOrEqual => false,
+            _ => return None,
+        };
+        match (&**left, &**right) {
+            (Node::Field { name, .. }, Node::Literal(number)) => {
+                Some((name, is_greater, number.to_f64()?))
+            }
+            (Node::Literal(number), Node::Field { name, .. }) => {
+                Some((name, !is_greater, number.to_f64()?))
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns an error if the expression is known to be no number.
+    pub fn must_be_number(&self) -> Result<(), CompileError> {
+        match self.static_type {
+            StaticType::Number | StaticType::Unknown => Ok(()),
+            other => Err(CompileError::new(format!(
+                "must be a number, but is {}",
+                other.name()
+            ))),
+        }
+    }
+
+    /// Returns an error if the expression is known to be no condition.
+    pub fn must_be_condition(&self) -> Result<(), CompileError> {
+        match self.static_type {
+            StaticType::Boolean | StaticType::Unknown => Ok(()),
+            other => Err(CompileError::new(format!(
+                "must be a condition, but is {}",
+                other.name()
+            ))),
+        }
+    }
+}
+
+/// Why an expression could not be evaluated for a record. The record is then bad.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{subject}: {reason}")]
+pub struct EvaluationError {
+    /// The field, or the part of the expression, that failed.
+    pub subject: String,
+    pub reason: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Comparison {
+    Equal,
+    NotEqual,
+    Less,
+    LessOrEqual,
+    Greater,
+    GreaterOrEqual,
+    DistinctFrom,
+    NotDistinctFrom,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Arithmetic {
+    Add,
+    Subtract,
+    Multiply,
+    Divide,
+    Modulo,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CastTarget {
+    BigInt,
+    /// The number of fraction digits; `None` keeps them all.
+    Decimal(Option<u32>),
+    Double,
+    String,
+    Boolean,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Node {
+    Literal(Value<'static>),
+    Field {
+        slot: usize,
+        name: Box<str>,
+    },
+    /// A field into which a function looks, so that an object or a list is a value.
+    Nested(Box<Node>),
+    /// The job's time field, as the timestamp that the job reads in it.
+    EventTime(Box<Node>, TimeField),
+    Key,
+    /// The record's value, as it is.
+    WholeValue,
+    Timestamp,
+    Partition,
+    Offset,
+    Topic,
+    Header(Box<str>),
+    Not(Box<Node>),
+    And(Vec<Node>),
+    Or(Vec<Node>),
+    Compare(Comparison, Box<Node>, Box<Node>),
+    /// `IS NULL`, or `IS NOT NULL` if the flag is true.
+    IsNull(Box<Node>, bool),
+    /// `IS [NOT] TRUE/FALSE`: the truth value asked for, and whether it is negated.
+    IsTruth(Box<Node>, bool, bool),
+    InList {
+        needle: Box<Node>,
+        list: Vec<Node>,
+        negated: bool,
+    },
+    Between {
+        value: Box<Node>,
+        low: Box<Node>,
+        high: Box<Node>,
+        negated: bool,
+    },
+    Like {
+        text: Box<Node>,
+        pattern: LikePattern,
+        negated: bool,
+    },
+    Arithmetic(Arithmetic, Box<Node>, Box<Node>),
+    Negate(Box<Node>),
+    Concat(Vec<Node>),
+    Case {
+        /// The value that the branches compare with theirs. Without it, the branches begin with
+        /// conditions.
+        operand: Option<Box<Node>>,
+        branches: Vec<(Node, Node)>,
+        otherwise: Box<Node>,
+    },
+    Cast(Box<Node>, CastTarget, bool),
+    Call(Function, Vec<Node>),
+    Prepared(Box<(Prepared, Node, Node)>),
+}
+
+impl Node {
+    /// See [`Expression::compared`].
+    fn compared(&self, is_wanted: &dyn Fn(&Node) -> bool) -> Option<&Node> {
+        let found: &Node = match self {
+            Node::Compare(_, left, right) => match **left {
+                Node::Literal(_) => right,
+                _ => left,
+            },
+            Node::Between { value, .. } => value,
+            Node::InList { needle, .. } => needle,
+            Node::Like { text, .. } => text,
+            Node::Not(inner) | Node::IsTruth(inner, ..) => return inner.compared(is_wanted),
+            Node::And(parts) | Node::Or(parts) => {
+                return parts.iter().find_map(|part| part.compared(is_wanted));
+            }
+            _ => return None,
+        };
+        is_wanted(found).then_some(found)
+    }
+}
+
+/// A LIKE pattern: literal characters, `_` and `%`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct LikePattern(pub(crate) Vec<LikeStep>);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum LikeStep {
+    Char(char),
+    /// A character of ILIKE, in lower case.
+    Caseless(char),
+    AnyChar,
+    AnyText,
+}
+
+#[cfg(test)]
+mod job_tests;
+#[cfg(test)]
+mod tests;

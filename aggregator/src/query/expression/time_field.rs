@@ -1,0 +1,75 @@
+//! The time field of a job in expressions. `hour(t)` and a comparison of `t` with a time read it as
+//! the job reads its event time: in `time.unit`, `time.format` and `time.time_zone`.
+
+use std::sync::Arc;
+
+use crate::formats::decode::Projection;
+use crate::formats::decode::naming::{Naming, TimeField};
+use crate::query::declaration::{Declaration, Time, Within};
+use crate::query::event_time::EventTime;
+use crate::types::value::Value;
+
+impl TimeField {
+    /// Those of all inputs whose event time is a plain field.
+    pub fn of_inputs(declaration: &Declaration) -> Vec<TimeField> {
+        let (time, alias) = (&declaration.time, declaration.from.alias.as_deref());
+        let joined = (1..).zip(&declaration.join).filter_map(|(input, join)| {
+            let Some(own) = &join.time else {
+                return TimeField::new(input, time, alias).filter(|_| join.within != Within::Table);
+            };
+            let own = Time {
+                field: own.field.clone(),
+                unit: own.unit.or(time.unit),
+                format: own.format.clone().or(time.format.clone()),
+                time_zone: own.time_zone.clone().or(time.time_zone.clone()),
+                ..time.clone()
+            };
+            TimeField::new(input, &own, join.source.alias.as_deref())
+        });
+        let first = TimeField::new(0, time, alias);
+        first.into_iter().chain(joined).collect()
+    }
+
+    fn new(input: usize, time: &Time, alias: Option<&str>) -> Option<TimeField> {
+        let mut projection = Projection::with_naming(Naming::of_one(alias));
+        let event_time = EventTime::compile(time, &mut projection).ok()?;
+        let EventTime::Field {
+            expression,
+            reading,
+            ..
+        } = event_time
+        else {
+            return None;
+        };
+        let path = projection.path(expression.field_slot()?).to_vec();
+        let without_format = Time {
+            format: None,
+            ..time.clone()
+        };
+        let of_literals = EventTime::compile(&without_format, &mut projection).ok()?;
+        let EventTime::Field {
+            reading: of_literals,
+            ..
+        } = of_literals
+        else {
+            return None;
+        };
+        Some(TimeField {
+            input,
+            path,
+            reading: Arc::new(reading),
+            of_literals: Arc::new(of_literals),
+        })
+    }
+
+    /// The milliseconds since the epoch that a value of the field means. `sent_ms` is the record's
+    /// Kafka timestamp.
+    pub fn read(&self, value: &Value<'_>, sent_ms: i64) -> Option<i64> {
+        self.reading.read(value, sent_ms).ok()
+    }
+
+    /// The same for a literal with which the field is compared.
+    pub fn read_literal(&self, text: &str) -> Option<i64> {
+        self.of_literals.read(&Value::String(text.into()), -1).ok()
+    }
+}

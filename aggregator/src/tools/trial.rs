@@ -1,0 +1,193 @@
+//! Runs a job over some records in memory, to show what it makes of them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::compiled::plan::Plan;
+use crate::engine::combine::{Combiner, CombinerConfig, CombinerCounters};
+use crate::engine::health::{self, Counts, Fates, Warning};
+use crate::engine::merge::{MergeObserved, Merger, MergerConfig, Outputs};
+use crate::formats::decode::DecodeError;
+use crate::windowing::watermark::UNORDERED;
+
+/// Later than all windows and intervals.
+const END_OF_TIME: i64 = i64::MAX / 2;
+
+/// A combiner and a merger without a log between them.
+#[derive(Debug)]
+pub struct Trial {
+    combiner: Combiner<Plan>,
+    merger: Merger<Plan>,
+    now_ms: i64,
+    outputs: Outputs,
+}
+
+impl Trial {
+    /// `sources` has the [`crate::compiled::flow::source_id`] of each partition with records.
+    pub fn new(mut plan: Plan, sources: &[i32], now_ms: i64) -> Trial {
+        // The end of the records would otherwise give a day of empty windows.
+        plan.forget_after_ms = None;
+        let (plan, count) = (Arc::new(plan), sources.len() as i32);
+        let config = CombinerConfig {
+            empty_cover_interval_ms: 0,
+            ..CombinerConfig::new(1, count)
+        };
+        let mut combiner = Combiner::new(Arc::clone(&plan), config);
+        let latest = plan.latest.as_ref();
+        let may_be_revised = latest.is_some_and(|latest| latest.upserts.lag_ms.is_some());
+        for source in sources {
+            combiner.assign_source(*source, 0, 0, now_ms);
+            if may_be_revised {
+                // A revision comes after the results of later windows, and is not late.
+                combiner.set_disorder(*source, UNORDERED);
+            }
+        }
+        Trial {
+            combiner,
+            merger: Merger::new(plan, 0, count, MergerConfig::default()),
+            now_ms,
+            outputs: Outputs::default(),
+        }
+    }
+
+    /// See [`Combiner::pick`].
+    pub fn pick(&self, available: &[i32]) -> Option<i32> {
+        self.combiner.pick(available)
+    }
+
+    /// Takes a batch. The plan must have the schemas of its records.
+    pub fn add(&mut self, source: i32, batch: &Bytes) -> Result<(), String> {
+        while !self
+            .combiner
+            .add_batch(source, batch, self.now_ms)
+            .map_err(|error| error.to_string())?
+            .complete
+        {
+            if let Some(id) = self.combiner.missing_schema() {
+                return Err(format!("schema {id} is not known"));
+            }
+            self.flush()?;
+        }
+        Ok(())
+    }
+
+    /// Call this after the last record of each source partition.
+    pub fn end(&mut self, source: i32) -> Result<(), String> {
+        self.combiner
+            .advance_watermark(source, END_OF_TIME)
+            .map_err(|error| error.to_string())
+    }
+
+    /// What combine has counted so far.
+    pub fn counters(&self) -> &CombinerCounters {
+        self.combiner.counters()
+    }
+
+    /// The outputs and the counters of [`Trial::conclude`].
+    pub fn finish(self) -> Result<(Outputs, CombinerCounters), String> {
+        let outcome = self.conclude()?;
+        Ok((outcome.outputs, outcome.counters))
+    }
+
+    /// Ends the trial.
+    pub fn conclude(mut self) -> Result<Outcome, String> {
+        self.flush()?;
+        Ok(Outcome {
+            outputs: self.outputs,
+            counters: self.combiner.counters().clone(),
+            merge: self.merger.observed(),
+        })
+    }
+
+    fn flush(&mut self) -> Result<(), String> {
+        for batch in self.combiner.flush(self.now_ms) {
+            let values: Vec<&[u8]> = batch.records.iter().map(|record| &record[..]).collect();
+            let offset = self.merger.next_offset();
+            let mut next = Some(self.merger.apply(offset, offset + 1, &values));
+            while let Some(outputs) = next {
+                let outputs = outputs.map_err(|error| error.to_string())?;
+                self.outputs.results.extend(outputs.results);
+                self.outputs.late.extend(outputs.late);
+                self.outputs.dead_letters.extend(outputs.dead_letters);
+                next = (!self.merger.is_done()).then(|| self.merger.go_on());
+            }
+        }
+        Ok(())
+    }
+}
+
+/// What a job made of the records of a trial.
+#[derive(Debug)]
+pub struct Outcome {
+    pub outputs: Outputs,
+    pub counters: CombinerCounters,
+    pub merge: MergeObserved,
+}
+
+/// The records that could not be read for one reason, and the place of one of them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Unreadable {
+    pub count: u64,
+    /// See [`crate::compiled::flow::source_id`].
+    pub source: i32,
+    pub offset: i64,
+}
+
+impl Outcome {
+    /// The records that combine or merge could not read, by reason.
+    pub fn unreadable(&self) -> BTreeMap<&str, Unreadable> {
+        let of_combine = self.counters.bad.iter().map(|(reason, bad)| {
+            let records = Unreadable {
+                count: bad.count,
+                source: bad.latest.source_partition,
+                offset: bad.latest.offset,
+            };
+            (&**reason, records)
+        });
+        let mut reasons: BTreeMap<&str, Unreadable> = of_combine.collect();
+        let dead_letters = self.outputs.dead_letters.iter();
+        for dead in dead_letters.filter(|dead| dead.is_from_merge) {
+            let first = Unreadable {
+                count: 0,
+                source: dead.letter.record.source_partition,
+                offset: dead.letter.record.offset,
+            };
+            reasons.entry(&dead.letter.reason).or_insert(first).count += 1;
+        }
+        reasons
+    }
+
+    /// What became of the records. Tombstones are left out, since nothing is wrong with them.
+    pub fn fates(&self) -> Fates {
+        let mut reasons = self.unreadable();
+        let tombstones = reasons.remove(DecodeError::NoValue.kind());
+        let tombstones = tombstones.map_or(0, |records| records.count);
+        Fates {
+            records: health::rows_in(&self.counters).saturating_sub(tombstones),
+            unreadable: reasons.values().map(|records| records.count).sum(),
+            late: self.outputs.late.len() as u64,
+        }
+    }
+
+    /// The most serious first. `plan` is that of the trial.
+    pub fn warnings(&self, plan: &Plan) -> Vec<Warning> {
+        let counts = Counts {
+            results: self.outputs.results.len() as u64,
+            bad_values: self.counters.observed.bad_values,
+            ..Counts::default()
+        };
+        let counts = counts.with(&self.merge);
+        let mut warnings = health::of_records(plan, &self.counters);
+        warnings.extend(health::of_counts(plan, &counts));
+        let decoded = self.counters.observed.decoded.iter();
+        let has_read_all_inputs = decoded.filter(|rows| **rows > 0).count() == plan.inputs().len();
+        let is_unexplained = warnings.is_empty() && !self.fates().is_mostly_lost();
+        if is_unexplained && counts.results == 0 && has_read_all_inputs {
+            warnings.extend(health::on_no_results(plan));
+        }
+        warnings.sort_by_key(|warning| warning.kind);
+        warnings
+    }
+}

@@ -1,0 +1,84 @@
+//! The levels of the three formats in which a job keeps its state.
+//!
+//! Brokers of two versions may run the same job after each other, and share its internal topic. So
+//! each format has a level. Whoever changes a format in a way that an older program cannot read
+//! raises its level here. (Accumulators are in partial results and in snapshots.) The job's
+//! beginning and each checkpoint say with which levels the job writes ([`Levels`]).
+//!
+//! A program that knows a new level must go on writing the old one until all brokers know the new
+//! one. The cluster's `metadata.version` says when that is: see the broker's `controller/levels`,
+//! where each new format has its place.
+
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+/// A format with a level.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Format {
+    /// The partial results that combine sends to merge; see [`crate::windowing::partial`].
+    Partials,
+    /// The state of a merger; see [`crate::engine::snapshot`].
+    Snapshots,
+    /// How snapshots lie in the log; see the broker's `jobs/internal`.
+    Checkpoints,
+}
+
+/// The levels with which a job writes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Levels {
+    pub partials: u8,
+    pub snapshots: u8,
+    pub checkpoints: u8,
+}
+
+impl Levels {
+    /// The levels that this program reads and writes. It knows no others yet.
+    pub const KNOWN: Levels = Levels {
+        partials: 4,
+        snapshots: 4,
+        checkpoints: 2,
+    };
+
+    /// Fails unless this program reads all three formats.
+    pub fn check(self) -> Result<(), LevelError> {
+        check(Format::Partials, self.partials)?;
+        check(Format::Snapshots, self.snapshots)?;
+        check(Format::Checkpoints, self.checkpoints)
+    }
+}
+
+/// Fails unless this program reads the format at this level.
+pub fn check(format: Format, level: u8) -> Result<(), LevelError> {
+    let (what, known) = match format {
+        Format::Partials => ("partial results", Levels::KNOWN.partials),
+        Format::Snapshots => ("snapshots", Levels::KNOWN.snapshots),
+        Format::Checkpoints => ("checkpoints", Levels::KNOWN.checkpoints),
+    };
+    match level.cmp(&known) {
+        std::cmp::Ordering::Equal => Ok(()),
+        std::cmp::Ordering::Greater => Err(LevelError::Newer { what, level, known }),
+        std::cmp::Ordering::Less => Err(LevelError::Older { what, level, known }),
+    }
+}
+
+/// Why this program cannot read what another version wrote.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+pub enum LevelError {
+    #[error(
+        "the job's {what} were written by a newer version, at level {level}; this one knows level {known}"
+    )]
+    Newer {
+        what: &'static str,
+        level: u8,
+        known: u8,
+    },
+    #[error(
+        "the job's {what} were written by an older version, at level {level}; this one knows level {known}"
+    )]
+    Older {
+        what: &'static str,
+        level: u8,
+        known: u8,
+    },
+}

@@ -1,0 +1,8 @@
+//! Values, times and their encodings, which every other folder uses.
+
+pub mod codec;
+pub mod decimal;
+pub mod diagnostic;
+pub mod levels;
+pub mod timestamp;
+pub mod value;

@@ -1,0 +1,88 @@
+//! The number or the instant that a text spells.
+
+use std::cmp::Ordering;
+
+use super::Value;
+use crate::types::decimal::{Decimal, DecimalError};
+use crate::types::timestamp::read_timestamp;
+
+/// The number in a text such as ` 12 `, `+5`, `.5` or `1E3`: exact if 38 digits hold it, otherwise
+/// the nearest double. `NaN` and the infinities are no numbers here.
+pub fn read_number(text: &str) -> Option<Value<'static>> {
+    let text = text.trim();
+    if let Ok(whole) = text.parse() {
+        return Some(Value::Int(whole));
+    }
+    match Decimal::parse_lenient(text) {
+        Ok(decimal) => Some(Value::from_decimal(decimal)),
+        Err(DecimalError::OutOfRange) => nearest_double(text),
+        Err(DecimalError::Malformed) => None,
+    }
+}
+
+/// `None` if the number is beyond the range of doubles.
+pub(crate) fn nearest_double(number: &str) -> Option<Value<'static>> {
+    let double: f64 = number.parse().ok()?;
+    double.is_finite().then_some(Value::Double(double))
+}
+
+/// True for `1,5` and `1,234.5`. Their meaning depends on the sender's locale.
+pub(super) fn is_number_with_comma(text: &str) -> bool {
+    text.contains(',') && read_number(&text.replace([',', '.'], "")).is_some()
+}
+
+/// The milliseconds since the epoch that a text names. Most other texts are told by a few bytes.
+#[inline]
+pub(crate) fn read_instant(text: &str) -> Option<i64> {
+    may_be_time(text).then(|| read_timestamp(text))?
+}
+
+/// True if a text begins as the spellings of `read_timestamp` do: `2026-03-02`, `20260302T10`,
+/// `02/Mar/2026`, `[02/Mar/2026`, or with the name of a month or a day. Digits alone are no time.
+#[inline]
+fn may_be_time(text: &str) -> bool {
+    let Some(start) = text.as_bytes().first_chunk::<10>() else {
+        return false;
+    };
+    match start {
+        [b'0'..=b'9', _, _, b'0'..=b'9', b'-' | b'/' | b'.', ..]
+        | [b'0'..=b'9', _, b'/' | b' ' | b'-', b'A'..=b'z', ..]
+        | [b'0'..=b'9', b'/' | b' ' | b'-', b'A'..=b'z', ..]
+        | [b'0'..=b'9', .., b'T', _]
+        | [b'[', b'0'..=b'9', ..] => true,
+        [first @ b'A'..=b'W', second, third, ..] => NAMES.contains(&&[*first, *second, *third]),
+        _ => false,
+    }
+}
+
+#[rustfmt::skip]
+const NAMES: [&[u8; 3]; 19] = [
+    b"Mon", b"Tue", b"Wed", b"Thu", b"Fri", b"Sat", b"Sun", b"Jan", b"Feb", b"Mar", b"Apr", b"May",
+    b"Jun", b"Jul", b"Aug", b"Sep", b"Oct", b"Nov", b"Dec",
+];
+
+/// Compares two texts as instants if both spell times, and otherwise by their bytes.
+#[inline]
+pub(super) fn compare_texts(left: &str, right: &str) -> Ordering {
+    if may_be_time(right)
+        && may_be_time(left)
+        && let Some(order) = compare_times(left, right)
+    {
+        return order;
+    }
+    left.cmp(right)
+}
+
+#[inline(never)]
+fn compare_times(left: &str, right: &str) -> Option<Ordering> {
+    let order = read_timestamp(left)?.cmp(&read_timestamp(right)?);
+    Some(order.then_with(|| below_millisecond(left).cmp(below_millisecond(right))))
+}
+
+/// The digits of a time's fraction from the fourth on, without trailing zeros.
+pub(super) fn below_millisecond(time: &str) -> &str {
+    let clock = time.split_once(':').map_or("", |(_, clock)| clock);
+    let fraction = clock.split_once(['.', ',']).map_or("", |(_, rest)| rest);
+    let digits = fraction.bytes().take_while(u8::is_ascii_digit).count();
+    fraction.get(3..digits).unwrap_or("").trim_end_matches('0')
+}

@@ -1,0 +1,165 @@
+//! Changelog modes: whether the records of a topic add up (append), or replace each other (upsert).
+//!
+//! Any window can be reported again: by the clock on a quiet stream, for late records, or with
+//! `emit`. So the results of every aggregation are upserts, and so are those of a filter over them.
+//! A job that reads such a topic begins with the step [`crate::compiled::plan::Latest`].
+
+use super::check::{CHAIN_JOBS_MAX, SourceTopic, parse};
+use crate::compiled::plan::Plan;
+use crate::query::declaration::{Declaration, ResultKey, Within};
+use crate::query::event_time::EventTime;
+use crate::windowing::window::WindowAssigner;
+
+pub use crate::compiled::upserts::{UpsertKey, Upserts};
+
+/// The upserts in a topic.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Changelog {
+    /// The topic of the aggregation that makes them, and then those of the filters on their way.
+    pub chain: Vec<String>,
+    /// True if the keys lack the window, so that compaction keeps only each group's last one.
+    pub is_keyed_by_group: bool,
+    key: UpsertKey,
+    /// The longest window; `None` for sessions.
+    window_ms: Option<i64>,
+}
+
+impl Changelog {
+    /// `None` if the records of the topic are appended.
+    pub fn of(topic: &str, find: &impl Fn(&str) -> SourceTopic) -> Option<Changelog> {
+        let mut filters = Vec::new();
+        let mut topic = topic.to_owned();
+        for _ in 0..CHAIN_JOBS_MAX {
+            let SourceTopic::Derived(text) = find(&topic) else {
+                return None;
+            };
+            let plan = Plan::compile(&parse(&text).ok()?).ok()?;
+            if !plan.writes_records() {
+                let origin = Changelog::of_aggregation(&plan);
+                return filters.iter().rev().try_fold(origin, Changelog::after);
+            }
+            topic.clone_from(&plan.source.topic);
+            filters.push(plan);
+        }
+        None
+    }
+
+    fn of_aggregation(plan: &Plan) -> Changelog {
+        let has_sessions = matches!(plan.window, WindowAssigner::Session(_));
+        let is_keyed_by_group = plan.key == ResultKey::Group;
+        Changelog {
+            chain: vec![plan.topic.clone()],
+            is_keyed_by_group,
+            key: match has_sessions && is_keyed_by_group {
+                true => UpsertKey::Session,
+                false => UpsertKey::KeyAndTimestamp,
+            },
+            window_ms: (!has_sessions).then(|| plan.window.reach_ms()),
+        }
+    }
+
+    /// The changelog that a job without windows makes of this one.
+    fn after(mut self, filter: &Plan) -> Option<Changelog> {
+        self.upserts_for(filter)?;
+        let keeps_timestamps =
+            matches!(filter.event_time, EventTime::Record) && self.key != UpsertKey::Key;
+        self.key = match keeps_timestamps {
+            true => UpsertKey::KeyAndTimestamp,
+            false if self.is_keyed_by_group => return None,
+            false => UpsertKey::Key,
+        };
+        self.chain.push(filter.topic.clone());
+        Some(self)
+    }
+
+    /// How a job takes these upserts; `None` if it can only append.
+    pub fn upserts_for(&self, plan: &Plan) -> Option<Upserts> {
+        let lag_ms = match &plan.event_time {
+            _ if self.key == UpsertKey::Key => None,
+            time if time.is_end_of_result() => Some(0),
+            EventTime::Field { expression, .. } if expression.text() == "window_start" => {
+                self.window_ms.filter(|_| self.chain.len() == 1)
+            }
+            _ => None,
+        };
+        plan.can_take_upserts().then_some(Upserts {
+            key: self.key,
+            lag_ms,
+        })
+    }
+}
+
+/// How a job is to read its source; `None` if it appends.
+pub fn upserts_of(plan: &Plan, find: &impl Fn(&str) -> SourceTopic) -> Option<Upserts> {
+    Changelog::of(&plan.source.topic, find)?.upserts_for(plan)
+}
+
+/// Warnings about sources whose records replace each other, where the job adds them up.
+pub fn source_warnings(
+    declaration: &Declaration,
+    find: impl Fn(&str) -> SourceTopic,
+    is_compacted: impl Fn(&str) -> bool,
+) -> Vec<String> {
+    let Ok(plan) = Plan::compile(declaration) else {
+        return Vec::new();
+    };
+    let joined = declaration.join.iter();
+    let joined = joined.filter(|join| join.within != Within::Table);
+    let streams = std::iter::once(&declaration.from).chain(joined.map(|join| &join.source));
+    let mut warnings = Vec::new();
+    for source in streams {
+        let topic = &source.topic;
+        let warning = match Changelog::of(topic, &find) {
+            Some(_) if !plan.can_take_upserts() => revisions_are_appended(declaration, topic),
+            Some(changelog) if changelog.is_keyed_by_group && is_compacted(topic) => format!(
+                "topic '{topic}' is compacted and has key: group, so it keeps only the last window \
+                 of each group: a backlog or a reset of this job misses the others; declare it \
+                 with key: window"
+            ),
+            Some(_) if plan.event_time.follows_clock() && !plan.writes_records() => format!(
+                "the results in topic '{topic}' can be revised, and by a clock a revision may count \
+                 in a later window than the result that it replaces; write time: record"
+            ),
+            Some(_) if counts_at_window_end(&plan) => format!(
+                "by window_end, the last result of topic '{topic}' in each window counts in the \
+                 next window; write time: {{ field: window_time }}"
+            ),
+            None if is_compacted(topic) && !plan.writes_records() => format!(
+                "topic '{topic}' is compacted, but this job aggregates it as a stream: each \
+                 version of a key counts, a tombstone takes nothing back, and a reset may give \
+                 other results; to look up its rows, join it as a table"
+            ),
+            _ => continue,
+        };
+        if !warnings.contains(&warning) {
+            warnings.push(warning);
+        }
+    }
+    warnings
+}
+
+fn counts_at_window_end(plan: &Plan) -> bool {
+    let EventTime::Field { expression, .. } = &plan.event_time else {
+        return false;
+    };
+    !plan.writes_records() && expression.text() == "window_end"
+}
+
+fn revisions_are_appended(declaration: &Declaration, topic: &str) -> String {
+    let (step, remedy) = if !declaration.join.is_empty() {
+        (
+            "a join",
+            "join the source records before they are aggregated",
+        )
+    } else if declaration.pattern.is_some() {
+        ("a pattern", "match the source records, or use alert rules")
+    } else if !declaration.key_columns.is_empty() {
+        ("a job with its own key", "leave out key")
+    } else {
+        ("unnest without a window", "aggregate in the same job")
+    };
+    format!(
+        "the results in topic '{topic}' can be revised, and {step} takes each revision as a new \
+         record, so a result may count several times; {remedy}"
+    )
+}

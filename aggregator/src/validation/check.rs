@@ -1,0 +1,372 @@
+//! Checks the topic config `aggregation` before it is accepted.
+
+use std::cell::Cell;
+
+use super::change::{Change, check_change};
+pub use super::changelog::source_warnings;
+use super::changelog::upserts_of;
+use crate::compiled::plan::Plan;
+pub use crate::compiled::plan::alerts::compile_rules;
+use crate::compiled::plan::alerts::compile_rules_over;
+use crate::query::declaration::Declaration;
+use crate::types::diagnostic::Diagnostic;
+
+/// Stands for the file name in the mistakes of a declaration:
+/// `aggregation:line:column: field: reason`.
+const FILE_NAME: &str = "aggregation";
+
+/// The most jobs of a chain that are looked at. Jobs may read each other's results in a circle.
+pub const CHAIN_JOBS_MAX: u32 = 16;
+
+/// What is known of the topic that alert rules are judged on.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum SourceTopic {
+    Missing,
+    /// No aggregation makes it.
+    Plain,
+    /// This is its declaration.
+    Derived(String),
+}
+
+impl SourceTopic {
+    /// A topic that exists, with its config `aggregation`.
+    pub fn of(declaration: Option<&str>) -> SourceTopic {
+        match declaration.filter(|text| !text.trim().is_empty()) {
+            None => SourceTopic::Plain,
+            Some(text) => SourceTopic::Derived(text.to_owned()),
+        }
+    }
+}
+
+/// Why a declaration cannot be compiled.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum CompileFailure {
+    /// One line for each mistake.
+    #[error("{0}")]
+    Mistakes(String),
+    /// The rules cannot be judged before there is an aggregation that makes the source topic.
+    #[error("{0}")]
+    NoSource(String),
+}
+
+/// Checks whether the declaration of `topic` may change from `old` to `new`. `partitions` is the
+/// number of partitions that the topic has or will have. Empty text counts as no declaration.
+/// `find` looks up the source topic of alert rules.
+///
+/// Call this for CreateTopics (where `old` is `None`) and for AlterConfigs. The error is meant for
+/// the client. It has one line for each mistake in the text, with line and column in the
+/// declaration and the field.
+pub fn check_aggregation(
+    topic: &str,
+    old: Option<&str>,
+    new: Option<&str>,
+    partitions: i32,
+    find: impl Fn(&str) -> SourceTopic,
+) -> Result<(), String> {
+    let declared = |text: Option<&str>| {
+        text.filter(|text| !text.trim().is_empty())
+            .map(str::to_owned)
+    };
+    let (old, new) = (declared(old), declared(new));
+    let Some(new) = new else {
+        return match old {
+            None => Ok(()),
+            Some(_) => Err(format!(
+                "the aggregation of '{topic}' cannot be taken away: delete the topic instead"
+            )),
+        };
+    };
+    if old.as_deref() == Some(new.as_str()) {
+        return Ok(());
+    }
+    let has_rules = |text: &str| parse(text).ok().map(|declared| !declared.rules.is_empty());
+    if old
+        .as_deref()
+        .and_then(has_rules)
+        .zip(has_rules(&new))
+        .is_some_and(|(old, new)| old != new)
+    {
+        return Err(
+            "rules: a topic holds either alerts or results; declare a new topic".to_owned(),
+        );
+    }
+    let check_partitions = |declared: Option<i32>| match declared {
+        Some(declared) if declared > partitions && old.is_some() => Ok(()),
+        Some(declared) if declared != partitions => Err(format!(
+            "partitions: the declaration says {declared}, but topic '{topic}' has {partitions}"
+        )),
+        _ => Ok(()),
+    };
+    let new = match compile_over(topic, &new, &find) {
+        Ok(new) => new,
+        Err(CompileFailure::NoSource(reason)) => {
+            return match parse(&new) {
+                // The topic may still be created, like the source of any aggregation.
+                Ok(new) if find(&new.from.topic) == SourceTopic::Missing => {
+                    check_partitions(new.partitions)
+                }
+                _ => Err(reason),
+            };
+        }
+        Err(failure) => return Err(failure.to_string()),
+    };
+    check_partitions(new.partitions)?;
+    // A declaration that cannot be compiled has never run, so any other may take its place.
+    let Some(old) = old.and_then(|old| compile_over(topic, &old, &find).ok()) else {
+        return Ok(());
+    };
+    match check_change(&old, &new) {
+        Change::None | Change::Compatible | Change::NeedsFreshState(_) => Ok(()),
+        Change::Refused(reason) => Err(reason),
+    }
+}
+
+/// The parts in which two declarations of a topic differ so that a new version must take over.
+/// `partitions` is the number that the topic has.
+pub fn parts_for_new_version(topic: &str, old: &str, new: &str, partitions: i32) -> Vec<String> {
+    let mut parts = match (compile(topic, old), compile(topic, new)) {
+        (Ok(old), Ok(new)) => match check_change(&old, &new) {
+            Change::NeedsFreshState(parts) => parts,
+            _ => Vec::new(),
+        },
+        // Alert rules change in place, as long as they are judged on the same topic.
+        (Err(_), Err(_)) if source_topic(old) == source_topic(new) => Vec::new(),
+        (Err(_), Err(_)) => vec!["from.topic".to_owned()],
+        _ => vec!["the declaration".to_owned()],
+    };
+    parts.retain(|part| part != "partitions");
+    if parse(new).is_ok_and(|new| new.partitions > Some(partitions)) {
+        parts.push("partitions".to_owned());
+    }
+    parts
+}
+
+/// Checks whether a topic may get more partitions. A derived topic may not, because its groups
+/// would move between partitions.
+pub fn check_partition_growth(topic: &str, aggregation: Option<&str>) -> Result<(), String> {
+    match aggregation {
+        Some(text) if !text.trim().is_empty() => Err(format!(
+            "topic '{topic}' is derived: its groups and their state would move between partitions; raise `partitions` in its declaration instead"
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Compiles the declaration of a topic. The error has one line for each mistake. Alert rules need
+/// [`compile_over`].
+pub fn compile(topic: &str, text: &str) -> Result<Plan, String> {
+    compile_over(topic, text, |_| SourceTopic::Missing).map_err(|failure| failure.to_string())
+}
+
+/// Compiles the declaration of a topic. `find` looks up the source topic of alert rules, and then
+/// the sources of the jobs that lead to it.
+pub fn compile_over(
+    topic: &str,
+    text: &str,
+    find: impl Fn(&str) -> SourceTopic,
+) -> Result<Plan, CompileFailure> {
+    let declaration = parse(text)?;
+    if declaration.topic != topic {
+        return Err(CompileFailure::Mistakes(format!(
+            "{FILE_NAME}: topic: the declaration is of '{}', but this topic is '{topic}'",
+            declaration.topic
+        )));
+    }
+    if declaration.rules.is_empty() {
+        return Plan::compile(&declaration).map_err(|mistakes| in_lines(&mistakes));
+    }
+    let source = &declaration.from.topic;
+    let text = match find(source) {
+        SourceTopic::Derived(text) => text,
+        SourceTopic::Plain => {
+            return Err(CompileFailure::NoSource(format!(
+                "no aggregation makes topic '{source}'; rules are judged on the results of one, so \
+                 name a derived topic in from.topic"
+            )));
+        }
+        SourceTopic::Missing => {
+            return Err(CompileFailure::NoSource(format!(
+                "source topic '{source}' does not exist; apply the declaration that makes it"
+            )));
+        }
+    };
+    let of_source = |failure| {
+        CompileFailure::NoSource(format!(
+            "the declaration of source topic '{source}' has mistakes: {failure}"
+        ))
+    };
+    let made_by = parse(&text).map_err(of_source)?;
+    let plan = compile_rules_over(&declaration, &made_by, |source| {
+        source_disorder_ms(source, &find, &Cell::new(CHAIN_JOBS_MAX))
+    });
+    plan.map_err(|mistakes| in_lines(&mistakes))
+}
+
+/// Compiles a job without rules so that it takes the revisions of its source, if that has any.
+pub fn plan_over(
+    declaration: &Declaration,
+    find: impl Fn(&str) -> SourceTopic,
+) -> Result<Plan, Vec<Diagnostic>> {
+    let plan = Plan::compile(declaration)?;
+    let upserts = upserts_of(&plan, &find);
+    Ok(plan.with_upserts(upserts))
+}
+
+/// How far the results that a job reads lie behind earlier ones, by [`Plan::result_disorder_ms`].
+fn source_disorder_ms(
+    plan: &Plan,
+    find: &impl Fn(&str) -> SourceTopic,
+    jobs_left: &Cell<u32>,
+) -> i64 {
+    let of_source = |source: &str| {
+        let SourceTopic::Derived(text) = find(source) else {
+            return None;
+        };
+        let made_by = compile(source, &text).ok()?;
+        Some(made_by.result_disorder_ms(source_disorder_ms(&made_by, find, jobs_left)))
+    };
+    // Joins make a tree of the chain, so all branches share the bound.
+    let take_job = |_: &&str| jobs_left.replace(jobs_left.get().saturating_sub(1)) > 0;
+    plan.chained_topics()
+        .take_while(take_job)
+        .filter_map(of_source)
+        .max()
+        .unwrap_or(0)
+}
+
+/// The topic that a declaration reads; `None` if the declaration has mistakes.
+pub fn source_topic(text: &str) -> Option<String> {
+    Some(parse(text).ok()?.from.topic)
+}
+
+/// Reads the config `aggregation`.
+pub fn parse(text: &str) -> Result<Declaration, CompileFailure> {
+    let mut declarations =
+        Declaration::parse_all(text, FILE_NAME).map_err(|mistakes| in_lines(&mistakes))?;
+    match (declarations.pop(), declarations.len()) {
+        (Some(declaration), 0) => Ok(declaration),
+        (_, others) => Err(CompileFailure::Mistakes(format!(
+            "{FILE_NAME}: one declaration is needed, not {}",
+            others + 1
+        ))),
+    }
+}
+
+fn in_lines(mistakes: &[Diagnostic]) -> CompileFailure {
+    let lines: Vec<String> = mistakes.iter().map(ToString::to_string).collect();
+    CompileFailure::Mistakes(lines.join("\n"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TEXT: &str = "topic: t\npartitions: 2\nfrom: { topic: s }\ntime: record\ngroup_by: [a]\nwindow: { tumbling: 1m }\naggregate: { n: count(*) }\n";
+
+    fn check(topic: &str, old: Option<&str>, new: Option<&str>, count: i32) -> Result<(), String> {
+        check_aggregation(topic, old, new, count, |source| match source {
+            "t" => SourceTopic::of(Some(TEXT)),
+            "s" => SourceTopic::Plain,
+            _ => SourceTopic::Missing,
+        })
+    }
+
+    #[test]
+    fn a_good_declaration_is_taken() {
+        assert_eq!(check("t", None, Some(TEXT), 2), Ok(()));
+        assert_eq!(check("t", None, Some(" "), 2), Ok(()));
+        assert_eq!(check("t", None, None, 2), Ok(()));
+        assert_eq!(check("t", Some(TEXT), Some(TEXT), 2), Ok(()));
+    }
+
+    #[test]
+    fn mistakes_come_back_with_line_and_field() {
+        let error =
+            |from: &str, to: &str| check("t", None, Some(&TEXT.replace(from, to)), 2).unwrap_err();
+        let unknown = error("from:", "frm:");
+        assert!(unknown.contains("aggregation:3:1: frm"), "{unknown}");
+        let call = error("count(*)", "cuont(*)");
+        assert!(call.contains("aggregation:7:"), "{call}");
+        let error = check("u", None, Some(TEXT), 2).unwrap_err();
+        assert!(error.contains("'t'") && error.contains("'u'"), "{error}");
+        let error = check("t", None, Some(TEXT), 3).unwrap_err();
+        assert!(error.contains("partitions"), "{error}");
+    }
+
+    #[test]
+    fn a_running_job_takes_changes_but_keeps_its_declaration_and_partitions() {
+        let later = TEXT.replace("time: record", "time: { max_out_of_orderness: 5s }");
+        assert_eq!(check("t", Some(TEXT), Some(&later), 2), Ok(()));
+        let other = TEXT.replace("[a]", "[b]");
+        assert_eq!(check("t", Some(TEXT), Some(&other), 2), Ok(()));
+        let with = |partitions| check("t", Some(TEXT), Some(&TEXT.replace('2', partitions)), 2);
+        assert!(with("3").is_ok() && with("1").is_err());
+        assert!(check("t", Some(TEXT), None, 2).is_err());
+        assert!(check_partition_growth("t", Some(TEXT)).is_err());
+        assert_eq!(check_partition_growth("t", None), Ok(()));
+    }
+
+    #[test]
+    fn rules_are_checked_against_the_results_that_they_are_judged_on() {
+        let rules = |source: &str, expr: &str| {
+            let text = format!(
+                "topic: u\nfrom: {{ topic: {source} }}\nrules: [{{ alert: Low, expr: {expr} }}]\n"
+            );
+            check("u", None, Some(&text), 2)
+        };
+        assert_eq!(rules("t", "n < 5"), Ok(()));
+        assert_eq!(rules("later", "n < 5"), Ok(()), "it may still be created");
+        for (source, expr, parts) in [
+            (
+                "t",
+                "m < 5",
+                &["rules.Low.expr", "no column 'm'", "a, n"][..],
+            ),
+            ("s", "n < 5", &["no aggregation makes topic 's'"]),
+            (
+                "later",
+                "n <",
+                &["rules.Low.expr", "is not an SQL expression"],
+            ),
+        ] {
+            let error = rules(source, expr).unwrap_err();
+            for part in parts {
+                assert!(error.contains(part), "{source} {expr}: {error}");
+            }
+        }
+    }
+
+    #[test]
+    fn partitions_are_checked_even_while_the_results_are_missing() {
+        let text = "topic: u\npartitions: 3\nfrom: { topic: later }\n\
+                    rules: [{ alert: Low, expr: n < 5 }]\n";
+        assert_eq!(check("u", None, Some(text), 3), Ok(()));
+        let error = check("u", None, Some(text), 2).unwrap_err();
+        assert!(error.starts_with("partitions: "), "{error}");
+    }
+
+    /// Results of hours lie as far behind as those of the minutes that they are made of.
+    #[test]
+    fn rules_wait_for_the_revisions_of_all_jobs_before_them() {
+        let hours = "topic: hours\nfrom: { topic: minutes }\ntime: record\n\
+                     window: { tumbling: 1h }\naggregate: { n: sum(n) }\n";
+        let minutes = |lateness: &str| {
+            format!(
+                "topic: minutes\nfrom: {{ topic: s }}\ntime: record\nwindow: {{ tumbling: 1m }}\n\
+                 allowed_lateness: {lateness}\naggregate: {{ n: count(*) }}\n"
+            )
+        };
+        let rules = "topic: u\nfrom: { topic: hours }\nrules: [{ alert: Low, expr: n < 5 }]\n";
+        let lateness_ms = |of_minutes: &str| {
+            let minutes = minutes(of_minutes);
+            let plan = compile_over("u", rules, |topic| match topic {
+                "hours" => SourceTopic::of(Some(hours)),
+                "minutes" => SourceTopic::of(Some(&minutes)),
+                _ => SourceTopic::Plain,
+            });
+            plan.unwrap().allowed_lateness_ms
+        };
+        let more_ms = lateness_ms("6h") - lateness_ms("2h");
+        assert_eq!(more_ms, 4 * 3_600_000);
+    }
+}

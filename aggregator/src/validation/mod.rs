@@ -1,0 +1,5 @@
+//! Validates a declaration against its source topics and against the job that it replaces.
+
+pub mod change;
+pub mod changelog;
+pub mod check;

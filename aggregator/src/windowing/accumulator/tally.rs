@@ -1,0 +1,301 @@
+//! The distinct values of a group, each with the number of times it came. Several functions are
+//! answered from this:
+//!
+//! - `count(DISTINCT x)`.
+//! - `percentile(x, p)` interpolates between the two values next to the rank `p * (n - 1)`, like
+//!   SQL's `PERCENTILE_CONT` and Flink's `PERCENTILE`. `median(x)` is `percentile(x, 0.5)`.
+//! - `approx_percentile(x, p)` does the same over values of which only the first eight binary
+//!   digits are kept. So each value counts as up to 0.8 % nearer to zero than it is, and whole
+//!   numbers up to 256 are exact. Memory is bounded, because there are only 128 values between a
+//!   number and its double.
+//! - `top_k(x, k)` gives the values that came most often; of equally frequent ones, the smaller
+//!   ones.
+//! - `approx_top_k(x, k)` does the same with bounded memory. When there are too many values, the
+//!   count of a rare one is taken off all counts, and values without a count left are dropped
+//!   (Misra and Gries). What is frequent stays.
+//!
+//! Values are kept in their canonical encoding, one after another in a single vector, so that a
+//! whole number takes about 35 bytes and no allocation of its own. `1` and `1.0` are one value.
+//! Encoding: count of the values, then for each, in the order of the bytes: value bytes, times
+//! unsigned.
+
+use std::hash::BuildHasher;
+
+use foldhash::fast::RandomState;
+use hashbrown::HashTable;
+
+use super::AggregateFunction;
+use super::function::{LIST_BYTES_MAX, Share};
+use crate::types::codec::{CodecError, Reader, put_bytes, put_unsigned};
+use crate::types::decimal::Decimal;
+use crate::types::value::Value;
+
+#[derive(Debug, Clone)]
+pub struct Tally {
+    function: AggregateFunction,
+    // The seed affects only where an entry lies in the table.
+    hasher: RandomState,
+    table: HashTable<u32>,
+    entries: Vec<Entry>,
+    /// The encoded values in the order of `entries`.
+    bytes: Vec<u8>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Entry {
+    /// Where the value ends in `bytes`; it starts where the one before ends.
+    end: usize,
+    times: u64,
+}
+
+impl Tally {
+    pub fn new(function: AggregateFunction) -> Tally {
+        Tally {
+            function,
+            hasher: RandomState::default(),
+            table: HashTable::new(),
+            entries: Vec::new(),
+            bytes: Vec::new(),
+        }
+    }
+
+    pub fn function(&self) -> AggregateFunction {
+        self.function
+    }
+
+    pub fn add(&mut self, value: &Value<'_>) {
+        if value.is_null() {
+            return;
+        }
+        if !value.is_number() && self.function.needs_numbers() {
+            return self.add(&value.to_number().unwrap_or(Value::Null));
+        }
+        let start = self.bytes.len();
+        match self.function {
+            AggregateFunction::ApproxPercentile(_) => match value.to_f64() {
+                Some(number) => Value::Double(shortened(number)).encode(&mut self.bytes),
+                None => return,
+            },
+            _ => value.encode(&mut self.bytes),
+        }
+        self.count_last(start, 1);
+        self.drop_rare();
+    }
+
+    pub fn merge(&mut self, other: &Tally) {
+        for (bytes, times) in other.iter() {
+            self.add_encoded(bytes, times);
+        }
+        self.drop_rare();
+    }
+
+    /// Keeps the memory of `approx_top_k` bounded. No count becomes too low by more than the count
+    /// of all values, divided by [`AggregateFunction::counters`].
+    #[inline]
+    fn drop_rare(&mut self) {
+        // Twice as many are let in, so that this is rare.
+        if let Some(counters) = self.function.counters()
+            && self.entries.len() > 2 * counters
+        {
+            self.drop_all_but(counters);
+        }
+    }
+
+    #[cold]
+    fn drop_all_but(&mut self, counters: usize) {
+        let mut counts: Vec<u64> = self.entries.iter().map(|entry| entry.times).collect();
+        let (_, rare, _) = counts.select_nth_unstable_by(counters, |left, right| right.cmp(left));
+        let rare = *rare;
+        let before = std::mem::replace(self, Tally::new(self.function));
+        for (value, times) in before.iter().filter(|(_, times)| *times > rare) {
+            self.add_encoded(value, times - rare);
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// The result as a single value; NULL for `top_k`, which has a list.
+    pub fn result(&self) -> Value<'static> {
+        match self.function {
+            AggregateFunction::Percentile(share) | AggregateFunction::ApproxPercentile(share) => {
+                self.percentile(share)
+            }
+            AggregateFunction::TopK { .. } | AggregateFunction::ApproxTopK { .. } => Value::Null,
+            _ => Value::Int(self.entries.len() as i64),
+        }
+    }
+
+    /// Writes the `k` most frequent values as `[{"value":"a","count":3},…]`, with at most
+    /// [`LIST_BYTES_MAX`] bytes.
+    pub fn write_most_frequent(&self, k: u32, out: &mut String) {
+        let mut values = self.values();
+        let order = |left: &(Value<'_>, u64), right: &(Value<'_>, u64)| {
+            (right.1.cmp(&left.1)).then_with(|| left.0.total_cmp(&right.0))
+        };
+        let k = k as usize;
+        if k < values.len() {
+            values.select_nth_unstable_by(k, order);
+            values.truncate(k);
+        }
+        values.sort_unstable_by(order);
+        out.push('[');
+        let start = out.len() - 1;
+        for (at, (value, times)) in values.iter().enumerate() {
+            let before = out.len();
+            out.push_str(if at == 0 {
+                "{\"value\":"
+            } else {
+                ",{\"value\":"
+            });
+            value.write_json(out);
+            out.push_str(",\"count\":");
+            Value::Int(i64::try_from(*times).unwrap_or(i64::MAX)).write_json(out);
+            out.push('}');
+            if out.len() - start >= LIST_BYTES_MAX {
+                out.truncate(before);
+                break;
+            }
+        }
+        out.push(']');
+    }
+
+    fn percentile(&self, share: Share) -> Value<'static> {
+        let mut values = self.values();
+        values.sort_unstable_by(|left, right| left.0.total_cmp(&right.0));
+        let add = |sum: u64, (_, times): &(Value<'_>, u64)| sum.saturating_add(*times);
+        let count = values.iter().fold(0, add);
+        let (rank, towards_next) = share.rank(count);
+        let at = |rank: u64| {
+            let mut before = 0;
+            let found = values.iter().find(|value| {
+                before = add(before, value);
+                rank < before
+            });
+            found.map_or(&Value::Null, |(value, _)| value)
+        };
+        let low = at(rank);
+        if towards_next.is_zero() {
+            return low.reborrow().into_owned();
+        }
+        between(low, at(rank + 1), towards_next)
+    }
+
+    fn values(&self) -> Vec<(Value<'_>, u64)> {
+        let decoded = self.iter().map(|(mut bytes, times)| {
+            // These bytes were encoded here, or checked when they were read.
+            (Value::decode(&mut bytes).unwrap_or(Value::Null), times)
+        });
+        decoded.collect()
+    }
+
+    fn add_encoded(&mut self, value: &[u8], times: u64) {
+        let start = self.bytes.len();
+        self.bytes.extend_from_slice(value);
+        self.count_last(start, times);
+    }
+
+    /// Counts the value whose encoding was just appended at `start`. The bytes stay only if the
+    /// value is new.
+    fn count_last(&mut self, start: usize, times: u64) {
+        let Tally {
+            hasher,
+            table,
+            entries,
+            bytes,
+            ..
+        } = self;
+        let value = &bytes[start..];
+        let hash = hasher.hash_one(value);
+        let known = table.find(hash, |index| value_at(entries, bytes, *index) == value);
+        if let Some(index) = known {
+            let entry = &mut entries[*index as usize];
+            entry.times = entry.times.saturating_add(times);
+            bytes.truncate(start);
+            return;
+        }
+        let index = entries.len() as u32;
+        entries.push(Entry {
+            end: bytes.len(),
+            times,
+        });
+        table.insert_unique(hash, index, |index| {
+            hasher.hash_one(value_at(entries, bytes, *index))
+        });
+    }
+
+    fn iter(&self) -> impl Iterator<Item = (&[u8], u64)> {
+        self.entries.iter().enumerate().map(|(index, entry)| {
+            let value = value_at(&self.entries, &self.bytes, index as u32);
+            (value, entry.times)
+        })
+    }
+
+    pub fn heap_bytes(&self) -> usize {
+        // A slot of the table takes four bytes and one of control, and an eighth stays empty.
+        const SLOT_BYTES: usize = 6;
+        size_of::<Tally>()
+            + self.bytes.capacity()
+            + self.entries.capacity() * size_of::<Entry>()
+            + self.table.capacity() * SLOT_BYTES
+    }
+
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        let mut sorted: Vec<_> = self.iter().collect();
+        sorted.sort_unstable();
+        put_unsigned(out, sorted.len() as u64);
+        for (value, times) in sorted {
+            put_bytes(out, value);
+            put_unsigned(out, times);
+        }
+    }
+
+    pub fn decode(
+        function: AggregateFunction,
+        reader: &mut Reader<'_>,
+    ) -> Result<Tally, CodecError> {
+        let mut tally = Tally::new(function);
+        for _ in 0..reader.count()? {
+            let value = reader.bytes()?;
+            let mut rest = value;
+            if Value::decode(&mut rest).is_err() || !rest.is_empty() {
+                return Err(reader.invalid("a damaged value"));
+            }
+            tally.add_encoded(value, reader.unsigned()?);
+        }
+        Ok(tally)
+    }
+}
+
+/// The number that lies between two others, at `part` of the way.
+fn between(low: &Value<'_>, high: &Value<'_>, part: Decimal) -> Value<'static> {
+    if low == high {
+        return low.reborrow().into_owned();
+    }
+    let exact = || {
+        let (low, high) = (low.as_decimal()?, high.as_decimal()?);
+        low.checked_add(high.checked_sub(low)?.checked_mul(part)?)
+    };
+    match (exact(), low.to_f64(), high.to_f64()) {
+        (Some(decimal), ..) => Value::from_decimal(decimal.normalized()),
+        (None, Some(low), Some(high)) => Value::Double(low + (high - low) * part.to_f64()),
+        _ => Value::Null,
+    }
+}
+
+/// The number with the first eight of its binary digits.
+fn shortened(number: f64) -> f64 {
+    const DIGITS_AFTER_FIRST: u32 = 7;
+    let dropped = f64::MANTISSA_DIGITS - 1 - DIGITS_AFTER_FIRST;
+    if number.is_nan() {
+        return number;
+    }
+    f64::from_bits(number.to_bits() >> dropped << dropped)
+}
+
+fn value_at<'b>(entries: &[Entry], bytes: &'b [u8], index: u32) -> &'b [u8] {
+    let index = index as usize;
+    let start = index.checked_sub(1).map_or(0, |before| entries[before].end);
+    &bytes[start..entries[index].end]
+}
