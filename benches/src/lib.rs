@@ -5,7 +5,8 @@
 
 pub mod cluster;
 pub mod flink;
-pub mod load;
 pub mod nexmark;
-pub mod server;
 pub mod table;
+
+pub mod load;
+pub mod server;

@@ -4,16 +4,18 @@
 #[cfg(test)]
 extern crate self as streamgauge_protocol;
 
+pub mod frame;
+pub mod throttled;
+
 pub mod batch;
+pub mod guard;
+pub mod monitoring;
+
 pub mod compression;
 pub mod error;
 pub mod fetch_response;
-pub mod frame;
-pub mod guard;
-pub mod monitoring;
 pub mod newer;
 pub mod partitioner;
-pub mod throttled;
 pub mod versions;
 
 /// Kafka's messages and the traits that code them. Every other crate takes them from here, so that

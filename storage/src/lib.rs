@@ -1,22 +1,29 @@
 //! The partition log on disk, readable by Kafka's tools and by Raft.
 
-mod aborted;
-mod bookmarks;
-pub mod checkpoint;
-pub mod disk;
-pub mod epochs;
-mod error;
-mod frames;
 pub mod hard_state;
-mod ids;
+
+// These import each other.
 pub mod journal;
-pub mod lock;
 pub mod log;
-mod paged;
-pub mod producer_state;
-mod raft_index;
+
+// These import each other.
+mod aborted;
+mod frames;
 mod segment;
+
+mod raft_index;
 mod segment_index;
+
+pub mod checkpoint;
+pub mod epochs;
+mod paged;
+
+mod bookmarks;
+pub mod disk;
+mod error;
+mod ids;
+pub mod lock;
+pub mod producer_state;
 
 pub use aborted::AbortedTransaction;
 pub use error::{Corruption, StorageError};

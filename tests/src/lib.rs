@@ -20,17 +20,20 @@
 //! - `CI`: a missing runtime (Java, Python, kcat, a mount namespace) then fails the test instead of
 //!   skipping it.
 
-pub mod broker;
 pub mod cluster;
-pub mod fetch;
 pub mod guide;
-pub mod history;
+pub mod seed_case;
+
+pub mod broker;
+pub mod small_disk;
+
+pub mod fetch;
 pub mod http;
+pub mod transactions;
+
+pub mod history;
 pub mod link;
 pub mod process;
 pub mod random;
 pub mod replica;
-pub mod seed_case;
-pub mod small_disk;
-pub mod transactions;
 pub mod wire;

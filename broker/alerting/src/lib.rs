@@ -17,22 +17,31 @@
 //! formats of the receivers, which [`receivers`] reads from the operator's file. [`blind`]
 //! adds an alert to the alert topics for each rule that cannot see its records.
 
-pub mod alert;
-pub mod blind;
 mod blind_writer;
-pub mod due;
-pub mod history;
+
+pub mod reader;
+
 pub mod machine;
-pub mod matcher;
+mod send;
+
 pub mod message;
 pub mod overview;
-pub mod policy;
-pub mod reader;
 pub mod receivers;
-pub mod records;
-mod send;
-pub mod silence;
+
 pub mod state;
+
+pub mod records;
+
+pub mod due;
+
+pub mod silence;
+
+pub mod blind;
+pub mod history;
+pub mod matcher;
+pub mod policy;
+
+pub mod alert;
 pub mod topics;
 
 use std::collections::BTreeMap;

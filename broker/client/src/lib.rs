@@ -5,18 +5,23 @@
 //! `consumer`, `group` and `admin` are the operations. Everything takes `&mut self`: to do two
 //! things at once, open two clients.
 
-mod access;
 pub mod admin;
-pub mod cluster;
-pub mod connection;
-pub mod consumer;
-pub mod error;
 pub mod group;
+
+mod access;
+pub mod consumer;
 mod monitoring;
 pub mod producer;
 mod range_assignor;
-pub mod retry;
+
+// These import each other.
+pub mod cluster;
+pub mod connection;
 mod security;
+
+pub mod retry;
+
+pub mod error;
 
 pub use cluster::{Client, ClientOptions, TopicMetadata};
 pub use consumer::{ConsumedRecord, Consumer, ConsumerOptions, StartOffset};

@@ -6,17 +6,24 @@
 //! expects.
 
 pub mod advice;
+
+// These import each other.
 pub mod broker;
-mod broker_table;
-pub mod client_metrics;
-pub mod definition;
 pub mod load;
 pub mod registry;
 pub mod security;
-pub mod settings;
-mod throttled_replicas;
+
+pub mod client_metrics;
 pub mod topic;
+
+pub mod settings;
+
+mod broker_table;
+
 mod topic_table;
+
+pub mod definition;
+mod throttled_replicas;
 mod yaml;
 
 #[cfg(test)]

@@ -9,16 +9,21 @@
 //! answers requests from the `store`, which `records` build, and `language` knows what Avro,
 //! Protobuf and JSON Schema allow.
 
-mod access;
-mod api;
-mod error;
-mod language;
 mod leader;
-mod records;
-mod request;
-mod schema;
-mod settings;
+
+mod api;
+
 mod store;
+
+mod records;
+
+mod access;
+mod language;
+mod request;
+mod settings;
+
+mod error;
+mod schema;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;

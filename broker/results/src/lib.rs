@@ -8,18 +8,22 @@
 //! ([`watched`]), and only what is new is read. Everything else reads the log ([`list`],
 //! [`follow`]).
 
-mod batches;
+pub mod promql;
+
 pub mod chart;
-pub mod filter;
+
 pub mod follow;
 pub mod list;
+pub mod watched;
+
+mod batches;
+pub mod filter;
 mod page;
-pub mod promql;
 pub mod table;
+pub mod topic;
+
 #[cfg(test)]
 mod tests;
-pub mod topic;
-pub mod watched;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

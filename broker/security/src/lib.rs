@@ -4,18 +4,21 @@
 //! certificates. The [`Policy`] is the part of the cluster's metadata that holds ACLs, users and
 //! quotas. Handlers ask [`Rights`] what their client may do.
 
-pub mod acl;
+mod rights;
+
 pub mod audit;
-pub mod jaas;
 pub mod policy;
+
+pub mod acl;
+pub mod jaas;
+pub mod sasl;
+pub mod throttle;
+
 mod principal;
 pub mod quota;
-mod rights;
-pub mod sasl;
 pub mod scram;
 mod secret;
 pub mod subject;
-pub mod throttle;
 pub mod token;
 
 #[cfg(any(test, feature = "test-util"))]
