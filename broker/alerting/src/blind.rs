@@ -181,14 +181,12 @@ fn resolved(before: &Change, seeing: Option<&JobSummary>, reason: &str, now_ms: 
 /// The key and the value of a change's record.
 pub fn record(change: &Change, was_firing: bool) -> (String, String) {
     let key = json!({ ALERT: change.alert, RULE: change.label(RULE) });
-    let mut value = json!(change);
-    if let Some(members) = value.as_object_mut() {
-        // Readers take the group from the key.
-        members.remove("group");
-        let before = if was_firing { "firing" } else { "inactive" };
-        members.insert("before".to_owned(), json!(before));
-    }
-    (key.to_string(), value.to_string())
+    let before = if was_firing {
+        State::Firing
+    } else {
+        State::Inactive
+    };
+    (key.to_string(), change.clone().write(before))
 }
 
 #[cfg(test)]

@@ -11,8 +11,9 @@
 
 use super::Rules;
 use super::baseline::{Baseline, Usual};
+use super::change::State;
 use super::history::{History, Verdicts};
-use super::record::{Change, Sight, duration_text};
+use super::record::{Sight, Transition, duration_text};
 use super::rule::Rule;
 use super::state::{AlertState, Phase, Verdict};
 use crate::types::codec::{CodecError, Reader, put_bool, put_signed, put_unsigned};
@@ -554,9 +555,9 @@ impl Alert {
     }
 
     fn say(&mut self, sight: &Sight<'_>, rule: &Rule, state: AlertState, said: &mut Vec<Said>) {
-        let change = Change {
-            state: state.phase.name(),
-            before: self.told.phase.name(),
+        let change = Transition {
+            state: state.phase.into(),
+            before: self.told.phase.into(),
             times: state,
             reason: None,
         };
@@ -577,12 +578,12 @@ impl Alert {
         if told.phase == Phase::Inactive {
             return;
         }
-        let change = Change {
+        let change = Transition {
             state: match told.phase.is_up() {
-                true => "resolved",
-                false => "inactive",
+                true => State::Resolved,
+                false => State::Inactive,
             },
-            before: told.phase.name(),
+            before: told.phase.into(),
             times: told,
             reason,
         };

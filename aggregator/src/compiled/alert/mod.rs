@@ -14,6 +14,7 @@
 
 mod backtest;
 mod baseline;
+pub mod change;
 mod columns;
 mod history;
 mod judge;

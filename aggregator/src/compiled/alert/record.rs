@@ -1,22 +1,12 @@
-//! The records of an alert topic.
-//!
-//! ```text
-//! key    {"alert":"RevenueDropped","shop":"amber"}
-//! value  {"alert":"RevenueDropped","state":"firing","before":"pending",
-//!         "labels":{"shop":"amber","severity":"page"},
-//!         "annotations":{"summary":"amber took 12.3 in a minute"},
-//!         "value":12.3,"values":{"orders":3,"revenue":12.3},
-//!         "expr":"revenue < 100","source":"orders-per-minute",
-//!         "window_start":"2026-12-17T10:00:00.000Z","window_end":"2026-12-17T10:01:00.000Z",
-//!         "since":"2026-12-17T09:58:00.000Z","fired_at":"2026-12-17T10:01:00.000Z",
-//!         "notify":["ops"]}
-//! ```
-//!
-//! All records of an alert have the same key. `value` and `values` are null where there is no data.
-//! `reason` is there if an alert has ended for another reason than its rule.
+//! Builds the record of a state change from a rule and the result that it was evaluated on.
+
+use std::collections::BTreeMap;
+
+use indexmap::IndexMap;
 
 use super::Rules;
 use super::baseline::Usual;
+use super::change::{Change, State, Verbatim};
 use super::judge::Said;
 use super::rule::{BAND, Rule};
 use super::state::AlertState;
@@ -45,9 +35,9 @@ pub(super) struct Sight<'s> {
 }
 
 /// A change to be written.
-pub(super) struct Change {
-    pub state: &'static str,
-    pub before: &'static str,
+pub(super) struct Transition {
+    pub state: State,
+    pub before: State,
     /// Since when the alert is in question, and when it fired.
     pub times: AlertState,
     pub reason: Option<String>,
@@ -74,7 +64,7 @@ impl<'s> Sight<'s> {
         BAND.into_iter().zip(numbers.into_iter().map(rounded))
     }
 
-    pub fn record(&self, rule: &Rule, change: Change) -> Said {
+    pub fn record(&self, rule: &Rule, transition: Transition) -> Said {
         let mut key = String::from("{\"alert\":");
         write_json_string(&rule.alert, &mut key);
         let mut group = String::new();
@@ -87,11 +77,11 @@ impl<'s> Sight<'s> {
         Said {
             window: self.window,
             key: key.into_bytes(),
-            value: self.value(rule, change).into_bytes(),
+            value: self.value(rule, transition).into_bytes(),
         }
     }
 
-    fn value(&self, rule: &Rule, change: Change) -> String {
+    fn value(&self, rule: &Rule, transition: Transition) -> String {
         let row = self.row(rule);
         let value = rule.value(row);
         let told = Told {
@@ -99,51 +89,31 @@ impl<'s> Sight<'s> {
             rule,
             value: &value,
         };
-        let mut json = String::with_capacity(512);
-        let mut member = |name: &str, write: &dyn Fn(&mut String)| {
-            json.push(if json.is_empty() { '{' } else { ',' });
-            write_json_string(name, &mut json);
-            json.push(':');
-            write(&mut json);
-        };
-        let text = |text: &str| {
-            let text = text.to_string();
-            move |json: &mut String| write_json_string(&text, json)
-        };
-        member("alert", &text(&rule.alert));
-        member("state", &text(change.state));
-        member("before", &text(change.before));
-        let labels = self.labels(rule);
-        member("labels", &|json| write_object(&labels, json));
         let annotations = rule.annotations.iter();
-        let annotations: Vec<_> = annotations
-            .map(|(name, template)| (name.as_str(), template.render(&told)))
-            .collect();
-        member("annotations", &|json| write_object(&annotations, json));
-        member("value", &|json| value.write_json(json));
-        member("values", &|json| self.write_values(rule, row, json));
-        member("expr", &text(&rule.text));
-        member("source", &text(&self.rules.source.topic));
-        let (start, end) = self.bounds();
-        member("window_start", &text(&start));
-        member("window_end", &text(&end));
-        member("since", &text(&timestamp_text(change.times.since_ms)));
-        member("fired_at", &|json| match change.times.fired_at_ms {
-            0 => json.push_str("null"),
-            fired_at_ms => write_json_string(&timestamp_text(fired_at_ms), json),
-        });
-        if let Some(reason) = &change.reason {
-            member("reason", &text(reason));
-        }
-        member("notify", &|json| {
-            for (at, receiver) in rule.notify.iter().enumerate() {
-                json.push(if at == 0 { '[' } else { ',' });
-                write_json_string(receiver, json);
-            }
-            json.push_str(if rule.notify.is_empty() { "[]" } else { "]" });
-        });
-        json.push('}');
-        json
+        let annotations =
+            annotations.map(|(name, template)| (name.as_str(), template.render(&told)));
+        let mut values = String::new();
+        self.write_values(rule, row, &mut values);
+        let (window_start, window_end) = self.bounds();
+        let times = transition.times;
+        let change = Change {
+            alert: rule.alert.clone(),
+            state: transition.state,
+            labels: IndexMap::<_, _>::from_iter(self.labels(rule)),
+            annotations: annotations.collect(),
+            value: Verbatim(value.to_json()),
+            values: Verbatim(values),
+            expr: rule.text.clone(),
+            source: self.rules.source.topic.clone(),
+            window_start,
+            window_end,
+            since: timestamp_text(times.since_ms),
+            fired_at: (times.fired_at_ms != 0).then(|| timestamp_text(times.fired_at_ms)),
+            reason: transition.reason,
+            notify: rule.notify.clone(),
+            group: BTreeMap::new(),
+        };
+        change.write(transition.before)
     }
 
     /// The columns of the group as text, then the labels of the rule.
@@ -202,19 +172,6 @@ impl<'s> Sight<'s> {
         let column = result.as_ref().and_then(|result| result.get(name));
         column.map_or("null".to_string(), ToString::to_string)
     }
-}
-
-fn write_object(members: &[(&str, String)], json: &mut String) {
-    json.push('{');
-    for (at, (name, text)) in members.iter().enumerate() {
-        if at > 0 {
-            json.push(',');
-        }
-        write_json_string(name, json);
-        json.push(':');
-        write_json_string(text, json);
-    }
-    json.push('}');
 }
 
 /// The text of a group's column. NULL has none, as receivers take an empty label for a missing one.

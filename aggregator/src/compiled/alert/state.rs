@@ -11,6 +11,7 @@
 //! All times are event times. A window counts from the end of the window before it to its own end,
 //! so a condition that has held in three windows of a minute has held for three minutes.
 
+use super::change::State;
 use crate::types::codec::{CodecError, Reader, put_signed};
 use crate::windowing::window::{Window, WindowAssigner};
 
@@ -33,11 +34,17 @@ impl Phase {
     }
 
     pub fn name(self) -> &'static str {
-        match self {
-            Phase::Inactive => "inactive",
-            Phase::Pending => "pending",
-            Phase::Firing => "firing",
-            Phase::Recovering => "recovering",
+        State::from(self).name()
+    }
+}
+
+impl From<Phase> for State {
+    fn from(phase: Phase) -> State {
+        match phase {
+            Phase::Inactive => State::Inactive,
+            Phase::Pending => State::Pending,
+            Phase::Firing => State::Firing,
+            Phase::Recovering => State::Recovering,
         }
     }
 }

@@ -714,3 +714,34 @@ fn a_mistake_that_shows_without_the_source_is_told_once() {
     let mistakes = Declaration::parse_all(&text, "f.yaml").unwrap_err();
     assert_eq!(mistakes.len(), 1, "{mistakes:?}");
 }
+
+#[test]
+fn a_record_keeps_the_order_of_its_members_and_the_digits_of_its_numbers() {
+    let mut shop = Shop::new(
+        r#"
+- alert: Low
+  expr: revenue < 100
+  labels: { severity: page, area: 'a,"labels":b' }
+  annotations: { summary: "{{ $labels.shop }}\tis low", details: none }
+"#,
+    );
+    let result = r#"{"shop":"amber","orders":1,"revenue":12.345678901234567890123,"top":[{"value":"b","count":1}]}"#;
+    let (window, said) = (Shop::window(1), &mut shop.said);
+    shop.judge
+        .judge(&shop.rules, &shop.group, window, Some(result), 0, said);
+    let written = String::from_utf8(said.remove(0).value).unwrap();
+    assert_eq!(
+        written,
+        concat!(
+            r#"{"alert":"Low","state":"firing","before":"inactive","#,
+            r#""labels":{"shop":"amber","severity":"page","area":"a,\"labels\":b"},"#,
+            r#""annotations":{"summary":"amber\tis low","details":"none"},"#,
+            r#""value":12.345678901234567890123,"values":{"orders":1,"#,
+            r#""revenue":12.345678901234567890123,"best":null,"top":[{"value":"b","count":1}]},"#,
+            r#""expr":"revenue < 100","source":"orders-per-minute","#,
+            r#""window_start":"1970-01-01T00:01:00.000Z","window_end":"1970-01-01T00:02:00.000Z","#,
+            r#""since":"1970-01-01T00:01:00.000Z","fired_at":"1970-01-01T00:02:00.000Z","#,
+            r#""notify":["ops"]}"#,
+        )
+    );
+}
