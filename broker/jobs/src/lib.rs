@@ -19,6 +19,9 @@
 //! They run on threads of their own, because folding, decompressing and reading cold logs would
 //! hold up connections.
 
+#[cfg(any(test, feature = "test-util"))]
+pub mod test_util;
+
 mod lifecycle;
 
 mod combine_task;
@@ -40,8 +43,6 @@ mod error;
 
 mod partitions;
 
-#[cfg(any(test, feature = "test-util"))]
-pub mod test_util;
 #[cfg(test)]
 mod tests;
 

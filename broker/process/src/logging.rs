@@ -132,3 +132,34 @@ macro_rules! log_debug {
 macro_rules! log_trace {
     ($($arguments:tt)+) => { $crate::log_at!(trace, $($arguments)+) };
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_target_names_neither_the_crate_nor_the_folders_of_jobs() {
+        for (module_path, target) in [
+            (
+                "streamgauge_replica::shard::core",
+                "streamgauge::shard::core",
+            ),
+            ("streamgauge_alerting", "streamgauge::notifier"),
+            (
+                "streamgauge_jobs::lifecycle::supervisor",
+                "streamgauge::jobs::supervisor",
+            ),
+            (
+                "streamgauge_jobs::status::recall",
+                "streamgauge::jobs::status::recall",
+            ),
+            (
+                "streamgauge_jobs::state_size",
+                "streamgauge::jobs::state_size",
+            ),
+            ("streamgauge::cli::serve", "streamgauge::cli::serve"),
+        ] {
+            assert_eq!(Target::of(module_path).as_str(), target);
+        }
+    }
+}

@@ -4,6 +4,9 @@
 //! certificates. The [`Policy`] is the part of the cluster's metadata that holds ACLs, users and
 //! quotas. Handlers ask [`Rights`] what their client may do.
 
+#[cfg(any(test, feature = "test-util"))]
+pub mod test_util;
+
 mod rights;
 
 pub mod audit;
@@ -21,8 +24,6 @@ mod secret;
 pub mod subject;
 pub mod token;
 
-#[cfg(any(test, feature = "test-util"))]
-pub mod test_util;
 #[cfg(test)]
 mod tests;
 
