@@ -294,8 +294,8 @@ pub fn streamgauge() -> Command {
         cargo
             .args(["build", "-q", "--workspace", "--bins", "--target-dir"])
             .arg(target_dir());
-        if profile.ends_with("release") {
-            cargo.arg("--release");
+        if let Some(name) = profile.file_name().filter(|name| *name != "debug") {
+            cargo.arg("--profile").arg(name);
         } else {
             // With the examples, dependencies have the features that `cargo test --workspace` gives them,
             // so nothing is built twice.
