@@ -163,14 +163,18 @@ fn write_script(path: &Path, command: &Command) {
 
 /// Panics if a step of the page does not work.
 pub fn follow(page: &str) {
-    if only_streamgauge("clusters of its own") || java().is_none() {
+    let guide = fs::read_to_string(format!("{}/../docs/{page}", env!("CARGO_MANIFEST_DIR")));
+    let guide = guide.expect("the guide is there");
+    let used = SCRIPTS.iter().filter(|(script, _)| guide.contains(script));
+    let used: Vec<_> = used.collect();
+    if only_streamgauge("clusters of its own") || (!used.is_empty() && java().is_none()) {
         return;
     }
     let directory = tempfile::tempdir().expect("a temporary directory");
     let scripts = directory.path().join("bin");
     fs::create_dir(&scripts).expect("made");
     write_script(&scripts.join("streamgauge"), &streamgauge());
-    for (script, class) in SCRIPTS {
+    for (script, class) in used {
         let mut java = java().expect("ready");
         java.arg(class);
         write_script(&scripts.join(script), &java);
@@ -178,9 +182,8 @@ pub fn follow(page: &str) {
     // The guide's ports are 909n, 919n and 964n.
     let first = free_ports(40).next_multiple_of(10);
     let [clients, peers, http] = [0, 1, 2].map(|tens| first / 10 + tens);
-    let guide = fs::read_to_string(format!("{}/../docs/{page}", env!("CARGO_MANIFEST_DIR")));
     let mut shell = Shell::start(directory.path(), &scripts);
-    for step in steps(&guide.expect("the guide is there")) {
+    for step in steps(&guide) {
         let commands = step
             .commands
             .replace(":909", &format!(":{clients}"))

@@ -27,7 +27,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tally::{Ended, Tally};
 use world::{World, watch_panics};
 
-const SEEDS: u64 = 60;
+/// tests/long.sh runs the seeds that follow these.
+const SEEDS: u64 = 24;
 
 /// How long faults happen in a run, in simulated milliseconds.
 const TROUBLE_MS: u64 = 40_000;

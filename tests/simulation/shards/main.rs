@@ -19,7 +19,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use world::World;
 
-const SEEDS: u64 = 300;
+/// tests/long.sh runs the seeds that follow these.
+const SEEDS: u64 = 64;
 const STEPS: u64 = 300;
 
 fn number_from_environment(name: &str) -> Option<u64> {

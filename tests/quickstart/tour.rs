@@ -52,6 +52,10 @@ fn the_tour_shows_the_result_of_its_only_order() {
             word => broker.arg(word.replace("9092", &port.to_string())),
         };
     }
+    broker.env(
+        "STREAMGAUGE_HTTP_LISTENERS",
+        format!("127.0.0.1:{}", free_port()),
+    );
     let mut broker = spawn(broker);
     let listens = poll(TIME_MAX, || TcpStream::connect(("127.0.0.1", port)).ok());
     assert!(listens.is_some(), "{serve}: nothing listens");

@@ -2,6 +2,7 @@
 
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
+use std::sync::Mutex;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -11,11 +12,16 @@ use streamgauge_tests::process::{run, spawn, wait};
 
 const TIME_MAX: Duration = Duration::from_secs(90);
 
+/// A demo of three brokers takes the default HTTP port if it is free. It fails if another demo binds
+/// that port between the check and its first broker's start.
+static ONE_DEMO: Mutex<()> = Mutex::new(());
+
 #[test]
 fn the_demo_shows_results_and_goes_on_where_it_was() {
     if only_streamgauge("the demo") {
         return;
     }
+    let _alone = ONE_DEMO.lock();
     let directory = tempfile::tempdir().expect("a temporary directory");
     for round in ["first", "second"] {
         let mut demo = streamgauge();
@@ -43,6 +49,7 @@ fn the_demo_begins_with_the_address_of_the_page_and_logs_no_colours_into_a_file(
     if only_streamgauge("the demo") {
         return;
     }
+    let _alone = ONE_DEMO.lock();
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("output");
     let output = std::fs::File::create(&path).expect("a file for the output");
@@ -65,8 +72,10 @@ fn the_demo_of_three_brokers_outlives_one_of_them() {
     if only_streamgauge("the demo") {
         return;
     }
+    let _alone = ONE_DEMO.lock();
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let port = free_ports(3);
+    // The ports between the brokers are 100 above those for clients.
+    let port = free_ports(103);
     for round in ["first", "second"] {
         let mut demo = streamgauge();
         demo.args([

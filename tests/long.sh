@@ -1,0 +1,63 @@
+#!/usr/bin/env bash
+# Runs the tests that `cargo test --workspace` leaves out: the suites with `test = false` in
+# tests/Cargo.toml, and more seeds of both simulators.
+#
+#   long.sh            runs them all
+#   long.sh --check    only reports the programs that are missing
+#
+# They need Java 17 with Maven, Python 3, Node 20, Go, kcat, OpenSSL 3, curl and Chromium, and root
+# or `unshare -rm` for the full disks. The first run downloads clients, Kafka and Flink into
+# target/e2e-cache. A test whose program is missing is skipped, or fails if CI is set.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+case "${1-}" in
+  '' | --check) ;;
+  *)
+    sed -n '2,/^set /s/^# \{0,1\}//p' tests/long.sh >&2
+    exit 2
+    ;;
+esac
+
+missing=()
+# need WHAT PROGRAM...: any one of the programs will do.
+need() {
+  for program in "${@:2}"; do
+    if command -v "$program" >/dev/null; then return; fi
+  done
+  missing+=("$1")
+}
+need 'Java 17' java
+need Maven mvn
+need 'Python 3' python3
+need 'Node 20 with npm' npm
+need Go go
+need kcat kcat kafkacat
+need 'OpenSSL 3' openssl
+need curl curl
+need Chromium chromium chromium-browser google-chrome
+need "Debian's apt-get, to download Prometheus and Alertmanager" apt-get
+unshare -m true 2>/dev/null || unshare -rm true 2>/dev/null || missing+=('root, or unshare -rm')
+
+report_missing() {
+  if [ ${#missing[@]} = 0 ]; then return; fi
+  echo 'These are missing, so the tests that need them cannot run:' >&2
+  printf '  %s\n' "${missing[@]}" >&2
+}
+report_missing
+if [ "${1-}" = --check ]; then exit $((${#missing[@]} > 0)); fi
+trap report_missing EXIT
+
+suites=()
+while read -r suite; do
+  suites+=(--test "$suite")
+done < <(awk -F'"' '/^name = / { name = $2 } /^test = false/ { print name }' tests/Cargo.toml)
+
+status=0
+cargo test --workspace --no-fail-fast "${suites[@]}" || status=$?
+# The seeds that follow those of `cargo test`.
+SIMULATION_FIRST=64 SIMULATION_SEEDS=236 \
+  cargo test --workspace --test simulation whatever_fails || status=$?
+SIMULATION_FIRST=24 SIMULATION_SEEDS=36 \
+  cargo test --workspace --test simulation-brokers whatever_fails || status=$?
+exit $status
