@@ -2,6 +2,7 @@
 
 mod aggregates;
 mod alerts;
+pub mod cases;
 mod columns;
 mod digests;
 mod emission;

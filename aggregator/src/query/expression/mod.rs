@@ -327,6 +327,4 @@ pub(crate) enum LikeStep {
 }
 
 #[cfg(test)]
-mod job_tests;
-#[cfg(test)]
 mod tests;

@@ -1,6 +1,5 @@
 //! Flows from records to results, through combine and merge.
 
-mod aggregates;
 mod joins;
 mod mistakes;
 mod patterns;
@@ -32,15 +31,15 @@ const CONFIG: MergerConfig = MergerConfig {
 
 /// A job with one partition in each source. Every batch also goes to a merger that is restored from
 /// the snapshots so far, which must give the same outputs.
-struct Rig {
-    plan: Arc<Plan>,
+pub(super) struct Rig {
+    pub plan: Arc<Plan>,
     combiner: Combiner<Plan>,
     merger: Merger<Plan>,
     snapshots: Vec<Vec<Bytes>>,
     /// The next offset of each input.
     offsets: Vec<i64>,
-    now_ms: i64,
-    outputs: Outputs,
+    pub now_ms: i64,
+    pub outputs: Outputs,
 }
 
 impl Rig {
@@ -49,7 +48,7 @@ impl Rig {
         Rig::of(plan.unwrap_or_else(|mistakes| panic!("{mistakes}")))
     }
 
-    fn of(plan: Plan) -> Rig {
+    pub fn of(plan: Plan) -> Rig {
         let plan = Arc::new(plan);
         let inputs = plan.inputs().len();
         let config = CombinerConfig {
@@ -88,7 +87,7 @@ impl Rig {
         );
     }
 
-    fn add(&mut self, input: usize, record: BatchBuilder) {
+    pub fn add(&mut self, input: usize, record: BatchBuilder) {
         let mut batch = record.build().unwrap().to_vec();
         batch[..8].copy_from_slice(&self.offsets[input].to_be_bytes());
         self.offsets[input] += 1;
@@ -100,16 +99,20 @@ impl Rig {
 
     /// Moves the watermarks of all inputs, and returns the new results.
     fn advance(&mut self, watermark: i64) -> Vec<String> {
+        self.move_watermarks(watermark);
+        self.results()
+    }
+
+    pub fn move_watermarks(&mut self, watermark: i64) {
         for input in 0..self.offsets.len() {
             self.combiner
                 .advance_watermark(source_id(input, 0), watermark)
                 .unwrap();
         }
-        self.results()
     }
 
-    /// Moves the clock while no records come, and returns the new results.
-    fn wait_until(&mut self, now_ms: i64) -> Vec<String> {
+    /// Moves the clock while no records come.
+    pub fn move_clock(&mut self, now_ms: i64) {
         self.flush();
         self.now_ms = now_ms;
         for input in 0..self.offsets.len() {
@@ -117,7 +120,6 @@ impl Rig {
                 .caught_up(source_id(input, 0), now_ms)
                 .unwrap();
         }
-        self.results()
     }
 
     /// The new results, each as its timestamp and its value without quotes.
@@ -129,7 +131,7 @@ impl Rig {
             .collect()
     }
 
-    fn flush(&mut self) {
+    pub fn flush(&mut self) {
         self.combiner.note_awaited(0, self.merger.next_due());
         for batch in self.combiner.flush(self.now_ms) {
             self.merger.begin_snapshot(match self.snapshots.len() {

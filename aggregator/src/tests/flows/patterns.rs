@@ -1,6 +1,7 @@
-//! The rules of patterns. `tests/flink` compares random ones with Apache Flink.
+//! The rules of patterns. `tests/flink` compares random ones with Apache Flink, and
+//! `testdata/flows/patterns.txt` has examples with conditions and the clock.
 
-use super::{NOTHING, Rig};
+use super::Rig;
 
 /// Each step takes the events that have its letter. Event n is at millisecond n. A match is shown
 /// as the numbers of its events, and the time at which it was certain.
@@ -90,91 +91,6 @@ fn the_search_goes_on_where_after_match_says() {
     check("a{2} b", "after_match: to first b", events, "123@3 345@5");
 }
 
-const FRAUD: &str = "\
-from: { topic: payments }
-pattern:
-  by: [card]
-  sequence:
-    - a: amount < 2
-    - b+: amount > 500 and country <> a.country
-    - not c: kind = 'confirmed'
-  within: 10m
-select: { card: a.card, tested: a.amount, stolen: sum(b.amount), times: count(b) }
-";
-
-#[test]
-fn absence_is_reported_by_the_clock() {
-    let mut rig = Rig::new(FRAUD);
-    for (time_ms, rest) in (0..).zip([
-        "1,'country':'NL'",
-        "600,'country':'US'",
-        "700,'country':'NL'",
-        "800.5,'country':'BR'",
-    ]) {
-        rig.send(0, time_ms, &format!("{{'card':1,'amount':{rest}}}"));
-        rig.send(0, time_ms, &format!("{{'card':2,'amount':{rest}}}"));
-    }
-    rig.send(0, 9, "{'card':2,'kind':'confirmed'}");
-    assert_eq!(rig.wait_until(599_999), NOTHING);
-    assert_eq!(
-        rig.wait_until(600_000),
-        ["600000 {card:1,tested:1,stolen:1400.5,times:2}"]
-    );
-    assert_eq!(rig.advance(700_000), NOTHING);
-}
-
-#[test]
-fn a_partial_match_outlives_a_pause_in_old_records() {
-    let mut rig = Rig::new(FRAUD);
-    rig.send(0, 0, "{'card':1,'amount':1,'country':'NL'}");
-    assert_eq!(rig.wait_until(5_000_000), NOTHING);
-    rig.send(0, 1, "{'card':1,'amount':600,'country':'US'}");
-    assert_eq!(rig.wait_until(6_000_000).len(), 1);
-}
-
-#[test]
-fn a_match_waits_for_one_that_began_earlier() {
-    let text = "from: { topic: s }\npattern: { sequence: [a: n < 9, b: n = a.n + 10], within: 9ms }\nselect: [n: a.n]";
-    for (last, expected) in [(11, "4 {n:1}"), (99, "10 {n:2}")] {
-        let mut rig = Rig::new(text);
-        for (time_ms, n) in (1..).zip([1, 2, 12, last]) {
-            rig.send(0, time_ms, &format!("{{'n':{n}}}"));
-        }
-        assert_eq!(rig.advance(99), [expected]);
-    }
-}
-
-#[test]
-fn conditions_see_the_event_as_part_of_its_step() {
-    let mut rig = Rig::new(
-        "from: { topic: s }\npattern:\n  strict: true\n  sequence:\n\
-         \x20 - up+: sum(up.n) < 9 and (last(up.n, 1) is null or n > last(up.n, 1))\n\
-         select: { first: first(n), second: 'first(up.n, 1)', last: n, all: count(*) }",
-    );
-    for (time_ms, n) in (1..).zip([1, 2, 4, 5, 3, 9]) {
-        rig.send(0, time_ms, &format!("{{'n':{n}}}"));
-    }
-    assert_eq!(
-        rig.advance(99)[..2],
-        [
-            "4 {first:1,second:2,last:4,all:3}",
-            "5 {first:5,second:null,last:5,all:1}"
-        ]
-    );
-}
-
-#[test]
-fn events_are_put_in_order_and_late_ones_are_named() {
-    let mut rig = Rig::new(
-        "from: { topic: s }\ntime: { max_out_of_orderness: 5ms }\npattern: { sequence: [a: n = 1, b: n = 2], within: 1s }\nselect: [at: a._time]",
-    );
-    for (time_ms, n) in [(20, 2), (15, 1), (14, 1)] {
-        rig.send(0, time_ms, &format!("{{'n':{n}}}"));
-    }
-    assert_eq!(rig.advance(20), ["20 {at:15}"]);
-    assert_eq!(rig.outputs.late[0].event_time, 14);
-}
-
 #[test]
 fn the_state_of_a_key_is_bounded_and_says_so_once() {
     let mut rig = Rig::new(
@@ -189,26 +105,4 @@ fn the_state_of_a_key_is_bounded_and_says_so_once() {
     assert_eq!(rig.outputs.dead_letters.len(), 1);
     rig.send(0, 200, "{'n':2}");
     assert_eq!(rig.advance(200), ["200 {n:199}"]);
-}
-
-#[test]
-fn an_event_that_a_step_cannot_judge_is_a_dead_letter() {
-    let mut rig = Rig::new(FRAUD);
-    rig.send(0, 0, "{'card':1,'amount':'much'}");
-    rig.advance(0);
-    assert_eq!(
-        rig.outputs.dead_letters[0].letter.reason,
-        "step a: comparison: cannot compare a string with a number"
-    );
-}
-
-#[test]
-fn an_event_does_not_follow_a_later_one_that_the_clock_has_released() {
-    let mut rig = Rig::new(
-        "from: { topic: s }\ntime: { max_out_of_orderness: 5s }\npattern: { sequence: [a: n = 1, b: n = 2], within: 1m }",
-    );
-    rig.send(0, 5_000, "{'n':1}");
-    rig.wait_until(20_000);
-    rig.send(0, 2_000, "{'n':2}");
-    assert_eq!(rig.advance(99_000), NOTHING);
 }

@@ -43,25 +43,3 @@ fn no_time_makes_a_record_wait_or_late() {
         "a time from the future does not count"
     );
 }
-
-#[test]
-fn objects_and_arrays_are_selected_whole() {
-    let mut rig = Rig::new(
-        "from: { topic: s, as: r }\nselect: [a, b: 'r.a.b[2]', at: r._time]\nkey: [at, n]",
-    );
-    rig.send(0, 3, "{'a':0, 'a' : {'b':[[], {'c':1.10}]}, 'n':4}");
-    rig.flush();
-    assert_eq!(plain(&rig.outputs.results[0].key), "{at:3,n:4}");
-    assert_eq!(rig.results(), ["3 {a:{b:[[], {c:1.10}]},b:{c:1.10},at:3}"]);
-}
-
-#[test]
-fn a_record_that_cannot_be_mapped_is_a_dead_letter() {
-    let mut rig = Rig::new("from: { topic: s }\nselect: [twice: n * 2]\ndead_letter: { topic: d }");
-    rig.send(0, 1, "{'n':'x'}");
-    assert!(rig.results().is_empty());
-    assert_eq!(
-        rig.outputs.dead_letters[0].letter.reason,
-        "twice: *: needs a number, got a string"
-    );
-}
