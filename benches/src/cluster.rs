@@ -1,30 +1,25 @@
 //! Three broker processes that form a cluster, ours or Apache Kafka's.
+//!
+//! The tests' `Cluster` cannot be measured: it relays all traffic between brokers through proxies,
+//! and allows only one cluster at a time.
 
-use std::fs::{self, File};
-use std::io::{Read, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpStream};
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::fs;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+use std::process::Child;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
-use streamgauge_protocol::codec::{Decodable, HeaderVersion, Request, StrBytes};
-use streamgauge_protocol::frame::{decode_response, encode_request};
-use streamgauge_protocol::messages::alter_partition_reassignments_request::{
-    ReassignablePartition, ReassignableTopic,
-};
+use streamgauge_protocol::codec::Request;
 use streamgauge_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use streamgauge_protocol::messages::metadata_request::MetadataRequestTopic;
 use streamgauge_protocol::messages::metadata_response::MetadataResponsePartition;
-use streamgauge_protocol::messages::{
-    AlterPartitionReassignmentsRequest, BrokerId, CreateTopicsRequest,
-    ListPartitionReassignmentsRequest, MetadataRequest, TopicName,
-};
-use streamgauge_tests::broker::{free_port, streamgauge};
-use streamgauge_tests::fetch::{kafka_jars, target_dir};
-use streamgauge_tests::process::{poll, run, spawn};
+use streamgauge_protocol::messages::{CreateTopicsRequest, ListPartitionReassignmentsRequest};
+use streamgauge_tests::broker::{empty_directory, format_kafka, free_port, streamgauge};
+use streamgauge_tests::cluster::ask;
+use streamgauge_tests::fetch::kafka_jars;
+use streamgauge_tests::process::{poll, spawn_logged};
+use streamgauge_tests::requests::{self, text};
 
-use crate::server::{Column, KAFKA_JVM_OPTIONS, Peer, cpu_seconds_of};
+use crate::server::{Column, Peer, cpu_seconds_of, kafka_java};
 
 pub const NODES: usize = 3;
 const TIME_MAX: Duration = Duration::from_secs(120);
@@ -53,9 +48,7 @@ impl Cluster {
         if peer == Peer::Kafka {
             kafka_jars()?;
         }
-        let name = format!("cluster-{}-{}", peer.name(), std::process::id());
-        let directory = target_dir().join("benches").join(name);
-        let _ = fs::remove_dir_all(&directory);
+        let directory = empty_directory("benches", &format!("cluster-{}", peer.name()));
         let nodes = (0..NODES).map(|_| Node {
             port: free_port(),
             peer_port: free_port(),
@@ -96,7 +89,7 @@ impl Cluster {
 
     pub fn launch(&mut self, id: usize) {
         let directory = self.directory_of(id);
-        let mut command = match self.peer {
+        let command = match self.peer {
             Peer::Streamgauge => {
                 let mut command = streamgauge();
                 command.arg("serve").arg("--data-dir");
@@ -114,23 +107,13 @@ impl Cluster {
                 command
             }
         };
-        let log = File::options()
-            .create(true)
-            .append(true)
-            .open(directory.join("broker.log"))
-            .expect("a log can be made");
-        command
-            .stdin(Stdio::null())
-            .stderr(log.try_clone().expect("a file handle can be doubled"))
-            .stdout(log);
-        self.nodes[id - 1].child = Some(spawn(command));
+        self.nodes[id - 1].child = Some(spawn_logged(command, &directory.join("broker.log")));
     }
 
     fn format(&self, id: usize) {
         let directory = self.directory_of(id);
         let node = &self.nodes[id - 1];
-        let properties = directory.join("server.properties");
-        let text = format!(
+        let properties = format!(
             "process.roles=broker,controller\nnode.id={id}\ncontroller.quorum.voters={}\n\
              listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{}\n\
              advertised.listeners=PLAINTEXT://127.0.0.1:{port}\ncontroller.listener.names=CONTROLLER\n\
@@ -141,13 +124,7 @@ impl Cluster {
             directory.join("data").display(),
             port = node.port,
         );
-        fs::write(&properties, text).expect("the properties can be written");
-        let mut format = kafka_java();
-        format
-            .args(["kafka.tools.StorageTool", "format"])
-            .args(["-t", "AAAAAAAAAAAAAAAAAAAAAQ", "-c"])
-            .arg(&properties);
-        run(format, TIME_MAX).expect_success("formatting Kafka's directory");
+        format_kafka(kafka_java(), &directory, &properties, TIME_MAX);
     }
 
     pub fn kill(&mut self, id: usize) {
@@ -172,8 +149,7 @@ impl Cluster {
         let whole = poll(TIME_MAX, || {
             (1..=NODES)
                 .all(|id| {
-                    let request = MetadataRequest::default().with_topics(Some(Vec::new()));
-                    self.ask(id, 9, &request)
+                    self.ask(id, 9, &requests::metadata(None))
                         .is_some_and(|told| told.brokers.len() == NODES)
                 })
                 .then_some(())
@@ -185,13 +161,13 @@ impl Cluster {
     pub fn create(&self, topic: &str, partitions: i32, replicas: i16, column: Column) {
         let configs = column.topic_configs().into_iter().map(|(name, value)| {
             CreatableTopicConfig::default()
-                .with_name(StrBytes::from_string(name))
-                .with_value(Some(StrBytes::from_string(value)))
+                .with_name(text(&name))
+                .with_value(Some(text(&value)))
         });
         let request = CreateTopicsRequest::default()
             .with_topics(vec![
                 CreatableTopic::default()
-                    .with_name(name(topic))
+                    .with_name(text(topic))
                     .with_num_partitions(partitions)
                     .with_replication_factor(replicas)
                     .with_configs(configs.collect()),
@@ -222,11 +198,7 @@ impl Cluster {
     }
 
     pub fn partitions(&self, topic: &str) -> Vec<MetadataResponsePartition> {
-        let request = MetadataRequest::default()
-            .with_topics(Some(vec![
-                MetadataRequestTopic::default().with_name(Some(name(topic))),
-            ]))
-            .with_allow_auto_topic_creation(false);
+        let request = requests::metadata(Some(topic));
         let told = (1..=NODES).find_map(|id| self.ask(id, 9, &request));
         let topics = told.map_or_else(Vec::new, |told| told.topics);
         let partitions = topics.into_iter().flat_map(|topic| topic.partitions);
@@ -235,17 +207,8 @@ impl Cluster {
 
     /// Moves a partition, and returns how long that took.
     pub fn reassign(&self, topic: &str, partition: i32, replicas: &[i32]) -> Duration {
-        let replicas = replicas.iter().copied().map(BrokerId).collect();
         let begun = Instant::now();
-        let request = AlterPartitionReassignmentsRequest::default().with_topics(vec![
-            ReassignableTopic::default()
-                .with_name(name(topic))
-                .with_partitions(vec![
-                    ReassignablePartition::default()
-                        .with_partition_index(partition)
-                        .with_replicas(Some(replicas)),
-                ]),
-        ]);
+        let request = requests::reassign(topic, partition, Some(replicas));
         let list = ListPartitionReassignmentsRequest::default().with_topics(None);
         let answer = self.ask(1, 0, &request).expect("an answer");
         assert_eq!(answer.error_code, 0);
@@ -258,20 +221,8 @@ impl Cluster {
     }
 
     /// Sends a request to a broker on a new connection.
-    pub fn ask<R: Request>(&self, id: usize, version: i16, request: &R) -> Option<R::Response>
-    where
-        R::Response: Decodable + HeaderVersion,
-    {
-        let mut stream = TcpStream::connect(self.address(id)).ok()?;
-        stream.set_read_timeout(Some(TIME_MAX)).ok()?;
-        let frame = encode_request(1, "bench", version, request).expect("it can be encoded");
-        stream.write_all(&frame).ok()?;
-        let mut length = [0; 4];
-        stream.read_exact(&mut length).ok()?;
-        let mut answer = vec![0; u32::from_be_bytes(length) as usize];
-        stream.read_exact(&mut answer).ok()?;
-        let (_, answer) = decode_response(Bytes::from(answer), version).ok()?;
-        Some(answer)
+    pub fn ask<R: Request>(&self, id: usize, version: i16, request: &R) -> Option<R::Response> {
+        ask(self.address(id), "bench", TIME_MAX, version, request)
     }
 
     /// Waits until the condition holds, and returns how long that took.
@@ -292,18 +243,4 @@ impl Drop for Cluster {
         }
         let _ = fs::remove_dir_all(&self.directory);
     }
-}
-
-fn name(topic: &str) -> TopicName {
-    TopicName(StrBytes::from_string(topic.to_owned()))
-}
-
-fn kafka_java() -> Command {
-    let jars: PathBuf = kafka_jars().expect("looked for already").join("*");
-    let mut command = Command::new("java");
-    command
-        .args(KAFKA_JVM_OPTIONS)
-        .arg("-cp")
-        .arg(Path::new(&jars));
-    command
 }

@@ -1,20 +1,16 @@
 //! A broker process that is measured, ours or Apache Kafka's, and what it has cost so far.
 
-use std::ffi::OsString;
-use std::fs::{self, File};
-use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::fs;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::time::Duration;
+use std::process::Command;
 
-use streamgauge_tests::broker::{free_port, kafka_properties, program, streamgauge};
-use streamgauge_tests::fetch::{kafka_jars, target_dir};
-use streamgauge_tests::http;
-use streamgauge_tests::process::{poll, run, spawn};
+use streamgauge_tests::broker::{self, Broker, Program, empty_directory, program, streamgauge};
+use streamgauge_tests::fetch::kafka_jars;
+use streamgauge_tests::process::status_bytes;
 
-const START_TIME_MAX: Duration = Duration::from_secs(60);
 /// Options of the broker's JVM in `kafka-server-start.sh` and `kafka-run-class.sh`.
-pub(crate) const KAFKA_JVM_OPTIONS: [&str; 6] = [
+const KAFKA_JVM_OPTIONS: [&str; 6] = [
     "-Xmx1G",
     "-Xms1G",
     "-server",
@@ -105,14 +101,10 @@ pub fn settle() {
     rustix::fs::sync();
 }
 
-/// A running broker. It is killed, and its directory removed, when this is dropped.
+/// A running broker. It is killed, and its data removed, when this is dropped.
 pub struct Server {
     pub peer: Peer,
-    directory: PathBuf,
-    port: u16,
-    /// The program and its arguments.
-    words: Vec<OsString>,
-    child: Child,
+    broker: Broker,
 }
 
 impl Server {
@@ -132,116 +124,74 @@ impl Server {
 
     /// The same with another build of Streamgauge, if one is named.
     pub fn start_binary(peer: Peer, binary: Option<&Path>, settings: &[String]) -> Option<Server> {
-        let directory =
-            target_dir()
-                .join("benches")
-                .join(format!("{}-{}", peer.name(), std::process::id()));
-        let _ = fs::remove_dir_all(&directory);
-        fs::create_dir_all(&directory).expect("a directory for the broker can be made");
-        let port = free_port();
-        let command = match peer {
+        let mut settings = settings.to_vec();
+        let (kind, program): (_, Program) = match peer {
             Peer::Streamgauge => {
-                let mut command = binary.map_or_else(streamgauge, program);
-                command.arg("serve").arg("--data-dir");
-                command.arg(directory.join("data"));
-                command
-                    .arg("--set")
-                    .arg(format!("listeners=PLAINTEXT://127.0.0.1:{port}"));
-                for setting in settings {
-                    command
-                        .arg("--set")
-                        .arg(setting.replace("{port}", &port.to_string()));
-                }
-                command
+                settings.insert(0, "listeners=PLAINTEXT://127.0.0.1:{port}".to_owned());
+                let binary = binary.map(Path::to_owned);
+                let command = move || binary.as_deref().map_or_else(streamgauge, program);
+                (broker::Peer::Streamgauge, Box::new(command))
             }
-            Peer::Kafka => kafka(&directory, port, settings)?,
+            Peer::Kafka => {
+                kafka_jars()?;
+                (broker::Peer::Kafka, Box::new(kafka_java))
+            }
         };
-        let words = [command.get_program()]
-            .into_iter()
-            .chain(command.get_args());
-        let server = Server {
-            peer,
-            port,
-            words: words.map(OsString::from).collect(),
-            child: launch(command, &directory),
-            directory,
-        };
-        server.wait_until_listening();
-        Some(server)
+        let directory = empty_directory("benches", peer.name());
+        let broker = Broker::start_in(directory, kind, program, settings);
+        Some(Server { peer, broker })
     }
 
     pub fn kill(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        self.broker.kill();
     }
 
     /// Starts a broker that was killed. Its CPU time counts from 0.
     pub fn start_again(&mut self) {
-        let mut command = program(self.words[0].as_ref());
-        command.args(&self.words[1..]);
-        self.child = launch(command, &self.directory);
-        self.wait_until_listening();
-    }
-
-    fn wait_until_listening(&self) {
-        let listening = poll(START_TIME_MAX, || {
-            TcpStream::connect_timeout(&self.address(), Duration::from_secs(1)).ok()
-        });
-        assert!(listening.is_some(), "{} does not listen", self.peer.name());
+        self.broker.restart();
     }
 
     pub fn address(&self) -> SocketAddr {
-        (Ipv4Addr::LOCALHOST, self.port).into()
+        self.broker.address()
     }
 
     pub fn data_dir(&self) -> PathBuf {
-        self.directory.join("data")
+        self.broker.data_dir()
     }
 
     pub fn process_id(&self) -> u32 {
-        self.child.id()
+        self.broker.pid()
     }
 
     /// User and system time of all threads so far.
     pub fn cpu_seconds(&self) -> f64 {
-        cpu_seconds_of(self.child.id())
+        cpu_seconds_of(self.process_id())
     }
 
     /// Where Streamgauge's page is.
     pub fn http_address(&self) -> SocketAddr {
-        http::address(&self.directory.join("broker.log"))
+        self.broker.http_address()
     }
 
     /// Maximum of the resident memory so far, in MiB.
     pub fn resident_mib_max(&self) -> f64 {
-        memory_mib(self.child.id(), "VmHWM:")
+        memory_mib(self.process_id(), "VmHWM:")
     }
 
     /// The resident memory, in MiB.
     pub fn resident_mib(&self) -> f64 {
-        memory_mib(self.child.id(), "VmRSS:")
+        memory_mib(self.process_id(), "VmRSS:")
     }
 
     /// The resident memory without mapped files, in MiB.
     pub fn anonymous_mib(&self) -> f64 {
-        memory_mib(self.child.id(), "RssAnon:")
+        memory_mib(self.process_id(), "RssAnon:")
     }
 }
 
 /// A figure in the file `status` of a process, in MiB.
 pub fn memory_mib(process_id: u32, field: &str) -> f64 {
-    let status =
-        fs::read_to_string(format!("/proc/{process_id}/status")).expect("the broker is running");
-    let line = status
-        .lines()
-        .find(|line| line.starts_with(field))
-        .expect("the system tells the memory of a process");
-    let kibibytes: f64 = line
-        .split_whitespace()
-        .nth(1)
-        .and_then(|text| text.parse().ok())
-        .expect("a number of kB");
-    kibibytes / 1024.0
+    status_bytes(process_id, field) as f64 / f64::from(1 << 20)
 }
 
 /// All files below a directory. Those that are removed meanwhile may be missing.
@@ -252,15 +202,6 @@ pub fn files_below(directory: &Path) -> Vec<PathBuf> {
         path => vec![path],
     });
     files.collect()
-}
-
-fn launch(mut command: Command, directory: &Path) -> Child {
-    let log = File::create(directory.join("broker.log")).expect("a log can be made");
-    command
-        .stdin(Stdio::null())
-        .stderr(log.try_clone().expect("a file handle can be doubled"))
-        .stdout(log);
-    spawn(command)
 }
 
 /// User and system time of all threads of a process so far.
@@ -286,30 +227,16 @@ pub fn cpu_seconds_in(stat: &str) -> f64 {
 
 impl Drop for Server {
     fn drop(&mut self) {
+        // After a panic `Broker` keeps its directory, and a benchmark's data can fill the disk.
         self.kill();
-        let _ = fs::remove_dir_all(&self.directory);
+        let _ = fs::remove_dir_all(self.data_dir());
     }
 }
 
-/// A single Kafka node, broker and controller in one, with a formatted directory.
-fn kafka(directory: &Path, port: u16, settings: &[String]) -> Option<Command> {
-    let jars = kafka_jars()?.join("*");
-
-    let properties = directory.join("server.properties");
-    let text = kafka_properties(directory, port, settings);
-    fs::write(&properties, text).expect("the properties can be written");
-    let java = || {
-        let mut command = Command::new("java");
-        command.args(KAFKA_JVM_OPTIONS).arg("-cp").arg(&jars);
-        command
-    };
-    let mut format = java();
-    format
-        .args(["kafka.tools.StorageTool", "format"])
-        .args(["-t", "AAAAAAAAAAAAAAAAAAAAAQ", "-c"])
-        .arg(&properties);
-    run(format, START_TIME_MAX).expect_success("formatting Kafka's directory");
-    let mut command = java();
-    command.arg("kafka.Kafka").arg(properties);
-    Some(command)
+/// `java` with Kafka's class path and the JVM options of a production broker.
+pub(crate) fn kafka_java() -> Command {
+    let jars = kafka_jars().expect("looked for already").join("*");
+    let mut command = Command::new("java");
+    command.args(KAFKA_JVM_OPTIONS).arg("-cp").arg(jars);
+    command
 }

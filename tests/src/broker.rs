@@ -1,10 +1,10 @@
 //! A broker process: ours or, to check the tests themselves, Apache Kafka's.
 
-use std::fs::{self, File};
+use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
@@ -13,7 +13,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::fetch::{java, profile_dir, target_dir};
 use crate::http;
-use crate::process::{poll, run, spawn, wait};
+use crate::process::{poll, run, spawn_logged, status_bytes, wait};
 
 const START_TIME_MAX: Duration = Duration::from_secs(60);
 const STOP_TIME_MAX: Duration = Duration::from_secs(30);
@@ -51,9 +51,14 @@ pub fn only_streamgauge(what: &str) -> bool {
     skip
 }
 
+/// Returns a broker's command without arguments: a build of `streamgauge`, or `java` with Kafka's
+/// class path.
+pub type Program = Box<dyn Fn() -> Command + Send + Sync>;
+
 /// A broker process with a port and a directory of its own; killed when dropped.
 pub struct Broker {
     peer: Peer,
+    program: Program,
     settings: Vec<String>,
     directory: PathBuf,
     port: u16,
@@ -86,24 +91,37 @@ impl Broker {
         settings: &[&str],
         prepare: impl FnOnce(&Path),
     ) -> Broker {
-        let directory = target_dir()
-            .join("e2e")
-            .join(format!("{name}-{}", std::process::id()));
-        let _ = fs::remove_dir_all(&directory);
-        fs::create_dir_all(&directory).expect("a directory for the broker can be made");
-        let port = free_port();
+        let directory = empty_directory("e2e", name);
         let settings: Vec<String> = SETTINGS
             .iter()
             .chain(settings)
             .map(|&setting| setting.to_owned())
             .collect();
         prepare(&directory.join("data"));
+        let program: Program = match peer {
+            Peer::Streamgauge => Box::new(streamgauge),
+            Peer::Kafka => Box::new(|| java().expect("STREAMGAUGE_TEST_PEER=kafka needs Java")),
+        };
+        Broker::start_in(directory, peer, program, settings)
+    }
+
+    /// Starts `program` in `directory` without the tests' common settings, and waits until it
+    /// listens.
+    pub fn start_in(
+        directory: PathBuf,
+        peer: Peer,
+        program: Program,
+        settings: Vec<String>,
+    ) -> Broker {
+        let port = free_port();
         if peer == Peer::Kafka {
-            format_kafka(&directory, port, &settings);
+            let properties = kafka_properties(&directory, port, &settings);
+            format_kafka(program(), &directory, &properties, START_TIME_MAX);
         }
-        let child = launch(peer, &directory, port, &settings);
+        let child = launch(peer, program(), &directory, port, &settings);
         let mut broker = Broker {
             peer,
+            program,
             settings,
             directory,
             port,
@@ -175,7 +193,14 @@ impl Broker {
 
     /// Starts a stopped broker again on the same port and directory.
     pub fn restart(&mut self) {
-        self.child = launch(self.peer, &self.directory, self.port, &self.settings);
+        let command = (self.program)();
+        self.child = launch(
+            self.peer,
+            command,
+            &self.directory,
+            self.port,
+            &self.settings,
+        );
         self.wait_until_listening();
     }
 
@@ -188,27 +213,12 @@ impl Broker {
 
     /// Resident memory at present, in bytes.
     pub fn resident_bytes(&self) -> u64 {
-        self.status_bytes("VmRSS:")
+        status_bytes(self.pid(), "VmRSS:")
     }
 
     /// Maximum of the resident memory so far, in bytes.
     pub fn resident_bytes_max(&self) -> u64 {
-        self.status_bytes("VmHWM:")
-    }
-
-    fn status_bytes(&self, field: &str) -> u64 {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.child.id()))
-            .expect("a live broker has a status");
-        let line = status
-            .lines()
-            .find(|line| line.starts_with(field))
-            .expect("the status has this field");
-        let kibibytes: u64 = line
-            .split_whitespace()
-            .nth(1)
-            .and_then(|text| text.parse().ok())
-            .expect("a number of kB");
-        kibibytes * 1024
+        status_bytes(self.pid(), "VmHWM:")
     }
 
     /// The end of the broker's log, and the path of the whole file.
@@ -328,10 +338,24 @@ pub fn program(path: &Path) -> Command {
     command
 }
 
-fn launch(peer: Peer, directory: &Path, port: u16, settings: &[String]) -> Child {
-    let mut command = match peer {
+/// Creates the empty directory `target/PARENT/NAME-PID`.
+pub fn empty_directory(parent: &str, name: &str) -> PathBuf {
+    let name = format!("{name}-{}", std::process::id());
+    let directory = target_dir().join(parent).join(name);
+    let _ = fs::remove_dir_all(&directory);
+    fs::create_dir_all(&directory).expect("a directory for the broker can be made");
+    directory
+}
+
+fn launch(
+    peer: Peer,
+    mut command: Command,
+    directory: &Path,
+    port: u16,
+    settings: &[String],
+) -> Child {
+    match peer {
         Peer::Streamgauge => {
-            let mut command = streamgauge();
             command
                 .arg("serve")
                 .arg("--data-dir")
@@ -343,26 +367,14 @@ fn launch(peer: Peer, directory: &Path, port: u16, settings: &[String]) -> Child
                 let setting = setting.replace("{port}", &port.to_string());
                 command.arg("--set").arg(setting);
             }
-            command
         }
         Peer::Kafka => {
-            let mut command = java().expect("STREAMGAUGE_TEST_PEER=kafka needs Java");
             command
                 .arg("kafka.Kafka")
                 .arg(directory.join("server.properties"));
-            command
         }
-    };
-    let log = File::options()
-        .create(true)
-        .append(true)
-        .open(directory.join("broker.log"))
-        .expect("a log can be opened");
-    command
-        .stdin(Stdio::null())
-        .stderr(log.try_clone().expect("a file handle can be doubled"))
-        .stdout(log);
-    spawn(command)
+    }
+    spawn_logged(command, &directory.join("broker.log"))
 }
 
 /// Whether the settings say where to listen; a flag would win over them.
@@ -396,21 +408,13 @@ pub fn kafka_properties(directory: &Path, port: u16, settings: &[String]) -> Str
 }
 
 /// Writes Kafka's properties and formats its directory.
-fn format_kafka(directory: &Path, port: u16, settings: &[String]) {
-    let properties = kafka_properties(directory, port, settings);
+pub fn format_kafka(mut java: Command, directory: &Path, properties: &str, time_max: Duration) {
     let path = directory.join("server.properties");
     fs::write(&path, properties).expect("the properties can be written");
-    let mut format = java().expect("STREAMGAUGE_TEST_PEER=kafka needs Java");
-    format
-        .args([
-            "kafka.tools.StorageTool",
-            "format",
-            "-t",
-            "AAAAAAAAAAAAAAAAAAAAAQ",
-            "-c",
-        ])
+    java.args(["kafka.tools.StorageTool", "format"])
+        .args(["-t", "AAAAAAAAAAAAAAAAAAAAAQ", "-c"])
         .arg(path);
-    run(format, START_TIME_MAX).expect_success("formatting Kafka's directory");
+    run(java, time_max).expect_success("formatting Kafka's directory");
 }
 
 /// A port that nothing listens on. It is below the range from which the kernel takes ports for

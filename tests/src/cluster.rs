@@ -1,39 +1,34 @@
 //! Three broker processes that form a cluster, and the faults that a test can cause in it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
+use std::fs;
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::{Child, ExitStatus, Stdio};
+use std::process::{Child, ExitStatus};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use rustix::process::{Pid, Signal, kill_process};
 use streamgauge_protocol::batch::BatchBuilder;
-use streamgauge_protocol::codec::{Decodable, HeaderVersion, Request, StrBytes};
+use streamgauge_protocol::codec::{Decodable, HeaderVersion, Request};
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_protocol::error::ParseResponseErrorCode;
 use streamgauge_protocol::frame::{decode_response, encode_request};
-use streamgauge_protocol::messages::alter_partition_reassignments_request::{
-    ReassignablePartition, ReassignableTopic,
-};
 use streamgauge_protocol::messages::create_topics_request::CreatableTopic;
-use streamgauge_protocol::messages::metadata_request::MetadataRequestTopic;
 use streamgauge_protocol::messages::metadata_response::MetadataResponsePartition;
 use streamgauge_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use streamgauge_protocol::messages::{
-    AlterPartitionReassignmentsRequest, BrokerId, CreateTopicsRequest, DeleteTopicsRequest,
-    ListPartitionReassignmentsRequest, MetadataRequest, MetadataResponse, ProduceRequest,
-    TopicName,
+    CreateTopicsRequest, DeleteTopicsRequest, ListPartitionReassignmentsRequest, MetadataResponse,
+    ProduceRequest,
 };
 
-use crate::broker::{free_port, program, sets_listeners, streamgauge};
-use crate::fetch::target_dir;
+use crate::broker::{empty_directory, free_port, program, sets_listeners, streamgauge};
 use crate::http;
 use crate::link::Link;
-use crate::process::{connected_ports, poll, spawn, wait};
+use crate::process::{connected_ports, poll, spawn_logged, wait};
+use crate::requests::{self, text};
 
 pub const NODES: [i32; 3] = [1, 2, 3];
 
@@ -137,10 +132,7 @@ impl Cluster {
         static TURN: Mutex<()> = Mutex::new(());
         // A failed test drops its cluster before it releases the lock.
         let turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
-        let directory = target_dir()
-            .join("e2e")
-            .join(format!("{name}-{}", std::process::id()));
-        let _ = fs::remove_dir_all(&directory);
+        let directory = empty_directory("e2e", name);
         let nodes: BTreeMap<i32, Node> = NODES
             .into_iter()
             .map(|id| {
@@ -251,18 +243,9 @@ impl Cluster {
                 .replace("{port}", &port);
             command.arg("--set").arg(setting);
         }
-        let log = File::options()
-            .create(true)
-            .append(true)
-            .open(directory.join("broker.log"))
-            .expect("a log can be opened");
-        command
-            .stdin(Stdio::null())
-            .stderr(log.try_clone().expect("a file handle can be doubled"))
-            .stdout(log);
         let node = self.node(id);
         assert!(node.child.is_none(), "broker {id} runs already");
-        node.child = Some(spawn(command));
+        node.child = Some(spawn_logged(command, &directory.join("broker.log")));
         node.is_paused = false;
     }
 
@@ -484,7 +467,7 @@ impl Cluster {
     /// Deletes a topic, and waits until no running broker has it any more.
     pub fn delete_topic(&self, topic: &str) {
         let request = DeleteTopicsRequest::default()
-            .with_topic_names(vec![name(topic)])
+            .with_topic_names(vec![text(topic)])
             .with_timeout_ms(2_000);
         let gone = poll(START_TIME_MAX, || {
             for id in self.ready() {
@@ -510,7 +493,7 @@ impl Cluster {
             .with_index(partition)
             .with_records(Some(batch));
         let topic = TopicProduceData::default()
-            .with_name(name(topic))
+            .with_name(text(topic))
             .with_partition_data(vec![data]);
         let request = ProduceRequest::default()
             .with_acks(-1)
@@ -526,7 +509,7 @@ impl Cluster {
         let request = CreateTopicsRequest::default()
             .with_topics(vec![
                 CreatableTopic::default()
-                    .with_name(name(topic))
+                    .with_name(text(topic))
                     .with_num_partitions(partitions)
                     .with_replication_factor(self.replication_factor.into()),
             ])
@@ -547,16 +530,7 @@ impl Cluster {
     /// Asks for other replicas of a partition, or cancels such a request if `replicas` is `None`.
     /// Waits until the controller has accepted it.
     pub fn reassign(&self, topic: &str, partition: i32, replicas: Option<&[i32]>) {
-        let replicas = replicas.map(|replicas| replicas.iter().copied().map(BrokerId).collect());
-        let request = AlterPartitionReassignmentsRequest::default().with_topics(vec![
-            ReassignableTopic::default()
-                .with_name(name(topic))
-                .with_partitions(vec![
-                    ReassignablePartition::default()
-                        .with_partition_index(partition)
-                        .with_replicas(replicas),
-                ]),
-        ]);
+        let request = requests::reassign(topic, partition, replicas);
         let mut last = None;
         let noted = poll(START_TIME_MAX, || {
             let id = self.ready().into_iter().next()?;
@@ -641,12 +615,7 @@ impl Cluster {
     }
 
     pub fn metadata(&self, id: i32, topic: Option<&str>) -> Option<MetadataResponse> {
-        let topics =
-            topic.map(|topic| MetadataRequestTopic::default().with_name(Some(name(topic))));
-        let request = MetadataRequest::default()
-            .with_topics(Some(topics.into_iter().collect()))
-            .with_allow_auto_topic_creation(false);
-        self.ask(id, METADATA_VERSION, &request)
+        self.ask(id, METADATA_VERSION, &requests::metadata(topic))
     }
 
     /// Sends a request on a new connection; `None` if there is no answer in time.
@@ -654,23 +623,13 @@ impl Cluster {
     where
         R::Response: Decodable + HeaderVersion,
     {
-        let deadline = Instant::now() + ANSWER_TIME_MAX;
-        let mut stream = TcpStream::connect_timeout(&self.address(id), ANSWER_TIME_MAX).ok()?;
-        stream.set_read_timeout(Some(ANSWER_TIME_MAX)).ok()?;
-        let frame = encode_request(1, "cluster", version, request).expect("it can be encoded");
-        stream.write_all(&frame).ok()?;
-        let mut length = [0; 4];
-        stream.read_exact(&mut length).ok()?;
-        let length = u32::from_be_bytes(length) as usize;
-        assert!(length <= ANSWER_BYTES_MAX, "an answer of {length} bytes");
-        let mut answer = vec![0; length];
-        stream.read_exact(&mut answer).ok()?;
-        assert!(
-            Instant::now() < deadline + ANSWER_TIME_MAX,
-            "an answer came in drops"
-        );
-        let (_, answer) = decode_response(Bytes::from(answer), version).ok()?;
-        Some(answer)
+        ask(
+            self.address(id),
+            "cluster",
+            ANSWER_TIME_MAX,
+            version,
+            request,
+        )
     }
 
     /// The brokers that run, and are neither paused nor cut off.
@@ -736,6 +695,29 @@ impl Drop for Cluster {
     }
 }
 
-fn name(topic: &str) -> TopicName {
-    TopicName(StrBytes::from_string(topic.to_owned()))
+/// Sends a request on a new connection; `None` if there is no answer within `time_max`.
+pub fn ask<R: Request>(
+    address: SocketAddr,
+    client_id: &str,
+    time_max: Duration,
+    version: i16,
+    request: &R,
+) -> Option<R::Response> {
+    let deadline = Instant::now() + time_max;
+    let mut stream = TcpStream::connect_timeout(&address, time_max).ok()?;
+    stream.set_read_timeout(Some(time_max)).ok()?;
+    let frame = encode_request(1, client_id, version, request).expect("it can be encoded");
+    stream.write_all(&frame).ok()?;
+    let mut length = [0; 4];
+    stream.read_exact(&mut length).ok()?;
+    let length = u32::from_be_bytes(length) as usize;
+    assert!(length <= ANSWER_BYTES_MAX, "an answer of {length} bytes");
+    let mut answer = vec![0; length];
+    stream.read_exact(&mut answer).ok()?;
+    assert!(
+        Instant::now() < deadline + time_max,
+        "an answer came in drops"
+    );
+    let (_, answer) = decode_response(Bytes::from(answer), version).ok()?;
+    Some(answer)
 }

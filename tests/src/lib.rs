@@ -36,4 +36,5 @@ pub mod link;
 pub mod process;
 pub mod random;
 pub mod replica;
+pub mod requests;
 pub mod wire;

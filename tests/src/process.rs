@@ -1,9 +1,10 @@
 //! Child processes that cannot outlive the tests, and waits that always end.
 
 use std::collections::BTreeSet;
-use std::fs;
+use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::os::unix::process::CommandExt;
+use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Mutex, OnceLock};
@@ -98,6 +99,17 @@ pub fn poll<T>(time_max: Duration, mut question: impl FnMut() -> Option<T>) -> O
     }
 }
 
+/// Like [`spawn`], without input, and with all output appended to `log`.
+pub fn spawn_logged(mut command: Command, log: &Path) -> Child {
+    let log = File::options().create(true).append(true).open(log);
+    let log = log.expect("a log can be opened");
+    command
+        .stdin(Stdio::null())
+        .stderr(log.try_clone().expect("a file handle can be doubled"))
+        .stdout(log);
+    spawn(command)
+}
+
 /// Starts a program that the kernel kills when this test process ends, in whatever way it ends.
 ///
 /// The kernel sends this signal when the *thread* that started the child ends, and test threads
@@ -130,6 +142,22 @@ pub fn spawn(mut command: Command) -> Child {
         .recv()
         .expect("the spawner answers")
         .unwrap_or_else(|error| panic!("cannot start {what}: {error}"))
+}
+
+/// A memory size from `/proc/PID/status`, such as `VmRSS:`, in bytes.
+pub fn status_bytes(pid: u32, field: &str) -> u64 {
+    let status =
+        fs::read_to_string(format!("/proc/{pid}/status")).expect("a live process has a status");
+    let line = status
+        .lines()
+        .find(|line| line.starts_with(field))
+        .expect("the status has this field");
+    let kibibytes: u64 = line
+        .split_whitespace()
+        .nth(1)
+        .and_then(|text| text.parse().ok())
+        .expect("a number of kB");
+    kibibytes * 1024
 }
 
 /// The remote ports of a process's established connections over IPv4.
