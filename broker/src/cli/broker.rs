@@ -1,7 +1,8 @@
 //! `broker list`: the machines of the cluster side by side.
 
 use clap::Subcommand;
-use serde::Deserialize;
+use serde::de::IgnoredAny;
+use streamgauge_web::monitoring::brokers::Report;
 
 use super::ask::{self, AnswerArgs, Format, parse, print_json};
 use super::error::CommandError;
@@ -14,32 +15,8 @@ pub(super) enum BrokerCommand {
     List(AnswerArgs),
 }
 
-/// The parts of `GET /api/brokers` that are printed. The lists end with the present.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct Broker {
-    id: i32,
-    host: String,
-    answers: bool,
-    controller: bool,
-    leads: usize,
-    replicas: usize,
-    behind: usize,
-    up: i64,
-    version: String,
-    cpu: Vec<f64>,
-    sync_ms: Vec<f64>,
-    disk: Disk,
-    memory: u64,
-    requests: f64,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct Disk {
-    used: u64,
-    size: u64,
-}
+/// An element of `GET /api/brokers`. The latencies are not printed, so any form is accepted.
+type Broker = Report<IgnoredAny>;
 
 pub(super) async fn run(command: BrokerCommand) -> Result<(), CommandError> {
     let BrokerCommand::List(args) = command;

@@ -36,20 +36,15 @@ impl NameArgs {
     async fn call(&self, method: &str) -> Result<Value, CommandError> {
         let target = format!("/api/dashboards/{}", ask::encoded(&self.dashboard));
         let answer = ask::call(&self.connect, method, &target, None).await?;
-        read(&answer)
+        ask::parse(&answer)
     }
-}
-
-fn read<T: serde::de::DeserializeOwned>(answer: &[u8]) -> Result<T, CommandError> {
-    serde_json::from_slice(answer)
-        .map_err(|error| CommandError::Refused(format!("the broker's answer: {error}")))
 }
 
 pub(super) async fn run(command: DashboardCommand) -> Result<(), CommandError> {
     match command {
         DashboardCommand::List(args) => {
             let answer = ask::get(&args.connect, "/api/dashboards").await?;
-            let listed: Listed<Value> = read(&answer)?;
+            let listed: Listed<Value> = ask::parse(&answer)?;
             let mut rows = vec![row(["DASHBOARD", "TITLE"])];
             let text = |value: &Value| value.as_str().unwrap_or("-").to_owned();
             let items = listed.items.iter();

@@ -1,9 +1,9 @@
 //! `topic window`: the source records that a result was made of.
 
 use clap::Args;
-use serde::Deserialize;
 use serde_json::{Map, Value};
 use streamgauge_node::services::records::ShownRecord;
+use streamgauge_web::monitoring::window::WindowRecords;
 
 use super::ask::{self, AnswerArgs, Format, parse, print_json};
 use super::backtest::timestamp;
@@ -44,24 +44,14 @@ impl WindowArgs {
     }
 }
 
-/// The answer to `GET /api/topics/TOPIC/window`.
-#[derive(Debug, Deserialize)]
-struct Found {
-    start_ms: i64,
-    end_ms: i64,
-    count: usize,
-    is_complete: bool,
-    records: Vec<ShownRecord>,
-}
-
 pub(super) async fn run(args: &WindowArgs) -> Result<(), CommandError> {
     let json = ask::get(&args.answer.connect, &args.target()).await?;
     if args.answer.format == Format::Json {
         return print_json(&json);
     }
-    let found: Found = parse(&json)?;
+    let found: WindowRecords = parse(&json)?;
     print(&table(&rows(&found.records)))?;
-    eprintln!("{}", found.note());
+    eprintln!("{}", note(&found));
     Ok(())
 }
 
@@ -80,23 +70,25 @@ fn rows(records: &[ShownRecord]) -> Vec<Vec<String>> {
     rows
 }
 
-impl Found {
-    fn note(&self) -> String {
-        let records = if self.count == 1 { "record" } else { "records" };
-        let mut note = format!(
-            "{} {records} from {} to {}",
-            self.count,
-            time_text(self.start_ms),
-            time_text(self.end_ms)
-        );
-        if self.count > self.records.len() {
-            note.push_str(&format!("; the first {} are shown", self.records.len()));
-        }
-        if !self.is_complete {
-            note.push_str("; there may be more, since not all of the source was searched");
-        }
-        note
+fn note(found: &WindowRecords) -> String {
+    let records = if found.count == 1 {
+        "record"
+    } else {
+        "records"
+    };
+    let mut note = format!(
+        "{} {records} from {} to {}",
+        found.count,
+        time_text(found.start_ms),
+        time_text(found.end_ms)
+    );
+    if found.count > found.records.len() as u64 {
+        note.push_str(&format!("; the first {} are shown", found.records.len()));
     }
+    if !found.is_complete {
+        note.push_str("; there may be more, since not all of the source was searched");
+    }
+    note
 }
 
 #[cfg(test)]
@@ -128,7 +120,7 @@ mod tests {
 
     #[test]
     fn the_note_says_what_is_missing() {
-        let found = Found {
+        let found = WindowRecords {
             start_ms: 0,
             end_ms: 60_000,
             count: 3,
@@ -136,7 +128,7 @@ mod tests {
             records: Vec::new(),
         };
         assert_eq!(
-            found.note(),
+            note(&found),
             "3 records from 1970-01-01T00:00:00.000Z to 1970-01-01T00:01:00.000Z; the first 0 are \
              shown; there may be more, since not all of the source was searched"
         );

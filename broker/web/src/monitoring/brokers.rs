@@ -18,41 +18,41 @@ const LINE_LENGTH_MAX: usize = 60;
 const ANSWERED: f64 = 0.99;
 
 /// A broker as it reports on itself. The lines have a value for each five seconds, the last one for
-/// now.
+/// now. A reader that does not use `answers_ms` sets `Latencies` to `IgnoredAny`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-struct Report {
-    id: i32,
-    host: String,
+pub struct Report<Latencies = BTreeMap<String, f64>> {
+    pub id: i32,
+    pub host: String,
     /// False if the broker does not answer. All that follows is then empty.
-    answers: bool,
-    controller: bool,
+    pub answers: bool,
+    pub controller: bool,
     /// Partitions that it leads, and replicas that it has.
-    leads: usize,
-    replicas: usize,
+    pub leads: usize,
+    pub replicas: usize,
     /// Partitions that it leads of which not all replicas are in sync.
-    behind: usize,
+    pub behind: usize,
     /// Milliseconds since it started.
-    up: i64,
-    version: String,
+    pub up: i64,
+    pub version: String,
     /// The share of the machine's processors that it uses.
-    cpu: Vec<f64>,
-    sync_ms: Vec<f64>,
-    disk: Space,
+    pub cpu: Vec<f64>,
+    pub sync_ms: Vec<f64>,
+    pub disk: Space,
     /// Bytes without the files that it reads.
-    memory: u64,
+    pub memory: u64,
     /// Requests a second.
-    requests: f64,
+    pub requests: f64,
     /// Milliseconds within which 99 of 100 requests of the last minute were answered, by API.
-    answers_ms: BTreeMap<String, f64>,
+    pub answers_ms: Latencies,
 }
 
 /// The disk with the data directory, in bytes.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-struct Space {
-    used: u64,
-    size: u64,
+pub struct Space {
+    pub used: u64,
+    pub size: u64,
 }
 
 /// `GET /api/brokers`

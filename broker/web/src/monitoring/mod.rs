@@ -11,7 +11,7 @@ mod access;
 mod alert_json;
 mod alert_values;
 mod alerts;
-mod brokers;
+pub mod brokers;
 mod dashboards;
 mod derived;
 mod groups;
@@ -26,7 +26,7 @@ mod summary;
 mod tail;
 mod topics;
 mod usual;
-mod window;
+pub mod window;
 
 use std::sync::Arc;
 use std::time::Duration;

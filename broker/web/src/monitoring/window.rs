@@ -37,15 +37,15 @@ const LOOKUPS_MAX: usize = 100;
 
 /// The records of a window and group.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct WindowRecords {
-    start_ms: i64,
-    end_ms: i64,
+pub struct WindowRecords {
+    pub start_ms: i64,
+    pub end_ms: i64,
     /// How many were found.
-    count: u64,
+    pub count: u64,
     /// False if the search ended early because there was too much to read.
-    is_complete: bool,
+    pub is_complete: bool,
     /// The first of them, by their event time.
-    records: Vec<ShownRecord>,
+    pub records: Vec<ShownRecord>,
 }
 
 /// `GET /api/topics/TOPIC/window?start=&end=&group=`. The bounds are event times; without an end, it
