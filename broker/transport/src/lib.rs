@@ -1,4 +1,5 @@
 //! TLS and connection limits, for all listeners.
 
+pub mod accept;
 pub mod admission;
 pub mod tls;

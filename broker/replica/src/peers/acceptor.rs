@@ -3,10 +3,10 @@
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use bytes::Bytes;
 use streamgauge_process::logging;
+use streamgauge_transport::accept::next_connection;
 use streamgauge_transport::admission::{Admission, Place};
 use streamgauge_transport::tls::{PeerTls, Stream};
 use tokio::net::{TcpListener, TcpStream};
@@ -19,9 +19,6 @@ use super::frame::{Answer, Frame, OVERHEAD_BYTES_MAX};
 use super::handshake::{Hello, Received, Refusal, Verdict, judge};
 use super::{Shared, stopped};
 
-/// How long to wait after the system refused to hand out a connection (no file descriptors).
-const ACCEPT_RETRY: Duration = Duration::from_millis(100);
-
 /// Accepts and serves other brokers until told to stop; then waits for those under way.
 pub(super) async fn run(
     listener: TcpListener,
@@ -32,20 +29,10 @@ pub(super) async fn run(
     let places = Admission::with_places(shared.limits.connections_max);
     let mut connections = JoinSet::new();
     let stop = stopping.clone();
-    loop {
-        let accepted = tokio::select! {
-            accepted = listener.accept() => accepted,
-            _ = stopping.wait_for(|stop| *stop) => break,
-            Some(_) = connections.join_next(), if !connections.is_empty() => continue,
-        };
-        let (stream, address) = match accepted {
-            Ok(accepted) => accepted,
-            Err(error) => {
-                logging::warn!(%error, "a broker's connection could not be accepted");
-                tokio::time::sleep(ACCEPT_RETRY).await;
-                continue;
-            }
-        };
+    let on_error = |error| logging::warn!(%error, "a broker's connection could not be accepted");
+    while let Some((stream, address)) =
+        next_connection(&listener, &mut connections, &mut stopping, on_error).await
+    {
         let Some(mut place) = places.admit(address.ip()) else {
             logging::warn!(%address, "a broker's connection refused: too many");
             continue;

@@ -13,6 +13,7 @@ use streamgauge_node::services::Broker;
 use streamgauge_process::clock;
 use streamgauge_process::logging;
 use streamgauge_security::quota::{Quota, Rate};
+use streamgauge_transport::accept::next_connection;
 use streamgauge_transport::admission::{Admission, Place};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -20,9 +21,6 @@ use tokio::task::JoinSet;
 
 use super::connection::{self, Budgets};
 use super::memory::MemoryBudget;
-
-/// How long to wait after the system refused to hand out a connection (no file descriptors).
-const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
 /// A connection that would have to wait longer for its quota is closed, as in Kafka.
 const QUOTA_DELAY_MAX: Duration = Duration::from_secs(1);
@@ -101,20 +99,10 @@ async fn run_one(
         .meters
         .connections_of(&Arc::from(gate.config.name.as_str()));
     let stop = stopping.clone();
-    loop {
-        let accepted = tokio::select! {
-            accepted = listener.accept() => accepted,
-            _ = stopping.wait_for(|stop| *stop) => break,
-            Some(_) = connections.join_next(), if !connections.is_empty() => continue,
-        };
-        let (stream, address) = match accepted {
-            Ok(accepted) => accepted,
-            Err(error) => {
-                logging::warn!(%error, "a connection could not be accepted");
-                tokio::time::sleep(ACCEPT_RETRY).await;
-                continue;
-            }
-        };
+    let on_error = |error| logging::warn!(%error, "a connection could not be accepted");
+    while let Some((stream, address)) =
+        next_connection(&listener, &mut connections, &mut stopping, on_error).await
+    {
         let Some(delay) = delay_of(&broker, address.ip()) else {
             logging::debug!(%address, "connection refused: over connection_creation_rate");
             continue;

@@ -34,6 +34,7 @@ use streamgauge_node::services::Broker;
 use streamgauge_process::logging;
 use streamgauge_registry::is_registry_path;
 use streamgauge_security::{Caller, Principal};
+use streamgauge_transport::accept::next_connection;
 use streamgauge_transport::admission::{Admission, Place};
 use streamgauge_transport::tls::Stream;
 use tokio::net::{TcpListener, TcpStream};
@@ -53,7 +54,6 @@ const BODY_BYTES_MAX: usize = 1 << 20;
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(15);
 /// The head of a request may take this much memory.
 const HEAD_BYTES_MAX: usize = 64 << 10;
-const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
 const FORM: &str = "application/x-www-form-urlencoded";
 
@@ -119,20 +119,10 @@ pub async fn run(
 async fn run_one(shared: Arc<Shared>, listener: TcpListener, has_tls: bool, places: Admission) {
     let mut connections = JoinSet::new();
     let mut stopping = shared.stopping.clone();
-    loop {
-        let accepted = tokio::select! {
-            accepted = listener.accept() => accepted,
-            _ = stopping.wait_for(|stop| *stop) => break,
-            Some(_) = connections.join_next(), if !connections.is_empty() => continue,
-        };
-        let (stream, address) = match accepted {
-            Ok(accepted) => accepted,
-            Err(error) => {
-                logging::warn!(%error, "an HTTP connection could not be accepted");
-                tokio::time::sleep(ACCEPT_RETRY).await;
-                continue;
-            }
-        };
+    let on_error = |error| logging::warn!(%error, "an HTTP connection could not be accepted");
+    while let Some((stream, address)) =
+        next_connection(&listener, &mut connections, &mut stopping, on_error).await
+    {
         let Some(place) = places.admit(address.ip()) else {
             logging::warn!(%address, "HTTP connection refused: too many connections");
             continue;
