@@ -176,7 +176,7 @@ fn truncated_inflated_and_damaged_frames_take_no_more() {
             damage(&mut frame, 4, &mut random);
             check(&format_args!("{name} damaged"), frame);
             let mut frame = seed.frame[..14].to_vec();
-            let noise = random.below(300);
+            let noise = random.size_below(300);
             frame.extend(random.bytes(noise));
             check(&format_args!("{name} of noise"), frame);
         }

@@ -47,7 +47,7 @@ fn frames_of_noise_are_errors_and_no_panic() {
     for seed in seeds::frames() {
         for _ in 0..100 {
             let mut frame = seed.frame[..14].to_vec();
-            let noise = random.below(200);
+            let noise = random.size_below(200);
             frame.extend(random.bytes(noise));
             let _ = decode_frame(&frame);
         }

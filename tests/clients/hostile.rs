@@ -5,6 +5,9 @@
 //! frame. It must not take memory for lengths that are only claimed. The other client must notice
 //! nothing.
 
+#[path = "../../protocol/fuzz/src/random.rs"]
+mod random;
+
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -21,6 +24,8 @@ use streamgauge_tests::broker::{Broker, Peer, only_streamgauge};
 use streamgauge_tests::fetch::kcat;
 use streamgauge_tests::process::{poll, run, run_with_input};
 use streamgauge_tests::wire::{Wire, frame};
+
+use random::Random;
 
 /// API keys of Apache Kafka 4.x are 0 to 92; a few beyond are tried, too.
 const API_KEYS: std::ops::RangeInclusive<i16> = 0..=95;
@@ -383,7 +388,7 @@ fn attack(broker: &Broker) {
 /// Bodies that are wrong in different ways: noise, an empty body, or a huge count in each form that
 /// the protocol has for counts.
 fn hostile_body(random: &mut Random) -> Vec<u8> {
-    let noise_bytes = random.below(200);
+    let noise_bytes = random.size_below(200);
     let noise = random.bytes(noise_bytes);
     let claimed: &[u8] = match random.below(8) {
         0 => b"",
@@ -396,24 +401,4 @@ fn hostile_body(random: &mut Random) -> Vec<u8> {
         _ => b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff",
     };
     [claimed, &noise].concat()
-}
-
-/// SplitMix64: small, seeded, and the same on every machine.
-struct Random(u64);
-
-impl Random {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        mixed ^ (mixed >> 31)
-    }
-
-    fn below(&mut self, bound: usize) -> usize {
-        (self.next() % bound as u64) as usize
-    }
-
-    fn bytes(&mut self, count: usize) -> Vec<u8> {
-        (0..count).map(|_| self.next() as u8).collect()
-    }
 }

@@ -3,6 +3,7 @@
 
 pub mod layout;
 pub mod mutation;
+pub mod random;
 pub mod records;
 pub mod request;
 pub mod seeds;

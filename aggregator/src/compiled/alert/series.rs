@@ -1,10 +1,15 @@
 //! Tests what is found in made-up series, with anomalies planted in them, and how many alerts are
 //! false. `docs/jobs/alerts.md` has the figures, and the command that prints them.
 
+#[allow(dead_code)]
+#[path = "../../../../protocol/fuzz/src/random.rs"]
+mod random;
+
 use std::f64::consts::TAU;
 
 use super::baseline::{Baseline, Season, Usual};
 use crate::windowing::window::Window;
+use random::Random;
 
 const MINUTE_MS: i64 = 60_000;
 const HOUR_MS: i64 = 60 * MINUTE_MS;
@@ -12,17 +17,10 @@ const DAY_MS: i64 = 24 * HOUR_MS;
 const WEEK_MS: i64 = 7 * DAY_MS;
 const WINDOW_MS: i64 = 5 * MINUTE_MS;
 
-/// A pseudo-random sequence (splitmix64).
-struct Random(u64);
-
 impl Random {
     /// From 0 to 1.
     fn share(&mut self) -> f64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        ((mixed ^ (mixed >> 31)) >> 11) as f64 / (1u64 << 53) as f64
+        (self.number() >> 11) as f64 / (1u64 << 53) as f64
     }
 
     fn normal(&mut self) -> f64 {

@@ -1,16 +1,7 @@
 //! What the tests of this crate share with those of the crates above it.
 
 pub mod memory;
+#[path = "../../../../protocol/fuzz/src/random.rs"]
+mod random;
 
-/// A pseudo-random sequence (splitmix64).
-pub struct Random(pub u64);
-
-impl Random {
-    pub fn below(&mut self, bound: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (mixed ^ (mixed >> 31)) % bound
-    }
-}
+pub use random::Random;
