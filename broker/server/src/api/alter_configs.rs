@@ -16,7 +16,9 @@ use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_protocol::messages::alter_configs_request::AlterConfigsRequest;
 use streamgauge_protocol::messages::alter_configs_response::{self, AlterConfigsResponse};
-use streamgauge_protocol::messages::incremental_alter_configs_request::IncrementalAlterConfigsRequest;
+use streamgauge_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
+};
 use streamgauge_protocol::messages::incremental_alter_configs_response::{
     self, IncrementalAlterConfigsResponse,
 };
@@ -61,13 +63,45 @@ pub fn incremental_alter(
     config: &BrokerConfig,
     check_topic: TopicCheck<'_>,
 ) -> AlterDecision<IncrementalAlterConfigsResponse> {
+    decide_request(request, Mode::Incremental, image, config, check_topic)
+}
+
+/// Decides AlterConfigs, which replaces all of a resource's overrides.
+pub fn alter(
+    request: &AlterConfigsRequest,
+    image: &dyn ConfigImage,
+    config: &BrokerConfig,
+    check_topic: TopicCheck<'_>,
+) -> AlterDecision<AlterConfigsResponse> {
+    let request = as_incremental(request.clone());
+    let decided = decide_request(&request, Mode::Replace, image, config, check_topic);
+    AlterDecision {
+        response: as_legacy(decided.response),
+        changes: decided.changes,
+    }
+}
+
+/// Whether a request edits a resource's overrides or replaces them all.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    Incremental,
+    Replace,
+}
+
+pub(super) fn decide_request(
+    request: &IncrementalAlterConfigsRequest,
+    mode: Mode,
+    image: &dyn ConfigImage,
+    config: &BrokerConfig,
+    check_topic: TopicCheck<'_>,
+) -> AlterDecision<IncrementalAlterConfigsResponse> {
     let resources: Vec<Resource<'_>> = request
         .resources
         .iter()
         .map(|resource| Resource {
             resource_type: resource.resource_type,
             name: &resource.resource_name,
-            is_incremental: true,
+            is_incremental: mode == Mode::Incremental,
             alterations: resource
                 .configs
                 .iter()
@@ -100,50 +134,34 @@ pub fn incremental_alter(
     }
 }
 
-/// Decides AlterConfigs, which replaces all of a resource's overrides.
-pub fn alter(
-    request: &AlterConfigsRequest,
-    image: &dyn ConfigImage,
-    config: &BrokerConfig,
-    check_topic: TopicCheck<'_>,
-) -> AlterDecision<AlterConfigsResponse> {
-    let resources: Vec<Resource<'_>> = request
-        .resources
-        .iter()
-        .map(|resource| Resource {
-            resource_type: resource.resource_type,
-            name: &resource.resource_name,
-            is_incremental: false,
-            alterations: resource
-                .configs
-                .iter()
-                .map(|setting| Alteration {
-                    name: &setting.name,
-                    operation: SET,
-                    value: setting.value.as_ref().map(StrBytes::as_str),
-                })
-                .collect(),
-        })
-        .collect();
-    let mut changes = Vec::new();
-    let mut responses = Vec::new();
-    for (resource, outcome) in decide(&resources, image, config, check_topic) {
-        let (code, message) = split(outcome, &mut changes);
-        responses.push(
-            alter_configs_response::AlterConfigsResourceResponse::default()
-                .with_resource_type(resource.resource_type)
-                .with_resource_name(resource.name.clone())
-                .with_error_code(code)
-                .with_error_message(message),
-        );
-    }
-    if request.validate_only {
-        changes.clear();
-    }
-    AlterDecision {
-        response: AlterConfigsResponse::default().with_responses(responses),
-        changes,
-    }
+/// Converts AlterConfigs to SET operations, to be decided with [`Mode::Replace`].
+pub(super) fn as_incremental(request: AlterConfigsRequest) -> IncrementalAlterConfigsRequest {
+    let resources = request.resources.into_iter().map(|resource| {
+        let configs = resource.configs.into_iter().map(|setting| {
+            AlterableConfig::default()
+                .with_name(setting.name)
+                .with_config_operation(SET)
+                .with_value(setting.value)
+        });
+        AlterConfigsResource::default()
+            .with_resource_type(resource.resource_type)
+            .with_resource_name(resource.resource_name)
+            .with_configs(configs.collect())
+    });
+    IncrementalAlterConfigsRequest::default()
+        .with_resources(resources.collect())
+        .with_validate_only(request.validate_only)
+}
+
+pub(super) fn as_legacy(response: IncrementalAlterConfigsResponse) -> AlterConfigsResponse {
+    let responses = response.responses.into_iter().map(|response| {
+        alter_configs_response::AlterConfigsResourceResponse::default()
+            .with_resource_type(response.resource_type)
+            .with_resource_name(response.resource_name)
+            .with_error_code(response.error_code)
+            .with_error_message(response.error_message)
+    });
+    AlterConfigsResponse::default().with_responses(responses.collect())
 }
 
 const SET: i8 = 0;
@@ -420,10 +438,6 @@ fn split(
 
 #[cfg(test)]
 mod tests {
-    use streamgauge_protocol::messages::incremental_alter_configs_request::{
-        AlterConfigsResource, AlterableConfig,
-    };
-
     use super::*;
     use crate::api::tests::config_fixture::{Image, config, map, text};
 

@@ -18,17 +18,17 @@ use streamgauge_process::logging;
 use streamgauge_protocol::codec::StrBytes;
 use streamgauge_security::{Operation, Resource};
 
-use super::alter_configs::{self, AlterDecision, ConfigChange, ConfigResource};
+use super::alter_configs::{self, AlterDecision, ConfigChange, ConfigResource, Mode};
 use super::describe_configs::{RESOURCE_GROUP, RESOURCE_TOPIC};
 use super::kafka::describe_configs_response::DescribeConfigsResult;
 use super::kafka::{
     AlterConfigsRequest, AlterConfigsResponse, DescribeConfigsRequest, DescribeConfigsResponse,
-    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, alter_configs_response,
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
     incremental_alter_configs_response,
 };
 use super::{Context, describe_configs};
 
-/// The answer for a resource that is refused. The three APIs have the same fields in different types.
+/// The answer for a resource that is refused. The APIs have the same fields in different types.
 macro_rules! refused {
     ($result:ty, $resource:expr, $refusal:expr) => {
         <$result>::default()
@@ -65,7 +65,20 @@ pub async fn describe(
 
 pub async fn incremental_alter(
     context: Context,
+    request: IncrementalAlterConfigsRequest,
+) -> IncrementalAlterConfigsResponse {
+    alter_resources(context, request, Mode::Incremental).await
+}
+
+pub async fn alter(context: Context, request: AlterConfigsRequest) -> AlterConfigsResponse {
+    let request = alter_configs::as_incremental(request);
+    alter_configs::as_legacy(alter_resources(context, request, Mode::Replace).await)
+}
+
+async fn alter_resources(
+    context: Context,
     mut request: IncrementalAlterConfigsRequest,
+    mode: Mode,
 ) -> IncrementalAlterConfigsResponse {
     use incremental_alter_configs_response::AlterConfigsResourceResponse as Altered;
     let mut responses = Vec::new();
@@ -93,7 +106,7 @@ pub async fn incremental_alter(
     let sources = sources.collect();
     let asked = request.clone();
     match write(&context, sources, move |image, config, check| {
-        alter_configs::incremental_alter(&asked, image, config, check)
+        alter_configs::decide_request(&asked, mode, image, config, check)
     })
     .await
     {
@@ -106,48 +119,6 @@ pub async fn incremental_alter(
         ),
     }
     IncrementalAlterConfigsResponse::default().with_responses(responses)
-}
-
-pub async fn alter(context: Context, mut request: AlterConfigsRequest) -> AlterConfigsResponse {
-    use alter_configs_response::AlterConfigsResourceResponse as Altered;
-    let mut responses = Vec::new();
-    request.resources.retain(|resource| {
-        let set = resource
-            .configs
-            .iter()
-            .map(|config| (&config.name, &config.value));
-        let checked = may_alter(
-            &context,
-            resource.resource_type,
-            &resource.resource_name,
-            set,
-        );
-        checked
-            .map_err(|refusal| responses.push(refused!(Altered, resource, refusal)))
-            .is_ok()
-    });
-    let altered = request.resources.iter().filter(|_| !request.validate_only);
-    let sources = altered.flat_map(|resource| {
-        let configs = resource.configs.iter();
-        let set = configs.map(|config| (&config.name, &config.value));
-        altered_sources(&context, &resource.resource_name, set)
-    });
-    let sources = sources.collect();
-    let asked = request.clone();
-    match write(&context, sources, move |image, config, check| {
-        alter_configs::alter(&asked, image, config, check)
-    })
-    .await
-    {
-        Ok(response) => responses.extend(response.responses),
-        Err(refusal) => responses.extend(
-            request
-                .resources
-                .iter()
-                .map(|resource| refused!(Altered, resource, refusal)),
-        ),
-    }
-    AlterConfigsResponse::default().with_responses(responses)
 }
 
 fn resource_of(resource_type: i8, name: &str) -> Resource<'_> {
