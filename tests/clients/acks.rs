@@ -4,25 +4,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use streamgauge_protocol::batch::BatchBuilder;
-use streamgauge_protocol::codec::{Request, StrBytes};
+use streamgauge_protocol::codec::Request;
 use streamgauge_protocol::frame::{decode_response, encode_request};
-use streamgauge_protocol::messages::metadata_request::MetadataRequestTopic;
-use streamgauge_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use streamgauge_protocol::messages::{
-    MetadataRequest, MetadataResponse, ProduceRequest, ProduceResponse, TopicName,
-};
+use streamgauge_protocol::messages::{MetadataResponse, ProduceRequest, ProduceResponse};
 use streamgauge_tests::broker::shared;
 use streamgauge_tests::process::poll;
+use streamgauge_tests::requests;
 use streamgauge_tests::wire::Wire;
 
 const METADATA_VERSION: i16 = 9;
 const PRODUCE_VERSION: i16 = 9;
 const TOPIC: &str = "acks-zero";
 const TIME_MAX: Duration = Duration::from_secs(30);
-
-fn topic() -> TopicName {
-    TopicName(StrBytes::from_static_str(TOPIC))
-}
 
 fn send(wire: &mut Wire, correlation: i32, version: i16, request: &impl Request) {
     let frame = encode_request(correlation, "test", version, request).expect("it can be encoded");
@@ -31,26 +24,12 @@ fn send(wire: &mut Wire, correlation: i32, version: i16, request: &impl Request)
 
 fn produce(acks: i16) -> ProduceRequest {
     let batch = BatchBuilder::new().record(1, Some(b"k"), Some(b"v"));
-    let data = PartitionProduceData::default()
-        .with_index(0)
-        .with_records(Some(batch.build().expect("a batch can be built")));
-    ProduceRequest::default()
-        .with_acks(acks)
-        .with_timeout_ms(10_000)
-        .with_topic_data(vec![
-            TopicProduceData::default()
-                .with_name(topic())
-                .with_partition_data(vec![data]),
-        ])
+    requests::produce(TOPIC, 0, batch.build().expect("a batch can be built")).with_acks(acks)
 }
 
 /// Asks for the topic's metadata, which creates the topic, until it has a leader.
 fn make_topic(wire: &mut Wire) {
-    let request = MetadataRequest::default()
-        .with_topics(Some(vec![
-            MetadataRequestTopic::default().with_name(Some(topic())),
-        ]))
-        .with_allow_auto_topic_creation(true);
+    let request = requests::metadata(Some(TOPIC)).with_allow_auto_topic_creation(true);
     let led = poll(TIME_MAX, || {
         send(wire, 1, METADATA_VERSION, &request);
         let answer = Bytes::from(wire.answer()?);

@@ -3,41 +3,23 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
-use streamgauge_protocol::codec::{Request, StrBytes};
 use streamgauge_protocol::error::ErrorCode;
-use streamgauge_protocol::frame::{decode_response, encode_request};
+use streamgauge_protocol::messages::CreatePartitionsRequest;
 use streamgauge_protocol::messages::create_partitions_request::CreatePartitionsTopic;
-use streamgauge_protocol::messages::metadata_request::MetadataRequestTopic;
 use streamgauge_protocol::messages::metadata_response::MetadataResponseTopic;
-use streamgauge_protocol::messages::{CreatePartitionsRequest, MetadataRequest, TopicName};
 use streamgauge_tests::broker::{Broker, Peer, only_streamgauge, shared};
 use streamgauge_tests::process::poll;
+use streamgauge_tests::requests::{self, text};
 use streamgauge_tests::wire::Wire;
 
 const METADATA_VERSION: i16 = 9;
 const CREATE_PARTITIONS_VERSION: i16 = 3;
 const TIME_MAX: Duration = Duration::from_secs(30);
 
-fn name(topic: &'static str) -> TopicName {
-    TopicName(StrBytes::from_static_str(topic))
-}
-
-fn ask<R: Request>(wire: &mut Wire, version: i16, request: &R) -> R::Response {
-    let frame = encode_request(1, "test", version, request).expect("it can be encoded");
-    wire.send(&frame);
-    let answer = Bytes::from(wire.answer().expect("an answer"));
-    let (_, answer) = decode_response(answer, version).expect("it can be read");
-    answer
-}
-
 /// What is told of a topic that may be created.
 fn metadata(wire: &mut Wire, topic: &'static str) -> MetadataResponseTopic {
-    let asked = MetadataRequestTopic::default().with_name(Some(name(topic)));
-    let request = MetadataRequest::default()
-        .with_topics(Some(vec![asked]))
-        .with_allow_auto_topic_creation(true);
-    let mut answer = ask(wire, METADATA_VERSION, &request);
+    let request = requests::metadata(Some(topic)).with_allow_auto_topic_creation(true);
+    let mut answer = wire.ask(METADATA_VERSION, &request).expect("an answer");
     answer.topics.remove(0)
 }
 
@@ -92,14 +74,15 @@ fn create_partitions_refuses_a_topic_that_it_names_twice() {
     let wanted = [("grown-twice", 5), ("grown-once", 5), ("grown-twice", 6)];
     let topics = wanted.map(|(topic, count)| {
         CreatePartitionsTopic::default()
-            .with_name(name(topic))
+            .with_name(text(topic))
             .with_count(count)
             .with_assignments(None)
     });
     let request = CreatePartitionsRequest::default()
         .with_topics(topics.to_vec())
         .with_timeout_ms(30_000);
-    let answer = ask(&mut wire, CREATE_PARTITIONS_VERSION, &request);
+    let answer = wire.ask(CREATE_PARTITIONS_VERSION, &request);
+    let answer = answer.expect("an answer");
     let mut results: Vec<_> = answer
         .results
         .iter()

@@ -15,14 +15,11 @@ use std::time::Duration;
 
 use streamgauge_protocol::batch::BatchBuilder;
 use streamgauge_protocol::codec::StrBytes;
-use streamgauge_protocol::messages::metadata_request::MetadataRequestTopic;
-use streamgauge_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use streamgauge_protocol::messages::{
-    MetadataRequest, ProduceRequest, SaslAuthenticateRequest, SaslHandshakeRequest, TopicName,
-};
+use streamgauge_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use streamgauge_tests::broker::{Broker, Peer, only_streamgauge};
 use streamgauge_tests::fetch::kcat;
 use streamgauge_tests::process::{poll, run, run_with_input};
+use streamgauge_tests::requests;
 use streamgauge_tests::wire::{Wire, frame};
 
 use random::Random;
@@ -233,11 +230,7 @@ fn silent_connections_leave_room_for_clients() {
 
 /// Writes one record with so many bytes; `None` if the broker closes the connection.
 fn produce(wire: &mut Wire, topic: &str, value_bytes: usize) -> Option<i16> {
-    let topic = TopicName(StrBytes::from_string(topic.to_owned()));
-    let asked = MetadataRequestTopic::default().with_name(Some(topic.clone()));
-    let metadata = MetadataRequest::default()
-        .with_topics(Some(vec![asked]))
-        .with_allow_auto_topic_creation(true);
+    let metadata = requests::metadata(Some(topic)).with_allow_auto_topic_creation(true);
     // The topic is created while the client asks again, as clients do.
     let created = poll(TIME_MAX, || match wire.ask(9, &metadata) {
         Some(told) => (told.topics.first()?.error_code == 0).then_some(true),
@@ -250,16 +243,7 @@ fn produce(wire: &mut Wire, topic: &str, value_bytes: usize) -> Option<i16> {
         .record(1_000, None, Some(&vec![b'x'; value_bytes]))
         .build()
         .expect("a good batch");
-    let partition = PartitionProduceData::default().with_records(Some(batch));
-    let request = ProduceRequest::default()
-        .with_acks(-1)
-        .with_timeout_ms(10_000)
-        .with_topic_data(vec![
-            TopicProduceData::default()
-                .with_name(topic)
-                .with_partition_data(vec![partition]),
-        ]);
-    let answer = wire.ask(9, &request)?;
+    let answer = wire.ask(9, &requests::produce(topic, 0, batch))?;
     Some(
         answer
             .responses

@@ -3,7 +3,6 @@
 use std::process::Command;
 use std::time::Duration;
 
-use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -15,14 +14,11 @@ use streamgauge_protocol::messages::{
 use streamgauge_tests::cluster::{Cluster, NODES};
 use streamgauge_tests::fetch::python;
 use streamgauge_tests::process::{poll, run};
+use streamgauge_tests::requests::text;
 
 const TIME_MAX: Duration = Duration::from_secs(60);
 const TOPIC: &str = "read";
 const GROUPS: usize = 12;
-
-fn text(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_owned())
-}
 
 fn coordinator(cluster: &Cluster, group: &str) -> i32 {
     let request = FindCoordinatorRequest::default().with_key(text(group));

@@ -12,17 +12,12 @@ use streamgauge::client::{
     Client, ClientError, ClientOptions, Consumer, ConsumerOptions, StartOffset, TopicPartition,
 };
 use streamgauge_protocol::batch::BatchBuilder;
-use streamgauge_protocol::codec::{Decodable, HeaderVersion, Request, StrBytes};
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_protocol::error::ParseResponseErrorCode;
-use streamgauge_protocol::frame::{decode_response, encode_request};
-use streamgauge_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use streamgauge_protocol::messages::{
-    InitProducerIdRequest, InitProducerIdResponse, ProduceRequest, ProduceResponse, ProducerId,
-    TopicName,
-};
+use streamgauge_protocol::messages::{InitProducerIdRequest, ProducerId};
 use streamgauge_tests::broker::{Broker, Peer, only_streamgauge};
 use streamgauge_tests::process::poll;
+use streamgauge_tests::requests;
 use streamgauge_tests::small_disk::{ballast, mount, unmount, where_disks_can_be_mounted};
 use streamgauge_tests::wire::Wire;
 
@@ -172,7 +167,7 @@ impl Producer {
             .with_transactional_id(None)
             .with_producer_id(ProducerId(-1))
             .with_producer_epoch(-1);
-        let response: InitProducerIdResponse = producer.call(4, &request);
+        let response = producer.wire.ask(4, &request).expect("an answer");
         assert_eq!(response.error_code, 0, "a producer id");
         producer.id = (response.producer_id.0, response.producer_epoch);
         producer
@@ -273,17 +268,8 @@ impl Producer {
             .record(1_000, None, Some(value))
             .build()
             .expect("a good batch");
-        let data = PartitionProduceData::default()
-            .with_index(partition)
-            .with_records(Some(batch));
-        let topic = TopicProduceData::default()
-            .with_name(TopicName(StrBytes::from_static_str(TOPIC)))
-            .with_partition_data(vec![data]);
-        let request = ProduceRequest::default()
-            .with_acks(-1)
-            .with_timeout_ms(5_000)
-            .with_topic_data(vec![topic]);
-        let response: ProduceResponse = self.call(9, &request);
+        let request = requests::produce(TOPIC, partition, batch).with_timeout_ms(5_000);
+        let response = self.wire.ask(9, &request).expect("an answer");
         let answer = &response.responses[0].partition_responses[0];
         if let Some(code) = answer.error_code.err() {
             return Some(code);
@@ -297,14 +283,6 @@ impl Producer {
             .expect("one of ours")
             .push(value.clone());
         None
-    }
-
-    fn call<Q: Request, S: Decodable + HeaderVersion>(&mut self, version: i16, request: &Q) -> S {
-        let frame = encode_request(1, "full-disk", version, request).expect("a good request");
-        self.wire.send(&frame);
-        let answer = self.wire.answer().expect("an answer");
-        let (_, response) = decode_response(answer.into(), version).expect("a good answer");
-        response
     }
 
     /// Reads every partition from its start: all acknowledged values must be there, once and in

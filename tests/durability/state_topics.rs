@@ -7,7 +7,6 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -18,6 +17,7 @@ use streamgauge_protocol::messages::{
 use streamgauge_tests::broker::{Broker, only_streamgauge, streamgauge};
 use streamgauge_tests::fetch::kcat;
 use streamgauge_tests::process::{poll, run, run_with_input};
+use streamgauge_tests::requests::text;
 use streamgauge_tests::wire::Wire;
 
 const TIME_MAX: Duration = Duration::from_secs(60);
@@ -27,10 +27,6 @@ const CLIENTS: usize = 10;
 const COMMITS: i64 = 100;
 const PARTITIONS: i32 = 100;
 const TOPIC: &str = "read";
-
-fn text(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_owned())
-}
 
 fn name(client: usize) -> String {
     format!("client-{client}")

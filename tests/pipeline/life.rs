@@ -3,14 +3,13 @@
 use std::time::Duration;
 
 use streamgauge_protocol::batch::BatchBuilder;
-use streamgauge_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use streamgauge_protocol::messages::{
-    EndTxnRequest, FindCoordinatorRequest, InitProducerIdRequest, ProduceRequest, TopicName,
-    TransactionalId,
+    EndTxnRequest, FindCoordinatorRequest, InitProducerIdRequest, TransactionalId,
 };
 use streamgauge_tests::broker::{Broker, only_streamgauge, streamgauge};
 use streamgauge_tests::http::get;
 use streamgauge_tests::process::{Finished, poll, run_with_input};
+use streamgauge_tests::requests;
 use streamgauge_tests::wire::Wire;
 
 const TIME_MAX: Duration = Duration::from_secs(60);
@@ -102,15 +101,8 @@ fn begin(wire: &mut Wire, name: &'static str, n: u32) -> EndTxnRequest {
         .producer(producer.producer_id.0, producer.producer_epoch, 0)
         .transactional()
         .record(1, None, Some(order.as_bytes()));
-    let data = PartitionProduceData::default().with_records(batch.build().ok());
-    let topic = TopicProduceData::default()
-        .with_name(TopicName("orders".into()))
-        .with_partition_data(vec![data]);
-    let request = ProduceRequest::default()
-        .with_transactional_id(Some(id.clone()))
-        .with_acks(-1)
-        .with_timeout_ms(10_000)
-        .with_topic_data(vec![topic]);
+    let batch = batch.build().expect("a good batch");
+    let request = requests::produce("orders", 0, batch).with_transactional_id(Some(id.clone()));
     poll(TIME_MAX, || {
         let answer = wire.ask(12, &request)?;
         (answer.responses[0].partition_responses[0].error_code == 0).then_some(())

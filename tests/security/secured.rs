@@ -8,12 +8,12 @@ use std::time::Duration;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
 use serde_json::{Value, json};
-use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::messages::{
     MetadataRequest, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
 };
 use streamgauge_tests::broker::{Broker, Peer, free_port, streamgauge};
 use streamgauge_tests::process::{Finished, run};
+pub use streamgauge_tests::requests::text;
 use streamgauge_tests::wire::Wire;
 use tempfile::TempDir;
 
@@ -158,11 +158,6 @@ pub fn new_issuer_key(dir: &Path, key: &str) {
     let modulus = BASE64.encode(modulus.collect::<Vec<u8>>());
     let keys = json!({ "keys": [{ "kty": "RSA", "kid": key, "n": modulus, "e": "AQAB" }] });
     fs::write(dir.join("jwks.json"), keys.to_string()).unwrap();
-}
-
-/// A text in any of the protocol's types.
-pub fn text<T: From<StrBytes>>(text: &str) -> T {
-    StrBytes::from_string(text.to_owned()).into()
 }
 
 pub fn say(wire: &mut Wire, message: &str) -> SaslAuthenticateResponse {

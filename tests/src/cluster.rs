@@ -18,10 +18,8 @@ use streamgauge_protocol::error::ParseResponseErrorCode;
 use streamgauge_protocol::frame::{decode_response, encode_request};
 use streamgauge_protocol::messages::create_topics_request::CreatableTopic;
 use streamgauge_protocol::messages::metadata_response::MetadataResponsePartition;
-use streamgauge_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use streamgauge_protocol::messages::{
     CreateTopicsRequest, DeleteTopicsRequest, ListPartitionReassignmentsRequest, MetadataResponse,
-    ProduceRequest,
 };
 
 use crate::broker::{empty_directory, free_port, program, sets_listeners, streamgauge};
@@ -489,16 +487,7 @@ impl Cluster {
             .record(1_000, None, Some(b"value"))
             .build()
             .expect("a good batch");
-        let data = PartitionProduceData::default()
-            .with_index(partition)
-            .with_records(Some(batch));
-        let topic = TopicProduceData::default()
-            .with_name(text(topic))
-            .with_partition_data(vec![data]);
-        let request = ProduceRequest::default()
-            .with_acks(-1)
-            .with_timeout_ms(2_000)
-            .with_topic_data(vec![topic]);
+        let request = requests::produce(topic, partition, batch).with_timeout_ms(2_000);
         let answer = self.ask(id, PRODUCE_VERSION, &request)?;
         let partition = answer.responses.first()?.partition_responses.first()?;
         Some(partition.error_code.err().map_or(Ok(()), Err))

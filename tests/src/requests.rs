@@ -1,12 +1,14 @@
 //! Kafka requests that several tests and benchmarks send.
 
+use bytes::Bytes;
 use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
 use streamgauge_protocol::messages::metadata_request::MetadataRequestTopic;
+use streamgauge_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use streamgauge_protocol::messages::{
-    AlterPartitionReassignmentsRequest, BrokerId, MetadataRequest,
+    AlterPartitionReassignmentsRequest, BrokerId, MetadataRequest, ProduceRequest,
 };
 
 /// A protocol string, or a type that wraps one, such as `TopicName`.
@@ -20,6 +22,20 @@ pub fn metadata(topic: Option<&str>) -> MetadataRequest {
     MetadataRequest::default()
         .with_topics(Some(topic.into_iter().collect()))
         .with_allow_auto_topic_creation(false)
+}
+
+/// Appends a batch with `acks=all` and a timeout of ten seconds.
+pub fn produce(topic: &str, partition: i32, batch: Bytes) -> ProduceRequest {
+    let data = PartitionProduceData::default()
+        .with_index(partition)
+        .with_records(Some(batch));
+    let topic = TopicProduceData::default()
+        .with_name(text(topic))
+        .with_partition_data(vec![data]);
+    ProduceRequest::default()
+        .with_acks(-1)
+        .with_timeout_ms(10_000)
+        .with_topic_data(vec![topic])
 }
 
 /// Moves a partition to `replicas`, or cancels its reassignment if that is `None`.

@@ -5,12 +5,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use streamgauge_protocol::codec::{Request, StrBytes};
+use streamgauge_protocol::codec::Request;
 use streamgauge_protocol::frame::{FRAME_SIZE_BYTES, decode_response, encode_request};
 
 use crate::host::sleep_ms;
 use crate::network::Network;
 use streamgauge_tests::random::Random;
+pub use streamgauge_tests::requests::text;
 
 /// A client that gets no answer for so long gives its connection up for lost.
 const PATIENCE: Duration = Duration::from_secs(40);
@@ -146,10 +147,6 @@ impl Drop for Client {
     fn drop(&mut self) {
         self.everybody.at_work.fetch_sub(1, Ordering::Relaxed);
     }
-}
-
-pub fn text(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_owned())
 }
 
 /// Encodes numbers as the bytes of a message.

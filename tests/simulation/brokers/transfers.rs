@@ -13,15 +13,15 @@ use streamgauge_protocol::messages::metadata_request::MetadataRequestTopic;
 use streamgauge_protocol::messages::offset_fetch_request::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopics,
 };
-use streamgauge_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use streamgauge_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
 use streamgauge_protocol::messages::{
     AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, EndTxnRequest, FindCoordinatorRequest,
-    GroupId, InitProducerIdRequest, MetadataRequest, OffsetFetchRequest, ProduceRequest,
-    ProducerId, TopicName, TransactionalId, TxnOffsetCommitRequest,
+    GroupId, InitProducerIdRequest, MetadataRequest, OffsetFetchRequest, ProducerId, TopicName,
+    TransactionalId, TxnOffsetCommitRequest,
 };
+use streamgauge_tests::requests;
 
 use crate::client::{Client, text};
 use crate::network::broker_index;
@@ -383,17 +383,8 @@ impl Producer {
             .record(now_ms(), None, Some(value(self.number, number).as_bytes()))
             .build()
             .expect("a batch of valid records");
-        let data = PartitionProduceData::default()
-            .with_index(partition)
-            .with_records(Some(batch));
-        let data = TopicProduceData::default()
-            .with_name(TopicName(text(TOPIC)))
-            .with_partition_data(vec![data]);
-        let request = ProduceRequest::default()
-            .with_transactional_id(Some(self.transactional_id()))
-            .with_acks(-1)
-            .with_timeout_ms(10_000)
-            .with_topic_data(vec![data]);
+        let request = requests::produce(TOPIC, partition, batch)
+            .with_transactional_id(Some(self.transactional_id()));
         let version = if self.bumps { 12 } else { 11 };
         let mut broker = self.client.any_broker();
         loop {
