@@ -33,21 +33,22 @@ pub static CLIENT_METRICS_DEFINITIONS: &[Definition] = &[
         ConfigType::Int,
         Some("300000"),
         Validator::Any,
-        "How often a client pushes its metrics, in milliseconds: from 100 to 3600000.",
+        "The interval at which clients push their metrics, from 100 to 3600000 milliseconds.",
     ),
     Definition::new(
         MATCH,
         ConfigType::List,
         Some(""),
         Validator::Any,
-        "Which clients push, as property=pattern; all conditions must hold. Empty: all clients.",
+        "The clients that the subscription applies to, as property=regex conditions that must all \
+         match. An empty list matches all clients.",
     ),
     Definition::new(
         METRICS,
         ConfigType::List,
         Some(""),
         Validator::Any,
-        "What the names of the wanted metrics begin with; * for all metrics.",
+        "The name prefixes of the metrics that clients push, or * for all metrics.",
     ),
 ];
 

@@ -58,84 +58,107 @@ use Validator::{Any, AtLeast, Between, BetweenOr, EachOneOf, OneOf, Only, Thrott
 #[rustfmt::skip]
 pub static TOPIC_DEFINITIONS: &[TopicDefinition] = &[
     topic(Definition::new(AGGREGATION, String, Some(""), Any,
-        "The declaration, in YAML, of the aggregation whose results this topic holds. Empty: an ordinary topic."), &[]),
+        "The YAML declaration of the job whose results this topic holds. Empty for an ordinary \
+         topic."), &[]),
     topic(Definition::new(AGGREGATION_PAUSED, Boolean, Some("false"), Any,
-        "While true, the job that makes this topic stands still. It keeps its state and its place in its sources."), &[]),
+        "Whether the job that writes this topic is paused. A paused job keeps its state and its \
+         source offsets."), &[]),
     topic(Definition::new(AGGREGATION_RESET, String, Some(""), Any,
-        "Setting this makes the job compute anew from earliest, latest, a time, an offset, or offsets such as 0:1200,1:900. The value is not kept."), &[]),
+        "Setting this makes the job recompute its results from earliest, latest, a time, an \
+         offset, or per-partition offsets such as 0:1200,1:900. The value is not stored."), &[]),
     topic(Definition::new("cleanup.policy", List, Some("delete"), EachOneOf(&["compact", "delete"]),
-        "What becomes of old data: \"delete\" removes whole segments by age or size, \"compact\" keeps the newest record of every key. Both may be given."),
+        "The cleanup policy: \"delete\" removes whole segments by age or size, and \"compact\" \
+         retains the latest record of each key. The two can be combined."),
         &[same("log.cleanup.policy")]),
     topic(Definition::new("compression.gzip.level", Int, Some("-1"), BetweenOr(1, 9, -1),
-        "Compression level when compression.type is gzip; -1 is the codec's own default."), &[same("compression.gzip.level")]),
+        "The compression level if compression.type is gzip; -1 selects the codec's default."), &[same("compression.gzip.level")]),
     topic(Definition::new("compression.lz4.level", Int, Some("9"), Between(1, 17),
-        "Compression level when compression.type is lz4.").without_effect(), &[same("compression.lz4.level")]),
+        "The compression level if compression.type is lz4.").without_effect(), &[same("compression.lz4.level")]),
     topic(Definition::new("compression.type", String, Some("producer"), OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]),
-        "Codec that batches are stored with; \"producer\" keeps whatever the producer chose."), &[same("compression.type")]),
+        "The compression codec of stored batches; \"producer\" retains the codec that the \
+         producer used."), &[same("compression.type")]),
     topic(Definition::new("compression.zstd.level", Int, Some("3"), Between(-131_072, 22),
-        "Compression level when compression.type is zstd."), &[same("compression.zstd.level")]),
+        "The compression level if compression.type is zstd."), &[same("compression.zstd.level")]),
     topic(Definition::new("delete.retention.ms", Long, Some("86400000"), AtLeast(0),
-        "How long a compacted topic keeps a delete marker, so that a reader from the start has time to see it."), &[same("log.cleaner.delete.retention.ms")]),
+        "How long a compacted topic retains tombstones, so that a consumer that reads from the \
+         beginning has time to see them."), &[same("log.cleaner.delete.retention.ms")]),
     topic(Definition::new("file.delete.delay.ms", Long, Some("60000"), AtLeast(0),
-        "How long a segment's files stay after the segment is removed from the log.").without_effect(), &[same("log.segment.delete.delay.ms")]),
+        "The delay before the files of a deleted segment are removed.").without_effect(), &[same("log.segment.delete.delay.ms")]),
     topic(Definition::new("flush.messages", Long, Some(LONG_MAX), AtLeast(1),
-        "Unset, every acknowledged write has been synced to disk. Set on a topic, syncs may wait until this many records are unsynced: faster, and a power failure may lose acknowledged records."),
+        "If set, syncs to disk can be deferred until this many records are unsynced. This is \
+         faster, but a power failure can lose acknowledged records. By default, writes with \
+         acks=all are synced before they are acknowledged."),
         &[same("log.flush.interval.messages")]),
     topic(Definition::new("flush.ms", Long, Some(LONG_MAX), AtLeast(0),
-        "Unset, every acknowledged write has been synced to disk. Set on a topic, syncs may wait this many milliseconds: faster, and a power failure may lose acknowledged records."),
+        "If set, syncs to disk can be deferred for this many milliseconds. This is faster, but a \
+         power failure can lose acknowledged records. By default, writes with acks=all are synced \
+         before they are acknowledged."),
         &[same("log.flush.interval.ms"), same("log.flush.scheduler.interval.ms")]),
     topic(Definition::new("follower.replication.throttled.replicas", List, Some(""), ThrottledReplicas,
-        "Replicas whose catching up is throttled on the follower's side, as partition:broker pairs, or * for all."), &[]),
+        "The replicas whose catch-up traffic is throttled on the follower side, as \
+         partition:broker pairs, or * for all."), &[]),
     topic(Definition::new("index.interval.bytes", Int, Some("4096"), AtLeast(0),
-        "About how many log bytes lie between two entries of the offset index."), &[same("log.index.interval.bytes")]),
+        "The approximate number of log bytes between two entries of the offset index."), &[same("log.index.interval.bytes")]),
     topic(Definition::new("leader.replication.throttled.replicas", List, Some(""), ThrottledReplicas,
-        "Replicas whose catching up is throttled on the leader's side, as partition:broker pairs, or * for all."), &[]),
+        "The replicas whose catch-up traffic is throttled on the leader side, as partition:broker \
+         pairs, or * for all."), &[]),
     topic(Definition::new("local.retention.bytes", Long, Some("-2"), AtLeast(-2),
-        "With tiered storage, how many bytes of a partition stay on local disk; -2 follows retention.bytes.").without_effect(), &[same("log.local.retention.bytes")]),
+        "With tiered storage, the number of bytes of a partition retained on local disk; -2 uses \
+         retention.bytes.").without_effect(), &[same("log.local.retention.bytes")]),
     topic(Definition::new("local.retention.ms", Long, Some("-2"), AtLeast(-2),
-        "With tiered storage, how long a segment stays on local disk; -2 follows retention.ms.").without_effect(), &[same("log.local.retention.ms")]),
+        "With tiered storage, how long a segment is retained on local disk; -2 uses retention.ms.").without_effect(), &[same("log.local.retention.ms")]),
     topic(Definition::new("max.compaction.lag.ms", Long, Some(LONG_MAX), AtLeast(1),
-        "The longest that a record may stay uncompacted."), &[same("log.cleaner.max.compaction.lag.ms")]),
+        "The maximum time for which a record remains uncompacted."), &[same("log.cleaner.max.compaction.lag.ms")]),
     topic(Definition::new("max.message.bytes", Int, Some("1048588"), AtLeast(0),
-        "The largest record batch, as sent, that is accepted."), &[same("message.max.bytes")]),
+        "The maximum size of a record batch, as sent by the producer."), &[same("message.max.bytes")]),
     topic(Definition::new("message.timestamp.after.max.ms", Long, Some("3600000"), AtLeast(0),
-        "How far a record's timestamp may lie ahead of the broker's clock. Also bounds how far one record can push an aggregation's watermark."),
+        "How far a record's timestamp can be ahead of the broker's clock. This also limits how \
+         far one record can advance a job's watermark."),
         &[same("log.message.timestamp.after.max.ms")]),
     topic(Definition::new("message.timestamp.before.max.ms", Long, Some(LONG_MAX), AtLeast(0),
-        "How far a record's timestamp may lie behind the broker's clock."), &[same("log.message.timestamp.before.max.ms")]),
+        "How far a record's timestamp can be behind the broker's clock."), &[same("log.message.timestamp.before.max.ms")]),
     topic(Definition::new("message.timestamp.type", String, Some("CreateTime"), OneOf(&["CreateTime", "LogAppendTime"]),
-        "Whether a record's timestamp is the producer's or the time of its append."), &[same("log.message.timestamp.type")]),
+        "Whether record timestamps are set by the producer (CreateTime) or by the broker when it \
+         appends them (LogAppendTime)."), &[same("log.message.timestamp.type")]),
     topic(Definition::new("min.cleanable.dirty.ratio", Double, Some("0.5"), Between(0, 1),
-        "Compaction starts when at least this share of the log is uncompacted."), &[same("log.cleaner.min.cleanable.ratio")]),
+        "The uncompacted fraction of a log at which compaction starts."), &[same("log.cleaner.min.cleanable.ratio")]),
     topic(Definition::new("min.compaction.lag.ms", Long, Some("0"), AtLeast(0),
-        "How long a record is safe from compaction."), &[same("log.cleaner.min.compaction.lag.ms")]),
+        "The minimum time for which a record remains uncompacted."), &[same("log.cleaner.min.compaction.lag.ms")]),
     topic(Definition::new("min.insync.replicas", Int, Some("1"), AtLeast(1),
-        "With acks=all, a write is refused unless at least this many replicas are in sync. A majority is always needed."), &[same("min.insync.replicas")]),
+        "The minimum number of in-sync replicas for a write with acks=all to be accepted. A \
+         majority of the replicas is always required."), &[same("min.insync.replicas")]),
     topic(Definition::new("preallocate", Boolean, Some("false"), Any,
-        "Whether a new segment's file is allocated at its full size.").without_effect(), &[same("log.preallocate")]),
+        "Whether the file of a new segment is preallocated at its full size.").without_effect(), &[same("log.preallocate")]),
     topic(Definition::new("remote.log.copy.disable", Boolean, Some("false"), Only("false", NO_TIERED_STORAGE),
-        "With tiered storage, stops copying to remote storage. Not supported: false only."), &[]),
+        "Whether copying to remote storage is disabled. Tiered storage is not supported, so only \
+         false is accepted."), &[]),
     topic(Definition::new("remote.log.delete.on.disable", Boolean, Some("false"), Only("false", NO_TIERED_STORAGE),
-        "With tiered storage, deletes remote data when it is switched off. Not supported: false only."), &[]),
+        "Whether disabling tiered storage deletes the remote data. Tiered storage is not \
+         supported, so only false is accepted."), &[]),
     topic(Definition::new("remote.storage.enable", Boolean, Some("false"), Only("false", NO_TIERED_STORAGE),
-        "Tiered storage. Not supported: false only."), &[]),
+        "Whether tiered storage is enabled. It is not supported, so only false is accepted."), &[]),
     topic(Definition::new("retention.bytes", Long, Some("-1"), Any,
-        "How large a partition may grow before its oldest segments are deleted; -1 is no limit."), &[same("log.retention.bytes")]),
+        "The size of a partition above which its oldest segments are deleted; -1 means no limit."), &[same("log.retention.bytes")]),
     topic(Definition::new("retention.ms", Long, Some("604800000"), AtLeast(-1),
-        "How old a segment's newest record may be before the segment is deleted; -1 is no limit."),
+        "The retention time: a segment is deleted once its newest record is older than this; -1 \
+         means no limit."),
         &[same("log.retention.ms"), minutes("log.retention.minutes"), hours("log.retention.hours")]),
     topic(Definition::new("segment.bytes", Int, Some("1073741824"), AtLeast(1_048_576),
-        "The size at which a new segment is begun. Retention and compaction work on whole segments."), &[same("log.segment.bytes")]),
+        "The size at which a new segment is rolled. Retention and compaction operate on whole \
+         segments."), &[same("log.segment.bytes")]),
     topic(Definition::new("segment.index.bytes", Int, Some("10485760"), AtLeast(4),
-        "The largest size of a segment's offset index; when it is full a new segment is begun."), &[same("log.index.size.max.bytes")]),
+        "The maximum size of a segment's offset index. A new segment is rolled when the index is \
+         full."), &[same("log.index.size.max.bytes")]),
     topic(Definition::new("segment.jitter.ms", Long, Some("0"), AtLeast(0),
-        "The most by which segment.ms is shortened at random, so that segments do not all roll at once."),
+        "The maximum random jitter subtracted from segment.ms, so that segments do not all roll \
+         at the same time."),
         &[same("log.roll.jitter.ms"), hours("log.roll.jitter.hours")]),
     topic(Definition::new("segment.ms", Long, Some("604800000"), AtLeast(1),
-        "The age at which a new segment is begun even if the old one is not full."), &[same("log.roll.ms"), hours("log.roll.hours")]),
+        "The age at which a new segment is rolled even if the active segment is not full."), &[same("log.roll.ms"), hours("log.roll.hours")]),
     topic(Definition::new("unclean.leader.election.enable", Boolean, Some("false"), Only("false",
         "A leader needs a majority of the replicas; unclean election is not supported"),
-        "Whether a replica that lacks acknowledged records may lead. Not supported: false only."), &[same("unclean.leader.election.enable")]),
+        "Whether a replica that lacks acknowledged records can be elected leader. This is not \
+         supported, so only false is accepted."), &[same("unclean.leader.election.enable")]),
 ];
 
 /// The definition of a topic setting.
