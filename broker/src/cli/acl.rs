@@ -11,38 +11,38 @@ use super::topic::row;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum AclCommand {
-    /// Print all ACLs.
+    /// List all ACLs.
     List(ConnectArgs),
-    /// Allow or deny operations to a user.
+    /// Add ACLs that allow or deny operations for a user.
     Add(AclArgs),
-    /// Remove what `add` with the same arguments has added.
+    /// Remove the ACLs that `add` creates with the same arguments.
     Remove(AclArgs),
 }
 
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("resource").required(true).multiple(true)))]
 pub(super) struct AclArgs {
-    /// The user, as alice or User:alice; * is everybody.
+    /// The user, as alice or User:alice, or * for all users.
     user: String,
-    /// Operations, such as read,write or all.
+    /// A comma-separated list of operations, such as read,write or all.
     #[arg(required = true, value_delimiter = ',', value_parser = operation)]
     operations: Vec<Operation>,
-    /// A topic; * is all of them, and shop-* all that begin so. May be repeated.
+    /// A topic name, a prefix such as shop-*, or * for all topics. Can be repeated.
     #[arg(long, group = "resource", value_name = "NAME")]
     topic: Vec<String>,
-    /// A consumer group, in the same way.
+    /// A consumer group id, a prefix such as shop-*, or * for all groups. Can be repeated.
     #[arg(long, group = "resource", value_name = "NAME")]
     group: Vec<String>,
-    /// A transactional id, in the same way.
+    /// A transactional id, a prefix such as shop-*, or * for all ids. Can be repeated.
     #[arg(long, group = "resource", value_name = "NAME")]
     transactional_id: Vec<String>,
-    /// The cluster itself.
+    /// The cluster resource.
     #[arg(long, group = "resource")]
     cluster: bool,
-    /// Only from this address.
+    /// Apply the ACLs only to clients at this IP address.
     #[arg(long, value_name = "IP")]
     host: Option<std::net::IpAddr>,
-    /// Deny the operations, whatever other ACLs allow.
+    /// Deny the operations. This takes precedence over ACLs that allow them.
     #[arg(long)]
     deny: bool,
     #[command(flatten)]

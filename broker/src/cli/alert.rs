@@ -18,22 +18,22 @@ use super::{ConnectArgs, backtest};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum AlertCommand {
-    /// Print the alerts that are firing or pending, and who has been told.
+    /// List firing and pending alerts, and the receivers that were notified.
     List(AnswerArgs),
-    /// Print when alerts fired and were resolved, the latest first.
+    /// List when alerts fired and resolved, most recent first.
     History(HistoryArgs),
-    /// Tell nobody of some alerts for a while.
+    /// Add, list and remove silences, which suppress notifications for a limited time.
     #[command(subcommand)]
     Silence(SilenceCommand),
-    /// Print which alerts the rules in a file would have given for past results. Changes nothing.
+    /// Backtest alert rules against past results, without changing anything.
     Test(backtest::TestArgs),
-    /// Send a test message to a receiver.
+    /// Send a test notification to a receiver.
     TestReceiver(TestReceiverArgs),
 }
 
 #[derive(Debug, Args)]
 pub(super) struct HistoryArgs {
-    /// How far to look back.
+    /// The number of hours of history to list.
     #[arg(long, default_value_t = 6)]
     hours: u32,
     #[command(flatten)]
@@ -42,27 +42,26 @@ pub(super) struct HistoryArgs {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum SilenceCommand {
-    /// Silence the alerts that meet all conditions.
+    /// Silence the alerts that match all conditions.
     Add(AddArgs),
-    /// Print the silences.
+    /// List all silences.
     List(AnswerArgs),
-    /// End a silence now.
+    /// End a silence immediately.
     Remove(RemoveArgs),
 }
 
 #[derive(Debug, Args)]
 pub(super) struct AddArgs {
-    /// The alert's name, and conditions on its labels: shop=elm, shop!=elm, 'shop=~a|b',
-    /// 'shop!~a.*'.
+    /// An alert name and label matchers, such as shop=elm, shop!=elm, 'shop=~a|b' or 'shop!~a.*'.
     #[arg(required = true, value_name = "NAME|CONDITION")]
     conditions: Vec<String>,
-    /// For how long, such as 30m, 4h or 2d.
+    /// The duration of the silence, such as 30m, 4h or 2d.
     #[arg(long = "for", value_name = "TIME", default_value = "1h", value_parser = humantime::parse_duration)]
     duration: Duration,
-    /// The reason, for others.
+    /// A comment that explains the silence.
     #[arg(long, default_value = "")]
     comment: String,
-    /// Who silences.
+    /// The author of the silence.
     #[arg(long, env = "USER", default_value = "")]
     by: String,
     #[command(flatten)]
@@ -71,7 +70,7 @@ pub(super) struct AddArgs {
 
 #[derive(Debug, Args)]
 pub(super) struct RemoveArgs {
-    /// As `silence list` shows it.
+    /// The id of the silence, as shown by `silence list`.
     id: u64,
     #[command(flatten)]
     connect: ConnectArgs,
@@ -79,7 +78,7 @@ pub(super) struct RemoveArgs {
 
 #[derive(Debug, Args)]
 pub(super) struct TestReceiverArgs {
-    /// A name from the file that the broker's setting alert.receivers.file names.
+    /// The name of a receiver in the broker's alert.receivers.file.
     name: String,
     #[command(flatten)]
     connect: ConnectArgs,

@@ -25,7 +25,7 @@ use super::{ConnectArgs, ask, diagnosis, life, notes};
 
 #[derive(Debug, Args)]
 pub(super) struct ApplyArgs {
-    /// A file, a directory of *.yaml files, or - for stdin; may be repeated.
+    /// A declaration file, a directory of *.yaml files, or - for stdin. Can be repeated.
     #[arg(
         short,
         long = "file",
@@ -37,19 +37,19 @@ pub(super) struct ApplyArgs {
     files: Vec<PathBuf>,
     #[command(flatten)]
     statement: StatementArgs,
-    /// Let the broker check everything and change nothing.
+    /// Validate the changes on the broker without applying them.
     #[arg(long)]
     dry_run: bool,
-    /// Also compute the results anew from here: earliest, latest, a time, a duration such as 2h, an
-    /// offset, or offsets such as 0:120,1:90. Alerts are left as they are.
+    /// Also recompute the results from this position: earliest, latest, a time, a duration such as
+    /// 2h, an offset, or per-partition offsets such as 0:120,1:90. Alerts are not recomputed.
     #[arg(long, value_name = "POSITION", value_parser = life::position)]
     from: Option<Position>,
-    /// Compute anew even if a job that cannot take revisions, such as a join, reads the results and
-    /// so gets them twice. Rollups, filters and alert rules do not need this.
+    /// Recompute even if a downstream job that does not support revisions, such as a join, would
+    /// receive the results twice. Not needed for rollups, filters and alert rules.
     #[arg(long, requires = "from")]
     force: bool,
-    /// Also delete all derived topics, with their results, and all dashboards that the files do not
-    /// declare.
+    /// Also delete the derived topics and dashboards that the files do not declare. The results in
+    /// those topics are lost.
     #[arg(long, conflicts_with = "statement")]
     prune: bool,
     #[command(flatten)]

@@ -13,16 +13,17 @@ use super::terminal::print;
 /// How to print.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(super) enum Format {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Text,
-    /// For programs: one line of JSON.
+    /// One line of JSON.
     Json,
 }
 
 /// The options of a command that prints an answer.
 #[derive(Debug, Args)]
 pub(super) struct AnswerArgs {
+    /// The output format.
     #[arg(long, value_enum, default_value_t)]
     pub format: Format,
     #[command(flatten)]

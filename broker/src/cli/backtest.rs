@@ -37,10 +37,10 @@ const RESULT_BYTES_MAX: usize = 2 << 30;
 
 #[derive(Debug, Args)]
 pub(super) struct TestArgs {
-    /// A file with alert rules, a directory of *.yaml files, or - for stdin; may be repeated.
+    /// A file with alert rules, a directory of *.yaml files, or - for stdin. Can be repeated.
     #[arg(short, long = "file", required = true, num_args = 1.., value_name = "FILE|DIR")]
     files: Vec<PathBuf>,
-    /// Judge the results of this time up to now, such as 12h or 30d.
+    /// The length of the period to evaluate, such as 12h or 30d. It ends at --to.
     #[arg(
         long,
         value_name = "TIME",
@@ -49,10 +49,10 @@ pub(super) struct TestArgs {
         value_parser = humantime::parse_duration
     )]
     last: Duration,
-    /// Judge the results from this time on, such as 2026-01-31T12:00:00Z.
+    /// Evaluate the results from this time onwards, such as 2026-01-31T12:00:00Z.
     #[arg(long, value_name = "TIMESTAMP", value_parser = timestamp)]
     from: Option<i64>,
-    /// Judge the results up to this time. Default: now.
+    /// Evaluate the results up to this time. Default: the current time.
     #[arg(long, value_name = "TIMESTAMP", value_parser = timestamp)]
     to: Option<i64>,
     #[command(flatten)]

@@ -11,7 +11,7 @@ use super::topic::row;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum BrokerCommand {
-    /// Print a line about every broker: what it leads, and how busy and how full it is.
+    /// List all brokers with their leader counts, load and disk usage.
     List(AnswerArgs),
 }
 

@@ -11,17 +11,17 @@ use super::terminal::print;
 
 #[derive(Debug, Args)]
 pub(super) struct CertsArgs {
-    /// The directory of the authority, which is created if there is none.
+    /// The directory of the certificate authority. A new authority is created if there is none.
     #[arg(long, default_value = "certs")]
     dir: PathBuf,
-    /// A broker's node id, and the names and addresses under which clients reach it; by default
-    /// those of this machine's loopback. May be repeated.
+    /// Issue a broker certificate for this node id, and for the host names and addresses that
+    /// clients connect to (default: loopback). Can be repeated.
     #[arg(long, value_name = "ID[=HOST,…]", value_parser = broker)]
     broker: Vec<(i32, Vec<String>)>,
-    /// A client, which will be User:CN=NAME. May be repeated.
+    /// Issue a client certificate for the principal User:CN=NAME. Can be repeated.
     #[arg(long, value_name = "NAME", value_parser = client)]
     client: Vec<String>,
-    /// For how long the certificates are valid. To renew them, run the command again.
+    /// The validity of the certificates in days. To renew them, run the command again.
     #[arg(long, default_value_t = 365)]
     days: u16,
 }

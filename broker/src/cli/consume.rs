@@ -24,34 +24,35 @@ const OPERATION_TIME_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Args)]
 pub(super) struct ConsumeArgs {
+    /// The topic to consume.
     topic: String,
-    /// Format of the printed records.
+    /// The output format.
     #[arg(long, value_enum, default_value_t)]
     format: Format,
-    /// Print values in Avro, Protobuf or JSON Schema as JSON, by their schemas in the registry.
+    /// Decode Avro, Protobuf and JSON Schema values with the schema registry, and print them as
+    /// JSON.
     #[arg(long)]
     decode: bool,
-    /// Print each key and this text before the value.
+    /// Print the key and this separator before each value.
     #[arg(long, value_name = "TEXT")]
     key_separator: Option<String>,
-    /// Share the topic with the other members of this group, and continue where the group was.
+    /// Consume as a member of this consumer group, starting at its committed offsets.
     #[arg(short, long)]
     group: Option<String>,
-    /// Begin with the oldest record; with --group, only where the group has committed nothing.
-    /// Default: only new records.
+    /// Start at the earliest offset; with --group, only in partitions without a committed offset.
+    /// Default: consume only new records.
     #[arg(long, conflicts_with = "offset")]
     from_beginning: bool,
-    /// Read only this partition.
+    /// Consume only this partition.
     #[arg(long, conflicts_with = "group", value_parser = clap::value_parser!(i32).range(0..))]
     partition: Option<i32>,
-    /// Where to begin: an offset, earliest or latest.
+    /// The start position: an offset, earliest or latest.
     #[arg(long, requires = "partition", value_parser = start_offset)]
     offset: Option<StartOffset>,
-    /// Stop after this many records.
+    /// Exit after this many records.
     #[arg(short = 'n', long, value_parser = clap::value_parser!(u64).range(1..))]
     max_messages: Option<u64>,
-    /// Stop when no record has arrived for this time, e.g. 10s. That is a failure if --max-messages
-    /// is given.
+    /// Exit if no record arrives for this long, such as 10s. With --max-messages, this is an error.
     #[arg(long, value_parser = humantime::parse_duration)]
     timeout: Option<Duration>,
     #[command(flatten)]

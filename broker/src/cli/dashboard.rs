@@ -11,9 +11,9 @@ use super::{ConnectArgs, ask};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum DashboardCommand {
-    /// Print all dashboards.
+    /// List all dashboards.
     List(ListArgs),
-    /// Print a dashboard as it was written, e.g. to keep it in version control.
+    /// Print the original YAML of a dashboard, for example for version control.
     Show(NameArgs),
     /// Delete a dashboard.
     Delete(NameArgs),
@@ -27,6 +27,7 @@ pub(super) struct ListArgs {
 
 #[derive(Debug, Args)]
 pub(super) struct NameArgs {
+    /// The name of the dashboard.
     dashboard: String,
     #[command(flatten)]
     connect: ConnectArgs,

@@ -11,15 +11,15 @@ use super::terminal::print;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum ExportCommand {
-    /// Print Flink SQL that means the same, with tables of Flink's Kafka connector.
+    /// Print equivalent Flink SQL, with tables that use Flink's Kafka connector.
     Flink {
-        /// A file, a directory of *.yaml files, or - for stdin; may be repeated.
+        /// A declaration file, a directory of *.yaml files, or - for stdin. Can be repeated.
         #[arg(short, long = "file", required = true, num_args = 1.., value_name = "FILE|DIR")]
         files: Vec<PathBuf>,
-        /// Flink's type of a field, such as customer.id=BIGINT; may be repeated.
+        /// The Flink type of a field, such as customer.id=BIGINT. Can be repeated.
         #[arg(long = "type", value_name = "FIELD=TYPE", value_parser = field_type)]
         types: Vec<(String, String)>,
-        /// The brokers, as Flink reaches them.
+        /// The bootstrap brokers that Flink connects to.
         #[arg(
             short,
             long,

@@ -10,9 +10,9 @@ use super::topic::row;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum GroupCommand {
-    /// Print all consumer groups.
+    /// List all consumer groups.
     List(ListArgs),
-    /// Print a group's members, offsets and lag.
+    /// Show the members, committed offsets and lag of a consumer group.
     Describe(DescribeArgs),
 }
 
@@ -24,6 +24,7 @@ pub(super) struct ListArgs {
 
 #[derive(Debug, Args)]
 pub(super) struct DescribeArgs {
+    /// The id of the consumer group.
     group: String,
     #[command(flatten)]
     connect: ConnectArgs,

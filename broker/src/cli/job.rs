@@ -17,28 +17,29 @@ use super::{life, trial};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum JobCommand {
-    /// Print a line about every aggregation.
+    /// List all jobs with their state and progress.
     List(AnswerArgs),
-    /// Print what an aggregation is doing, why it waits, and which records it could not use.
+    /// Show the status of a job, what it is waiting for, and the records that it could not process.
     Describe(DescribeArgs),
-    /// Print what a declaration makes of the newest records. Changes nothing.
+    /// Run a declaration on the most recent records and print the results, without changing
+    /// anything.
     Test(trial::TestArgs),
-    /// Print the plan of a job or a declaration.
+    /// Print the execution plan of a job or a declaration.
     Explain(trial::ExplainArgs),
-    /// Stop a job. It keeps its state and its place in its sources.
+    /// Pause a job. It keeps its state and its source offsets.
     Pause(life::JobArgs),
-    /// Let a paused job go on.
+    /// Resume a paused job.
     Resume(life::JobArgs),
-    /// Compute a job's results anew from an offset or a time. Live results go on meanwhile.
+    /// Recompute a job's results from an offset or a time, while live results continue.
     #[command(visible_alias = "backfill")]
     Reset(life::ResetArgs),
-    /// Delete a job with its state and its results.
+    /// Delete a job, including its state and its results.
     Delete(life::JobArgs),
 }
 
 #[derive(Debug, Args)]
 pub(super) struct DescribeArgs {
-    /// The topic that the aggregation makes.
+    /// The derived topic of the job.
     topic: String,
     #[command(flatten)]
     answer: AnswerArgs,

@@ -19,7 +19,7 @@ use super::{ConnectArgs, ask};
 
 #[derive(Debug, Args)]
 pub(super) struct JobArgs {
-    /// The topic that the job makes.
+    /// The derived topic of the job.
     topic: String,
     #[command(flatten)]
     connect: ConnectArgs,
@@ -29,14 +29,15 @@ pub(super) struct JobArgs {
 pub(super) struct ResetArgs {
     #[command(flatten)]
     job: JobArgs,
-    /// earliest, latest, a time, a duration such as 2h, an offset, or offsets such as 0:120,1:90.
+    /// The position to recompute from: earliest, latest, a time, a duration such as 2h, an offset,
+    /// or per-partition offsets such as 0:120,1:90.
     #[arg(long, visible_alias = "to", value_name = "POSITION", value_parser = position)]
     from: Position,
-    /// Compute anew even if a job that cannot take revisions, such as a join, reads the results and
-    /// so gets them twice. Rollups, filters and alert rules do not need this.
+    /// Recompute even if a downstream job that does not support revisions, such as a join, would
+    /// receive the results twice. Not needed for rollups, filters and alert rules.
     #[arg(long, requires = "from")]
     force: bool,
-    /// Let the broker check everything and change nothing.
+    /// Validate the reset on the broker without performing it.
     #[arg(long)]
     dry_run: bool,
 }

@@ -41,7 +41,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, CommandFactory, Parser, Subcommand};
 use streamgauge_client::{Client, ClientError, ClientOptions, ClientSecurity};
 use tracing_subscriber::EnvFilter;
 
@@ -57,56 +57,57 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run a broker until Ctrl-C.
+    /// Run a broker in the foreground.
     Serve(serve::ServeArgs),
-    /// Run a broker with example aggregations and made-up traffic, and show the results.
+    /// Run a broker with example jobs and generated traffic, and show the results.
     Demo(demo::DemoArgs),
-    /// Check declarations and report every mistake in them.
+    /// Validate declarations and report all errors.
     Validate(validate::ValidateArgs),
-    /// Create or change derived topics and dashboards as their declarations say.
+    /// Create or update derived topics and dashboards from declarations.
     Apply(apply::ApplyArgs),
-    /// Print declarations for another system.
+    /// Convert declarations for use in another system.
     #[command(subcommand)]
     Export(export::ExportCommand),
     /// Print the JSON Schema of declarations, for editors.
     Schema(schema::SchemaArgs),
-    /// List, create, describe, change and delete topics.
+    /// List, create, describe, alter and delete topics.
     #[command(subcommand)]
     Topic(topic::TopicCommand),
-    /// Write lines from stdin to a topic.
+    /// Produce each line of stdin as a record to a topic.
     Produce(produce::ProduceArgs),
     /// Print a topic's records to stdout.
     Consume(consume::ConsumeArgs),
-    /// Compare the brokers of the cluster.
+    /// List the brokers of the cluster.
     #[command(subcommand)]
     Broker(broker::BrokerCommand),
     /// List and describe consumer groups.
     #[command(subcommand)]
     Group(group::GroupCommand),
-    /// Try, explain, pause and delete jobs, and show what holds them up.
+    /// List, describe, test, explain, pause, reset and delete jobs.
     #[command(subcommand)]
     Job(job::JobCommand),
-    /// Show what fires, silence it, and test who is told.
+    /// List and silence alerts, and test receivers.
     #[command(subcommand)]
     Alert(alert::AlertCommand),
-    /// List, show and delete the dashboards of the page.
+    /// List, show and delete the dashboards of the web UI.
     #[command(subcommand)]
     Dashboard(dashboard::DashboardCommand),
-    /// Print the answer of the HTTP API to a question, such as /api/summary or /api/groups.
+    /// Send a GET request to the HTTP API and print the response.
     Api {
+        /// The request path, such as /api/summary or /api/groups.
         #[arg(value_name = "PATH")]
         target: String,
         #[command(flatten)]
         connect: ConnectArgs,
     },
-    /// Restore a stopped cluster that has lost a majority of its brokers or replicas for good.
+    /// Recover a stopped cluster that has permanently lost a majority of its brokers or replicas.
     Recover(recover::RecoverArgs),
-    /// Issue certificates for brokers and clients, from a small authority of one's own.
+    /// Issue broker and client certificates from a local certificate authority.
     Certs(certs::CertsArgs),
-    /// List, create and delete users that log in with a password.
+    /// List, create and delete users that authenticate with a password.
     #[command(subcommand)]
     User(user::UserCommand),
-    /// List and change who may do what.
+    /// List, add and remove ACLs.
     #[command(subcommand)]
     Acl(acl::AclCommand),
 }
@@ -114,7 +115,7 @@ enum Command {
 /// The options for connecting to a cluster.
 #[derive(Clone, Debug, Args)]
 struct ConnectArgs {
-    /// Brokers to connect to first, as host:port, separated by commas.
+    /// The bootstrap brokers, as a comma-separated list of host:port.
     #[arg(
         short = 'b',
         long = "bootstrap-server",
@@ -123,10 +124,10 @@ struct ConnectArgs {
         value_name = "HOST:PORT"
     )]
     bootstrap_server: String,
-    /// A properties file with the settings for TLS and SASL, as for Kafka's tools.
+    /// A properties file with TLS and SASL client settings, as used by Kafka's tools.
     #[arg(long, env = "STREAMGAUGE_COMMAND_CONFIG", value_name = "FILE")]
     command_config: Option<PathBuf>,
-    /// Log to stderr what happens; give it twice for more detail.
+    /// Log progress to stderr. Repeat for debug output.
     #[arg(short, long, action = clap::ArgAction::Count)]
     verbose: u8,
 }
@@ -177,6 +178,11 @@ pub fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+/// The definition of the command line, from which `docs/reference/commands.md` is generated.
+pub fn command() -> clap::Command {
+    Cli::command()
 }
 
 fn run(command: Command) -> Result<(), CommandError> {
@@ -231,7 +237,6 @@ fn on_threads(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory;
 
     #[test]
     fn the_commands_are_well_formed() {

@@ -12,13 +12,13 @@ use crate::recover::{self, Fate, Mode};
 
 #[derive(Debug, Args)]
 pub(super) struct RecoverArgs {
-    /// The data directories of all brokers that are left.
+    /// The data directories of all surviving brokers.
     #[arg(required = true, value_name = "DATA_DIR")]
     directories: Vec<PathBuf>,
-    /// The node ids of the brokers that will never come back, separated by commas.
+    /// A comma-separated list of the node ids of the permanently lost brokers.
     #[arg(long, required = true, value_delimiter = ',', value_name = "ID")]
     lost: Vec<i32>,
-    /// Restore the partitions, which cannot be undone. Default: only list them.
+    /// Recover the partitions. This cannot be undone. Default: only list them.
     #[arg(long)]
     execute: bool,
 }

@@ -8,7 +8,7 @@ use super::terminal::print;
 
 #[derive(Debug, Args)]
 pub(super) struct SchemaArgs {
-    /// The schema of dashboards instead.
+    /// Print the schema of dashboards instead.
     #[arg(long)]
     dashboard: bool,
 }

@@ -21,30 +21,30 @@ const BROKER_FAILED: i32 = 70;
 
 #[derive(Debug, Args)]
 pub(super) struct ServeArgs {
-    /// Directory for the data. Default: ./data.
+    /// The data directory. Default: ./data.
     #[arg(long, value_name = "DIR")]
     data_dir: Option<String>,
-    /// Address to listen on, as host:port or NAME://host:port. Default: 127.0.0.1:9092.
+    /// The address to listen on, as host:port or NAME://host:port. Default: 127.0.0.1:9092.
     #[arg(long, value_name = "HOST:PORT")]
     listen: Option<String>,
-    /// A YAML file of settings, with Kafka's names.
+    /// A YAML file of broker settings.
     #[arg(long, env = "STREAMGAUGE_CONFIG", value_name = "FILE")]
     config: Option<PathBuf>,
-    /// This broker's number in its cluster. Default: 1.
+    /// The id of this broker in its cluster. Default: 1.
     #[arg(long, value_name = "N")]
     node_id: Option<String>,
-    /// The founding brokers of the cluster, with the addresses at which they talk to each other;
-    /// the same list on each. Sets controller.quorum.voters.
+    /// The initial voters of the cluster, with their inter-broker addresses. Must be the same on
+    /// all brokers. Sets controller.quorum.voters.
     #[arg(long, value_name = "ID@HOST:PORT,…")]
     peers: Option<String>,
-    /// For a broker that joins an existing cluster, and so is not named in --peers: the address at
-    /// which it talks to the others. Sets streamgauge.peer.listener.
+    /// The inter-broker address of a broker that joins an existing cluster and is not listed in
+    /// --peers. Sets streamgauge.peer.listener.
     #[arg(long, value_name = "HOST:PORT")]
     peer_listen: Option<String>,
-    /// Any setting by its name, e.g. num.partitions=4; may be repeated.
+    /// A broker setting, such as num.partitions=4. Can be repeated.
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
     set: Vec<(String, String)>,
-    /// Format of the log lines. Default: text.
+    /// The log format. Default: text.
     #[arg(long, value_enum)]
     log_format: Option<LogFormatArg>,
 }

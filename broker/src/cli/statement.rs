@@ -8,8 +8,8 @@ use super::error::CommandError;
 
 #[derive(Debug, Args)]
 pub(super) struct StatementArgs {
-    /// An SQL statement in place of a file, such as "SELECT COUNT(*) AS orders FROM orders GROUP BY
-    /// TUMBLE(order_time, INTERVAL '1' MINUTE)".
+    /// An SQL statement to apply instead of a file, such as "SELECT COUNT(*) AS orders FROM orders
+    /// GROUP BY TUMBLE(order_time, INTERVAL '1' MINUTE)".
     #[arg(
         short = 'e',
         long = "execute",
@@ -20,10 +20,11 @@ pub(super) struct StatementArgs {
     /// The derived topic that receives the statement's results.
     #[arg(long, value_name = "NAME", requires = "statement")]
     topic: Option<String>,
-    /// The unit of event times that are numbers.
+    /// The unit of numeric event times.
     #[arg(long, value_parser = ["s", "ms", "us", "ns"], requires = "statement")]
     time_unit: Option<String>,
-    /// How far a record may lie behind the latest one and still be on time, e.g. 5s.
+    /// How far a record's event time can be behind the latest event time without being late, such
+    /// as 5s.
     #[arg(long, value_name = "DURATION", requires = "statement")]
     max_out_of_orderness: Option<String>,
 }

@@ -11,23 +11,23 @@ use super::{ConnectArgs, notes, window};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum TopicCommand {
-    /// Print the names of all topics.
+    /// List the names of all topics.
     List(ListArgs),
     /// Create a topic.
     Create(CreateArgs),
-    /// Print a topic's partitions and settings.
+    /// Show the partitions and settings of a topic.
     Describe(DescribeArgs),
-    /// Change a topic's settings or raise its number of partitions.
+    /// Change the settings of a topic or increase its partition count.
     Alter(AlterArgs),
     /// Delete a topic and all its records.
     Delete(DeleteArgs),
-    /// Print the source records that a result was made of.
+    /// Print the source records from which a result was computed.
     Window(window::WindowArgs),
 }
 
 #[derive(Debug, Args)]
 pub(super) struct ListArgs {
-    /// Include the broker's own topics, like __consumer_offsets.
+    /// Include internal topics, such as __consumer_offsets.
     #[arg(long)]
     internal: bool,
     #[command(flatten)]
@@ -36,17 +36,18 @@ pub(super) struct ListArgs {
 
 #[derive(Debug, Args)]
 pub(super) struct CreateArgs {
+    /// The name of the topic.
     topic: String,
-    /// Number of partitions. Default: the broker's num.partitions.
+    /// The number of partitions. Default: the broker's num.partitions.
     #[arg(short, long, value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
-    /// Number of replicas of each partition. Default: the broker's default.replication.factor.
+    /// The number of replicas of each partition. Default: the broker's default.replication.factor.
     #[arg(long, value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
-    /// A topic setting by Kafka's name, e.g. retention.ms=3600000; may be repeated.
+    /// A topic setting, such as retention.ms=3600000. Can be repeated.
     #[arg(short, long, value_name = "KEY=VALUE", value_parser = key_value)]
     config: Vec<(String, String)>,
-    /// Do nothing if the topic exists.
+    /// Do nothing if the topic already exists.
     #[arg(long)]
     if_not_exists: bool,
     #[command(flatten)]
@@ -55,8 +56,9 @@ pub(super) struct CreateArgs {
 
 #[derive(Debug, Args)]
 pub(super) struct DescribeArgs {
+    /// The name of the topic.
     topic: String,
-    /// Print every setting, not only the topic's own.
+    /// Show all settings, not only the topic's overrides.
     #[arg(long)]
     all_configs: bool,
     #[command(flatten)]
@@ -66,11 +68,12 @@ pub(super) struct DescribeArgs {
 #[derive(Debug, Args)]
 #[command(group = clap::ArgGroup::new("change").required(true).multiple(true))]
 pub(super) struct AlterArgs {
+    /// The name of the topic.
     topic: String,
-    /// Set a setting; may be repeated.
+    /// Set a topic setting. Can be repeated.
     #[arg(short, long, value_name = "KEY=VALUE", value_parser = key_value, group = "change")]
     config: Vec<(String, String)>,
-    /// Put a setting back to its default; may be repeated.
+    /// Reset a topic setting to its default. Can be repeated.
     #[arg(long, value_name = "KEY", group = "change")]
     delete_config: Vec<String>,
     /// The new number of partitions.
@@ -82,6 +85,7 @@ pub(super) struct AlterArgs {
 
 #[derive(Debug, Args)]
 pub(super) struct DeleteArgs {
+    /// The names of the topics.
     #[arg(required = true)]
     topics: Vec<String>,
     #[command(flatten)]

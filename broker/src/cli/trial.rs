@@ -21,10 +21,10 @@ const SAMPLE_BYTES_MAX: usize = 512 << 20;
 
 #[derive(Debug, Args)]
 pub(super) struct TestArgs {
-    /// A file, a directory of *.yaml files, or - for stdin; may be repeated.
+    /// A declaration file, a directory of *.yaml files, or - for stdin. Can be repeated.
     #[arg(short, long = "file", required = true, num_args = 1.., value_name = "FILE|DIR")]
     files: Vec<PathBuf>,
-    /// How many of the newest records of each source topic to take. Tables are read whole.
+    /// The number of most recent records to read from each source topic. Tables are read in full.
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..))]
     last: u32,
     #[command(flatten)]
@@ -33,10 +33,10 @@ pub(super) struct TestArgs {
 
 #[derive(Debug, Args)]
 pub(super) struct ExplainArgs {
-    /// The topic that a job makes.
+    /// The derived topic of an existing job.
     #[arg(required_unless_present = "files", conflicts_with = "files")]
     topic: Option<String>,
-    /// Declarations in place of a topic; this needs no broker.
+    /// Explain the declarations in these files instead of an existing job. Needs no broker.
     #[arg(short, long = "file", num_args = 1.., value_name = "FILE|DIR")]
     files: Vec<PathBuf>,
     #[command(flatten)]

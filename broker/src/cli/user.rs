@@ -14,16 +14,17 @@ use super::topic::row;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum UserCommand {
-    /// Print all users.
+    /// List all users.
     List(ConnectArgs),
-    /// Create a user, or change a password. The password is the first line of stdin.
+    /// Create a user or change its password. The password is read from the first line of stdin.
     Set(NameArgs),
-    /// Delete a user. Its ACLs stay.
+    /// Delete a user. Its ACLs are not removed.
     Delete(NameArgs),
 }
 
 #[derive(Debug, Args)]
 pub(super) struct NameArgs {
+    /// The name of the user.
     user: String,
     #[command(flatten)]
     connect: ConnectArgs,

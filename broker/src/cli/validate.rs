@@ -10,7 +10,7 @@ use super::terminal::print;
 
 #[derive(Debug, Args)]
 pub(super) struct ValidateArgs {
-    /// A file, a directory of *.yaml files, or - for stdin; may be repeated.
+    /// A declaration file, a directory of *.yaml files, or - for stdin. Can be repeated.
     #[arg(short, long = "file", required = true, num_args = 1.., value_name = "FILE|DIR")]
     files: Vec<PathBuf>,
 }

@@ -13,15 +13,15 @@ use super::topic::{key_value, row};
 
 #[derive(Debug, Args)]
 pub(super) struct WindowArgs {
-    /// The topic with the results.
+    /// The derived topic that contains the result.
     topic: String,
-    /// The result's window_start.
+    /// The window_start of the result.
     #[arg(long, value_name = "TIMESTAMP", value_parser = timestamp)]
     start: i64,
-    /// The result's window_end. Only sessions need it.
+    /// The window_end of the result. Required only for session windows.
     #[arg(long, value_name = "TIMESTAMP", value_parser = timestamp)]
     end: Option<i64>,
-    /// A column of the result's group, such as shop=amber; once for each of them.
+    /// The value of a group column, such as shop=amber. Repeat for each group column.
     #[arg(short, long, value_name = "COLUMN=VALUE", value_parser = key_value)]
     group: Vec<(String, String)>,
     #[command(flatten)]

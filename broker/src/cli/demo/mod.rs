@@ -88,23 +88,23 @@ const PAST_EVENTS_MAX: i64 = 200_000;
 
 #[derive(Debug, Args)]
 pub(super) struct DemoArgs {
-    /// Directory for the data.
+    /// The data directory.
     #[arg(long, default_value = "./streamgauge-demo", value_name = "DIR")]
     data_dir: String,
-    /// Address that the broker listens on.
+    /// The address to listen on.
     #[arg(long, default_value = "127.0.0.1:9092", value_name = "HOST:PORT")]
     listen: String,
-    /// Number of brokers, each a process of its own, that form a cluster. They listen on the port
-    /// of --listen and the ports after it, and talk to each other on ports a hundred above.
+    /// The number of brokers in the cluster, each in its own process. They listen on consecutive
+    /// ports starting at that of --listen; their inter-broker ports are 100 higher.
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=9))]
     brokers: u16,
-    /// Events per second.
+    /// The number of events to generate per second.
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..=20_000))]
     rate: u32,
-    /// On the first start, make up this much of the past too.
+    /// The amount of historical data to generate on the first start.
     #[arg(long, default_value = "10m", value_parser = humantime::parse_duration)]
     past: Duration,
-    /// Stop after this time, e.g. 30s. Default: run until Ctrl-C.
+    /// Exit after this long, such as 30s. Default: run until Ctrl-C.
     #[arg(long, value_parser = humantime::parse_duration)]
     duration: Option<Duration>,
 }

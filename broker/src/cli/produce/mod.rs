@@ -23,23 +23,25 @@ const LINES_WAITING_MAX: usize = 1024;
 
 #[derive(Debug, Args)]
 pub(super) struct ProduceArgs {
+    /// The topic to produce to.
     topic: String,
-    /// Format of the lines.
+    /// The input format.
     #[arg(long, value_enum, default_value_t)]
     format: Format,
-    /// Text between key and value of a plain line. Default: lines have no key.
+    /// The separator between key and value in the plain format. Default: records have no key.
     #[arg(long, value_name = "TEXT", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     key_separator: Option<String>,
     /// Send every record to this partition.
     #[arg(long, value_parser = clap::value_parser!(i32).range(0..))]
     partition: Option<i32>,
-    /// Which replicas must have a record before it counts as written: none, the leader, or all in
-    /// sync.
+    /// When a write is complete: without an acknowledgement (0), once the leader has it (1), or
+    /// once it is committed (all).
     #[arg(long, value_parser = acks, default_value = "all", value_name = "0|1|all")]
     acks: Acks,
+    /// The compression codec.
     #[arg(long, value_parser = compression, default_value = "none", value_name = "none|gzip|snappy|lz4|zstd")]
     compression: Compression,
-    /// How long to keep trying to deliver a record.
+    /// The delivery timeout of a record, including retries.
     #[arg(long, value_parser = humantime::parse_duration, default_value = "30s")]
     timeout: Duration,
     #[command(flatten)]
@@ -49,10 +51,10 @@ pub(super) struct ProduceArgs {
 /// How a line represents a record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(super) enum Format {
-    /// The value as it is.
+    /// The record value, unchanged.
     #[default]
     Plain,
-    /// A JSON object with key, value, headers, timestamp, partition.
+    /// A JSON object with the fields key, value, headers, timestamp and partition.
     Json,
 }
 
