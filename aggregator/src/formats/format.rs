@@ -102,8 +102,19 @@ impl JsonSchema for Format {
         let csv = json_schema!({
             "type": "object",
             "properties": {
-                "csv": { "type": "array", "minItems": 1, "items": column },
-                "delimiter": { "type": "string", "minLength": 1, "maxLength": 1 },
+                "csv": {
+                    "type": "array",
+                    "minItems": 1,
+                    "items": column,
+                    "description": "All CSV columns in order, each as `name` or `name: type`. The \
+                                    types are `text` (default), `number` and `boolean`.",
+                },
+                "delimiter": {
+                    "type": "string",
+                    "minLength": 1,
+                    "maxLength": 1,
+                    "description": "The CSV delimiter, one ASCII character. Default: a comma.",
+                },
             },
             "required": ["csv"],
             "additionalProperties": false,

@@ -8,26 +8,26 @@ use super::format::Format;
 #[derive(Clone, Debug, Default, JsonSchema)]
 #[schemars(deny_unknown_fields)]
 pub struct Source {
-    /// The topic's name.
+    /// The name of the topic.
     pub topic: String,
-    /// The name by which expressions call the topic's records, as in `c.session`.
+    /// The alias of the topic in expressions, such as `c` in `c.session`.
     #[schemars(rename = "as")]
     pub alias: Option<String>,
-    /// The format of record values. Default: json.
+    /// The format of record values. Default: `json`.
     #[schemars(default)]
     pub format: Format,
-    /// The format of record keys. Default: the key's text or bytes.
+    /// The format of record keys. Default: the key is read as a string or as bytes.
     pub key_format: Option<Format>,
-    /// The path of a list whose elements each become a row, such as Records, or `value` for a
-    /// record that is a list. The path may lead through lists.
+    /// The path of an array to expand into one row per element, such as `Records`, or `value` if
+    /// the record itself is an array. The path can pass through other arrays.
     // The names of the path; empty if each record is one row.
     #[schemars(with = "Option<String>")]
     pub unnest: Vec<String>,
-    /// What a value of the wrong type does: `reject` (default) makes its record unreadable; with
-    /// `null` the value is NULL, and is counted.
+    /// How values of the wrong type are handled: `reject` (default) makes the record unreadable,
+    /// and `null` replaces the value with NULL and counts it.
     #[schemars(schema_with = "bad_values_schema", default)]
     pub bad_values: BadValues,
-    /// Where to begin: earliest (default, as Kafka Streams does) or latest.
+    /// The start position: `earliest` (default, as in Kafka Streams) or `latest`.
     #[schemars(default)]
     pub start: Start,
 }

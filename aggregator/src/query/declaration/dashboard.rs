@@ -16,18 +16,18 @@ pub const CHARTS_MAX: usize = 50;
 /// The most groups that a chart shows.
 pub const LARGEST_MAX: u8 = 10;
 
-/// Charts of derived topics that belong together, as a page of their own.
+/// A selection of charts of derived topics, with its own page in the web UI.
 #[derive(Clone, Debug, PartialEq, Eq, JsonSchema)]
 #[schemars(deny_unknown_fields)]
 pub struct Dashboard {
-    /// The dashboard's name, with which its address ends.
+    /// The name of the dashboard, which is the last part of its URL.
     #[schemars(rename = "dashboard")]
     pub name: String,
-    /// A title for people. Default: the name.
+    /// The display title. Default: the name of the dashboard.
     pub title: Option<String>,
-    /// A description for people.
+    /// A free-text description of the dashboard.
     pub description: Option<String>,
-    /// The charts, in the order in which they are shown.
+    /// The charts, in display order.
     pub charts: Vec<DashboardChart>,
     /// The dashboard as written.
     #[schemars(skip)]
@@ -38,30 +38,31 @@ pub struct Dashboard {
 #[derive(Clone, Debug, PartialEq, Eq, JsonSchema, Serialize)]
 #[schemars(deny_unknown_fields)]
 pub struct DashboardChart {
-    /// The derived topic.
+    /// The derived topic to plot.
     pub topic: String,
-    /// The result column. Default: the first one that has numbers.
+    /// The result column to plot. Default: the first numeric column.
     pub column: Option<String>,
-    /// A title for people. Default: the topic's name.
+    /// The display title. Default: the name of the topic.
     pub title: Option<String>,
-    /// A text that the names of the groups must contain, such as amber. Default: all groups.
+    /// Shows only groups whose name contains this string, such as amber. Default: all groups.
     pub groups: Option<String>,
-    /// How many of the largest groups are shown. Default: 5.
+    /// The number of groups to show, largest first. Default: 5.
     #[schemars(range(min = 1, max = 10))]
     pub largest: Option<u8>,
-    /// How much room the chart takes. Default: normal.
+    /// The size of the chart: `normal` (default), `wide` for the full width, or `large` for the
+    /// full width and double height.
     #[schemars(default)]
     pub size: ChartSize,
 }
 
-/// See [`DashboardChart::size`].
+/// The size of a chart.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, JsonSchema, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ChartSize {
     #[default]
     Normal,
-    /// As wide as the page.
+    /// Full width.
     Wide,
-    /// As wide as the page, and twice as high.
+    /// Full width and double height.
     Large,
 }

@@ -67,21 +67,34 @@ pub(super) fn schema(generator: &mut SchemaGenerator) -> Schema {
     let text = |description: &str| json!({ "type": "string", "description": description });
     let object = |properties| json!({ "type": "object", "properties": properties, "additionalProperties": false });
     let bounds = object(json!({
-        "before": text("How long before the left record a partner may lie. Default: 0s."),
-        "after": text("How long after the left record a partner may lie. Default: 0s."),
+        "before": text("How far a matching record can precede the left record. Default: 0s."),
+        "after": text("How far a matching record can follow the left record. Default: 0s."),
     }));
+    let mut unit = generator.subschema_for::<Unit>();
+    unit.insert("description".into(), "The unit of epoch numbers.".into());
     let time = object(json!({
-        "field": text("The field that holds the event time."),
-        "unit": generator.subschema_for::<Unit>(),
-        "format": text("The pattern of the field's texts, such as dd/MM/yyyy HH:mm:ss."),
-        "time_zone": text("The zone of texts that name none, e.g. Asia/Kolkata."),
+        "field": text("The field that contains the event time."),
+        "unit": unit,
+        "format": text("The timestamp pattern of the field, such as dd/MM/yyyy HH:mm:ss."),
+        "time_zone": text("The time zone of timestamps that have none, such as Asia/Kolkata."),
     }));
     let own = json!({
-        "table": text("A topic in which each record is a new version of its key."),
-        "on": text("SQL condition with at least one equality between the two sides."),
-        "type": { "enum": ["inner", "left", "right", "full"] },
-        "within": { "anyOf": [text("A duration in both directions, or 'same window'."), bounds] },
-        "time": { "anyOf": [{ "const": "record" }, time] },
+        "table": text("A topic to join as a versioned table, instead of `topic`."),
+        "on": text("The SQL join condition. Except in a window join, it needs an equality \
+                    between the two sides."),
+        "type": {
+            "enum": ["inner", "left", "right", "full"],
+            "description": "The join type. Default: `inner`. Tables allow only `inner` and `left`.",
+        },
+        "within": {
+            "anyOf": [text("A duration in both directions, or `same window`."), bounds],
+            "description": "The time bounds of a stream join: a duration in both directions, \
+                            separate bounds, or `same window` for a window join.",
+        },
+        "time": {
+            "anyOf": [{ "const": "record" }, time],
+            "description": "The event time of the joined topic. Default: the job's `time`.",
+        },
     });
     let source = <Source as schemars::JsonSchema>::json_schema(generator);
     let properties = source.get("properties").into_iter().chain([&own]);

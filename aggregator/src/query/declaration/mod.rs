@@ -57,107 +57,109 @@ pub const COLUMNS_MAX: usize = 100;
 /// The event times that need no mapping.
 pub(crate) const TIMES: [&str; 3] = ["record", "append", "processing"];
 
-/// A derived topic: aggregates, joined records or matches of a pattern, which the broker makes from
+/// A derived topic: aggregates, joined records or pattern matches that the broker computes from
 /// other topics.
 #[derive(Clone, Debug, JsonSchema)]
 #[schemars(deny_unknown_fields, transform = schema::forms)]
 pub struct Declaration {
     /// The derived topic that receives the results.
     pub topic: String,
-    /// A description for human readers.
+    /// A free-text description of the job.
     #[schemars(default)]
     pub description: Option<String>,
-    /// Partitions of the derived topic. Default: the broker's num.partitions.
+    /// The number of partitions of the derived topic. Default: the broker's num.partitions.
     #[schemars(range(min = 1))]
     pub partitions: Option<i32>,
-    /// The format of the results' values: json (default), or avro with a schema in the registry.
+    /// The format of result values: `json` (default), or `avro` with a schema in the registry.
     #[schemars(default)]
     pub format: ResultFormat,
     /// The source topic.
     pub from: Source,
-    /// Event time: `record` for the Kafka record timestamp, `append` for the time at which the
-    /// broker stored the record, `processing` for the time at which the job reads it, or a mapping.
+    /// The source of event time: `record` for the Kafka record timestamp, `append` for the time at
+    /// which the broker stored the record, `processing` for the time at which the job reads it, or
+    /// a mapping.
     #[schemars(schema_with = "schema::time")]
     pub time: Time,
-    /// An SQL statement in place of `join`, `where`, `pattern`, `select`, `group_by`, `window`,
-    /// `aggregate` and `having`. It also names the source topic and the field with the event time.
+    /// An SQL statement that replaces `join`, `where`, `pattern`, `select`, `group_by`, `window`,
+    /// `aggregate` and `having`. It also specifies the source topic and the event time field.
     #[schemars(with = "Option<String>")]
     pub sql: Option<Text>,
-    /// Topics and tables whose records are joined to those of `from`, one after the other.
+    /// The streams and tables to join with `from`, in the order listed.
     #[schemars(schema_with = "join::schema", default)]
     pub join: Vec<Join>,
-    /// A sequence of events to look for. Each match becomes a record.
+    /// A sequence of events to detect. The job writes one record for each match.
     #[schemars(schema_with = "pattern::schema", default)]
     pub pattern: Option<Pattern>,
-    /// The columns of a job that does not aggregate: names, or `name: SQL expression`. Default:
-    /// whole records.
+    /// The output columns of a job that does not aggregate, each a field name or `name: SQL
+    /// expression`. Default: the whole record.
     // `None` for aggregations and alerts, and empty for whole records.
     #[schemars(schema_with = "schema::group_by", default)]
     pub select: Option<Vec<Column>>,
-    /// SQL condition; records for which it is not true are left out.
+    /// An SQL condition on source records. Records for which it is not true are filtered out.
     #[schemars(rename = "where", with = "Option<String>")]
     pub predicate: Option<Text>,
-    /// Columns that form the group key: names, or `name: SQL expression`. Without any, all records
-    /// are one group.
+    /// The columns of the group key, each a field name or `name: SQL expression`. Default: all
+    /// records form one group.
     #[schemars(schema_with = "schema::group_by", default)]
     pub group_by: Vec<Column>,
-    /// The windows: their kind with their size, and what else the kind needs.
+    /// The window type and size. Set exactly one of `tumbling`, `hopping`, `cumulative` and
+    /// `session`.
     #[schemars(schema_with = "window::schema")]
     pub window: Option<Window>,
-    /// The result columns: `name: aggregate`, such as sum(amount), or `name: SQL expression` over
-    /// other result columns, such as failed / orders.
+    /// The result columns: `name: aggregate`, such as `sum(amount)`, or `name: SQL expression` over
+    /// other result columns, such as `failed / orders`.
     #[schemars(schema_with = "schema::aggregate")]
     pub aggregate: Vec<Column>,
-    /// SQL condition over result columns; results for which it is not true are left out.
+    /// An SQL condition on result columns. Results for which it is not true are not emitted.
     #[schemars(with = "Option<String>")]
     pub having: Option<Text>,
-    /// How long after the end of a window, in event time, its records still count, e.g. 2m. Each of
-    /// them refines the result: the new one has the same key and a `revision`. Default: 0s.
+    /// How long after its end, in event time, a window still accepts late records, such as 2m. They
+    /// produce a revised result with the same key and a `revision` field. Default: 0s.
     #[schemars(rename = "allowed_lateness", with = "Option<String>")]
     pub allowed_lateness_ms: i64,
-    /// When results are written: `on_close` (default), once a window is over; `on_change`, also
-    /// whenever it has changed; or `{ every: 1s }`, also whenever it has changed, but at most so
-    /// often. Each result replaces the one before.
+    /// When results are emitted: `on_close` (default), when the window closes; `on_change`, also
+    /// whenever the result changes; or `{ every: 1s }`, like `on_change` but at most once per
+    /// interval. Each result replaces the previous one.
     #[schemars(schema_with = "schema::emit")]
     pub emit: Emission,
-    /// `zero`: a group that had records gets results for windows without any, too, with counts and
-    /// sums of 0. Default: only windows with records have results.
+    /// With `zero`, a group that has had records also gets results for empty windows, with counts
+    /// and sums of 0. Default: only windows with records have results.
     #[schemars(rename = "empty", schema_with = "schema::empty")]
     pub reports_empty: bool,
-    /// With `empty: zero`, how long after its last record a group is reported. With `rules`, how
-    /// long after its last result a group is judged; its alerts then resolve. Default: 1d, and for
-    /// rules at least ten windows.
+    /// When an inactive group expires. With `empty: zero`, its results end this long after its last
+    /// record. With `rules`, its evaluation ends this long after its last result, and its alerts
+    /// resolve. Default: 1d, and for rules at least ten windows.
     #[schemars(rename = "forget_after", with = "Option<String>")]
     pub forget_after_ms: Option<i64>,
-    /// The key of results: `window` (default), the group columns with `window_start` and
-    /// `window_end`; or `group`, the group columns alone, so that a compacted topic keeps the
-    /// latest window of each group. For a job that does not aggregate: a list of columns.
+    /// The record key of results: `window` (default) for the group columns with `window_start` and
+    /// `window_end`, or `group` for the group columns only, so that a compacted topic retains the
+    /// latest window of each group. A job that does not aggregate takes a list of columns.
     #[schemars(schema_with = "schema::key", default)]
     pub key: ResultKey,
     /// The field `key` of a job that does not aggregate.
     #[schemars(skip)]
     pub key_columns: Vec<Column>,
-    /// The topic for records that come too late for their window. Default: they are only counted.
+    /// The side output for late records. Default: they are counted and dropped.
     pub late: Option<SideTopic>,
-    /// The topic for records that cannot be read. Default: they are only counted.
+    /// The dead-letter topic for unreadable records. Default: they are counted and dropped.
     pub dead_letter: Option<SideTopic>,
-    /// Bounds of the job's state. A job that is past one waits, and loses nothing, until it is
-    /// raised.
+    /// Limits on the state of the job. A job that exceeds a limit waits, without losing data, until
+    /// the limit is raised.
     #[schemars(default)]
     pub limits: Limits,
-    /// Alert rules over the results in the source topic, which must be a derived topic itself. Each
-    /// change of an alert's state becomes a record of this topic. Most other fields belong to
+    /// Alert rules over the results in the source topic, which must be a derived topic. Each alert
+    /// state change is written as a record to this topic. Most other fields apply only to
     /// aggregations.
     #[schemars(default)]
     pub rules: Vec<Rule>,
-    /// Who is told of the alerts: receivers, by their names in the broker's settings.
+    /// The receivers to notify of alerts, by their names in the broker's alert.receivers.file.
     #[schemars(default)]
     pub notify: Vec<String>,
-    /// With `rules`: whether an alert of its own fires when most recent records behind the rules
-    /// are unreadable or late. Default: true.
+    /// With `rules`, whether the alert `RuleBlind` fires when most recent input records of the
+    /// rules are unreadable or late. Default: true.
     #[schemars(with = "Option<bool>")]
     pub blind_alert: bool,
-    /// Topic configs of the derived topic, by Kafka's names, e.g. retention.ms.
+    /// Topic settings of the derived topic, such as retention.ms.
     #[schemars(schema_with = "schema::configs", default)]
     pub configs: IndexMap<String, String>,
     /// The declaration as written, which is the value of the derived topic's config `aggregation`.
@@ -187,28 +189,28 @@ pub struct Time {
     /// The clock that gives the event times; `None` if the records do.
     #[schemars(skip)]
     pub clock: Option<Clock>,
-    /// The field that holds the event time: ISO-8601 or another unambiguous text, or an epoch
-    /// number. Default: the Kafka record timestamp.
+    /// The field that contains the event time: a string in ISO-8601 or another unambiguous format,
+    /// or an epoch number. Default: the Kafka record timestamp.
     #[schemars(with = "Option<String>")]
     pub field: Option<Text>,
-    /// The unit of epoch numbers. Default: the one that gives a year from 1980 to 2199.
+    /// The unit of epoch numbers. Default: the unit that yields a year from 1980 to 2199.
     pub unit: Option<Unit>,
-    /// The pattern of the field's texts, as in Java (dd/MM/yyyy HH:mm:ss) or strftime
+    /// The timestamp pattern of the field, in Java syntax (dd/MM/yyyy HH:mm:ss) or strftime syntax
     /// (%d/%m/%Y %H:%M:%S).
     pub format: Option<String>,
-    /// The zone of texts that name none, e.g. Asia/Kolkata. Default: UTC.
+    /// The time zone of timestamps that have none, such as Asia/Kolkata. Default: UTC.
     pub time_zone: Option<String>,
-    /// How far a record may lie behind the latest one and still be on time, e.g. 5s. Default: 0s,
-    /// as in Flink.
+    /// How far a record's event time can be behind the latest event time without being late, such
+    /// as 5s. Default: 0s, as in Flink.
     #[schemars(rename = "max_out_of_orderness", with = "Option<String>")]
     pub max_out_of_orderness_ms: i64,
-    /// After this long without records, a source partition no longer holds the windows open. When
-    /// all partitions are that quiet, the broker's clock reports the windows that are over.
-    /// Default: 10s.
+    /// The time without records after which a source partition is idle and no longer holds back the
+    /// watermark. If all partitions are idle, the broker's clock triggers the windows that have
+    /// ended. Default: 10s.
     #[schemars(rename = "idle_timeout", with = "Option<String>")]
     pub idle_timeout_ms: i64,
-    /// How far a record's event time may be ahead of the broker's clock. A record further ahead
-    /// counts as unreadable, so that a single wrong time cannot close all windows. Default: 1h.
+    /// How far a record's event time can be ahead of the broker's clock. A record further ahead
+    /// counts as unreadable, so that one wrong timestamp cannot close all windows. Default: 1h.
     #[schemars(rename = "max_ahead", with = "Option<String>")]
     pub max_ahead_ms: i64,
 }
@@ -222,24 +224,26 @@ pub enum Clock {
     Processing,
 }
 
-/// A topic for records that do not get into the results.
+/// A side output for records that are not included in the results.
 #[derive(Clone, Debug, PartialEq, Eq, JsonSchema)]
 #[schemars(deny_unknown_fields)]
 pub struct SideTopic {
-    /// The topic's name.
+    /// The name of the topic.
     pub topic: String,
 }
 
-/// Bounds of the state of each partition of a job.
+/// Limits on the state of each partition of a job.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, JsonSchema, serde::Serialize, serde::Deserialize,
 )]
 #[schemars(deny_unknown_fields)]
 pub struct Limits {
-    /// Memory, e.g. 256MiB. The broker's streamgauge.aggregation.state.max.bytes holds as well.
+    /// The maximum state size of each partition, such as 256MiB. The broker's
+    /// streamgauge.aggregation.state.max.bytes also applies.
     #[schemars(rename = "state_per_partition", with = "Option<String>")]
     pub state_bytes: Option<usize>,
-    /// The number of groups, with the keys of joins, tables and patterns.
+    /// The maximum number of groups in each partition, including the keys of joins, tables and
+    /// patterns.
     #[schemars(rename = "groups_per_partition", range(min = 1))]
     pub groups: Option<usize>,
 }
@@ -380,7 +384,8 @@ mod schema {
     }
 
     pub(super) fn emit(_: &mut SchemaGenerator) -> Schema {
-        let every = json!({ "every": { "type": "string" } });
+        let description = "The minimum interval between early results, such as 1s.";
+        let every = json!({ "every": { "type": "string", "description": description } });
         json_schema!({ "anyOf": [
             { "enum": ["on_close", "on_change"] },
             { "type": "object", "properties": every, "required": ["every"], "additionalProperties": false },

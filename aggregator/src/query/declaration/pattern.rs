@@ -90,11 +90,14 @@ pub(super) fn schema(generator: &mut SchemaGenerator) -> Schema {
     let text = |description: &str| json!({ "type": "string", "description": description });
     let step = json!({
         "type": "object",
-        "description": "name: condition. The name may have a quantifier (b+, b{3,}), or 'not' before it.",
+        "description": "A step, as `name: condition`.",
         "minProperties": 1,
         "maxProperties": 1,
         "additionalProperties": { "type": ["string", "boolean"] },
     });
+    let mut by = super::schema::group_by(generator);
+    let description = "The key columns. Default: all records form a single sequence.";
+    by.insert("description".into(), description.into());
     json_schema!({
         "type": "object",
         // The second form stands beside `sql`.
@@ -104,12 +107,30 @@ pub(super) fn schema(generator: &mut SchemaGenerator) -> Schema {
         ],
         "additionalProperties": false,
         "properties": {
-            "by": super::schema::group_by(generator),
-            "sequence": { "type": "array", "minItems": 1, "maxItems": STEPS_MAX, "items": step },
-            "within": text("All events of a match are less than this after its first one."),
-            "strict": { "type": "boolean" },
-            "after_match": text("past last (default), to next, to first STEP or to last STEP."),
-            "max_partial_matches": { "type": "integer", "minimum": 1 },
+            "by": by,
+            "sequence": {
+                "type": "array",
+                "minItems": 1,
+                "maxItems": STEPS_MAX,
+                "items": step,
+                "description": "The steps, each as `name: condition`. A name can have a \
+                                quantifier (`b+`, `b{3,}`) or the prefix `not`.",
+            },
+            "within": text("The time limit of a match, measured from its first event (exclusive)."),
+            "strict": {
+                "type": "boolean",
+                "description": "Whether strict contiguity is required: no other event with the \
+                                same key may occur within a match. Default: false.",
+            },
+            "after_match": text(
+                "Where the next match can start: `past last` (default), `to next`, \
+                 `to first STEP` or `to last STEP`."
+            ),
+            "max_partial_matches": {
+                "type": "integer",
+                "minimum": 1,
+                "description": "The maximum number of partial matches per key. Default: 1000.",
+            },
         },
     })
 }

@@ -9,65 +9,67 @@ use super::Text;
 /// The most rules of one declaration.
 pub const RULES_MAX: usize = 50;
 
-/// An alert rule. It is judged for each group and each window that is over.
+/// An alert rule. It is evaluated for each group and each closed window.
 #[derive(Clone, Debug, JsonSchema)]
 #[schemars(deny_unknown_fields)]
 pub struct Rule {
-    /// The alert's name.
+    /// The name of the alert.
     #[schemars(with = "String")]
     pub alert: Text,
-    /// SQL condition over the columns of the results, such as revenue < 100.
+    /// The alert condition, in SQL over the result columns, such as `revenue < 100`.
     #[schemars(with = "Option<String>")]
     pub expr: Option<Text>,
-    /// In place of `expr`: the alert is about values that are not usual for their time.
+    /// An alternative to `expr`: the condition is true when a value deviates from its seasonal
+    /// baseline.
     pub anomaly: Option<Anomaly>,
-    /// How long the condition must hold, in event time, until the alert fires, e.g. 3m. Default:
-    /// 0s, the first window is enough.
+    /// How long the condition must be true, in event time, before the alert fires, such as 3m.
+    /// Default: 0s, so that it fires on the first window.
     #[schemars(rename = "for", with = "Option<String>")]
     pub for_ms: i64,
-    /// How long the alert goes on after the condition last held, e.g. 5m. Default: 0s, and for
-    /// sessions the pause that ends them.
+    /// How long the alert keeps firing after the condition was last true, such as 5m. Default: 0s,
+    /// or the session gap for session windows.
     #[schemars(rename = "keep_firing_for", with = "Option<String>")]
     pub keep_firing_for_ms: i64,
-    /// SQL condition that must hold before the alert resolves, such as revenue > 150. Default: it
-    /// is enough that `expr` does not hold.
+    /// An SQL condition that must be true before the alert resolves, such as `revenue > 150`.
+    /// Default: the alert resolves when `expr` is no longer true.
     #[schemars(with = "Option<String>")]
     pub recover: Option<Text>,
-    /// What a window without records means for its group. `zero`: counts and sums are 0, all else
-    /// is NULL; `firing`: the condition holds; `ok`: it does not; `keep`: the alert stays as it is.
-    /// The same counts where the condition is NULL, except that `zero` then means `ok`. Default:
-    /// zero, and `ok` if the windows are sessions.
+    /// How a window without records is evaluated. `zero`: counts and sums are 0, and all other
+    /// columns are NULL; `firing`: the condition is true; `ok`: it is false; `keep`: the alert
+    /// keeps its state. This also applies if the condition is NULL, where `zero` acts like `ok`.
+    /// Default: `zero`, or `ok` for session windows and for sources with `having`.
     pub no_data: Option<NoData>,
-    /// Labels that the alert gets beside the columns of its group.
+    /// Labels to add to the alert, in addition to its group columns.
     #[schemars(schema_with = "texts", default)]
     pub labels: IndexMap<String, Text>,
-    /// Receivers of this alert, in place of those of the topic.
+    /// The receivers of this alert. Overrides the top-level `notify`.
     pub notify: Option<Vec<String>>,
-    /// Texts for people. They may have {{ $labels.NAME }}, {{ $value }} (what the first comparison
-    /// in `expr` is about) and {{ $values.COLUMN }} in them.
+    /// Descriptive texts for notifications. They can contain the placeholders `{{ $labels.NAME }}`,
+    /// `{{ $values.COLUMN }}` and `{{ $value }}`, which is the value tested by the first comparison
+    /// in `expr`.
     #[schemars(schema_with = "texts", default)]
     pub annotations: IndexMap<String, Text>,
 }
 
-/// Values that are not usual for their time of the week, or of another season.
+/// Anomaly detection against a baseline for the same time of the week, or of another season.
 #[derive(Clone, Debug, JsonSchema)]
 #[schemars(deny_unknown_fields)]
 pub struct Anomaly {
-    /// The values: a column of the results, or an SQL expression over them.
+    /// The value to monitor: a result column, or an SQL expression over result columns.
     #[schemars(with = "String")]
     pub of: Text,
-    /// Whether values are wrong that lie below what is usual, above it, or both (default).
+    /// Which deviations from the baseline are anomalies: `below`, `above` or `both` (default).
     #[schemars(default)]
     pub direction: Direction,
-    /// After this time, everything repeats: 1w (default), or 1d if all days are alike.
+    /// The period of the baseline: 1w (default), or 1d if all days follow the same pattern.
     #[schemars(rename = "season", with = "Option<String>")]
     pub season_ms: i64,
-    /// How many times as far as usual a value must be off. Default: 3; with 4, there are fewer
-    /// false alerts, and small changes are missed.
+    /// The anomaly threshold, as a multiple of the typical deviation from the baseline. Default: 3.
+    /// A value of 4 raises fewer false alerts but misses small changes.
     pub sensitivity: Option<f64>,
 }
 
-/// See [`Anomaly::direction`].
+/// Which deviations from the baseline are anomalies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, JsonSchema)]
 #[schemars(rename_all = "lowercase")]
 pub enum Direction {
@@ -77,7 +79,7 @@ pub enum Direction {
     Both,
 }
 
-/// See [`Rule::no_data`].
+/// How a window without records is evaluated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, JsonSchema)]
 #[schemars(rename_all = "lowercase")]
 pub enum NoData {

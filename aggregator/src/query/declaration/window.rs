@@ -74,14 +74,14 @@ impl Window {
 pub(super) fn schema(_: &mut SchemaGenerator) -> Schema {
     let text = |description: &str| json!({ "type": "string", "description": description });
     let offset =
-        text("How far the windows are shifted, e.g. 6h for days from 06:00 to 06:00. Default: 0s.");
+        text("Shifts the windows, such as by 6h for days that start at 06:00. Default: 0s.");
     let time_zone =
-        text("Whose days, weeks and months the windows follow, e.g. Europe/Berlin. Default: UTC.");
+        text("The time zone of days, weeks and months, such as Europe/Berlin. Default: UTC.");
     json_schema!({ "anyOf": [
         {
             "type": "object",
             "properties": {
-                "tumbling": text("The size of windows without gaps or overlaps, e.g. 1m or 1mo."),
+                "tumbling": text("The size of tumbling windows, such as 1m or 1mo."),
                 "offset": offset,
                 "time_zone": time_zone,
             },
@@ -91,8 +91,8 @@ pub(super) fn schema(_: &mut SchemaGenerator) -> Schema {
         {
             "type": "object",
             "properties": {
-                "hopping": text("The size of windows that overlap, e.g. 5m."),
-                "every": text("The time from the start of a window to that of the next."),
+                "hopping": text("The size of hopping windows, such as 5m."),
+                "every": text("For hopping windows, the slide: the time between window starts."),
                 "offset": offset,
                 "time_zone": time_zone,
             },
@@ -102,8 +102,8 @@ pub(super) fn schema(_: &mut SchemaGenerator) -> Schema {
         {
             "type": "object",
             "properties": {
-                "cumulative": text("The full size of windows that grow from one start, e.g. 1d."),
-                "every": text("The step by which they grow, with a result for each."),
+                "cumulative": text("The maximum size of cumulative windows, such as 1d."),
+                "every": text("For cumulative windows, the step. Each step emits a result."),
                 "offset": offset,
                 "time_zone": time_zone,
             },
@@ -113,8 +113,8 @@ pub(super) fn schema(_: &mut SchemaGenerator) -> Schema {
         {
             "type": "object",
             "properties": {
-                "session": text("The pause without a record after which a session ends, e.g. 30m."),
-                "max": text("Longer sessions are cut at multiples of this time. Default: never."),
+                "session": text("The inactivity gap that ends a session window, such as 30m."),
+                "max": text("Splits longer sessions at multiples of this duration. Default: none."),
             },
             "required": ["session"],
             "additionalProperties": false,
