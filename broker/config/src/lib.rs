@@ -31,8 +31,9 @@ mod tests;
 
 pub use broker::{BrokerConfig, Listener, LogFormat, local_hostname};
 pub use broker_table::{
-    AGGREGATION_STATE_BYTES_MAX, BROKER_DEFINITIONS, CATCH_UP_RATE_MIN, FOLLOWER_THROTTLED_RATE,
-    LEADER_THROTTLED_RATE, broker_definition, has_effect, is_dynamic, is_dynamic_only,
+    AGGREGATION_STATE_BYTES_MAX, ALIASES, BROKER_DEFINITIONS, CATCH_UP_RATE_MIN,
+    FOLLOWER_THROTTLED_RATE, LEADER_THROTTLED_RATE, broker_definition, has_effect, is_dynamic,
+    is_dynamic_only, is_of_listeners,
 };
 pub use definition::{ConfigType, ConfigValue, Definition, InvalidValue, Validator};
 pub use load::{ConfigError, ConfigLoader, ConfigProblem, ENVIRONMENT_PREFIX};

@@ -29,9 +29,9 @@ pub(crate) use compile::conjuncts::{Conjunct, compile_conjuncts};
 pub(crate) use compile::matches::{MatchExpression, Register, RegisterKind, compile_over_match};
 pub(crate) use compile::operands::time_literal;
 pub use compile::{
-    AggregateCall, CompileError, InnerAggregates, ResultName, check_condition, compile,
-    compile_aggregate, compile_over_columns, compile_over_results, is_aggregate, is_aggregate_call,
-    result_type,
+    AggregateCall, CompileError, InnerAggregates, ResultName, aggregate_functions, check_condition,
+    compile, compile_aggregate, compile_over_columns, compile_over_results, is_aggregate,
+    is_aggregate_call, result_type,
 };
 pub(crate) use compile::{is_bare_name, parse, returning};
 
@@ -39,6 +39,7 @@ use crate::formats::decode::naming::TimeField;
 use crate::types::value::Value;
 pub(crate) use function::Function;
 use function::Prepared;
+pub use function::{Signature, scalar_functions};
 
 /// The longest text of an expression, in bytes.
 pub const EXPRESSION_BYTES_MAX: usize = 4096;

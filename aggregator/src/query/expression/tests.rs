@@ -120,11 +120,3 @@ fn what_older_brokers_refuse_needs_level_31() {
     compile_aggregate("count_if(a)", &mut projection).unwrap();
     assert!(projection.needs_level_31());
 }
-
-#[test]
-fn the_page_for_users_has_every_function() {
-    let page = include_str!("../../../../docs/reference/functions.md");
-    for name in Function::names() {
-        assert!(page.contains(&format!("`{name}(")), "{name}");
-    }
-}

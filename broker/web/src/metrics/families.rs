@@ -1,4 +1,4 @@
-//! Every metric that `/metrics` has. A test compares `docs/reference/metrics.md` with this table.
+//! Every metric that `/metrics` has. `docs/reference/metrics.md` is generated from this table.
 //!
 //! The names of the first group are those of kafka_exporter, and the names of the second those that
 //! the usual rules of Prometheus' JMX exporter give to Kafka's own metrics. Dashboards for these
@@ -52,177 +52,129 @@ macro_rules! families {
 }
 
 families! {
-    /// Names of kafka_exporter
+    /// Compatible with kafka_exporter
     exporter {
-        BROKERS: Gauge "kafka_brokers" [] "Brokers that are alive. Only the controller has this.";
-        BROKER_INFO: Gauge "kafka_broker_info" ["id", "address"] "1 for each broker that is alive. Only the controller has this.";
-        TOPIC_PARTITIONS: Gauge "kafka_topic_partitions" ["topic"] "Partitions of the topic. The leader of its first partition has this.";
-        CURRENT_OFFSET: Gauge "kafka_topic_partition_current_offset" ["topic", "partition"] "The offset after the last committed record.";
+        BROKERS: Gauge "kafka_brokers" [] "The number of live brokers. Reported only by the controller.";
+        BROKER_INFO: Gauge "kafka_broker_info" ["id", "address"] "1 for each live broker. Reported only by the controller.";
+        TOPIC_PARTITIONS: Gauge "kafka_topic_partitions" ["topic"] "The number of partitions of the topic. Reported by the leader of its first partition.";
+        CURRENT_OFFSET: Gauge "kafka_topic_partition_current_offset" ["topic", "partition"] "The high watermark: the offset after the last committed record.";
         OLDEST_OFFSET: Gauge "kafka_topic_partition_oldest_offset" ["topic", "partition"] "The offset of the oldest record.";
         LEADER: Gauge "kafka_topic_partition_leader" ["topic", "partition"] "The id of the broker that leads the partition.";
-        LEADER_IS_PREFERRED: Gauge "kafka_topic_partition_leader_is_preferred" ["topic", "partition"] "1 if the partition's first replica leads.";
-        REPLICAS: Gauge "kafka_topic_partition_replicas" ["topic", "partition"] "Replicas of the partition.";
-        IN_SYNC_REPLICAS: Gauge "kafka_topic_partition_in_sync_replica" ["topic", "partition"] "Replicas that are in sync.";
+        LEADER_IS_PREFERRED: Gauge "kafka_topic_partition_leader_is_preferred" ["topic", "partition"] "1 if the preferred replica is the leader.";
+        REPLICAS: Gauge "kafka_topic_partition_replicas" ["topic", "partition"] "The number of replicas of the partition.";
+        IN_SYNC_REPLICAS: Gauge "kafka_topic_partition_in_sync_replica" ["topic", "partition"] "The number of in-sync replicas of the partition.";
         UNDER_REPLICATED: Gauge "kafka_topic_partition_under_replicated_partition" ["topic", "partition"] "1 if not all replicas are in sync.";
         GROUP_OFFSET: Gauge "kafka_consumergroup_current_offset" ["consumergroup", "topic", "partition"] "The offset that the group has committed.";
         GROUP_OFFSET_SUM: Gauge "kafka_consumergroup_current_offset_sum" ["consumergroup", "topic"] "The sum of the group's committed offsets.";
-        GROUP_LAG: Gauge "kafka_consumergroup_lag" ["consumergroup", "topic", "partition"] "Records that the group has not read.";
-        GROUP_LAG_SUM: Gauge "kafka_consumergroup_lag_sum" ["consumergroup", "topic"] "Records of the topic that the group has not read.";
-        GROUP_LAG_SECONDS: Gauge "kafka_consumergroup_lag_seconds" ["consumergroup", "topic", "partition"] "Age of the first record that the group has not read, by the record's timestamp. kafka_exporter does not have this.";
-        GROUP_LAG_SECONDS_MAX: Gauge "kafka_consumergroup_lag_seconds_max" ["consumergroup", "topic"] "The largest kafka_consumergroup_lag_seconds of the topic's partitions.";
-        GROUP_MEMBERS: Gauge "kafka_consumergroup_members" ["consumergroup"] "Members of the group.";
+        GROUP_LAG: Gauge "kafka_consumergroup_lag" ["consumergroup", "topic", "partition"] "The group's lag in the partition: the number of records after its committed offset.";
+        GROUP_LAG_SUM: Gauge "kafka_consumergroup_lag_sum" ["consumergroup", "topic"] "The sum of the group's lag over the partitions of the topic.";
+        GROUP_LAG_SECONDS: Gauge "kafka_consumergroup_lag_seconds" ["consumergroup", "topic", "partition"] "The age, by record timestamp, of the first record that the group has not consumed. Not provided by kafka_exporter.";
+        GROUP_LAG_SECONDS_MAX: Gauge "kafka_consumergroup_lag_seconds_max" ["consumergroup", "topic"] "The maximum of kafka_consumergroup_lag_seconds over the partitions of the topic.";
+        GROUP_MEMBERS: Gauge "kafka_consumergroup_members" ["consumergroup"] "The number of members of the group.";
     }
-    /// Names of the JMX exporter
+    /// Compatible with the JMX exporter
     jmx {
-        RECORDS_IN: Counter "kafka_server_brokertopicmetrics_messagesin" ["topic"] "Records that were appended. The series without a topic is their sum.";
-        BYTES_IN: Counter "kafka_server_brokertopicmetrics_bytesin" ["topic"] "Bytes of records that were appended, as they are in the log. The series without a topic is their sum.";
-        BYTES_OUT: Counter "kafka_server_brokertopicmetrics_bytesout" ["topic"] "Bytes of records that consumers got. The series without a topic is their sum.";
-        PRODUCED: Counter "kafka_server_brokertopicmetrics_totalproducerequests" ["topic"] "Partitions in produce requests. The series without a topic is their sum.";
-        PRODUCE_FAILURES: Counter "kafka_server_brokertopicmetrics_failedproducerequests" ["topic"] "Partitions in produce requests that were refused or failed, but for those sent to the wrong broker. The series without a topic is their sum.";
-        FETCHED: Counter "kafka_server_brokertopicmetrics_totalfetchrequests" ["topic"] "Partitions in fetch requests. The series without a topic is their sum.";
-        FETCH_FAILURES: Counter "kafka_server_brokertopicmetrics_failedfetchrequests" ["topic"] "Partitions in fetch requests that could not be read, but for those sent to the wrong broker. The series without a topic is their sum.";
-        LOG_SIZE: Gauge "kafka_log_log_size" ["topic", "partition"] "Bytes of a replica's log on this broker. Each replica counts, so the sum is what the disks hold.";
-        LOG_START: Gauge "kafka_log_log_logstartoffset" ["topic", "partition"] "The first offset of a replica's log on this broker.";
-        LOG_END: Gauge "kafka_log_log_logendoffset" ["topic", "partition"] "The offset after the last record of a replica's log on this broker, committed or not.";
-        CLEANER_DIRTY: Gauge "kafka_log_logcleanermanager_max_dirty_percent" [] "How much of the dirtiest compacted log is not compacted yet, in percent.";
-        CLEANER_LOOKED: Gauge "kafka_log_logcleanermanager_time_since_last_run_ms" [] "Milliseconds since it was last looked for a log to compact.";
-        CLEANER_GIVEN_UP: Gauge "kafka_log_logcleanermanager_uncleanable_partitions_count" [] "Logs that could not be compacted and grow. The broker's log says why.";
-        CLEANER_RECOPIED: Gauge "kafka_log_logcleaner_cleaner_recopy_percent" [] "How much the last compaction left of the log, in percent.";
-        CLEANER_RUN_SECONDS: Gauge "kafka_log_logcleaner_max_clean_time_secs" [] "Seconds that the last compaction of a log took.";
-        CLEANER_MEMORY: Gauge "kafka_log_logcleaner_max_buffer_utilization_percent" [] "How much of the memory for keys the last compaction used, in percent.";
+        RECORDS_IN: Counter "kafka_server_brokertopicmetrics_messagesin" ["topic"] "Records appended. The series without a topic label is the total.";
+        BYTES_IN: Counter "kafka_server_brokertopicmetrics_bytesin" ["topic"] "Record bytes appended, as stored in the log. The series without a topic label is the total.";
+        BYTES_OUT: Counter "kafka_server_brokertopicmetrics_bytesout" ["topic"] "Record bytes sent to consumers. The series without a topic label is the total.";
+        PRODUCED: Counter "kafka_server_brokertopicmetrics_totalproducerequests" ["topic"] "Produce requests, counted once per partition. The series without a topic label is the total.";
+        PRODUCE_FAILURES: Counter "kafka_server_brokertopicmetrics_failedproducerequests" ["topic"] "Rejected or failed produce requests, counted once per partition, excluding those sent to the wrong broker. The series without a topic label is the total.";
+        FETCHED: Counter "kafka_server_brokertopicmetrics_totalfetchrequests" ["topic"] "Fetch requests, counted once per partition. The series without a topic label is the total.";
+        FETCH_FAILURES: Counter "kafka_server_brokertopicmetrics_failedfetchrequests" ["topic"] "Failed fetch requests, counted once per partition, excluding those sent to the wrong broker. The series without a topic label is the total.";
+        LOG_SIZE: Gauge "kafka_log_log_size" ["topic", "partition"] "The size in bytes of the local replica's log. Every replica reports it, so the sum is the disk usage of all logs.";
+        LOG_START: Gauge "kafka_log_log_logstartoffset" ["topic", "partition"] "The log start offset of the local replica.";
+        LOG_END: Gauge "kafka_log_log_logendoffset" ["topic", "partition"] "The log end offset of the local replica, including uncommitted records.";
+        CLEANER_DIRTY: Gauge "kafka_log_logcleanermanager_max_dirty_percent" [] "The uncompacted percentage of the dirtiest compacted log.";
+        CLEANER_LOOKED: Gauge "kafka_log_logcleanermanager_time_since_last_run_ms" [] "Milliseconds since the log cleaner last checked for logs to compact.";
+        CLEANER_GIVEN_UP: Gauge "kafka_log_logcleanermanager_uncleanable_partitions_count" [] "The number of logs that could not be compacted and keep growing. The broker logs the cause.";
+        CLEANER_RECOPIED: Gauge "kafka_log_logcleaner_cleaner_recopy_percent" [] "The percentage of the log that the last compaction retained.";
+        CLEANER_RUN_SECONDS: Gauge "kafka_log_logcleaner_max_clean_time_secs" [] "The duration of the last log compaction, in seconds.";
+        CLEANER_MEMORY: Gauge "kafka_log_logcleaner_max_buffer_utilization_percent" [] "The percentage of the deduplication buffer that the last compaction used.";
         PARTITION_UNDER_REPLICATED: Gauge "kafka_cluster_partition_underreplicated" ["topic", "partition"] "1 if not all replicas are in sync.";
-        PARTITION_UNDER_MIN_ISR: Gauge "kafka_cluster_partition_underminisr" ["topic", "partition"] "1 if fewer replicas are in sync than min.insync.replicas asks for, so that acks=all is refused.";
-        PARTITION_AT_MIN_ISR: Gauge "kafka_cluster_partition_atminisr" ["topic", "partition"] "1 if exactly as many replicas are in sync as min.insync.replicas asks for.";
-        REPLICA_COUNT: Gauge "kafka_server_replicamanager_partitioncount" [] "Replicas on this broker.";
-        LEADER_COUNT: Gauge "kafka_server_replicamanager_leadercount" [] "Partitions that this broker leads.";
-        UNDER_REPLICATED_COUNT: Gauge "kafka_server_replicamanager_underreplicatedpartitions" [] "Partitions led here of which not all replicas are in sync.";
-        UNDER_MIN_ISR_COUNT: Gauge "kafka_server_replicamanager_underminisrpartitioncount" [] "Partitions led here with fewer replicas in sync than min.insync.replicas asks for.";
-        AT_MIN_ISR_COUNT: Gauge "kafka_server_replicamanager_atminisrpartitioncount" [] "Partitions led here with exactly as many replicas in sync as min.insync.replicas asks for.";
-        OFFLINE_REPLICA_COUNT: Gauge "kafka_server_replicamanager_offlinereplicacount" [] "Replicas that belong on this broker and are not open.";
-        IN_SYNC_SHRINKS: Counter "kafka_server_replicamanager_isrshrinks" [] "How often a partition led here has lost a replica in sync.";
-        IN_SYNC_EXPANDS: Counter "kafka_server_replicamanager_isrexpands" [] "How often a partition led here has got a replica in sync.";
+        PARTITION_UNDER_MIN_ISR: Gauge "kafka_cluster_partition_underminisr" ["topic", "partition"] "1 if the partition has fewer in-sync replicas than min.insync.replicas, so that writes with acks=all are rejected.";
+        PARTITION_AT_MIN_ISR: Gauge "kafka_cluster_partition_atminisr" ["topic", "partition"] "1 if the number of in-sync replicas equals min.insync.replicas.";
+        REPLICA_COUNT: Gauge "kafka_server_replicamanager_partitioncount" [] "The number of replicas on this broker.";
+        LEADER_COUNT: Gauge "kafka_server_replicamanager_leadercount" [] "The number of partitions that this broker leads.";
+        UNDER_REPLICATED_COUNT: Gauge "kafka_server_replicamanager_underreplicatedpartitions" [] "The number of under-replicated partitions that this broker leads.";
+        UNDER_MIN_ISR_COUNT: Gauge "kafka_server_replicamanager_underminisrpartitioncount" [] "The number of partitions led by this broker that have fewer in-sync replicas than min.insync.replicas.";
+        AT_MIN_ISR_COUNT: Gauge "kafka_server_replicamanager_atminisrpartitioncount" [] "The number of partitions led by this broker that have exactly min.insync.replicas in-sync replicas.";
+        OFFLINE_REPLICA_COUNT: Gauge "kafka_server_replicamanager_offlinereplicacount" [] "The number of replicas that are assigned to this broker and are offline.";
+        IN_SYNC_SHRINKS: Counter "kafka_server_replicamanager_isrshrinks" [] "Shrinks of the in-sync replica set of partitions that this broker leads.";
+        IN_SYNC_EXPANDS: Counter "kafka_server_replicamanager_isrexpands" [] "Expansions of the in-sync replica set of partitions that this broker leads.";
         ACTIVE_CONTROLLER: Gauge "kafka_controller_kafkacontroller_activecontrollercount" [] "1 if this broker is the controller.";
-        TOPIC_COUNT: Gauge "kafka_controller_kafkacontroller_globaltopiccount" [] "Topics of the cluster; 0 if this broker is not the controller.";
-        PARTITION_COUNT: Gauge "kafka_controller_kafkacontroller_globalpartitioncount" [] "Partitions of the cluster; 0 if this broker is not the controller.";
-        OFFLINE_PARTITIONS: Gauge "kafka_controller_kafkacontroller_offlinepartitionscount" [] "Partitions without a leader; 0 if this broker is not the controller.";
-        PREFERRED_IMBALANCE: Gauge "kafka_controller_kafkacontroller_preferredreplicaimbalancecount" [] "Partitions that another replica leads than the first; 0 if this broker is not the controller.";
-        BROKER_STATE: Gauge "kafka_server_kafkaserver_brokerstate" [] "3 while the broker runs, 6 while it stops.";
-        CONNECTIONS: Gauge "kafka_server_socket_server_metrics_connection_count" ["listener"] "Open connections of clients.";
-        NETWORK_IDLE: Gauge "kafka_network_socketserver_networkprocessoravgidle_percent" [] "The share of time in which the threads for connections were idle, from 0 to 1, over the last seconds.";
-        HANDLERS_IDLE: Gauge "kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent" [] "The share of time in which the threads that own partitions were idle, from 0 to 1, over the last seconds.";
-        REQUESTS: Counter "kafka_network_requestmetrics_requests" ["request"] "Requests that were answered.";
-        REQUEST_MS: Summary "kafka_network_requestmetrics_totaltimems" ["request"] "Milliseconds from a request to its answer, with the time for which a fetch waits for records. Quantiles are over the last minute.";
-        GROUP_COUNT: Gauge "kafka_coordinator_group_groupmetadatamanager_numgroups" [] "Consumer groups that this broker coordinates.";
-        GROUPS_EMPTY: Gauge "kafka_coordinator_group_groupmetadatamanager_numgroupsempty" [] "Groups without members.";
-        GROUPS_PREPARING: Gauge "kafka_coordinator_group_groupmetadatamanager_numgroupspreparingrebalance" [] "Groups that wait for members to join.";
-        GROUPS_COMPLETING: Gauge "kafka_coordinator_group_groupmetadatamanager_numgroupscompletingrebalance" [] "Groups that wait for their assignment.";
-        GROUPS_STABLE: Gauge "kafka_coordinator_group_groupmetadatamanager_numgroupsstable" [] "Groups whose members all have an assignment.";
+        TOPIC_COUNT: Gauge "kafka_controller_kafkacontroller_globaltopiccount" [] "The number of topics in the cluster; 0 if this broker is not the controller.";
+        PARTITION_COUNT: Gauge "kafka_controller_kafkacontroller_globalpartitioncount" [] "The number of partitions in the cluster; 0 if this broker is not the controller.";
+        OFFLINE_PARTITIONS: Gauge "kafka_controller_kafkacontroller_offlinepartitionscount" [] "The number of partitions without a leader; 0 if this broker is not the controller.";
+        PREFERRED_IMBALANCE: Gauge "kafka_controller_kafkacontroller_preferredreplicaimbalancecount" [] "The number of partitions whose leader is not the preferred replica; 0 if this broker is not the controller.";
+        BROKER_STATE: Gauge "kafka_server_kafkaserver_brokerstate" [] "3 while the broker is running, 6 while it is shutting down.";
+        CONNECTIONS: Gauge "kafka_server_socket_server_metrics_connection_count" ["listener"] "The number of open client connections.";
+        NETWORK_IDLE: Gauge "kafka_network_socketserver_networkprocessoravgidle_percent" [] "The fraction of the last few seconds, from 0 to 1, in which the network threads were idle.";
+        HANDLERS_IDLE: Gauge "kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent" [] "The fraction of the last few seconds, from 0 to 1, in which the shard threads were idle.";
+        REQUESTS: Counter "kafka_network_requestmetrics_requests" ["request"] "Completed requests.";
+        REQUEST_MS: Summary "kafka_network_requestmetrics_totaltimems" ["request"] "Request latency in milliseconds, including the time that a fetch waits for records. Quantiles cover the last minute.";
+        GROUP_COUNT: Gauge "kafka_coordinator_group_groupmetadatamanager_numgroups" [] "The number of consumer groups that this broker coordinates.";
+        GROUPS_EMPTY: Gauge "kafka_coordinator_group_groupmetadatamanager_numgroupsempty" [] "The number of groups without members.";
+        GROUPS_PREPARING: Gauge "kafka_coordinator_group_groupmetadatamanager_numgroupspreparingrebalance" [] "The number of rebalancing groups that are waiting for members to join.";
+        GROUPS_COMPLETING: Gauge "kafka_coordinator_group_groupmetadatamanager_numgroupscompletingrebalance" [] "The number of rebalancing groups that are waiting for their assignment.";
+        GROUPS_STABLE: Gauge "kafka_coordinator_group_groupmetadatamanager_numgroupsstable" [] "The number of stable groups, whose members all have an assignment.";
     }
-    /// Aggregations
+    /// Jobs
     jobs {
-        JOB_STATE: Gauge "streamgauge_job_state" ["topic", "state"] "1 for the state that the job is in, 0 for the others.";
-        JOB_WATERMARK_DELAY: Gauge "streamgauge_job_watermark_delay_seconds" ["topic"] "How far the job's event time is behind the clock.";
-        JOB_LAG: Gauge "streamgauge_job_lag" ["topic"] "Source records that the job has not read.";
-        JOB_READ: Counter "streamgauge_job_records" ["topic"] "Source records that the job has read since it was last started.";
-        JOB_FILTERED: Counter "streamgauge_job_filtered" ["topic"] "Source records that the declaration leaves out, since the job was last started.";
-        JOB_LATE: Counter "streamgauge_job_late" ["topic"] "Records that came after their window had closed.";
-        JOB_UNREADABLE: Counter "streamgauge_job_unreadable" ["topic"] "Records that could not be read since this broker began to run the job.";
+        JOB_STATE: Gauge "streamgauge_job_state" ["topic", "state"] "1 for the current state of the job, 0 for the other states.";
+        JOB_WATERMARK_DELAY: Gauge "streamgauge_job_watermark_delay_seconds" ["topic"] "How far the job's watermark is behind the broker's clock.";
+        JOB_LAG: Gauge "streamgauge_job_lag" ["topic"] "The number of source records that the job has not read.";
+        JOB_READ: Counter "streamgauge_job_records" ["topic"] "Source records read since the job was last started.";
+        JOB_FILTERED: Counter "streamgauge_job_filtered" ["topic"] "Source records filtered out since the job was last started.";
+        JOB_LATE: Counter "streamgauge_job_late" ["topic"] "Late records, which arrived after their window had closed.";
+        JOB_UNREADABLE: Counter "streamgauge_job_unreadable" ["topic"] "Unreadable records since this broker began to run the job.";
         JOB_BLIND: Gauge "streamgauge_job_blind" ["topic"] "1 while most of the job's recent records are unreadable or late.";
-        JOB_WARNINGS: Gauge "streamgauge_job_warnings" ["topic", "kind"] "Warnings of the job, such as fields that no record has. `job describe` prints them.";
-        JOB_LEFT_OUT: Counter "streamgauge_job_left_out_by_having" ["topic"] "Results that having left out, since the job was last started.";
-        JOB_BAD_VALUES: Counter "streamgauge_job_bad_values" ["topic"] "Values that bad_values made NULL, since the job was last started.";
-        JOB_LOOKUPS: Counter "streamgauge_job_lookups" ["topic"] "Lookups in tables, since the job was last started.";
-        JOB_LOOKUP_MISSES: Counter "streamgauge_job_lookup_misses" ["topic"] "Lookups in tables that found no row, since the job was last started.";
-        JOB_RULE_ERRORS: Counter "streamgauge_job_rule_errors" ["topic"] "Results on which a rule could not be evaluated, since the job was last started.";
-        JOB_RESULTS: Counter "streamgauge_job_results" ["topic"] "Results that the job has written.";
-        JOB_RESTARTS: Counter "streamgauge_job_restarts" ["topic"] "How often the job was restarted after a failure.";
-        JOB_WINDOWS: Gauge "streamgauge_job_open_windows" ["topic"] "Windows that are open.";
-        JOB_GROUPS: Gauge "streamgauge_job_groups" ["topic"] "Groups that have open windows.";
-        JOB_STATE_BYTES: Gauge "streamgauge_job_state_bytes" ["topic"] "Memory of the open windows.";
-        JOB_LIMIT_USAGE: Gauge "streamgauge_job_limit_usage_ratio" ["topic", "limit"] "Share of a limit that the fullest partition takes. Above 1, the job waits.";
+        JOB_WARNINGS: Gauge "streamgauge_job_warnings" ["topic", "kind"] "The number of warnings of the job, such as fields that are missing from all records. `job describe` prints them.";
+        JOB_LEFT_OUT: Counter "streamgauge_job_left_out_by_having" ["topic"] "Results filtered out by the having condition since the job was last started.";
+        JOB_BAD_VALUES: Counter "streamgauge_job_bad_values" ["topic"] "Values of the wrong type that bad_values replaced with NULL since the job was last started.";
+        JOB_LOOKUPS: Counter "streamgauge_job_lookups" ["topic"] "Table lookups since the job was last started.";
+        JOB_LOOKUP_MISSES: Counter "streamgauge_job_lookup_misses" ["topic"] "Table lookups that found no row since the job was last started.";
+        JOB_RULE_ERRORS: Counter "streamgauge_job_rule_errors" ["topic"] "Results on which an alert rule could not be evaluated since the job was last started.";
+        JOB_RESULTS: Counter "streamgauge_job_results" ["topic"] "Results emitted by the job.";
+        JOB_RESTARTS: Counter "streamgauge_job_restarts" ["topic"] "Restarts of the job after a failure.";
+        JOB_WINDOWS: Gauge "streamgauge_job_open_windows" ["topic"] "The number of open windows.";
+        JOB_GROUPS: Gauge "streamgauge_job_groups" ["topic"] "The number of groups with open windows.";
+        JOB_STATE_BYTES: Gauge "streamgauge_job_state_bytes" ["topic"] "The memory used by the state of the open windows.";
+        JOB_LIMIT_USAGE: Gauge "streamgauge_job_limit_usage_ratio" ["topic", "limit"] "The highest usage of the limit among the job's partitions, as a fraction. Above 1, the job waits.";
     }
-    /// The broker's own health
+    /// Broker health
     health {
-        BUILD_INFO: Gauge "streamgauge_build_info" ["version"] "1 for the version that runs.";
-        REQUEST_SECONDS: Histogram "streamgauge_request_seconds" ["request"] "From a request to its answer, without the time for which a fetch waits for records.";
-        REQUEST_BYTES: Gauge "streamgauge_request_memory_bytes" [] "Memory of large requests that are being received or handled. queued.max.request.bytes is the limit.";
-        SHARD_TURN_SECONDS: Histogram "streamgauge_shard_turn_seconds" ["shard"] "How long a thread that owns partitions takes to handle what has arrived, without syncs.";
-        SHARD_QUEUE: Gauge "streamgauge_shard_queue_length" ["shard"] "Events that wait for a thread that owns partitions.";
-        SYNC_SECONDS: Histogram "streamgauge_sync_seconds" ["shard"] "How long syncs to disk take. Acknowledged writes wait for one.";
-        COMPACTIONS: Counter "streamgauge_compactions" [] "Compactions of logs on this broker.";
-        COMPACTED_BYTES: Counter "streamgauge_compaction_read_bytes" [] "Bytes of the segments that were compacted.";
-        COMPACTED_LEFT_BYTES: Counter "streamgauge_compaction_kept_bytes" [] "Bytes that compaction has left of them.";
-        HEAP: Gauge "streamgauge_heap_used_bytes" [] "Memory that the broker's objects take, some seconds ago. The rest of its private memory is the allocator's reserve, and stacks.";
-        MEMORY: Gauge "streamgauge_private_memory_bytes" [] "Memory of the process without the files that it reads.";
-        DISK_SIZE: Gauge "streamgauge_disk_size_bytes" [] "Size of the disk with the data directory.";
-        DISK_FREE: Gauge "streamgauge_disk_free_bytes" [] "Free space on the disk with the data directory.";
-        CPU_SECONDS: Counter "process_cpu_seconds" [] "Processor time of the process.";
-        RESIDENT_BYTES: Gauge "process_resident_memory_bytes" [] "Memory of the process, with the files that it reads.";
-        VIRTUAL_BYTES: Gauge "process_virtual_memory_bytes" [] "Address space of the process.";
-        OPEN_FILES: Gauge "process_open_fds" [] "Open files of the process.";
-        OPEN_FILES_MAX: Gauge "process_max_fds" [] "Files that the process may open.";
-        START_TIME: Gauge "process_start_time_seconds" [] "When the broker started, in seconds since 1970.";
+        BUILD_INFO: Gauge "streamgauge_build_info" ["version"] "Always 1. The label is the version of the broker.";
+        REQUEST_SECONDS: Histogram "streamgauge_request_seconds" ["request"] "Request latency, excluding the time that a fetch waits for records.";
+        REQUEST_BYTES: Gauge "streamgauge_request_memory_bytes" [] "The memory used by large requests that are being received or processed. Limited by queued.max.request.bytes.";
+        SHARD_TURN_SECONDS: Histogram "streamgauge_shard_turn_seconds" ["shard"] "The duration of one event loop iteration of a shard, excluding disk syncs.";
+        SHARD_QUEUE: Gauge "streamgauge_shard_queue_length" ["shard"] "The number of events queued for a shard.";
+        SYNC_SECONDS: Histogram "streamgauge_sync_seconds" ["shard"] "The duration of disk syncs. Writes wait for a sync before they are acknowledged.";
+        COMPACTIONS: Counter "streamgauge_compactions" [] "Log compactions on this broker.";
+        COMPACTED_BYTES: Counter "streamgauge_compaction_read_bytes" [] "Bytes in the segments that were compacted.";
+        COMPACTED_LEFT_BYTES: Counter "streamgauge_compaction_kept_bytes" [] "Bytes retained from the segments that were compacted.";
+        HEAP: Gauge "streamgauge_heap_used_bytes" [] "Heap memory in use, sampled every few seconds. The rest of the private memory is stacks and the allocator's reserve.";
+        MEMORY: Gauge "streamgauge_private_memory_bytes" [] "The resident memory of the process, excluding memory-mapped files.";
+        DISK_SIZE: Gauge "streamgauge_disk_size_bytes" [] "The size of the file system that holds the data directory.";
+        DISK_FREE: Gauge "streamgauge_disk_free_bytes" [] "The free space on the file system that holds the data directory.";
+        CPU_SECONDS: Counter "process_cpu_seconds" [] "The CPU time used by the process.";
+        RESIDENT_BYTES: Gauge "process_resident_memory_bytes" [] "The resident memory of the process, including memory-mapped files.";
+        VIRTUAL_BYTES: Gauge "process_virtual_memory_bytes" [] "The virtual memory size of the process.";
+        OPEN_FILES: Gauge "process_open_fds" [] "The number of open file descriptors.";
+        OPEN_FILES_MAX: Gauge "process_max_fds" [] "The limit on open file descriptors.";
+        START_TIME: Gauge "process_start_time_seconds" [] "The start time of the broker, in seconds since the Unix epoch.";
     }
-    /// Metrics that clients push
+    /// Metrics pushed by clients
     pushed {
         CLIENT_INFO: Gauge "kafka_client_info" ["client_instance_id", "client_id", "client_software_name", "client_software_version", "client_source_address", "group_id", "group_instance_id", "transactional_id", "client_rack"] "1 for each client that pushes its metrics to this broker.";
-        CLIENT_VALUES_LEFT_OUT: Counter "streamgauge_client_metrics_left_out" [] "Values that clients have pushed and for which there was no room.";
+        CLIENT_VALUES_LEFT_OUT: Counter "streamgauge_client_metrics_left_out" [] "Metric values pushed by clients that were dropped for lack of space.";
     }
 }
 
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
-    use std::fmt::Write;
 
     use super::*;
-
-    const DOCUMENTATION: &str = include_str!("../../../../docs/reference/metrics.md");
-
-    /// The tables as they have to stand in the documentation.
-    fn tables() -> String {
-        let mut text = String::new();
-        for (group, families) in GROUPS {
-            let group = group.trim();
-            write!(
-                text,
-                "### {group}\n\n| metric | type | labels | |\n|---|---|---|---|\n"
-            )
-            .unwrap();
-            for family in *families {
-                let suffix = if family.kind == Kind::Counter {
-                    "_total"
-                } else {
-                    ""
-                };
-                let labels: Vec<String> = family
-                    .labels
-                    .iter()
-                    .map(|label| format!("`{label}`"))
-                    .collect();
-                writeln!(
-                    text,
-                    "| `{}{suffix}` | {} | {} | {} |",
-                    family.name,
-                    family.kind.name(),
-                    labels.join(", "),
-                    family.help
-                )
-                .unwrap();
-            }
-            text.push('\n');
-        }
-        text
-    }
-
-    #[test]
-    fn the_documentation_has_every_metric() {
-        let tables = tables();
-        assert!(
-            DOCUMENTATION.contains(tables.trim_end()),
-            "docs/reference/metrics.md should have these tables:\n\n{tables}"
-        );
-    }
 
     #[test]
     fn the_examples_name_only_metrics_that_are_there() {

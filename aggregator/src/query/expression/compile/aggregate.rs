@@ -1,11 +1,13 @@
 //! Compiles the calls of aggregate functions, such as `sum(amount) FILTER (WHERE …)`.
 
+use std::ops::RangeInclusive;
+
 use sqlparser::ast::{self, Expr, FunctionArgExpr, FunctionArguments};
 
 use super::names::bare_name;
 use super::{CompileError, Compiler, Scope, parse, refuse, want};
 use crate::formats::decode::Projection;
-use crate::query::expression::function::Function;
+use crate::query::expression::function::{Function, Signature};
 use crate::query::expression::{Expression, Node, StaticType};
 use crate::types::decimal::Decimal;
 use crate::types::diagnostic::did_you_mean;
@@ -83,6 +85,14 @@ enum Arguments {
 }
 
 impl Arguments {
+    fn count(self) -> RangeInclusive<usize> {
+        match self {
+            Arguments::One(_) | Arguments::Condition => 1..=1,
+            Arguments::Two(..) => 2..=3,
+            Arguments::Limited(..) | Arguments::Share(_) => 2..=2,
+        }
+    }
+
     fn usage(self, name: &str) -> String {
         match self {
             Arguments::One(AggregateFunction::Count) => {
@@ -123,6 +133,14 @@ pub fn result_type(
         }
         _ => Some(StaticType::Number),
     }
+}
+
+/// All aggregate functions.
+pub fn aggregate_functions() -> impl Iterator<Item = Signature> {
+    AGGREGATES.iter().map(|&(name, arguments)| Signature {
+        name,
+        arguments: arguments.count(),
+    })
 }
 
 /// True if `name` is an aggregate function.

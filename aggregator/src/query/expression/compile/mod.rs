@@ -30,7 +30,8 @@ use crate::types::value::{Value, nearest_double};
 pub(crate) use names::returning;
 
 pub use aggregate::{
-    AggregateCall, compile_aggregate, is_aggregate, is_aggregate_call, result_type,
+    AggregateCall, aggregate_functions, compile_aggregate, is_aggregate, is_aggregate_call,
+    result_type,
 };
 
 /// Why an expression cannot be compiled, and the position in its text, counted from 1.

@@ -10,7 +10,7 @@ use super::aggregate::{compile_call, is_aggregate, result_type};
 use super::{CompileError, Compiler, Scope, Typed, cast_target, refuse, string_literal};
 use crate::formats::decode::naming::{FlowColumn, Metadata, Origin};
 use crate::formats::decode::{PathStep, Projection, path_text};
-use crate::query::expression::function::{Function, Prepared};
+use crate::query::expression::function::{Function, Prepared, scalar_functions};
 use crate::query::expression::{CastTarget, Node, StaticType};
 use crate::types::diagnostic::did_you_mean;
 use crate::types::value::Value;
@@ -307,7 +307,7 @@ impl Compiler<'_, '_> {
         }
         let Some((function, least, most)) = Function::find(&name) else {
             let mut error = refuse(expr, format!("unknown function '{name}'"));
-            error.suggestion = did_you_mean(&name, Function::names().chain(["header"]));
+            error.suggestion = did_you_mean(&name, scalar_functions().map(|known| known.name));
             return Err(error);
         };
         if arguments.len() < least || arguments.len() > most {

@@ -6,6 +6,7 @@ mod prepared;
 mod time;
 
 use std::borrow::Cow;
+use std::ops::RangeInclusive;
 
 use sha2::{Digest, Sha256};
 
@@ -115,6 +116,22 @@ const FUNCTIONS: &[(&str, Function, usize, usize)] = &[
     ("second", Function::Part(TimePart::Second), 1, 1),
 ];
 
+/// The name of a scalar or aggregate function, and the number of arguments that it accepts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Signature {
+    pub name: &'static str,
+    pub arguments: RangeInclusive<usize>,
+}
+
+/// All scalar functions, including `header`, which compiles to a column of the record.
+pub fn scalar_functions() -> impl Iterator<Item = Signature> {
+    let table = FUNCTIONS
+        .iter()
+        .map(|&(name, _, min, max)| (name, min..=max));
+    let all = table.chain([("header", 1..=1)]);
+    all.map(|(name, arguments)| Signature { name, arguments })
+}
+
 impl Function {
     pub(crate) fn find(name: &str) -> Option<(Function, usize, usize)> {
         let lower = name.to_ascii_lowercase();
@@ -122,10 +139,6 @@ impl Function {
             .iter()
             .find(|(known, ..)| *known == lower)
             .map(|(_, function, least, most)| (*function, *least, *most))
-    }
-
-    pub(crate) fn names() -> impl Iterator<Item = &'static str> {
-        FUNCTIONS.iter().map(|(name, ..)| *name)
     }
 
     /// See [`super::Expression::needs_level_31`].
