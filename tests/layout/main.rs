@@ -2,6 +2,7 @@
 
 mod layers;
 mod links;
+mod log_targets;
 mod planted;
 mod public_paths;
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use streamgauge_process::logging;
 use streamgauge_protocol::batch::{BatchError, BatchHeader, BatchIter, BatchRecords, HeaderView};
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -245,7 +246,7 @@ impl Consumer {
                         let Some(reset) = self.options.reset else {
                             return Err(error);
                         };
-                        tracing::warn!(%partition, ?reset, "the offset is out of the log's range");
+                        logging::warn!(%partition, ?reset, "the offset is out of the log's range");
                         self.assign(partition, reset).await?;
                     }
                     Err(error) if error.is_retriable() => {

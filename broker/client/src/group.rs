@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use streamgauge_process::logging;
 use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_protocol::messages::join_group_request::JoinGroupRequestProtocol;
@@ -219,7 +220,7 @@ impl GroupConsumer {
             .await?;
         if response.error_code == ErrorCode::RebalanceInProgress.code() {
             if let Err(error) = self.commit().await {
-                tracing::warn!(%error, group = self.options.group, "not committed before rebalancing");
+                logging::warn!(%error, group = self.options.group, "not committed before rebalancing");
             }
             return self.join().await;
         }
@@ -381,7 +382,7 @@ impl GroupConsumer {
         for partition in assigned {
             let found = committed.iter().find(|(known, _)| *known == partition);
             let start = found.map_or(self.options.start, |(_, offset)| StartOffset::At(*offset));
-            tracing::info!(%partition, ?start, group = self.options.group, "assigned");
+            logging::info!(%partition, ?start, group = self.options.group, "assigned");
             self.consumer.assign(partition, start).await?;
         }
         Ok(())

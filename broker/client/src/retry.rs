@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use streamgauge_process::logging;
 use tokio::time::{Instant, sleep};
 
 use super::error::ClientError;
@@ -31,7 +32,7 @@ impl Retry {
         if !error.is_retriable() || Instant::now() + self.backoff >= self.deadline {
             return Err(error);
         }
-        tracing::debug!(%error, backoff = ?self.backoff, "trying again");
+        logging::debug!(%error, backoff = ?self.backoff, "trying again");
         sleep(self.backoff).await;
         self.backoff = (self.backoff * 2).min(BACKOFF_MAX);
         Ok(())
