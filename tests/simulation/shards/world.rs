@@ -1061,10 +1061,15 @@ impl World {
             before_offset,
             reply,
         };
-        topic.deletions.push(Deletion { answer });
-        // The offset may be deleted from now on, even if the answer is an error.
-        topic.deleted_before = topic.deleted_before.max(before_offset.min(end));
         self.handle(node, event);
+        // Unless the request is refused at once, the offset may be deleted from now on, even if the
+        // answer is an error. A request waits while its partition is away for a chore, and the high
+        // watermark may reach the offset meanwhile.
+        let topic = &mut self.topics[number];
+        if before_offset <= end || answer.is_empty() {
+            topic.deleted_before = topic.deleted_before.max(before_offset);
+        }
+        topic.deletions.push(Deletion { answer });
     }
 
     /// Asks for a promise about the append times to come.
