@@ -41,6 +41,7 @@
 //! come after its report, their groups are reported again at once.
 
 mod alerts;
+mod chunked;
 mod group;
 mod groups;
 mod index;

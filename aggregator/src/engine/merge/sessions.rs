@@ -6,9 +6,10 @@
 //! own. This follows from the times of the records alone, so it does not matter in which order they
 //! arrive.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use super::chunked::Chunked;
 use super::group::{GroupReporter, GroupWindows, Shared};
 use super::operator::Reported;
 use super::state::{StateReader, StateWriter};
@@ -21,7 +22,7 @@ use crate::windowing::window::{SessionWindows, Window};
 #[derive(Debug)]
 pub(super) struct SessionsOfGroup {
     /// In the order of time.
-    parts: VecDeque<Part>,
+    parts: Chunked<Part>,
     /// Results of windows that may still get records, or grow.
     reported: BTreeMap<Window, Reported>,
     next: Option<Window>,
@@ -130,10 +131,13 @@ impl SessionsOfGroup {
             let part = part.bounds.span;
             part.end() < span.start() || part.start() < cell.start()
         });
-        let touching = self.parts.range(start..).take_while(|part| {
-            let part = part.bounds.span;
-            part.start() <= span.end() && part.start() < cell.end()
-        });
+        let touching = self
+            .parts
+            .range(start..self.parts.len())
+            .take_while(|part| {
+                let part = part.bounds.span;
+                part.start() <= span.end() && part.start() < cell.end()
+            });
         let mut bounds = Bounds {
             span,
             is_long: false,
@@ -230,7 +234,7 @@ impl GroupWindows for SessionsOfGroup {
 
     fn new() -> SessionsOfGroup {
         SessionsOfGroup {
-            parts: VecDeque::new(),
+            parts: Chunked::new(),
             reported: BTreeMap::new(),
             next: None,
             bytes: 0,
@@ -280,7 +284,7 @@ impl GroupWindows for SessionsOfGroup {
         let at = range.start;
         // The row is mostly smaller than what it is added to.
         let mut sum: Option<Aggregates> = None;
-        for part in self.parts.drain(range) {
+        for part in range.filter_map(|_| self.parts.remove(at)) {
             self.bytes = self.bytes.saturating_sub(part.bytes());
             match (&mut sum, part.aggregates) {
                 (Some(sum), Some(aggregates)) => sum.merge(&rules.layout, aggregates),
@@ -413,7 +417,7 @@ impl GroupWindows for SessionsOfGroup {
     /// ```
     fn save(&self, writer: &mut StateWriter<'_>) {
         writer.count(self.parts.len());
-        for part in &self.parts {
+        for part in self.parts.range(0..self.parts.len()) {
             writer.window(part.bounds.span);
             writer.aggregates_if_any(part.aggregates.as_ref());
             writer.flags(u8::from(part.bounds.is_long) | u8::from(part.has_changed) << 1);
@@ -442,7 +446,7 @@ impl GroupWindows for SessionsOfGroup {
                 has_changed: flags & 2 != 0,
             };
             self.bytes += part.bytes();
-            self.parts.push_back(part);
+            self.parts.insert(self.parts.len(), part);
         }
         for _ in 0..reader.count()? {
             let (window, reported) = reader.reported()?;
