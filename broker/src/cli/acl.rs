@@ -6,7 +6,7 @@ use streamgauge_security::{Operation, Principal, Resource};
 
 use super::ConnectArgs;
 use super::error::CommandError;
-use super::terminal::{print, printable, table};
+use super::terminal::{print, table};
 use super::topic::row;
 
 #[derive(Debug, Subcommand)]
@@ -146,11 +146,11 @@ pub(super) async fn run(command: AclCommand) -> Result<(), CommandError> {
             ""
         };
         vec![
-            printable(&acl.principal.to_string()),
-            printable(&acl.host),
+            acl.principal.to_string(),
+            acl.host.clone(),
             format!("{:?}", acl.permission),
             format!("{:?}", acl.operation),
-            format!("{:?}:{}{more}", acl.resource_type, printable(&acl.name)),
+            format!("{:?}:{}{more}", acl.resource_type, acl.name),
         ]
     }));
     print(&table(&rows))

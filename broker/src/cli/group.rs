@@ -5,7 +5,7 @@ use streamgauge_client::{Consumer, ConsumerOptions};
 
 use super::ConnectArgs;
 use super::error::CommandError;
-use super::terminal::{print, table};
+use super::terminal::{print, printable, table};
 use super::topic::row;
 
 #[derive(Debug, Subcommand)]
@@ -56,9 +56,13 @@ async fn describe(args: &DescribeArgs) -> Result<(), CommandError> {
             args.group
         )));
     }
-    let mut text = format!("group: {}\nstate: {}\n", group.group, group.state);
+    let mut text = format!(
+        "group: {}\nstate: {}\n",
+        printable(&group.group),
+        group.state
+    );
     if !group.protocol.is_empty() {
-        text.push_str(&format!("assignor: {}\n", group.protocol));
+        text.push_str(&format!("assignor: {}\n", printable(&group.protocol)));
     }
     let mut consumer = Consumer::new(client, ConsumerOptions::default());
     let mut rows = vec![row([

@@ -174,7 +174,10 @@ pub fn main() -> ExitCode {
         Ok(()) | Err(CommandError::OutputClosed) => ExitCode::SUCCESS,
         Err(CommandError::Told) => ExitCode::FAILURE,
         Err(error) => {
-            eprintln!("streamgauge: {error}");
+            eprintln!(
+                "streamgauge: {}",
+                terminal::printable_lines(&error.to_string())
+            );
             ExitCode::FAILURE
         }
     }

@@ -14,6 +14,7 @@ use streamgauge_server::server::{self, ServeError};
 use tracing_subscriber::EnvFilter;
 
 use super::error::CommandError;
+use super::terminal::PrintableFields;
 use super::topic::key_value;
 
 /// The exit code of a broker that has lost a part of itself (`EX_SOFTWARE` of sysexits.h).
@@ -153,7 +154,8 @@ fn log_as_configured(config: &BrokerConfig) -> Result<(), CommandError> {
     let set = match config.log_format {
         LogFormat::Text => {
             let colour = io::IsTerminal::is_terminal(&io::stderr());
-            tracing::subscriber::set_global_default(subscriber.with_ansi(colour).finish())
+            let subscriber = subscriber.with_ansi(colour).fmt_fields(PrintableFields);
+            tracing::subscriber::set_global_default(subscriber.finish())
         }
         LogFormat::Json => tracing::subscriber::set_global_default(subscriber.json().finish()),
     };

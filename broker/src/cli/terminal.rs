@@ -1,9 +1,12 @@
 //! Helpers that the commands share: tables, logs on stderr, the signal to stop.
 
+use std::fmt;
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, UNIX_EPOCH};
 
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::field::RecordFields;
+use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
 
 use super::error::CommandError;
 
@@ -15,10 +18,15 @@ pub(super) fn print(text: &str) -> Result<(), CommandError> {
         .map_err(CommandError::output)
 }
 
-/// Aligns rows in columns, with two spaces between them. The first row is the heading.
+/// Aligns rows in columns, with two spaces between them. The first row is the heading. Every cell
+/// is made [`printable`].
 pub(super) fn table(rows: &[Vec<String>]) -> String {
+    let rows = rows
+        .iter()
+        .map(|row| row.iter().map(|cell| printable(cell)).collect());
+    let rows: Vec<Vec<String>> = rows.collect();
     let mut widths: Vec<usize> = Vec::new();
-    for row in rows {
+    for row in &rows {
         for (index, cell) in row.iter().enumerate() {
             let width = cell.chars().count();
             match widths.get_mut(index) {
@@ -69,13 +77,33 @@ pub(super) fn or_dash(text: String) -> String {
 pub(super) fn printable(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for character in text.chars() {
-        if character.is_control() {
+        // These separate lines, or change the direction of the text after them.
+        let is_layout = matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+        if character.is_control() || is_layout {
             out.extend(character.escape_default());
         } else {
             out.push(character);
         }
     }
     out
+}
+
+/// Like [`printable`], for text that has several lines by design.
+pub(super) fn printable_lines(text: &str) -> String {
+    let lines: Vec<String> = text.split('\n').map(printable).collect();
+    lines.join("\n")
+}
+
+/// Formats the message and the fields of a log line as usual, but [`printable`]. They contain names
+/// that clients have chosen.
+pub(super) struct PrintableFields;
+
+impl<'w> FormatFields<'w> for PrintableFields {
+    fn format_fields<R: RecordFields>(&self, mut writer: Writer<'w>, fields: R) -> fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        writer.write_str(&printable(&text))
+    }
 }
 
 /// Writes log lines for people to stderr.
@@ -93,6 +121,7 @@ pub(super) fn log_through<W: Write + 'static>(
         .with_writer(writer)
         .with_ansi(io::stderr().is_terminal())
         .with_target(false)
+        .fmt_fields(PrintableFields)
         .finish();
     // If a subscriber has been set before, it stays.
     let _ = tracing::subscriber::set_global_default(subscriber);

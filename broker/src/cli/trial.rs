@@ -13,7 +13,7 @@ use super::apply::read_documents;
 use super::diagnosis::{Sources, in_trial_order, of_trial, warn};
 use super::error::CommandError;
 use super::sample::{self, Bounds};
-use super::terminal::{print, printable};
+use super::terminal::{print, printable, printable_lines};
 use super::{ConnectArgs, life};
 
 /// The most that is read of one topic.
@@ -74,7 +74,7 @@ pub(super) async fn explain(args: &ExplainArgs) -> Result<(), CommandError> {
             ),
         });
     }
-    print(&plans.join("\n"))
+    print(&printable_lines(&plans.join("\n")))
 }
 
 pub(super) async fn test(args: &TestArgs) -> Result<(), CommandError> {

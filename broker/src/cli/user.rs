@@ -9,7 +9,7 @@ use streamgauge_security::scram::Hash;
 
 use super::ConnectArgs;
 use super::error::CommandError;
-use super::terminal::{print, printable, table};
+use super::terminal::{print, table};
 use super::topic::row;
 
 #[derive(Debug, Subcommand)]
@@ -39,7 +39,7 @@ pub(super) async fn run(command: UserCommand) -> Result<(), CommandError> {
                     .into_iter()
                     .map(|hash| Mechanism::Scram(hash).name())
                     .collect();
-                rows.push(vec![printable(&user), names.join(",")]);
+                rows.push(vec![user, names.join(",")]);
             }
             print(&table(&rows))
         }
