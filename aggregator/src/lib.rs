@@ -27,8 +27,8 @@ pub use engine::{combine, health, merge, snapshot, version};
 pub use formats::{decode, encode, schema};
 pub use query::expression;
 pub use tools::{explain, export, remedy, trial};
-pub use types::{codec, decimal, diagnostic, levels, value};
-pub use validation::{change, changelog, check};
+pub use types::{codec, decimal, diagnostic, levels, regexp, value};
+pub use validation::{change, changelog, check, cycle};
 pub use windowing::{accumulator, partial, watermark, window};
 
 /// The YAML that declares a derived topic, and its parser.

@@ -10,6 +10,7 @@ mod full_state;
 mod health;
 mod jobs;
 mod life;
+mod limits;
 mod recipes;
 mod results;
 mod rollups;

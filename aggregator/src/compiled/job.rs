@@ -143,6 +143,11 @@ pub trait Job {
     /// one for each of [`Job::functions`].
     fn add(&self, scratch: &Self::Scratch<'_>, accumulators: &mut [Accumulator]);
 
+    /// The bytes of the texts that the aggregates take from the record that was read last.
+    fn argument_bytes(&self, _scratch: &Self::Scratch<'_>) -> usize {
+        0
+    }
+
     /// Where the rows of combine keep the state of each aggregate.
     fn places(&self) -> Vec<Place> {
         vec![Place::Accumulator; self.functions().len()]

@@ -1,8 +1,10 @@
 //! Values, times and their encodings, which every other folder uses.
 
+pub mod bounds;
 pub mod codec;
 pub mod decimal;
 pub mod diagnostic;
 pub mod levels;
+pub mod regexp;
 pub mod timestamp;
 pub mod value;

@@ -15,7 +15,7 @@ use crate::types::diagnostic::Diagnostic;
 /// `aggregation:line:column: field: reason`.
 const FILE_NAME: &str = "aggregation";
 
-/// The most jobs of a chain that are looked at. Jobs may read each other's results in a circle.
+/// The most jobs of a chain that are looked at. Earlier releases accepted cycles of jobs.
 pub const CHAIN_JOBS_MAX: u32 = 16;
 
 /// What is known of the topic that alert rules are judged on.

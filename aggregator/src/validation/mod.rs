@@ -3,3 +3,4 @@
 pub mod change;
 pub mod changelog;
 pub mod check;
+pub mod cycle;

@@ -1,24 +1,25 @@
 //! Conditions on labels, written as in Alertmanager: `shop="amber"`, `shop!=amber`,
 //! `severity=~"page|ticket"`, `shop!~"test-.*"`.
 //!
-//! A label that an alert lacks counts as empty. A pattern must match the whole value.
+//! A label that an alert lacks counts as empty. A pattern has Go's syntax, and must match the whole
+//! value.
 
 use std::fmt;
 
-use regex::{Regex, RegexBuilder};
+use regex::Regex;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use streamgauge_aggregator::regexp::{RegexBudget, from_go};
 
 use super::alert::{ALERT, ALERT_NAME, Change};
-
-/// The most memory that a compiled pattern may take.
-const PATTERN_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Debug, Clone)]
 pub struct Matcher {
     pub name: String,
     pub value: String,
     test: Test,
+    /// The memory of its pattern.
+    bytes: usize,
 }
 
 #[derive(Debug, Clone)]
@@ -36,10 +37,16 @@ impl Matcher {
             name: known_name(name).to_owned(),
             value: value.to_owned(),
             test: Test::Equal,
+            bytes: 0,
         }
     }
 
     pub fn parse(text: &str) -> Result<Matcher, String> {
+        Matcher::parse_within(text, &mut RegexBudget::for_request())
+    }
+
+    /// Reads one of several conditions whose patterns share a budget.
+    pub fn parse_within(text: &str, budget: &mut RegexBudget) -> Result<Matcher, String> {
         let expected = || format!("{text:?} is no condition on a label, such as shop=\"amber\"");
         let at = text.find(['=', '!']).ok_or_else(expected)?;
         let (name, rest) = text.split_at(at);
@@ -51,12 +58,13 @@ impl Matcher {
             return Err(expected());
         }
         let value = unquoted(rest[operator.len()..].trim()).ok_or_else(expected)?;
-        let pattern = || {
-            let anchored = format!("^(?:{value})$");
-            let pattern = RegexBuilder::new(&anchored)
-                .size_limit(PATTERN_BYTES_MAX)
-                .build();
-            pattern.map_err(|error| format!("{text:?}: {error}"))
+        let used_before = budget.used_bytes();
+        let mut pattern = || {
+            let mut compile = |pattern: &str| budget.compile(&format!("^(?:{pattern})$"));
+            // A stored silence may have a pattern that only Rust's syntax allows.
+            let pattern =
+                compile(&from_go(&value)).or_else(|reason| compile(&value).or(Err(reason)));
+            pattern.map_err(|reason| format!("{text:?}: {reason}"))
         };
         let test = match operator {
             "=~" => Test::Like(pattern()?),
@@ -68,7 +76,12 @@ impl Matcher {
             name: known_name(name).to_owned(),
             value,
             test,
+            bytes: budget.used_bytes() - used_before,
         })
+    }
+
+    pub(crate) fn pattern_bytes(&self) -> usize {
+        self.bytes
     }
 
     pub fn matches(&self, change: &Change) -> bool {
@@ -173,6 +186,8 @@ mod tests {
             ("shop=~am", false),
             ("shop=~\"elm|amber\"", true),
             ("shop!~elm|birch", true),
+            ("shop!~/users/{id}", true),
+            ("shop=~\\Qam\\E\\p{L}+", true),
             ("team=\"\"", true),
             ("team!=\"\"", false),
             ("alert=RevenueDropped", true),

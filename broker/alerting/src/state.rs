@@ -25,6 +25,8 @@ use super::silence::{self, Silence};
 pub const ALERTS_MAX: usize = if cfg!(test) { 50 } else { 20_000 };
 /// The most silences that are kept at a time.
 const SILENCES_MAX: usize = 1_000;
+/// The memory of all silences' patterns from which on no further silence is accepted.
+const SILENCE_PATTERN_BYTES_MAX: usize = 64 << 20;
 /// The most messages that are under way to one receiver.
 const MESSAGES_MAX: usize = 4;
 /// A message names this many alerts, and the number of those that it leaves out.
@@ -259,7 +261,9 @@ impl State {
 
     /// Whether there is room for one more silence.
     pub fn takes_silences(&self) -> bool {
-        self.silences.len() < SILENCES_MAX
+        let matchers = self.silences.values().flat_map(|silence| &silence.matchers);
+        let bytes: usize = matchers.map(|matcher| matcher.pattern_bytes()).sum();
+        self.silences.len() < SILENCES_MAX && bytes < SILENCE_PATTERN_BYTES_MAX
     }
 
     /// Everything as records, to begin the log anew.

@@ -109,6 +109,9 @@ pub struct BrokerConfig {
     pub aggregation_combine_interval_ms: i64,
     /// Unless it was changed at run time.
     pub aggregation_state_bytes_max: i64,
+    /// Unless it was changed at run time. -1 follows the machine's memory.
+    pub aggregation_memory_bytes_max: i64,
+    pub all_aggregations_paused: bool,
     pub catch_up_rate_min: i64,
     pub lost_broker_grace_ms: i64,
     pub shutdown_timeout_ms: i64,
@@ -258,6 +261,8 @@ impl BrokerConfig {
             aggregation_combine_interval_ms: read
                 .number("streamgauge.aggregation.combine.interval.ms"),
             aggregation_state_bytes_max: read.number("streamgauge.aggregation.state.max.bytes"),
+            aggregation_memory_bytes_max: read.number("streamgauge.aggregation.memory.max.bytes"),
+            all_aggregations_paused: read.bool("streamgauge.aggregation.paused"),
             catch_up_rate_min: read.number("streamgauge.catch.up.min.rate"),
             lost_broker_grace_ms: read.number("streamgauge.lost.broker.grace.ms"),
             shutdown_timeout_ms: read.number("streamgauge.shutdown.timeout.ms"),

@@ -38,6 +38,8 @@ pub const FOLLOWER_THROTTLED_RATE: &str = "follower.replication.throttled.rate";
 
 /// A limit that can be raised while jobs pause because of it.
 pub const AGGREGATION_STATE_BYTES_MAX: &str = "streamgauge.aggregation.state.max.bytes";
+pub const AGGREGATION_MEMORY_BYTES_MAX: &str = "streamgauge.aggregation.memory.max.bytes";
+pub const ALL_AGGREGATIONS_PAUSED: &str = "streamgauge.aggregation.paused";
 
 /// Bytes a second; see `shard::backlogs`.
 pub const CATCH_UP_RATE_MIN: &str = "streamgauge.catch.up.min.rate";
@@ -328,6 +330,13 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
     setting("streamgauge.aggregation.combine.interval.ms", Int, "1000", AtLeast(1),
         "The maximum time for which a job buffers partial aggregates before the final \
          aggregation. The end of a window flushes them immediately."),
+    setting(AGGREGATION_MEMORY_BYTES_MAX, Long, "-1", AtLeast(-1),
+        "The maximum state size of all jobs on this broker together. Past it, the largest job \
+         waits. -1 means a third of the memory of the machine or container. Can be changed at run \
+         time."),
+    setting(ALL_AGGREGATIONS_PAUSED, Boolean, "false", Any,
+        "Whether this broker runs no jobs. Use it to start a broker that a job would crash, and \
+         then pause, change or delete that job."),
     setting(AGGREGATION_STATE_BYTES_MAX, Long, "1073741824", AtLeast(1),
         "The maximum state size of each partition of a job. A job that exceeds it waits until the \
          limit is raised, which needs no restart."),
@@ -449,11 +458,16 @@ pub fn is_dynamic_only(name: &str) -> bool {
 
 /// Whether a running broker accepts a change of the setting. It does for the defaults of topic
 /// settings, which topics look up whenever the metadata changes, for settings that exist only at
-/// run time, for the limit at which jobs pause, and for the least rate of backlogs.
+/// run time, for the limits at which jobs wait, and for the least rate of backlogs.
 pub fn is_dynamic(name: &str) -> bool {
     is_dynamic_only(name)
         || is_topic_default(name)
-        || [AGGREGATION_STATE_BYTES_MAX, CATCH_UP_RATE_MIN].contains(&name)
+        || [
+            AGGREGATION_MEMORY_BYTES_MAX,
+            AGGREGATION_STATE_BYTES_MAX,
+            CATCH_UP_RATE_MIN,
+        ]
+        .contains(&name)
 }
 
 fn is_topic_default(name: &str) -> bool {

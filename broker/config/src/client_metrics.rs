@@ -1,7 +1,7 @@
 //! Subscriptions to metrics that clients push (KIP-714): their settings, and the clients that they
 //! are about. Codes and messages are those of Kafka's `ClientMetricsConfigs`.
 
-use regex::Regex;
+use regex::{Regex, RegexBuilder};
 use thiserror::Error;
 
 use super::definition::{ConfigType, Definition, Validator};
@@ -111,6 +111,8 @@ impl Subscription {
             )));
         }
         let conditions = list(MATCH)?;
+        // All patterns together get what the library allows a single one.
+        let bytes_max = (10 << 20) / conditions.len().max(1);
         let conditions = conditions.iter().map(|text| {
             let illegal =
                 || SubscriptionError::Config(format!("Illegal client matching pattern: {text}"));
@@ -120,7 +122,10 @@ impl Subscription {
                 return Err(illegal());
             }
             // A pattern must match the whole text.
-            let pattern = Regex::new(&format!("^(?:{pattern})$")).map_err(|_| illegal())?;
+            let pattern = RegexBuilder::new(&format!("^(?:{pattern})$"))
+                .size_limit(bytes_max)
+                .build()
+                .map_err(|_| illegal())?;
             Ok((property.to_owned(), pattern))
         });
         Ok(Subscription {

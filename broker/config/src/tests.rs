@@ -411,7 +411,13 @@ fn every_setting_is_read_or_marked_as_without_effect() {
 
     for TopicDefinition { definition, .. } in TOPIC_DEFINITIONS {
         let name = definition.name;
-        let is_read = [AGGREGATION, AGGREGATION_PAUSED, AGGREGATION_RESET].contains(&name)
+        let is_read = [
+            AGGREGATION,
+            AGGREGATION_PAUSED,
+            AGGREGATION_PAUSED_REASON,
+            AGGREGATION_RESET,
+        ]
+        .contains(&name)
             || is_read(&topic, name);
         assert!(
             is_read || !definition.has_effect || is_fixed(definition),

@@ -46,6 +46,7 @@ const fn topic(definition: Definition, synonyms: &'static [Synonym]) -> TopicDef
 /// The topic setting that carries a derived topic's declaration.
 pub const AGGREGATION: &str = "aggregation";
 pub const AGGREGATION_PAUSED: &str = "aggregation.paused";
+pub const AGGREGATION_PAUSED_REASON: &str = "aggregation.paused.reason";
 pub const AGGREGATION_RESET: &str = "aggregation.reset";
 
 const NO_TIERED_STORAGE: &str = "Tiered storage is not supported";
@@ -63,6 +64,9 @@ pub static TOPIC_DEFINITIONS: &[TopicDefinition] = &[
     topic(Definition::new(AGGREGATION_PAUSED, Boolean, Some("false"), Any,
         "Whether the job that writes this topic is paused. A paused job keeps its state and its \
          source offsets."), &[]),
+    topic(Definition::new(AGGREGATION_PAUSED_REASON, String, Some(""), Any,
+        "Why the job is paused. A broker sets this when it pauses a job that may have crashed \
+         it."), &[]),
     topic(Definition::new(AGGREGATION_RESET, String, Some(""), Any,
         "Setting this makes the job recompute its results from earliest, latest, a time, an \
          offset, or per-partition offsets such as 0:1200,1:900. The value is not stored."), &[]),

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesOrdered, StreamExt};
 use streamgauge_aggregator::combine::due::Due;
-use streamgauge_aggregator::combine::{CombineError, Combiner, CombinerConfig};
+use streamgauge_aggregator::combine::{Added, CombineError, Combiner, CombinerConfig};
 use streamgauge_aggregator::flow::split_source;
 use streamgauge_aggregator::job::Emission;
 use streamgauge_aggregator::partial::PartialBatch;
@@ -30,6 +30,7 @@ use crate::config::Clock;
 use crate::merge::merge_links::{MergeHandle, MergeState, states};
 use crate::partitions::log::{JobLog, LogError};
 use crate::remote::delegation::{Delegation, Turn};
+use crate::safeguards::crashes::Activity;
 use crate::source::schemas;
 use crate::source::shared_reads::{self, JobColumns, SharedReader};
 use crate::source::source_time::{Answer, SourceTimes};
@@ -87,6 +88,10 @@ enum End {
 struct Running<'a> {
     task: &'a mut CombineTask,
     combiner: Combiner<Plan>,
+    activity: Arc<Activity>,
+    /// See `JobCluster::result_bytes_max`. It is looked up again when `settings` changes.
+    result_bytes_max: Option<usize>,
+    settings: watch::Receiver<u64>,
     delegation: Delegation,
     epochs: Vec<i32>,
     in_flight: FuturesOrdered<BoxFuture<'static, Result<usize, LogError>>>,
@@ -172,7 +177,12 @@ impl<'a> Running<'a> {
                 .map_err(combine_error)?;
             epochs.push(leader_epoch);
         }
+        let mut settings = task.job.cluster.changes();
+        settings.mark_changed();
         Ok(Running {
+            activity: task.job.cluster.crash_detector().activity(&task.plan.topic),
+            result_bytes_max: None,
+            settings,
             delegation: Delegation::new(task.job.clone(), Arc::clone(&task.spec)),
             task,
             combiner,
@@ -491,12 +501,9 @@ impl<'a> Running<'a> {
         self.task.plan.schemas.forget_unknown();
         let mut slices = &chunk.slices[..];
         if let Some(JobColumns { columns, places }) = &decoded {
-            while !self
-                .combiner
-                .add_columns(partition, columns, places, now_ms)
-                .map_err(combine_error)?
-                .complete
-            {
+            while !self.add(partition, |combiner| {
+                combiner.add_columns(partition, columns, places, now_ms)
+            })? {
                 if !self.unblock(partition, &mut now_ms).await? {
                     return Ok(());
                 }
@@ -511,12 +518,9 @@ impl<'a> Running<'a> {
                     ))
                 })?;
                 // A large batch may fill the combiner several times: flush each time.
-                while !self
-                    .combiner
-                    .add_batch(partition, &batch, now_ms)
-                    .map_err(combine_error)?
-                    .complete
-                {
+                while !self.add(partition, |combiner| {
+                    combiner.add_batch(partition, &batch, now_ms)
+                })? {
                     if !self.unblock(partition, &mut now_ms).await? {
                         return Ok(());
                     }
@@ -529,6 +533,19 @@ impl<'a> Running<'a> {
         self.combiner
             .skip_to(partition, chunk.read_to(offset))
             .map_err(combine_error)
+    }
+
+    /// Has the combiner take records of a partition. Returns false if it has stopped before the end.
+    fn add(
+        &mut self,
+        partition: i32,
+        add: impl FnOnce(&mut Combiner<Plan>) -> Result<Added, CombineError>,
+    ) -> Result<bool, JobError> {
+        let offset = self.combiner.next_offset(partition).unwrap_or(0);
+        let added = self
+            .activity
+            .during("combine", partition, offset, || add(&mut self.combiner));
+        Ok(added.map_err(combine_error)?.complete)
     }
 
     /// Does what the combiner has stopped for. Returns false if the job is stopped first.
@@ -667,7 +684,12 @@ impl<'a> Running<'a> {
                     partials.internal_partition
                 ))
             })?;
-        let batch = partials_batch(&partials.records, self.task.spec.version.epoch, now_ms)?;
+        if self.settings.has_changed().unwrap_or(false) {
+            self.settings.mark_unchanged();
+            self.result_bytes_max = self.task.job.cluster.result_bytes_max(&self.task.spec.name);
+        }
+        let epoch = self.task.spec.version.epoch;
+        let batch = partials_batch(&partials.records, epoch, self.result_bytes_max, now_ms)?;
         let bytes = batch.len();
         let answer = log.append(batch);
         self.in_flight_bytes += bytes;

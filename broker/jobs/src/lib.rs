@@ -43,6 +43,8 @@ mod error;
 
 mod partitions;
 
+mod safeguards;
+
 #[cfg(test)]
 mod tests;
 
@@ -59,6 +61,7 @@ pub use lifecycle::supervisor::supervise;
 pub use lifecycle::{declared, source_ends};
 pub use partitions::broker_cluster::BrokerCluster;
 pub use partitions::{cluster, log, partition_request, reader};
+pub use safeguards::{budget, crashes};
 pub use source::schemas;
 pub use source::shared_reads::SharedReads;
 pub use state::checkpoint::CheckpointPolicy;

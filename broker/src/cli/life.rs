@@ -9,7 +9,9 @@ use streamgauge_aggregator::declaration::{Dashboard, Declaration};
 use streamgauge_aggregator::version::Position;
 use streamgauge_client::Client;
 use streamgauge_cluster::cluster::job_versions::FORCE;
-use streamgauge_config::{AGGREGATION, AGGREGATION_PAUSED, AGGREGATION_RESET};
+use streamgauge_config::{
+    AGGREGATION, AGGREGATION_PAUSED, AGGREGATION_PAUSED_REASON, AGGREGATION_RESET,
+};
 use streamgauge_jobs::status::{JobState, JobStatus};
 use streamgauge_web::monitoring::Listed;
 
@@ -133,12 +135,23 @@ pub(super) async fn reset(args: &ResetArgs) -> Result<(), CommandError> {
 pub(super) async fn set_paused(args: &JobArgs, is_paused: bool) -> Result<(), CommandError> {
     let mut client = args.connect.connect_briefly().await?;
     declaration_of(&mut client, &args.topic).await?;
-    let change = (
+    let mut changes = vec![(
         AGGREGATION_PAUSED.to_owned(),
         is_paused.then(|| "true".to_owned()),
+    )];
+    // Only if it is set, because older brokers do not know this config.
+    let configs = client.describe_topic_configs(&args.topic).await?;
+    let reason = configs.into_iter().find(|config| {
+        config.name == AGGREGATION_PAUSED_REASON
+            && config.value.as_ref().is_some_and(|text| !text.is_empty())
+    });
+    changes.extend(
+        reason
+            .filter(|_| !is_paused)
+            .map(|config| (config.name, None)),
     );
     client
-        .alter_topic_configs(&args.topic, &[change], false)
+        .alter_topic_configs(&args.topic, &changes, false)
         .await?;
     print(&format!(
         "{}: {}\n",

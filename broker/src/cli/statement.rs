@@ -42,7 +42,11 @@ impl StatementArgs {
             return Ok(None);
         };
         match Declaration::parse_all(&self.text(topic, statement), "-e") {
-            Ok(declarations) => Ok(declarations.into_iter().next()),
+            Ok(declarations) => {
+                let checked = declarations.iter().try_for_each(Declaration::check_length);
+                checked.map_err(CommandError::Refused)?;
+                Ok(declarations.into_iter().next())
+            }
             Err(mistakes) => {
                 for mistake in mistakes {
                     eprintln!("{}", in_arguments(mistake));

@@ -26,6 +26,7 @@ mod template;
 use super::job::Job;
 use super::plan::Plan;
 use crate::query::declaration::{Declaration, FORGET_AFTER_MS, Text};
+use crate::query::expression::SharedRegexBudget;
 use crate::query::expression::check_condition;
 use crate::types::diagnostic::Diagnostic;
 use crate::types::value::Value;
@@ -68,6 +69,7 @@ impl Rules {
     /// Compiles the rules of a declaration. `source` is the plan of the job that makes the source
     /// topic.
     pub fn compile(declaration: &Declaration, source: &Plan) -> Result<Rules, Vec<Diagnostic>> {
+        let _budget = SharedRegexBudget::begin();
         let mut mistakes = Mistakes {
             declaration,
             found: Vec::new(),

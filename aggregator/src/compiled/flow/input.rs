@@ -24,6 +24,7 @@ use crate::formats::format::Format;
 use crate::formats::source::Source;
 use crate::query::event_time::EventTime;
 use crate::query::expression::Expression;
+use crate::types::bounds::check_row;
 use crate::types::codec::{CodecError, Reader, put_bytes, put_optional_bytes};
 use crate::types::value::Value;
 
@@ -213,10 +214,16 @@ impl Flow {
         match &self.sink {
             Sink::Records(selection) if self.is_stateless() => {
                 let value = object(&selection.value, columns)?;
-                put_optional_bytes(out, key.as_deref().or(record.key));
-                put_bytes(out, value.as_deref().or(record.value).unwrap_or_default());
+                let key = key.as_deref().or(record.key);
+                let value = value.as_deref().or(record.value).unwrap_or_default();
+                let mut bytes = key.map_or(0, <[u8]>::len) + value.len();
+                check_row(bytes)?;
+                put_optional_bytes(out, key);
+                put_bytes(out, value);
                 for header in record.headers {
                     let header = header.map_err(|_| "the headers are damaged")?;
+                    bytes += header.key.len() + header.value.map_or(0, <[u8]>::len);
+                    check_row(bytes)?;
                     put_bytes(out, header.key.as_bytes());
                     put_optional_bytes(out, header.value);
                 }
@@ -325,6 +332,7 @@ impl Input {
                     .map_err(failed_in("from"))?,
                 InputColumn::EventTime => Value::Int(event_time).encode(out),
             }
+            check_row(out.len())?;
         }
         Ok(())
     }

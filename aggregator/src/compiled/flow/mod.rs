@@ -23,6 +23,7 @@ use crate::formats::decode::{Counter, Row};
 use crate::formats::encode::ColumnType;
 use crate::query::declaration::{JoinKind, Within};
 use crate::query::expression::{EvaluationError, Expression};
+use crate::types::bounds::check_row;
 use crate::types::value::Value;
 use crate::windowing::accumulator::AggregateFunction;
 use crate::windowing::window::{Window, WindowAssigner};
@@ -232,6 +233,7 @@ impl JoinKey {
                 value if *is_text => put_as_text(&value, out),
                 value => value.encode(out),
             }
+            check_row(out.len())?;
         }
         Ok(true)
     }

@@ -7,6 +7,7 @@ use super::tuple::{Columns, JsonObject};
 use crate::formats::decode::Field;
 use crate::formats::encode::ColumnType;
 use crate::query::expression::Expression;
+use crate::types::bounds::check_row;
 use crate::types::codec::{CodecError, Reader};
 use crate::types::value::Value;
 
@@ -92,6 +93,7 @@ pub(super) fn object(
                 .look(&columns.row, |value| value.write_json(out))
                 .map_err(failed_in(name))?,
         }
+        check_row(out.len())?;
     }
     Ok(Some(object.finish()))
 }

@@ -13,6 +13,7 @@ use crate::formats::decode::cell::{Cell, Heaps};
 use crate::formats::decode::columns::Block;
 use crate::formats::decode::{Field, Row};
 use crate::query::expression::{Column, EvaluationError, Expression, StaticType};
+use crate::types::bounds::check_row;
 use crate::types::value::{Value, nearest_double};
 use crate::windowing::accumulator::row::{Place, RowState};
 use crate::windowing::accumulator::summary::Summary;
@@ -167,17 +168,28 @@ impl Arguments {
     }
 
     /// Checks all arguments of a record, and computes those that are more than a field into
-    /// `computed`. `Err` says why the record is bad.
+    /// `computed`. Returns the bytes of the texts that the aggregates get. `Err` says why the
+    /// record is bad.
     pub(crate) fn read(
         &self,
         row: &Row<'_>,
         computed: &mut Vec<Value<'static>>,
-    ) -> Result<(), Cow<'static, str>> {
+    ) -> Result<usize, Cow<'static, str>> {
         computed.clear();
-        let mut has_long_numbers = false;
+        let (mut has_long_numbers, mut computed_bytes) = (false, 0);
         for step in &self.steps {
             step.run(row, computed, &mut has_long_numbers)?;
+            if step.action.computes() {
+                computed_bytes += computed.last().map_or(0, Value::payload_bytes);
+                check_row(computed_bytes)?;
+            }
         }
+        // Each aggregate may keep a copy of its arguments.
+        let sources = self.values.iter().chain(&self.by);
+        let bytes = sources
+            .map(|source| source.find(row, computed).payload_bytes())
+            .sum();
+        check_row(bytes)?;
         if has_long_numbers {
             // These have no value in the row. They follow in reverse, to be found from the end.
             computed.extend(row.fields.iter().rev().map(|field| match field {
@@ -185,7 +197,7 @@ impl Arguments {
                 _ => Value::Null,
             }));
         }
-        Ok(())
+        Ok(bytes)
     }
 
     /// Like [`Arguments::read`]. Records that it would find bad become undecided.

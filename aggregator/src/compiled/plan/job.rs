@@ -15,6 +15,7 @@ use crate::formats::decode::rows::{ROWS_MAX, Rows, Unread};
 use crate::formats::decode::{RecordInput, Row};
 use crate::query::declaration::ResultKey;
 use crate::query::expression::EvaluationError;
+use crate::types::bounds::check_row;
 use crate::types::value::Value;
 use crate::windowing::accumulator::row::{Place, RowState};
 use crate::windowing::accumulator::{Accumulator, AggregateFunction, Position};
@@ -27,6 +28,8 @@ pub struct Inputs<'a> {
     row: Row<'a>,
     /// The arguments that are more than a field.
     computed: Vec<Value<'static>>,
+    /// See [`Job::argument_bytes`].
+    argument_bytes: usize,
     position: Position,
     /// True if `row` has the fields of the record.
     is_decoded: bool,
@@ -158,6 +161,10 @@ impl Job for Plan {
         );
     }
 
+    fn argument_bytes(&self, scratch: &Inputs<'_>) -> usize {
+        scratch.argument_bytes
+    }
+
     fn places(&self) -> Vec<Place> {
         self.arguments.places().to_vec()
     }
@@ -227,7 +234,7 @@ impl Plan {
             ));
         }
         let row = &mut inputs.row;
-        inputs.is_decoded = false;
+        (inputs.is_decoded, inputs.argument_bytes) = (false, 0);
         self.rows
             .begin(&self.source.topic, record, &self.decoder, row)?;
         let input = RecordInput {
@@ -255,8 +262,10 @@ impl Plan {
                 .expression
                 .look(row, |value| value.encode(group))
                 .map_err(|error| bad("group_by", error))?;
+            check_row(group.len())?;
         }
-        self.arguments.read(row, &mut inputs.computed)?;
+        inputs.argument_bytes = self.arguments.read(row, &mut inputs.computed)?;
+        check_row(group.len() + inputs.argument_bytes)?;
         inputs.position = Position {
             event_time,
             partition: source_partition,

@@ -32,6 +32,7 @@ use crate::formats::source::Source;
 use crate::query::declaration::{
     COLUMNS_MAX, Declaration, FORGET_AFTER_MS, Limits, ResultKey, Text,
 };
+use crate::query::expression::SharedRegexBudget;
 use crate::query::expression::{
     CompileError, Expression, InnerAggregates, compile, compile_aggregate, is_aggregate_call,
 };
@@ -118,6 +119,7 @@ impl Plan {
             let reason = "need the declaration of the source topic";
             return Err(vec![declaration.diagnostic(&rule.alert, "rules", reason)]);
         }
+        let _budget = SharedRegexBudget::begin();
         let mut mistakes = Vec::new();
         let mut projection = Projection::with_naming(flow::naming(declaration));
         let is_flow = projection.naming.columns.is_some();

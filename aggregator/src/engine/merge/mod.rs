@@ -41,6 +41,7 @@
 //! come after its report, their groups are reported again at once.
 
 mod alerts;
+mod budget;
 mod chunked;
 mod group;
 mod groups;
@@ -74,7 +75,6 @@ use super::snapshot::SnapshotWriter;
 use super::version::Scope;
 use crate::compiled::alert::Usual;
 use crate::compiled::job::Job;
-use crate::query::declaration::Limits;
 use crate::types::codec::CodecError;
 use crate::types::levels::LevelError;
 use crate::windowing::accumulator::row::RowLayout;
@@ -85,9 +85,10 @@ use crate::windowing::watermark::{SourceWatermark, WATERMARK_MIN, job_watermark,
 use crate::windowing::window::{Window, WindowAssigner};
 
 use alerts::AlertsOfGroup;
+use budget::{Amount, Budget};
 use groups::FETCHED_MAX;
 use latest::LatestOperator;
-use operator::{Added, Due, Operator, StateSize};
+use operator::{Due, Operator, StateSize};
 use panes::{PaneRules, PanesOfGroup};
 use sessions::SessionsOfGroup;
 use steps::{Row, Step, Steps};
@@ -141,7 +142,7 @@ pub enum MergeError {
     /// Another version of the program wrote the batch. Nothing has changed.
     #[error(transparent)]
     Level(#[from] LevelError),
-    /// Nothing has changed and nothing is lost: apply the batch again with a higher bound.
+    /// Nothing has changed and nothing is lost: repeat the call with a higher bound.
     #[error(
         "internal partition {internal_partition}: {} bytes of state are past a limit",
         size.bytes
@@ -267,8 +268,9 @@ pub struct MergeObserved {
 pub struct Merger<J> {
     pub(crate) job: Arc<J>,
     pub(crate) config: MergerConfig,
-    /// See [`Merger::set_limits`].
-    limits: Limits,
+    budget: Budget,
+    /// See [`Merger::set_result_bytes_max`].
+    result_bytes_max: usize,
     pub(crate) internal_partition: i32,
     /// All internal offsets below this one have been applied.
     pub(crate) next_offset: i64,
@@ -321,7 +323,8 @@ impl<J: Job> Merger<J> {
             sequences: vec![0; config.targets.max(1)],
             job,
             config,
-            limits: Limits::default(),
+            budget: Budget::default(),
+            result_bytes_max: usize::MAX,
             internal_partition,
             next_offset: 0,
             source_partition_count,
@@ -397,6 +400,7 @@ impl<J: Job> Merger<J> {
         let watermark_after = self.watermark_after(&header);
         self.check_state_bytes(header.records > 0, watermark_after)?;
 
+        let size_before = self.operator.size();
         self.take_covers(&header);
         let mut outputs = Outputs::default();
         let others = self.least_of_other_combiners(header.combiner_id);
@@ -430,9 +434,11 @@ impl<J: Job> Merger<J> {
                 Partial::Events(events) => {
                     for event in events.iter() {
                         self.counters.rows += 1;
-                        let added = event.and_then(|event| self.add_event(&event, &mut outputs));
-                        self.counters.rows_for_closed_windows +=
-                            u64::from(added.map_err(corrupt)? != Added::Counted);
+                        let event = event.map_err(corrupt)?;
+                        match self.is_in_many_windows(&event) {
+                            true => self.steps.push_back(Step::event(&event)),
+                            false => self.add_on_time(&event, &mut outputs).map_err(corrupt)?,
+                        }
                     }
                 }
                 Partial::Straggler(straggler) => {
@@ -452,6 +458,11 @@ impl<J: Job> Merger<J> {
             }
         }
         self.add_rows(&decoded).map_err(corrupt)?;
+        let waiting = Amount {
+            bytes: timed.iter().map(|(_, step)| step.bytes()).sum(),
+            groups: timed.len(),
+        };
+        self.begin_steps(size_before, waiting);
         timed.sort_by_key(|(order, _)| *order);
         for ((time, ..), step) in timed {
             self.steps.extend([Step::Advance(time), step]);
@@ -531,15 +542,10 @@ impl<J: Job> Merger<J> {
         self.operator.size()
     }
 
-    /// Changes the bound from [`MergerConfig`].
-    pub fn set_state_bytes_max(&mut self, bytes: usize) {
-        self.config.state_bytes_max = bytes;
-    }
-
-    /// Sets the limits of the job's declaration. Past one of them, no batch with rows is applied,
-    /// even if it ends a window.
-    pub fn set_limits(&mut self, limits: Limits) {
-        self.limits = limits;
+    /// Sets the size above which a result is a dead letter. This changes the outputs, so a replay
+    /// must set the same size before the same batch.
+    pub fn set_result_bytes_max(&mut self, bytes: usize) {
+        self.result_bytes_max = bytes;
     }
 
     /// What is usual for a group in the windows that begin at these times, by the rule of an alert.
@@ -574,30 +580,6 @@ impl<J: Job> Merger<J> {
         }
         self.job = job;
         outputs
-    }
-
-    /// True if the batch, a later one of the log, ends a window. The state then becomes smaller, so
-    /// it is worth applying the batches up to there even if the state is full. `ahead` has the
-    /// latest covers, by source partition, of the batches between, and gets those of this one.
-    pub fn is_relief(&self, batch: &Bytes, ahead: &mut BTreeMap<i32, Cover>) -> bool {
-        let Ok(records) = BatchRecords::open(batch, self.config.decompressed_bytes_max) else {
-            return false;
-        };
-        let first = records.iter().next().and_then(Result::ok);
-        // The records of checkpoints have keys.
-        let first = first.filter(|record| record.key.is_none());
-        let header = first.and_then(|record| decode_header(record.value?).ok());
-        let Some(mut header) = header else {
-            return false;
-        };
-        for cover in &header.covers {
-            let latest = ahead.entry(cover.source_partition).or_insert(*cover);
-            if latest.to_offset <= cover.to_offset {
-                *latest = *cover;
-            }
-        }
-        header.covers = ahead.values().copied().collect();
-        self.relieves_state(self.watermark_after(&header))
     }
 
     fn refusal(&self, header: &PartialHeader) -> Option<Refusal> {
@@ -681,39 +663,6 @@ impl<J: Job> Merger<J> {
             .filter(|cover| cover.combiner_id != combiner_id)
             .map(|cover| cover.state);
         least_active(others).unwrap_or(i64::MAX)
-    }
-
-    fn frees_state(&self, watermark_after: i64) -> bool {
-        let late_at = self.job.late_at(watermark_after);
-        self.operator.has_due(late_at, late_at)
-    }
-
-    /// True if so much ends that the state may be too large for a moment.
-    fn relieves_state(&self, watermark_after: i64) -> bool {
-        let state_bytes_max = self.config.state_bytes_max;
-        // Where windows overlap, nearly every batch ends one, and that frees little. Flows drop
-        // their records just as slowly.
-        let bytes_max = match self.job.windows().has_overlaps() || self.job.sends_events() {
-            true => state_bytes_max.saturating_add(state_bytes_max / 4),
-            false => usize::MAX,
-        };
-        let size = self.operator.size();
-        size.bytes <= bytes_max
-            && size.exceeded(self.limits).is_none()
-            && self.frees_state(watermark_after)
-    }
-
-    fn check_state_bytes(&self, has_rows: bool, watermark_after: i64) -> Result<(), MergeError> {
-        let size = self.operator.size();
-        let state_bytes_max = self.config.state_bytes_max;
-        let fits = size.bytes <= state_bytes_max && size.exceeded(self.limits).is_none();
-        if fits || !has_rows || self.relieves_state(watermark_after) {
-            return Ok(());
-        }
-        Err(MergeError::StateFull {
-            internal_partition: self.internal_partition,
-            size,
-        })
     }
 }
 

@@ -11,7 +11,7 @@ use crate::compiled::alert::{Rules, Usual};
 use crate::compiled::flow::Written;
 use crate::query::declaration::Limits;
 use crate::types::codec::CodecError;
-use crate::windowing::accumulator::Accumulator;
+use crate::windowing::accumulator::{Accumulator, Position};
 use crate::windowing::partial::{Event, RowBytes, SourceRecord};
 use crate::windowing::window::Window;
 
@@ -128,6 +128,12 @@ pub trait Reporter {
     /// True if the next reports must wait. So many were made in this call, with results or without.
     fn is_full(&self, reports: usize) -> bool;
 
+    /// False if the state has grown so much that the next reports must wait. An operator whose
+    /// state can multiply within a report asks after each step.
+    fn has_room(&self, _size: StateSize) -> bool {
+        true
+    }
+
     /// See [`crate::compiled::job::Job::keeps_latest_only`].
     fn keeps_latest_only(&self) -> bool;
 
@@ -142,6 +148,11 @@ pub trait Reporter {
 
     /// Writes a record of a flow.
     fn write_single(&mut self, written: Written);
+
+    /// Like [`Reporter::write_single`], with the source record that a dead letter would name.
+    fn write_result_of(&mut self, _source: Position, written: Written) {
+        self.write_single(written);
+    }
 
     /// Takes back a record that a flow has written.
     ///

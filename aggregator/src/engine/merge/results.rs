@@ -3,16 +3,24 @@
 use bytes::{Bytes, BytesMut};
 use streamgauge_protocol::partitioner::partition_for_key;
 
-use super::operator::{Operator, Report, Reported, Reporter};
+use super::budget::Amount;
+use super::operator::{Operator, Report, Reported, Reporter, StateSize};
 use super::{DeadLetterRecord, MergeObserved, Merger, MergerCounters, Outputs, ResultRecord};
 use crate::compiled::flow::Written;
 use crate::compiled::job::{Job, ResultText};
 use crate::engine::version::Scope;
+use crate::windowing::accumulator::Position;
 use crate::windowing::partial::{DeadLetter, SourceRecord};
 use crate::windowing::window::Window;
 
 /// Results without a key change their partition after so many, which keeps batches large.
 const KEYLESS_RUN: u64 = 256;
+
+/// The headers of a batch and of its only record, at most.
+const RECORD_OVERHEAD_BYTES: usize = 96;
+
+const TOO_LARGE: &str =
+    "the result is larger than max.message.bytes of the derived topic; raise that config";
 
 /// See the top of this file.
 pub(super) struct Results<'a, J> {
@@ -23,6 +31,8 @@ pub(super) struct Results<'a, J> {
     observed: &'a mut MergeObserved,
     sequences: &'a mut [u64],
     results_max: usize,
+    result_bytes_max: usize,
+    room: Amount,
     text: ResultText,
     blocks: Blocks,
 }
@@ -41,6 +51,8 @@ impl<J: Job> Merger<J> {
             observed: &mut self.observed,
             sequences: &mut self.sequences,
             results_max: self.config.results_max,
+            result_bytes_max: self.result_bytes_max,
+            room: self.budget.room,
             text: ResultText::default(),
             blocks: Blocks::default(),
         };
@@ -49,18 +61,66 @@ impl<J: Job> Merger<J> {
 }
 
 impl<J: Job> Results<'_, J> {
-    fn write(&mut self, group_key: &str, window: Window, value: Option<Bytes>) {
+    fn write(&mut self, group_key: &str, key: Bytes, window: Window, value: Option<Bytes>) {
         let (target, sequence) = self.number(Some(group_key.as_bytes()));
         self.outputs.bytes += value.as_ref().map_or(0, Bytes::len);
-        let key = self.job.write_result_key(group_key, window, &mut self.text);
         self.outputs.results.push(ResultRecord {
-            key: Some(self.blocks.copy(key)),
+            key: Some(key),
             value,
             headers: Vec::new(),
             timestamp: window.max_timestamp(),
             target,
             sequence,
         });
+    }
+
+    fn result_key(&mut self, group_key: &str, window: Window) -> Bytes {
+        let key = self.job.write_result_key(group_key, window, &mut self.text);
+        self.blocks.copy(key)
+    }
+
+    fn push(&mut self, written: Written) {
+        let (target, sequence) = self.number(written.key.as_deref());
+        self.outputs.bytes += written.value.len() + written.key.as_ref().map_or(0, Vec::len);
+        self.outputs.results.push(ResultRecord {
+            key: written.key.map(Bytes::from),
+            value: Some(written.value.into()),
+            headers: written.headers,
+            timestamp: written.timestamp,
+            target,
+            sequence,
+        });
+    }
+
+    /// Returns false, and writes a dead letter, if the derived topic cannot take a result.
+    #[inline]
+    fn admit(
+        &mut self,
+        source: Position,
+        key: Option<&[u8]>,
+        value: &[u8],
+        of_headers: usize,
+    ) -> bool {
+        let bytes = key.map_or(0, <[u8]>::len) + value.len() + of_headers;
+        let fits = bytes + RECORD_OVERHEAD_BYTES <= self.result_bytes_max;
+        if !fits {
+            let record = SourceRecord::at(source, Vec::new());
+            self.dead_letter(
+                TOO_LARGE.to_owned(),
+                record.with_truncated(key, Some(value), bytes),
+            );
+        }
+        fits
+    }
+
+    fn dead_letter(&mut self, reason: String, record: SourceRecord) {
+        self.outputs.bytes += record.value.as_ref().map_or(0, Bytes::len);
+        self.outputs.dead_letters.push(DeadLetterRecord {
+            letter: DeadLetter { reason, record },
+            is_from_merge: true,
+            sequence: self.counters.dead_letters,
+        });
+        self.counters.dead_letters += 1;
     }
 
     /// Chooses the target of the next result, and its sequence number there.
@@ -83,6 +143,10 @@ impl<J: Job> Reporter for Results<'_, J> {
 
     fn is_full(&self, reports: usize) -> bool {
         reports >= self.results_max || self.outputs.is_full(self.results_max)
+    }
+
+    fn has_room(&self, size: StateSize) -> bool {
+        self.room.holds(size)
     }
 
     fn keeps_latest_only(&self) -> bool {
@@ -115,41 +179,56 @@ impl<J: Job> Reporter for Results<'_, J> {
         if value.is_none() && !before.is_shown {
             return before;
         }
+        let key = self.result_key(report.group_key, window);
+        // A revision that is too large takes back the result before it, which is outdated.
+        let source = no_source(window.max_timestamp());
+        let value = value.filter(|value| self.admit(source, Some(&key), value, 0));
+        if value.is_none() && !before.is_shown {
+            return before;
+        }
         let reported = Reported {
             results: before.results.saturating_add(1),
             is_shown: value.is_some(),
         };
-        self.write(report.group_key, window, value);
+        self.write(report.group_key, key, window, value);
         reported
     }
 
     fn retract(&mut self, group_key: &str, window: Window) {
-        self.write(group_key, window, None);
+        let key = self.result_key(group_key, window);
+        self.write(group_key, key, window, None);
     }
 
+    /// These are the state changes of alerts, which must arrive whatever their size.
     fn write_record(&mut self, key: Vec<u8>, window: Window, value: Vec<u8>) {
-        self.write_single(Written {
-            key: Some(key),
-            value,
-            headers: Vec::new(),
-            timestamp: window.max_timestamp(),
-        });
+        if self.scope.times.contains(&window.max_timestamp()) {
+            self.push(Written {
+                key: Some(key),
+                value,
+                headers: Vec::new(),
+                timestamp: window.max_timestamp(),
+            });
+        }
     }
 
     fn write_single(&mut self, written: Written) {
-        if !self.scope.times.contains(&written.timestamp) {
-            return;
+        self.write_result_of(no_source(written.timestamp), written);
+    }
+
+    fn write_result_of(&mut self, source: Position, written: Written) {
+        let headers = written.headers.iter();
+        let headers =
+            headers.map(|(name, value)| name.len() + value.as_ref().map_or(0, Bytes::len) + 2);
+        if self.scope.times.contains(&written.timestamp)
+            && self.admit(
+                source,
+                written.key.as_deref(),
+                &written.value,
+                headers.sum(),
+            )
+        {
+            self.push(written);
         }
-        let (target, sequence) = self.number(written.key.as_deref());
-        self.outputs.bytes += written.value.len() + written.key.as_ref().map_or(0, Vec::len);
-        self.outputs.results.push(ResultRecord {
-            key: written.key.map(Bytes::from),
-            value: Some(written.value.into()),
-            headers: written.headers,
-            timestamp: written.timestamp,
-            target,
-            sequence,
-        });
     }
 
     fn write_tombstone(&mut self, key: &[u8], timestamp: i64) {
@@ -166,23 +245,25 @@ impl<J: Job> Reporter for Results<'_, J> {
     }
 
     fn unreadable(&mut self, reason: String, record: SourceRecord) {
-        if !self
+        if self
             .scope
             .answers_for_unreadable(record.source_partition, record.offset)
         {
-            return;
+            self.dead_letter(reason, record);
         }
-        self.outputs.bytes += record.value.as_ref().map_or(0, Bytes::len);
-        self.outputs.dead_letters.push(DeadLetterRecord {
-            letter: DeadLetter { reason, record },
-            is_from_merge: true,
-            sequence: self.counters.dead_letters,
-        });
-        self.counters.dead_letters += 1;
     }
 
     fn observed(&mut self) -> Option<&mut MergeObserved> {
         Some(self.observed)
+    }
+}
+
+/// Stands for the source record of a result that has no single one.
+fn no_source(event_time: i64) -> Position {
+    Position {
+        event_time,
+        partition: -1,
+        offset: -1,
     }
 }
 

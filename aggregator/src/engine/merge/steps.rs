@@ -10,9 +10,10 @@ use super::operator::{Added, Due};
 use super::{LateRecord, MergeError, Merger, Outputs};
 use crate::compiled::job::Job;
 use crate::types::codec::CodecError;
+use crate::windowing::accumulator::Position;
 use crate::windowing::partial::{Event, LateCandidate, RowBytes, RowTime, SourceRecord, Straggler};
 use crate::windowing::watermark::WATERMARK_MIN;
-use crate::windowing::window::Window;
+use crate::windowing::window::{Window, WindowAssigner};
 
 /// See the top of this file.
 #[derive(Debug)]
@@ -21,6 +22,8 @@ pub(crate) enum Step {
     Advance(i64),
     Report(Due),
     Row(Row),
+    /// An event that is stored once for each of its windows.
+    Event(Position, Box<[u8]>),
     Straggler(Straggler),
     Candidate {
         row: Row,
@@ -58,6 +61,22 @@ impl Row {
 }
 
 impl Step {
+    pub fn event(event: &Event<'_>) -> Step {
+        Step::Event(event.position, event.payload.into())
+    }
+
+    /// A generous estimate of the state that the step's own row becomes.
+    pub fn bytes(&self) -> usize {
+        let encoded = match self {
+            Step::Row(row) | Step::Candidate { row, .. } => {
+                row.group.len() + row.accumulators.len()
+            }
+            Step::Straggler(straggler) => straggler.payload.len(),
+            Step::Advance(_) | Step::Report(_) | Step::Event(..) => 0,
+        };
+        512 + 2 * encoded
+    }
+
     pub fn candidate(candidate: LateCandidate<'_>) -> Step {
         Step::Candidate {
             row: Row::new(&candidate.row),
@@ -74,7 +93,8 @@ impl<J: Job> Merger<J> {
         self.steps.is_empty()
     }
 
-    /// Makes the next outputs of the last batch.
+    /// Makes the next outputs of the last batch. Fails with [`MergeError::StateFull`] if the batch
+    /// has made the state too large.
     pub fn go_on(&mut self) -> Result<Outputs, MergeError> {
         let mut outputs = Outputs::default();
         self.take_steps(&mut outputs)?;
@@ -82,7 +102,11 @@ impl<J: Job> Merger<J> {
     }
 
     pub(super) fn take_steps(&mut self, outputs: &mut Outputs) -> Result<(), MergeError> {
+        if !self.is_done() {
+            self.begin_portion()?;
+        }
         while !outputs.is_full(self.config.results_max)
+            && self.budget.room.holds(self.operator.size())
             && let Some(step) = self.steps.pop_front()
         {
             let taken = match step {
@@ -103,6 +127,14 @@ impl<J: Job> Merger<J> {
                     Ok(())
                 }
                 Step::Row(row) => self.add_rows(&[row.bytes()]),
+                Step::Event(position, payload) => {
+                    let event = Event {
+                        position,
+                        follows_gap: false,
+                        payload: &payload,
+                    };
+                    self.add_on_time(&event, outputs)
+                }
                 Step::Candidate {
                     row,
                     event_time,
@@ -135,11 +167,29 @@ impl<J: Job> Merger<J> {
         Ok(())
     }
 
-    pub(super) fn add_event(
+    /// True for the records of a join in overlapping windows, which multiply when they are added.
+    pub(super) fn is_in_many_windows(&self, event: &Event<'_>) -> bool {
+        self.job.flow().is_some_and(|flow| {
+            let overlap = flow
+                .join_windows
+                .as_ref()
+                .is_some_and(WindowAssigner::has_overlaps);
+            overlap && !flow.is_table(event.position.partition)
+        })
+    }
+
+    /// Adds an event that combine has found to be on time.
+    pub(super) fn add_on_time(
         &mut self,
         event: &Event<'_>,
         outputs: &mut Outputs,
-    ) -> Result<Added, CodecError> {
+    ) -> Result<(), CodecError> {
+        let added = self.add_event(event, outputs)?;
+        self.counters.rows_for_closed_windows += u64::from(added != Added::Counted);
+        Ok(())
+    }
+
+    fn add_event(&mut self, event: &Event<'_>, outputs: &mut Outputs) -> Result<Added, CodecError> {
         let late_at = self.late_at();
         let (operator, mut results) = self.reporting(outputs);
         operator.add_event(event, late_at, &mut results)

@@ -371,10 +371,11 @@ impl Sink for Cells<'_> {
     }
 }
 
+pub(crate) const SMALL_RECORD_BYTES: usize = 512;
+
 /// True if the record is so large that the memory which aggregates keep of it must be counted.
 #[inline]
 pub(crate) fn is_large(record: &RecordRef<'_>) -> bool {
-    const SMALL_RECORD_BYTES: usize = 512;
     let length = |part: Option<&[u8]>| part.map_or(0, <[u8]>::len);
     length(record.key) + length(record.value) > SMALL_RECORD_BYTES
         || record.headers.declared_count() > 0

@@ -180,6 +180,8 @@ pub struct Row<'a> {
     pub(crate) bad_values_are_null: bool,
     /// The number of values that became NULL that way since the caller last took it.
     pub(crate) bad_values: Counter,
+    /// The bytes of computed texts that the expression being evaluated holds.
+    pub(crate) held_bytes: Counter,
     /// The record's key as `key_format` reads it; `None` without that setting.
     pub(crate) key: Option<Value<'static>>,
     /// True if the JSON that was decoded last is not valid as it is. See [`repaired`].
@@ -233,6 +235,7 @@ impl<'a> Row<'a> {
             bad_values_are_null: self.bad_values_are_null,
             bad_values: self.bad_values,
             key: None,
+            held_bytes: Counter::default(),
             has_faults: false,
             value_as_json: None,
             layouts: self.layouts.after_clearing(),

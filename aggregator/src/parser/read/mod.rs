@@ -27,6 +27,7 @@ use crate::query::declaration::{
     COLUMNS_MAX, Column, DECLARATION_BYTES_MAX, Dashboard, Declaration, SideTopic, Text,
     WindowKind, is_column_name, path,
 };
+use crate::query::expression::SharedRegexBudget;
 use crate::types::diagnostic::{Diagnostic, did_you_mean};
 use crate::windowing::emission::Emission;
 use query::Query;
@@ -121,6 +122,7 @@ pub(super) fn parse(written: &str, file: &str) -> Result<Documents, Vec<Diagnost
             }
             continue;
         }
+        let _budget = SharedRegexBudget::begin();
         reader.needs_level_31 = written.len() != text.len();
         let Some(mut declaration) = reader.declaration(&document.root, own_text) else {
             continue;

@@ -46,6 +46,9 @@ pub use window::{Window, WindowKind};
 
 /// The longest declaration file, in bytes.
 pub const DECLARATION_BYTES_MAX: usize = 256 * 1024;
+/// The longest declaration of one job, in bytes. It is a topic config, and so a string of Kafka's
+/// protocol.
+pub const JOB_BYTES_MAX: usize = i16::MAX as usize;
 /// The default of `time.idle_timeout`, in milliseconds.
 pub const IDLE_TIMEOUT_MS: i64 = 10_000;
 /// The default of `time.max_ahead`, in milliseconds.
@@ -295,6 +298,18 @@ impl Default for Time {
 }
 
 impl Declaration {
+    /// Fails if the declaration is too long for a topic config.
+    pub fn check_length(&self) -> Result<(), String> {
+        match self.text.len() {
+            ..=JOB_BYTES_MAX => Ok(()),
+            bytes => Err(format!(
+                "the declaration of '{}' has {bytes} bytes, and the limit is {JOB_BYTES_MAX}; \
+                 shorten its comments, or split the job",
+                self.topic
+            )),
+        }
+    }
+
     /// The topics that the job reads: `from`, then those of its joins.
     pub fn sources(&self) -> impl Iterator<Item = &Source> {
         std::iter::once(&self.from).chain(self.join.iter().map(|join| &join.source))

@@ -7,11 +7,13 @@ use super::compute::{arithmetic, cast};
 use super::function::{Function, append_text};
 use super::{Arithmetic, Comparison, EvaluationError, Expression, LikePattern, LikeStep, Node};
 use crate::formats::decode::{Field, Row, text_or_bytes};
+use crate::types::bounds::ROW_BYTES_MAX;
 use crate::types::value::{Value, nearest_double};
 
 impl Expression {
     /// The value for a row. Text borrows from the row or the expression wherever it can.
     pub fn evaluate<'r>(&'r self, row: &'r Row<'_>) -> Result<Value<'r>, EvaluationError> {
+        row.held_bytes.set(0);
         evaluate(&self.node, row)
     }
 
@@ -25,18 +27,20 @@ impl Expression {
     ) -> Result<T, EvaluationError> {
         match in_place(&self.node, row) {
             Some(value) => Ok(look(value)),
-            None => Ok(look(&evaluate(&self.node, row)?)),
+            None => Ok(look(&self.evaluate(row)?)),
         }
     }
 
     /// The result of a predicate: TRUE passes, FALSE and NULL do not.
     pub fn evaluate_predicate(&self, row: &Row<'_>) -> Result<bool, EvaluationError> {
+        row.held_bytes.set(0);
         Ok(truth(&self.node, row)? == Some(true))
     }
 
     /// True if the value is not NULL. Objects and arrays count as present, although they have no
     /// value of their own.
     pub fn is_present(&self, row: &Row<'_>) -> Result<bool, EvaluationError> {
+        row.held_bytes.set(0);
         Ok(!is_null(&self.node, row)?)
     }
 }
@@ -63,7 +67,51 @@ fn or_null<T>(
 }
 
 fn evaluate<'r>(node: &'r Node, row: &'r Row<'_>) -> Result<Value<'r>, EvaluationError> {
-    or_null(try_evaluate(node, row), Value::Null, row)
+    let held = row.held_bytes.get();
+    let mut value = try_evaluate(node, row);
+    // The operands are dropped. The caller holds the value while it evaluates its other operands.
+    row.held_bytes.set(held);
+    if let Ok(
+        Value::String(Cow::Owned(text))
+        | Value::List(Cow::Owned(text))
+        | Value::Object(Cow::Owned(text)),
+    ) = &value
+        && let Err(error) = hold(text.len(), row)
+    {
+        value = Err(error);
+    }
+    or_null(value, Value::Null, row)
+}
+
+/// Counts the bytes of a computed text, unless they exceed the limit.
+fn hold(bytes: usize, row: &Row<'_>) -> Result<(), EvaluationError> {
+    let held = row.held_bytes.get().saturating_add(bytes as u64);
+    if held > ROW_BYTES_MAX as u64 {
+        return Err(error(
+            "expression",
+            "its texts are longer than 16 MiB together",
+        ));
+    }
+    row.held_bytes.set(held);
+    Ok(())
+}
+
+/// Concatenates the parts. The result is NULL if one of them is.
+fn concat<'v>(
+    parts: impl Iterator<Item = Result<Value<'v>, EvaluationError>>,
+    row: &Row<'_>,
+) -> Result<Value<'static>, EvaluationError> {
+    let (held, mut text) = (row.held_bytes.get(), String::new());
+    for part in parts {
+        let part = part?;
+        if part.is_null() {
+            return Ok(Value::Null);
+        }
+        row.held_bytes.set(held);
+        hold(text.len() + part.payload_bytes(), row)?;
+        append_text(&part, &mut text);
+    }
+    Ok(Value::String(Cow::Owned(text)))
 }
 
 /// The value of a field or a literal, where it lies.
@@ -140,16 +188,7 @@ fn try_evaluate<'r>(node: &'r Node, row: &'r Row<'_>) -> Result<Value<'r>, Evalu
             Value::Double(value) => Value::Double(-value),
             value => arithmetic(Arithmetic::Subtract, &Value::Int(0), &value)?,
         },
-        Node::Concat(parts) => {
-            let mut text = String::new();
-            for part in parts {
-                match evaluate(part, row)? {
-                    Value::Null => return Ok(Value::Null),
-                    value => append_text(&value, &mut text),
-                }
-            }
-            Value::String(Cow::Owned(text))
-        }
+        Node::Concat(parts) => concat(parts.iter().map(|part| evaluate(part, row)), row)?,
         Node::Case {
             operand,
             branches,
@@ -177,12 +216,16 @@ fn try_evaluate<'r>(node: &'r Node, row: &'r Row<'_>) -> Result<Value<'r>, Evalu
             let (function, first, second) = &**call;
             function.apply(&*operand(first, row)?, &*operand(second, row)?)?
         }
-        Node::Call(function, arguments) => function.apply(
-            arguments
-                .iter()
-                .map(|argument| evaluate(argument, row))
-                .collect::<Result<_, _>>()?,
-        )?,
+        Node::Call(function, arguments) => {
+            let arguments = arguments.iter().map(|argument| evaluate(argument, row));
+            let held = row.held_bytes.get();
+            let arguments: Vec<_> = arguments.collect::<Result<_, _>>()?;
+            row.held_bytes.set(held);
+            match function {
+                Function::Concat => concat(arguments.into_iter().map(Ok), row)?,
+                _ => function.apply(arguments)?,
+            }
+        }
     })
 }
 
@@ -243,7 +286,10 @@ fn chosen<'n>(
 
 /// A truth value: `None` is SQL's UNKNOWN.
 fn truth(node: &Node, row: &Row<'_>) -> Result<Option<bool>, EvaluationError> {
-    or_null(try_truth(node, row), None, row)
+    let held = row.held_bytes.get();
+    let truth = try_truth(node, row);
+    row.held_bytes.set(held);
+    or_null(truth, None, row)
 }
 
 fn try_truth(node: &Node, row: &Row<'_>) -> Result<Option<bool>, EvaluationError> {

@@ -37,8 +37,8 @@ pub(crate) use compile::{is_bare_name, parse, returning};
 
 use crate::formats::decode::naming::TimeField;
 use crate::types::value::Value;
-pub(crate) use function::Function;
 use function::Prepared;
+pub(crate) use function::{Function, SharedRegexBudget};
 pub use function::{Signature, scalar_functions};
 
 /// The longest text of an expression, in bytes.

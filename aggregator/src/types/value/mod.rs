@@ -65,6 +65,16 @@ pub enum ValueCodecError {
 }
 
 impl<'a> Value<'a> {
+    /// The length of a text, a list, an object or bytes. 0 for the values of a fixed size.
+    #[inline]
+    pub(crate) fn payload_bytes(&self) -> usize {
+        match self {
+            Value::String(text) | Value::List(text) | Value::Object(text) => text.len(),
+            Value::Bytes(bytes) => bytes.len(),
+            _ => 0,
+        }
+    }
+
     pub fn is_null(&self) -> bool {
         matches!(self, Value::Null)
     }

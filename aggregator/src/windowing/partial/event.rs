@@ -6,6 +6,7 @@ use super::{
     KIND_EVENTS, KIND_STRAGGLER, PartialBatchBuilder, ROWS_RECORD_BYTES, SourceRecord,
     put_source_record, read_source_record,
 };
+use crate::types::bounds::TRUNCATED_BYTES;
 use crate::types::codec::{CodecError, Reader, put_bool, put_bytes, put_signed};
 use crate::windowing::accumulator::Position;
 
@@ -111,6 +112,25 @@ impl SourceRecord {
             key: None,
             value: Some(value.into()),
             headers: Vec::new(),
+        }
+    }
+
+    /// Takes only the beginnings of the key and the value of a record that has `bytes` in all. The
+    /// header `streamgauge.truncated` has that size.
+    pub(crate) fn with_truncated(
+        self,
+        key: Option<&[u8]>,
+        value: Option<&[u8]>,
+        bytes: usize,
+    ) -> SourceRecord {
+        let beginning =
+            |part: &[u8]| Bytes::copy_from_slice(&part[..part.len().min(TRUNCATED_BYTES)]);
+        let name = Bytes::from_static(b"streamgauge.truncated");
+        SourceRecord {
+            key: key.map(beginning),
+            value: value.map(beginning),
+            headers: vec![(name, Some(bytes.to_string().into()))],
+            ..self
         }
     }
 }

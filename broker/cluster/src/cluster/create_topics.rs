@@ -1,10 +1,13 @@
 //! Creates topics on the controller: checks their configs and declarations, places their replicas,
 //! and waits until they have leaders.
 
+use std::collections::BTreeMap;
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use streamgauge_aggregator::check::{SourceTopic, check_aggregation};
+use streamgauge_aggregator::check::{SourceTopic, check_aggregation, parse};
+use streamgauge_aggregator::cycle::check_cycles;
 use streamgauge_aggregator::version::Offsets;
 use streamgauge_config::{AGGREGATION, BrokerConfig, BrokerLayers, TopicConfig};
 use streamgauge_protocol::error::ErrorCode;
@@ -133,6 +136,25 @@ pub fn declaration_of(image: &Image, topic: &str) -> SourceTopic {
     })
 }
 
+/// Fails if the declaration would close a cycle of jobs. `changed` has the declarations, by topic,
+/// that the same request has changed before.
+pub fn check_job_cycles(
+    image: &Image,
+    changed: &BTreeMap<String, String>,
+    declaration: &str,
+) -> Result<(), String> {
+    let Ok(job) = parse(declaration) else {
+        return Ok(());
+    };
+    let others = image.topics().filter_map(|topic| {
+        let text = changed
+            .get(&topic.name)
+            .or(topic.configs.get(AGGREGATION))?;
+        Some((topic.name.as_str(), text.as_str()))
+    });
+    check_cycles(&job, &others.collect::<Vec<_>>())
+}
+
 /// A derived topic is created only if its declaration can run.
 fn check_declaration(image: &Image, config: &BrokerConfig, topic: &Topic) -> Result<(), Refusal> {
     let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
@@ -141,7 +163,8 @@ fn check_declaration(image: &Image, config: &BrokerConfig, topic: &Topic) -> Res
     check_aggregation(&topic.name, None, declared, partitions, find)
         .and_then(|()| check_job_level(image, &topic.configs))
         .and_then(|()| match declared {
-            Some(text) => check_source_times(image, config, &topic.name, text),
+            Some(text) => check_source_times(image, config, &topic.name, text)
+                .and_then(|()| check_job_cycles(image, &BTreeMap::new(), text)),
             None => Ok(()),
         })
         .map_err(|reason| Refusal::new(ErrorCode::InvalidConfig, reason))

@@ -2,7 +2,7 @@
 
 use streamgauge_aggregator::check::compile_over;
 use streamgauge_aggregator::declaration::{self, Declaration, ResultFormat};
-use streamgauge_config::{AGGREGATION, AGGREGATION_PAUSED, ConfigMap};
+use streamgauge_config::{AGGREGATION, AGGREGATION_PAUSED, AGGREGATION_PAUSED_REASON, ConfigMap};
 
 use super::create_topics::declaration_of;
 use crate::controller::image::Image;
@@ -19,6 +19,8 @@ pub fn check_job_level(image: &Image, configs: &ConfigMap) -> Result<(), String>
     let mut jobs = declared.iter().flatten();
     let needed = if jobs.clone().any(|job| needs_level_31(image, job)) {
         Format::Upserts
+    } else if configs.contains_key(AGGREGATION_PAUSED_REASON) {
+        Format::JobLimits
     } else if configs.contains_key(AGGREGATION_PAUSED) || jobs.any(needs_level_30) {
         Format::NewerJobs
     } else {

@@ -3,6 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 use streamgauge_aggregator::version::Step;
+use streamgauge_config::{AGGREGATION_PAUSED, AGGREGATION_PAUSED_REASON};
 use streamgauge_process::ids::base64;
 use streamgauge_protocol::error::ErrorCode;
 use uuid::Uuid;
@@ -40,6 +41,12 @@ pub enum Command {
         version: u32,
         epoch: u64,
         step: Step,
+    },
+    /// Pauses a job that may have crashed a broker.
+    PauseJob {
+        #[serde(with = "base64")]
+        topic_id: Uuid,
+        reason: String,
     },
     /// The partition's group has reached the members of the assignment with this epoch.
     PartitionSettled {
@@ -164,6 +171,15 @@ pub fn decide(image: &Image, command: Command) -> (Vec<MetadataRecord>, CommandA
                 (Vec::new(), CommandAnswer::refused(refusal))
             }
         },
+        Command::PauseJob { topic_id, reason } => {
+            let record = image.topic_by_id(topic_id).map(|topic| {
+                let mut configs = topic.configs.clone();
+                configs.insert(AGGREGATION_PAUSED.to_owned(), "true".to_owned());
+                configs.insert(AGGREGATION_PAUSED_REASON.to_owned(), reason);
+                MetadataRecord::TopicConfigs { topic_id, configs }
+            });
+            (record.into_iter().collect(), CommandAnswer::Done)
+        }
         Command::PartitionSettled {
             topic_id,
             partition,

@@ -11,7 +11,7 @@
 //! |---|---|---|
 //! | 29 | 4.2-IV1 | everything before there were levels |
 //! | 30 | 4.3-IV0 | metadata snapshots, compaction, client metrics, security, witnesses, journals |
-//! | 31 | 4.4-IV0 | jobs over revised results; lists, line formats, time formats, more functions |
+//! | 31 | 4.4-IV0 | jobs over revised results; more formats and functions; limits on results |
 
 use std::collections::BTreeMap;
 
@@ -58,6 +58,8 @@ pub enum Format {
     /// Versions of jobs with upserts, past resets or the offsets of `latest`; declarations with
     /// fields, formats or functions that brokers of level 30 refuse.
     Upserts,
+    /// The limit on the size of results in a job's internal topic; jobs that a broker has paused.
+    JobLimits,
 }
 
 impl Format {
@@ -72,7 +74,7 @@ impl Format {
             | Self::NewerJobs
             | Self::Journal
             | Self::Witness => 30,
-            Self::Upserts => 31,
+            Self::Upserts | Self::JobLimits => 31,
         }
     }
 }

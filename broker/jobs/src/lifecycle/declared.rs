@@ -7,6 +7,7 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use streamgauge_aggregator::check::compile_rules;
+use streamgauge_aggregator::cycle::check_cycles;
 use streamgauge_aggregator::declaration::{
     DECLARATION_BYTES_MAX, Dashboard, Declaration, Documents,
 };
@@ -100,6 +101,16 @@ impl Declared {
     }
 
     fn add(&mut self, file: &str, declaration: Declaration) {
+        let known = self
+            .declarations
+            .iter()
+            .map(|(_, known)| (&*known.topic, &*known.text));
+        let checked = declaration.check_length();
+        if let Err(reason) =
+            checked.and_then(|()| check_cycles(&declaration, &known.collect::<Vec<_>>()))
+        {
+            return self.mistakes.push(format!("{file}: {reason}"));
+        }
         let topic = &declaration.topic;
         let mut known = self.declarations.iter();
         match known.find(|(_, known)| known.topic == *topic) {

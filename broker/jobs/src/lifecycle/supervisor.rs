@@ -502,7 +502,9 @@ impl Supervisor {
                 return;
             }
             NotYet::Paused => {
-                let reason = format!("it is paused; to go on: streamgauge job resume {name}");
+                let reason = self.cluster.pause_reason(name).unwrap_or_else(|| {
+                    format!("it is paused; to go on: streamgauge job resume {name}")
+                });
                 // Nobody looks at the sources now, so their lag is not known.
                 status.update(|status| status.sources.clear());
                 (

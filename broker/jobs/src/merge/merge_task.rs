@@ -30,11 +30,13 @@ use crate::config::Clock;
 use crate::error::JobError;
 use crate::partitions::cluster::JobCluster;
 use crate::partitions::log::{JobLog, LogError};
+use crate::safeguards::budget::Share;
+use crate::safeguards::crashes::Activity;
 use crate::source::schemas::ResultSchema;
 use crate::state::checkpoint::{CheckpointPolicy, Checkpoints};
 use crate::state::internal::{CheckpointMeta, Entry, Fence, StartMark, classify};
 use crate::state::scan::{Found, scan};
-use crate::status::limits::{LimitStatus, full_state};
+use crate::status::limits::{BrokerLimits, LimitStatus, full_state};
 use crate::status::requests::UsualQuestion;
 use crate::status::{MergeStatus, RecordExample};
 
@@ -42,6 +44,9 @@ const READ_BYTES_MAX: usize = 256 * 1024;
 /// Applying pauses while a checkpoint needs more memory than this, because its groups change faster
 /// than it is written.
 const CHECKPOINT_BYTES_MAX: usize = 16 << 20;
+
+/// How often a task that waits for memory checks whether other jobs have freed some.
+const BUDGET_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Between two tries to put the task's own rules in force.
 const RULES_PAUSE: Duration = Duration::from_secs(1);
@@ -84,8 +89,12 @@ struct Running {
     live_from: i64,
     fence: Fence,
     waiting: Vec<(i64, oneshot::Sender<MergeState>)>,
-    /// Set while the state is full.
+    /// Set while the state is too large for the next batch.
     pause: Option<Pause>,
+    /// True while the state is too large for the rest of the last batch.
+    is_interrupted: bool,
+    share: Share,
+    activity: Arc<Activity>,
     /// Batches below this offset are applied even if the state is full, because the last of them
     /// ends a window.
     relief_at: i64,
@@ -100,7 +109,7 @@ struct Running {
 
 /// The next batch is applied once the limit is another one, or a later batch ends a window.
 struct Pause {
-    state_bytes_max: usize,
+    limits: BrokerLimits,
     /// No batch from the next one up to this offset ends a window.
     searched_to: i64,
     /// How far these batches lead, by source partition.
@@ -158,6 +167,7 @@ impl Running {
         let now_ms = (task.clock)();
         let log = Arc::clone(&task.log);
         let checkpoints = Checkpoints::new(task.policy, log, found.chain.as_ref(), now_ms);
+        let activity = task.cluster.crash_detector().activity(&task.plan.topic);
         let mut rules = None;
         let (mut merger, checkpoint) = match found.chain {
             Some(chain) => {
@@ -167,16 +177,15 @@ impl Running {
                     plan = task.plan_of(&checkpoint.start)?;
                     rules = Some(checkpoint.start.clone());
                 }
-                let merger = Merger::restore(
-                    plan,
-                    task.internal_partition,
-                    task.config,
-                    chain.into_snapshots(),
-                )
-                .map_err(|error| match error {
-                    SnapshotError::Level(error) => JobError::level(&task.plan.topic, error),
-                    error => JobError::Permanent(error.to_string()),
-                })?;
+                let partition = task.internal_partition;
+                let restore =
+                    || Merger::restore(plan, partition, task.config, chain.into_snapshots());
+                let merger = activity
+                    .during("restore", partition, checkpoint.state_offset, restore)
+                    .map_err(|error| match error {
+                        SnapshotError::Level(error) => JobError::level(&task.plan.topic, error),
+                        error => JobError::Permanent(error.to_string()),
+                    })?;
                 (merger, Some(checkpoint))
             }
             None => {
@@ -214,6 +223,8 @@ impl Running {
             .map(|checkpoint| *checkpoint.fence)
             .unwrap_or_default();
         merger.set_scope(fence.scope.clone());
+        // The merger's own plan may be that of earlier alert rules.
+        merger.set_limits(task.limits);
         Ok(Running {
             fence,
             live_from: task.log.stable_offset(),
@@ -223,6 +234,9 @@ impl Running {
             position,
             waiting: Vec::new(),
             pause: None,
+            is_interrupted: false,
+            share: task.cluster.state_budget().join(&task.plan.topic),
+            activity,
             relief_at: 0,
             rules,
             changing_rules: None,
@@ -248,6 +262,7 @@ impl Running {
             self.answer_requests();
             self.publish();
             let state_bytes = self.merger.state_size().bytes;
+            self.share.set(state_bytes);
             if self.merger.is_done() && self.checkpoints.is_due(state_bytes, (self.task.clock)()) {
                 self.begin_checkpoint().await?;
             }
@@ -280,6 +295,7 @@ impl Running {
                 () = std::future::ready(()), if progressed => {}
                 () = notify.notified() => {}
                 Ok(()) = settings.changed() => {}
+                () = tokio::time::sleep(BUDGET_INTERVAL), if self.pause.is_some() || self.is_interrupted => {}
                 () = tokio::time::sleep(due), if self.checkpoints.is_wanted() && !self.checkpoints.is_writing() => {}
             }
         }
@@ -302,9 +318,9 @@ impl Running {
         {
             return Ok(false);
         }
-        let state_bytes_max = self.task.cluster.state_bytes_max();
+        let limits = self.update_limits();
         if let Some(pause) = &self.pause
-            && pause.state_bytes_max == state_bytes_max
+            && !limits.supersedes(pause.limits)
         {
             let searched_to = pause.searched_to;
             return match searched_to < end {
@@ -323,17 +339,18 @@ impl Running {
             if let Entry::Fence(fence) = &entry {
                 self.take_fence(fence)?;
             }
-            if matches!(entry, Entry::Partials { epoch } if epoch >= self.fence.epoch) {
-                // The merger's own plan may be that of earlier alert rules.
-                self.merger.set_limits(self.task.limits);
-                let is_relieved = header.base_offset < self.relief_at;
-                self.merger.set_state_bytes_max(match is_relieved {
-                    true => usize::MAX,
-                    false => state_bytes_max,
-                });
+            if let Entry::Partials {
+                epoch,
+                result_bytes_max,
+            } = entry
+                && epoch >= self.fence.epoch
+            {
+                self.merger.set_result_bytes_max(result_bytes_max);
+                self.merger
+                    .set_relieved(header.base_offset < self.relief_at);
                 if !self.apply(header, batch)? {
                     self.pause = Some(Pause {
-                        state_bytes_max,
+                        limits,
                         searched_to: self.position,
                         covers: BTreeMap::new(),
                     });
@@ -373,12 +390,34 @@ impl Running {
         }
         pause.searched_to = next_offset;
         if next_offset >= end {
-            let partition = self.task.internal_partition;
-            let size = self.merger.state_size();
-            let reason = full_state(partition, size, self.task.limits, pause.state_bytes_max);
-            self.task.links.pauses.set(partition, Some(reason));
+            let limits = pause.limits;
+            self.show_full_state(limits);
         }
         Ok(true)
+    }
+
+    /// Gives the merger the limits that the broker has now.
+    fn update_limits(&mut self) -> BrokerLimits {
+        self.share.set(self.merger.state_size().bytes);
+        let of_all_jobs = self.task.cluster.memory_bytes_max();
+        let limits = BrokerLimits {
+            of_partition: self.task.cluster.state_bytes_max(),
+            of_all_jobs,
+            share: self.share.bytes_max(of_all_jobs),
+        };
+        self.merger.set_state_bytes_max(limits.bytes_max());
+        limits
+    }
+
+    fn show_full_state(&self, limits: BrokerLimits) {
+        let partition = self.task.internal_partition;
+        let reason = full_state(
+            partition,
+            self.merger.state_size(),
+            self.task.limits,
+            limits,
+        );
+        self.task.links.pauses.set(partition, Some(reason));
     }
 
     fn take_fence(&mut self, fence: &Fence) -> Result<(), JobError> {
@@ -442,19 +481,51 @@ impl Running {
     }
 
     /// Sends the next results of a batch that has very many. Returns false if others or a
-    /// checkpoint must be sent first.
+    /// checkpoint must be sent first, or if the state is full.
     fn send_more(&mut self) -> Result<bool, JobError> {
         if self.outputs.is_full() || self.merger.snapshot_bytes() >= CHECKPOINT_BYTES_MAX {
+            self.activity.end();
             return Ok(false);
         }
-        let more = self.merger.go_on();
-        self.send(more.map_err(|error| JobError::Retry(error.to_string()))?)?;
+        let limits = self.update_limits();
+        let outputs = match self.work(Merger::go_on) {
+            Ok(outputs) => outputs,
+            Err(MergeError::StateFull { .. }) => {
+                self.is_interrupted = true;
+                self.show_full_state(limits);
+                return Ok(false);
+            }
+            Err(error) => return Err(JobError::Retry(error.to_string())),
+        };
+        if std::mem::take(&mut self.is_interrupted) {
+            self.task
+                .links
+                .pauses
+                .set(self.task.internal_partition, None);
+        }
+        self.send(outputs)?;
         Ok(true)
+    }
+
+    /// Has the merger do a portion of a batch. The task is at work until the batch's last portion.
+    fn work(
+        &mut self,
+        portion: impl FnOnce(&mut Merger<Plan>) -> Result<Outputs, MergeError>,
+    ) -> Result<Outputs, MergeError> {
+        if !self.is_interrupted {
+            self.activity
+                .begin("merge", self.task.internal_partition, self.position);
+        }
+        let outputs = portion(&mut self.merger);
+        if outputs.is_err() || self.merger.is_done() {
+            self.activity.end();
+        }
+        outputs
     }
 
     /// Applies a batch. Returns false if the state is full.
     fn apply(&mut self, header: &BatchHeader, batch: &Bytes) -> Result<bool, JobError> {
-        let outputs = match self.merger.apply_batch(batch) {
+        let outputs = match self.work(|merger| merger.apply_batch(batch)) {
             Ok(outputs) => outputs,
             Err(MergeError::StateFull { .. }) => return Ok(false),
             Err(MergeError::Level(error)) => {
@@ -573,7 +644,13 @@ impl Running {
     /// twice.
     async fn finish(&mut self) -> Result<(), JobError> {
         while !self.merger.is_done() {
-            if !self.send_more()? {
+            if self.send_more()? {
+                // A batch may take very long, and the task is dropped if it does not end in time.
+                tokio::task::yield_now().await;
+            } else if self.is_interrupted {
+                // No checkpoint can begin within a batch. The next task replays it.
+                return self.write_checkpoint().await;
+            } else {
                 self.outputs.next_answer().await?;
                 self.write_checkpoint().await?;
             }

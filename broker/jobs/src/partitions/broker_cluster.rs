@@ -16,8 +16,8 @@ use streamgauge_cluster::controller::decide::NewTopic;
 use streamgauge_cluster::controller::image::{Image, Topic};
 use streamgauge_cluster::controller::levels::Format;
 use streamgauge_config::{
-    AGGREGATION, AGGREGATION_PAUSED, AGGREGATION_STATE_BYTES_MAX, BrokerLayers, TopicConfig,
-    dynamic_long,
+    AGGREGATION, AGGREGATION_MEMORY_BYTES_MAX, AGGREGATION_PAUSED, AGGREGATION_PAUSED_REASON,
+    AGGREGATION_STATE_BYTES_MAX, ALL_AGGREGATIONS_PAUSED, BrokerLayers, TopicConfig, dynamic_long,
 };
 use streamgauge_process::logging;
 use streamgauge_protocol::error::ErrorCode;
@@ -38,6 +38,8 @@ use super::cluster_log::{ClusterLog, PartitionPlace};
 use super::log::{Chunk, JobLog, LogError, NOT_STARTED};
 use super::partition_request::{self, Operation};
 use super::reader::PartitionReader;
+use crate::safeguards::budget::StateBudget;
+use crate::safeguards::crashes::CrashDetector;
 
 impl JobLog for PartitionHandle {
     fn append(&self, batch: Bytes) -> BoxFuture<'static, Result<i64, LogError>> {
@@ -229,6 +231,10 @@ pub struct BrokerCluster {
     catch_ups: AtomicU64,
     /// Locked during an attempt, so that all jobs which wait meanwhile share the next one.
     caught_up: Mutex<CaughtUp>,
+    /// The memory that the process may use, if that is known.
+    memory_bytes: Option<usize>,
+    budget: Arc<StateBudget>,
+    crashes: Arc<CrashDetector>,
 }
 
 #[derive(Default)]
@@ -244,6 +250,8 @@ const CONTROLLER_PATIENCE: Duration = Duration::from_secs(1);
 const APPLY_PATIENCE: Duration = Duration::from_secs(10);
 /// After waiting in vain, jobs go by the metadata here for this long.
 const CATCH_UP_BACKOFF: Duration = Duration::from_secs(5);
+/// Between two attempts to pause a job that may have crashed the broker.
+const PAUSE_RETRY: Duration = Duration::from_millis(200);
 
 impl BrokerCluster {
     pub fn new(node: Arc<Node>) -> BrokerCluster {
@@ -252,7 +260,80 @@ impl BrokerCluster {
             long_polls: Arc::new(Semaphore::new(LONG_POLLS_MAX)),
             catch_ups: AtomicU64::new(0),
             caught_up: Mutex::default(),
+            memory_bytes: None,
+            budget: Arc::default(),
+            crashes: Arc::default(),
         }
+    }
+
+    /// For the view that runs the broker's jobs. The process may use `memory_bytes`.
+    pub fn with_safeguards(
+        self,
+        memory_bytes: Option<usize>,
+        crashes: Arc<CrashDetector>,
+    ) -> BrokerCluster {
+        BrokerCluster {
+            memory_bytes,
+            crashes,
+            ..self
+        }
+    }
+
+    /// Pauses the jobs that may have crashed this broker, for all brokers. Until the metadata says
+    /// so, they are paused only here.
+    pub async fn pause_suspects(self: Arc<Self>) {
+        for job in self.crashes.suspects() {
+            let Some(reason) = self.crashes.suspicion(&job, self.node.id()) else {
+                continue;
+            };
+            logging::warn!(topic = job, reason, "pausing a job");
+            while let Some(topic) = self.topic(&job).filter(|_| !self.is_paused_by_config(&job)) {
+                if self.may_write(Format::JobLimits) {
+                    let (topic_id, reason) = (topic.topic_id, reason.clone());
+                    if let Err(refusal) = self
+                        .node
+                        .command(Command::PauseJob { topic_id, reason })
+                        .await
+                    {
+                        logging::debug!(topic = job, %refusal, "the job is paused only on this broker");
+                    }
+                }
+                tokio::time::sleep(PAUSE_RETRY).await;
+            }
+            self.crashes.forget(&job);
+        }
+    }
+
+    fn may_write(&self, format: Format) -> bool {
+        self.node.controller.read(|image| image.may_write(format))
+    }
+
+    /// The value of a config that a topic overrides.
+    fn override_of(&self, topic: &str, name: &str) -> Option<String> {
+        let controller = &self.node.controller;
+        controller.read(|image| image.topic(topic)?.configs.get(name).cloned())
+    }
+
+    fn is_paused_by_config(&self, topic: &str) -> bool {
+        let paused = self.override_of(topic, AGGREGATION_PAUSED);
+        paused.is_some_and(|paused| paused.trim().eq_ignore_ascii_case("true"))
+    }
+
+    fn topic_config(&self, topic: &str) -> Option<TopicConfig> {
+        let node = &self.node;
+        node.controller.read(|image| {
+            let layers = BrokerLayers::new(image, node.id(), &node.config.settings);
+            Some(TopicConfig::resolve_valid(&image.topic(topic)?.configs, &layers).0)
+        })
+    }
+
+    /// The value of a setting that may have been changed since the broker started with `at_start`.
+    fn dynamic_setting(&self, name: &str, at_start: i64) -> i64 {
+        let node = &self.node;
+        let changed = node
+            .controller
+            .read(|image| dynamic_long(image, node.id(), name));
+        changed.unwrap_or(at_start)
     }
 
     fn is_only_broker(&self) -> bool {
@@ -406,28 +487,48 @@ impl JobCluster for BrokerCluster {
     }
 
     fn may_write_upserts(&self) -> bool {
-        let controller = &self.node.controller;
-        controller.read(|image| image.may_write(Format::Upserts))
+        self.may_write(Format::Upserts)
     }
 
     fn is_compacted(&self, topic: &str) -> bool {
-        let node = &self.node;
-        node.controller.read(|image| {
-            image.topic(topic).is_some_and(|topic| {
-                let layers = BrokerLayers::new(image, node.id(), &node.config.settings);
-                let (config, _) = TopicConfig::resolve_valid(&topic.configs, &layers);
-                config.cleanup_policy.compact
-            })
-        })
+        self.topic_config(topic)
+            .is_some_and(|config| config.cleanup_policy.compact)
+    }
+
+    fn result_bytes_max(&self, topic: &str) -> Option<usize> {
+        let config = self
+            .topic_config(topic)
+            .filter(|_| self.may_write(Format::JobLimits))?;
+        config.max_message_bytes.try_into().ok()
     }
 
     fn is_paused(&self, topic: &str) -> bool {
-        self.node.controller.read(|image| {
-            let paused = image
-                .topic(topic)
-                .and_then(|topic| topic.configs.get(AGGREGATION_PAUSED));
-            paused.is_some_and(|paused| paused.trim().eq_ignore_ascii_case("true"))
-        })
+        self.is_paused_by_config(topic) || self.pause_reason(topic).is_some()
+    }
+
+    fn pause_reason(&self, topic: &str) -> Option<String> {
+        let broker = self.node.id();
+        if self.refuses_work() {
+            return Some(format!(
+                "broker {broker} was started with {ALL_AGGREGATIONS_PAUSED}=true; restart it without \
+                 that setting"
+            ));
+        }
+        if self.is_paused_by_config(topic) {
+            let reason = self.override_of(topic, AGGREGATION_PAUSED_REASON);
+            let reason = reason.filter(|reason| !reason.is_empty())?;
+            return Some(format!(
+                "{reason}; to go on: streamgauge job resume {topic}"
+            ));
+        }
+        let reason = self.crashes.suspicion(topic, broker)?;
+        Some(format!(
+            "{reason}; to go on, stop that broker cleanly and start it again"
+        ))
+    }
+
+    fn refuses_work(&self) -> bool {
+        self.node.config.all_aggregations_paused
     }
 
     fn check_owner(&self, topic_id: Uuid, plan: &Plan) -> Result<(), String> {
@@ -458,10 +559,7 @@ impl JobCluster for BrokerCluster {
     }
 
     fn worker(&self, topic_id: Uuid, partition: i32) -> Option<i32> {
-        let may_share = self
-            .node
-            .controller
-            .read(|image| image.may_write(Format::JobVersions));
+        let may_share = self.may_write(Format::JobVersions);
         self.node
             .leadership(topic_id, partition)
             .filter(|_| may_share)
@@ -509,12 +607,25 @@ impl JobCluster for BrokerCluster {
     }
 
     fn state_bytes_max(&self) -> usize {
-        let node = &self.node;
-        let changed = node
-            .controller
-            .read(|image| dynamic_long(image, node.id(), AGGREGATION_STATE_BYTES_MAX));
-        let bytes = changed.unwrap_or(node.config.aggregation_state_bytes_max);
+        let at_start = self.node.config.aggregation_state_bytes_max;
+        let bytes = self.dynamic_setting(AGGREGATION_STATE_BYTES_MAX, at_start);
         usize::try_from(bytes).unwrap_or(usize::MAX)
+    }
+
+    fn memory_bytes_max(&self) -> usize {
+        let at_start = self.node.config.aggregation_memory_bytes_max;
+        let bytes = self.dynamic_setting(AGGREGATION_MEMORY_BYTES_MAX, at_start);
+        // State sizes are estimates, the budget has a reserve, and the rest needs memory too.
+        let by_default = self.memory_bytes.map_or(usize::MAX, |bytes| bytes / 3);
+        usize::try_from(bytes).unwrap_or(by_default)
+    }
+
+    fn state_budget(&self) -> Arc<StateBudget> {
+        Arc::clone(&self.budget)
+    }
+
+    fn crash_detector(&self) -> Arc<CrashDetector> {
+        Arc::clone(&self.crashes)
     }
 
     fn create_topic(&self, new: NewJobTopic) -> BoxFuture<'static, Result<(), String>> {

@@ -17,6 +17,8 @@ use uuid::Uuid;
 
 use super::log::JobLog;
 use super::reader::PartitionReader;
+use crate::safeguards::budget::StateBudget;
+use crate::safeguards::crashes::CrashDetector;
 
 /// Reads topics, and asks for changes to them.
 pub trait JobCluster: Send + Sync + 'static {
@@ -84,6 +86,28 @@ pub trait JobCluster: Send + Sync + 'static {
         MergerConfig::default().state_bytes_max
     }
 
+    /// The most memory that the state of all jobs may take on this broker. May change with the
+    /// metadata.
+    fn memory_bytes_max(&self) -> usize {
+        usize::MAX
+    }
+
+    /// Where the jobs of this broker count their state.
+    fn state_budget(&self) -> Arc<StateBudget> {
+        Arc::default()
+    }
+
+    /// Where the jobs of this broker say what they are working on.
+    fn crash_detector(&self) -> Arc<CrashDetector> {
+        Arc::default()
+    }
+
+    /// The size of the largest result that a derived topic takes. `None` while some brokers may not
+    /// know that limit, since they would give other outputs in a replay.
+    fn result_bytes_max(&self, _topic: &str) -> Option<usize> {
+        None
+    }
+
     /// True if all brokers can run jobs that take the revisions of their source.
     fn may_write_upserts(&self) -> bool {
         false
@@ -94,8 +118,18 @@ pub trait JobCluster: Send + Sync + 'static {
         false
     }
 
-    /// True if an operator has stopped the job of a derived topic.
+    /// True if the job of a derived topic must not run on this broker.
     fn is_paused(&self, _topic: &str) -> bool {
+        false
+    }
+
+    /// Why a job is paused, with the remedy, unless an operator has paused it.
+    fn pause_reason(&self, _topic: &str) -> Option<String> {
+        None
+    }
+
+    /// True if this broker does no work for other brokers' jobs.
+    fn refuses_work(&self) -> bool {
         false
     }
 

@@ -49,6 +49,9 @@ const KEY_CHECKPOINT: &[u8] = b"checkpoint";
 const KEY_CHUNK: &[u8] = b"chunk";
 
 const HEADER_EPOCH: &str = "epoch";
+/// The derived topic's `max.message.bytes` when a batch was written. That config can change, and a
+/// replay must give the same outputs.
+const HEADER_RESULT_BYTES_MAX: &str = "result.max.bytes";
 
 /// The most that one internal batch may decompress to. Our own are not compressed.
 pub const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
@@ -152,17 +155,30 @@ impl Fence {
 }
 
 /// A batch of combine's.
-pub fn partials_batch(records: &[Bytes], epoch: u64, now_ms: i64) -> Result<Bytes, JobError> {
-    let bytes = epoch.to_be_bytes();
-    let mut header = (epoch > 0).then_some(Header {
-        key: HEADER_EPOCH,
-        value: Some(&bytes),
+pub fn partials_batch(
+    records: &[Bytes],
+    epoch: u64,
+    result_bytes_max: Option<usize>,
+    now_ms: i64,
+) -> Result<Bytes, JobError> {
+    let numbers = [
+        (HEADER_EPOCH, Some(epoch).filter(|epoch| *epoch > 0)),
+        (
+            HEADER_RESULT_BYTES_MAX,
+            result_bytes_max.map(|bytes| bytes as u64),
+        ),
+    ];
+    let numbers = numbers.map(|(key, number)| Some((key, number?.to_be_bytes())));
+    let headers = numbers.iter().flatten().map(|(key, bytes)| Header {
+        key,
+        value: Some(bytes),
     });
+    let mut headers: Vec<_> = headers.collect();
     let mut builder = BatchBuilder::new();
-    // A record's own head takes a few bytes, and so does the epoch.
+    // A record's own head takes a few bytes, and so do the headers.
     builder.reserve(records.iter().map(|record| record.len() + 64).sum());
     for record in records {
-        builder.push(now_ms, None, Some(record), header.take().as_slice());
+        builder.push(now_ms, None, Some(record), &std::mem::take(&mut headers));
     }
     builder
         .build()
@@ -227,6 +243,7 @@ pub enum Entry {
     /// A batch of combine's, for merge to apply.
     Partials {
         epoch: u64,
+        result_bytes_max: usize,
     },
     Fence(Fence),
     Start(StartMark),
@@ -277,13 +294,16 @@ pub fn classify(header: &BatchHeader, batch: &Bytes) -> Result<Entry, BatchError
     };
     let first = first.map_err(|error: RecordError| BatchError::Records(error))?;
     let (Some(key), value) = (first.key, first.value.unwrap_or_default()) else {
-        let header = first
-            .headers
-            .iter()
-            .find(|header| header.key == HEADER_EPOCH);
-        let bytes = header.and_then(|header| header.value.as_deref()?.try_into().ok());
+        let number = |key| {
+            let header = first.headers.iter().find(|header| header.key == key)?;
+            Some(u64::from_be_bytes(
+                header.value.as_deref()?.try_into().ok()?,
+            ))
+        };
         return Ok(Entry::Partials {
-            epoch: bytes.map_or(0, u64::from_be_bytes),
+            epoch: number(HEADER_EPOCH).unwrap_or(0),
+            result_bytes_max: number(HEADER_RESULT_BYTES_MAX)
+                .map_or(usize::MAX, |bytes| bytes as usize),
         });
     };
     let entry = if key == KEY_START {

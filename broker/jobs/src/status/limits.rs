@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use streamgauge_aggregator::declaration::Limits;
 use streamgauge_aggregator::merge::operator::StateSize;
-use streamgauge_config::AGGREGATION_STATE_BYTES_MAX;
+use streamgauge_config::{AGGREGATION_MEMORY_BYTES_MAX, AGGREGATION_STATE_BYTES_MAX};
 
 use super::{JobStatus, MergeStatus};
 
@@ -96,18 +96,43 @@ pub(crate) fn on_limits(job: &JobStatus) -> impl Iterator<Item = String> {
     near.chain(capped)
 }
 
+/// The limits that a broker sets on the state of a merge task.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct BrokerLimits {
+    pub of_partition: usize,
+    pub of_all_jobs: usize,
+    /// What the task may use of that now.
+    pub share: usize,
+}
+
+impl BrokerLimits {
+    pub fn bytes_max(self) -> usize {
+        self.of_partition.min(self.share)
+    }
+
+    /// True if a task that had to wait under the `earlier` limits should try again.
+    pub fn supersedes(self, earlier: BrokerLimits) -> bool {
+        (self.of_partition, self.of_all_jobs) != (earlier.of_partition, earlier.of_all_jobs)
+            || self.bytes_max() > earlier.bytes_max()
+    }
+}
+
 /// The reason why a job waits at a limit, with the remedy.
 pub(crate) fn full_state(
     internal_partition: i32,
     size: StateSize,
     declared: Limits,
-    broker_state_bytes: usize,
+    broker: BrokerLimits,
 ) -> String {
     let ((name, limit), remedy) = match size.exceeded(declared) {
         Some(limit) => (limit, "apply the declaration with a higher limit"),
-        None => (
-            (AGGREGATION_STATE_BYTES_MAX, broker_state_bytes),
+        None if size.bytes > broker.of_partition => (
+            (AGGREGATION_STATE_BYTES_MAX, broker.of_partition),
             "raise that setting",
+        ),
+        None => (
+            (AGGREGATION_MEMORY_BYTES_MAX, broker.of_all_jobs),
+            "that is for all jobs of the broker together, so raise it or pause another job",
         ),
     };
     format!(

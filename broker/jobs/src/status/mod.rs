@@ -51,7 +51,7 @@ pub enum JobState {
     Waiting,
     /// The job has stopped for the given reason, until somebody changes something.
     Failed,
-    /// An operator has stopped the job.
+    /// An operator has stopped the job, or a broker that it may have crashed.
     Paused,
     /// The broker that runs the job does not answer.
     Unknown,

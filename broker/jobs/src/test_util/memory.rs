@@ -384,6 +384,7 @@ pub struct MemoryCluster {
     version: watch::Sender<u64>,
     pub crash: Arc<CrashPoint>,
     state_bytes_max: AtomicUsize,
+    result_bytes_max: AtomicUsize,
 }
 
 #[derive(Clone)]
@@ -413,7 +414,13 @@ impl MemoryCluster {
             version: watch::channel(0).0,
             crash: Arc::default(),
             state_bytes_max: AtomicUsize::new(usize::MAX),
+            result_bytes_max: AtomicUsize::new(usize::MAX),
         })
+    }
+
+    pub fn set_result_bytes_max(&self, bytes: usize) {
+        self.result_bytes_max.store(bytes, Ordering::SeqCst);
+        self.changed();
     }
 
     pub fn set_state_bytes_max(&self, bytes: usize) {
@@ -666,6 +673,10 @@ impl JobCluster for MemoryCluster {
 
     fn is_paused(&self, topic: &str) -> bool {
         self.lock().get(topic).is_some_and(|topic| topic.is_paused)
+    }
+
+    fn result_bytes_max(&self, _topic: &str) -> Option<usize> {
+        Some(self.result_bytes_max.load(Ordering::SeqCst))
     }
 
     fn state_bytes_max(&self) -> usize {

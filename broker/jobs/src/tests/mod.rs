@@ -4,6 +4,7 @@
 mod alerts;
 mod brokers;
 mod flows;
+mod limits;
 mod memory_brokers;
 mod schemas;
 mod state;

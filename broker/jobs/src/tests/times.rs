@@ -32,7 +32,7 @@ pub(super) struct World {
     ahead_ms: Arc<AtomicI64>,
     /// The time at which the runtime starts.
     pub(super) began_ms: i64,
-    policy: CheckpointPolicy,
+    pub(super) policy: CheckpointPolicy,
 }
 
 impl World {

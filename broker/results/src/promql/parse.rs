@@ -1,7 +1,8 @@
 //! Reads a PromQL expression. What is understood is listed in docs/jobs/results.md; for everything
 //! else the error says what is missing.
 
-use regex::{Regex, RegexBuilder};
+use regex::Regex;
+use streamgauge_aggregator::regexp::{RegexBudget, from_go};
 
 use super::token::{Token, tokens};
 use super::{PromqlError, SyntaxError};
@@ -10,7 +11,6 @@ use super::{PromqlError, SyntaxError};
 const QUERY_BYTES_MAX: usize = 16 * 1024;
 /// The most operators, selectors and numbers of an expression. This also bounds how deep it is.
 const NODES_MAX: usize = 200;
-const REGEX_BYTES_MAX: usize = 1 << 20;
 
 /// The label that holds a metric's name.
 pub const METRIC_NAME: &str = "__name__";
@@ -187,6 +187,7 @@ struct Parser {
     tokens: std::vec::IntoIter<(usize, Token)>,
     end: usize,
     nodes: usize,
+    regexes: RegexBudget,
     selectors: Vec<Selector>,
 }
 
@@ -200,6 +201,7 @@ impl Parser {
             tokens: tokens(text)?.into_iter(),
             end: text.len(),
             nodes: 0,
+            regexes: RegexBudget::for_request(),
             selectors: Vec::new(),
         })
     }
@@ -489,11 +491,9 @@ impl Parser {
                 "expected a text in quotes".to_owned(),
             ));
         };
-        let regex = || {
-            let regex = RegexBuilder::new(&format!("^(?s:{value})$"))
-                .size_limit(REGEX_BYTES_MAX)
-                .build();
-            regex.map_err(|error| SyntaxError::at(place, error.to_string()))
+        let mut regex = || {
+            let regex = self.regexes.compile(&format!("^(?s:{})$", from_go(&value)));
+            regex.map_err(|reason| SyntaxError::at(place, reason))
         };
         let condition = match sign {
             "=" => Condition::Is(value),
@@ -559,7 +559,10 @@ mod tests {
             ("sum(1)", "needs a metric"),
             ("{}", "needs a condition"),
             ("{shop=~\".*\"}", "needs a condition"),
-            ("a{shop=~\"(\"}", "regex parse error"),
+            (
+                "a{shop=~\"(\"}",
+                "regular expression cannot be used: unclosed group",
+            ),
             ("a{shop}", "expected =, !=, =~ or !~ after shop"),
             ("a +", "ends too early"),
             ("a\n  b", "2:3: parse error"),
@@ -589,11 +592,18 @@ mod tests {
     }
 
     #[test]
+    fn all_patterns_of_a_query_share_a_limit() {
+        let query = ["m{g=~\"a{25000}\"}"; 20].join(" + ");
+        assert!(refusal(&query).contains("more than 8 MiB together"));
+    }
+
+    #[test]
     fn selectors_of_all_forms_are_read() {
         for (text, takes, refuses) in [
             ("a", "a", "b"),
             ("{__name__=~\"a.*\"}", "ab", "ba"),
             ("{\"a\", }", "a", "b"),
+            (r"{__name__=~`/{id}\w`}", "/{id}a", "/{id}ü"),
             ("{__name__!=\"b\", __name__!~\"c|\"}", "a", "c"),
         ] {
             let selector = Selector::parse(text).unwrap();

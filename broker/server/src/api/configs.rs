@@ -1,11 +1,12 @@
 //! DescribeConfigs, AlterConfigs and IncrementalAlterConfigs: run the pure parts of
 //! [`super::describe_configs`] and [`super::alter_configs`] on the metadata image.
 
-use std::collections::BTreeSet;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use streamgauge_cluster::cluster::append_times::check_source_times;
-use streamgauge_cluster::cluster::create_topics::declaration_of;
+use streamgauge_cluster::cluster::create_topics::{check_job_cycles, declaration_of};
 use streamgauge_cluster::cluster::job_level::check_job_level;
 use streamgauge_cluster::cluster::job_start::{latest_sources, with_latest};
 use streamgauge_cluster::cluster::job_versions::{FORCE, added_partitions, with_versions};
@@ -198,8 +199,16 @@ async fn write<R: Send + 'static>(
     let ends = context.source_ends(sources).await;
     let decided = context.write(move |image| {
         let (config, placement) = (&node.config, node.placement(image));
+        let changed = RefCell::new(BTreeMap::new());
         let decided = decide(image, config, &|topic, old, new| {
             check(image, config, topic, old, new)?;
+            if let Some(text) = new
+                .get(AGGREGATION)
+                .filter(|text| old.get(AGGREGATION) != Some(text))
+            {
+                check_job_cycles(image, &changed.borrow(), text)?;
+                changed.borrow_mut().insert(topic.to_owned(), text.clone());
+            }
             let record = image
                 .topic(topic)
                 .map(|topic| MetadataRecord::TopicConfigs {

@@ -8,6 +8,7 @@ mod declared;
 pub mod frames;
 mod in_flight;
 pub mod inbox;
+mod machine;
 pub mod memory;
 pub mod pace;
 pub mod start;

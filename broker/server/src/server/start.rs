@@ -14,6 +14,7 @@ use streamgauge_cluster::controller::decide::Refusal;
 use streamgauge_cluster::controller::image::Endpoint;
 use streamgauge_config::security::ListenerSecurity;
 use streamgauge_config::{BrokerConfig, Listener, advice, local_hostname};
+use streamgauge_jobs::crashes::CrashDetector;
 use streamgauge_jobs::{self as jobs, BrokerCluster, JobsHandle};
 use streamgauge_node::login::Gate;
 use streamgauge_node::services::Broker;
@@ -91,6 +92,7 @@ pub struct RunningBroker {
     auditing: tokio::task::JoinHandle<()>,
     tasks: Vec<tokio::task::JoinHandle<()>>,
     jobs: JobsHandle,
+    crash_watch: tokio::task::JoinHandle<()>,
     cleaners: Vec<JoinHandle<()>>,
     peers: Option<Peers>,
     shards: Vec<(ShardHandle, JoinHandle<()>)>,
@@ -259,7 +261,19 @@ async fn start_guarded(
         stop,
         mut tasks,
     } = core::start(ground, connect).await?;
-    let jobs = start_jobs(&broker, failures).map_err(ServeError::Threads)?;
+    let activity_file = directory.join("job-activity.json");
+    let crashes = Arc::new(CrashDetector::open(&activity_file));
+    let watching = Arc::clone(&crashes).watch(activity_file, stop.subscribe());
+    let crash_watch = failures.spawn("the writer of job-activity.json", watching);
+    let job_cluster = Arc::new(job_cluster(&broker, crashes));
+    tasks.push(tokio::spawn(Arc::clone(&job_cluster).pause_suspects()));
+    let jobs = jobs::start(
+        job_cluster,
+        jobs_config(&broker),
+        Arc::clone(&broker.jobs),
+        failures,
+    );
+    let jobs = jobs.map_err(ServeError::Threads)?;
     let cleaners = broker
         .cleaner
         .start(&stop.subscribe(), failures)
@@ -315,6 +329,7 @@ async fn start_guarded(
         accepting,
         tasks,
         jobs,
+        crash_watch,
         cleaners,
         peers,
         shards,
@@ -391,6 +406,8 @@ impl RunningBroker {
         {
             logging::warn!("aggregations did not end in time");
         }
+        // Its guard has reported a panic.
+        drop(self.crash_watch.await);
         for task in &self.tasks {
             task.abort();
         }
@@ -421,10 +438,9 @@ impl RunningBroker {
     }
 }
 
-fn start_jobs(broker: &Broker, failures: &Failures) -> io::Result<JobsHandle> {
-    let cluster = Arc::new(BrokerCluster::new(Arc::clone(&broker.node)));
-    let config = jobs_config(broker);
-    jobs::start(cluster, config, Arc::clone(&broker.jobs), failures)
+fn job_cluster(broker: &Broker, crashes: Arc<CrashDetector>) -> BrokerCluster {
+    let memory_bytes = super::machine::available_bytes().and_then(|bytes| bytes.try_into().ok());
+    BrokerCluster::new(Arc::clone(&broker.node)).with_safeguards(memory_bytes, crashes)
 }
 
 fn data_directory(config: &BrokerConfig) -> Result<PathBuf, ServeError> {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
+use streamgauge_aggregator::regexp::RegexBudget;
 use streamgauge_alerting::TestError;
 use streamgauge_alerting::matcher::Matcher;
 use streamgauge_alerting::overview::Overview;
@@ -153,6 +154,7 @@ impl NewSilence {
             Some(text) => Ok(text.to_owned()),
             None => Err(format!("{value} is no text")),
         };
+        let mut regexes = RegexBudget::for_request();
         let matchers: Result<Vec<Matcher>, String> = match &new.matchers {
             Value::Object(labels) => labels
                 .iter()
@@ -160,7 +162,7 @@ impl NewSilence {
                 .collect(),
             Value::Array(conditions) => conditions
                 .iter()
-                .map(|condition| Matcher::parse(&text(condition)?))
+                .map(|condition| Matcher::parse_within(&text(condition)?, &mut regexes))
                 .collect(),
             _ => Err("matchers is neither an object nor a list".to_owned()),
         };

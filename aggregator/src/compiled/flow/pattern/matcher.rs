@@ -23,6 +23,10 @@ use crate::query::declaration::{AfterMatch, STEPS_MAX};
 use crate::types::codec::{CodecError, Reader, put_bool, put_signed, put_unsigned};
 use crate::windowing::accumulator::Position;
 
+/// An event may go into thousands of runs. Offering it is interrupted once they have grown by so
+/// many bytes, so that the job's limit can be checked.
+const PORTION_BYTES: usize = if cfg!(test) { 100 } else { 1 << 20 };
+
 /// The runs of one key.
 #[derive(Debug, Default)]
 pub(crate) struct Matcher {
@@ -33,6 +37,15 @@ pub(crate) struct Matcher {
     latest_ms: i64,
     /// True from when runs are given up until there is ample room again.
     is_overfull: bool,
+    /// Set between two portions. No snapshot begins then.
+    interrupted: Option<Box<Interrupted>>,
+}
+
+#[derive(Debug)]
+struct Interrupted {
+    /// So many runs at the front have not been offered the event.
+    runs_left: usize,
+    failure: Option<String>,
 }
 
 #[derive(Clone, Debug)]
@@ -80,25 +93,26 @@ struct Offer<'o> {
     /// For steps whose conditions are about the event alone: whether it fits.
     known: [Option<bool>; STEPS_MAX],
     failure: Option<String>,
+    /// By how much the runs have grown in this portion, roughly.
+    grown_bytes: usize,
 }
 
 impl Matcher {
-    /// Takes the next event. An error says why the event was not used everywhere.
+    /// Takes the next event. Returns false if it must be called again with the same event. An error
+    /// says why the event was not used everywhere.
     pub fn add(
         &mut self,
         pattern: &Pattern,
         row: &Row<'_>,
         mut position: Position,
         found: &mut Vec<Found>,
-    ) -> Result<(), String> {
+    ) -> Result<bool, String> {
         let time = position.event_time;
-        if !self.runs.is_empty() {
-            // After the clock has released the events of a quiet stream, an earlier one may follow.
-            position.event_time = position.event_time.max(self.latest_ms);
-        }
-        self.latest_ms = position.event_time;
-        self.advance(pattern, self.latest_ms - 1, found);
-        self.events += 1;
+        let Interrupted { runs_left, failure } = match self.interrupted.take() {
+            Some(interrupted) => *interrupted,
+            None => self.begin(pattern, time, found),
+        };
+        position.event_time = self.latest_ms;
         let number = self.events;
         let mut offer = Offer {
             pattern,
@@ -106,9 +120,15 @@ impl Matcher {
             number,
             time,
             known: [None; STEPS_MAX],
-            failure: None,
+            failure,
+            grown_bytes: 0,
         };
-        for _ in 0..self.runs.len() {
+        for runs_left in (1..=runs_left).rev() {
+            if offer.grown_bytes >= PORTION_BYTES {
+                let failure = offer.failure;
+                self.interrupted = Some(Box::new(Interrupted { runs_left, failure }));
+                return Ok(false);
+            }
             if let Some(run) = self.runs.pop_front() {
                 offer.make(run, &mut self.runs);
             }
@@ -126,7 +146,22 @@ impl Matcher {
         self.drop_other_branches();
         self.report(self.latest_ms, found);
         let bounded = self.bound(pattern.partial_matches_max);
-        offer.failure.map_or(bounded, Err)
+        offer.failure.map_or(bounded, Err).map(|()| true)
+    }
+
+    /// Decides the runs that end before the next event, which has this time.
+    fn begin(&mut self, pattern: &Pattern, time: i64, found: &mut Vec<Found>) -> Interrupted {
+        self.latest_ms = match self.runs.is_empty() {
+            true => time,
+            // After the clock has released the events of a quiet stream, an earlier one may follow.
+            false => time.max(self.latest_ms),
+        };
+        self.advance(pattern, self.latest_ms - 1, found);
+        self.events += 1;
+        Interrupted {
+            runs_left: self.runs.len(),
+            failure: None,
+        }
     }
 
     /// Decides the runs whose time is up once all events up to `time` have come.
@@ -224,7 +259,7 @@ impl Matcher {
             events: reader.unsigned()?,
             latest_ms: reader.signed()?,
             is_overfull: reader.bool()?,
-            runs: VecDeque::new(),
+            ..Matcher::default()
         };
         for _ in 0..reader.count()? {
             matcher.runs.push_back(Run {
@@ -281,11 +316,11 @@ impl Offer<'_> {
         }
         let takers = self.takers(&run);
         if self.is_forbidden(&run) {
-            let taken = takers.iter().map(|step| self.take(run.clone(), *step));
+            let taken = takers.iter().map(|step| self.fork(&run, *step));
             return runs.extend(taken.filter(|run| run.phase == Phase::Matched));
         }
         if let Some((last, others)) = takers.split_last() {
-            runs.extend(others.iter().map(|step| self.take(run.clone(), *step)));
+            runs.extend(others.iter().map(|step| self.fork(&run, *step)));
             return runs.push_back(self.take(run, *last));
         }
         if run.first == self.number || self.pattern.is_strict && !run.suffices(self.pattern) {
@@ -361,14 +396,19 @@ impl Offer<'_> {
         fits
     }
 
-    fn take(&self, mut run: Run, step: usize) -> Run {
+    fn fork(&mut self, run: &Run, step: usize) -> Run {
+        self.grown_bytes += size_of::<Run>() + run.registers.bytes();
+        self.take(run.clone(), step)
+    }
+
+    fn take(&mut self, mut run: Run, step: usize) -> Run {
         run.count = if step == run.step {
             run.count.saturating_add(1)
         } else {
             1
         };
         run.step = step;
-        run.registers.add(&self.pattern.registers, step, self.event);
+        self.grown_bytes += run.registers.add(&self.pattern.registers, step, self.event);
         run.resume = run.resume.max(match self.pattern.after_match {
             AfterMatch::PastLast => self.number + 1,
             AfterMatch::ToFirst(target) if target == step && run.count == 1 => self.number,

@@ -14,6 +14,7 @@ use crate::query::declaration::{self, AfterMatch, Column, Quantifier, STEPS_MAX,
 use crate::query::expression::{
     Expression, MatchExpression, Register, RegisterKind, compile_over_match,
 };
+use crate::types::bounds::check_row;
 
 pub(crate) use matcher::{Found, Matcher};
 use registers::Registers;
@@ -188,6 +189,7 @@ impl Pattern {
                     self.bad_values.add(row.bad_values.get());
                 }
             }
+            check_row(out.len())?;
         }
         Ok(object.finish())
     }

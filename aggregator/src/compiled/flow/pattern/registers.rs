@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use crate::compiled::flow::tuple::put_value;
 use crate::formats::decode::{Field, Row};
 use crate::query::expression::{Expression, Register, RegisterKind};
+use crate::types::bounds::check_row;
 use crate::types::codec::{CodecError, Reader, put_bytes, put_signed, put_unsigned};
 use crate::types::timestamp::timestamp_text;
 use crate::types::value::Value;
@@ -51,20 +52,28 @@ impl Registers {
 
     /// Checks that all registers of a step can take an event.
     pub fn check(registers: &[Register], step: usize, event: Event<'_>) -> Result<(), String> {
-        let mut taking = registers.iter().filter(|register| takes(register, step));
-        taking.try_for_each(|register| arguments(register, event).map(drop))
+        let mut bytes = 0;
+        for register in registers.iter().filter(|register| takes(register, step)) {
+            bytes += payload_bytes(&arguments(register, event)?);
+            check_row(bytes)?;
+        }
+        Ok(())
     }
 
-    /// Adds an event that has passed [`Registers::check`].
-    pub fn add(&mut self, registers: &[Register], step: usize, event: Event<'_>) {
+    /// Adds an event that has passed [`Registers::check`]. Returns by how many bytes the registers
+    /// may have grown, roughly.
+    pub fn add(&mut self, registers: &[Register], step: usize, event: Event<'_>) -> usize {
         self.last = event.position;
+        let mut bytes = 0;
         for (register, content) in registers.iter().zip(&mut self.contents) {
             if takes(register, step)
                 && let Ok(arguments) = arguments(register, event)
             {
+                bytes += size_of::<Value>() + payload_bytes(&arguments);
                 content.add(register.kind, arguments, event.position);
             }
         }
+        bytes
     }
 
     /// A row with the values of the `used` registers.
@@ -118,13 +127,7 @@ impl Registers {
 
     /// Approximate memory.
     pub fn bytes(&self) -> usize {
-        let of_value = |value: &Value<'_>| match value {
-            Value::String(text) | Value::List(text) | Value::Object(text) => {
-                size_of::<Value>() + text.len()
-            }
-            Value::Bytes(bytes) => size_of::<Value>() + bytes.len(),
-            _ => size_of::<Value>(),
-        };
+        let of_value = |value: &Value<'_>| size_of::<Value>() + value.payload_bytes();
         let each = self.contents.iter().map(|content| match content {
             Content::Values(values) => values.iter().map(of_value).sum(),
             Content::Aggregate(accumulator) => size_of::<Accumulator>() + accumulator.heap_bytes(),
@@ -260,6 +263,10 @@ fn arguments<'r>(register: &'r Register, event: Event<'r>) -> Result<[Value<'r>;
         .as_ref()
         .map_or(Ok(Value::Null), |by| by.evaluate(event.row));
     Ok([value, by.map_err(|error| error.to_string())?])
+}
+
+fn payload_bytes(arguments: &[Value<'_>; 2]) -> usize {
+    arguments.iter().map(Value::payload_bytes).sum()
 }
 
 fn time_text(time_ms: i64) -> Value<'static> {

@@ -18,8 +18,9 @@ use streamgauge_protocol::partitioner::partition_for_key;
 use super::Combiner;
 use super::pending::RowIndex;
 use crate::compiled::job::Job;
-use crate::formats::decode::columns::is_large;
+use crate::formats::decode::columns::{SMALL_RECORD_BYTES, is_large};
 use crate::formats::decode::reading::Reading;
+use crate::types::bounds::ROW_BYTES_MAX;
 use crate::windowing::accumulator::{Accumulator, encode_all};
 use crate::windowing::partial::{RowTime, SourceRecord, encode_dead_letter, encode_late_candidate};
 use crate::windowing::watermark::SourceWatermark;
@@ -314,7 +315,8 @@ impl<J: Job> Combiner<J> {
         let Some(row) = row else {
             return;
         };
-        self.pending.update(row, is_large(record), |row| {
+        let is_large = is_large(record) || fold.job.argument_bytes(scratch) > SMALL_RECORD_BYTES;
+        self.pending.update(row, is_large, |row| {
             fold.job.add_to_row(scratch, row);
         });
     }
@@ -551,10 +553,23 @@ fn accumulators_of<J: Job>(job: &J, scratch: &J::Scratch<'_>) -> Vec<Accumulator
 
 fn source_record(source_partition: i32, record: &RecordRef<'_>, whole: bool) -> SourceRecord {
     let headers = record.headers.filter(|_| whole).map_while(Result::ok);
-    SourceRecord {
+    let place = SourceRecord {
         source_partition,
         offset: record.offset,
         timestamp: record.timestamp,
+        key: None,
+        value: None,
+        headers: Vec::new(),
+    };
+    let length = |part: Option<&[u8]>| part.map_or(0, <[u8]>::len);
+    let of_headers = headers
+        .clone()
+        .map(|header| header.key.len() + length(header.value));
+    let bytes = length(record.key) + length(record.value) + of_headers.sum::<usize>();
+    if whole && bytes > ROW_BYTES_MAX {
+        return place.with_truncated(record.key, record.value, bytes);
+    }
+    SourceRecord {
         key: record.key.filter(|_| whole).map(Bytes::copy_from_slice),
         value: record.value.filter(|_| whole).map(Bytes::copy_from_slice),
         headers: headers
@@ -565,5 +580,6 @@ fn source_record(source_partition: i32, record: &RecordRef<'_>, whole: bool) -> 
                 )
             })
             .collect(),
+        ..place
     }
 }

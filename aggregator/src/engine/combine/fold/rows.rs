@@ -9,7 +9,11 @@ use super::Fold;
 use crate::compiled::job::Job;
 use crate::engine::combine::Combiner;
 use crate::formats::decode::reading::{Reading, Split};
+use crate::types::bounds::SPLIT_BYTES_MAX;
 use crate::windowing::watermark::WATERMARK_MIN;
+
+const TOO_LARGE: &str = "the rows of the record are larger than 32 MiB together, so the remaining \
+                         ones were skipped; send fewer rows per record";
 
 impl<J: Job> Combiner<J> {
     /// Returns false, and does nothing, if the record is a single row.
@@ -34,6 +38,7 @@ impl<J: Job> Combiner<J> {
                 let mut own = J::next_scratch(std::mem::take(scratch));
                 // Senders do not sort their batches, so no row makes another of its record late.
                 let others = std::mem::replace(&mut fold.others, WATERMARK_MIN);
+                let mut bytes = 0;
                 for value in &values {
                     let row = RecordRef {
                         value: Some(value),
@@ -41,6 +46,12 @@ impl<J: Job> Combiner<J> {
                     };
                     group.clear();
                     let reading = self.read(fold, &row, &mut own, group);
+                    bytes += group.len() + fold.job.argument_bytes(&own);
+                    if bytes > SPLIT_BYTES_MAX {
+                        let reason = TOO_LARGE.into();
+                        self.add_reading(fold, record, Reading::Bad { reason }, &own, group);
+                        break;
+                    }
                     self.add_reading(fold, &row, reading, &own, group);
                     if self.missing_schema.is_some() {
                         // Only the key's schema can be missing here, and the first row needs it.

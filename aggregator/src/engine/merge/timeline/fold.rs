@@ -8,6 +8,7 @@ use crate::compiled::flow::tuple::Tuple;
 use crate::compiled::flow::{Grouping, failed_in};
 use crate::engine::merge::operator::{Added, Operator};
 use crate::formats::decode::Row;
+use crate::types::bounds::check_row;
 use crate::types::codec::put_signed;
 use crate::types::value::Value;
 use crate::windowing::accumulator::{Accumulator, encode_all};
@@ -16,12 +17,16 @@ use crate::windowing::window::Window;
 
 /// So many rows are gathered at most before the windows get them.
 const ROWS_MAX: usize = 4096;
+/// Or about so many bytes.
+const BYTES_MAX: usize = 2 << 20;
 
 /// The rows that the windows do not have yet.
 #[derive(Debug, Default)]
 pub(super) struct Fold {
     /// By the group and, after it, the start of the pane.
     rows: IndexMap<Vec<u8>, Folded, RandomState>,
+    /// Approximate memory of the rows' keys and accumulators.
+    bytes: usize,
     key: Vec<u8>,
     computed: Vec<Value<'static>>,
 }
@@ -47,9 +52,10 @@ impl Fold {
                 .expression
                 .look(row, |value| value.encode(&mut self.key));
             encoded.map_err(failed_in("group_by"))?;
+            check_row(self.key.len())?;
         }
-        grouping.arguments.read(row, &mut self.computed)?;
         let group_bytes = self.key.len();
+        check_row(group_bytes + grouping.arguments.read(row, &mut self.computed)?)?;
         put_signed(&mut self.key, pane.span.start());
         let at = self.rows.get_index_of(&self.key).unwrap_or_else(|| {
             let new = Folded {
@@ -62,23 +68,26 @@ impl Fold {
                     .map(Accumulator::new)
                     .collect(),
             };
+            self.bytes += self.key.len() + size_of_val(&*new.accumulators);
             self.rows.insert_full(self.key.clone(), new).0
         });
-        grouping.arguments.add(
-            row,
-            &self.computed,
-            tuple.position,
-            &mut self.rows[at].accumulators,
-        );
+        let accumulators = &mut self.rows[at].accumulators;
+        let weigh = |all: &[Accumulator]| all.iter().map(Accumulator::heap_bytes).sum::<usize>();
+        let before = weigh(accumulators);
+        grouping
+            .arguments
+            .add(row, &self.computed, tuple.position, accumulators);
+        self.bytes = (self.bytes + weigh(accumulators)).saturating_sub(before);
         Ok(())
     }
 
     pub fn is_full(&self) -> bool {
-        self.rows.len() >= ROWS_MAX
+        self.rows.len() >= ROWS_MAX || self.bytes >= BYTES_MAX
     }
 
     /// Hands all rows to the windows that are open at `late_at`.
     pub fn flush(&mut self, windows: &mut dyn Operator, late_at: i64) {
+        self.bytes = 0;
         let mut accumulators = Vec::new();
         for (key, row) in self.rows.drain(..) {
             accumulators.clear();

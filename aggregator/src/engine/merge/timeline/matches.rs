@@ -1,5 +1,8 @@
 //! The partial matches of all keys of a pattern.
 
+use std::collections::VecDeque;
+use std::sync::Arc;
+
 use crate::compiled::flow::pattern::{Found, Matcher, Pattern};
 use crate::compiled::flow::tuple::Tuple;
 use crate::compiled::flow::{Flow, Sink};
@@ -16,14 +19,43 @@ pub(super) struct Search {
     bytes: usize,
 }
 
+/// Matches that are still to be written, each with its key. One event can complete thousands.
+#[derive(Debug, Default)]
+pub(super) struct Matches(VecDeque<(Arc<[u8]>, Found)>);
+
+impl Matches {
+    fn push(&mut self, key: &[u8], found: Vec<Found>) {
+        if !found.is_empty() {
+            let key = Arc::from(key);
+            self.0
+                .extend(found.into_iter().map(|found| (Arc::clone(&key), found)));
+        }
+    }
+
+    /// Writes the first match. Returns false if there is none.
+    pub fn write_next(&mut self, flow: &Flow, reporter: &mut dyn Reporter) -> bool {
+        let (Sink::Pattern(pattern), Some((key, found))) = (&flow.sink, self.0.pop_front()) else {
+            return false;
+        };
+        match pattern.write(&key, &found) {
+            Ok(written) => reporter.write_result_of(found.last_event(), written),
+            Err(reason) => {
+                reporter.unreadable(reason, SourceRecord::at(found.last_event(), key.to_vec()))
+            }
+        }
+        true
+    }
+}
+
 impl Store<Search> {
+    /// See [`Matcher::add`].
     pub fn add(
         &mut self,
         flow: &Flow,
         pattern: &Pattern,
         tuple: &Tuple,
-        reporter: &mut dyn Reporter,
-    ) -> Result<(), String> {
+        matches: &mut Matches,
+    ) -> Result<bool, String> {
         let columns = flow.columns_of(tuple);
         let key = pattern.key_of(&columns)?;
         self.update(&key, |search| {
@@ -32,7 +64,7 @@ impl Store<Search> {
                 .matcher
                 .add(pattern, &columns.row, tuple.position, &mut found);
             search.measure(flow, pattern);
-            write(pattern, &key, &found, reporter);
+            matches.push(&key, found);
             outcome
         })
     }
@@ -40,19 +72,13 @@ impl Store<Search> {
 
 impl Search {
     /// Decides the oldest partial matches, whose time is up.
-    pub fn end_first(
-        &mut self,
-        flow: &Flow,
-        pattern: &Pattern,
-        key: &[u8],
-        reporter: &mut dyn Reporter,
-    ) {
+    pub fn end_first(&mut self, flow: &Flow, pattern: &Pattern, key: &[u8], matches: &mut Matches) {
         let mut found = Vec::new();
         if let Some(end) = self.matcher.first_end(pattern) {
             self.matcher.advance(pattern, end, &mut found);
         }
         self.measure(flow, pattern);
-        write(pattern, key, &found, reporter);
+        matches.push(key, found);
     }
 
     fn measure(&mut self, flow: &Flow, pattern: &Pattern) {
@@ -72,17 +98,6 @@ impl Search {
             },
         };
         self.bytes = self.matcher.bytes();
-    }
-}
-
-fn write(pattern: &Pattern, key: &[u8], found: &[Found], reporter: &mut dyn Reporter) {
-    for found in found {
-        match pattern.write(key, found) {
-            Ok(written) => reporter.write_single(written),
-            Err(reason) => {
-                reporter.unreadable(reason, SourceRecord::at(found.last_event(), key.to_vec()))
-            }
-        }
     }
 }
 

@@ -26,7 +26,7 @@ use crate::windowing::watermark::WATERMARK_MIN;
 
 use fold::Fold;
 use join::{Partners, Side};
-use matches::Search;
+use matches::{Matches, Search};
 use queue::Moment;
 use table::Table;
 
@@ -41,6 +41,8 @@ pub(super) struct Timeline {
     fold: Fold,
     /// Tuples on their way, the next one last. Empty between two reports.
     work: Vec<Work>,
+    /// Empty between two reports.
+    matches: Matches,
     /// The `late_at` of the last complete report.
     late_at: i64,
     /// The first item of the snapshot that is being written.
@@ -83,38 +85,46 @@ impl Timeline {
             windows,
             fold: Fold::default(),
             work: Vec::new(),
+            matches: Matches::default(),
             late_at: WATERMARK_MIN,
             head: None,
             key: Vec::new(),
         }
     }
 
-    /// Does everything that is due at `over_at`. Returns false if the reporter was full before.
+    /// Does everything that is due at `over_at`. Returns false if the reporter was full before, or
+    /// had no room for the state.
     fn advance(&mut self, over_at: i64, reporter: &mut dyn Reporter) -> bool {
         let mut steps = 0;
-        loop {
-            let next = self.work.pop();
-            let waiting = self.work.len();
-            match next {
-                Some(work) => {
-                    if let Err(reason) = self.take(&work, reporter) {
-                        reporter.unreadable(reason, self.flow.record_of(&work.tuple));
-                    }
-                }
-                None => match self.first_deadline() {
-                    Some((time, stage)) if time <= over_at => self.fire(stage, reporter),
-                    _ => return true,
-                },
-            }
-            self.work[waiting..].reverse();
-            if self.fold.is_full() {
-                self.flush_rows();
-            }
+        while self.matches.write_next(&self.flow, reporter) || self.step(over_at, reporter) {
             steps += 1;
-            if reporter.is_full(steps) {
+            if reporter.is_full(steps) || !reporter.has_room(self.size()) {
                 return false;
             }
         }
+        true
+    }
+
+    /// Passes a tuple to its stage, or fires a deadline. Returns false if nothing is due.
+    fn step(&mut self, over_at: i64, reporter: &mut dyn Reporter) -> bool {
+        let next = self.work.pop();
+        let waiting = self.work.len();
+        match next {
+            Some(work) => match self.take(&work, reporter) {
+                Ok(true) => {}
+                Ok(false) => self.work.push(work),
+                Err(reason) => reporter.unreadable(reason, self.flow.record_of(&work.tuple)),
+            },
+            None => match self.first_deadline() {
+                Some((time, stage)) if time <= over_at => self.fire(stage),
+                _ => return false,
+            },
+        }
+        self.work[waiting..].reverse();
+        if self.fold.is_full() {
+            self.flush_rows();
+        }
+        true
     }
 
     /// The earliest deadline, with its stage.
@@ -125,7 +135,7 @@ impl Timeline {
             .min()
     }
 
-    fn fire(&mut self, at: usize, reporter: &mut dyn Reporter) {
+    fn fire(&mut self, at: usize) {
         let onward = |tuple| Work {
             stage: at + 1,
             side: Side::Left,
@@ -144,21 +154,24 @@ impl Timeline {
             (Stage::Queue(queue), _) => self.work.extend(queue.pop().map(onward)),
             (Stage::Join(partners), _) => self.work.extend(partners.pop_alone().map(onward)),
             (Stage::Pattern(searches), Sink::Pattern(pattern)) => {
-                searches.fire(|key, search| search.end_first(&self.flow, pattern, key, reporter));
+                searches.fire(|key, search| {
+                    search.end_first(&self.flow, pattern, key, &mut self.matches)
+                });
             }
             (Stage::Pattern(_) | Stage::Table(_), _) => unreachable!("stage {at} has no deadlines"),
         }
     }
 
-    /// Gives a tuple to its stage. An error says why it is unreadable.
-    fn take(&mut self, work: &Work, reporter: &mut dyn Reporter) -> Result<(), String> {
+    /// Gives a tuple to its stage. Returns false if the stage needs it once more. An error says why
+    /// it is unreadable.
+    fn take(&mut self, work: &Work, reporter: &mut dyn Reporter) -> Result<bool, String> {
         let (flow, at, tuple) = (&*self.flow, work.stage, &work.tuple);
         let is_joined = at == flow.inputs.len();
         if is_joined
             && !flow.filter.is_empty()
             && !flow.filter.hold(&flow.columns_of(tuple).row, "where")?
         {
-            return Ok(());
+            return Ok(true);
         }
         let pass_on = &mut |tuple| {
             self.work.push(Work {
@@ -187,10 +200,11 @@ impl Timeline {
                 queue.push(tuple.time() + flow.delay_ms, tuple.clone())
             }
             (Some(Stage::Pattern(searches)), Sink::Pattern(pattern)) => {
-                searches.add(flow, pattern, tuple, reporter)?
+                return searches.add(flow, pattern, tuple, &mut self.matches);
             }
             (_, Sink::Records(selection)) => {
-                reporter.write_single(selection.write(&flow.columns_of(tuple), tuple.time())?)
+                let written = selection.write(&flow.columns_of(tuple), tuple.time())?;
+                reporter.write_result_of(tuple.position, written)
             }
             (_, Sink::Windows(grouping)) => {
                 self.fold
@@ -198,7 +212,7 @@ impl Timeline {
             }
             (None, Sink::Pattern(_)) => unreachable!("a pattern is the last stage"),
         }
-        Ok(())
+        Ok(true)
     }
 
     fn flush_rows(&mut self) {
@@ -206,15 +220,15 @@ impl Timeline {
         self.fold.flush(&mut *self.windows, late_at);
     }
 
-    /// Drops what only late records could need.
-    fn forget(&mut self, late_at: i64, reporter: &mut dyn Reporter) {
+    /// Drops what only late records could need. No partial match that expires here is a match.
+    fn forget(&mut self, late_at: i64) {
         for stage in &mut self.stages {
             match (stage, &self.flow.sink) {
                 (Stage::Join(partners), _) => partners.forget(late_at),
                 (Stage::Table(table), _) => table.forget(late_at),
                 (Stage::Pattern(searches), Sink::Pattern(pattern)) => {
                     searches.expire(late_at, |key, search| {
-                        search.end_first(&self.flow, pattern, key, reporter)
+                        search.end_first(&self.flow, pattern, key, &mut self.matches)
                     });
                 }
                 (Stage::Queue(_) | Stage::Pattern(_), _) => {}

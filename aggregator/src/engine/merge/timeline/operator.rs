@@ -31,7 +31,7 @@ impl Operator for Timeline {
     ) -> Result<Added, CodecError> {
         let (flow, time) = (&*self.flow, event.position.event_time);
         if flow.is_stateless() {
-            reporter.write_single(Written::decode(event.payload, time)?);
+            reporter.write_result_of(event.position, Written::decode(event.payload, time)?);
             return Ok(Added::Counted);
         }
         let (input, _) = split_source(event.position.partition);
@@ -80,7 +80,7 @@ impl Operator for Timeline {
         if !self.windows.report(due, self.delayed(late_at), reporter) {
             return false;
         }
-        self.forget(late_at, reporter);
+        self.forget(late_at);
         self.late_at = late_at;
         if let Some(observed) = reporter.observed() {
             observed.bad_values += self.flow.take_bad_values();
@@ -117,6 +117,7 @@ impl Operator for Timeline {
 
     fn size(&self) -> StateSize {
         let mut size = self.windows.size();
+        size.bytes += size_of_val(&*self.work);
         for of_stage in self.stages.iter().map(|stage| stage.store().size()) {
             size.groups += of_stage.groups;
             size.bytes += of_stage.bytes;

@@ -14,7 +14,7 @@ use super::{EvaluationError, StaticType};
 use crate::types::decimal::Decimal;
 use crate::types::value::Value;
 use double::OfDoubles;
-pub(crate) use prepared::Prepared;
+pub(crate) use prepared::{Prepared, SharedRegexBudget};
 use time::TimePart;
 
 /// The length up to which REPLACE may make a text grow. Nested calls would multiply it.
@@ -201,7 +201,8 @@ impl Function {
     }
 
     /// Applies the function to evaluated arguments. COALESCE is evaluated elsewhere, because it is
-    /// lazy. If an argument is NULL so is the result, except for NULLIF.
+    /// lazy, and so is CONCAT, which shares its bound with `||`. If an argument is NULL so is the
+    /// result, except for NULLIF.
     pub(crate) fn apply<'r>(self, arguments: Vec<Value<'r>>) -> Result<Value<'r>, EvaluationError> {
         if self != Function::NullIf && arguments.iter().any(Value::is_null) {
             return Ok(Value::Null);
@@ -210,7 +211,7 @@ impl Function {
         let mut next = || arguments.next().unwrap_or(Value::Null);
         let first = next();
         match self {
-            Function::Coalesce => Ok(first),
+            Function::Coalesce | Function::Concat => Ok(first),
             Function::NullIf => {
                 let second = next();
                 let equal =
@@ -242,12 +243,6 @@ impl Function {
                     .skip(to_usize(skip))
                     .take(to_usize(take))
                     .collect::<String>();
-                Ok(Value::String(Cow::Owned(text)))
-            }
-            Function::Concat => {
-                let mut text = String::new();
-                append_text(&first, &mut text);
-                arguments.for_each(|value| append_text(&value, &mut text));
                 Ok(Value::String(Cow::Owned(text)))
             }
             Function::Hash => {

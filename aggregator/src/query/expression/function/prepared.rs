@@ -1,15 +1,38 @@
 //! Functions with a constant argument that is read once, when the expression is compiled.
 
-use regex::{Regex, RegexBuilder};
+use std::cell::Cell;
+
+use regex::Regex;
 
 use super::Function;
 use super::json::JsonPath;
 use super::time::{TimeFormat, TimeUnit};
 use crate::query::expression::EvaluationError;
+use crate::types::regexp::RegexBudget;
 use crate::types::value::Value;
 
-/// The most memory of a compiled regular expression.
-const REGEX_BYTES_MAX: usize = 1 << 20;
+thread_local! {
+    /// That of the declaration being compiled. Its expressions have no other state in common.
+    static REGEX_BUDGET: Cell<Option<RegexBudget>> = const { Cell::new(None) };
+}
+
+/// While this lives, the expressions that the thread compiles share one budget for their patterns.
+pub(crate) struct SharedRegexBudget {
+    outer: Option<RegexBudget>,
+}
+
+impl SharedRegexBudget {
+    pub(crate) fn begin() -> SharedRegexBudget {
+        let outer = REGEX_BUDGET.replace(Some(RegexBudget::for_declaration()));
+        SharedRegexBudget { outer }
+    }
+}
+
+impl Drop for SharedRegexBudget {
+    fn drop(&mut self) {
+        REGEX_BUDGET.set(self.outer);
+    }
+}
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Prepared {
@@ -35,20 +58,11 @@ impl PartialEq for Regexp {
 
 impl Regexp {
     fn new(pattern: &str) -> Result<Regexp, String> {
-        let built = RegexBuilder::new(pattern)
-            .size_limit(REGEX_BYTES_MAX)
-            .build();
-        let regex = built.map_err(|error| {
-            // The lines before the last one draw the place.
-            let error = error.to_string();
-            let reason = error
-                .lines()
-                .last()
-                .unwrap_or_default()
-                .trim_start_matches("error: ");
-            format!("the regular expression cannot be used: {reason}")
-        })?;
-        Ok(Regexp(regex))
+        let shared = REGEX_BUDGET.get();
+        let mut budget = shared.unwrap_or(RegexBudget::for_declaration());
+        let regex = budget.compile(pattern);
+        REGEX_BUDGET.set(shared.and(Some(budget)));
+        regex.map(Regexp)
     }
 }
 

@@ -127,6 +127,8 @@ async fn fold(
     let batches: Vec<_> = batches
         .collect::<Result<_, _>>()
         .map_err(|error| error.to_string())?;
+    let activity = host.cluster.crash_detector().activity(&plan.topic);
+    activity.begin("combine", source, offset);
     let stopped = digester.read(source, |combiner| {
         if let Some(JobColumns { columns, places }) = &decoded
             && !combiner
@@ -144,6 +146,7 @@ async fn fold(
             .skip_to(source, chunk.read_to(offset))
             .map(|()| None)
     });
+    activity.end();
     match stopped.map_err(|error| error.to_string())? {
         Some(None) => return Ok(None),
         Some(Some(id)) => schemas::fetch(&*host.config.registry, id, &plan.schemas).await?,

@@ -107,6 +107,9 @@ pub async fn serve(
 
 impl Host {
     async fn answer(&self, request: &[u8]) -> Result<Vec<u8>, String> {
+        if self.cluster.refuses_work() {
+            return Err("all jobs are paused on this broker".to_owned());
+        }
         match serde_json::from_slice(request).map_err(|error| error.to_string())? {
             Request::Ping => Ok(Vec::new()),
             Request::Fold(request) => fold::answer(self, *request).await,
@@ -115,6 +118,9 @@ impl Host {
     }
 
     fn plan(&self, topic: &str, declaration: &str) -> Result<Arc<Plan>, String> {
+        if let Some(reason) = self.cluster.pause_reason(topic) {
+            return Err(reason);
+        }
         let mut plans = self.plans.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((plan, used_at)) = plans.get_mut(declaration) {
             *used_at = Instant::now();

@@ -1,0 +1,185 @@
+//! The limits on a merger's state.
+//!
+//! **Between batches.** A batch with rows is not applied while the state is past a limit. Past the
+//! broker's limit, there is an exception for a batch that ends a window, because that frees state.
+//!
+//! **Within a batch.** Joins and patterns can multiply the rows of a batch without bound. So a batch
+//! has a ceiling, a little above the limit, and is interrupted when the state passes it. The limits
+//! decide only when the work is done and never what it gives, so a replay may have other ones.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use streamgauge_protocol::batch::BatchRecords;
+
+use super::operator::StateSize;
+use super::{MergeError, Merger};
+use crate::compiled::job::Job;
+use crate::query::declaration::Limits;
+use crate::windowing::partial::{Cover, decode_header};
+
+/// How far any batch may take the state past its limits.
+const EXCESS: Amount = Amount {
+    bytes: 4 << 20,
+    groups: 10_000,
+};
+
+/// After this much growth, the caller gets the chance to lower the limit.
+const PORTION_BYTES: usize = 8 << 20;
+
+/// An amount of state.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Amount {
+    pub bytes: usize,
+    pub groups: usize,
+}
+
+impl Amount {
+    pub fn holds(self, size: StateSize) -> bool {
+        size.bytes <= self.bytes && size.groups <= self.groups
+    }
+}
+
+/// See the top of this file.
+#[derive(Debug, Default)]
+pub(super) struct Budget {
+    /// See [`Merger::set_limits`].
+    declared: Limits,
+    /// See [`Merger::set_relieved`].
+    is_relieved: bool,
+    /// The size of the state once the rows of the last batch were added.
+    start: StateSize,
+    /// How far that batch may take the state past this size, or past a limit if that is higher.
+    excess: Amount,
+    /// The size at which the present portion of work ends.
+    pub room: Amount,
+}
+
+impl<J: Job> Merger<J> {
+    /// Changes the bound from [`super::MergerConfig`].
+    pub fn set_state_bytes_max(&mut self, bytes: usize) {
+        self.config.state_bytes_max = bytes;
+    }
+
+    /// Sets the limits of the job's declaration. Past one of them, no batch with rows is applied,
+    /// even if it ends a window.
+    pub fn set_limits(&mut self, limits: Limits) {
+        self.budget.declared = limits;
+    }
+
+    /// Says whether the next batches lead up to one for which [`Merger::is_relief`] holds. They are
+    /// then applied even if the state is past the bound from [`super::MergerConfig`].
+    pub fn set_relieved(&mut self, is_relieved: bool) {
+        self.budget.is_relieved = is_relieved;
+    }
+
+    /// True if the batch, a later one of the log, ends a window. The state then becomes smaller, so
+    /// it is worth applying the batches up to there even if the state is full. `ahead` has the
+    /// latest covers, by source partition, of the batches between, and gets those of this one.
+    pub fn is_relief(&self, batch: &Bytes, ahead: &mut BTreeMap<i32, Cover>) -> bool {
+        let Ok(records) = BatchRecords::open(batch, self.config.decompressed_bytes_max) else {
+            return false;
+        };
+        let first = records.iter().next().and_then(Result::ok);
+        // The records of checkpoints have keys.
+        let first = first.filter(|record| record.key.is_none());
+        let header = first.and_then(|record| decode_header(record.value?).ok());
+        let Some(mut header) = header else {
+            return false;
+        };
+        for cover in &header.covers {
+            let latest = ahead.entry(cover.source_partition).or_insert(*cover);
+            if latest.to_offset <= cover.to_offset {
+                *latest = *cover;
+            }
+        }
+        header.covers = ahead.values().copied().collect();
+        self.relieves_state(self.watermark_after(&header))
+    }
+
+    /// Sets the ceiling of a batch whose rows have been added to a state of the size `before`.
+    /// `waiting` is what the rows in its steps will add.
+    pub(super) fn begin_steps(&mut self, before: StateSize, waiting: Amount) {
+        let start = self.operator.size();
+        // Events move from their queue to the next stage, where they may take more memory.
+        // Overlapping windows build a running total for each group when they first report.
+        let before = match self.job.flow() {
+            Some(_) => before,
+            None => StateSize::default(),
+        };
+        self.budget.start = start;
+        self.budget.excess = Amount {
+            bytes: EXCESS.bytes + waiting.bytes + start.bytes.saturating_sub(before.bytes),
+            groups: EXCESS.groups + waiting.groups + start.groups.saturating_sub(before.groups),
+        };
+    }
+
+    /// Begins a portion of the last batch's steps, unless the state is past the ceiling.
+    pub(super) fn begin_portion(&mut self) -> Result<(), MergeError> {
+        let Budget {
+            declared,
+            start,
+            excess,
+            ..
+        } = self.budget;
+        let bytes_max = declared
+            .state_bytes
+            .unwrap_or(usize::MAX)
+            .min(self.config.state_bytes_max);
+        let groups_max = declared.groups.unwrap_or(usize::MAX);
+        let ceiling = Amount {
+            bytes: bytes_max.max(start.bytes).saturating_add(excess.bytes),
+            groups: groups_max.max(start.groups).saturating_add(excess.groups),
+        };
+        let size = self.operator.size();
+        self.budget.room = Amount {
+            bytes: ceiling.bytes.min(size.bytes + PORTION_BYTES),
+            ..ceiling
+        };
+        match ceiling.holds(size) {
+            true => Ok(()),
+            false => Err(MergeError::StateFull {
+                internal_partition: self.internal_partition,
+                size,
+            }),
+        }
+    }
+
+    fn frees_state(&self, watermark_after: i64) -> bool {
+        let late_at = self.job.late_at(watermark_after);
+        self.operator.has_due(late_at, late_at)
+    }
+
+    /// True if so much ends that the state may be too large for a moment.
+    fn relieves_state(&self, watermark_after: i64) -> bool {
+        let state_bytes_max = self.config.state_bytes_max;
+        // Where windows overlap, nearly every batch ends one, and that frees little. Flows drop
+        // their records just as slowly.
+        let bytes_max = match self.job.windows().has_overlaps() || self.job.sends_events() {
+            true => state_bytes_max.saturating_add(state_bytes_max / 4),
+            false => usize::MAX,
+        };
+        let size = self.operator.size();
+        size.bytes <= bytes_max
+            && size.exceeded(self.budget.declared).is_none()
+            && self.frees_state(watermark_after)
+    }
+
+    /// Fails if the next batch must wait.
+    pub(super) fn check_state_bytes(
+        &self,
+        has_rows: bool,
+        watermark_after: i64,
+    ) -> Result<(), MergeError> {
+        let size = self.operator.size();
+        let fits = (self.budget.is_relieved || size.bytes <= self.config.state_bytes_max)
+            && size.exceeded(self.budget.declared).is_none();
+        if fits || !has_rows || self.relieves_state(watermark_after) {
+            return Ok(());
+        }
+        Err(MergeError::StateFull {
+            internal_partition: self.internal_partition,
+            size,
+        })
+    }
+}

@@ -1,0 +1,21 @@
+//! Bounds on what a job makes of one record. A declaration can repeat a field a hundred times, and
+//! a function can square the length of a text, so the size of the record bounds nothing.
+
+/// The most bytes of a row: the selected columns, or the group key and the aggregates' arguments.
+/// The texts that an expression holds at one time have the same bound.
+pub(crate) const ROW_BYTES_MAX: usize = 16 << 20;
+
+/// The most bytes of all rows that a record is split into.
+pub(crate) const SPLIT_BYTES_MAX: usize = 32 << 20;
+
+/// How much of its key and its value a dead letter keeps if the record or result is too large.
+pub(crate) const TRUNCATED_BYTES: usize = 64 << 10;
+
+/// Fails with the reason for a dead letter if a row has grown too large.
+#[inline]
+pub(crate) fn check_row(bytes: usize) -> Result<(), &'static str> {
+    match bytes <= ROW_BYTES_MAX {
+        true => Ok(()),
+        false => Err("the row is larger than 16 MiB; select fewer or shorter values"),
+    }
+}

@@ -1,0 +1,212 @@
+//! Users' regular expressions: one memory budget for all patterns of a declaration or a request,
+//! and the syntax of Go, which Prometheus and Alertmanager use.
+
+use regex::{Regex, RegexBuilder};
+
+/// The most memory of one compiled pattern.
+const PATTERN_BYTES_MAX: usize = 1 << 20;
+/// The least that a pattern is charged.
+const PATTERN_BYTES_MIN: usize = 16 << 10;
+
+/// The memory that further patterns may take.
+#[derive(Clone, Copy, Debug)]
+pub struct RegexBudget {
+    bytes_max: usize,
+    used_bytes: usize,
+}
+
+impl RegexBudget {
+    pub const fn for_declaration() -> RegexBudget {
+        RegexBudget {
+            bytes_max: 32 << 20,
+            used_bytes: 0,
+        }
+    }
+
+    pub const fn for_request() -> RegexBudget {
+        RegexBudget {
+            bytes_max: 8 << 20,
+            used_bytes: 0,
+        }
+    }
+
+    pub fn used_bytes(&self) -> usize {
+        self.used_bytes
+    }
+
+    /// Compiles a pattern and charges it to the budget. The error is a reason for the user.
+    pub fn compile(&mut self, pattern: &str) -> Result<Regex, String> {
+        // The library does not tell the size of a pattern, only whether it is within a limit.
+        let mut bytes = PATTERN_BYTES_MIN;
+        let regex = loop {
+            self.check(bytes)?;
+            let built = RegexBuilder::new(pattern)
+                .size_limit(bytes)
+                .dfa_size_limit(2 * bytes)
+                .build();
+            match built {
+                Err(regex::Error::CompiledTooBig(_)) if bytes < PATTERN_BYTES_MAX => bytes *= 2,
+                built => break built.map_err(|error| reason_of(&error))?,
+            }
+        };
+        // A search keeps the positions of all groups for each state of the automaton.
+        bytes *= 1 + regex.captures_len() / 16;
+        self.check(bytes)?;
+        self.used_bytes += bytes;
+        Ok(regex)
+    }
+
+    fn check(&mut self, bytes: usize) -> Result<(), String> {
+        if self.used_bytes + bytes <= self.bytes_max {
+            return Ok(());
+        }
+        // Further patterns are refused without being compiled.
+        self.used_bytes = self.bytes_max;
+        Err(format!(
+            "the regular expressions need more than {} MiB together; use fewer of them, or smaller \
+             repeat counts",
+            self.bytes_max >> 20
+        ))
+    }
+}
+
+fn reason_of(error: &regex::Error) -> String {
+    // The lines before the last one draw the place.
+    let error = error.to_string();
+    let reason = error
+        .lines()
+        .last()
+        .unwrap_or_default()
+        .trim_start_matches("error: ");
+    format!("the regular expression cannot be used: {reason}")
+}
+
+/// Rewrites a pattern in Go's syntax for Rust's `regex`.
+pub fn from_go(pattern: &str) -> String {
+    let (mut rust, mut rest, mut is_in_class) = (String::new(), pattern, false);
+    while let Some(letter) = rest.chars().next() {
+        let verbatim = match letter {
+            '\\' => {
+                rest = escape_from_go(rest, &mut rust);
+                continue;
+            }
+            '[' if !is_in_class => {
+                is_in_class = true;
+                // A bracket at the beginning of a class is a letter.
+                ["[^]", "[^", "[]", "["]
+                    .into_iter()
+                    .find(|start| rest.starts_with(start))
+            }
+            '[' => named_class(rest),
+            ']' if is_in_class => {
+                is_in_class = false;
+                Some("]")
+            }
+            // Rust has operators on classes.
+            '&' | '~' if is_in_class => None,
+            '{' if !is_in_class => repeat_count(rest),
+            _ => rest.get(..letter.len_utf8()),
+        };
+        match verbatim {
+            Some(text) => rust.push_str(text),
+            None => rust.extend(['\\', letter]),
+        }
+        rest = &rest[verbatim.map_or(letter.len_utf8(), str::len)..];
+    }
+    rust
+}
+
+/// Appends the escape sequence at the beginning of `text`, and returns the rest.
+fn escape_from_go<'t>(text: &'t str, rust: &mut String) -> &'t str {
+    let mut letters = text.chars();
+    let (escaped, rest) = (letters.nth(1), letters.as_str());
+    rust.push_str(match escaped {
+        Some('d') => "[0-9]",
+        Some('D') => "[^0-9]",
+        Some('w') => "[0-9A-Za-z_]",
+        Some('W') => "[^0-9A-Za-z_]",
+        Some('s') => r"[\t\n\f\r\x20]",
+        Some('S') => r"[^\t\n\f\r\x20]",
+        Some('b') => r"(?-u:\b)",
+        Some('B') => r"(?-u:\B)",
+        Some('<') => r"\x3C",
+        Some('>') => r"\x3E",
+        Some('Q') => {
+            let (literal, rest) = rest.split_once(r"\E").unwrap_or((rest, ""));
+            rust.push_str(&regex::escape(literal));
+            return rest;
+        }
+        Some('p' | 'P' | 'x' | 'u' | 'U') if rest.starts_with('{') => {
+            let (whole, rest) = text.split_at(text.find('}').map_or(text.len(), |at| at + 1));
+            rust.push_str(whole);
+            return rest;
+        }
+        _ => &text[..text.len() - rest.len()],
+    });
+    rest
+}
+
+/// The beginning of `text`, if that is a class such as `[:alpha:]`.
+fn named_class(text: &str) -> Option<&str> {
+    let name = text.strip_prefix("[:")?;
+    let rest = name.trim_start_matches(|letter: char| letter == '^' || letter.is_ascii_lowercase());
+    text.get(..text.len() - rest.strip_prefix(":]")?.len())
+}
+
+/// The beginning of `text`, if that is `{n}`, `{n,}` or `{n,m}`. Go takes other braces as letters.
+fn repeat_count(text: &str) -> Option<&str> {
+    let is_digit = |letter: char| letter.is_ascii_digit();
+    let rest = text
+        .strip_prefix('{')?
+        .strip_prefix(is_digit)?
+        .trim_start_matches(is_digit);
+    let rest = rest
+        .strip_prefix(',')
+        .map_or(rest, |rest| rest.trim_start_matches(is_digit));
+    text.get(..text.len() - rest.strip_prefix('}')?.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn patterns_match_as_in_go() {
+        for (pattern, matched, unmatched) in [
+            ("/users/{id}", "/users/{id}", "/users/7"),
+            ("a{2}b{1,}c{1,2}d{,1}", "aabcd{,1}", "aabcd"),
+            (r"\Qa.b*\E+", "a.b**", "axb"),
+            (r"\Q(a", "(a", "a"),
+            (r"\p{L}\p{Greek}\x{41}", "üαA", "1αA"),
+            (r"\<a\>", "<a>", "a"),
+            (r"\w+", "a_1", "ü"),
+            (r"[^\d\s]\W", "٣ü", "3ü"),
+            (r"a\bü", "aü", "ab"),
+            ("[[a]+", "[a", "b"),
+            ("[]a{]+", "]a{", "b"),
+            ("[a&&b~~]+", "a&b~", "c"),
+            ("[[:upper:]x]+", "Ax", ":"),
+            (r"\{\\d", r"{\d", r"{\1"),
+        ] {
+            let regex = Regex::new(&format!("^(?:{})$", from_go(pattern))).unwrap();
+            assert!(
+                regex.is_match(matched) && !regex.is_match(unmatched),
+                "{pattern}"
+            );
+        }
+    }
+
+    #[test]
+    fn patterns_are_charged_by_their_size_and_their_groups() {
+        let count = |pattern: &str| {
+            let mut budget = RegexBudget::for_request();
+            (0..)
+                .take_while(|_| budget.compile(pattern).is_ok())
+                .count()
+        };
+        assert_eq!(count("a+"), 512);
+        assert_eq!(count(r"\w+"), 128);
+        assert_eq!(count("a{25000}"), 8);
+        assert_eq!(count(&("(a)".repeat(200) + "a{20000}")), 0);
+    }
+}

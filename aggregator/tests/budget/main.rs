@@ -1,0 +1,201 @@
+//! Jobs stay within their memory limits, whatever their declarations and records multiply.
+
+mod allocator;
+mod job;
+mod random;
+
+use streamgauge_aggregator::check::compile;
+
+use job::{Case, Outcome};
+
+const MIB: usize = 1 << 20;
+/// The declared limit of all jobs here.
+const LIMITS: &str = "limits: { state_per_partition: 2MiB }";
+/// The limit, one batch of partial aggregates, and the growth that a batch is allowed.
+const STATE_BYTES_MAX: usize = 24 * MIB;
+/// The state as it is really allocated, the buffers of combine and a portion of results.
+const PEAK_BYTES_MAX: usize = 64 * MIB;
+/// With a row of the maximum size, which exists in several copies on its way.
+const PEAK_WITH_LARGE_ROWS_MAX: usize = 160 * MIB;
+
+/// Runs a job that reads the same records from each of its inputs.
+fn run(declaration: &str, records: impl IntoIterator<Item = (i64, String)>) -> Outcome {
+    let case = Case {
+        declaration: format!("time: record\n{LIMITS}\n{declaration}"),
+        inputs: vec![records.into_iter().collect(); 7],
+        portions_max: 500,
+    };
+    case.run()
+}
+
+/// Records of one key, a millisecond apart, with different texts of about this length.
+fn texts(count: i64, bytes: usize) -> impl Iterator<Item = (i64, String)> {
+    let padding = "x".repeat(bytes);
+    (0..count).map(move |at| (at, format!(r#"{{"k":1,"n":{at},"s":"{padding}{at}"}}"#)))
+}
+
+fn repeated(count: usize, item: impl Fn(usize) -> String) -> String {
+    (0..count).map(item).collect::<Vec<_>>().join(", ")
+}
+
+#[track_caller]
+fn assert_waits(outcome: &Outcome) {
+    assert!(outcome.is_at_limit, "{outcome:?}");
+    assert!(outcome.state_bytes <= STATE_BYTES_MAX, "{outcome:?}");
+    assert!(outcome.peak_bytes <= PEAK_BYTES_MAX, "{outcome:?}");
+}
+
+#[test]
+fn joins_on_a_frequent_key_stop_at_the_limit() {
+    for (count, records) in [(2, 1_000), (6, 30)] {
+        let joins = repeated(count, |at| {
+            format!("{{ topic: s, as: j{at}, on: a.k = j{at}.k, within: 1m }}")
+        });
+        let declaration = format!("from: {{ topic: s, as: a }}\njoin: [{joins}]\nselect: [a.n]");
+        // The last join finds no partners, so it only stores the pairs of the others.
+        let declaration = declaration.replace(
+            &format!("j{}.k", count - 1),
+            &format!("j{}.n + 2", count - 1),
+        );
+        assert_waits(&run(&declaration, texts(records, 0)));
+    }
+}
+
+#[test]
+fn aggregates_after_a_join_stop_at_the_limit() {
+    let declaration = "from: { topic: s, as: a }\n\
+        join: [{ topic: s, as: b, on: a.k = b.k, within: 1m }]\n\
+        window: { tumbling: 1h }\naggregate: { m: count(distinct a.s || b.s) }";
+    assert_waits(&run(declaration, texts(300, 1_000)));
+}
+
+#[test]
+fn a_join_in_very_many_windows_stops_at_the_limit() {
+    let declaration = "from: { topic: s, as: a }\n\
+        join: [{ topic: s, as: b, on: a.n = b.n, within: same window }]\n\
+        window: { hopping: 10s, every: 100ms }\naggregate: { m: count(*) }";
+    assert_waits(&run(declaration, texts(5_000, 0)));
+}
+
+#[test]
+fn a_pattern_stops_at_the_limit() {
+    let declaration = "from: { topic: s }\n\
+        pattern: { sequence: [a+: true, z: k = 9], within: 1h, max_partial_matches: 10000 }\n\
+        select: { m: count(distinct a.s) }";
+    assert_waits(&run(declaration, texts(1_000, 200)));
+    // A single record goes into every partial match.
+    let large = (300, format!(r#"{{"k":1,"s":"{}"}}"#, "x".repeat(900_000)));
+    assert_waits(&run(declaration, texts(300, 0).chain([large])));
+}
+
+#[test]
+fn the_matches_of_one_record_are_written_in_portions() {
+    let declaration = "from: { topic: s }\n\
+        pattern: { sequence: [a: k = 1, z: k = 9], within: 1h, after_match: to next }\n\
+        select: { m: \"replace(z.s, 'x', z.s)\" }";
+    let last = (300, format!(r#"{{"k":9,"s":"{}"}}"#, "x".repeat(900)));
+    let outcome = run(declaration, texts(300, 0).chain([last]));
+    assert_eq!((outcome.results, outcome.is_at_limit), (300, false));
+    assert!(outcome.peak_bytes <= PEAK_BYTES_MAX, "{outcome:?}");
+}
+
+#[test]
+fn a_record_that_grows_too_large_is_unreadable() {
+    let squared = "replace(s,'x',s)";
+    let list = |count, item: &str| repeated(count, |_| item.to_owned());
+    let named = |count, item: &str| repeated(count, |at| format!("c{at}: \"{item}\""));
+    let window = "window: { tumbling: 1m }";
+    let join = "join: [{ topic: s, as: b, on: s.k = b.k, within: 1m }]";
+    let pattern = "pattern: { sequence: [a: true], within: 1m }";
+    let nested = (0..8).fold("s".to_owned(), |inner, _| {
+        format!("greatest({}, {inner})", list(4, "upper(s)"))
+    });
+    let concat = format!("concat({})", list(30, squared));
+    for (bytes, declaration) in [
+        (1_000, format!("select: {{ {} }}", named(10, &concat))),
+        (1_000, format!("select: {{ {} }}", named(100, squared))),
+        (900_000, format!("where: concat({}) = ''", list(60, "s"))),
+        (900_000, format!("where: {} = ''", ["s"; 40].join(" || "))),
+        (900_000, format!("where: {nested} = ''")),
+        (900_000, format!("select: {{ {} }}", named(100, "s"))),
+        (
+            900_000,
+            format!("{join}\nselect: {{ {} }}", named(100, "b.s")),
+        ),
+        (
+            900_000,
+            format!("{pattern}\nselect: {{ {} }}", named(100, "a.s")),
+        ),
+        (
+            900_000,
+            format!("{window}\naggregate: {{ {} }}", named(100, "max(s)")),
+        ),
+        (
+            900_000,
+            format!(
+                "{window}\ngroup_by: {{ {} }}\naggregate: {{ n: count(*) }}",
+                named(99, "s")
+            ),
+        ),
+        (
+            20 * MIB,
+            "where: k = 1\ndead_letter: { topic: d }".to_owned(),
+        ),
+    ] {
+        let outcome = run(
+            &format!("from: {{ topic: s }}\n{declaration}"),
+            texts(1, bytes),
+        );
+        let said = format!("{declaration:.80}: {outcome:?}");
+        assert!(
+            outcome.unreadable.iter().any(|it| it.contains("16 MiB")),
+            "{said}"
+        );
+        assert_eq!(outcome.results, 0, "{said}");
+        assert!(outcome.peak_bytes <= PEAK_BYTES_MAX, "{said}");
+    }
+}
+
+#[test]
+fn what_small_records_grow_into_is_counted() {
+    let grown = "\"max(replace(s,'x',s))\"";
+    let aggregate =
+        format!("group_by: [n]\nwindow: {{ tumbling: 1m }}\naggregate: {{ m: {grown} }}");
+    assert_waits(&run(
+        &format!("from: {{ topic: s }}\n{aggregate}"),
+        texts(1_000, 450),
+    ));
+
+    let items = repeated(1_000, |at| format!(r#"{{"n":{at}}}"#));
+    let record = format!(r#"{{"s":"{}","items":[{items}]}}"#, "x".repeat(450));
+    for job in [&aggregate, "select: { m: \"replace(s,'x',s)\" }"] {
+        let declaration = format!("from: {{ topic: s, unnest: items }}\n{job}");
+        let outcome = run(&declaration, [(0, record.clone())]);
+        assert!(
+            outcome.unreadable.iter().any(|it| it.contains("32 MiB")),
+            "{outcome:?}"
+        );
+        assert!(
+            outcome.peak_bytes <= PEAK_WITH_LARGE_ROWS_MAX,
+            "{outcome:?}"
+        );
+    }
+}
+
+#[test]
+fn all_regular_expressions_of_a_declaration_share_a_limit() {
+    let like = |at: usize| format!("\"regexp_like(a, 'a{{{}}}')\"", 25_000 - at);
+    let select = |count| {
+        let columns = repeated(count, |at| format!("c{at}: {}", like(at)));
+        format!("topic: t\nfrom: {{ topic: s }}\nselect: {{ {columns} }}")
+    };
+    let rules = repeated(50, |at| format!("{{ alert: A{at}, expr: {} }}", like(at)));
+    for text in [
+        select(100),
+        format!("topic: t\nfrom: {{ topic: s }}\nrules: [{rules}]"),
+    ] {
+        let error = compile("t", &text).map(drop).unwrap_err();
+        assert!(error.contains("need more than 32 MiB together"), "{error}");
+    }
+    assert!(compile("t", &select(10)).is_ok());
+}

@@ -1,0 +1,249 @@
+//! Detects a job that crashes its broker again and again.
+//!
+//! Each task says at which offset it is working. Those that stay at one offset for a while are
+//! written to a file, which a clean shutdown removes. So after a crash, the file names the jobs that
+//! were at work. A busy job is at work during any crash, so a crash counts as a repetition only if
+//! the job had not come further than at the crashes before.
+//!
+//! The file is not synced. It has to survive the process, not the machine.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+use std::{fs, io};
+
+use serde::{Deserialize, Serialize};
+use streamgauge_process::logging;
+use tokio::sync::{Notify, watch};
+
+/// A job is paused after so many crashes in a row.
+const CRASHES_MAX: u32 = 3;
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(25);
+
+/// Offsets by the name of a task, such as `merge 0`.
+type Offsets = BTreeMap<String, i64>;
+
+/// The content of the file, by job.
+type Jobs = BTreeMap<String, Job>;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+struct Job {
+    /// The crashes in a row, before the start of the process that wrote the file.
+    crashes: u32,
+    /// The highest offsets at these crashes.
+    furthest: Offsets,
+    working: Offsets,
+}
+
+impl Job {
+    /// Counts a crash. Returns false if the job had no part in it, and is not suspected.
+    fn count_crash(&mut self) -> bool {
+        if self.working.is_empty() {
+            return self.crashes >= CRASHES_MAX;
+        }
+        let mut is_repetition = false;
+        for (task, offset) in std::mem::take(&mut self.working) {
+            let furthest = self.furthest.entry(task).or_insert(i64::MIN);
+            is_repetition |= offset <= *furthest;
+            *furthest = offset.max(*furthest);
+        }
+        self.crashes = if is_repetition { self.crashes + 1 } else { 1 };
+        true
+    }
+}
+
+/// See the top of this file.
+#[derive(Debug, Default)]
+pub struct CrashDetector {
+    /// The jobs that were at work at the last crash.
+    history: Mutex<Jobs>,
+    activities: Mutex<Vec<Weak<Activity>>>,
+    changed: Arc<Notify>,
+}
+
+/// Says where one task of a job is working.
+#[derive(Debug)]
+pub(crate) struct Activity {
+    job: String,
+    /// The kind of work, the partition and the offset.
+    place: Mutex<Option<(&'static str, i32, i64)>>,
+    changed: Arc<Notify>,
+}
+
+impl Activity {
+    pub fn begin(&self, kind: &'static str, partition: i32, offset: i64) {
+        *lock(&self.place) = Some((kind, partition, offset));
+        self.changed.notify_one();
+    }
+
+    pub fn end(&self) {
+        *lock(&self.place) = None;
+    }
+
+    pub fn during<T>(
+        &self,
+        kind: &'static str,
+        partition: i32,
+        offset: i64,
+        work: impl FnOnce() -> T,
+    ) -> T {
+        self.begin(kind, partition, offset);
+        let outcome = work();
+        self.end();
+        outcome
+    }
+}
+
+impl CrashDetector {
+    /// Reads what the process before has left in the file.
+    pub fn open(file: &Path) -> CrashDetector {
+        let read = fs::read(file).and_then(|text| Ok(serde_json::from_slice(&text)?));
+        let mut history: Jobs = read.unwrap_or_else(|error| {
+            if error.kind() != io::ErrorKind::NotFound {
+                logging::warn!(file = %file.display(), %error, "earlier crashes are not counted");
+            }
+            Jobs::new()
+        });
+        history.retain(|_, job| job.count_crash());
+        let detector = CrashDetector {
+            history: Mutex::new(history),
+            ..CrashDetector::default()
+        };
+        // Before any job runs, so that this crash is counted once, whenever the next one comes.
+        if file.exists() {
+            save(file, &lock(&detector.history));
+        }
+        detector
+    }
+
+    /// The jobs that must not run, because they may have crashed the broker.
+    pub(crate) fn suspects(&self) -> Vec<String> {
+        let history = lock(&self.history);
+        let suspects = history.iter().filter(|(_, job)| job.crashes >= CRASHES_MAX);
+        suspects.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Why a job must not run, if it is among the [`CrashDetector::suspects`].
+    pub(crate) fn suspicion(&self, job: &str, broker: i32) -> Option<String> {
+        let crashes = lock(&self.history).get(job)?.crashes;
+        (crashes >= CRASHES_MAX).then(|| {
+            format!(
+                "broker {broker} died {crashes} times in a row while this job was at work, without \
+                 progress; check the job's limits and the broker's memory"
+            )
+        })
+    }
+
+    /// Drops the crashes of a job that is paused in the metadata, or deleted.
+    pub(crate) fn forget(&self, job: &str) {
+        lock(&self.history).remove(job);
+        self.changed.notify_one();
+    }
+
+    pub(crate) fn activity(&self, job: &str) -> Arc<Activity> {
+        let activity = Arc::new(Activity {
+            job: job.to_owned(),
+            place: Mutex::default(),
+            changed: Arc::clone(&self.changed),
+        });
+        let mut activities = lock(&self.activities);
+        if activities.len() == activities.capacity() {
+            activities.retain(|activity| activity.strong_count() > 0);
+        }
+        activities.push(Arc::downgrade(&activity));
+        activity
+    }
+
+    /// Keeps the file current until it is told to stop, then removes it. Do not run this on the
+    /// threads of jobs, which a job may occupy.
+    pub async fn watch(self: Arc<Self>, file: PathBuf, mut stop: watch::Receiver<bool>) {
+        let (mut saved, mut before) = (lock(&self.history).clone(), Vec::new());
+        loop {
+            let next_sample = async {
+                if before.is_empty() {
+                    self.changed.notified().await;
+                }
+                tokio::time::sleep(SAMPLE_INTERVAL).await;
+            };
+            tokio::select! {
+                biased;
+                _ = stop.wait_for(|stop| *stop) => break,
+                () = next_sample => {}
+            }
+            let working = self.working();
+            let mut jobs = lock(&self.history).clone();
+            for (job, task, offset) in working.iter().filter(|place| before.contains(*place)) {
+                jobs.entry(job.clone())
+                    .or_default()
+                    .working
+                    .insert(task.clone(), *offset);
+            }
+            before = working;
+            if jobs != saved {
+                saved = jobs.clone();
+                let file = file.clone();
+                drop(tokio::task::spawn_blocking(move || save(&file, &jobs)).await);
+            }
+        }
+        // There is no file unless a job has worked for long.
+        drop(tokio::task::spawn_blocking(move || fs::remove_file(file)).await);
+    }
+
+    /// The job, the task and the offset of all present work.
+    fn working(&self) -> Vec<(String, String, i64)> {
+        let activities = lock(&self.activities);
+        let working = activities.iter().filter_map(|activity| {
+            let activity = activity.upgrade()?;
+            let (kind, partition, offset) = (*lock(&activity.place))?;
+            Some((activity.job.clone(), format!("{kind} {partition}"), offset))
+        });
+        working.collect()
+    }
+}
+
+fn save(file: &Path, jobs: &Jobs) {
+    let new = file.with_extension("new");
+    let text = serde_json::to_vec(jobs).map_err(io::Error::from);
+    if let Err(error) = text
+        .and_then(|text| fs::write(&new, text))
+        .and_then(|()| fs::rename(&new, file))
+    {
+        // The partitions report a full or failed disk. An outdated file would blame the wrong job.
+        logging::debug!(file = %file.display(), %error, "the activity of jobs cannot be saved");
+        drop(fs::remove_file(file));
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Whether a job is suspected after crashes at which it was working at these offsets.
+    fn is_suspected(offsets: &[Option<i64>]) -> bool {
+        let mut job = Job::default();
+        for offset in offsets {
+            job.working
+                .extend(offset.map(|offset| ("merge 0".to_owned(), offset)));
+            if !job.count_crash() {
+                job = Job::default();
+            }
+        }
+        job.crashes >= CRASHES_MAX
+    }
+
+    #[test]
+    fn only_crashes_in_a_row_without_progress_make_a_job_suspect() {
+        assert!(!is_suspected(&[Some(5), Some(5)]));
+        assert!(is_suspected(&[Some(5), Some(5), Some(5)]));
+        assert!(is_suspected(&[Some(5), Some(9), Some(7), Some(8)]));
+        assert!(is_suspected(&[Some(5), Some(5), Some(5), None]));
+        assert!(!is_suspected(&[Some(5), Some(6), Some(7), Some(8)]));
+        assert!(!is_suspected(&[Some(5), Some(5), None, Some(5)]));
+    }
+}

@@ -1,0 +1,4 @@
+//! What keeps jobs from taking their broker down.
+
+pub mod budget;
+pub mod crashes;

@@ -1,0 +1,114 @@
+//! Tests that limits change when a job works, and never make it lose or repeat an output.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use streamgauge_protocol::batch::BatchBuilder;
+
+use super::times::World;
+use super::{BASE_MS, wait_until};
+use crate::status::JobState;
+use crate::test_util::memory::MemoryCluster;
+
+fn world(declaration: &str) -> World {
+    let world = World::new();
+    world.cluster.create("in", 1, None);
+    world
+        .cluster
+        .create("out", 1, Some(&format!("topic: out\n{declaration}")));
+    world
+}
+
+fn send(cluster: &MemoryCluster, time_ms: i64, values: impl IntoIterator<Item = Value>) {
+    let mut batch = BatchBuilder::new();
+    for value in values {
+        batch.push(
+            BASE_MS + time_ms,
+            None,
+            Some(value.to_string().as_bytes()),
+            &[],
+        );
+    }
+    cluster
+        .partition("in", 0)
+        .append_committed(batch.build().unwrap());
+}
+
+/// The column `n` of each record of a topic.
+fn numbers(cluster: &MemoryCluster, topic: &str) -> Vec<Value> {
+    let records = cluster.partition(topic, 0).records().into_iter();
+    let values = records.map(|record| serde_json::from_slice::<Value>(&record.value.unwrap()));
+    values.map(|value| value.unwrap()["n"].clone()).collect()
+}
+
+async fn settle() {
+    tokio::time::sleep(Duration::from_secs(3)).await;
+}
+
+#[test]
+fn a_batch_that_is_interrupted_at_the_limit_goes_on_when_that_is_raised() {
+    let declaration = "from: { topic: in, as: a }\ntime: { idle_timeout: 1h }\njoin:\n\
+        - { topic: in, as: b, on: a.k = b.k, within: 1s }\n\
+        - { topic: in, as: c, on: a.k = c.other, within: 1s, type: left }\n\
+        window: { tumbling: 1s }\naggregate: { n: count(b.s) }\n";
+    for is_declared in [false, true] {
+        let limits = if is_declared {
+            "limits: { state_per_partition: 1MB }"
+        } else {
+            ""
+        };
+        let mut world = world(&format!("{declaration}{limits}"));
+        world
+            .cluster
+            .set_state_bytes_max(if is_declared { usize::MAX } else { 1_000_000 });
+        send(
+            &world.cluster,
+            0,
+            vec![json!({ "k": 1, "s": "x".repeat(1_000) }); 100],
+        );
+        send(&world.cluster, 10_000, [json!({ "k": 2 })]);
+        for is_last_life in [false, true] {
+            world.live(|cluster, statuses| async move {
+                let job = || statuses.job("out").unwrap_or_default();
+                let is_full = || {
+                    job()
+                        .reason
+                        .is_some_and(|it| it.starts_with("limit reached"))
+                };
+                wait_until(is_full, &statuses).await;
+                settle().await;
+                assert!(is_full() && job().merges[&0].state_bytes < 6_000_000);
+                if is_last_life {
+                    cluster.set_state_bytes_max(usize::MAX);
+                    cluster.alter("out", &format!("topic: out\n{declaration}"));
+                    wait_until(|| !numbers(&cluster, "out").is_empty(), &statuses).await;
+                    assert_eq!((job().state, job().restarts), (JobState::Running, 0));
+                }
+            });
+        }
+        assert_eq!(numbers(&world.cluster, "out"), [10_000]);
+    }
+}
+
+#[test]
+fn a_replay_rejects_the_same_results_after_the_size_limit_has_changed() {
+    let mut world = world(
+        "from: { topic: in }\ntime: { idle_timeout: 1h }\ngroup_by: [n]\nwindow: { tumbling: 1s }\n\
+         aggregate: { s: max(s) }\ndead_letter: { topic: dead }",
+    );
+    world.policy.applied_bytes = usize::MAX;
+    world.policy.interval_ms = 3_600_000;
+    for (round, bytes_max) in [(0, 1_000), (1, 10_000), (2, 1_000)] {
+        world.cluster.set_result_bytes_max(bytes_max);
+        let large = json!({ "n": 2 * round, "s": "x".repeat(2_000) });
+        send(
+            &world.cluster,
+            round * 10_000,
+            [large, json!({ "n": 2 * round + 1 })],
+        );
+        send(&world.cluster, round * 10_000 + 5_000, [json!({ "n": -1 })]);
+        world.live(|_, _| settle());
+    }
+    assert_eq!(numbers(&world.cluster, "out"), [1, -1, 2, 3, -1, 5]);
+    assert_eq!(numbers(&world.cluster, "dead"), [0, 4]);
+}

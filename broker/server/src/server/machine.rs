@@ -1,0 +1,76 @@
+//! How much memory the broker may use: the least of what the machine has, what its container
+//! allows, and the limits of the process.
+
+use std::fs;
+use std::path::Path;
+
+use rustix::process::{Resource, getrlimit};
+
+/// `None` if nothing tells.
+pub(super) fn available_bytes() -> Option<u64> {
+    let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let of_container = cgroup_limit(&groups, Path::new("/sys/fs/cgroup"));
+    let of_process = [Resource::Data, Resource::As].map(|resource| getrlimit(resource).current);
+    [physical_bytes(), of_container]
+        .into_iter()
+        .chain(of_process)
+        .flatten()
+        .min()
+}
+
+fn physical_bytes() -> Option<u64> {
+    // SAFETY: `sysconf` only returns a number.
+    let [pages, page_bytes] =
+        [libc::_SC_PHYS_PAGES, libc::_SC_PAGESIZE].map(|name| unsafe { libc::sysconf(name) });
+    u64::try_from(pages)
+        .ok()?
+        .checked_mul(u64::try_from(page_bytes).ok()?)
+}
+
+/// The lowest limit of the process's control group and its ancestors, in version 1 or 2. `groups` is
+/// the text of `/proc/self/cgroup`. A container may have its own group mounted as the root.
+fn cgroup_limit(groups: &str, mount: &Path) -> Option<u64> {
+    let files = groups.lines().filter_map(|line| {
+        let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
+        let (root, name) = match controllers {
+            "" => (mount.to_owned(), "memory.max"),
+            _ if controllers.split(',').any(|name| name == "memory") => {
+                (mount.join("memory"), "memory.limit_in_bytes")
+            }
+            _ => return None,
+        };
+        let groups = Path::new(path.trim_start_matches('/')).ancestors();
+        Some(groups.map(move |group| root.join(group).join(name)))
+    });
+    files
+        .flatten()
+        .filter_map(|file| fs::read_to_string(file).ok()?.trim().parse().ok())
+        .min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lowest_limit_of_a_group_and_its_ancestors_counts() {
+        let mount = tempfile::tempdir().unwrap();
+        for (file, text) in [
+            ("a/memory.max", "500\n"),
+            ("a/b/memory.max", "max\n"),
+            ("a/b/c/memory.max", "700\n"),
+            ("memory/memory.limit_in_bytes", "300\n"),
+        ] {
+            let file = mount.path().join(file);
+            fs::create_dir_all(file.parent().unwrap()).unwrap();
+            fs::write(file, text).unwrap();
+        }
+        assert_eq!(cgroup_limit("0::/a/b/c\n", mount.path()), Some(500));
+        assert_eq!(
+            cgroup_limit("3:cpu:/a\n2:memory:/docker/7\n", mount.path()),
+            Some(300)
+        );
+        assert_eq!(cgroup_limit("0::/other\n", mount.path()), None);
+        assert!(available_bytes() > Some(1 << 20));
+    }
+}
