@@ -46,6 +46,11 @@ pub trait Job {
     /// `None` means never.
     fn idle_timeout_ms(&self) -> Option<i64>;
 
+    /// False if windows wait for the watermark even while all source partitions are quiet.
+    fn reports_by_clock(&self) -> bool {
+        true
+    }
+
     /// How far, in milliseconds, a record's event time may be ahead of the broker's clock when the
     /// record is read.
     fn max_ahead_ms(&self) -> i64;

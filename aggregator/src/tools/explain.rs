@@ -6,6 +6,7 @@ use crate::compiled::flow::{Conditions, Flow};
 use crate::compiled::job::Job;
 use crate::compiled::plan::Plan;
 use crate::formats::decode::{Decoder, path_text};
+use crate::query::declaration::legacy::NEVER_MS;
 use crate::query::declaration::{Column, Declaration, Pattern, Window, WindowKind, Within};
 use crate::query::event_time::EventTime;
 use crate::windowing::window::Length;
@@ -200,11 +201,12 @@ fn time_text(time: Option<&EventTime>, plan: &Plan) -> String {
         Some(EventTime::Record) => "the record's timestamp",
         Some(clock) => return clock.text(),
     };
-    format!(
-        "{time}, up to {} out of order, idle after {}",
-        duration(plan.max_out_of_orderness_ms),
-        duration(plan.idle_timeout_ms)
-    )
+    let idleness = match plan.idle_timeout_ms {
+        NEVER_MS => "never idle".to_owned(),
+        timeout_ms => format!("idle after {}", duration(timeout_ms)),
+    };
+    let disorder = duration(plan.max_out_of_orderness_ms);
+    format!("{time}, up to {disorder} out of order, {idleness}")
 }
 
 fn window_text(window: &Window) -> String {

@@ -7,7 +7,8 @@
 //!
 //! A program that knows a new level must go on writing the old one until all brokers know the new
 //! one. The cluster's `metadata.version` says when that is: see the broker's `controller/levels`,
-//! where each new format has its place.
+//! where each new format has its place. It must also go on reading every level that a release has
+//! written.
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -33,14 +34,21 @@ pub struct Levels {
 }
 
 impl Levels {
-    /// The levels that this program reads and writes. It knows no others yet.
+    /// The levels of a job of the first release, which did not record any.
+    pub const LEGACY: Levels = Levels {
+        partials: 0,
+        snapshots: 0,
+        checkpoints: 0,
+    };
+
+    /// The levels that this program writes.
     pub const KNOWN: Levels = Levels {
         partials: 4,
         snapshots: 4,
         checkpoints: 2,
     };
 
-    /// Fails unless this program reads all three formats.
+    /// Fails if one of the three formats is newer than this program.
     pub fn check(self) -> Result<(), LevelError> {
         check(Format::Partials, self.partials)?;
         check(Format::Snapshots, self.snapshots)?;
@@ -48,17 +56,28 @@ impl Levels {
     }
 }
 
-/// Fails unless this program reads the format at this level.
+/// Fails if the level is newer than this program.
 pub fn check(format: Format, level: u8) -> Result<(), LevelError> {
-    let (what, known) = match format {
-        Format::Partials => ("partial results", Levels::KNOWN.partials),
-        Format::Snapshots => ("snapshots", Levels::KNOWN.snapshots),
-        Format::Checkpoints => ("checkpoints", Levels::KNOWN.checkpoints),
-    };
-    match level.cmp(&known) {
-        std::cmp::Ordering::Equal => Ok(()),
-        std::cmp::Ordering::Greater => Err(LevelError::Newer { what, level, known }),
-        std::cmp::Ordering::Less => Err(LevelError::Older { what, level, known }),
+    let (what, known) = format.known();
+    match level <= known {
+        true => Ok(()),
+        false => Err(LevelError::Newer { what, level, known }),
+    }
+}
+
+impl Format {
+    /// The error for an older level that no release has written, and that has no reader.
+    pub fn unreleased(self, level: u8) -> LevelError {
+        let (what, known) = self.known();
+        LevelError::Older { what, level, known }
+    }
+
+    fn known(self) -> (&'static str, u8) {
+        match self {
+            Format::Partials => ("partial results", Levels::KNOWN.partials),
+            Format::Snapshots => ("snapshots", Levels::KNOWN.snapshots),
+            Format::Checkpoints => ("checkpoints", Levels::KNOWN.checkpoints),
+        }
     }
 }
 
@@ -73,6 +92,7 @@ pub enum LevelError {
         level: u8,
         known: u8,
     },
+    /// Only for development builds between two releases.
     #[error(
         "the job's {what} were written by an older version, at level {level}; this one knows level {known}"
     )]
@@ -81,4 +101,20 @@ pub enum LevelError {
         level: u8,
         known: u8,
     },
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_older_level_is_accepted_and_no_newer_one() {
+        for format in [Format::Partials, Format::Snapshots, Format::Checkpoints] {
+            let (_, known) = format.known();
+            assert!((0..=known).all(|level| check(format, level).is_ok()));
+            let newer = check(format, known + 1);
+            assert!(matches!(newer, Err(LevelError::Newer { .. })));
+        }
+        assert_eq!(Levels::LEGACY.check(), Ok(()));
+    }
 }

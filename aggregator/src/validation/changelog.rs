@@ -8,6 +8,7 @@ use super::check::{CHAIN_JOBS_MAX, SourceTopic, parse};
 use crate::compiled::plan::Plan;
 use crate::query::declaration::{Declaration, ResultKey, Within};
 use crate::query::event_time::EventTime;
+use crate::windowing::emission::Emission;
 use crate::windowing::window::WindowAssigner;
 
 pub use crate::compiled::upserts::{UpsertKey, Upserts};
@@ -34,6 +35,10 @@ impl Changelog {
                 return None;
             };
             let plan = Plan::compile(&parse(&text).ok()?).ok()?;
+            // Without reports by the clock, nothing revises these results.
+            if plan.is_legacy() && plan.emission == Emission::OnClose {
+                return None;
+            }
             if !plan.writes_records() {
                 let origin = Changelog::of_aggregation(&plan);
                 return filters.iter().rev().try_fold(origin, Changelog::after);

@@ -8,7 +8,7 @@ use super::changelog::upserts_of;
 use crate::compiled::plan::Plan;
 pub use crate::compiled::plan::alerts::compile_rules;
 use crate::compiled::plan::alerts::compile_rules_over;
-use crate::query::declaration::Declaration;
+use crate::query::declaration::{Declaration, legacy};
 use crate::types::diagnostic::Diagnostic;
 
 /// Stands for the file name in the mistakes of a declaration:
@@ -76,7 +76,7 @@ pub fn check_aggregation(
             )),
         };
     };
-    if old.as_deref() == Some(new.as_str()) {
+    if old.as_deref().map(legacy::unmarked) == Some(legacy::unmarked(&new)) {
         return Ok(());
     }
     let has_rules = |text: &str| parse(text).ok().map(|declared| !declared.rules.is_empty());
@@ -139,6 +139,19 @@ pub fn parts_for_new_version(topic: &str, old: &str, new: &str, partitions: i32)
         parts.push("partitions".to_owned());
     }
     parts
+}
+
+/// The text to store when `new` replaces the declaration `old`. A job keeps its [`legacy`]
+/// semantics as long as it keeps its state. No other job gets them.
+pub fn text_to_store(topic: &str, old: Option<&str>, new: &str, partitions: i32) -> String {
+    let marked = legacy::marked(new);
+    let keeps_state = |old: &str| {
+        old == marked || parts_for_new_version(topic, old, &marked, partitions).is_empty()
+    };
+    match old.is_some_and(|old| legacy::is_marked(old) && keeps_state(old)) {
+        true => marked,
+        false => legacy::unmarked(new).to_owned(),
+    }
 }
 
 /// Checks whether a topic may get more partitions. A derived topic may not, because its groups
@@ -304,6 +317,27 @@ mod tests {
         assert!(check("t", Some(TEXT), None, 2).is_err());
         assert!(check_partition_growth("t", Some(TEXT)).is_err());
         assert_eq!(check_partition_growth("t", None), Ok(()));
+    }
+
+    #[test]
+    fn a_job_keeps_its_legacy_semantics_as_long_as_its_state() {
+        let weekly = TEXT.replace("1m", "1w");
+        let old = legacy::marked(&weekly);
+        let is_kept = |new: &str| legacy::is_marked(&text_to_store("t", Some(&old), new, 2));
+        assert!(is_kept(&weekly) && is_kept(&old));
+        for field in ["description: d", "key: group", "late: { topic: l }"] {
+            assert!(is_kept(&format!("{weekly}{field}")), "{field}");
+        }
+        assert!(!is_kept(&format!("{weekly}key: window")));
+        assert!(!is_kept(&weekly.replace("[a]", "[b]")));
+        assert!(!is_kept(&weekly.replace("1w", "1w, time_zone: Asia/Tokyo")));
+        assert_eq!(text_to_store("t", None, &old, 2), weekly);
+        assert_eq!(text_to_store("t", Some(&weekly), &old, 2), weekly);
+
+        let counted = TEXT.replace("n:", "revision:");
+        let old = legacy::marked(&counted);
+        assert!(compile("t", &old).is_ok() && compile("t", &counted).is_err());
+        assert_eq!(check("t", Some(&old), Some(&counted), 2), Ok(()));
     }
 
     #[test]

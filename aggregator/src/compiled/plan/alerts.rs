@@ -81,6 +81,7 @@ impl Plan {
             dead_letter_topic: None,
             limits: declaration.limits,
             state_text: state_text(declaration),
+            is_legacy: false,
             rules: Some(Arc::new(rules)),
         })
     }

@@ -14,6 +14,7 @@ use crate::formats::decode::reading::{Reading, Split};
 use crate::formats::decode::rows::{ROWS_MAX, Rows, Unread};
 use crate::formats::decode::{RecordInput, Row};
 use crate::query::declaration::ResultKey;
+use crate::query::declaration::legacy::NEVER_MS;
 use crate::query::expression::EvaluationError;
 use crate::types::bounds::check_row;
 use crate::types::value::Value;
@@ -79,7 +80,11 @@ impl Job for Plan {
     fn idle_timeout_ms(&self) -> Option<i64> {
         // The job that makes the results says how far they are complete.
         let is_told = self.event_time.follows_clock() || self.rules.is_some();
-        (!is_told).then_some(self.idle_timeout_ms)
+        (!is_told && self.idle_timeout_ms != NEVER_MS).then_some(self.idle_timeout_ms)
+    }
+
+    fn reports_by_clock(&self) -> bool {
+        !self.is_legacy
     }
 
     fn allowed_lateness_ms(&self) -> i64 {

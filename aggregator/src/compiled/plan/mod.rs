@@ -91,6 +91,7 @@ pub struct Plan {
     functions: Vec<AggregateFunction>,
     arguments: Arguments,
     state_text: String,
+    is_legacy: bool,
 }
 
 /// A column of the group key.
@@ -323,7 +324,13 @@ impl Plan {
             rules: None,
             latest: None,
             state_text,
+            is_legacy: declaration.is_legacy(),
         })
+    }
+
+    /// See [`Declaration::is_legacy`].
+    pub fn is_legacy(&self) -> bool {
+        self.is_legacy
     }
 
     /// How far a result may lie behind an earlier one of the same partition, by their timestamps,

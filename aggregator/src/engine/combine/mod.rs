@@ -632,7 +632,7 @@ impl<J: Job> Combiner<J> {
     fn over_by_clock(&self, now_ms: i64) -> Option<i64> {
         let all_quiet = self.is_sole() && self.sources.values().all(|source| source.is_quiet);
         match all_quiet {
-            _ if !self.reports_early => None,
+            _ if !self.reports_early || !self.job.reports_by_clock() => None,
             true => Some(
                 now_ms
                     .saturating_sub(self.job.max_out_of_orderness_ms())

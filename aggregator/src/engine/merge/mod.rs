@@ -47,6 +47,7 @@ mod group;
 mod groups;
 mod index;
 mod latest;
+mod legacy;
 pub mod operator;
 mod order;
 mod packed;
@@ -388,6 +389,9 @@ impl<J: Job> Merger<J> {
                 error,
             },
         };
+        if legacy::is_batch(values) {
+            return self.apply_legacy(base_offset, end_offset, values);
+        }
         let (header, partials) = decode_batch(values).map_err(corrupt)?;
         if let Some(refusal) = self.refusal(&header) {
             self.next_offset = end_offset;

@@ -15,6 +15,8 @@
 //! Chunks are made one at a time, while merge goes on. So a large state is never encoded as a
 //! whole, and nobody waits for it.
 
+mod legacy;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -133,11 +135,21 @@ impl<J: Job> Merger<J> {
     ) -> Result<Merger<J>, SnapshotError> {
         let mut merger = Merger::new(job, internal_partition, 0, config);
         for chunks in snapshots {
+            let mut chunks = chunks.into_iter().peekable();
+            if chunks
+                .peek()
+                .is_some_and(|first| legacy::is_first_chunk(first))
+            {
+                merger.restore_legacy(chunks)?;
+                return Ok(merger);
+            }
             let mut has_head = false;
             read_items(chunks, |mut items| {
                 if !has_head && let Some(head) = items.split_off_first() {
                     has_head = true;
-                    merger.restore_head(head)?;
+                    let mut reader = Reader::new("snapshot", head);
+                    merger.restore_head(&mut reader)?;
+                    reader.finish()?;
                 }
                 merger.operator.expect_items(items);
                 items
@@ -149,8 +161,7 @@ impl<J: Job> Merger<J> {
         Ok(merger)
     }
 
-    fn restore_head(&mut self, head: &[u8]) -> Result<(), SnapshotError> {
-        let mut reader = Reader::new("snapshot", head);
+    fn restore_head(&mut self, reader: &mut Reader<'_>) -> Result<(), SnapshotError> {
         let found = reader.signed32()?;
         if found != self.internal_partition {
             return Err(SnapshotError::Partition {
@@ -172,7 +183,7 @@ impl<J: Job> Merger<J> {
         };
         self.sources.clear();
         for _ in 0..reader.count()? {
-            let cover = read_cover(&mut reader)?;
+            let cover = read_cover(reader)?;
             let known = SourceCover {
                 leader_epoch: cover.leader_epoch,
                 to_offset: cover.to_offset,
@@ -192,7 +203,7 @@ impl<J: Job> Merger<J> {
                 }
             }
         }
-        Ok(reader.finish()?)
+        Ok(())
     }
 
     fn encode_head(&self) -> Vec<u8> {
@@ -263,6 +274,9 @@ fn open_chunk(chunk: &[u8], number: usize) -> Result<(&[u8], bool), SnapshotErro
         return Err(SnapshotError::Checksum { number });
     }
     levels::check(Format::Snapshots, level)?;
+    if level < Levels::KNOWN.snapshots {
+        return Err(Format::Snapshots.unreleased(level).into());
+    }
     if u32::from_le_bytes([n0, n1, n2, n3]) as usize != number {
         return Err(SnapshotError::Order { number });
     }

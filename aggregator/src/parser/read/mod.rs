@@ -25,7 +25,7 @@ use crate::compiled::plan::Plan;
 use crate::compiled::plan::alerts::compile_rules;
 use crate::query::declaration::{
     COLUMNS_MAX, Column, DECLARATION_BYTES_MAX, Dashboard, Declaration, SideTopic, Text,
-    WindowKind, is_column_name, path,
+    WindowKind, is_column_name, legacy, path,
 };
 use crate::query::expression::SharedRegexBudget;
 use crate::types::diagnostic::{Diagnostic, did_you_mean};
@@ -72,6 +72,7 @@ pub(super) fn parse(written: &str, file: &str) -> Result<Documents, Vec<Diagnost
         mistakes: Vec::new(),
         warnings: Vec::new(),
         needs_level_31: false,
+        is_legacy: false,
     };
     let text = written.strip_prefix('\u{feff}').unwrap_or(written);
     if text.len() > DECLARATION_BYTES_MAX {
@@ -124,6 +125,7 @@ pub(super) fn parse(written: &str, file: &str) -> Result<Documents, Vec<Diagnost
         }
         let _budget = SharedRegexBudget::begin();
         reader.needs_level_31 = written.len() != text.len();
+        reader.is_legacy = legacy::is_marked(&own_text);
         let Some(mut declaration) = reader.declaration(&document.root, own_text) else {
             continue;
         };
@@ -191,9 +193,10 @@ pub(super) fn parse(written: &str, file: &str) -> Result<Documents, Vec<Diagnost
 struct Reader<'f> {
     file: &'f str,
     mistakes: Vec<Diagnostic>,
-    /// This and the next are about the declaration that is being read.
+    /// This field and those below are about the declaration that is being read.
     warnings: Vec<Diagnostic>,
     needs_level_31: bool,
+    is_legacy: bool,
 }
 
 /// A mapping whose entries are taken one by one.
@@ -408,7 +411,8 @@ impl Reader<'_> {
             .chain(aggregate.iter().map(|column| ("aggregate", column)))
         {
             let path = format!("{field}.{}", column.name);
-            if RESULT_COLUMNS.contains(&column.name.as_str()) {
+            let is_free = self.is_legacy && column.name == "revision";
+            if RESULT_COLUMNS.contains(&column.name.as_str()) && !is_free {
                 self.mistake(
                     &column.expression,
                     &path,

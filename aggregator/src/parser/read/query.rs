@@ -123,10 +123,12 @@ impl Reader<'_> {
             return (ResultKey::default(), columns.unwrap_or_default());
         }
         let keys = [("window", ResultKey::Window), ("group", ResultKey::Group)];
-        (
-            self.choice(mapping, "key", &keys).unwrap_or_default(),
-            Vec::new(),
-        )
+        let default = match self.is_legacy {
+            true => ResultKey::Group,
+            false => ResultKey::Window,
+        };
+        let key = self.choice(mapping, "key", &keys).unwrap_or(default);
+        (key, Vec::new())
     }
 
     pub(super) fn refuse_fields(&mut self, mapping: &Mapping<'_>, fields: &[&str], reason: &str) {

@@ -2,7 +2,8 @@
 
 use super::{Kind, Mapping, Node, Reader};
 use crate::query::declaration::TIMES;
-use crate::query::declaration::{Clock, IDLE_TIMEOUT_MS, Join, JoinTime, MAX_AHEAD_MS, Text, Time};
+use crate::query::declaration::legacy::NEVER_MS;
+use crate::query::declaration::{Clock, Join, JoinTime, Text, Time};
 use crate::query::event_time::EventTime;
 use crate::types::diagnostic::did_you_mean;
 use crate::types::timestamp::Unit;
@@ -14,10 +15,14 @@ const OF_WATERMARK: [&str; 3] = ["max_out_of_orderness", "idle_timeout", "max_ah
 impl Reader<'_> {
     /// `read_by_sql` is the field by which the windows of an SQL statement go.
     pub(super) fn time(&mut self, node: &Node, read_by_sql: Option<&Text>) -> Option<Time> {
+        let mut defaults = Time::default();
+        if self.is_legacy {
+            (defaults.idle_timeout_ms, defaults.max_ahead_ms) = (NEVER_MS, NEVER_MS);
+        }
         if let Kind::Scalar = node.kind {
             return Some(Time {
                 clock: self.clock(&node.place),
-                ..Time::default()
+                ..defaults
             });
         }
         let mapping = self.mapping(node, "time", &[&OF_FIELD[..], &OF_WATERMARK].concat())?;
@@ -47,8 +52,8 @@ impl Reader<'_> {
             format,
             time_zone,
             max_out_of_orderness_ms: duration("max_out_of_orderness").unwrap_or(0),
-            idle_timeout_ms: duration("idle_timeout").unwrap_or(IDLE_TIMEOUT_MS),
-            max_ahead_ms: duration("max_ahead").unwrap_or(MAX_AHEAD_MS),
+            idle_timeout_ms: duration("idle_timeout").unwrap_or(defaults.idle_timeout_ms),
+            max_ahead_ms: duration("max_ahead").unwrap_or(defaults.max_ahead_ms),
         };
         if time.idle_timeout_ms == 0 {
             let reason = "must be greater than 0";

@@ -19,6 +19,7 @@
 
 pub(crate) mod dashboard;
 mod join;
+pub mod legacy;
 pub(crate) mod path;
 mod pattern;
 pub(crate) mod rule;
@@ -319,6 +320,11 @@ impl Declaration {
     /// metadata.version 31 refuse.
     pub fn needs_level_31(&self) -> bool {
         self.needs_level_31
+    }
+
+    /// True if the job has [`legacy`] semantics.
+    pub fn is_legacy(&self) -> bool {
+        legacy::is_marked(&self.text)
     }
 
     /// A mistake in the expression at `place`.

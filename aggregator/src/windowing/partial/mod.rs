@@ -34,6 +34,7 @@
 //! has.
 
 mod event;
+pub(crate) mod legacy;
 mod upsert;
 
 use bytes::Bytes;
@@ -420,8 +421,15 @@ pub fn encode_dead_letter(reason: &str, record: &SourceRecord) -> Bytes {
 
 /// Reads the first record of a batch.
 pub fn decode_header(bytes: &[u8]) -> Result<PartialHeader, CodecError> {
+    if legacy::is_header(bytes) {
+        return legacy::decode_header(bytes);
+    }
     let mut reader = Reader::new("partial header", bytes);
-    levels::check(Format::Partials, reader.byte()?)?;
+    let level = reader.byte()?;
+    levels::check(Format::Partials, level)?;
+    if level < Levels::KNOWN.partials {
+        return Err(Format::Partials.unreleased(level).into());
+    }
     let combiner_id = reader.signed32()?;
     let source_partition_count = reader.signed32()?;
     let watermark_limit = reader.signed()?;

@@ -1,7 +1,7 @@
 //! Decides what a change of a derived topic's configs means for the versions of its job.
 
 use streamgauge_aggregator::changelog::Changelog;
-use streamgauge_aggregator::check::{compile, parse, parts_for_new_version};
+use streamgauge_aggregator::check::{compile, parse, parts_for_new_version, text_to_store};
 use streamgauge_aggregator::declaration::{Clock, Declaration};
 use streamgauge_aggregator::version::{Begin, Position, Revisions, Version, Versions};
 use streamgauge_config::{AGGREGATION, AGGREGATION_RESET};
@@ -57,7 +57,7 @@ pub fn with_versions(
         .map(|text| text.trim_start_matches(FORCE).parse::<Position>())
         .transpose()?;
     let Some(new) = configs
-        .get(AGGREGATION)
+        .get_mut(AGGREGATION)
         .filter(|text| !text.trim().is_empty())
     else {
         return match reset {
@@ -68,8 +68,10 @@ pub fn with_versions(
     let topic = image.topic_by_id(topic_id);
     let old = topic
         .and_then(|topic| topic.configs.get(AGGREGATION))
-        .filter(|text| !text.trim().is_empty())
-        .unwrap_or(new);
+        .filter(|text| !text.trim().is_empty());
+    *new = text_to_store(name, old.map(String::as_str), new, partitions);
+    let new = &*new;
+    let old = old.unwrap_or(new);
     let stored = image.versions_of(topic_id);
     let mut versions = stored.map_or_else(
         || Versions::first(old.clone(), partitions),

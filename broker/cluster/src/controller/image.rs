@@ -14,6 +14,7 @@ use streamgauge_security::{Caller, Policy};
 use uuid::Uuid;
 
 use super::assignment::Moved;
+use super::legacy_jobs;
 use super::levels::{self, Format, Levels};
 use super::record::MetadataRecord;
 
@@ -200,7 +201,7 @@ impl Image {
     /// Applies one committed record. A record about a topic that is no longer there changes
     /// nothing.
     pub fn apply(&mut self, record: MetadataRecord) {
-        match record {
+        match legacy_jobs::with_mark(self, record) {
             MetadataRecord::Cluster { cluster_id } => self.cluster_id = cluster_id,
             MetadataRecord::Level { level } => self.level = Some(level),
             // It describes the image as it is; see `snapshot`.
@@ -313,6 +314,11 @@ impl Image {
                 topic_id,
                 producer_id,
             } => {
+                if let Some(configs) = legacy_jobs::unmarked_at_start(self, topic_id)
+                    && let Some(topic) = self.topic_mut(topic_id)
+                {
+                    topic.configs = configs;
+                }
                 if let Some(topic) = self.topic_mut(topic_id) {
                     topic.aggregation_producer_id = Some(producer_id);
                 }

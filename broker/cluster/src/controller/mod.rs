@@ -15,6 +15,7 @@ pub mod command;
 pub mod decide;
 pub mod image;
 pub mod job_steps;
+mod legacy_jobs;
 pub mod levels;
 mod opening;
 pub mod reassign;

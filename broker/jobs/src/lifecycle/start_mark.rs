@@ -162,6 +162,7 @@ fn continued(spec: &JobSpec, plan: &Plan, mark: &StartMark) -> Result<StartMark,
         declaration: spec.version.declaration.clone(),
         source_declaration: spec.source_declaration.clone(),
         allowed_lateness_ms: spec.allowed_lateness_ms,
+        levels: Levels::KNOWN,
         ..mark.clone()
     })
 }
@@ -186,6 +187,17 @@ fn check_declaration(spec: &JobSpec, plan: &Plan, mark: &StartMark) -> Result<()
         return Ok(());
     }
     let begin_anew = begin_anew(spec, plan);
+    if mark.is_legacy() {
+        // The mark has no declaration, but a job stays legacy only while its state fits.
+        return match plan.is_legacy() {
+            true => Ok(()),
+            false => Err(JobError::Permanent(format!(
+                "the state is of the first release, but the declaration was stored by a later \
+                 one, which reads it differently; raise metadata.version to 30 or more, and \
+                 {begin_anew}"
+            ))),
+        };
+    }
     let source = mark
         .source_declaration
         .as_ref()

@@ -96,12 +96,15 @@ impl Checkpoints {
             applied_bytes: 0,
             last_bytes: chain.map_or(0, |chain| chain.latest().bytes),
             last_at_ms: now_ms,
-            chain: chain.map(|chain| ChainInLog {
-                latest_id: chain.latest().meta.id,
-                base_offset: chain.base().offset,
-                base_bytes: chain.base().bytes,
-                later_bytes: chain.later_bytes(),
-            }),
+            // Changes cannot follow a legacy checkpoint, so the next one is a base.
+            chain: chain
+                .filter(|chain| !chain.latest().meta.start.is_legacy())
+                .map(|chain| ChainInLog {
+                    latest_id: chain.latest().meta.id,
+                    base_offset: chain.base().offset,
+                    base_bytes: chain.base().bytes,
+                    later_bytes: chain.later_bytes(),
+                }),
             writing: None,
         }
     }

@@ -32,7 +32,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use streamgauge_aggregator::flow::split_source;
-use streamgauge_aggregator::levels::{LevelError, Levels};
+use streamgauge_aggregator::levels::{Format, LevelError, Levels};
 use streamgauge_aggregator::snapshot::SnapshotChunk;
 use streamgauge_aggregator::version::{Offsets, Scope};
 use streamgauge_protocol::batch::{
@@ -62,7 +62,8 @@ pub const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
 pub struct StartMark {
     pub derived_topic_id: String,
     pub source_topic_id: String,
-    /// The declaration to which the state belongs, word for word.
+    /// The declaration to which the state belongs, word for word. Empty in a legacy mark.
+    #[serde(default)]
     pub declaration: String,
     /// That of the source topic, if the job judges alert rules on its results.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -80,6 +81,7 @@ pub struct StartMark {
     #[serde(default)]
     pub history_to: Offsets,
     /// The levels with which the job writes.
+    #[serde(default)]
     pub levels: Levels,
 }
 
@@ -91,6 +93,11 @@ pub struct JoinedStart {
 }
 
 impl StartMark {
+    /// True if the first release wrote the mark.
+    pub fn is_legacy(&self) -> bool {
+        self.levels == Levels::LEGACY
+    }
+
     pub fn is_of_derived(&self, topic_id: Uuid) -> bool {
         self.derived_topic_id == topic_id.to_string()
     }
@@ -329,13 +336,16 @@ fn read_json<T: serde::de::DeserializeOwned>(
     value: &[u8],
     entry: impl FnOnce(T) -> Entry,
 ) -> Option<Entry> {
-    match head.levels.check() {
-        Ok(()) => serde_json::from_slice(value).ok().map(entry),
-        Err(error) => Some(Entry::Unreadable(Unreadable {
-            derived_topic_id: head.derived_topic_id,
-            error,
-        })),
-    }
+    let error = match head.levels.check().map(|()| serde_json::from_slice(value)) {
+        Ok(Ok(read)) => return Some(entry(read)),
+        Ok(Err(_)) if head.levels == Levels::KNOWN => return None,
+        Ok(Err(_)) => Format::Checkpoints.unreleased(head.levels.checkpoints),
+        Err(newer) => newer,
+    };
+    Some(Entry::Unreadable(Unreadable {
+        derived_topic_id: head.derived_topic_id,
+        error,
+    }))
 }
 
 fn read_chunk(place: &[u8], bytes: Bytes) -> Option<Entry> {
@@ -344,6 +354,8 @@ fn read_chunk(place: &[u8], bytes: Bytes) -> Option<Entry> {
     let is_last = match last {
         [0] => false,
         [1] => true,
+        // The first release has the flag only in the chunk itself, as its second byte.
+        [] => *bytes.get(1)? == 1,
         _ => return None,
     };
     Some(Entry::Chunk {

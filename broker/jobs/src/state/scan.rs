@@ -405,6 +405,9 @@ mod tests {
         };
         let unreadable = |found: Found| found.unreadable.map(|unreadable| unreadable.error);
         let found = found_in(vec![batch("start", older)]).await;
+        assert!(found.start_mark().is_some_and(StartMark::is_legacy));
+        assert_eq!(unreadable(found), None);
+        let found = found_in(vec![batch("start", r#"{"derived_topic_id":"d"}"#)]).await;
         assert!(matches!(unreadable(found), Some(LevelError::Older { .. })));
         let newer = format!("{{\"start\":{newer}}}");
         let found = found_in(vec![

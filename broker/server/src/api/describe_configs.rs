@@ -7,10 +7,12 @@
 
 use std::collections::HashSet;
 
+use streamgauge_aggregator::declaration::legacy;
 use streamgauge_config::client_metrics::CLIENT_METRICS_DEFINITIONS;
 use streamgauge_config::{
-    BROKER_DEFINITIONS, BrokerConfig, BrokerLayers, ConfigImage, ConfigMap, ConfigSource,
-    Definition, TOPIC_DEFINITIONS, TopicDefinition, has_effect, inherited_value, is_dynamic,
+    AGGREGATION, BROKER_DEFINITIONS, BrokerConfig, BrokerLayers, ConfigImage, ConfigMap,
+    ConfigSource, Definition, TOPIC_DEFINITIONS, TopicDefinition, has_effect, inherited_value,
+    is_dynamic,
 };
 use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::error::ErrorCode;
@@ -166,7 +168,13 @@ impl Describer<'_> {
             .layers
             .said(topic.synonyms.iter().map(|synonym| synonym.name));
         let mut synonyms = Vec::new();
-        let text = overrides.get(definition.name);
+        let text = overrides
+            .get(definition.name)
+            .map(|text| match definition.name {
+                // Tools compare the value with the one that they have set.
+                AGGREGATION => legacy::unmarked(text),
+                _ => text.as_str(),
+            });
         if let Some(text) = text {
             synonyms.push(synonym(definition.name, Some(text), ConfigSource::Topic));
         }
