@@ -20,6 +20,10 @@ const MAGIC: u32 = 0x5347_5052;
 /// brokers know the later one; see `controller/levels`.
 const VERSION: u8 = 2;
 
+/// What to do about a broker of version 1, which only the first release speaks.
+const FULL_RESTART: &str = "a rolling upgrade from that release is not possible: stop all brokers, \
+    then start all with the new program (see Upgrading in docs/operations/cluster.md)";
+
 /// Handshakes are small, since the other side has not proven anything before them.
 pub const HANDSHAKE_BYTES_MAX: usize = 4 * 1024;
 
@@ -76,7 +80,10 @@ pub enum Verdict {
 /// Why a hello is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    #[error("this broker speaks version {VERSION} of the protocol between brokers, not {0}")]
+    #[error(
+        "this broker speaks version {VERSION} of the protocol between brokers, not {0}{remedy}",
+        remedy = remedy(*.0)
+    )]
     Version(u8),
     #[error("this is broker {own}, not {target}")]
     WrongTarget { own: i32, target: i32 },
@@ -190,7 +197,10 @@ impl Verdict {
         let mut body = match open(bytes)? {
             Received::Known(body) => body,
             Received::OtherVersion(version) => {
-                let refused = format!("it speaks version {version} of the protocol");
+                let refused = format!(
+                    "it speaks version {version} of the protocol{}",
+                    remedy(version)
+                );
                 return Ok(Verdict::Refused(refused));
             }
         };
@@ -202,6 +212,14 @@ impl Verdict {
             2 => Verdict::Disowned(reason),
             _ => Verdict::Refused(reason),
         })
+    }
+}
+
+/// The end of a message about a broker of another version.
+fn remedy(version: u8) -> String {
+    match version < VERSION {
+        true => format!("; {FULL_RESTART}"),
+        false => String::new(),
     }
 }
 
@@ -243,6 +261,17 @@ fn text(bytes: &[u8]) -> Result<String, HandshakeError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_broker_of_the_first_release_is_met_with_the_way_to_upgrade() {
+        let answer = [&MAGIC.to_be_bytes()[..], &[1]].concat();
+        let Ok(Verdict::Refused(reason)) = Verdict::decode(answer.into()) else {
+            panic!("another version refuses");
+        };
+        assert!(reason.contains("stop all brokers"), "{reason}");
+        assert!(Refusal::Version(1).to_string().contains("stop all brokers"));
+        assert!(!Refusal::Version(VERSION + 1).to_string().contains("stop"));
+    }
 
     fn identity(node_id: i32, cluster_id: Option<&str>) -> Identity {
         Identity {
