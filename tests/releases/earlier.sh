@@ -2,15 +2,15 @@
 # Builds an earlier release, and tests this version against it:
 #
 #   tests/releases/earlier.sh upgrade          upgrades a cluster of the last release under load
-#   tests/releases/earlier.sh keep             writes the last release's data directory beside this file
 #   tests/releases/earlier.sh upgrade COMMIT   the same with any commit
+#   tests/releases/earlier.sh keep             writes the last release's data beside this file
+#   tests/releases/earlier.sh keep COMMIT      the same for an earlier release
 #
 # The last release is the last line of the file "commits". STREAMGAUGE_OLD_BIN names its program if
 # that has been built already.
 set -eu
 cd "$(dirname "$0")/../.."
 action=${1:?upgrade or keep}
-level=$(tail -n 1 tests/releases/commits | cut -d ' ' -f 1)
 commit=${2:-$(tail -n 1 tests/releases/commits | cut -d ' ' -f 2)}
 
 if [ -z "${STREAMGAUGE_OLD_BIN:-}" ]; then
@@ -27,8 +27,14 @@ upgrade)
   cargo test --workspace --test cluster -- --ignored --nocapture an_upgrade_under_load
   ;;
 keep)
-  STREAMGAUGE_BIN=$STREAMGAUGE_OLD_BIN STREAMGAUGE_KEPT=$PWD/tests/releases/$level.tar.gz \
-    cargo test --workspace --test releases -- --ignored --nocapture keep
-  ls -l "tests/releases/$level.tar.gz"
+  level=$(grep "^[^ ]* $commit" tests/releases/commits | cut -d ' ' -f 1)
+  case ${level:?tests/releases/commits does not name this commit} in
+  legacy) set -- legacy::keep ;;
+  29) set -- keep ;;
+  *) set -- keep features::keep ;;
+  esac
+  STREAMGAUGE_BIN=$STREAMGAUGE_OLD_BIN STREAMGAUGE_KEPT_LEVEL=$level \
+    cargo test --workspace --test releases -- --ignored --nocapture --exact "$@"
+  ls -l tests/releases/"$level"*
   ;;
 esac

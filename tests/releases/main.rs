@@ -1,6 +1,10 @@
 //! Data of earlier releases: each release leaves a small data directory here, and this version must
 //! open it and find everything. [`keep`] writes such a directory, and `earlier.sh` runs it with the
-//! release's own program.
+//! release's own program. [`legacy`] and [`features`] do the same for jobs of every kind.
+
+mod features;
+mod legacy;
+mod scenario;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -125,11 +129,43 @@ fn tar(arguments: &[&str], file: &Path, directory: &Path) {
     run(tar, TIME_MAX).expect_success("tar");
 }
 
+/// The folder with the data of all releases.
+fn here() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("releases")
+}
+
+/// The `metadata.version` of each release that has one.
+fn levels() -> Vec<i16> {
+    let commits = fs::read_to_string(here().join("commits")).expect("the list of releases");
+    let levels = commits
+        .lines()
+        .map(|line| line.split(' ').next()?.parse().ok());
+    levels.flatten().collect()
+}
+
+/// The level of the release whose data is to be written.
+fn kept_level() -> i16 {
+    let level = env::var("STREAMGAUGE_KEPT_LEVEL").expect("STREAMGAUGE_KEPT_LEVEL is set");
+    level.parse().expect("a level")
+}
+
+fn raise_level(broker: &Broker, level: i16) {
+    let update = FeatureUpdateKey::default()
+        .with_feature(StrBytes::from_static_str("metadata.version"))
+        .with_max_version_level(level)
+        .with_upgrade_type(1);
+    let request = UpdateFeaturesRequest::default()
+        .with_timeout_ms(10_000)
+        .with_feature_updates(vec![update]);
+    let answer = Wire::connect(broker.address()).ask(1, &request);
+    assert_eq!(answer.expect("an answer").error_code, 0);
+}
+
 /// Writes the data directory of the program under test as a file for later versions.
 #[test]
 #[ignore = "earlier.sh runs this with the program of a release"]
 fn keep() {
-    let kept = env::var_os("STREAMGAUGE_KEPT").expect("STREAMGAUGE_KEPT names the file to write");
+    let kept = here().join(format!("{}.tar.gz", kept_level()));
     let mut broker = Broker::start_with("releases-keep", &SETTINGS);
     say(&broker, "topic create orders", "");
     say(&broker, "apply -f -", JOBS);
@@ -145,7 +181,7 @@ fn keep() {
     }
     values(&broker, "hours", 1);
     broker.stop();
-    tar(&["-czSf"], &PathBuf::from(kept), &broker.data_dir());
+    tar(&["-czSf"], &kept, &broker.data_dir());
 }
 
 #[test]
@@ -153,12 +189,9 @@ fn what_earlier_releases_have_written_is_there() {
     if only_streamgauge("data of its earlier versions") {
         return;
     }
-    let here = Path::new(env!("CARGO_MANIFEST_DIR")).join("releases");
-    let commits = fs::read_to_string(here.join("commits")).expect("the list of releases");
-    for line in commits.lines().filter(|line| !line.starts_with('#')) {
-        println!("{line}");
-        let level = line.split(' ').next().unwrap_or_default();
-        let kept = here.join(format!("{level}.tar.gz"));
+    for level in levels() {
+        println!("metadata.version {level}");
+        let kept = here().join(format!("{level}.tar.gz"));
         let name = format!("releases-{level}");
         let mut broker = Broker::start_prepared(Peer::Streamgauge, &name, &SETTINGS, |data| {
             fs::create_dir_all(data).expect("a directory");
@@ -166,7 +199,7 @@ fn what_earlier_releases_have_written_is_there() {
         });
         // Then once more, from what this version has made of it.
         check(&broker);
-        if level == "30" {
+        if level == 30 {
             check_rollup(&broker);
         }
         broker.stop();
@@ -214,15 +247,7 @@ fn check_rollup(broker: &Broker) {
         poll(TIME_MAX, is_warned).is_some(),
         "job describe says why it is wrong"
     );
-    let update = FeatureUpdateKey::default()
-        .with_feature(StrBytes::from_static_str("metadata.version"))
-        .with_max_version_level(31)
-        .with_upgrade_type(1);
-    let request = UpdateFeaturesRequest::default()
-        .with_timeout_ms(10_000)
-        .with_feature_updates(vec![update]);
-    let answer = Wire::connect(broker.address()).ask(1, &request);
-    assert_eq!(answer.expect("an answer").error_code, 0);
+    raise_level(broker, 31);
     let corrected = &values(broker, "hours", 2)[1];
     assert_eq!(corrected["window_start"], "2026-01-01T00:00:00.000Z");
     assert_eq!(corrected["total"], 80);

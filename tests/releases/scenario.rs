@@ -1,0 +1,169 @@
+//! Jobs that an upgrade interrupts, compared with the same jobs without an upgrade.
+//!
+//! A release runs a scenario up to the upgrade, and its data directory is kept: once after SIGTERM
+//! and once after SIGKILL. The release then runs the rest itself, and all outputs are kept as
+//! `<name>.expected`. This version must get to the same outputs from either directory.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use serde_json::Value;
+use streamgauge_tests::broker::{Broker, Peer};
+use streamgauge_tests::process::poll;
+
+use crate::{TIME_MAX, here, say, tar};
+
+const ENDINGS: [&str; 2] = ["stopped", "killed"];
+
+/// Reads in a row that must agree before the outputs of a release count as complete.
+const STEADY_READS: usize = 3;
+
+pub struct Scenario {
+    pub name: String,
+    pub settings: &'static [&'static str],
+    /// The output topics to compare.
+    pub topics: &'static [&'static str],
+    /// Runs before a restart, so its state is in checkpoints.
+    pub first: fn(&Broker),
+    /// Runs before the upgrade. After SIGKILL, its state is only in partial aggregates.
+    pub second: fn(&Broker),
+    /// Runs after the upgrade.
+    pub rest: fn(&Broker),
+}
+
+impl Scenario {
+    /// Writes the files, with the program under test as the release.
+    pub fn keep(&self) {
+        let outputs = ENDINGS.map(|ending| {
+            let mut broker = Broker::start_with("releases-keep", self.settings);
+            (self.first)(&broker);
+            self.steady_outputs(&broker);
+            broker.stop();
+            broker.restart();
+            (self.second)(&broker);
+            self.steady_outputs(&broker);
+            match ending {
+                "stopped" => broker.stop(),
+                _ => broker.kill(),
+            }
+            tar(&["-czSf"], &self.archive(ending), &broker.data_dir());
+            broker.restart();
+            (self.rest)(&broker);
+            self.steady_outputs(&broker)
+        });
+        assert_eq!(outputs[0], outputs[1], "the scenario is not deterministic");
+        fs::write(self.expected(), &outputs[0]).expect("the outputs can be written");
+    }
+
+    /// Upgrades each directory. `check` runs once the outputs are complete.
+    pub fn upgrade(&self, check: impl Fn(&Broker)) {
+        for ending in ENDINGS {
+            let unpack = |data: &Path| {
+                fs::create_dir_all(data).expect("a directory");
+                tar(&["-xzf"], &self.archive(ending), data);
+            };
+            let name = format!("releases-{}-{ending}", self.name);
+            let settings = [self.settings, &["http.listeners=127.0.0.1:0"]].concat();
+            let mut broker = Broker::start_prepared(Peer::Streamgauge, &name, &settings, unpack);
+            (self.rest)(&broker);
+            self.expect_outputs(&broker);
+            // From a log that has both formats, and then from this version's checkpoints.
+            broker.kill_and_restart();
+            self.expect_outputs(&broker);
+            broker.stop();
+            broker.restart();
+            self.expect_outputs(&broker);
+            check(&broker);
+        }
+    }
+
+    /// Waits until no job is behind and the outputs are those of the release.
+    pub fn expect_outputs(&self, broker: &Broker) {
+        let expected = fs::read_to_string(self.expected()).expect("the outputs of the release");
+        let (mut jobs, mut outputs) = (String::new(), String::new());
+        let done = poll(TIME_MAX, || {
+            jobs = say(broker, "job list", "");
+            outputs = self.outputs(broker);
+            let mut states = jobs
+                .lines()
+                .skip(1)
+                .map(|job| job.split_whitespace().nth(1));
+            let all_run = states.all(|state| matches!(state, Some("running" | "paused")));
+            (all_run && outputs == expected).then_some(())
+        });
+        let only_in = |one: &str, other: &str| {
+            let lines = one.lines().filter(|line| !other.contains(line));
+            lines.collect::<Vec<_>>().join("\n")
+        };
+        assert!(
+            done.is_some(),
+            "{jobs}\n{} of {} outputs; missing:\n{}\nunexpected:\n{}",
+            outputs.lines().count(),
+            expected.lines().count(),
+            only_in(&expected, &outputs),
+            only_in(&outputs, &expected),
+        );
+    }
+
+    fn steady_outputs(&self, broker: &Broker) -> String {
+        let (mut last, mut reads) = (String::new(), 0);
+        let steady = poll(TIME_MAX, || {
+            let outputs = self.outputs(broker);
+            reads = if outputs == last { reads + 1 } else { 1 };
+            last = outputs;
+            (reads == STEADY_READS).then_some(())
+        });
+        assert!(steady.is_some(), "the outputs keep changing");
+        last
+    }
+
+    /// Topics that do not exist yet have no outputs.
+    fn outputs(&self, broker: &Broker) -> String {
+        let listed = say(broker, "topic list", "");
+        let exists = |topic: &&str| listed.split_whitespace().any(|word| word == *topic);
+        std::thread::scope(|scope| {
+            let read = |topic| scope.spawn(move || records(broker, topic));
+            let readers: Vec<_> = self
+                .topics
+                .iter()
+                .copied()
+                .filter(exists)
+                .map(read)
+                .collect();
+            let lines = readers.into_iter();
+            lines
+                .flat_map(|lines| lines.join().expect("the records"))
+                .collect()
+        })
+    }
+
+    fn archive(&self, ending: &str) -> PathBuf {
+        here().join(format!("{}-{ending}.tar.gz", self.name))
+    }
+
+    fn expected(&self) -> PathBuf {
+        here().join(format!("{}.expected", self.name))
+    }
+}
+
+/// A line for each record of a topic, by partition and in its order.
+pub fn records(broker: &Broker, topic: &str) -> Vec<String> {
+    let arguments = format!("consume {topic} --from-beginning --format json --timeout 500ms");
+    let printed = say(broker, &arguments, "");
+    let records = printed.lines().filter(|line| !line.is_empty());
+    let mut records: Vec<Value> = records
+        .map(|line| serde_json::from_str(line).expect("JSON"))
+        .collect();
+    records.sort_by_key(|record| record["partition"].as_u64());
+    let text = |field: &Value| field.as_str().map_or(field.to_string(), str::to_owned);
+    let line = |record: &Value| {
+        let [partition, key, value] = ["partition", "key", "value"].map(|name| text(&record[name]));
+        format!("{topic} {partition} {key} {}\n", value.replace('\n', "\\n"))
+    };
+    let mut lines: Vec<String> = records.iter().map(line).collect();
+    // Several merge tasks write to a side output, in no fixed order.
+    if topic.ends_with("-late") || topic.ends_with("-dead") {
+        lines.sort();
+    }
+    lines
+}
