@@ -24,8 +24,10 @@ const UPGRADE: i8 = 1;
 /// The first `metadata.version` at which logs are compacted.
 const COMPACTED_FROM: i16 = 30;
 
-/// So the coordinators' logs are compacted as soon as that is allowed.
-const SETTINGS: [&str; 3] = [
+/// So the coordinators' logs are compacted as soon as that is allowed. The results are dated in the
+/// past, and retention would remove them in a slow run.
+const SETTINGS: [&str; 4] = [
+    "log.retention.ms=-1",
     "log.roll.ms=5000",
     "log.cleaner.backoff.ms=100",
     "log.cleaner.min.cleanable.ratio=0.01",
