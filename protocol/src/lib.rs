@@ -18,6 +18,8 @@ pub mod newer;
 pub mod partitioner;
 pub mod versions;
 
+pub use error::ErrorCode;
+
 /// Kafka's messages and the traits that code them. Every other crate takes them from here, so that
 /// the workspace speaks one version of the message crate.
 pub use kafka_protocol::messages;

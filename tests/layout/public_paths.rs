@@ -34,3 +34,7 @@ mod aggregator {
         version, watermark, window,
     };
 }
+
+mod protocol {
+    use streamgauge_protocol::ErrorCode;
+}
