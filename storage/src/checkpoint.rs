@@ -145,6 +145,12 @@ impl MetaProperties {
         replace_file(disk, &directory.join(META_PROPERTIES), text.as_bytes())
     }
 
+    /// True if the file system ignores case. The directory must have its `meta.properties`.
+    pub fn ignores_case(disk: &dyn Disk, directory: &Path) -> Result<bool, CheckpointError> {
+        let in_upper_case = directory.join(META_PROPERTIES.to_uppercase());
+        Ok(read_file(disk, &in_upper_case)?.is_some())
+    }
+
     /// Reads a data directory's `meta.properties`; `None` if it is a fresh directory.
     pub fn read(disk: &dyn Disk, directory: &Path) -> Result<Option<Self>, CheckpointError> {
         let path = directory.join(META_PROPERTIES);

@@ -3,6 +3,7 @@
 mod compaction;
 mod full_disk;
 mod lost_shard;
+mod names;
 mod state_topics;
 
 use std::io::{BufRead, BufReader};

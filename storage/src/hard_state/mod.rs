@@ -35,7 +35,8 @@ use crate::error::{Corruption, StorageError};
 use crate::log::SyncTicket;
 use crate::segment::read_whole;
 
-const FILE_NAME: &str = "raft-state";
+/// The file in the directory of a shard.
+pub const FILE_NAME: &str = "raft-state";
 const PREFIX_BYTES: usize = 8;
 const COUNTS_BYTES: usize = 4 * 4;
 const BODY_BYTES_MIN: usize = 8 + 16 + 4 + 1 + 4 * 8 + 1 + COUNTS_BYTES;

@@ -21,6 +21,7 @@ use super::job_versions::with_versions;
 use super::node::Node;
 use crate::controller::decide::{NewTopic, Placement, Refusal, create_topic};
 use crate::controller::image::{Image, Topic};
+use crate::controller::namesakes::check_directories;
 use crate::controller::record::MetadataRecord;
 
 /// How long the creation of a topic waits until its partitions are led, and how often it looks.
@@ -44,8 +45,14 @@ pub async fn create_here(
     let decided = node
         .write_for(caller, move |image| {
             let placement = deciding.placement(image);
-            let (config, ends) = (&deciding.config, ends.as_ref());
-            decide(image, config, &placement, wanted, ends, validate_only)
+            decide(
+                image,
+                &deciding,
+                &placement,
+                wanted,
+                ends.as_ref(),
+                validate_only,
+            )
         })
         .await;
     match decided {
@@ -80,12 +87,13 @@ async fn await_leaders(node: &Node, topic: &Topic) {
 
 fn decide(
     image: &Image,
-    config: &BrokerConfig,
+    node: &Node,
     placement: &Placement,
     wanted: Vec<NewTopic>,
     ends: Option<&Offsets>,
     validate_only: bool,
 ) -> (Vec<MetadataRecord>, Vec<(String, Decided)>) {
+    let config = &node.config;
     // Topics of one request must not collide with each other either.
     let mut after = image.clone();
     let mut next_producer_id = image.next_producer_id();
@@ -97,6 +105,7 @@ fn decide(
                 create_topic(&after, placement, &new, streamgauge_process::ids::new_id())
             })
             .and_then(|record| {
+                check_directories(&after, &new.name, node.ignores_case)?;
                 after.apply(record.clone());
                 let topic = after.topic(&new.name).cloned().ok_or_else(|| {
                     Refusal::new(ErrorCode::UnknownTopicOrPartition, "the topic was not made")

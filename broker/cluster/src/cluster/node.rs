@@ -47,6 +47,8 @@ const HAND_OVER_PATIENCE: Duration = Duration::from_secs(2);
 pub struct Node {
     pub config: Arc<BrokerConfig>,
     pub directory: PathBuf,
+    /// True if the file system of `directory` ignores the case of names.
+    pub ignores_case: bool,
     pub controller: Controller,
     /// The partitions that have a replica here.
     pub topics: Arc<TopicRegistry>,

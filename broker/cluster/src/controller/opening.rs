@@ -13,6 +13,7 @@ use streamgauge_replica::shard::view::PartitionKey;
 use streamgauge_replica::topics::Slot;
 use streamgauge_storage::StorageError;
 use tokio::sync::oneshot;
+use uuid::Uuid;
 
 use super::image::Topic;
 
@@ -46,13 +47,15 @@ impl Placed {
         self.directory.join(format!("{topic}-{index}"))
     }
 
-    /// Asks the shard to open a partition; the answer can be awaited later.
+    /// Asks the shard to open a partition; the answer can be awaited later. See
+    /// [`Event::OpenBeside`] for `namesakes`.
     pub(super) fn open(
         &self,
         topic: &Arc<str>,
         key: PartitionKey,
         config: Arc<TopicConfig>,
         members: Members,
+        namesakes: Vec<Uuid>,
     ) -> Opening {
         let (reply, answer) = oneshot::channel();
         let alone = members.are_alone();
@@ -65,7 +68,7 @@ impl Placed {
                 answer,
             };
         };
-        shard.send(Event::Open(Box::new(OpenPartition {
+        let open = Box::new(OpenPartition {
             key,
             topic: Arc::clone(topic),
             directory: self.directory(topic, key.index),
@@ -75,7 +78,11 @@ impl Placed {
             target: members.target,
             may_be_removed: members.may_be_removed,
             reply,
-        })));
+        });
+        shard.send(match namesakes.is_empty() {
+            true => Event::Open(open),
+            false => Event::OpenBeside { open, namesakes },
+        });
         Opening {
             topic: Arc::clone(topic),
             key,

@@ -111,6 +111,7 @@ async fn open_log(placed: &Placed) -> Result<PartitionHandle, ControllerError> {
             key,
             config,
             Members::of_the_metadata(voters),
+            Vec::new(),
         )
         .finish()
         .await

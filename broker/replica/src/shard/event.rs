@@ -208,6 +208,12 @@ pub struct ReplicaPosition {
 /// An input of a shard.
 pub enum Event {
     Open(Box<OpenPartition>),
+    /// Opens a partition while topics exist whose names differ from its topic's only in case.
+    /// Fails if its directory belongs to one of these, as it may where case is ignored.
+    OpenBeside {
+        open: Box<OpenPartition>,
+        namesakes: Vec<uuid::Uuid>,
+    },
     Append(PartitionId, Append),
     /// Begins to verify a transaction, before its coordinator is asked and the producer's first
     /// batch is appended. Answers with the guard that the append has to bring along. The answer is
@@ -314,7 +320,7 @@ pub enum Event {
         epoch: u64,
     },
     /// Removes the directories of partitions in this one whose topics are gone. All topics that
-    /// there are have to be named.
+    /// there are have to be named. A directory also stays if `topics` has its id, in base64.
     RemoveStrays {
         directory: PathBuf,
         topics: HashSet<String>,
@@ -382,6 +388,7 @@ impl Event {
             | Self::Delete { partition, .. }
             | Self::Transfer { partition, .. } => Some(*partition),
             Self::Open(_)
+            | Self::OpenBeside { .. }
             | Self::Done(_)
             | Self::Tick
             | Self::RemoveLeftovers { .. }

@@ -12,6 +12,7 @@ use streamgauge_cluster::cluster::{self, Cluster, Transport};
 use streamgauge_cluster::controller::decide::Refusal;
 use streamgauge_cluster::controller::image::{BrokerInfo, Endpoint};
 use streamgauge_cluster::controller::levels;
+use streamgauge_cluster::controller::namesakes::SHARD_DIRECTORY_PREFIX;
 use streamgauge_cluster::controller::{self, Controller, ControllerError, Placed};
 use streamgauge_config::BrokerConfig;
 use streamgauge_coordinators::coordinator::clock::Clock;
@@ -235,6 +236,7 @@ pub async fn start(
     let transactions = TransactionCoordinator::new(&config, coordinators_clock);
     let node = Arc::new(Node {
         directory: directory.clone(),
+        ignores_case: MetaProperties::ignores_case(&*disk, &directory)?,
         controller,
         topics,
         producer_ids: Default::default(),
@@ -429,7 +431,7 @@ pub(super) fn check_identity(
 
 /// The directory in which a shard keeps the hard states of its groups.
 pub fn shard_directory(directory: &Path, number: usize) -> PathBuf {
-    directory.join(format!("raft-state-{number}"))
+    directory.join(format!("{SHARD_DIRECTORY_PREFIX}-{number}"))
 }
 
 fn group_config(config: &BrokerConfig) -> GroupConfig {

@@ -20,7 +20,8 @@ use uuid::Uuid;
 use self::read::MetadataReader;
 use super::METADATA_TOPIC;
 use super::image::{Image, Topic};
-use super::opening::{Members, Placed, finish, finish_all, target_of};
+use super::namesakes::namesakes;
+use super::opening::{Members, Opening, Placed, finish, finish_all, target_of};
 use super::record::MetadataRecord;
 use super::reopen::Reopen;
 use super::shared_image::SharedImage;
@@ -59,6 +60,8 @@ fn has_effects(step: &Step) -> bool {
 pub struct Applier {
     log: MetadataReader,
     image: SharedImage,
+    /// The image of a snapshot, while its partitions are opened.
+    incoming: Option<Image>,
     topics: Arc<TopicRegistry>,
     placed: Placed,
     version: watch::Sender<u64>,
@@ -81,6 +84,7 @@ impl Applier {
         Self {
             log: MetadataReader::new(log),
             image,
+            incoming: None,
             topics,
             placed,
             version,
@@ -301,7 +305,7 @@ impl Applier {
                 };
                 under_way.push_back(here.then(|| {
                     let members = Members::of(topic, index);
-                    self.placed.open(&name, key, Arc::clone(&config), members)
+                    self.open(&name, key, Arc::clone(&config), members)
                 }));
                 if under_way.len() >= at_once
                     && let Some(opening) = under_way.pop_front()
@@ -315,6 +319,22 @@ impl Applier {
             slots.push(finish(opening).await);
             self.register_opened(&mut finishing, &mut slots);
         }
+    }
+
+    /// Opens a replica without touching the files of a topic whose name differs only in case.
+    fn open(
+        &self,
+        topic: &Arc<str>,
+        key: PartitionKey,
+        config: Arc<TopicConfig>,
+        members: Members,
+    ) -> Opening {
+        let others = match &self.incoming {
+            Some(image) => namesakes(image, topic),
+            None => self.image.read(|image| namesakes(image, topic)),
+        };
+        let ids = others.into_iter().map(|(_, id)| id).collect();
+        self.placed.open(topic, key, config, members, ids)
     }
 
     /// Registers the next topic if all of its slots are there.
@@ -358,9 +378,15 @@ impl Applier {
         self.placed
             .tell_witnesses(|| WitnessEvent::Admit { topic_id });
         self.placed.tell_witnesses(|| WitnessEvent::ForgetStrays);
-        let names = |image: &Image| image.topics().map(|topic| topic.name.clone()).collect();
-        let mut topics: HashSet<String> = self.image.read(names);
-        topics.insert(METADATA_TOPIC.to_owned());
+        // Where case is ignored, a directory may be listed under another spelling.
+        let both = |name: &str, id| [name.to_owned(), streamgauge_process::ids::to_base64(id)];
+        let mut topics: HashSet<String> = self.image.read(|image| {
+            let topics = image.topics();
+            topics
+                .flat_map(|topic| both(&topic.name, topic.topic_id))
+                .collect()
+        });
+        topics.extend(both(METADATA_TOPIC, topic_id));
         if let Some(shard) = self.placed.shards.first() {
             let (reply, done) = oneshot::channel();
             shard.send(Event::RemoveStrays {
@@ -395,7 +421,7 @@ impl Applier {
                     return None;
                 }
                 let key = PartitionKey { topic_id, index };
-                Some(self.placed.open(
+                Some(self.open(
                     &topic.name,
                     key,
                     topic.config(),
@@ -441,9 +467,7 @@ impl Applier {
         }
         let key = PartitionKey { topic_id, index };
         let members = Members::of(&topic, index);
-        let opening = self
-            .placed
-            .open(&handle.name, key, handle.config(), members);
+        let opening = self.open(&handle.name, key, handle.config(), members);
         let slot = opening.finish_or_offline().await;
         self.topics.set_slot(&handle, index, slot);
     }
@@ -466,9 +490,7 @@ impl Applier {
                     index,
                 };
                 let members = Members::of(&topic, index);
-                let opening = self
-                    .placed
-                    .open(&handle.name, key, handle.config(), members);
+                let opening = self.open(&handle.name, key, handle.config(), members);
                 let slot = opening.finish_or_offline().await;
                 self.topics.set_slot(&handle, index, slot);
             }

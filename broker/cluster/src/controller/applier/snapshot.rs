@@ -34,10 +34,12 @@ impl Applier {
         for topic in &new {
             self.remove_leftovers(topic);
         }
+        self.incoming = Some(image.clone());
         self.open_topics(&new).await;
         for topic in &known {
             self.take_up_all(topic).await;
         }
+        self.incoming = None;
         self.image.change(|known| *known = image);
         for topic in &known {
             self.give_up_all(topic).await;
@@ -72,7 +74,7 @@ impl Applier {
                     };
                     let members = Members::of(topic, index);
                     let config = handle.config();
-                    let opening = self.placed.open(&handle.name, key, config, members);
+                    let opening = self.open(&handle.name, key, config, members);
                     opening.finish_or_offline().await
                 }
                 false => Slot::Elsewhere,

@@ -2,18 +2,20 @@
 //! the files, which after a crash includes a scan of the active segment.
 
 use std::collections::HashSet;
+use std::io;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use raft::eraftpb::{ConfState, HardState};
 use streamgauge_process::logging;
 use streamgauge_storage::StorageError;
 use streamgauge_storage::disk::Disk;
-use streamgauge_storage::hard_state::SavedState;
+use streamgauge_storage::hard_state::{self, SavedState};
 use streamgauge_storage::journal::Unrestored;
 use streamgauge_storage::log::{Log, LogStart};
 use tokio::sync::oneshot;
+use uuid::Uuid;
 
 use super::{Lane, Shard, ShardSettings, group_key};
 use crate::replication::group::{Parts, RaftGroup};
@@ -23,8 +25,16 @@ use crate::shard::event::{OpenPartition, OpenedPartition, PartitionId};
 use crate::shard::partition::{Partition, log_config};
 use crate::shard::view::{PartitionKey, PartitionView};
 
+/// Held while a partition with namesakes is opened, so that two shards cannot create one directory.
+static NAMESAKES: Mutex<()> = Mutex::new(());
+
 impl Shard {
-    pub(super) fn open_partition(&mut self, open: OpenPartition, now_ms: i64) {
+    pub(super) fn open_partition(
+        &mut self,
+        open: OpenPartition,
+        namesakes: Vec<Uuid>,
+        now_ms: i64,
+    ) {
         let key = open.key;
         if self.has_failed || self.left_behind.contains(&key) {
             drop(open.reply.send(Err(StorageError::Failed)));
@@ -50,6 +60,7 @@ impl Shard {
             has_damage: Arc::clone(&self.has_damage),
             saved,
             was_removed,
+            namesakes,
             unrestored: Arc::clone(&self.unrestored),
             journal_key: self.settings.seed.wrapping_add(u64::from(id.0) << 32),
         };
@@ -165,7 +176,8 @@ impl Shard {
                 .rsplit_once('-')
                 .filter(|(topic, index)| is_partition(index) && !topics.contains(*topic));
             let path = directory.join(&name);
-            if topic.is_none() || !matches!(Log::topic_id(&*self.disk, &path), Ok(Some(_))) {
+            let is_gone = |found| matches!(found, Ok(Some(id)) if !topics.contains::<String>(&id));
+            if topic.is_none() || !is_gone(Log::topic_id(&*self.disk, &path)) {
                 continue;
             }
             match Log::remove(&*self.disk, &path) {
@@ -222,6 +234,8 @@ struct Opening {
     saved: SavedState,
     /// An earlier replica of the partition was moved away from this broker.
     was_removed: bool,
+    /// The other topics whose names differ from this one's only in case.
+    namesakes: Vec<Uuid>,
     unrestored: Arc<Unrestored>,
     journal_key: u64,
 }
@@ -237,11 +251,14 @@ impl Opening {
         } = open;
         let log_config = log_config(config);
         let topic_id = streamgauge_process::ids::to_base64(key.topic_id);
+        let _turn = (!self.namesakes.is_empty())
+            .then(|| NAMESAKES.lock().unwrap_or_else(PoisonError::into_inner));
         let exists = self.disk.exists(directory)?;
         let was_removed = self.was_removed;
         let is_other =
             !was_removed && Log::topic_id(&*self.disk, directory)?.as_ref() != Some(&topic_id);
         if exists && (was_removed || is_other) {
+            self.check_is_leftover(directory)?;
             // The files are from an older topic of the same name, from a creation that a crash
             // interrupted, or from a replica that was moved away. This one has written nothing
             // here.
@@ -290,6 +307,32 @@ impl Opening {
             log
         };
         Ok(log)
+    }
+
+    /// Fails if a directory that is about to be removed is in use under another name.
+    fn check_is_leftover(&self, directory: &Path) -> Result<(), StorageError> {
+        let is_of = |id: &Uuid| {
+            let found = Log::topic_id(&*self.disk, directory)?;
+            Ok::<_, StorageError>(found == Some(streamgauge_process::ids::to_base64(*id)))
+        };
+        let mut owner = None;
+        if self.disk.exists(&directory.join(hard_state::FILE_NAME))? {
+            owner = Some("the Raft state of a shard");
+        }
+        for namesake in &self.namesakes {
+            if is_of(namesake)? {
+                owner =
+                    Some("a topic whose name differs only in case, which this file system ignores");
+            }
+        }
+        owner.map_or(Ok(()), |owner| {
+            let reason = format!("it holds {owner}; delete this topic and choose another name");
+            Err(StorageError::Io {
+                action: "create a partition in",
+                path: directory.to_owned(),
+                source: io::Error::new(io::ErrorKind::AlreadyExists, reason),
+            })
+        })
     }
 
     fn start(&self, open: &OpenPartition, now_ms: i64) -> Result<Partition, StorageError> {

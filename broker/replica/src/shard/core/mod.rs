@@ -196,7 +196,8 @@ impl Shard {
 
     fn take(&mut self, event: Event, now_ms: i64) {
         match event {
-            Event::Open(open) => self.open_partition(*open, now_ms),
+            Event::Open(open) => self.open_partition(*open, Vec::new(), now_ms),
+            Event::OpenBeside { open, namesakes } => self.open_partition(*open, namesakes, now_ms),
             Event::Append(id, append) => {
                 self.catch_up.load.note_append(append.batch.len());
                 self.wake(id);
