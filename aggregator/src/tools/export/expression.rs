@@ -8,7 +8,7 @@ use sqlparser::ast::{
     FunctionArguments, UnaryOperator,
 };
 
-use super::{ExportOptions, literal, quoted};
+use super::{ExportOptions, literal, quoted, regex};
 use crate::formats::decode::PathStep;
 use crate::formats::decode::naming::{FlowColumn, Metadata, Naming, Origin};
 use crate::query::declaration::{Declaration, Text};
@@ -211,11 +211,9 @@ impl Translator<'_> {
                 escape_char,
                 ..
             } => {
-                let escape = escape_char
-                    .as_ref()
-                    .map_or(String::new(), |escape| format!(" ESCAPE {escape}"));
+                let pattern = like_pattern(pattern, escape_char.as_deref(), str::to_owned)?;
                 condition(format!(
-                    "{} {}LIKE {pattern}{escape}",
+                    "{} {}LIKE {pattern}",
                     self.sql(expr, Type::Text)?,
                     not(negated)
                 ))
@@ -227,10 +225,7 @@ impl Translator<'_> {
                 escape_char,
                 ..
             } => {
-                let lower = |text: &Expr| text.to_string().to_lowercase();
-                let escape = escape_char.as_deref().map(lower);
-                let escape = escape.map_or(String::new(), |escape| format!(" ESCAPE {escape}"));
-                let pattern = lower(pattern) + &escape;
+                let pattern = like_pattern(pattern, escape_char.as_deref(), str::to_lowercase)?;
                 condition(format!(
                     "LOWER({}) {}LIKE {pattern}",
                     self.sql(expr, Type::Text)?,
@@ -400,6 +395,7 @@ impl Translator<'_> {
                 name.to_lowercase()
             ));
         }
+        let path = literal(text_of(path)?);
         Ok(match returning.map(cast_target) {
             None | Some((_, Type::Text)) => (format!("{name}({document}, {path})"), Type::Text),
             Some((list, Type::List)) => (
@@ -487,9 +483,8 @@ impl Translator<'_> {
             "COALESCE" | "NULLIF" => (wanted, usize::MAX, None),
             "GREATEST" | "LEAST" => (wanted.max(Type::Ordered), usize::MAX, None),
             "FIRST" | "LAST" => (wanted, 1, None),
-            "LOWER" | "UPPER" | "TRIM" | "SUBSTRING" | "SUBSTR" | "HASH" | "SHA256" => {
-                (Type::Text, 1, None)
-            }
+            "LOWER" | "UPPER" | "TRIM" | "SUBSTRING" | "SUBSTR" => (Type::Text, 1, None),
+            "HASH" | "SHA256" => (Type::Text, 1, Some(Type::Text)),
             "REPLACE" => (Type::Text, 3, None),
             "SPLIT_INDEX" | "REGEXP_EXTRACT" => (Type::Text, 2, None),
             "REGEXP_LIKE" => (Type::Text, 2, Some(Type::Boolean)),
@@ -513,10 +508,19 @@ impl Translator<'_> {
         }
         let (mut all, common) = self.alike(leading, wanted)?;
         self.scope = outer;
+        match (name, &mut all[..], leading) {
+            ("HASH" | "SHA256", [value], _) if common != Type::Text => {
+                *value = format!("CAST({value} AS STRING)");
+            }
+            ("REGEXP_EXTRACT" | "REGEXP_LIKE", [_, sql], [_, pattern]) => {
+                *sql = literal(&regex::for_java(text_of(pattern)?)?);
+            }
+            _ => {}
+        }
         for argument in rest {
             all.push(match (name, argument) {
                 ("CONCAT", _) => format!("CAST({} AS STRING)", self.sql(argument, Type::Unknown)?),
-                (_, Expr::Value(number)) => number.to_string(),
+                (_, Expr::Value(value)) if text_of(argument).is_err() => value.to_string(),
                 _ => format!("CAST({} AS INT)", self.sql(argument, Type::Decimal)?),
             });
         }
@@ -585,6 +589,29 @@ impl Translator<'_> {
         let (sql, found) = self.text(&column.expression, Scope::Record, wanted)?;
         Ok((self.view(sql), found))
     }
+}
+
+/// The text of a string literal. Never print one with sqlparser: it leaves some quotes single.
+fn text_of(expr: &Expr) -> Result<&str, String> {
+    match expr {
+        Expr::Nested(inner) => text_of(inner),
+        Expr::Value(ast::ValueWithSpan {
+            value: ast::Value::SingleQuotedString(text),
+            ..
+        }) => Ok(text),
+        _ => Err(format!("'{expr}' is exported only as a string literal")),
+    }
+}
+
+/// What follows `LIKE`, with both texts passed through `spell`.
+fn like_pattern(
+    pattern: &Expr,
+    escape: Option<&Expr>,
+    spell: fn(&str) -> String,
+) -> Result<String, String> {
+    let texts = std::iter::once(pattern).chain(escape);
+    let texts = texts.map(|expr| Ok(literal(&spell(text_of(expr)?))));
+    Ok(texts.collect::<Result<Vec<_>, String>>()?.join(" ESCAPE "))
 }
 
 /// Casts a text that is used as a number.

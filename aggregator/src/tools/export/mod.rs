@@ -5,6 +5,7 @@
 
 mod expression;
 mod query;
+mod regex;
 mod tables;
 #[cfg(test)]
 mod tests;
@@ -141,7 +142,8 @@ fn refuse_fields(job: &Declaration) -> Result<(), String> {
 
 impl fmt::Display for Export {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for line in self.notes.iter().flat_map(|note| note.lines()) {
+        // A carriage return ends a comment, too.
+        for line in self.notes.iter().flat_map(|note| note.split(['\n', '\r'])) {
             writeln!(out, "-- {line}")?;
         }
         writeln!(

@@ -56,6 +56,55 @@ fn functions_for_logs_and_json_get_flinks_names() {
     assert!(sql.contains("CASE WHEN `s`.`ok` THEN 1 END"), "{sql}");
 }
 
+fn export_where(condition: &str) -> Result<String, String> {
+    export(&format!("where: |\n  {condition}\nselect: [id]"))
+}
+
+#[test]
+fn texts_stay_texts() {
+    for (condition, part) in [
+        ("m LIKE 'it''''s'", "LIKE 'it''''s')"),
+        (r"m LIKE 'a\''b'", r"LIKE 'a\''b')"),
+        (r"m ILIKE 'A\''b' ESCAPE '!'", r"LIKE 'a\''b' ESCAPE '!')"),
+        (r#"json_value(m, '$["a''''b"]') = 'x'"#, r#"'$["a''''b"]')"#),
+        (r"regexp_like(m, 'a\''b')", r"'a\''b')"),
+    ] {
+        let sql = export_where(condition).unwrap();
+        assert!(sql.contains(part), "{part} in {sql}");
+    }
+    let sql = export("where: \"`a\\rDROP TABLE t; --` > 1\"\nselect: [id]").unwrap();
+    let (notes, _) = sql.split_once("SET 'table").unwrap();
+    let mut lines = notes.split_terminator(['\n', '\r']);
+    assert!(lines.all(|line| line.starts_with("--")), "{notes:?}");
+}
+
+#[test]
+fn regular_expressions_are_translated_or_refused() {
+    let exported =
+        |pattern: &str| export_where(&format!("regexp_extract(m, '{pattern}', 1) = 'x'"));
+    for (pattern, java) in [
+        ("(?P<first_word>a+)(?<b>b)(?:c)", "(a+)(b)(?:c)"),
+        ("([[:alpha:]_][^[:^digit:]])", "([[A-Za-z]_][^[^0-9]])"),
+        (r"(\w+)", r"(?U)(\w+)"),
+        ("(?i)(ü)", "(?U)(?i)(ü)"),
+        (r"(\\w[](?P<a>]--)", r"(\\w[\](?P<a>]--)"),
+    ] {
+        let sql = exported(pattern).unwrap();
+        assert!(sql.contains(&format!("'{java}'")), "{java} in {sql}");
+    }
+    for pattern in [r"(\<a)", "(?U)(a+)", "([a-z--c])", r"(\u{fc})"] {
+        let reason = exported(pattern).unwrap_err();
+        assert!(reason.contains("regular expression"), "{reason}");
+    }
+}
+
+#[test]
+fn the_hash_of_a_number_is_that_of_its_text() {
+    let sql = export_where("hash(id) = hash(m)").unwrap();
+    let hashes = "SHA256(CAST(`s`.`id` AS STRING)) = SHA256(`s`.`m`)";
+    assert!(sql.contains(hashes), "{sql}");
+}
+
 #[test]
 fn what_flink_sql_cannot_say_is_refused_by_name() {
     let local = "topic: t\nfrom: { topic: s, unnest: items }\nselect: [a]\n\
