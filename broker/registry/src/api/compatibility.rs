@@ -23,7 +23,12 @@ impl Call<'_> {
             }
         };
         let is_verbose = self.request.flag("verbose");
-        let messages = match self.candidate(subject, self.request.json()?) {
+        let candidate = self.candidate(subject, self.request.json()?);
+        let candidate = candidate.and_then(|candidate| {
+            self.check_unless_stored(subject, &candidate)
+                .map(|()| candidate)
+        });
+        let messages = match candidate {
             Ok(mut candidate) => {
                 self.inherit(subject, &mut candidate.schema);
                 self.objections(subject, &candidate, earlier)?

@@ -65,6 +65,7 @@ impl<'a> Call<'a> {
             ("GET", ["schemas"]) => self.list_schemas(),
             ("GET", ["schemas", "types"]) => Ok(json!(["JSON", "PROTOBUF", "AVRO"]).to_string()),
             ("GET", ["schemas", "guids", guid]) => self.show_schema(self.by_guid(guid)?),
+            ("GET", ["schemas", "guids", guid, "ids"]) => self.list_ids_of(self.by_guid(guid)?),
             ("GET", ["schemas", "ids", id]) => self.show_schema(self.by_id(id)?),
             ("GET", ["schemas", "ids", id, "schema"]) => self.text(self.by_id(id)?),
             ("GET", ["schemas", "ids", id, "subjects"]) => self.list_subjects_of(self.by_id(id)?),

@@ -161,6 +161,18 @@ impl<'a> Call<'a> {
         self.request.page(self.holders(schema).map(shown))
     }
 
+    /// The id that the schema has in each context.
+    pub(super) fn list_ids_of(&self, schema: &Version) -> Reply {
+        let holders = self.store.all().filter(|each| each.guid() == schema.guid());
+        let ids: BTreeSet<_> = holders
+            .filter(|each| self.access.sees(&each.subject))
+            .map(|each| (context_of(&each.subject).trim_matches(':'), each.id))
+            .collect();
+        self.request.page(ids.into_iter().map(|(context, id)| {
+            json!({ "context": if context.is_empty() { "." } else { context }, "id": id })
+        }))
+    }
+
     pub(super) fn list_referrers(&self, target: &Version) -> Reply {
         let referrers = self.store.referrers(&target.subject).into_iter();
         let live = referrers.filter(|(each, version)| !each.deleted && *version == target.version);

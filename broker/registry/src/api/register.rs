@@ -202,6 +202,7 @@ impl<'a> Call<'a> {
             (false, true) => return refuse("not in import mode, so the registry chooses ids"),
             (false, false) => {}
         }
+        self.check_unless_stored(subject, candidate)?;
         for reference in &candidate.schema.references {
             if self.store.target(reference, subject)?.deleted {
                 return Err(Error::invalid_schema(format!(
@@ -220,6 +221,21 @@ impl<'a> Call<'a> {
             objections.join(", ")
         );
         Err(Error::new(Code::Incompatible, message))
+    }
+
+    /// A schema that the registry has accepted once stays valid, in all subjects of its context.
+    pub(super) fn check_unless_stored(
+        &self,
+        subject: &str,
+        candidate: &Candidate,
+    ) -> Result<(), Error> {
+        candidate.parsed.check_as_new().or_else(|error| {
+            let mut stored = self.store.within(Some(context_of(subject)));
+            match stored.any(|each| self.has_same_text(each, candidate)) {
+                true => Ok(()),
+                false => Err(error),
+            }
+        })
     }
 
     fn choose_id(

@@ -80,6 +80,59 @@ fn play(script: &str) {
     Fixture::default().play(script);
 }
 
+fn record_with(kind: &str, default: &str) -> String {
+    let field = format!(r#"{{"name":"f","type":{kind},"default":{default}}}"#);
+    format!(r#"{{"type":"record","name":"R","fields":[{field}]}}"#)
+}
+
+#[test]
+fn a_new_avro_schema_needs_defaults_of_the_right_types() {
+    let inner = r#"{"type":"record","name":"I","fields":[{"name":"n","type":"int"}]}"#;
+    for (kind, right, wrong) in [
+        (r#""string""#, r#""""#, "null"),
+        (r#""int""#, "-1", "2147483648"),
+        (r#""long""#, "2147483648", "1.5"),
+        (r#""double""#, r#""NaN""#, r#""one""#),
+        (r#""boolean""#, "false", r#""false""#),
+        (r#"["null","string"]"#, r#""a""#, "1"),
+        (r#"{"type":"array","items":"int"}"#, "[1]", "[null]"),
+        (r#"{"type":"map","values":"int"}"#, r#"{"a":1}"#, "[]"),
+        (inner, r#"{"n":1}"#, "{}"),
+    ] {
+        let [right, wrong] = [right, wrong].map(|default| record_with(kind, default));
+        play(&format!(
+            r#"POST subjects/a/versions {wrong} => 42201
+            POST compatibility/subjects/a/versions {wrong} => 42201
+            POST subjects/a/versions {right} => {{"id":1}}"#
+        ));
+    }
+}
+
+#[test]
+fn a_stored_avro_schema_with_a_wrong_default_stays_usable() {
+    let wrong = record_with(r#""string""#, "null");
+    play(&format!(
+        r#"PUT mode/a {{"mode":"IMPORT"}} => {{"mode":"IMPORT"}}
+        POST subjects/a/versions {{"id":7,"schema":{wrong}}} => {{"id":7}}
+        POST subjects/b/versions {wrong} => {{"id":7}}
+        POST subjects/b/versions {wrong} => {{"id":7}}
+        POST compatibility/subjects/b/versions {wrong} => {{"is_compatible":true}}"#
+    ));
+}
+
+#[test]
+fn a_guid_has_an_id_in_each_context() {
+    let mut registry = Fixture::default();
+    for subject in ["a", "b", ":.x:a"] {
+        registry.ask(&format!(r#"POST subjects/{subject}/versions "int""#));
+    }
+    let guid = registry.store.all().next().unwrap().guid();
+    registry.play(&format!(
+        r#"GET schemas/guids/{guid}/ids => [{{"context":".","id":1}},{{"context":".x","id":2}}]
+        GET schemas/guids/none/ids => 40403"#
+    ));
+}
+
 #[test]
 fn a_schema_has_one_id_in_all_subjects() {
     play(

@@ -64,6 +64,14 @@ impl Parsed {
         })
     }
 
+    /// Checks what only a new schema must meet.
+    pub fn check_as_new(&self) -> Result<(), Error> {
+        match &self.tree {
+            Tree::Avro(schema) => schema.check_defaults().map_err(Error::invalid_schema),
+            Tree::Protobuf(_) | Tree::Json(_) => Ok(()),
+        }
+    }
+
     pub fn text(&self) -> &str {
         &self.source.text
     }

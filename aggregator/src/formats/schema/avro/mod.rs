@@ -2,8 +2,10 @@
 //!
 //! The types of a schema lie in one list and name each other by [`TypeId`]. A named type has one id
 //! however often it is used, so a recursive type is a cycle: code that walks types needs a bound.
-//! Defaults are kept as written and are not checked, as in Confluent's registry. A logical type
-//! that is unknown or invalid leaves the underlying type, as the specification demands.
+//! Defaults are kept as written; only [`Schema::check_defaults`] looks at them. A logical type that
+//! is unknown or invalid leaves the underlying type, as the specification demands.
+
+mod defaults;
 
 use std::collections::{HashMap, HashSet};
 
@@ -18,6 +20,8 @@ const NAME_BYTES_MAX: usize = 1024;
 pub struct Schema {
     types: Vec<(Type, Option<Logical>)>,
     root: TypeId,
+    /// The types before this position come from references.
+    own_from: usize,
 }
 
 /// A type within one [`Schema`].
@@ -103,6 +107,7 @@ impl Schema {
         let root = parser.text(text)?;
         Ok(Schema {
             types: parser.types,
+            own_from: parser.own_from,
             root,
         })
     }
