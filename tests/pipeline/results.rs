@@ -264,6 +264,10 @@ fn grafana_gets_what_it_asks_for() {
         "{about}"
     );
 
+    let longest = ok(shop.post("/api/v1/query_range", "query=1&start=0&end=11000&step=1"));
+    let points = longest["result"][0]["values"].as_array().map(Vec::len);
+    assert_eq!(points, Some(11_001));
+
     // A panel: a line for each shop, with a step that is shorter than a window.
     let query = "query=orders_per_minute_revenue%7Bshop%3D~%22amber%7Cnone%22%7D%20%2F%205";
     let panel = ok(shop.post("/api/v1/query_range", &format!("{query}&{range}&step=30")));

@@ -59,17 +59,23 @@ impl Times {
 pub fn metrics(topics: &[Arc<ResultTopic>]) -> Vec<Metric> {
     let mut metrics = Vec::new();
     for topic in topics {
-        let labels = label_names(topic);
-        for (column, known) in topic.columns.iter().enumerate() {
-            if known.is_number {
-                metrics.push(Metric {
-                    name: plain(&format!("{}_{}", topic.name(), known.name)),
-                    topic: Arc::clone(topic),
-                    column,
-                    labels: labels.clone(),
-                    common: Labels::new(),
-                });
-            }
+        let labels = distinct_names(topic.group_columns());
+        let numbers = || {
+            topic
+                .columns
+                .iter()
+                .enumerate()
+                .filter(|(_, known)| known.is_number)
+        };
+        let names = numbers().map(|(_, known)| format!("{}_{}", topic.name(), known.name));
+        for ((column, _), name) in numbers().zip(distinct_names(names)) {
+            metrics.push(Metric {
+                name,
+                topic: Arc::clone(topic),
+                column,
+                labels: labels.clone(),
+                common: Labels::new(),
+            });
         }
     }
     metrics.sort_by(|left, right| left.name.cmp(&right.name));
@@ -100,11 +106,11 @@ fn plain(name: &str) -> String {
     digit.then_some('_').into_iter().chain(letters).collect()
 }
 
-/// The group columns as labels. Different columns get different names.
-fn label_names(topic: &ResultTopic) -> Vec<String> {
+/// Columns as names of metrics or labels. Different columns get different names.
+fn distinct_names(columns: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<String> {
     let mut names: Vec<String> = Vec::new();
-    for column in topic.group_columns() {
-        let mut name = plain(column);
+    for column in columns {
+        let mut name = plain(column.as_ref());
         while names.contains(&name) {
             name.push('_');
         }
@@ -404,6 +410,14 @@ mod tests {
                 .unwrap();
             assert_eq!(series[0].values, [Some(value)], "{watermark}");
         }
+    }
+
+    #[test]
+    fn two_columns_never_become_one_series() {
+        let fields = "window: { tumbling: 1h }\naggregate: { 件数: count(*), 売上: sum(x) }\n";
+        let metrics = metrics(&[Arc::new(topic(fields))]);
+        let names: Vec<_> = metrics.iter().map(|it| (&*it.name, it.column)).collect();
+        assert_eq!(names, [("t___", 0), ("t____", 1)]);
     }
 
     #[test]

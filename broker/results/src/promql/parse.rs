@@ -452,8 +452,12 @@ impl Parser {
         let mut offset_ms = 0;
         if self.takes_word("offset") {
             let is_negative = self.takes("-");
-            let Some(Token::DurationMs(duration_ms)) = self.next() else {
-                return self.refuse("expected a duration such as 1h after offset");
+            let duration_ms = match self.next() {
+                Some(Token::DurationMs(duration_ms)) => duration_ms,
+                Some(Token::Number(seconds)) if seconds.is_finite() => {
+                    (seconds * 1000.0).round() as i64
+                }
+                _ => return self.refuse("expected a duration such as 1h after offset"),
             };
             offset_ms = if is_negative {
                 -duration_ms
@@ -567,10 +571,20 @@ mod tests {
             ("a +", "ends too early"),
             ("a\n  b", "2:3: parse error"),
             ("", "ends too early"),
-            ("a offset 5", "expected a duration"),
+            ("a offset inf", "expected a duration"),
         ] {
             let refusal = refusal(query);
             assert!(refusal.contains(part), "{query}: {refusal}");
+        }
+    }
+
+    #[test]
+    fn an_offset_without_a_unit_is_in_seconds() {
+        for (query, offset_ms) in [("a offset 60", 60_000), ("a offset -1.5", -1_500)] {
+            assert_eq!(
+                Query::parse(query).unwrap().selectors[0].offset_ms,
+                offset_ms
+            );
         }
     }
 

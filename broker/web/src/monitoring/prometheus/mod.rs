@@ -25,8 +25,8 @@ use streamgauge_results::promql::{
 
 use super::{Answer, JSON, PATIENCE, Problem, Question, alerts};
 
-/// The most times of one question, as in Prometheus.
-const TIMES_MAX: i64 = 11_000;
+/// The most points of a range query. Prometheus allows 11,000 steps between them.
+const TIMES_MAX: i64 = 11_001;
 /// Without a `start`, series are looked for in this time.
 const LOOK_BACK_MS: i64 = 3_600_000;
 const TIME_MAX: Duration = Duration::from_secs(60);
