@@ -129,7 +129,8 @@ fn of_record(reason: &str) -> Option<&'static str> {
              the records again"
         }
         "the value does not begin with a schema id" => {
-            "let the sender use a serializer of the schema registry, or change from.format"
+            "let the sender use a serializer of the schema registry, with the id in the value and \
+             not in the header __value_schema_id; or change from.format"
         }
         "the registry has no schema with the value's id" | "the value does not fit its schema" => {
             "check that the sender and the broker use the same registry: the built-in one, or that \
