@@ -138,3 +138,38 @@ fn a_client_or_another_broker_cannot_pass_for_a_broker() {
         poll(TIME_MAX, || second.log_tail().contains(said).then_some(())).expect(file);
     }
 }
+
+#[test]
+fn the_error_about_an_unsupported_key_or_certificate_names_the_remedy() {
+    let files = tempfile::tempdir().unwrap();
+    let prepare = "streamgauge certs --dir . --broker 1
+        openssl req -new -newkey rsa:2048 -nodes -keyout old.key -subj /CN=old -out old.csr
+        openssl x509 -req -in old.csr -CA ca.pem -CAkey ca.key | cat old.key - >v1.pem
+        openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-521 -subj /CN=a \
+          -keyout - -out - >p521.pem
+        openssl x509 -in broker-1.pem >certificate
+        openssl pkcs8 -topk8 -v1 PBE-SHA1-3DES -in broker-1.pem -passout pass:secret |
+          cat - certificate >pbes1.pem
+        openssl ec -aes128 -in broker-1.pem -passout pass:secret | cat - certificate >pkcs1.pem
+        openssl x509 -in v1.pem -noout -text";
+    let described = shell(files.path(), "", prepare).expect_success("preparing files");
+    for (file, remedy) in [
+        ("v1.pem", "-extfile"),
+        ("p521.pem", "openssl genpkey"),
+        ("pbes1.pem", "openssl pkcs8 -topk8 -v2"),
+        ("pkcs1.pem", "openssl pkcs8 -topk8 -v2"),
+    ] {
+        // From 3.2 on, OpenSSL writes version 3 in any case.
+        if file == "v1.pem" && !described.contains("Version: 1") {
+            continue;
+        }
+        let serve = format!(
+            "streamgauge serve --data-dir data --listen SSL://127.0.0.1:{} \
+             --set http.listeners=127.0.0.1:0 \
+             --set ssl.keystore.location={file} --set ssl.key.password=secret",
+            free_port()
+        );
+        let said = shell(files.path(), "", &serve).stderr;
+        assert!(said.contains(remedy), "{file}: {said}");
+    }
+}

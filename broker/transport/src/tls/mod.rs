@@ -5,6 +5,8 @@
 
 pub mod authority;
 mod peer;
+mod pinned;
+mod remedy;
 mod renewing;
 mod stores;
 mod stream;
@@ -15,10 +17,12 @@ use std::io;
 use std::sync::Arc;
 
 pub use peer::PeerTls;
+use pinned::PinningVerifier;
 pub use renewing::Renewing;
 pub use stream::Stream;
 use streamgauge_config::security::{ClientAuth, Stores, TlsConfig};
 use tokio::net::TcpStream;
+use tokio_rustls::rustls::client::WebPkiServerVerifier;
 use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
@@ -39,7 +43,8 @@ impl Acceptor {
     pub async fn accept(&self, stream: TcpStream) -> io::Result<Stream> {
         let accepted = TlsAcceptor::from(self.0.current().await)
             .accept(stream)
-            .await?;
+            .await
+            .map_err(remedy::of_handshake)?;
         Ok(Stream::Tls(Box::new(accepted.into())))
     }
 }
@@ -48,7 +53,8 @@ impl Acceptor {
 async fn connect(config: Arc<ClientConfig>, name: &str, stream: TcpStream) -> io::Result<Stream> {
     let name =
         ServerName::try_from(name.trim_matches(['[', ']']).to_owned()).map_err(io::Error::other)?;
-    let connected = TlsConnector::from(config).connect(name, stream).await?;
+    let connected = TlsConnector::from(config).connect(name, stream).await;
+    let connected = connected.map_err(remedy::of_handshake)?;
     Ok(Stream::Tls(Box::new(connected.into())))
 }
 
@@ -85,7 +91,7 @@ fn server_config(config: &TlsConfig) -> Result<ServerConfig, String> {
         ClientAuth::None => WebPkiClientVerifier::no_client_auth(),
         client_auth => {
             let roots = stores::authorities(&config.stores)?;
-            let roots = roots.ok_or("ssl.client.auth needs ssl.truststore.location")?;
+            let (roots, _) = roots.ok_or("ssl.client.auth needs ssl.truststore.location")?;
             let mut verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider);
             if client_auth == ClientAuth::Requested {
                 verifier = verifier.allow_unauthenticated();
@@ -110,14 +116,18 @@ fn server_config(config: &TlsConfig) -> Result<ServerConfig, String> {
 
 /// Without a trust store, the authorities of this machine are trusted.
 fn client_config(stores: &Stores) -> Result<ClientConfig, String> {
-    let roots = match stores::authorities(stores)? {
-        Some(roots) => roots,
-        None => stores::system_authorities()?,
+    let (roots, pinned) = match stores::authorities(stores)? {
+        Some(trusted) => trusted,
+        None => (stores::system_authorities()?, Vec::new()),
     };
-    let builder = ClientConfig::builder_with_provider(provider().into())
+    let provider = Arc::new(provider());
+    let chains = WebPkiServerVerifier::builder_with_provider(roots.into(), Arc::clone(&provider));
+    let chains = chains.build().map_err(|error| error.to_string())?;
+    let builder = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(|error| error.to_string())?
-        .with_root_certificates(roots);
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(PinningVerifier { chains, pinned }));
     match stores::identity(stores)? {
         Some((chain, key)) => builder.with_client_auth_cert(chain, key).map_err(unfit),
         None => Ok(builder.with_no_client_auth()),
@@ -125,5 +135,6 @@ fn client_config(stores: &Stores) -> Result<ClientConfig, String> {
 }
 
 fn unfit(error: tokio_rustls::rustls::Error) -> String {
+    let error = remedy::explained(&error);
     format!("the key and the certificate of the key store cannot be used: {error}")
 }

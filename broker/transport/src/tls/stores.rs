@@ -13,6 +13,8 @@ use tokio_rustls::rustls::RootCertStore;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
+use super::remedy::{CONVERT_KEY, explained};
+
 const JKS_MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
 
 type Certificates = Vec<CertificateDer<'static>>;
@@ -28,6 +30,9 @@ pub fn identity(stores: &Stores) -> Result<Option<(Certificates, PrivateKeyDer<'
         return Ok(None);
     };
     let read = || match read(store, &stores.keys_password, Pkcs12ImportPolicy::Strict)? {
+        Content::Pem(text) if text.contains("DEK-Info:") => Err(format!(
+            "the key is encrypted in OpenSSL's traditional format; {CONVERT_KEY}"
+        )),
         Content::Pem(text) => Ok((
             pem_certificates(&text)?,
             pem_key(&text, &stores.key_password)?,
@@ -43,8 +48,8 @@ pub fn identity(stores: &Stores) -> Result<Option<(Certificates, PrivateKeyDer<'
     read().map(Some).map_err(|reason| in_store(store, reason))
 }
 
-/// The authorities of the trust store, if there is one.
-pub fn authorities(stores: &Stores) -> Result<Option<RootCertStore>, String> {
+/// The authorities of the trust store and their certificates, if there is one.
+pub fn authorities(stores: &Stores) -> Result<Option<(RootCertStore, Certificates)>, String> {
     let Some(store) = &stores.trusted else {
         return Ok(None);
     };
@@ -61,10 +66,12 @@ pub fn authorities(stores: &Stores) -> Result<Option<RootCertStore>, String> {
             }
         };
         let mut roots = RootCertStore::empty();
-        for certificate in some(certificates)? {
-            roots.add(certificate).map_err(|error| error.to_string())?;
+        let certificates = some(certificates)?;
+        for certificate in &certificates {
+            let added = roots.add(certificate.clone());
+            added.map_err(|error| explained(&error))?;
         }
-        Ok(Some(roots))
+        Ok(Some((roots, certificates)))
     };
     read().map_err(|reason| in_store(store, reason))
 }
@@ -148,6 +155,11 @@ fn pem_key(text: &str, password: &Secret) -> Result<PrivateKeyDer<'static>, Stri
         let key = EncryptedPrivateKeyInfoRef::try_from(&bytes[..]).ok()?;
         Some(key.decrypt(password.expose()).ok()?.as_bytes().to_vec())
     };
-    let key = decrypt().ok_or("ssl.key.password is wrong, or the key is not encrypted by PBES2")?;
+    let key = decrypt().ok_or_else(|| {
+        format!(
+            "ssl.key.password is wrong, or the key is not encrypted by PBES2; if it has an older \
+             scheme such as PBE-SHA1-3DES, {CONVERT_KEY}"
+        )
+    })?;
     Ok(PrivateKeyDer::Pkcs8(key.into()))
 }
