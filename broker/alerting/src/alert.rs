@@ -1,7 +1,8 @@
 //! The records of alert topics. The aggregator defines them, because its jobs write them.
 
+pub(crate) use streamgauge_aggregator::alert::bounds;
 pub use streamgauge_aggregator::alert::change::{
-    ALERT, ALERT_NAME, AlertId, Change, State, Time, digest, text,
+    ALERT, ALERT_NAME, AlertId, Change, NULL, NULL_COLUMNS, State, Time, digest, text,
 };
 
 #[cfg(test)]
@@ -22,6 +23,13 @@ pub(super) mod tests {
             state.name()
         );
         let read = Change::read(Some(key.as_bytes()), Some(value.as_bytes()));
+        read.unwrap().unwrap()
+    }
+
+    /// Like [`change`], for the group whose shop is NULL.
+    pub fn change_of_null(state: State) -> Change {
+        let value = change("", state).write(State::Pending);
+        let read = Change::read(Some(br#"{"shop":null}"#), Some(value.as_bytes()));
         read.unwrap().unwrap()
     }
 

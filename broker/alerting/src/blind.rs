@@ -20,7 +20,7 @@ use streamgauge_aggregator::declaration::{Declaration, Rule};
 use streamgauge_aggregator::health::Sight;
 use streamgauge_jobs::status::{Blindness, JobState, JobSummary};
 
-use super::alert::{ALERT, Change, State, Time};
+use super::alert::{ALERT, Change, State, Time, bounds};
 
 const NAME: &str = "RuleBlind";
 const EXPR: &str = "lost_share > 0.5";
@@ -112,7 +112,7 @@ fn recovered(before: &Change, chain: &[&JobSummary], now_ms: i64) -> Option<Chan
 /// The rule's own labels route the alert as they route the rule's.
 fn labels(declaration: &Declaration, rule: &Rule) -> BTreeMap<String, String> {
     let own = rule.labels.iter();
-    let own = own.map(|(name, value)| (name.clone(), value.text.clone()));
+    let own = own.map(|(name, value)| (name.clone(), bounds::label(&value.text)));
     let names = [
         (RULE.to_owned(), rule.alert.text.clone()),
         ("topic".to_owned(), declaration.topic.clone()),

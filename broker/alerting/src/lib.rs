@@ -30,6 +30,8 @@ pub mod receivers;
 
 pub mod state;
 
+mod legacy;
+
 pub mod records;
 
 pub mod due;

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::alert::Change;
+use super::alert::{Change, NULL};
 use super::matcher::Matcher;
 
 /// For how long a silence is remembered after its end. An alert that was silenced and still fires
@@ -35,8 +35,14 @@ impl Silence {
         self.starts_at <= now_ms && now_ms < self.ends_at
     }
 
+    /// NULL counts as a missing label, except for a matcher that mentions `null`.
     pub fn matches(&self, change: &Change) -> bool {
-        self.matchers.iter().all(|matcher| matcher.matches(change))
+        self.matchers.iter().all(|matcher| {
+            match change.is_null(&matcher.name) && !matcher.value.contains(NULL) {
+                true => matcher.matches_nothing(),
+                false => matcher.matches(change),
+            }
+        })
     }
 
     /// Whether it would silence alerts that have none of its labels, and so perhaps all.
@@ -74,7 +80,7 @@ pub fn hush<'s>(silences: impl Iterator<Item = &'s Silence>, change: &Change, no
 mod tests {
     use super::*;
     use crate::alert::State;
-    use crate::alert::tests::change;
+    use crate::alert::tests::{change, change_of_null};
 
     fn silence(text: &str, starts_at: i64, ends_at: i64) -> Silence {
         Silence {
@@ -101,6 +107,21 @@ mod tests {
         assert_eq!(at(16), lasts(10, 30));
         assert_eq!(at(20), lasts(15, 30));
         assert_eq!(at(30), Hush::Over(Some(30)));
+    }
+
+    #[test]
+    fn null_is_matched_as_a_missing_label_or_by_name() {
+        let null = change_of_null(State::Firing);
+        for (matcher, expected) in [
+            ("shop=\"\"", true),
+            ("shop=null", true),
+            ("shop!=elm", true),
+            ("shop!=null", false),
+            ("shop!=\"\"", false),
+            ("shop=~.+", false),
+        ] {
+            assert_eq!(silence(matcher, 0, 1).matches(&null), expected, "{matcher}");
+        }
     }
 
     #[test]

@@ -17,6 +17,7 @@ use uuid::Uuid;
 
 use super::alert::{AlertId, Change, State as AlertState};
 use super::due::{Member, NEVER, Told, is_refreshed};
+use super::legacy::LegacyIds;
 use super::policy::{Manner, Policy, RESOLVED_KEPT_MS};
 use super::records::{Alert, GroupKey, Place, Record};
 use super::silence::{self, Silence};
@@ -126,6 +127,7 @@ pub(super) struct Group {
 pub struct State {
     pub(super) policies: Arc<Policies>,
     pub(super) alerts: BTreeMap<AlertId, Alert>,
+    legacy_ids: LegacyIds,
     pub(super) silences: BTreeMap<u64, Silence>,
     pub(super) groups: BTreeMap<GroupKey, Group>,
     pub(super) sent: BTreeMap<String, i64>,
@@ -148,6 +150,7 @@ impl State {
         State {
             policies,
             alerts: BTreeMap::new(),
+            legacy_ids: LegacyIds::default(),
             silences: BTreeMap::new(),
             groups: BTreeMap::new(),
             sent: BTreeMap::new(),
@@ -194,7 +197,10 @@ impl State {
                         group.members.insert(id);
                         self.changed.insert(key);
                     }
+                    self.legacy_ids.insert(id, &alert);
                     self.alerts.insert(id, alert);
+                } else {
+                    self.legacy_ids.remove(id);
                 }
             }
             Record::Told(key, told) => {
@@ -318,7 +324,7 @@ impl State {
         // Of several changes that are read together, only the last counts.
         let latest: BTreeMap<AlertId, Change> = changes
             .into_iter()
-            .map(|change| (AlertId::new(topic, &change), change))
+            .map(|change| self.identify(topic, change))
             .collect();
         for (id, change) in latest {
             let before = self.alerts.get(&id);
@@ -357,6 +363,19 @@ impl State {
             let is_kept = self.is_kept(id, &alert, now_ms);
             self.write(Record::Alert(id, is_kept.then_some(alert)), step);
         }
+    }
+
+    /// The alert that a change belongs to, and the change with that alert's labels.
+    fn identify(&self, topic: &str, mut change: Change) -> (AlertId, Change) {
+        let id = AlertId::new(topic, &change);
+        let legacy = self.legacy_ids.find(topic, &change);
+        let legacy = legacy.and_then(|legacy| self.alerts.get_key_value(&legacy));
+        let Some((legacy_id, stored)) = legacy.filter(|_| !self.alerts.contains_key(&id)) else {
+            return (id, change);
+        };
+        change.labels.clone_from(&stored.change.labels);
+        change.group.clone_from(&stored.change.group);
+        (*legacy_id, change)
     }
 
     /// Whether the alert goes on, or somebody is still to be told that it is over.

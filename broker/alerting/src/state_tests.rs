@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use streamgauge_coordinators::coordinator::machine::LogRecord;
 
 use super::*;
-use crate::alert::tests::change;
+use crate::alert::tests::{change, change_of_null};
 use crate::matcher::Matcher;
 use crate::policy::GroupBy;
 
@@ -117,8 +117,11 @@ impl World {
     }
 
     fn read(&mut self, changes: &[(&str, AlertState)]) {
+        let changes = changes.iter().map(|(shop, state)| match *shop {
+            "NULL" => change_of_null(*state),
+            shop => change(shop, *state),
+        });
         self.next_offset += 1;
-        let changes = changes.iter().map(|(shop, state)| change(shop, *state));
         self.step(Event::Read {
             topic: "alerts".to_owned(),
             place: PLACE,
@@ -495,6 +498,41 @@ fn an_alert_without_its_receiver_is_told_once_the_receiver_is_there() {
         1,
         "a receiver that was gone for a while knows what it knew"
     );
+}
+
+#[test]
+fn an_alert_that_was_stored_under_older_labels_still_resolves() {
+    let long = "x".repeat(2_000);
+    for (shop, old_label) in [("NULL", ""), ("", ""), (&long, &long)] {
+        let mut old = change("", Firing);
+        old.labels.insert("shop".to_owned(), old_label.to_owned());
+        // Without the group, this is the id of earlier releases.
+        old.group.clear();
+        let id = AlertId::new("alerts", &old);
+        old.group.insert("shop".to_owned(), old_label.to_owned());
+        let alert = Alert {
+            topic: "alerts".to_owned(),
+            topic_id: PLACE.topic,
+            changed_at: 0,
+            change: Arc::new(old),
+        };
+        let mut world = World::with(Policy::default());
+        world.log.push(Record::Alert(id, Some(alert)));
+        world.restart();
+        for state in [Firing, Resolved] {
+            world.read(&[(shop, state)]);
+            world.restart();
+            world.pass(HOUR);
+        }
+        let sent: Vec<&str> = world.sent.iter().map(|(_, text)| text.as_str()).collect();
+        assert_eq!(
+            sent,
+            [format!("ops +{old_label}"), format!("ops -{old_label}")]
+        );
+        assert!(world.state.alerts.is_empty());
+        world.read(&[("", Firing), ("NULL", Firing)]);
+        assert_eq!(world.state.alerts.len(), 2);
+    }
 }
 
 #[test]

@@ -15,6 +15,9 @@
 //!
 //! All records of an alert have the same key. `value` and `values` are null where there is no data.
 //! `reason` is there if an alert has ended for another reason than its rule.
+//!
+//! In `labels`, both NULL and the empty string are `""`. [`Change::read`] tells them apart by the
+//! key, so the records of every release yield the same alerts.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
@@ -26,10 +29,19 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::ser::Formatter;
 use serde_json::{Map, Value};
 
+use super::bounds;
+pub use super::hash::digest;
+use super::hash::{HASH_START, hash_labels, hash_text};
+
 /// The label that has the alert's name, for Alertmanager and whoever speaks its language.
 pub const ALERT_NAME: &str = "alertname";
 /// The name that matchers and `group_by` may use as well.
 pub const ALERT: &str = "alert";
+/// The label of a group column that is NULL.
+pub const NULL: &str = "null";
+/// The label that lists the group columns that are NULL, separated by commas. It tells NULL from
+/// the string `null`.
+pub const NULL_COLUMNS: &str = "__null__";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -220,16 +232,50 @@ impl Change {
         let mut change: Change =
             serde_json::from_slice(value).map_err(|error| error.to_string())?;
         let key = key.and_then(|key| serde_json::from_slice::<Map<String, Value>>(key).ok());
-        let columns = key.into_iter().flatten();
-        change.group = columns
-            .filter(|(name, _)| name != ALERT)
-            .map(|(name, value)| match value {
-                // As among the labels.
-                Value::Null => (name, String::new()),
-                value => (name, text(value)),
-            })
-            .collect();
+        let mut columns = key.unwrap_or_default();
+        columns.remove(ALERT);
+        change.label_nulls(&columns);
+        let columns = columns.into_iter();
+        change.group = columns.map(|(name, value)| (name, text(value))).collect();
+        change.truncate();
         Ok(Some(change))
+    }
+
+    fn label_nulls(&mut self, columns: &Map<String, Value>) {
+        let mut nulls = Vec::new();
+        for (name, _) in columns.iter().filter(|(_, value)| value.is_null()) {
+            if let Some(label) = self.labels.get_mut(name).filter(|label| label.is_empty()) {
+                NULL.clone_into(label);
+                nulls.push(name.as_str());
+            }
+        }
+        if !nulls.is_empty() {
+            nulls.sort_unstable();
+            self.labels.insert(NULL_COLUMNS.to_owned(), nulls.join(","));
+        }
+    }
+
+    /// Whether this label stands for a group column that is NULL.
+    pub fn is_null(&self, label: &str) -> bool {
+        let nulls = self.labels.get(NULL_COLUMNS);
+        nulls.is_some_and(|nulls| nulls.split(',').any(|name| name == label))
+    }
+
+    /// Applies the limits of [`bounds`], which applications and earlier releases do not know.
+    /// String values have the limit of an annotation.
+    pub fn truncate(&mut self) {
+        for text in self.labels.values_mut().chain(self.group.values_mut()) {
+            *text = bounds::label(text);
+        }
+        let bytes_max = bounds::annotation_bytes_max(self.annotations.len());
+        for text in self.annotations.values_mut() {
+            *text = bounds::truncated(text, bytes_max);
+        }
+        for value in self.values.values_mut().chain([&mut self.value]) {
+            if let Value::String(text) = value {
+                *text = bounds::truncated(text, bounds::ANNOTATION_BYTES_MAX);
+            }
+        }
     }
 
     /// The value of a label; the alert's name is one as well.
@@ -291,8 +337,13 @@ pub struct AlertId(u64);
 
 impl AlertId {
     pub fn new(topic: &str, change: &Change) -> AlertId {
-        let topic = hash_text(HASH_START, topic);
-        AlertId(hash_labels(topic, &change.all_labels()))
+        let hash = hash_labels(hash_text(HASH_START, topic), &change.all_labels());
+        // Earlier releases stored NULL and the empty string under the plain hash. The empty string
+        // has another id, so that such an entry can be recognised.
+        match change.group.values().any(String::is_empty) {
+            true => AlertId(hash_text(hash, "")),
+            false => AlertId(hash),
+        }
     }
 }
 
@@ -309,29 +360,6 @@ impl<'de> Deserialize<'de> for AlertId {
         let id = u64::from_str_radix(&text, 16).map_err(D::Error::custom)?;
         Ok(AlertId(id))
     }
-}
-
-// FNV-1a with 64 bits, over names and values that each end with the byte 255.
-
-const HASH_START: u64 = 0xcbf2_9ce4_8422_2325;
-const HASH_PRIME: u64 = 0x0000_0100_0000_01b3;
-
-/// A short name for a text, always the same.
-pub fn digest(text: &str) -> String {
-    format!("{:016x}", hash_text(HASH_START, text))
-}
-
-fn hash_text(hash: u64, text: &str) -> u64 {
-    let bytes = text.bytes().chain([255]);
-    bytes.fold(hash, |hash, byte| {
-        (hash ^ u64::from(byte)).wrapping_mul(HASH_PRIME)
-    })
-}
-
-fn hash_labels(hash: u64, labels: &BTreeMap<&str, &str>) -> u64 {
-    labels.iter().fold(hash, |hash, (name, value)| {
-        hash_text(hash_text(hash, name), value)
-    })
 }
 
 #[cfg(test)]

@@ -14,8 +14,10 @@
 
 mod backtest;
 mod baseline;
+pub mod bounds;
 pub mod change;
 mod columns;
+mod hash;
 mod history;
 mod judge;
 mod record;

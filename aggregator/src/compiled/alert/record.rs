@@ -1,11 +1,13 @@
 //! Builds the record of a state change from a rule and the result that it was evaluated on.
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
 use indexmap::IndexMap;
 
 use super::Rules;
 use super::baseline::Usual;
+use super::bounds;
 use super::change::{Change, State, Verbatim};
 use super::judge::Said;
 use super::rule::{BAND, Rule};
@@ -84,14 +86,19 @@ impl<'s> Sight<'s> {
     fn value(&self, rule: &Rule, transition: Transition) -> String {
         let row = self.row(rule);
         let value = rule.value(row);
+        let labels = IndexMap::from_iter(self.labels(rule));
         let told = Told {
             sight: self,
             rule,
-            value: &value,
+            labels: &labels,
+            value: for_people(&value),
+            columns: OnceCell::new(),
         };
+        let bytes_max = bounds::annotation_bytes_max(rule.annotations.len());
         let annotations = rule.annotations.iter();
-        let annotations =
-            annotations.map(|(name, template)| (name.as_str(), template.render(&told)));
+        let annotations = annotations
+            .map(|(name, template)| (name.as_str(), template.render(&told, bytes_max)))
+            .collect();
         let mut values = String::new();
         self.write_values(rule, row, &mut values);
         let (window_start, window_end) = self.bounds();
@@ -99,8 +106,8 @@ impl<'s> Sight<'s> {
         let change = Change {
             alert: rule.alert.clone(),
             state: transition.state,
-            labels: IndexMap::<_, _>::from_iter(self.labels(rule)),
-            annotations: annotations.collect(),
+            labels,
+            annotations,
             value: Verbatim(value.to_json()),
             values: Verbatim(values),
             expr: rule.text.clone(),
@@ -122,7 +129,7 @@ impl<'s> Sight<'s> {
         let groups = groups.zip(self.rules.source.group_values(self.group));
         let groups = groups.map(|(column, value)| (column.name.as_str(), label_text(&value)));
         let own = rule.labels.iter();
-        let own = own.map(|(name, text)| (name.as_str(), text.clone()));
+        let own = own.map(|(name, text)| (name.as_str(), bounds::label(text)));
         groups.chain(own).collect()
     }
 
@@ -174,12 +181,12 @@ impl<'s> Sight<'s> {
     }
 }
 
-/// The text of a group's column. NULL has none, as receivers take an empty label for a missing one.
+/// The text of a group's column. NULL has none here; see [`Change::read`].
 fn label_text(value: &Value<'_>) -> String {
     match value {
         Value::Null => String::new(),
-        Value::String(text) => text.to_string(),
-        other => other.to_json(),
+        Value::String(text) => bounds::label(text),
+        other => bounds::label(&other.to_json()),
     }
 }
 
@@ -187,32 +194,41 @@ fn label_text(value: &Value<'_>) -> String {
 struct Told<'t, 's> {
     sight: &'t Sight<'s>,
     rule: &'t Rule,
-    value: &'t Value<'static>,
+    labels: &'t IndexMap<&'t str, String>,
+    value: String,
+    /// Formatted once, however often the templates name them.
+    columns: OnceCell<Vec<(String, String)>>,
+}
+
+impl Told<'_, '_> {
+    fn format_columns(&self) -> Vec<(String, String)> {
+        let Some(row) = self.sight.row(self.rule) else {
+            return Vec::new();
+        };
+        let columns = self.sight.rules.columns.values(row);
+        let columns = columns.map(|(name, value)| {
+            let text = value.map_or_else(|| self.sight.list(name), for_people);
+            (name.to_owned(), text)
+        });
+        let band = self.sight.band(self.rule);
+        let band = band.map(|(name, value)| (name.to_owned(), for_people(&value)));
+        columns.chain(band).collect()
+    }
 }
 
 impl Values for Told<'_, '_> {
-    fn label(&self, name: &str) -> Option<String> {
-        let labels = self.sight.labels(self.rule).into_iter();
-        let mut found = labels.filter(|(label, _)| *label == name);
-        found.next().map(|(_, text)| text)
+    fn label(&self, name: &str) -> Option<&str> {
+        self.labels.get(name).map(String::as_str)
     }
 
-    fn value(&self) -> Option<String> {
-        Some(for_people(self.value))
+    fn value(&self) -> Option<&str> {
+        Some(&self.value)
     }
 
-    fn column(&self, name: &str) -> Option<String> {
-        let row = self.sight.row(self.rule)?;
-        let mut columns = self.sight.rules.columns.values(row);
-        let Some((_, value)) = columns.find(|(column, _)| *column == name) else {
-            let mut band = self.sight.band(self.rule);
-            let (_, value) = band.find(|(number, _)| *number == name)?;
-            return Some(for_people(&value));
-        };
-        Some(match value {
-            Some(value) => for_people(value),
-            None => self.sight.list(name),
-        })
+    fn column(&self, name: &str) -> Option<&str> {
+        let columns = self.columns.get_or_init(|| self.format_columns());
+        let (_, text) = columns.iter().find(|(column, _)| column == name)?;
+        Some(text)
     }
 }
 

@@ -3,6 +3,7 @@
 //! The signs are those of Prometheus and Grafana, but there are no functions: numbers are rounded
 //! for people by themselves.
 
+use super::bounds::{prefix, truncated};
 use crate::query::expression::CompileError;
 use crate::types::decimal::Decimal;
 use crate::types::diagnostic::did_you_mean;
@@ -29,9 +30,9 @@ pub(super) struct Names<'n> {
 
 /// What stands for the names. Anything may be missing.
 pub(super) trait Values {
-    fn label(&self, name: &str) -> Option<String>;
-    fn value(&self) -> Option<String>;
-    fn column(&self, name: &str) -> Option<String>;
+    fn label(&self, name: &str) -> Option<&str>;
+    fn value(&self) -> Option<&str>;
+    fn column(&self, name: &str) -> Option<&str>;
 }
 
 impl Template {
@@ -53,19 +54,22 @@ impl Template {
         Ok(Template(pieces))
     }
 
-    pub fn render(&self, values: &impl Values) -> String {
+    /// Stops at `bytes_max`, however much the remaining pieces would add.
+    pub fn render(&self, values: &impl Values, bytes_max: usize) -> String {
         let mut text = String::new();
         for piece in &self.0 {
             let found = match piece {
-                Piece::Text(piece) => {
-                    text.push_str(piece);
-                    continue;
-                }
+                Piece::Text(piece) => Some(piece.as_str()),
                 Piece::Label(name) => values.label(name),
                 Piece::Value => values.value(),
                 Piece::Column(name) => values.column(name),
             };
-            text.push_str(found.as_deref().unwrap_or("no data"));
+            // One more character shows that the text is too long.
+            let room = bytes_max - text.len() + size_of::<char>();
+            text.push_str(prefix(found.unwrap_or("no data"), room));
+            if text.len() > bytes_max {
+                return truncated(&text, bytes_max);
+            }
         }
         text
     }
@@ -154,15 +158,15 @@ mod tests {
     struct Some3;
 
     impl Values for Some3 {
-        fn label(&self, name: &str) -> Option<String> {
-            Some(format!("<{name}>"))
+        fn label(&self, name: &str) -> Option<&str> {
+            (name == "shop").then_some("<shop>")
         }
 
-        fn value(&self) -> Option<String> {
-            Some(for_people(&Value::Int(12)))
+        fn value(&self) -> Option<&str> {
+            Some("12")
         }
 
-        fn column(&self, _: &str) -> Option<String> {
+        fn column(&self, _: &str) -> Option<&str> {
             None
         }
     }
@@ -177,7 +181,8 @@ mod tests {
         let text = "{{ $labels.shop }} took {{$value}} in a minute, {{ $values.orders }} orders";
         let template = Template::compile(text, NAMES).unwrap();
         let expected = "<shop> took 12 in a minute, no data orders";
-        assert_eq!(template.render(&Some3), expected);
+        assert_eq!(template.render(&Some3, expected.len()), expected);
+        assert_eq!(template.render(&Some3, 14), "<shop> took…");
     }
 
     #[test]

@@ -146,6 +146,33 @@ fn a_record_tells_everything_about_the_change() {
 }
 
 #[test]
+fn labels_and_annotations_are_bounded_and_long_labels_stay_distinct() {
+    let repeated = "{{$labels.shop}}{{$values.best}}".repeat(100);
+    let more = (0..100).map(|at| format!(", a{at}: '{{{{$values.best}}}}'"));
+    for more in [String::new(), more.collect()] {
+        let rule =
+            format!("- {{ alert: A, expr: orders > 0, annotations: {{ s: '{repeated}'{more} }} }}");
+        let labels = ["a", "b"].map(|end| {
+            let name = "ü".repeat(20_000) + end;
+            let mut shop = Shop::new(&rule);
+            shop.group.clear();
+            Value::String(name.as_str().into()).encode(&mut shop.group);
+            shop.judge(0, Some(&json!({ "shop": name, "orders": 1, "best": name })));
+            let (key, value) = shop.last();
+            assert_eq!(key["shop"], name);
+            let texts = value["annotations"].as_object().unwrap().values();
+            let lengths: Vec<usize> = texts.map(|text| text.as_str().unwrap().len()).collect();
+            assert!(lengths.iter().all(|length| *length <= 4_096), "{lengths:?}");
+            assert!(lengths.iter().sum::<usize>() <= 65_536);
+            assert!(value["annotations"]["s"].as_str().unwrap().ends_with('…'));
+            value["labels"]["shop"].as_str().unwrap().to_owned()
+        });
+        assert!(labels[0].len() <= 1_024 && labels[0].starts_with("üü"));
+        assert_ne!(labels[0], labels[1]);
+    }
+}
+
+#[test]
 fn a_silent_group_has_counts_and_sums_of_zero() {
     let rule =
         "- { alert: Stopped, expr: orders = 0, for: 2m }\n- { alert: Best, expr: best < 5 }\n";

@@ -34,8 +34,6 @@ async fn newest(broker: &Broker, shown: &Shown, now_ms: i64) -> Option<Value> {
     let topic = broker.results.topic(&derived.plan.source.topic).ok()?;
     let labels = topic.group_columns().enumerate().map(|(at, column)| {
         let label = change.group.get(column)?;
-        // Alerts have an empty label for NULL.
-        let label = if label.is_empty() { "null" } else { label };
         Some((at, label.to_owned()))
     });
     let filter = GroupFilter {

@@ -1,0 +1,44 @@
+//! Alerts that an earlier release has stored under other labels than their records yield now: with
+//! `""` for NULL, or with a label that is not truncated.
+//!
+//! Receivers know such an alert by its old labels, so it keeps them and its id until it is gone.
+
+use std::collections::BTreeMap;
+
+use super::alert::{AlertId, Change, NULL_COLUMNS};
+use super::records::Alert;
+
+/// The stored id of each such alert, by the id that its labels have today.
+#[derive(Debug, Default)]
+pub struct LegacyIds(BTreeMap<AlertId, AlertId>);
+
+impl LegacyIds {
+    /// Notes an alert that is stored under `id`.
+    pub fn insert(&mut self, id: AlertId, alert: &Alert) {
+        let mut change = Change::clone(&alert.change);
+        change.truncate();
+        let today = AlertId::new(&alert.topic, &change);
+        if today != id {
+            self.0.insert(today, id);
+        }
+    }
+
+    pub fn remove(&mut self, id: AlertId) {
+        self.0.retain(|_, stored| *stored != id);
+    }
+
+    /// The id of the stored alert that the change may continue.
+    pub fn find(&self, topic: &str, change: &Change) -> Option<AlertId> {
+        if self.0.is_empty() {
+            return None;
+        }
+        let mut old = change.clone();
+        for (name, text) in old.labels.iter_mut().chain(&mut old.group) {
+            if change.is_null(name) {
+                text.clear();
+            }
+        }
+        old.labels.remove(NULL_COLUMNS);
+        self.0.get(&AlertId::new(topic, &old)).copied()
+    }
+}
