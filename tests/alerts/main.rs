@@ -5,5 +5,6 @@ mod blind;
 mod failover;
 mod hook;
 mod mail;
+mod routes;
 mod shop;
 mod webhook;

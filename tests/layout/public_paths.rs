@@ -11,6 +11,8 @@ mod broker {
         reader, schemas, source_ends,
     };
     use streamgauge::notifier::alert::{ALERT, ALERT_NAME, Change, State, Time, text};
+    #[expect(deprecated)]
+    use streamgauge::tls::web::open;
     use streamgauge::{
         admission, api, cleaner, client, clock, cluster, config, controller, coordinator, fatal,
         heap, http, ids, login, meters, metrics, monitoring, peers, registry, replication, results,

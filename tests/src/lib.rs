@@ -37,4 +37,5 @@ pub mod process;
 pub mod random;
 pub mod replica;
 pub mod requests;
+pub mod web_server;
 pub mod wire;

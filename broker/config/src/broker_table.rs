@@ -349,6 +349,9 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
          time."),
     unset("streamgauge.declarations.dir", String, NotEmpty,
         "A directory of declarations (*.yaml) that are applied at startup."),
+    unset("streamgauge.jwks.proxy.url", Password, Any,
+        "The HTTP proxy for sasl.oauthbearer.jwks.endpoint.url, as http://user:password@host:port. \
+         The credentials are optional."),
     setting("streamgauge.log.filter", String, "info", NotEmpty,
         "The log filter: a level, target=level pairs, or both, separated by commas."),
     setting("streamgauge.log.format", String, "text", OneOf(&["text", "json"]),
@@ -367,6 +370,18 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
          controller.quorum.voters. Setting it makes the broker join the existing cluster."),
     unset("streamgauge.schema.registry.basic.auth.user.info", Password, Any,
         "The credentials for the external schema registry, as user:password."),
+    unset("streamgauge.schema.registry.bearer.auth.token", Password, Any,
+        "The bearer token for the external schema registry, instead of a user and a password."),
+    unset("streamgauge.schema.registry.proxy.url", Password, Any,
+        "The HTTP proxy for the external schema registry, as http://user:password@host:port. The \
+         credentials are optional."),
+    unset("streamgauge.schema.registry.ssl.key.password", Password, Any,
+        "The password of an encrypted PEM key in the key store for the external schema registry."),
+    unset("streamgauge.schema.registry.ssl.keystore.location", String, NotEmpty,
+        "The PEM or PKCS12 file with the client certificate and key for the external schema \
+         registry."),
+    unset("streamgauge.schema.registry.ssl.keystore.password", Password, Any,
+        "The password of the PKCS12 key store for the external schema registry."),
     unset("streamgauge.schema.registry.ssl.truststore.location", String, NotEmpty,
         "The PEM or PKCS12 file with the CA certificates that verify the external schema \
          registry. Defaults to the system's trust store."),

@@ -9,6 +9,7 @@ use super::security::{Store, Stores};
 
 const REGISTRY_URL: &str = "streamgauge.schema.registry.url";
 const USER_INFO: &str = "streamgauge.schema.registry.basic.auth.user.info";
+const TOKEN: &str = "streamgauge.schema.registry.bearer.auth.token";
 
 #[derive(Clone, Debug)]
 pub struct RegistryConfig {
@@ -16,7 +17,9 @@ pub struct RegistryConfig {
     pub urls: Vec<String>,
     /// `user:password`
     pub user_info: Option<Secret>,
+    pub token: Option<Secret>,
     pub stores: Stores,
+    pub proxy_url: Option<Secret>,
 }
 
 impl Reader<'_> {
@@ -24,13 +27,17 @@ impl Reader<'_> {
     pub(super) fn external_registry(&mut self) -> Option<RegistryConfig> {
         let urls = self.list(REGISTRY_URL);
         let user_info = self.text(USER_INFO);
-        let trusted = self.text("streamgauge.schema.registry.ssl.truststore.location");
-        let password = self.text("streamgauge.schema.registry.ssl.truststore.password");
+        let token = self.text(TOKEN);
+        let file = |name| self.text(name).map(|path| Store::File(path.into()));
+        let secret = |name| Secret::new(self.text(name).unwrap_or_default());
         let stores = Stores {
-            trusted: trusted.map(|path| Store::File(path.into())),
-            trusted_password: Secret::new(password.unwrap_or_default()),
-            ..Stores::default()
+            keys: file("streamgauge.schema.registry.ssl.keystore.location"),
+            keys_password: secret("streamgauge.schema.registry.ssl.keystore.password"),
+            key_password: secret("streamgauge.schema.registry.ssl.key.password"),
+            trusted: file("streamgauge.schema.registry.ssl.truststore.location"),
+            trusted_password: secret("streamgauge.schema.registry.ssl.truststore.password"),
         };
+        let proxy_url = self.text("streamgauge.schema.registry.proxy.url");
         if urls.iter().any(|url| url.contains('@')) {
             let reason = format!("is shown to clients; put user and password into {USER_INFO}");
             self.conflict(Some(REGISTRY_URL), reason);
@@ -43,7 +50,11 @@ impl Reader<'_> {
         if user_info.as_ref().is_some_and(|text| !text.contains(':')) {
             self.conflict(Some(USER_INFO), "must be user:password");
         }
-        if urls.is_empty() && (user_info.is_some() || !stores.files().is_empty()) {
+        if user_info.is_some() && token.is_some() {
+            self.conflict(Some(TOKEN), format!("cannot be combined with {USER_INFO}"));
+        }
+        let has_secrets = user_info.is_some() || token.is_some() || proxy_url.is_some();
+        if urls.is_empty() && (has_secrets || !stores.files().is_empty()) {
             self.conflict(
                 None,
                 format!("the settings of an external registry need {REGISTRY_URL}"),
@@ -55,7 +66,9 @@ impl Reader<'_> {
                 .map(|url| url.trim_end_matches('/').to_owned())
                 .collect(),
             user_info: user_info.map(Secret::new),
+            token: token.map(Secret::new),
             stores,
+            proxy_url: proxy_url.map(Secret::new),
         })
     }
 }

@@ -62,6 +62,9 @@ pub struct TokenConfig {
     pub keys_url: String,
     pub keys_refresh_ms: u64,
     pub expected: Expected,
+    /// For TLS with the server of `keys_url`: the `ssl.*` options of the login module.
+    pub stores: Stores,
+    pub proxy_url: Option<Secret>,
 }
 
 #[derive(Clone, Debug)]
@@ -367,7 +370,13 @@ impl Reader<'_> {
 
     fn tokens(&self, listener: &str) -> Option<TokenConfig> {
         let scoped = Scoped::new(self.settings, listener, Some(Mechanism::OauthBearer));
+        // `mechanism` reports a text that cannot be parsed.
+        let options = scoped.text("sasl.jaas.config");
+        let options = options.and_then(|text| jaas::options(&text).ok());
+        let option = |name: &str| Some(options.as_ref()?.get(name)?.expose().to_owned());
         Some(TokenConfig {
+            stores: Stores::from_settings(option),
+            proxy_url: scoped.text("streamgauge.jwks.proxy.url").map(Secret::new),
             keys_url: scoped.text(KEYS_URL)?,
             keys_refresh_ms: scoped
                 .integer("sasl.oauthbearer.jwks.endpoint.refresh.ms")

@@ -44,6 +44,8 @@ pub enum TokenError {
     Audience,
     #[error("the token names no user")]
     Subject,
+    #[error("the broker could not fetch the keys of the token issuer; its log has the reason")]
+    KeysUnavailable,
 }
 
 /// The public keys of an issuer.

@@ -15,7 +15,9 @@ use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 use streamgauge_aggregator::declaration::yaml::{self, Kind, Node};
+use streamgauge_security::Secret;
 use streamgauge_transport::tls::Trust;
+use streamgauge_transport::tls::http::Proxy;
 
 use super::{Email, Endpoint, PagerDuty, Receiver, Receivers, Slack, Target};
 use crate::policy::{GroupBy, Manner, Policy};
@@ -143,6 +145,9 @@ struct WrittenEndpoint {
     authorization: Option<String>,
     authorization_file: Option<String>,
     ca_file: Option<String>,
+    proxy_url: Option<String>,
+    proxy_url_file: Option<String>,
+    proxy_from_environment: Option<Flag>,
 }
 
 #[derive(Deserialize)]
@@ -152,6 +157,9 @@ struct WrittenSlack {
     url_file: Option<String>,
     channel: Option<String>,
     ca_file: Option<String>,
+    proxy_url: Option<String>,
+    proxy_url_file: Option<String>,
+    proxy_from_environment: Option<Flag>,
 }
 
 #[derive(Deserialize)]
@@ -161,6 +169,9 @@ struct WrittenPagerDuty {
     routing_key_file: Option<String>,
     url: Option<Address>,
     ca_file: Option<String>,
+    proxy_url: Option<String>,
+    proxy_url_file: Option<String>,
+    proxy_from_environment: Option<Flag>,
 }
 
 #[derive(Deserialize)]
@@ -278,6 +289,20 @@ fn trust(ca_file: Option<String>, read_secret: &mut impl ReadSecret) -> Result<T
     certificates.map_err(|reason| format!("ca_file: {reason}"))
 }
 
+fn proxy(
+    here: Option<String>,
+    file: Option<String>,
+    from_environment: Option<Flag>,
+    read_secret: &mut impl ReadSecret,
+) -> Result<Proxy, String> {
+    let url = secret("proxy_url", here, file, read_secret)?.map(Secret::new);
+    match (&url, from_environment) {
+        (Some(_), Some(Flag(true))) => Err("has both proxy_url and proxy_from_environment".into()),
+        (None, Some(Flag(true))) => Ok(Proxy::Environment),
+        _ => Proxy::at(url.as_ref()),
+    }
+}
+
 fn url(
     here: Option<Address>,
     file: Option<String>,
@@ -304,6 +329,12 @@ fn endpoint(
         url: url(written.url, written.url_file, read_secret)?,
         authorization: authorization.transpose()?,
         trust: trust(written.ca_file, read_secret)?,
+        proxy: proxy(
+            written.proxy_url,
+            written.proxy_url_file,
+            written.proxy_from_environment,
+            read_secret,
+        )?,
     })
 }
 
@@ -324,6 +355,12 @@ fn slack_of(written: WrittenSlack, read_secret: &mut impl ReadSecret) -> Result<
             url: url(written.url, written.url_file, read_secret)?,
             authorization: None,
             trust: trust(written.ca_file, read_secret)?,
+            proxy: proxy(
+                written.proxy_url,
+                written.proxy_url_file,
+                written.proxy_from_environment,
+                read_secret,
+            )?,
         },
         channel: written.channel,
     }))
@@ -344,6 +381,12 @@ fn pagerduty_of(
             url,
             authorization: None,
             trust: trust(written.ca_file, read_secret)?,
+            proxy: proxy(
+                written.proxy_url,
+                written.proxy_url_file,
+                written.proxy_from_environment,
+                read_secret,
+            )?,
         },
         routing_key: needed("routing_key", routing_key)?,
     }))

@@ -15,6 +15,7 @@ use hyper::Uri;
 use hyper::header::HeaderValue;
 use streamgauge_process::logging;
 use streamgauge_transport::tls::Trust;
+use streamgauge_transport::tls::http::Proxy;
 use tokio::sync::watch;
 
 use super::policy::Policy;
@@ -60,6 +61,7 @@ pub struct Endpoint {
     /// The header of this name.
     pub authorization: Option<HeaderValue>,
     pub trust: Trust,
+    pub proxy: Proxy,
 }
 
 #[derive(Clone)]

@@ -1,11 +1,9 @@
-//! Sends one HTTP request on a connection of its own. Alerts are rare, so that connections need not
-//! be kept.
+//! Sends one HTTP request.
 
 use bytes::Bytes;
-use http_body_util::{BodyExt, Full, Limited};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE};
-use hyper::{Method, StatusCode};
-use streamgauge_transport::tls::web;
+use hyper::{Request, StatusCode};
+use streamgauge_transport::tls::http::Client;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::receivers::Endpoint;
@@ -35,26 +33,25 @@ pub fn doubtful(reason: impl Into<String>) -> Failure {
 
 /// Posts JSON. Any status but one of success is a failure.
 pub async fn post_json(endpoint: &Endpoint, body: Bytes) -> Result<(), Failure> {
-    let url = &endpoint.url;
-    let (mut sender, request) = web::open(url, &endpoint.trust).await.map_err(refused)?;
-    let mut request = request
-        .method(Method::POST)
-        .header(CONTENT_TYPE, "application/json");
+    let mut request = Request::post(&endpoint.url).header(CONTENT_TYPE, "application/json");
     if let Some(authorization) = &endpoint.authorization {
         request = request.header(AUTHORIZATION, authorization);
     }
-    let request = request.body(Full::new(body));
+    let request = request.body(body);
     let request = request.map_err(|error| refused(error.to_string()))?;
-
-    let host = url.host().unwrap_or_default();
-    let lost = |error: hyper::Error| doubtful(format!("{host} has not answered: {error}"));
-    let response = sender.send_request(request).await.map_err(lost)?;
+    let client = Client {
+        trust: endpoint.trust.clone(),
+        proxy: endpoint.proxy.clone(),
+    };
+    let response = client.send(request).await.map_err(|error| Failure {
+        reason: error.reason,
+        is_doubtful: error.may_have_arrived,
+    })?;
     let status = response.status();
     if status.is_success() {
         return Ok(());
     }
-    let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect();
-    let body = body.await.map(|body| body.to_bytes()).unwrap_or_default();
+    let body = response.body(ANSWER_BYTES_MAX).await.unwrap_or_default();
     Err(refused(reason(status, &body)))
 }
 

@@ -4,13 +4,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::Uri;
+use bytes::Bytes;
+use hyper::{Request, Uri};
 use streamgauge_config::security::TokenConfig;
 use streamgauge_process::clock;
 use streamgauge_process::logging;
 use streamgauge_security::token::{Expected, KeySet, TokenError, Verified};
-use streamgauge_transport::tls::{Renewing, Trust, web};
+use streamgauge_transport::tls::http::{Client, Proxy};
+use streamgauge_transport::tls::{Renewing, Trust};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
@@ -28,9 +29,16 @@ pub struct TokenKeys {
 enum Source {
     File(Renewing<KeySet>),
     Web {
-        keys: watch::Receiver<KeySet>,
+        keys: watch::Receiver<Fetched>,
         wanted: Arc<Notify>,
     },
+}
+
+#[derive(Default)]
+struct Fetched {
+    /// The last keys that could be fetched.
+    keys: KeySet,
+    has_failed: bool,
 }
 
 impl TokenKeys {
@@ -51,9 +59,11 @@ impl TokenKeys {
                 let url = url
                     .filter(|url| matches!(url.scheme_str(), Some("http" | "https")))
                     .ok_or("sasl.oauthbearer.jwks.endpoint.url must be file:, https: or http:")?;
-                let ((fetched, keys), wanted) = (watch::channel(KeySet::default()), Arc::default());
+                let ((fetched, keys), wanted) =
+                    (watch::channel(Fetched::default()), Arc::default());
                 let refresh = Duration::from_millis(config.keys_refresh_ms);
                 drop(tokio::spawn(follow(
+                    client(config)?,
                     url,
                     refresh,
                     fetched,
@@ -74,29 +84,53 @@ impl TokenKeys {
             Source::File(keys) => return verify(&*keys.current().await),
             Source::Web { keys, wanted } => (keys.clone(), wanted),
         };
-        let verified = verify(&keys.borrow_and_update());
+        let verified = verify(&keys.borrow_and_update().keys);
         if verified != Err(TokenError::UnknownKey) {
             return verified;
         }
         // The issuer may have a new key. The fetch has a time limit.
         wanted.notify_one();
         drop(keys.changed().await);
-        verify(&keys.borrow())
+        let fetched = keys.borrow();
+        match verify(&fetched.keys) {
+            Err(TokenError::UnknownKey) if fetched.has_failed => Err(TokenError::KeysUnavailable),
+            verified => verified,
+        }
     }
 }
 
+fn client(config: &TokenConfig) -> Result<Client, String> {
+    let trust = match (&config.stores.trusted, &config.stores.keys) {
+        (None, None) => Trust::System,
+        _ => Trust::of(&config.stores)
+            .map_err(|reason| format!("the ssl options of sasl.jaas.config: {reason}"))?,
+    };
+    let proxy = Proxy::at(config.proxy_url.as_ref());
+    let proxy = proxy.map_err(|reason| format!("streamgauge.jwks.proxy.url: {reason}"))?;
+    Ok(Client { trust, proxy })
+}
+
 /// Fetches the keys until nobody needs them. While that fails, the last ones stay in use.
-async fn follow(url: Uri, refresh: Duration, keys: watch::Sender<KeySet>, wanted: Arc<Notify>) {
+async fn follow(
+    client: Client,
+    url: Uri,
+    refresh: Duration,
+    keys: watch::Sender<Fetched>,
+    wanted: Arc<Notify>,
+) {
     loop {
-        let fetched = timeout(FETCH_TIME_MAX, fetch(&url)).await;
+        let fetched = timeout(FETCH_TIME_MAX, fetch(&client, &url)).await;
         let next = match fetched.unwrap_or_else(|elapsed| Err(elapsed.into())) {
             Ok(fetched) => {
-                keys.send_replace(fetched);
+                keys.send_replace(Fetched {
+                    keys: fetched,
+                    has_failed: false,
+                });
                 refresh
             }
             Err(error) => {
                 logging::error!(%url, %error, "the keys for tokens cannot be fetched");
-                keys.send_modify(|_| ());
+                keys.send_modify(|fetched| fetched.has_failed = true);
                 refresh.min(FETCH_RETRY)
             }
         };
@@ -109,14 +143,13 @@ async fn follow(url: Uri, refresh: Duration, keys: watch::Sender<KeySet>, wanted
     }
 }
 
-async fn fetch(url: &Uri) -> Result<KeySet, Box<dyn std::error::Error + Send + Sync>> {
-    let (mut sender, request) = web::open(url, &Trust::System).await?;
-    let response = sender.send_request(request.body(Full::default())?).await?;
+async fn fetch(
+    client: &Client,
+    url: &Uri,
+) -> Result<KeySet, Box<dyn std::error::Error + Send + Sync>> {
+    let response = client.send(Request::get(url).body(Bytes::new())?).await?;
     if !response.status().is_success() {
         return Err(format!("the server has answered {}", response.status()).into());
     }
-    let body = Limited::new(response.into_body(), KEYS_BYTES_MAX)
-        .collect()
-        .await?;
-    Ok(KeySet::parse(&body.to_bytes())?)
+    Ok(KeySet::parse(&response.body(KEYS_BYTES_MAX).await?)?)
 }

@@ -4,6 +4,7 @@
 //! certificates are renewed without a restart. Open connections keep the ones that they began with.
 
 pub mod authority;
+pub mod http;
 mod peer;
 mod pinned;
 mod remedy;

@@ -34,13 +34,18 @@ impl Trust {
 
     /// Begins TLS on a connection to `host`.
     pub async fn connect(&self, host: &str, stream: TcpStream) -> io::Result<Stream> {
-        let config = match self {
-            Self::Only(config) => Arc::clone(config),
-            Self::System => tokio::task::spawn_blocking(system_config)
-                .await?
-                .map_err(io::Error::other)?,
-        };
+        let config = self.config().await.map_err(io::Error::other)?;
         connect(config, host, stream).await
+    }
+
+    pub(super) async fn config(&self) -> Result<Arc<ClientConfig>, String> {
+        match self {
+            Self::Only(config) => Ok(Arc::clone(config)),
+            Self::System => {
+                let read = tokio::task::spawn_blocking(system_config).await;
+                read.map_err(|error| error.to_string())?
+            }
+        }
     }
 
     /// Like [`Trust::connect`], with an error for people.

@@ -1,5 +1,4 @@
-//! Connects to web servers that the operator has named. Requests are rare, so each has a connection
-//! of its own.
+//! Opens TCP connections to servers that the operator has named.
 
 use std::time::Duration;
 
@@ -14,7 +13,7 @@ use tokio::net::TcpStream;
 
 use super::{Stream, Trust};
 
-const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
+pub(super) const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
 
 pub async fn connect(host: &str, port: u16) -> Result<TcpStream, String> {
     let connecting = TcpStream::connect((host.trim_matches(['[', ']']), port));
@@ -25,6 +24,7 @@ pub async fn connect(host: &str, port: u16) -> Result<TcpStream, String> {
 }
 
 /// Opens a connection to the server of `url`, and begins a request for it.
+#[deprecated(note = "use `tls::http::Client`, which follows redirects and supports proxies")]
 pub async fn open(url: &Uri, trust: &Trust) -> Result<(SendRequest<Full<Bytes>>, Builder), String> {
     let (authority, host) = url
         .authority()

@@ -8,16 +8,16 @@ use std::time::Duration;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use futures_util::future::BoxFuture;
-use http_body_util::{BodyExt, Limited};
 use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
-use hyper::{Method, StatusCode};
+use hyper::{Method, Request, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use streamgauge_aggregator::schema::{Reference, SchemaText, SchemaType};
 use streamgauge_config::registry::RegistryConfig;
-use streamgauge_transport::tls::{Trust, web};
+use streamgauge_transport::tls::Trust;
+use streamgauge_transport::tls::http::{Client, Proxy};
 
 use super::SchemaRegistry;
 
@@ -33,7 +33,7 @@ const MESSAGE_LETTERS_MAX: usize = 300;
 
 pub struct ExternalRegistry {
     config: RegistryConfig,
-    trust: Trust,
+    client: Client,
     /// The position of the URL that answered last.
     preferred: AtomicUsize,
 }
@@ -92,15 +92,16 @@ impl SchemaRegistry for ExternalRegistry {
 }
 
 impl ExternalRegistry {
-    /// Fails if the trust store cannot be read.
+    /// Fails if a store cannot be read, or the proxy is not a URL.
     pub fn new(config: &RegistryConfig) -> Result<ExternalRegistry, String> {
         let trust = match config.stores.files().is_empty() {
             true => Trust::System,
             false => Trust::of(&config.stores)?,
         };
+        let proxy = Proxy::at(config.proxy_url.as_ref())?;
         Ok(ExternalRegistry {
             config: config.clone(),
-            trust,
+            client: Client { trust, proxy },
             preferred: AtomicUsize::new(0),
         })
     }
@@ -177,7 +178,10 @@ impl ExternalRegistry {
         url: String,
         body: Option<&Value>,
     ) -> Result<Option<T>, Box<dyn Error + Send + Sync>> {
-        let (mut sender, mut request) = web::open(&url.parse()?, &self.trust).await?;
+        let mut request = Request::get(url);
+        if let Some(token) = &self.config.token {
+            request = request.header(AUTHORIZATION, format!("Bearer {}", token.expose()));
+        }
         if let Some(user_info) = &self.config.user_info {
             let encoded = BASE64_STANDARD.encode(user_info.expose());
             request = request.header(AUTHORIZATION, format!("Basic {encoded}"));
@@ -189,9 +193,10 @@ impl ExternalRegistry {
         }
         let body = body.map(Value::to_string).unwrap_or_default();
         let request = request.header(ACCEPT, MEDIA_TYPE).body(body.into())?;
-        let (head, body) = sender.send_request(request).await?.into_parts();
-        let body = Limited::new(body, SCHEMA_BYTES_MAX).collect().await?;
-        Ok(read_answer(head.status, &body.to_bytes())?)
+        let response = self.client.send(request).await?;
+        let status = response.status();
+        let body = response.body(SCHEMA_BYTES_MAX).await?;
+        Ok(read_answer(status, &body)?)
     }
 }
 
