@@ -6,6 +6,7 @@ use std::process::Command;
 use streamgauge_tests::broker::free_port;
 use streamgauge_tests::fetch::python_with;
 use streamgauge_tests::process::run_with_input;
+use streamgauge_tests::web_server::{WebServer, response};
 
 use crate::*;
 
@@ -98,4 +99,41 @@ fn the_example_turns_csv_into_avro() {
         r#"["2026-01-01T13:00:00.000Z","Office",2,0.3]"#,
     ];
     assert_eq!(results, expected);
+}
+
+#[test]
+fn an_external_registry_is_asked_with_the_subject_and_a_token() {
+    if only_streamgauge("derived topics") {
+        return;
+    }
+    let schema = r#"{"type":"record","name":"Sale","fields":[{"name":"n","type":"int"}]}"#;
+    let registry = WebServer::start(move |request| match request.line.as_str() {
+        "GET /schemas/ids/1?subject=sales-value" => {
+            response("200 OK", &json!({ "schema": schema }).to_string())
+        }
+        _ => response("404 Not Found", r#"{"error_code":40403}"#),
+    });
+    let url = format!(
+        "streamgauge.schema.registry.url=http://{}",
+        registry.address
+    );
+    let token = "streamgauge.schema.registry.bearer.auth.token=secret";
+    let broker = Broker::start_with("formats-subject", &[&url, token, SETTINGS[0]]);
+    let command = |line: &str, input: &[u8]| {
+        let mut command = streamgauge();
+        command.args(line.split(' '));
+        command.args(["-b", &broker.bootstrap()]);
+        run_with_input(command, input, TIME_MAX).expect_success(line)
+    };
+    command("topic create sales --partitions 1", b"");
+    command("produce sales", b"\0\0\0\0\x01\x02\n");
+    let job = "topic: sums\nfrom: { topic: sales, format: avro }\ntime: record\n\
+               window: { tumbling: 1m }\naggregate: { total: sum(n) }\n";
+    command("apply -f -", job.as_bytes());
+    let request = registry.next();
+    assert_eq!(request.line, "GET /schemas/ids/1?subject=sales-value");
+    assert_eq!(request.headers["authorization"], "Bearer secret");
+    let path = "/api/topics/sales/schema?partition=0&offset=0";
+    let shown = http::get(broker.http_address(), path, &[]).body;
+    assert!(shown.contains("Sale"), "{shown}");
 }

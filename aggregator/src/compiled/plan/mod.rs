@@ -242,7 +242,8 @@ impl Plan {
             .collect();
         let needs_positions = functions.iter().any(|function| function.needs_position());
         let arguments = Arguments::new(&aggregates, needs_positions);
-        let schemas = Schemas::default();
+        let topics = declaration.sources().map(|source| source.topic.as_str());
+        let schemas = Schemas::default().for_topics(topics);
         let flow = window.clone().filter(|_| is_flow).map(|windows| {
             let grouping = Grouping {
                 windows,

@@ -52,7 +52,10 @@ impl WriterSchema {
 
 /// Schemas by their ids. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub struct Schemas(Arc<Mutex<Answers>>);
+pub struct Schemas {
+    answers: Arc<Mutex<Answers>>,
+    subjects: Arc<[String]>,
+}
 
 #[derive(Debug, Default)]
 struct Answers {
@@ -61,6 +64,23 @@ struct Answers {
 }
 
 impl Schemas {
+    /// The same schemas, for the records of these topics.
+    pub fn for_topics<'t>(&self, topics: impl IntoIterator<Item = &'t str>) -> Schemas {
+        let subjects = topics.into_iter();
+        let subjects =
+            subjects.flat_map(|topic| [format!("{topic}-value"), format!("{topic}-key")]);
+        Schemas {
+            answers: Arc::clone(&self.answers),
+            subjects: subjects.collect(),
+        }
+    }
+
+    /// The subjects under which to look up an id, in order. A registry needs one to find a schema
+    /// outside its default context.
+    pub fn subjects(&self) -> &[String] {
+        &self.subjects
+    }
+
     /// Keeps a schema, or the reason why it cannot be parsed.
     pub fn insert(&self, id: i32, schema: Result<WriterSchema, SchemaError>) {
         let known = &mut self.lock().known;
@@ -100,6 +120,6 @@ impl Schemas {
     }
 
     fn lock(&self) -> MutexGuard<'_, Answers> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.answers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

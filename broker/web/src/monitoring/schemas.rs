@@ -17,13 +17,13 @@ const PATIENCE: Duration = Duration::from_secs(1);
 const LOOKUPS_MAX: usize = 8;
 
 /// Replaces values by their JSON. A value whose schema is not at hand stays as it is.
-pub(super) async fn show_as_json(broker: &Broker, records: &mut Vec<ShownRecord>) {
+pub(super) async fn show_as_json(broker: &Broker, topic: &str, records: &mut Vec<ShownRecord>) {
     let ids = records.iter().filter_map(ShownRecord::schema_id);
     let ids: indexmap::IndexSet<i32> = ids.collect();
     if ids.is_empty() {
         return;
     }
-    let known = broker.shown_schemas.clone();
+    let known = broker.shown_schemas.for_topics([topic]);
     let is_missing = |id: &i32| {
         matches!(
             known.get(*id),
@@ -53,6 +53,8 @@ pub(super) async fn of_record(
     question: &Question,
     topic: &str,
 ) -> Result<Answer, Problem> {
+    let is_of_key = question.parameter("part") == Some("key");
+    let subject = format!("{topic}-{}", if is_of_key { "key" } else { "value" });
     let topic = topics::find(broker, topic)?;
     let partition = question
         .number("partition")?
@@ -66,7 +68,6 @@ pub(super) async fn of_record(
     let reader = BrokerCluster::new(Arc::clone(&broker.node)).reader(topic.topic_id, partition);
     let chunk = reader.read(offset, 1).await;
     let chunk = chunk.map_err(|error| Problem::unavailable(error.to_string()))?;
-    let is_of_key = question.parameter("part") == Some("key");
     // The batch may have to be decompressed.
     let found = tokio::task::spawn_blocking(move || {
         let offsets = offset..offset.saturating_add(1);
@@ -76,13 +77,11 @@ pub(super) async fn of_record(
         Some(split_schema_id(part.unwrap_or_default()).map(|(id, _)| id))
     });
     match found.await.ok().flatten() {
-        Some(Ok(id)) => json(
-            &broker
-                .schemas
-                .schema(id)
-                .await
-                .map_err(Problem::unavailable)?,
-        ),
+        Some(Ok(id)) => {
+            let subjects = std::slice::from_ref(&subject);
+            let found = schemas::find(&*broker.schemas, id, subjects).await;
+            json(&found.map_err(Problem::unavailable)?)
+        }
         Some(Err(_)) => json(&()),
         None => Err(Problem::not_found(format!(
             "no committed record has offset {offset}"

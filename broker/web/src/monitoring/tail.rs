@@ -12,15 +12,15 @@ use super::{Answer, Problem, Question, Scope, ask_others, json, schemas, topics}
 pub(super) async fn find(
     broker: &Arc<Broker>,
     question: &Question,
-    topic: &str,
+    name: &str,
 ) -> Result<Answer, Problem> {
-    let topic = topics::find(broker, topic)?;
+    let topic = topics::find(broker, name)?;
     let mut partitions = topic.handles();
     partitions.retain(|partition| partition.view().is_serving());
     let text = question.parameter("filter").unwrap_or_default();
     let tail = broker.tails.find(topic.topic_id, &partitions, text).await;
     let mut tail = tail.map_err(Problem::unavailable)?;
-    schemas::show_as_json(broker, &mut tail.records).await;
+    schemas::show_as_json(broker, name, &mut tail.records).await;
     let are_all_here = i32::try_from(partitions.len()) == Ok(topic.partition_count());
     if question.scope == Scope::Cluster && !are_all_here {
         let (answers, _) = ask_others(broker, question).await;

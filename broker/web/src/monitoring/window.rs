@@ -87,7 +87,12 @@ pub(super) async fn find(
             more.map_err(|error| Problem::unavailable(error.to_string()))?,
         );
     }
-    schemas::show_as_json(broker, &mut found.records).await;
+    schemas::show_as_json(
+        broker,
+        &wanted.derived.plan.source.topic,
+        &mut found.records,
+    )
+    .await;
     let are_all_here = i32::try_from(partitions.len()) == Ok(source.partition_count());
     if question.scope == Scope::Cluster && !are_all_here {
         let (answers, silent) = ask_others(broker, question).await;

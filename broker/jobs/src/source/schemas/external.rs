@@ -10,7 +10,7 @@ use base64::prelude::BASE64_STANDARD;
 use futures_util::future::BoxFuture;
 use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
 use hyper::{Method, Request, StatusCode};
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -24,6 +24,8 @@ use super::SchemaRegistry;
 const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 /// The error code for an id that no schema has. A bare 404 may come from a proxy or a wrong URL.
 const SCHEMA_NOT_FOUND: i64 = 40403;
+/// What is percent-encoded in a query.
+const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(10);
 /// Bounds an answer, and a schema together with its references.
 const SCHEMA_BYTES_MAX: usize = 16 << 20;
@@ -42,9 +44,25 @@ pub struct ExternalRegistry {
 #[serde(rename_all = "camelCase")]
 struct Stored {
     schema: String,
+    /// Begins with `:.CONTEXT:` outside the default context. Older registries leave it out.
+    subject: Option<String>,
     /// Missing for Avro.
     schema_type: Option<String>,
     references: Option<Vec<Link>>,
+}
+
+impl Stored {
+    /// Takes the references. One that names no context is in the context of this schema.
+    fn take_links(&mut self) -> Vec<Link> {
+        let mut links = self.references.take().unwrap_or_default();
+        let qualified = self.subject.as_deref().and_then(|it| it.strip_prefix(":."));
+        if let Some((context, _)) = qualified.and_then(|rest| rest.split_once(':')) {
+            for link in links.iter_mut().filter(|it| !it.subject.starts_with(":.")) {
+                link.subject = format!(":.{context}:{}", link.subject);
+            }
+        }
+        links
+    }
 }
 
 #[derive(Deserialize)]
@@ -61,21 +79,16 @@ struct Registered {
 
 impl SchemaRegistry for ExternalRegistry {
     fn schema(&self, id: i32) -> BoxFuture<'_, Result<Option<SchemaText>, String>> {
-        Box::pin(async move {
-            let Some(stored) = self
-                .ask::<Stored>(&format!("/schemas/ids/{id}"), None)
-                .await?
-            else {
-                return Ok(None);
-            };
-            let name = stored.schema_type.as_deref().unwrap_or("AVRO");
-            Ok(Some(SchemaText {
-                schema_type: SchemaType::from_name(name)
-                    .ok_or_else(|| format!("its type {name} is unknown"))?,
-                references: self.resolve(stored.references.unwrap_or_default()).await?,
-                text: stored.schema,
-            }))
-        })
+        Box::pin(self.schema_at(format!("/schemas/ids/{id}")))
+    }
+
+    fn schema_in_subject<'a>(
+        &'a self,
+        id: i32,
+        subject: &'a str,
+    ) -> BoxFuture<'a, Result<Option<SchemaText>, String>> {
+        let subject = utf8_percent_encode(subject, RESERVED);
+        Box::pin(self.schema_at(format!("/schemas/ids/{id}?subject={subject}")))
     }
 
     fn register<'a>(
@@ -106,6 +119,19 @@ impl ExternalRegistry {
         })
     }
 
+    async fn schema_at(&self, path: String) -> Result<Option<SchemaText>, String> {
+        let Some(mut stored) = self.ask::<Stored>(&path, None).await? else {
+            return Ok(None);
+        };
+        let name = stored.schema_type.as_deref().unwrap_or("AVRO");
+        Ok(Some(SchemaText {
+            schema_type: SchemaType::from_name(name)
+                .ok_or_else(|| format!("its type {name} is unknown"))?,
+            references: self.resolve(stored.take_links()).await?,
+            text: stored.schema,
+        }))
+    }
+
     /// Fetches the schemas that the links lead to, and puts each after those that it needs.
     async fn resolve(&self, links: Vec<Link>) -> Result<Vec<Reference>, String> {
         enum Task {
@@ -125,21 +151,15 @@ impl ExternalRegistry {
                 }) => {
                     let path = format!("{}/{version}?deleted=true", versions(&subject));
                     let stored: Option<Stored> = self.ask(&path, None).await?;
-                    let stored =
+                    let mut stored =
                         stored.ok_or_else(|| format!("its reference {name} is missing"))?;
                     bytes += stored.schema.len();
+                    let links = stored.take_links();
                     tasks.push(Task::Keep(Reference {
                         name,
                         text: stored.schema,
                     }));
-                    tasks.extend(
-                        stored
-                            .references
-                            .into_iter()
-                            .flatten()
-                            .rev()
-                            .map(Task::Fetch),
-                    );
+                    tasks.extend(links.into_iter().rev().map(Task::Fetch));
                 }
             }
             if seen.len().max(tasks.len()) > REFERENCES_MAX || bytes > SCHEMA_BYTES_MAX {
@@ -225,6 +245,21 @@ fn versions(subject: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_reference_is_in_the_context_of_its_schema() {
+        let links = ["a", ":.other:b"].map(|it| json!({ "name": "", "subject": it, "version": 1 }));
+        for (subject, expected) in [("sales", "a"), (":.eu:sales", ":.eu:a")] {
+            let stored = json!({ "schema": "", "subject": subject, "references": links });
+            let links = serde_json::from_value::<Stored>(stored)
+                .unwrap()
+                .take_links();
+            assert_eq!(
+                [&links[0].subject, &links[1].subject],
+                [expected, ":.other:b"]
+            );
+        }
+    }
 
     #[test]
     fn only_the_registry_itself_can_say_that_an_id_is_unknown() {

@@ -29,6 +29,15 @@ pub trait SchemaRegistry: Send + Sync + 'static {
     /// `None` if it is certain that no schema has this id.
     fn schema(&self, id: i32) -> BoxFuture<'_, Result<Option<SchemaText>, String>>;
 
+    /// Like [`SchemaRegistry::schema`], in the context that has the id under this subject.
+    fn schema_in_subject<'a>(
+        &'a self,
+        id: i32,
+        _subject: &'a str,
+    ) -> BoxFuture<'a, Result<Option<SchemaText>, String>> {
+        self.schema(id)
+    }
+
     /// Returns the id of an Avro schema, and registers it unless the subject has it already.
     fn register<'a>(
         &'a self,
@@ -54,14 +63,17 @@ impl SchemaRegistry for Registry {
     }
 }
 
-/// Asks the registry once, and puts its answer into `schemas`.
+/// Looks the id up without retries, and puts the answer into `schemas`.
 pub async fn fetch(
     registry: &dyn SchemaRegistry,
     id: i32,
     schemas: &Schemas,
 ) -> Result<(), String> {
     let failed = |reason| format!("schema {id} cannot be fetched from the registry: {reason}");
-    let Some(text) = registry.schema(id).await.map_err(failed)? else {
+    let Some(text) = find(registry, id, schemas.subjects())
+        .await
+        .map_err(failed)?
+    else {
         schemas.insert_unknown(id);
         return Ok(());
     };
@@ -72,6 +84,21 @@ pub async fn fetch(
     }
     schemas.insert(id, parsed);
     Ok(())
+}
+
+/// The schema with this id under the first subject that has it, or else in the default context.
+pub async fn find(
+    registry: &dyn SchemaRegistry,
+    id: i32,
+    subjects: &[String],
+) -> Result<Option<SchemaText>, String> {
+    for subject in subjects {
+        if let Some(text) = registry.schema_in_subject(id, subject).await? {
+            return Ok(Some(text));
+        }
+    }
+    // Subjects may also be named after records.
+    registry.schema(id).await
 }
 
 /// The registered schema of results in Avro.
