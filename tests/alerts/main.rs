@@ -2,9 +2,11 @@
 
 mod alertmanager;
 mod blind;
+mod delivery;
 mod failover;
 mod hook;
 mod mail;
 mod routes;
 mod shop;
+mod smtp;
 mod webhook;

@@ -69,12 +69,12 @@ impl Told {
     }
 
     /// When the next message may be sent after one that did not arrive.
-    fn retry_at(&self) -> i64 {
+    fn retry_at(&self, pause_ms_max: i64) -> i64 {
         if self.tries == 0 {
             return i64::MIN;
         }
         let doublings = (self.tries - 1).min(16);
-        self.tried_at + (PAUSE_MS << doublings).min(PAUSE_MS_MAX)
+        self.tried_at + (PAUSE_MS << doublings).min(pause_ms_max)
     }
 
     /// When the group has to be looked at again. A message is due if that is not in the future.
@@ -88,7 +88,8 @@ impl Told {
             Manner::Messages => return self.message_due_at(policy, members),
             Manner::Refreshed => self.refresh_due_at(members, now_ms),
         };
-        due_at.max(self.retry_at())
+        // After a longer pause, the alerts that the Alertmanager has would expire.
+        due_at.max(self.retry_at(REFRESH_INTERVAL_MS))
     }
 
     fn message_due_at(&self, policy: &Policy, members: impl Iterator<Item = Member>) -> i64 {
@@ -118,7 +119,7 @@ impl Told {
         if news_at != NEVER && !self.firing.is_empty() {
             news_at = news_at.max(self.at + policy.group_interval_ms);
         }
-        let message_at = news_at.min(repeat_at).max(self.retry_at());
+        let message_at = news_at.min(repeat_at).max(self.retry_at(PAUSE_MS_MAX));
         message_at.min(look_at)
     }
 

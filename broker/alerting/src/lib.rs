@@ -18,6 +18,7 @@
 //! adds an alert to the alert topics for each rule that cannot see its records.
 
 mod blind_writer;
+mod delivery;
 
 pub mod reader;
 
@@ -39,6 +40,7 @@ pub mod due;
 pub mod silence;
 
 pub mod blind;
+pub mod health;
 pub mod history;
 pub mod matcher;
 pub mod policy;
@@ -65,14 +67,16 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use alert::{Change, State as AlertState, Time};
+use delivery::{Unfinished, deliver};
 use history::History;
 use machine::{NotifierMachine, Reply, Request};
 use message::Message;
 use overview::Overview;
 use reader::{Mailbox, Resigned, Surroundings};
 use receivers::{Receivers, Target};
+use send::Progress;
 use silence::Silence;
-use state::{Delivery, Event, Outcome, Reported};
+use state::{Delivery, Event, Reported};
 
 /// The notifier's topic has one partition.
 const PARTITION: i32 = 0;
@@ -167,9 +171,11 @@ impl Notifier {
             tasks.spawn(pass_on_policies(mailbox.clone(), receivers.clone()));
             tasks.spawn(keep_log_short(mailbox.clone(), partition));
             *self.tasks.lock().unwrap_or_else(PoisonError::into_inner) = tasks;
+            let unfinished = Unfinished::default();
             Box::new(move |delivery| {
                 let receivers = Arc::clone(&receivers.borrow());
-                drop(tokio::spawn(deliver(delivery, receivers, mailbox.clone())));
+                let delivering = deliver(delivery, receivers, unfinished.clone(), mailbox.clone());
+                drop(tokio::spawn(delivering));
             })
         };
         let settings = self.receivers.subscribe();
@@ -222,13 +228,24 @@ impl Notifier {
     pub async fn test(&self, receiver: &str, now_ms: i64) -> Result<(), TestError> {
         let receivers = self.receivers();
         let found = receivers.by_name.get(receiver).ok_or(TestError::Unknown)?;
-        let message = |is_firing| test_message(receiver, &receivers, is_firing, now_ms);
-        let mut sent = send::send(&found.target, &message(true), now_ms).await;
-        if matches!(found.target, Target::PagerDuty(_)) && sent.is_ok() {
+        let states: &[bool] = match found.target {
             // No incident is to stay open.
-            sent = send::send(&found.target, &message(false), now_ms).await;
+            Target::PagerDuty(_) => &[true, false],
+            _ => &[true],
+        };
+        for is_firing in states {
+            let message = test_message(receiver, &receivers, *is_firing, now_ms);
+            let attempt =
+                send::send(&found.target, &message, now_ms, &mut Progress::default()).await;
+            let reason = attempt.result.err().map(|failure| failure.reason);
+            if let Some(reason) = reason.or(attempt.feedback.rejected) {
+                return Err(TestError::Failed(reason));
+            }
         }
-        sent.map_err(|failure| TestError::Failed(failure.reason))
+        // This fails only if no notifier runs here, and then there is no failure to clear.
+        let passed = Request::Event(Event::TestPassed(receiver.to_owned()));
+        drop(self.ask(passed).await);
+        Ok(())
     }
 }
 
@@ -265,46 +282,6 @@ fn test_message(receiver: &str, receivers: &Receivers, is_firing: bool, now_ms: 
         }],
         left_out: 0,
         external_url: receivers.external_url.clone(),
-    }
-}
-
-/// Sends a message once, and reports what became of it.
-async fn deliver(delivery: Delivery, receivers: Arc<Receivers>, mailbox: Mailbox) {
-    let (group, tried_at) = (delivery.group.clone(), delivery.tried_at);
-    let content = delivery.content.clone();
-    let sending = tokio::spawn(async move {
-        let Some(receiver) = receivers.by_name.get(&delivery.group.receiver) else {
-            return Err(state::Failure {
-                reason: "the receiver is not configured any more".to_owned(),
-                is_doubtful: false,
-            });
-        };
-        let message = Message::new(delivery, receivers.external_url.clone());
-        send::send(&receiver.target, &message, tried_at).await
-    });
-    let result = sending.await.unwrap_or_else(|panic| {
-        Err(state::Failure {
-            reason: format!("the message could not be written: {panic}"),
-            is_doubtful: true,
-        })
-    });
-    if let Err(failure) = &result {
-        logging::warn!(
-            receiver = group.receiver,
-            reason = failure.reason,
-            "a message about alerts did not arrive, and will be sent again"
-        );
-    }
-    let report = || {
-        Request::Event(Event::Sent(Outcome {
-            group: group.clone(),
-            tried_at,
-            content: content.clone(),
-            result: result.clone(),
-        }))
-    };
-    if let Err(Resigned) = reader::ask(&mailbox, report).await {
-        logging::debug!("another broker tells of alerts now");
     }
 }
 

@@ -6,6 +6,9 @@ use std::fmt::Write;
 use super::alert::{ALERT_NAME, Change, Time};
 use super::state::{Delivery, Reported};
 
+/// The plain text names this many alerts, and counts the rest.
+const ALERTS_IN_TEXT_MAX: usize = 200;
+
 /// What a receiver is told. The formats of the receivers are made from this.
 pub struct Message {
     pub receiver: String,
@@ -99,7 +102,7 @@ impl Message {
     /// The message as plain text.
     pub fn text(&self) -> String {
         let mut text = String::new();
-        for alert in &self.alerts {
+        for alert in self.alerts.iter().take(ALERTS_IN_TEXT_MAX) {
             let Reported { change, is_firing } = alert;
             // Writing to a string cannot fail.
             let _ = writeln!(
@@ -116,8 +119,9 @@ impl Message {
             }
             text.push('\n');
         }
-        if self.left_out > 0 {
-            let _ = writeln!(text, "and {} more\n", self.left_out);
+        let more = self.left_out + self.alerts.len().saturating_sub(ALERTS_IN_TEXT_MAX);
+        if more > 0 {
+            let _ = writeln!(text, "and {more} more\n");
         }
         let _ = writeln!(text, "{}", self.link());
         text

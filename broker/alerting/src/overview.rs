@@ -46,7 +46,11 @@ pub struct Health {
     pub sent_at: Option<i64>,
     /// Messages that have not arrived yet.
     pub waiting: usize,
+    /// The latest failure. It stays until a message or a test has arrived.
     pub error: Option<String>,
+    pub failing_since: Option<i64>,
+    /// Failed attempts since this broker has taken over.
+    pub failures: u64,
 }
 
 impl State {
@@ -124,12 +128,17 @@ impl State {
         longest.map(|(id, _)| *id)
     }
 
-    fn receivers(&self, now_ms: i64) -> BTreeMap<String, Health> {
+    pub(super) fn receivers(&self, now_ms: i64) -> BTreeMap<String, Health> {
         let mut receivers: BTreeMap<String, Health> = BTreeMap::new();
         for name in self.policies.keys() {
             let health = receivers.entry(name.clone()).or_default();
             health.is_configured = true;
             health.sent_at = self.sent.get(name).copied();
+            if let Some(receiver) = self.receiver_states.get(name) {
+                health.failures = receiver.failures;
+                health.failing_since = receiver.failing.as_ref().map(|it| it.since);
+                health.error = receiver.failing.as_ref().map(|it| it.reason.clone());
+            }
         }
         for alert in self.alerts.values() {
             for name in alert
@@ -152,6 +161,8 @@ impl State {
             }
             if group.told.error.is_some() {
                 health.error.clone_from(&group.told.error);
+                // The failure may be from before this broker has taken over.
+                health.failing_since.get_or_insert(group.told.tried_at);
             }
         }
         receivers

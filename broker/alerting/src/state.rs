@@ -17,8 +17,9 @@ use uuid::Uuid;
 
 use super::alert::{AlertId, Change, State as AlertState};
 use super::due::{Member, NEVER, Told, is_refreshed};
+use super::health::{Feedback, ReceiverState};
 use super::legacy::LegacyIds;
-use super::policy::{Manner, Policy, RESOLVED_KEPT_MS};
+use super::policy::{Manner, Policy, REFRESH_INTERVAL_MS, RESOLVED_KEPT_MS};
 use super::records::{Alert, GroupKey, Place, Record};
 use super::silence::{self, Silence};
 
@@ -30,8 +31,8 @@ const SILENCES_MAX: usize = 1_000;
 const SILENCE_PATTERN_BYTES_MAX: usize = 64 << 20;
 /// The most messages that are under way to one receiver.
 const MESSAGES_MAX: usize = 4;
-/// A message names this many alerts, and the number of those that it leaves out.
-const ALERTS_PER_MESSAGE_MAX: usize = 200;
+/// The longest pause that a receiver can ask for.
+const RETRY_AFTER_MS_MAX: i64 = 3_600_000;
 /// After a change of leader, nothing is sent until the alert topics have been read to their end:
 /// some alerts may be over. If a topic cannot be read, the others do not wait longer than this.
 const CATCH_UP_MS_MAX: i64 = 30_000;
@@ -54,6 +55,10 @@ pub enum Event {
     Topics(BTreeSet<Uuid>),
     Policies(Arc<Policies>),
     Sent(Outcome),
+    /// Like [`Event::Sent`], with what else the receiver has said.
+    Attempted(Outcome, Feedback),
+    /// A test notification has reached this receiver.
+    TestPassed(String),
     Silence(Silence),
     EndSilence(u64),
     /// Time has passed.
@@ -76,7 +81,7 @@ pub struct Delivery {
     pub content: Content,
     /// The firing ones come first.
     pub alerts: Vec<Reported>,
-    /// Alerts that the message counts but does not name.
+    /// Always 0: a format that cannot name all alerts leaves some out itself.
     pub left_out: usize,
 }
 
@@ -131,6 +136,7 @@ pub struct State {
     pub(super) silences: BTreeMap<u64, Silence>,
     pub(super) groups: BTreeMap<GroupKey, Group>,
     pub(super) sent: BTreeMap<String, i64>,
+    pub(super) receiver_states: BTreeMap<String, ReceiverState>,
     positions: BTreeMap<Place, i64>,
     /// The messages under way, each with the time of the attempt.
     sending: BTreeMap<GroupKey, i64>,
@@ -154,6 +160,7 @@ impl State {
             silences: BTreeMap::new(),
             groups: BTreeMap::new(),
             sent: BTreeMap::new(),
+            receiver_states: BTreeMap::new(),
             positions: BTreeMap::new(),
             sending: BTreeMap::new(),
             changed: BTreeSet::new(),
@@ -232,7 +239,11 @@ impl State {
             Event::CaughtUp => self.held_until = i64::MIN,
             Event::Topics(topics) => self.keep_topics(&topics, now_ms, &mut step),
             Event::Policies(policies) => self.set_policies(policies),
-            Event::Sent(outcome) => self.note(outcome, &mut step),
+            Event::Sent(outcome) => self.attempted(outcome, Feedback::default(), now_ms, &mut step),
+            Event::Attempted(outcome, feedback) => {
+                self.attempted(outcome, feedback, now_ms, &mut step);
+            }
+            Event::TestPassed(receiver) => self.recover(&receiver),
             Event::Silence(silence) => {
                 let id = self.next_silence_id();
                 self.write(Record::Silence(id, Some(silence)), &mut step);
@@ -254,8 +265,10 @@ impl State {
             self.look_at_changed(now_ms, &mut step);
         }
         let waiting = self.groups.iter();
-        let waiting = waiting.filter(|(key, _)| self.has_room(key));
-        let next_due = waiting.map(|(_, group)| group.due_at).min();
+        let waiting = waiting.filter(|(key, _)| self.has_room(key, now_ms));
+        let next_due = waiting
+            .map(|(key, group)| group.due_at.max(self.paused_until(key)))
+            .min();
         self.next_due = next_due.unwrap_or(NEVER).max(self.held_until);
         step
     }
@@ -432,6 +445,11 @@ impl State {
     fn set_policies(&mut self, policies: Arc<Policies>) {
         self.policies = policies;
         self.reported.clear();
+        self.receiver_states.retain(|name, receiver| {
+            // The receiver may have another address now.
+            receiver.paused_until = None;
+            self.policies.contains_key(name)
+        });
         for group in self.groups.values_mut() {
             group.members.clear();
         }
@@ -455,6 +473,35 @@ impl State {
         let old: Vec<u64> = old.map(|(id, _)| *id).collect();
         for id in old {
             self.write(Record::Silence(id, None), step);
+        }
+    }
+
+    fn attempted(&mut self, outcome: Outcome, feedback: Feedback, now_ms: i64, step: &mut Step) {
+        let name = outcome.group.receiver.clone();
+        let pause_ms_max = match self.manner(&outcome.group) {
+            Some(Manner::Refreshed) => REFRESH_INTERVAL_MS,
+            _ => RETRY_AFTER_MS_MAX,
+        };
+        let reason = outcome.result.as_ref().err();
+        let reason = reason.map(|failure| failure.reason.clone());
+        self.note(outcome, step);
+        let receiver = self.receiver_states.entry(name.clone()).or_default();
+        if let Some(pause_ms) = feedback.retry_after_ms {
+            receiver.pause(now_ms + pause_ms.min(pause_ms_max));
+        }
+        match reason.or(feedback.rejected) {
+            Some(reason) => receiver.fail(reason, now_ms),
+            None => self.recover(&name),
+        }
+    }
+
+    /// Notes that a receiver works, unless one of its groups still fails.
+    fn recover(&mut self, name: &str) {
+        let mut groups = self.groups.iter();
+        if !groups.any(|(key, group)| key.receiver == name && group.told.error.is_some())
+            && let Some(receiver) = self.receiver_states.get_mut(name)
+        {
+            receiver.failing = None;
         }
     }
 
@@ -574,24 +621,35 @@ impl State {
         }
     }
 
-    /// Whether a message of the group may leave now.
-    fn has_room(&self, key: &GroupKey) -> bool {
+    /// Whether the messages under way leave room for one of this group.
+    fn has_room(&self, key: &GroupKey, now_ms: i64) -> bool {
+        let receiver = self.receiver_states.get(&key.receiver);
+        let messages_max = match receiver.is_some_and(|it| it.is_throttled(now_ms)) {
+            true => 1,
+            false => MESSAGES_MAX,
+        };
         let sending = self.sending.keys();
         let to_receiver = sending.filter(|other| other.receiver == key.receiver);
-        !self.sending.contains_key(key) && to_receiver.count() < MESSAGES_MAX
+        !self.sending.contains_key(key) && to_receiver.count() < messages_max
+    }
+
+    /// The end of the pause that the group's receiver has asked for.
+    fn paused_until(&self, key: &GroupKey) -> i64 {
+        let receiver = self.receiver_states.get(&key.receiver);
+        receiver.and_then(|it| it.paused_until).unwrap_or(i64::MIN)
     }
 
     fn send_due(&mut self, now_ms: i64, step: &mut Step) {
         let due = self
             .groups
             .iter()
-            .filter(|(_, group)| group.due_at <= now_ms);
+            .filter(|(key, group)| group.due_at.max(self.paused_until(key)) <= now_ms);
         let mut due: Vec<(i64, GroupKey)> = due
             .map(|(key, group)| (group.due_at, key.clone()))
             .collect();
         due.sort();
         for (_, key) in due {
-            if self.has_room(&key) {
+            if self.has_room(&key, now_ms) {
                 self.send(key, now_ms, step);
             }
         }
@@ -639,13 +697,8 @@ impl State {
         content.new = ids.filter(|id| !told.awaits_end(*id)).collect();
         let ids = content.over.iter().copied();
         content.known = ids.filter(|id| told.firing.contains(id)).collect();
-        let named_max = match policy.manner {
-            Manner::Messages => ALERTS_PER_MESSAGE_MAX,
-            Manner::Refreshed => ALERTS_MAX,
-        };
         let over = over.into_iter().filter(|_| policy.send_resolved);
-        let named: Vec<&Member> = firing.into_iter().chain(over).collect();
-        let alerts = named.iter().take(named_max).filter_map(|member| {
+        let alerts = firing.into_iter().chain(over).filter_map(|member| {
             Some(Reported {
                 change: Arc::clone(&self.alerts.get(&member.id)?.change),
                 is_firing: member.is_firing,
@@ -656,7 +709,7 @@ impl State {
             tried_at: now_ms,
             content: content.clone(),
             alerts: alerts.collect(),
-            left_out: named.len().saturating_sub(named_max),
+            left_out: 0,
         });
         self.sending.insert(key.clone(), now_ms);
         // Until there is an answer, the receiver may have heard all this or nothing.

@@ -469,6 +469,46 @@ fn an_alertmanager_hears_of_everything_again_and_again() {
 }
 
 #[test]
+fn an_alertmanager_that_refuses_requests_is_tried_before_its_alerts_expire() {
+    let mut world = World::with(Policy {
+        manner: Manner::Refreshed,
+        ..Policy::default()
+    });
+    world.fates.insert("ops".to_owned(), Fate::ArrivesUnheard);
+    world.read(&[("amber", Firing)]);
+    world.pass(HOUR);
+    let pauses = world.sent.windows(2).map(|pair| pair[1].0 - pair[0].0);
+    assert_eq!(pauses.max(), Some(MINUTE));
+}
+
+#[test]
+fn after_a_bounded_pause_a_throttled_receiver_gets_one_message_at_a_time() {
+    let mut world = World::with(Policy {
+        group_by: GroupBy::Everything,
+        ..Policy::default()
+    });
+    world.read(&SHOPS.map(|shop| (shop, Firing)));
+    let now = world.now + MINUTE;
+    let deliveries = world.state.step(Event::Tick, now).deliveries;
+    assert_eq!(deliveries.len(), SHOPS.len());
+    world.fates.insert("ops".to_owned(), Fate::Refused);
+    for delivery in deliveries {
+        let Some(Event::Sent(outcome)) = world.send(delivery) else {
+            panic!("no outcome");
+        };
+        let feedback = Feedback {
+            retry_after_ms: Some(i64::MAX),
+            rejected: None,
+        };
+        world.state.step(Event::Attempted(outcome, feedback), now);
+    }
+    assert_eq!(world.state.next_due(), now + HOUR);
+    for (at, count) in [(now + HOUR - 1, 0), (now + HOUR, 1)] {
+        assert_eq!(world.state.step(Event::Tick, at).deliveries.len(), count);
+    }
+}
+
+#[test]
 fn alerts_of_a_deleted_topic_are_over() {
     let mut world = World::with(Policy::default());
     world.read(&[("amber", Firing), ("elm", Pending)]);

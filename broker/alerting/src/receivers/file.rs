@@ -26,6 +26,8 @@ const PAGERDUTY_URL: &str = "https://events.pagerduty.com/v2/enqueue";
 const RECEIVERS_MAX: usize = 200;
 /// The port on which mail servers take messages of their users.
 const SUBMISSION_PORT: u16 = 587;
+/// The port on which TLS begins at once.
+const IMPLICIT_TLS_PORT: u16 = 465;
 
 /// Reads a file that another setting names.
 trait ReadSecret: FnMut(&str) -> Result<String, String> {}
@@ -184,6 +186,8 @@ struct WrittenEmail {
     password: Option<String>,
     password_file: Option<String>,
     require_tls: Option<Flag>,
+    force_implicit_tls: Option<Flag>,
+    hello: Option<String>,
     ca_file: Option<String>,
 }
 
@@ -421,6 +425,11 @@ fn email_of(written: WrittenEmail, read_secret: &mut impl ReadSecret) -> Result<
         (Some(_), None) => return Err("has a user and no password".to_owned()),
         (None, Some(_)) => return Err("has a password and no user".to_owned()),
     };
+    let is_name = |name: &String| !name.is_empty() && name.bytes().all(|it| it.is_ascii_graphic());
+    if !written.hello.as_ref().is_none_or(is_name) {
+        return Err("hello must be a host name".to_owned());
+    }
+    let forced = written.force_implicit_tls;
     Ok(Target::Email(Email {
         host: host.trim_matches(['[', ']']).to_owned(),
         port,
@@ -428,6 +437,8 @@ fn email_of(written: WrittenEmail, read_secret: &mut impl ReadSecret) -> Result<
         to,
         login,
         require_tls: written.require_tls.is_none_or(|flag| flag.0),
+        implicit_tls: forced.map_or(port == IMPLICIT_TLS_PORT, |flag| flag.0),
+        hello: written.hello,
         trust: trust(written.ca_file, read_secret)?,
     }))
 }

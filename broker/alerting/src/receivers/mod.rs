@@ -86,6 +86,10 @@ pub struct Email {
     pub login: Option<(String, String)>,
     /// Without TLS, messages and passwords can be read on the way.
     pub require_tls: bool,
+    /// Whether TLS begins at once, without STARTTLS.
+    pub implicit_tls: bool,
+    /// The name in EHLO, if it is not that of this machine.
+    pub hello: Option<String>,
     pub trust: Trust,
 }
 

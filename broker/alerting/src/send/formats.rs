@@ -11,8 +11,6 @@ use crate::state::Reported;
 
 /// What Alertmanager writes where a time is not known yet.
 const NO_TIME: &str = "0001-01-01T00:00:00Z";
-/// An Alertmanager gets this many alerts in a request.
-const ALERTS_PER_REQUEST_MAX: usize = 200;
 /// People read this many alerts in a message to Slack, and PagerDuty keeps as many.
 const ALERTS_TO_READ_MAX: usize = 20;
 /// The longest summary that PagerDuty takes.
@@ -25,25 +23,10 @@ fn status(is_firing: bool) -> &'static str {
     }
 }
 
-/// Alertmanager's format for webhooks, version 4. Each alert also has its values.
-pub fn webhook(message: &Message) -> Value {
-    let alerts = message.alerts.iter().map(|Reported { change, is_firing }| {
-        json!({
-            "status": status(*is_firing),
-            "labels": change.all_labels(),
-            "annotations": change.annotations,
-            "startsAt": change.began_at(),
-            "endsAt": match is_firing {
-                true => NO_TIME.to_owned(),
-                false => ended_at(change).to_string(),
-            },
-            "generatorURL": message.link(),
-            "fingerprint": change.fingerprint(),
-            "value": change.value,
-            "values": change.values,
-        })
-    });
-    json!({
+/// Alertmanager's format for webhooks, version 4, for any batch of the message's alerts. The status
+/// and the common entries are those of the whole message. Each alert also has its values.
+pub fn webhook(message: &Message) -> impl Fn(&[&Reported]) -> Value {
+    let head = json!({
         "version": "4",
         "groupKey": message.group_key(),
         "truncatedAlerts": message.left_out,
@@ -53,8 +36,28 @@ pub fn webhook(message: &Message) -> Value {
         "commonLabels": message.common_labels(),
         "commonAnnotations": message.common(annotations),
         "externalURL": message.external_url,
-        "alerts": alerts.collect::<Vec<_>>(),
-    })
+    });
+    move |alerts| {
+        let alerts = alerts.iter().map(|Reported { change, is_firing }| {
+            json!({
+                "status": status(*is_firing),
+                "labels": change.all_labels(),
+                "annotations": change.annotations,
+                "startsAt": change.began_at(),
+                "endsAt": match is_firing {
+                    true => NO_TIME.to_owned(),
+                    false => ended_at(change).to_string(),
+                },
+                "generatorURL": message.link(),
+                "fingerprint": change.fingerprint(),
+                "value": change.value,
+                "values": change.values,
+            })
+        });
+        let mut body = head.clone();
+        body["alerts"] = alerts.collect();
+        body
+    }
 }
 
 fn annotations(change: &Change) -> BTreeMap<&str, &str> {
@@ -64,10 +67,9 @@ fn annotations(change: &Change) -> BTreeMap<&str, &str> {
         .collect()
 }
 
-/// The bodies of requests to Alertmanager's API, version 2.
-pub fn alertmanager(message: &Message, now_ms: i64) -> Vec<Value> {
-    let requests = message.alerts.chunks(ALERTS_PER_REQUEST_MAX);
-    let requests = requests.map(|alerts| {
+/// The body of a request to Alertmanager's API, version 2, for any batch of the message's alerts.
+pub fn alertmanager(message: &Message, now_ms: i64) -> impl Fn(&[&Reported]) -> Value {
+    move |alerts| {
         let alerts = alerts.iter().map(|Reported { change, is_firing }| {
             // Without a later message, the alert is resolved at this time.
             let ends_at = match is_firing {
@@ -85,8 +87,7 @@ pub fn alertmanager(message: &Message, now_ms: i64) -> Vec<Value> {
             })
         });
         Value::Array(alerts.collect())
-    });
-    requests.collect()
+    }
 }
 
 /// Alertmanager takes letters, digits and underscores only, and refuses all alerts of a request
@@ -194,7 +195,8 @@ mod tests {
 
     #[test]
     fn a_webhook_gets_what_alertmanager_would_send() {
-        let body = webhook(&message(&[("amber", true), ("elm", false)]));
+        let message = message(&[("amber", true), ("elm", false)]);
+        let body = webhook(&message)(&Vec::from_iter(&message.alerts));
         assert_eq!(body["version"], "4");
         assert_eq!(body["status"], "firing");
         assert_eq!(body["groupLabels"]["alertname"], "RevenueDropped");
@@ -209,9 +211,9 @@ mod tests {
     #[test]
     fn an_alertmanager_gets_only_labels_that_it_takes() {
         let now_ms = Time::new(i64::MAX).milliseconds();
-        let requests = alertmanager(&message(&[("amber", true); 201]), now_ms);
-        assert_eq!(requests.len(), 2);
-        assert_eq!(requests[0][0]["labels"]["alertname"], "RevenueDropped");
+        let message = message(&[("amber", true)]);
+        let body = alertmanager(&message, now_ms)(&Vec::from_iter(&message.alerts));
+        assert_eq!(body[0]["labels"]["alertname"], "RevenueDropped");
         for (name, expected) in [("shop", "shop"), ("a.b-c", "a_b_c"), ("2nd", "_2nd")] {
             assert_eq!(label_name(name), expected);
         }

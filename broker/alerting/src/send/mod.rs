@@ -1,49 +1,53 @@
 //! Sends messages to receivers, each in the format that it expects.
 
+mod attempt;
+mod batches;
 mod formats;
 mod mail;
 mod post;
 mod smtp;
+mod smtp_stream;
 
-use std::time::Duration;
-
-use bytes::Bytes;
-use serde_json::Value;
+pub use attempt::{Attempt, Progress, doubtful, refused};
 
 use super::message::Message;
-use super::receivers::{Endpoint, Target};
-use super::state::Failure;
-use post::{doubtful, post_json};
+use super::receivers::Target;
 
-/// An attempt is given up after this time.
-const TIME_MAX: Duration = Duration::from_secs(30);
-
-/// Sends a message once. `now_ms` is the time at which the alerts were as the message says.
-pub async fn send(target: &Target, message: &Message, now_ms: i64) -> Result<(), Failure> {
-    let sending = async {
-        match target {
-            Target::Webhook(endpoint) => post(endpoint, &formats::webhook(message)).await,
-            Target::Alertmanager(endpoint) => {
-                for alerts in formats::alertmanager(message, now_ms) {
-                    post(endpoint, &alerts).await?;
-                }
-                Ok(())
-            }
-            Target::Slack(slack) => {
-                let body = formats::slack(message, slack.channel.as_deref());
-                post(&slack.endpoint, &body).await
-            }
-            Target::PagerDuty(pagerduty) => {
-                let body = formats::pagerduty(message, &pagerduty.routing_key);
-                post(&pagerduty.endpoint, &body).await
-            }
-            Target::Email(email) => smtp::send(email, &mail::compose(email, message, now_ms)).await,
+/// Makes one attempt. `now_ms` is the time at which the alerts were as the message says. `progress`
+/// has the parts that earlier attempts have delivered, and gets those of this one.
+pub async fn send(
+    target: &Target,
+    message: &Message,
+    now_ms: i64,
+    progress: &mut Progress,
+) -> Attempt {
+    let mut attempt = match target {
+        Target::Webhook(endpoint) => {
+            let format = formats::webhook(message);
+            batches::post_all(endpoint, &message.alerts, format, progress).await
         }
+        Target::Alertmanager(endpoint) => {
+            // It needs all alerts in every attempt, or they expire.
+            *progress = Progress::default();
+            let format = formats::alertmanager(message, now_ms);
+            batches::post_all(endpoint, &message.alerts, format, progress).await
+        }
+        Target::Slack(slack) => {
+            let body = formats::slack(message, slack.channel.as_deref());
+            post::post_json(&slack.endpoint, body.to_string())
+                .await
+                .attempt
+        }
+        Target::PagerDuty(pagerduty) => {
+            let body = formats::pagerduty(message, &pagerduty.routing_key);
+            post::post_json(&pagerduty.endpoint, body.to_string())
+                .await
+                .attempt
+        }
+        Target::Email(email) => smtp::send(email, message, now_ms, progress).await,
     };
-    let sent = tokio::time::timeout(TIME_MAX, sending).await;
-    sent.unwrap_or_else(|_| Err(doubtful(format!("has not answered within {TIME_MAX:?}"))))
-}
-
-async fn post(endpoint: &Endpoint, body: &Value) -> Result<(), Failure> {
-    post_json(endpoint, Bytes::from(body.to_string())).await
+    if let Err(failure) = &mut attempt.result {
+        failure.is_doubtful |= !progress.is_empty();
+    }
+    attempt
 }

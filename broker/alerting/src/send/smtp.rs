@@ -1,181 +1,236 @@
-//! Hands an e-mail to a mail server (RFC 5321), with STARTTLS (RFC 3207) and AUTH (RFC 4954).
+//! Hands an e-mail to a mail server. lettre's transport fails a mail for all recipients if one is
+//! refused, so this drives its connection and keeps track of each recipient.
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use std::time::Duration;
+
+use lettre::transport::smtp::Error;
+use lettre::transport::smtp::authentication::{Credentials, Mechanism};
+use lettre::transport::smtp::client::AsyncSmtpConnection as Connection;
+use lettre::transport::smtp::commands::{Data, Mail, Rcpt, Starttls};
+use lettre::transport::smtp::extension::{ClientId, Extension, MailParameter};
 use streamgauge_process::logging;
-use streamgauge_transport::tls::web;
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use streamgauge_transport::tls::{Stream, web};
 use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout, timeout_at};
 
-use super::mail::HOST;
-use super::post::{Stream, doubtful, refused};
+use super::attempt::{Attempt, Progress, REASON_BYTES_MAX, TIME_MAX, doubtful, part_of, refused};
+use super::mail::{self, HOST};
+use super::smtp_stream::SmtpStream;
+use crate::alert::bounds::truncated;
+use crate::alert::digest;
+use crate::message::Message;
 use crate::receivers::Email;
 use crate::state::Failure;
 
-/// The port on which TLS begins at once.
-const TLS_PORT: u16 = 465;
-/// The longest reply of a server, in bytes.
-const REPLY_BYTES_MAX: u64 = 16 << 10;
+/// The reply to QUIT changes nothing, and some servers send none.
+const QUIT_TIME_MAX: Duration = Duration::from_secs(1);
+/// The time limit for STARTTLS and its handshake, which leaves time for a fallback.
+const STARTTLS_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// `mail` is as [`super::mail::compose`] writes it.
-pub async fn send(email: &Email, mail: &str) -> Result<(), Failure> {
-    let stream = web::connect(&email.host, email.port)
-        .await
+/// What the server has said to each address.
+#[derive(Default)]
+struct Recipients<'e> {
+    accepted: Vec<&'e str>,
+    /// The reasons of those that are worth a retry (4xx).
+    deferred: Vec<String>,
+    /// The reasons of those that are not (5xx).
+    rejected: Vec<String>,
+}
+
+pub async fn send(
+    email: &Email,
+    message: &Message,
+    now_ms: i64,
+    progress: &mut Progress,
+) -> Attempt {
+    let content = digest(&String::from_iter(message.alerts.iter().map(part_of)));
+    let part = |to: &str| format!("{to} {content}");
+    let pending = progress.pending(email.to.iter().map(String::as_str), part);
+    if pending.is_empty() {
+        return Attempt::delivered();
+    }
+    let recipients = match transfer(email, &pending, message, now_ms).await {
+        Ok(recipients) => recipients,
+        Err(failure) => return failure.into(),
+    };
+    for to in recipients.accepted {
+        progress.add(part(to));
+    }
+    let is_settled = recipients.deferred.is_empty() && !progress.is_empty();
+    let reasons = [recipients.deferred, recipients.rejected].concat();
+    let reasons = truncated(&reasons.join("; "), 4 * REASON_BYTES_MAX);
+    if !is_settled {
+        return refused(reasons).into();
+    }
+    let mut attempt = Attempt::delivered();
+    attempt.feedback.rejected = Some(reasons).filter(|reasons| !reasons.is_empty());
+    attempt
+}
+
+/// Runs one session. If it succeeds, the server has the mail for the accepted recipients.
+async fn transfer<'e>(
+    email: &Email,
+    to: &[&'e str],
+    message: &Message,
+    now_ms: i64,
+) -> Result<Recipients<'e>, Failure> {
+    let mail = mail::compose(email, message, now_ms).map_err(refused)?;
+    let deadline = Instant::now() + TIME_MAX;
+    let silent = || format!("the mail server has not answered within {TIME_MAX:?}");
+    let preparing = async {
+        let mut connection = connect(email).await?;
+        let recipients = send_envelope(&mut connection, email, to, !mail.is_ascii()).await?;
+        Ok::<_, String>((connection, recipients))
+    };
+    let prepared = timeout_at(deadline, preparing).await;
+    let (mut connection, recipients) = prepared
+        .unwrap_or_else(|_| Err(silent()))
         .map_err(refused)?;
-    if email.port == TLS_PORT {
-        let mut session = Session::new(secured(email, stream).await?);
-        session.expect(220).await?;
-        return session.deliver(email, mail, true).await;
+    if !recipients.accepted.is_empty() {
+        let sent = timeout_at(deadline, connection.message(&mail)).await;
+        let sent = sent.map_err(|_| doubtful(silent()))?;
+        sent.map_err(|error| Failure {
+            is_doubtful: error.status().is_none(),
+            reason: reason(error),
+        })?;
     }
-    let mut session = Session::new(stream);
-    session.expect(220).await?;
-    let offers = session.hello().await?;
-    if offers.iter().any(|offer| offer == "STARTTLS") {
-        session.command("STARTTLS", 220).await?;
-        // What came before TLS could be from anybody, so nothing of it may be left.
-        if !session.stream.buffer().is_empty() {
-            return Err(refused("the mail server speaks before TLS has begun"));
+    drop(timeout(QUIT_TIME_MAX, connection.quit()).await);
+    Ok(recipients)
+}
+
+/// Connects and logs in, with TLS if that is possible.
+async fn connect(email: &Email) -> Result<Connection, String> {
+    let socket = web::connect(&email.host, email.port).await?;
+    if email.implicit_tls {
+        let stream = email.trust.secure(&email.host, socket).await?;
+        return log_in(greet(email, SmtpStream::new(stream)).await?, email).await;
+    }
+    let (socket, for_tls) = duplicate(socket).map_err(|error| error.to_string())?;
+    let mut plain = greet(email, SmtpStream::new(Stream::Plain(socket))).await?;
+    if !plain.can_starttls() {
+        allow_plain(email, "the mail server offers no STARTTLS")?;
+        return log_in(plain, email).await;
+    }
+    let securing = async move {
+        plain.command(Starttls).await.map_err(reason)?;
+        // This discards what was received before TLS, which could be from anybody.
+        drop(plain);
+        email.trust.secure(&email.host, for_tls).await
+    };
+    let secured = timeout(STARTTLS_TIME_MAX, securing).await;
+    let stream = match secured.unwrap_or_else(|_| Err("STARTTLS has timed out".to_owned())) {
+        Ok(stream) => SmtpStream::after_starttls(stream),
+        Err(reason) => {
+            allow_plain(email, &reason)?;
+            logging::warn!(
+                reason,
+                "sending an e-mail without TLS, as require_tls allows"
+            );
+            SmtpStream::new(Stream::Plain(web::connect(&email.host, email.port).await?))
         }
-        let stream = session.stream.into_inner();
-        let session = Session::new(secured(email, stream).await?);
-        return session.deliver(email, mail, true).await;
-    }
-    if email.require_tls {
-        return Err(refused(
-            "the mail server offers no STARTTLS; to do without it, set require_tls: false",
-        ));
-    }
-    session.deliver(email, mail, false).await
+    };
+    log_in(greet(email, stream).await?, email).await
 }
 
-async fn secured(email: &Email, stream: TcpStream) -> Result<Box<dyn Stream>, Failure> {
-    let secured = email.trust.secure(&email.host, stream).await;
-    Ok(Box::new(secured.map_err(refused)?))
+/// Two handles of one socket. lettre does not give its handle back.
+fn duplicate(socket: TcpStream) -> std::io::Result<(TcpStream, TcpStream)> {
+    let socket = socket.into_std()?;
+    let copy = socket.try_clone()?;
+    Ok((TcpStream::from_std(socket)?, TcpStream::from_std(copy)?))
 }
 
-struct Session<S> {
-    stream: BufReader<S>,
+/// Fails unless the session may go on without TLS, which is missing for this `cause`.
+fn allow_plain(email: &Email, cause: &str) -> Result<(), String> {
+    let is_local = matches!(email.host.as_str(), "localhost" | "127.0.0.1" | "::1");
+    if email.login.is_some() && !is_local {
+        return Err(format!("{cause}; a password is sent only over TLS"));
+    }
+    match email.require_tls {
+        true => Err(format!(
+            "{cause}; to do without TLS, set require_tls: false"
+        )),
+        false => Ok(()),
+    }
 }
 
-impl<S: Stream> Session<S> {
-    fn new(stream: S) -> Self {
-        Session {
-            stream: BufReader::new(stream),
-        }
-    }
+async fn greet(email: &Email, stream: SmtpStream) -> Result<Connection, String> {
+    let name = ClientId::Domain(email.hello.as_ref().unwrap_or(&HOST).clone());
+    let greeted = Connection::connect_with_transport(Box::new(stream), &name).await;
+    greeted.map_err(reason)
+}
 
-    async fn deliver(mut self, email: &Email, mail: &str, is_secure: bool) -> Result<(), Failure> {
-        let preparing = self.prepare(email, is_secure).await;
-        // The server has no mail yet, even if the connection is lost.
-        preparing.map_err(|failure| refused(failure.reason))?;
-        self.command(&format!("{mail}."), 250).await?;
-        // The mail has been taken, whatever the server says now.
-        drop(self.command("QUIT", 221).await);
-        Ok(())
+async fn log_in(mut connection: Connection, email: &Email) -> Result<Connection, String> {
+    const MECHANISMS: &[Mechanism] = &[Mechanism::Plain, Mechanism::Login];
+    let Some((user, password)) = email.login.clone() else {
+        return Ok(connection);
+    };
+    if connection
+        .server_info()
+        .get_auth_mechanism(MECHANISMS)
+        .is_none()
+    {
+        return Err("the mail server takes neither AUTH PLAIN nor LOGIN".to_owned());
     }
+    let credentials = Credentials::new(user, password);
+    connection
+        .auth(MECHANISMS, &credentials)
+        .await
+        .map_err(reason)?;
+    Ok(connection)
+}
 
-    /// Greets the server, logs in and names the addresses.
-    async fn prepare(&mut self, email: &Email, is_secure: bool) -> Result<(), Failure> {
-        let offers = self.hello().await?;
-        if let Some((user, password)) = &email.login {
-            let is_local = matches!(email.host.as_str(), "localhost" | "127.0.0.1" | "::1");
-            if !is_secure && !is_local {
-                return Err(refused("a password is sent only over TLS"));
+/// Names the sender and the recipients, and announces the mail if any of them is accepted.
+async fn send_envelope<'e>(
+    connection: &mut Connection,
+    email: &Email,
+    to: &[&'e str],
+    needs_utf8: bool,
+) -> Result<Recipients<'e>, String> {
+    if needs_utf8
+        && !connection
+            .server_info()
+            .supports_feature(Extension::SmtpUtfEight)
+    {
+        let reason = "the mail server offers no SMTPUTF8; use ASCII addresses in from and to";
+        return Err(reason.to_owned());
+    }
+    let options = Vec::from_iter(needs_utf8.then_some(MailParameter::SmtpUtfEight));
+    let from = Mail::new(Some(mail::address(&email.from)?), options);
+    connection.command(from).await.map_err(reason)?;
+    let mut recipients = Recipients::default();
+    for &text in to {
+        let address = match mail::address(text) {
+            Ok(address) => address,
+            Err(reason) => {
+                recipients.rejected.push(reason);
+                continue;
             }
-            self.log_in(&offers, user, password).await?;
-        }
-        self.command(&format!("MAIL FROM:<{}>", email.from), 250)
-            .await?;
-        let mut taken = 0;
-        let mut refusal = None;
-        for to in &email.to {
-            match self.command(&format!("RCPT TO:<{to}>"), 250).await {
-                Ok(_) => taken += 1,
-                Err(failure) => {
-                    logging::warn!(
-                        to,
-                        reason = failure.reason,
-                        "an address does not hear of an alert"
-                    );
-                    refusal = Some(failure);
-                }
-            }
-        }
-        if let Some(refusal) = refusal.filter(|_| taken == 0) {
-            return Err(refusal);
-        }
-        self.command("DATA", 354).await?;
-        Ok(())
-    }
-
-    /// Returns what the server offers, in capitals.
-    async fn hello(&mut self) -> Result<Vec<String>, Failure> {
-        let lines = self.command(&format!("EHLO {}", *HOST), 250).await?;
-        let offers = lines.iter().map(|line| line.trim().to_ascii_uppercase());
-        Ok(offers.collect())
-    }
-
-    async fn log_in(
-        &mut self,
-        offers: &[String],
-        user: &str,
-        password: &str,
-    ) -> Result<(), Failure> {
-        let ways = offers.iter().find_map(|offer| offer.strip_prefix("AUTH "));
-        let ways: Vec<&str> = ways.unwrap_or_default().split(' ').collect();
-        if ways.contains(&"PLAIN") {
-            let login = STANDARD.encode(format!("\0{user}\0{password}"));
-            self.command(&format!("AUTH PLAIN {login}"), 235).await?;
-        } else if ways.contains(&"LOGIN") {
-            self.command("AUTH LOGIN", 334).await?;
-            self.command(&STANDARD.encode(user), 334).await?;
-            self.command(&STANDARD.encode(password), 235).await?;
-        } else {
-            return Err(refused(
-                "the mail server takes neither AUTH PLAIN nor LOGIN",
-            ));
-        }
-        Ok(())
-    }
-
-    async fn command(&mut self, line: &str, expected: u16) -> Result<Vec<String>, Failure> {
-        let writing = async {
-            self.stream.write_all(line.as_bytes()).await?;
-            self.stream.write_all(b"\r\n").await?;
-            self.stream.flush().await
         };
-        writing.await.map_err(|error| lost(&error))?;
-        self.expect(expected).await
+        let Err(error) = connection.command(Rcpt::new(address, Vec::new())).await else {
+            recipients.accepted.push(text);
+            continue;
+        };
+        let reasons = match (error.is_transient(), error.is_permanent()) {
+            (true, _) => &mut recipients.deferred,
+            (_, true) => &mut recipients.rejected,
+            _ => return Err(reason(error)),
+        };
+        reasons.push(format!("{text}: {}", reason(error)));
     }
-
-    /// Reads a reply, and returns its lines without the code.
-    async fn expect(&mut self, expected: u16) -> Result<Vec<String>, Failure> {
-        let mut reply = (&mut self.stream).take(REPLY_BYTES_MAX);
-        let mut lines = Vec::new();
-        loop {
-            let mut line = Vec::new();
-            let read = reply.read_until(b'\n', &mut line).await;
-            read.map_err(|error| lost(&error))?;
-            if !line.ends_with(b"\n") {
-                return Err(doubtful("the mail server broke off"));
-            }
-            let line = String::from_utf8_lossy(&line).trim_end().to_owned();
-            let (code, rest) = line.split_at_checked(3).unwrap_or((&line, ""));
-            let goes_on = rest.starts_with('-');
-            lines.push(rest.get(1..).unwrap_or_default().to_owned());
-            if !goes_on {
-                // The first digit says whether it went well.
-                return match code.parse::<u16>() {
-                    Ok(code) if code / 100 == expected / 100 => Ok(lines),
-                    _ => Err(refused(format!("the mail server answered: {line}"))),
-                };
-            }
-        }
+    if !recipients.accepted.is_empty() {
+        connection.command(Data).await.map_err(reason)?;
     }
+    Ok(recipients)
 }
 
-fn lost(error: &std::io::Error) -> Failure {
-    doubtful(format!(
-        "the connection to the mail server is lost: {error}"
-    ))
+fn reason(error: Error) -> String {
+    let cause = std::error::Error::source(&error).map(ToString::to_string);
+    let text = match error.status() {
+        Some(code) => format!(
+            "the mail server answered: {code} {}",
+            cause.unwrap_or_default()
+        ),
+        None => format!("the session with the mail server failed: {error}"),
+    };
+    truncated(&text, REASON_BYTES_MAX)
 }

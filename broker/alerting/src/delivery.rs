@@ -1,0 +1,89 @@
+//! Runs the deliveries that the state has decided on, and reports their outcomes to it.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use streamgauge_process::logging;
+
+use super::machine::Request;
+use super::message::Message;
+use super::reader::{self, Mailbox, Resigned};
+use super::receivers::Receivers;
+use super::records::GroupKey;
+use super::send::{self, Attempt, Progress, doubtful, refused};
+use super::state::{Delivery, Event, Outcome};
+
+/// The progress of a notification is kept for `repeat_interval`, and at least for this long.
+const PROGRESS_KEPT_MS_MIN: i64 = 2 * 3_600_000;
+
+/// The progress of the notifications that have arrived in part, each with the time of its expiry.
+#[derive(Clone, Default)]
+pub struct Unfinished(Arc<Mutex<BTreeMap<GroupKey, (Progress, i64)>>>);
+
+impl Unfinished {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<GroupKey, (Progress, i64)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn take(&self, group: &GroupKey, now_ms: i64) -> Option<(Progress, i64)> {
+        let mut all = self.lock();
+        all.retain(|_, (_, expires_at)| now_ms < *expires_at);
+        all.remove(group)
+    }
+}
+
+/// Makes one attempt, and reports its outcome.
+pub async fn deliver(
+    delivery: Delivery,
+    receivers: Arc<Receivers>,
+    unfinished: Unfinished,
+    mailbox: Mailbox,
+) {
+    let (group, tried_at) = (delivery.group.clone(), delivery.tried_at);
+    let content = delivery.content.clone();
+    let attempted = tokio::spawn(attempt(delivery, receivers, unfinished)).await;
+    let Attempt { result, feedback } = attempted.unwrap_or_else(|panic| {
+        doubtful(format!("the message could not be written: {panic}")).into()
+    });
+    if let Err(failure) = &result {
+        logging::warn!(
+            receiver = group.receiver,
+            reason = failure.reason,
+            "a message about alerts did not arrive, and will be sent again"
+        );
+    } else if let Some(reason) = &feedback.rejected {
+        logging::warn!(
+            receiver = group.receiver,
+            reason,
+            "some recipients were not notified"
+        );
+    }
+    let report = || {
+        let outcome = Outcome {
+            group: group.clone(),
+            tried_at,
+            content: content.clone(),
+            result: result.clone(),
+        };
+        Request::Event(Event::Attempted(outcome, feedback.clone()))
+    };
+    if let Err(Resigned) = reader::ask(&mailbox, report).await {
+        logging::debug!("another broker tells of alerts now");
+    }
+}
+
+async fn attempt(delivery: Delivery, receivers: Arc<Receivers>, unfinished: Unfinished) -> Attempt {
+    let (group, now_ms) = (delivery.group.clone(), delivery.tried_at);
+    let Some(receiver) = receivers.by_name.get(&group.receiver) else {
+        return refused("the receiver is not configured any more").into();
+    };
+    let kept_ms = receiver.policy.repeat_interval_ms.max(PROGRESS_KEPT_MS_MIN);
+    let earlier = unfinished.take(&group, now_ms);
+    let (mut progress, expires_at) = earlier.unwrap_or((Progress::default(), now_ms + kept_ms));
+    let message = Message::new(delivery, receivers.external_url.clone());
+    let attempt = send::send(&receiver.target, &message, now_ms, &mut progress).await;
+    if attempt.result.is_err() && !progress.is_empty() {
+        unfinished.lock().insert(group, (progress, expires_at));
+    }
+    attempt
+}

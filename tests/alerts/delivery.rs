@@ -1,0 +1,166 @@
+//! Many alerts, large ones and odd ones arrive, also at receivers that have limits.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use streamgauge_tests::broker::only_streamgauge;
+use streamgauge_tests::web_server::{WebServer, response};
+
+use super::shop::{Shop, TOPIC};
+
+/// A record for the receiver `ops`, as a job writes it for a group.
+fn record(alert: &str, state: &str, group: &Value, more: &Value) -> String {
+    let mut key = group.clone();
+    key["alert"] = json!(alert);
+    let mut value = json!({ "alert": alert, "state": state, "notify": ["ops"], "labels": {} });
+    for (name, column) in group.as_object().expect("an object") {
+        value["labels"][name] = json!(column.as_str().unwrap_or(""));
+    }
+    for (field, entries) in more.as_object().expect("an object") {
+        for (name, text) in entries.as_object().expect("an object") {
+            value[field][name] = text.clone();
+        }
+    }
+    format!("{key}\t{value}\n")
+}
+
+fn of_shop(shop: impl Into<Value>, state: &str) -> String {
+    record("Low", state, &json!({ "shop": shop.into() }), &json!({}))
+}
+
+fn write(shop: &Shop, records: impl IntoIterator<Item = String>) {
+    let records: String = records.into_iter().collect();
+    let produce = ["produce", TOPIC, "--key-separator", "\t"];
+    shop.run(&produce, &records).expect_success("produce");
+}
+
+fn open(name: &str, kind: &str, server: &WebServer, more: &str) -> Shop {
+    let url = format!("url: 'http://{}'", server.address);
+    let timing = "group_wait: 1ms, group_interval: 1ms, send_resolved: true";
+    let settings = match kind {
+        "alertmanager" => format!("{kind}: {{ {url} }}"),
+        "pagerduty" => format!("{kind}: {{ {url}, routing_key: k }}, {timing}"),
+        _ => format!("{kind}: {{ {url} }}, {timing}"),
+    };
+    Shop::open(name, &format!("  ops: {{ {settings}{more} }}\n"))
+}
+
+fn alerts(body: &Value) -> &Vec<Value> {
+    let list = body.get("alerts").unwrap_or(body);
+    list.as_array().expect("alerts")
+}
+
+/// The first request of which this is true.
+fn first(server: &WebServer, is_wanted: impl Fn(&str) -> bool) -> Value {
+    loop {
+        let body = server.next().json();
+        if is_wanted(&body.to_string()) {
+            return body;
+        }
+    }
+}
+
+#[test]
+fn a_webhook_gets_every_alert_and_every_end_despite_its_limits() {
+    if only_streamgauge("alerts") {
+        return;
+    }
+    const BYTES_MAX: usize = 30_000;
+    let server = WebServer::start(|request| match request.body.len() > BYTES_MAX {
+        true => response("413 Content Too Large", ""),
+        false => response("200 OK", ""),
+    });
+    let shop = open("alerts-many", "webhook", &server, "");
+    for (state, count) in [("firing", 450), ("resolved", 10)] {
+        write(&shop, (0..count).map(|at| of_shop(format!("{at}"), state)));
+        let mut seen = BTreeSet::new();
+        while seen.len() < count {
+            let request = server.next();
+            let body = request.json();
+            assert_eq!(body["status"], "firing", "that of the whole group");
+            assert_eq!(body["truncatedAlerts"], 0);
+            let taken = alerts(&body)
+                .iter()
+                .filter(|alert| alert["status"] == state);
+            let taken = taken.filter(|_| request.body.len() <= BYTES_MAX);
+            seen.extend(taken.map(|alert| alert["fingerprint"].to_string()));
+        }
+    }
+}
+
+#[test]
+fn a_retry_leaves_out_the_requests_that_were_accepted() {
+    if only_streamgauge("alerts") {
+        return;
+    }
+    let mut is_busy = true;
+    let server = WebServer::start(move |_| {
+        is_busy = !is_busy;
+        match is_busy {
+            true => response("429 Too Many Requests\r\nretry-after: 1", ""),
+            false => response("200 OK", ""),
+        }
+    });
+    let shop = open("alerts-resumed", "webhook", &server, "");
+    write(&shop, (0..450).map(|at| of_shop(format!("{at}"), "firing")));
+    let mut seen = BTreeSet::new();
+    for _ in 0..6 {
+        let body = server.next().json();
+        seen.extend(alerts(&body).iter().map(|it| it["fingerprint"].to_string()));
+        if seen.len() == 450 {
+            return;
+        }
+        server.next();
+    }
+    panic!("only {} alerts have arrived", seen.len());
+}
+
+#[test]
+fn a_chat_title_counts_all_alerts() {
+    if only_streamgauge("alerts") {
+        return;
+    }
+    let server = WebServer::accepting();
+    let shop = open("alerts-counted", "slack", &server, "");
+    write(&shop, (0..250).map(|at| of_shop(format!("{at}"), "firing")));
+    first(&server, |body| body.contains("Low: 250 firing"));
+    write(&shop, [of_shop("7", "resolved")]);
+    first(&server, |body| body.contains("Low: 249 firing, 1 resolved"));
+}
+
+#[test]
+fn null_the_empty_string_and_the_word_null_are_three_alerts() {
+    if only_streamgauge("alerts") {
+        return;
+    }
+    let server = WebServer::accepting();
+    let shop = open("alerts-null", "webhook", &server, "");
+    let groups = [Value::Null, json!(""), json!("null")];
+    write(&shop, groups.map(|group| of_shop(group, "firing")));
+    first(&server, |body| body.matches("fingerprint").count() == 3);
+    write(&shop, [of_shop("", "resolved")]);
+    let body = first(&server, |body| body.contains("resolved"));
+    let states = alerts(&body).iter();
+    let states = states.map(|alert| json!([alert["labels"]["shop"], alert["status"]]));
+    let expected = json!([["null", "firing"], ["null", "firing"], ["", "resolved"]]);
+    assert_eq!(Value::from_iter(states), expected);
+}
+
+#[test]
+fn retry_after_pauses_all_groups_of_the_receiver() {
+    if only_streamgauge("alerts") {
+        return;
+    }
+    let mut heads = ["429 Too Many Requests\r\nretry-after: 6"].into_iter();
+    let server = WebServer::start(move |_| response(heads.next().unwrap_or("200 OK"), ""));
+    let shop = open("alerts-throttled", "slack", &server, ", group_by: [shop]");
+    write(&shop, [of_shop("amber", "firing")]);
+    let refused = server.next();
+    shop.until(&["alert", "list"], &["answered 429"]);
+    write(&shop, [of_shop("elm", "firing")]);
+    for request in [server.next(), server.next()] {
+        let pause = request.at - refused.at;
+        assert!(pause > Duration::from_millis(5_900), "{pause:?}");
+    }
+}
