@@ -4,6 +4,7 @@
 receivers:
   oncall:                                   # a rule names it: `notify: [oncall]`
     pagerduty: { routing_key_file: secrets/pagerduty }
+    group_by: [alert]                       # an incident per rule, so that none hides another
 
   ops:
     slack: { url_file: secrets/slack }      # the address of an incoming webhook

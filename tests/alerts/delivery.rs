@@ -1,6 +1,6 @@
 //! Many alerts, large ones and odd ones arrive, also at receivers that have limits.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -145,6 +145,78 @@ fn null_the_empty_string_and_the_word_null_are_three_alerts() {
     let states = states.map(|alert| json!([alert["labels"]["shop"], alert["status"]]));
     let expected = json!([["null", "firing"], ["null", "firing"], ["", "resolved"]]);
     assert_eq!(Value::from_iter(states), expected);
+}
+
+#[test]
+fn pagerduty_gets_a_small_event_with_the_highest_severity() {
+    if only_streamgauge("alerts") {
+        return;
+    }
+    let server = WebServer::accepting();
+    let shop = open("alerts-pagerduty", "pagerduty", &server, "");
+    let of = |alert, severity: &str, shop: String| {
+        let more =
+            json!({ "labels": { "severity": severity }, "annotations": { "summary": shop } });
+        record(alert, "firing", &json!({ "shop": shop }), &more)
+    };
+    write(&shop, [of("Slow", "ticket", "x".repeat(270_000))]);
+    let request = server.next();
+    assert!(request.body.len() < 512_000, "{}", request.body.len());
+    assert_eq!(request.json()["payload"]["severity"], "warning");
+    write(&shop, [of("Down", "page", "elm".to_owned())]);
+    let payload = &first(&server, |body| body.contains("Down"))["payload"];
+    assert_eq!(payload["severity"], "critical");
+    assert_eq!(payload["summary"], "Down, Slow: 2 firing");
+}
+
+#[test]
+fn an_alertmanager_gets_valid_distinct_names_and_the_requests_after_a_refused_one() {
+    if only_streamgauge("alerts") {
+        return;
+    }
+    let server = WebServer::start(|_| response("400 Bad Request", "one alert is invalid"));
+    let shop = open("alerts-names", "alertmanager", &server, "");
+    let more = json!({ "annotations": { "runbook-url": "a", "runbook_url": "b" } });
+    let group = |at: usize| json!({ "地域": format!("{at}"), "店舗": "x" });
+    write(
+        &shop,
+        (0..250).map(|at| record("Low", "firing", &group(at), &more)),
+    );
+    let mut seen = BTreeSet::new();
+    while seen.len() < 250 {
+        for alert in alerts(&server.next().json()) {
+            let named = |field| -> BTreeMap<String, String> {
+                serde_json::from_value(alert[field].clone()).expect("texts")
+            };
+            let (labels, annotations) = (named("labels"), named("annotations"));
+            assert_eq!((labels.len(), annotations.len()), (3, 2), "{alert}");
+            assert_eq!(annotations["runbook_url"], "b");
+            let mut letters = labels
+                .keys()
+                .chain(annotations.keys())
+                .flat_map(|it| it.chars());
+            assert!(letters.all(|it| it.is_ascii_alphanumeric() || it == '_'));
+            seen.insert(labels);
+        }
+    }
+}
+
+#[test]
+fn a_group_value_is_no_markup_in_a_chat() {
+    if only_streamgauge("alerts") {
+        return;
+    }
+    let server = WebServer::accepting();
+    let shop = open("alerts-markup", "slack", &server, "");
+    let value = "<!channel> @channel [pay](https://a.example) <https://a.example|pay>\n# big";
+    write(&shop, [of_shop(value, "firing")]);
+    let body = server.next().json();
+    for field in ["title", "fallback", "text"] {
+        let text = body["attachments"][0][field].as_str().expect("a text");
+        for markup in ["<", "@channel", "](", "\n#"] {
+            assert!(!text.contains(markup), "{markup} in {field}: {text}");
+        }
+    }
 }
 
 #[test]

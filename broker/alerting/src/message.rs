@@ -3,11 +3,47 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
+use super::alert::bounds::truncated;
 use super::alert::{ALERT_NAME, Change, Time};
 use super::state::{Delivery, Reported};
 
 /// The plain text names this many alerts, and counts the rest.
 const ALERTS_IN_TEXT_MAX: usize = 200;
+/// The limit for the alerts' names in a title, and again for their labels.
+const TITLE_PART_BYTES_MAX: usize = 200;
+/// The longest line of the plain text.
+const LINE_BYTES_MAX: usize = 4_096;
+
+/// PagerDuty's severities, the highest first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Severity {
+    Critical,
+    Error,
+    Warning,
+    Info,
+}
+
+impl Severity {
+    /// A label that is missing or says something else counts as an error.
+    pub fn of(change: &Change) -> Severity {
+        let label = change.label("severity").unwrap_or_default();
+        match label.to_ascii_lowercase().as_str() {
+            "critical" | "page" => Self::Critical,
+            "warning" | "ticket" => Self::Warning,
+            "info" => Self::Info,
+            _ => Self::Error,
+        }
+    }
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Critical => "critical",
+            Self::Error => "error",
+            Self::Warning => "warning",
+            Self::Info => "info",
+        }
+    }
+}
 
 /// What a receiver is told. The formats of the receivers are made from this.
 pub struct Message {
@@ -35,6 +71,26 @@ impl Message {
 
     pub fn is_firing(&self) -> bool {
         self.alerts.iter().any(|alert| alert.is_firing)
+    }
+
+    /// The firing alerts first, and among them the most severe.
+    pub(crate) fn by_importance(&self) -> impl Iterator<Item = &Reported> {
+        let mut alerts = Vec::from_iter(&self.alerts);
+        alerts.sort_by_cached_key(|alert| (!alert.is_firing, Severity::of(&alert.change)));
+        alerts.into_iter()
+    }
+
+    /// The names of the alerts, as far as a title has room.
+    fn names(&self) -> String {
+        let (mut names, mut bytes) = (Vec::new(), 0);
+        for alert in self.by_importance() {
+            let name = alert.change.alert.as_str();
+            if bytes <= TITLE_PART_BYTES_MAX && !names.contains(&name) {
+                bytes += name.len() + 1;
+                names.push(name);
+            }
+        }
+        truncated(&names.join(", "), TITLE_PART_BYTES_MAX)
     }
 
     /// Stays the same for all messages about a group.
@@ -72,8 +128,7 @@ impl Message {
     pub fn title(&self) -> String {
         let firing = self.alerts.iter().filter(|alert| alert.is_firing).count();
         let over = self.alerts.len() - firing;
-        let labels = self.common_labels();
-        let name = labels.get(ALERT_NAME).copied().unwrap_or("Alerts");
+        let name = self.names();
         let named = self.group.iter().filter(|(label, _)| *label != ALERT_NAME);
         let mut whose: Vec<String> = named
             .map(|(label, value)| format!("{label} {value}"))
@@ -83,7 +138,7 @@ impl Message {
         }
         let whose = match whose.is_empty() {
             true => String::new(),
-            false => format!(" ({})", whose.join(", ")),
+            false => format!(" ({})", truncated(&whose.join(", "), TITLE_PART_BYTES_MAX)),
         };
         let state = match (firing, over) {
             (_, 0) if self.left_out > 0 => format!("{} firing", firing + self.left_out),
@@ -102,20 +157,18 @@ impl Message {
     /// The message as plain text.
     pub fn text(&self) -> String {
         let mut text = String::new();
-        for alert in self.alerts.iter().take(ALERTS_IN_TEXT_MAX) {
-            let Reported { change, is_firing } = alert;
+        for Reported { change, is_firing } in self.by_importance().take(ALERTS_IN_TEXT_MAX) {
             // Writing to a string cannot fail.
-            let _ = writeln!(
-                text,
-                "{}\n  {}",
-                change.summary(),
-                details(change, *is_firing)
-            );
+            let mut line = |indent: &str, line: &str| {
+                let _ = writeln!(text, "{indent}{}", truncated(line, LINE_BYTES_MAX));
+            };
+            line("", &change.summary());
+            line("  ", &details(change, *is_firing));
             if !change.expr.is_empty() {
-                let _ = writeln!(text, "  {}", condition(change));
+                line("  ", &condition(change));
             }
             if let Some(reason) = change.reason.as_ref().filter(|_| !is_firing) {
-                let _ = writeln!(text, "  {reason}");
+                line("  ", reason);
             }
             text.push('\n');
         }

@@ -4,8 +4,11 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
+use super::chat_text::{literal, plain};
+use super::label_names::with_valid_names;
+use crate::alert::bounds::truncated;
 use crate::alert::{Change, Time, digest};
-use crate::message::{Message, condition, details, ended_at};
+use crate::message::{Message, Severity, condition, details, ended_at};
 use crate::policy::REFRESHED_FOR_MS;
 use crate::state::Reported;
 
@@ -13,8 +16,11 @@ use crate::state::Reported;
 const NO_TIME: &str = "0001-01-01T00:00:00Z";
 /// People read this many alerts in a message to Slack, and PagerDuty keeps as many.
 const ALERTS_TO_READ_MAX: usize = 20;
-/// The longest summary that PagerDuty takes.
-const SUMMARY_LETTERS_MAX: usize = 1_024;
+/// The longest title or line in Slack and PagerDuty, before escaping. Twenty alerts then stay below
+/// PagerDuty's limit of 512 KB for an event.
+const LINE_BYTES_MAX: usize = 1_024;
+/// No more alerts are added to a text in Slack that would then be longer than this.
+const SLACK_TEXT_BYTES_MAX: usize = 7_500;
 
 fn status(is_firing: bool) -> &'static str {
     match is_firing {
@@ -76,11 +82,9 @@ pub fn alertmanager(message: &Message, now_ms: i64) -> impl Fn(&[&Reported]) -> 
                 true => Time::new(now_ms + REFRESHED_FOR_MS),
                 false => ended_at(change).min(Time::new(now_ms)),
             };
-            let labels = change.all_labels().into_iter();
-            let labels = labels.map(|(name, value)| (label_name(name), value));
             json!({
-                "labels": labels.collect::<BTreeMap<_, _>>(),
-                "annotations": change.annotations,
+                "labels": with_valid_names(change.all_labels()),
+                "annotations": with_valid_names(annotations(change)),
                 "startsAt": change.began_at().min(ends_at),
                 "endsAt": ends_at,
                 "generatorURL": message.link(),
@@ -90,39 +94,41 @@ pub fn alertmanager(message: &Message, now_ms: i64) -> impl Fn(&[&Reported]) -> 
     }
 }
 
-/// Alertmanager takes letters, digits and underscores only, and refuses all alerts of a request
-/// that has anything else.
-fn label_name(name: &str) -> String {
-    let is_taken = |letter: char| letter.is_ascii_alphanumeric() || letter == '_';
-    let name = name.replace(|letter| !is_taken(letter), "_");
-    match name.starts_with(|first: char| first.is_ascii_digit()) {
-        true => format!("_{name}"),
-        false => name,
-    }
+/// The summary, the details and the condition of an alert, each within [`LINE_BYTES_MAX`].
+fn lines(alert: &Reported) -> [String; 3] {
+    let Reported { change, is_firing } = alert;
+    let lines = [
+        change.summary(),
+        details(change, *is_firing),
+        condition(change),
+    ];
+    lines.map(|line| truncated(&line, LINE_BYTES_MAX))
 }
 
 /// For an incoming webhook of Slack, and of what understands the same, such as Mattermost.
 pub fn slack(message: &Message, channel: Option<&str>) -> Value {
-    let alerts = message.alerts.iter().take(ALERTS_TO_READ_MAX);
-    let mut lines: Vec<String> = alerts
-        .map(|Reported { change, is_firing }| {
-            let summary = escaped(&change.summary());
-            let details = escaped(&details(change, *is_firing));
-            format!("*{summary}*\n{details}\n{}", escaped(&condition(change)))
-        })
-        .collect();
-    let more = message.left_out + message.alerts.len().saturating_sub(ALERTS_TO_READ_MAX);
-    if more > 0 {
-        lines.push(format!("and {more} more"));
+    let (mut entries, mut bytes) = (Vec::new(), 0);
+    for alert in message.by_importance().take(ALERTS_TO_READ_MAX) {
+        let [summary, details, condition] = lines(alert).map(|line| literal(&line));
+        let entry = format!("*{summary}*\n{details}\n{condition}");
+        bytes += entry.len();
+        if bytes > SLACK_TEXT_BYTES_MAX && !entries.is_empty() {
+            break;
+        }
+        entries.push(entry);
     }
-    let title = message.title();
+    let more = message.left_out + message.alerts.len() - entries.len();
+    if more > 0 {
+        entries.push(format!("and {more} more"));
+    }
+    let title = truncated(&plain(&message.title()), LINE_BYTES_MAX);
     let mut body = json!({
         "attachments": [{
             "color": if message.is_firing() { "danger" } else { "good" },
             "fallback": title,
             "title": title,
             "title_link": message.link(),
-            "text": lines.join("\n"),
+            "text": entries.join("\n"),
             "mrkdwn_in": ["text"],
         }],
     });
@@ -130,12 +136,6 @@ pub fn slack(message: &Message, channel: Option<&str>) -> Value {
         body["channel"] = json!(channel);
     }
     body
-}
-
-/// The three characters that Slack gives a meaning.
-fn escaped(text: &str) -> String {
-    let text = text.replace('&', "&amp;");
-    text.replace('<', "&lt;").replace('>', "&gt;")
 }
 
 /// An event for PagerDuty's Events API, version 2. All events of a group are about one incident.
@@ -148,17 +148,17 @@ pub fn pagerduty(message: &Message, routing_key: &str) -> Value {
             "dedup_key": dedup_key,
         });
     }
-    let named = message.alerts.iter().take(ALERTS_TO_READ_MAX);
-    let named = named.map(|Reported { change, is_firing }| {
-        json!({
-            "summary": change.summary(),
-            "details": details(change, *is_firing),
-            "condition": condition(change),
-        })
-    });
-    let summary: String = message.title().chars().take(SUMMARY_LETTERS_MAX).collect();
-    let first = message.alerts.first();
-    let source = first.map_or("streamgauge", |alert| alert.change.source.as_str());
+    let named = message
+        .by_importance()
+        .take(ALERTS_TO_READ_MAX)
+        .map(|alert| {
+            let [summary, details, condition] = lines(alert);
+            json!({ "summary": summary, "details": details, "condition": condition })
+        });
+    let first = message.by_importance().next().map(|alert| &alert.change);
+    let source = first.map(|change| truncated(&change.source, LINE_BYTES_MAX));
+    let source = source.filter(|source| !source.is_empty());
+    let severity = first.map_or(Severity::Error, |change| Severity::of(change));
     json!({
         "routing_key": routing_key,
         "event_action": "trigger",
@@ -166,26 +166,15 @@ pub fn pagerduty(message: &Message, routing_key: &str) -> Value {
         "client": "Streamgauge",
         "client_url": message.link(),
         "payload": {
-            "summary": summary,
-            "source": if source.is_empty() { "streamgauge" } else { source },
-            "severity": severity(message),
+            "summary": message.title(),
+            "source": source.as_deref().unwrap_or("streamgauge"),
+            "severity": severity.name(),
             "custom_details": {
                 "alerts": named.collect::<Vec<_>>(),
                 "count": message.alerts.len() + message.left_out,
             },
         },
     })
-}
-
-/// PagerDuty knows four severities. A label that says something else counts as an error.
-fn severity(message: &Message) -> &'static str {
-    let labels = message.common_labels();
-    match labels.get("severity").copied().unwrap_or_default() {
-        "critical" | "page" => "critical",
-        "warning" | "ticket" => "warning",
-        "info" => "info",
-        _ => "error",
-    }
 }
 
 #[cfg(test)]
@@ -214,18 +203,32 @@ mod tests {
         let message = message(&[("amber", true)]);
         let body = alertmanager(&message, now_ms)(&Vec::from_iter(&message.alerts));
         assert_eq!(body[0]["labels"]["alertname"], "RevenueDropped");
-        for (name, expected) in [("shop", "shop"), ("a.b-c", "a_b_c"), ("2nd", "_2nd")] {
-            assert_eq!(label_name(name), expected);
-        }
     }
 
     #[test]
     fn people_read_no_markup_of_others() {
-        assert_eq!(escaped("<!channel> & co"), "&lt;!channel&gt; &amp; co");
+        assert_eq!(plain("<!channel> & co"), "&lt;!channel&gt; &amp; co");
         let body = slack(&message(&[("amber", true); 30]), Some("#ops"));
         assert_eq!(body["channel"], "#ops");
         let text = body["attachments"][0]["text"].as_str().unwrap();
         assert!(text.ends_with("and 10 more"), "{text}");
+    }
+
+    #[test]
+    fn long_texts_fit_into_an_event_and_a_chat_message() {
+        let mut message = message(&[("amber", true); 30]);
+        let long = "\u{1}<".repeat(100_000);
+        for alert in &mut message.alerts {
+            let change = std::sync::Arc::make_mut(&mut alert.change);
+            change.annotations.clear();
+            (change.alert, change.expr, change.source) = (long.clone(), long.clone(), long.clone());
+        }
+        message.group.insert("shop".to_owned(), long);
+        let event = pagerduty(&message, "key");
+        assert!(event.to_string().len() < 512_000);
+        let summary = event["payload"]["summary"].as_str().unwrap();
+        assert!(summary.len() <= 1_024 && summary.ends_with("30 firing"));
+        assert!(slack(&message, None).to_string().len() < 16_000);
     }
 
     #[test]

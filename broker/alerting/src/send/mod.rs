@@ -2,7 +2,9 @@
 
 mod attempt;
 mod batches;
+mod chat_text;
 mod formats;
+mod label_names;
 mod mail;
 mod post;
 mod smtp;
