@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use streamgauge_tests::broker::only_streamgauge;
+use streamgauge_tests::http;
+use streamgauge_tests::process::poll;
 use streamgauge_tests::web_server::{WebServer, response};
 
 use super::shop::{Shop, TOPIC};
@@ -235,4 +237,37 @@ fn retry_after_pauses_all_groups_of_the_receiver() {
         let pause = request.at - refused.at;
         assert!(pause > Duration::from_millis(5_900), "{pause:?}");
     }
+}
+
+#[test]
+fn a_failing_receiver_is_shown_until_a_notification_arrives() {
+    if only_streamgauge("alerts") {
+        return;
+    }
+    let server = WebServer::start(|request| match request.json()["groupLabels"]["alertname"] {
+        Value::Null => response("500 Internal Server Error", ""),
+        _ => response("200 OK", ""),
+    });
+    let shop = open("alerts-failing", "webhook", &server, "");
+    let has_metric = |line: &str| {
+        let metrics = || http::get(shop.broker.http_address(), "/metrics", &[]).body;
+        let found = poll(Duration::from_secs(20), || {
+            metrics().contains(line).then_some(())
+        });
+        found.expect(line);
+    };
+    write(&shop, [of_shop("amber", "firing")]);
+    has_metric("streamgauge_alert_receiver_failing{receiver=\"ops\"} 1");
+    let since = shop.alerts()["receivers"][0]["failing_since"].clone();
+    assert!(since.is_i64(), "{since}");
+    // Nobody has heard of this alert, so the failure outlasts it.
+    write(&shop, [of_shop("amber", "resolved")]);
+    shop.until(
+        &["alert", "list"],
+        &["0 waiting: answered 500", "failing for"],
+    );
+    assert_eq!(shop.alerts()["receivers"][0]["failing_since"], since);
+    let test = shop.run(&["alert", "test-receiver", "ops"], "");
+    test.expect_success("alert test-receiver");
+    has_metric("streamgauge_alert_receiver_failing{receiver=\"ops\"} 0");
 }

@@ -71,7 +71,7 @@ use delivery::{Unfinished, deliver};
 use history::History;
 use machine::{NotifierMachine, Reply, Request};
 use message::Message;
-use overview::Overview;
+use overview::{Health, Overview};
 use reader::{Mailbox, Resigned, Surroundings};
 use receivers::{Receivers, Target};
 use send::Progress;
@@ -194,6 +194,14 @@ impl Notifier {
     pub async fn overview(&self, alerts_max: usize) -> Result<Overview, ErrorCode> {
         match self.ask(Request::Overview(alerts_max)).await? {
             Reply::Overview(overview) => Ok(*overview),
+            _ => Err(ErrorCode::UnknownServerError),
+        }
+    }
+
+    /// The receivers of [`Notifier::overview`] alone.
+    pub async fn health(&self) -> Result<BTreeMap<String, Health>, ErrorCode> {
+        match self.ask(Request::Receivers).await? {
+            Reply::Receivers(receivers) => Ok(receivers),
             _ => Err(ErrorCode::UnknownServerError),
         }
     }

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 use super::alert::Change;
-use super::overview::Overview;
+use super::overview::{Health, Overview};
 use super::receivers::Receivers;
 use super::records::{Place, Record};
 use super::silence::Silence;
@@ -28,6 +28,8 @@ pub enum Request {
     WriteAll,
     /// Asks for the alerts of blind rules that fire.
     BlindAlerts,
+    /// Asks for the health of the receivers.
+    Receivers,
 }
 
 #[derive(Debug)]
@@ -39,6 +41,7 @@ pub enum Reply {
     /// Whether there was such a silence.
     Ended(bool),
     Overview(Box<Overview>),
+    Receivers(BTreeMap<String, Health>),
     /// By the id of their alert topic.
     BlindAlerts(BTreeMap<Uuid, Vec<Arc<Change>>>),
 }
@@ -100,6 +103,7 @@ impl Machine for NotifierMachine {
                 (Step::default(), Reply::Overview(Box::new(overview)))
             }
             Request::BlindAlerts => (Step::default(), Reply::BlindAlerts(state.blind_alerts())),
+            Request::Receivers => (Step::default(), Reply::Receivers(state.receivers(now_ms))),
             Request::WriteAll => {
                 let step = Step {
                     records: state.all_records(),

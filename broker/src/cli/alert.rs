@@ -142,6 +142,7 @@ struct Receiver {
     name: String,
     waiting: usize,
     error: Option<String>,
+    failing_since: Option<i64>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -166,7 +167,7 @@ async fn list(args: &AnswerArgs) -> Result<(), CommandError> {
     }
     let alerts: Alerts = parse(&json)?;
     print(&table(&alert_rows(&alerts.now, clock::now_ms())))?;
-    for note in notes(&alerts) {
+    for note in notes(&alerts, clock::now_ms()) {
         eprintln!("{note}");
     }
     Ok(())
@@ -201,7 +202,7 @@ fn alert_rows(alerts: &[Alert], now_ms: i64) -> Vec<Vec<String>> {
 }
 
 /// What keeps people from being told.
-fn notes(alerts: &Alerts) -> Vec<String> {
+fn notes(alerts: &Alerts, now_ms: i64) -> Vec<String> {
     let mut notes = Vec::new();
     let shown = alerts.now.len();
     if alerts.firing + alerts.pending > shown {
@@ -214,8 +215,11 @@ fn notes(alerts: &Alerts) -> Vec<String> {
     for receiver in &alerts.receivers {
         if let Some(error) = &receiver.error {
             let (name, waiting) = (&receiver.name, receiver.waiting);
+            let lasting = receiver.failing_since.map_or_else(String::new, |since| {
+                format!(" (failing for {})", duration_text((now_ms - since).max(0)))
+            });
             notes.push(format!(
-                "receiver {name}, {waiting} waiting: {}",
+                "receiver {name}, {waiting} waiting: {}{lasting}",
                 printable(error)
             ));
         }
@@ -326,6 +330,7 @@ mod tests {
             "receivers": [
                 { "name": "ops", "waiting": 0, "error": null },
                 { "name": "opps", "waiting": 2, "error": "not there" },
+                { "name": "mail", "waiting": 0, "error": "down", "failing_since": 1_000 },
             ],
         });
         let alerts: Alerts = serde_json::from_value(alerts).unwrap();
@@ -333,10 +338,11 @@ mod tests {
         let expected = "Low    firing, silence 3  1m   shop=elm  oncall,ops  elm took\\n12\n";
         assert!(text.ends_with(expected), "{text}");
         assert_eq!(
-            notes(&alerts),
+            notes(&alerts, 61_000),
             [
                 "2 more alerts are firing or pending",
-                "receiver opps, 2 waiting: not there"
+                "receiver opps, 2 waiting: not there",
+                "receiver mail, 0 waiting: down (failing for 1m)"
             ]
         );
     }

@@ -141,6 +141,11 @@ families! {
         JOB_STATE_BYTES: Gauge "streamgauge_job_state_bytes" ["topic"] "The memory used by the state of the open windows.";
         JOB_LIMIT_USAGE: Gauge "streamgauge_job_limit_usage_ratio" ["topic", "limit"] "The highest usage of the limit among the job's partitions, as a fraction. Above 1, the job waits.";
     }
+    /// Alert receivers
+    receivers {
+        RECEIVER_FAILING: Gauge "streamgauge_alert_receiver_failing" ["receiver"] "1 from a failed notification until the receiver works again, and while a firing alert names a receiver that is not configured. `alert list` prints the reason.";
+        RECEIVER_FAILURES: Counter "streamgauge_alert_receiver_failures" ["receiver"] "Failed attempts to notify the receiver since this broker began to send the notifications.";
+    }
     /// Broker health
     health {
         BUILD_INFO: Gauge "streamgauge_build_info" ["version"] "Always 1. The label is the version of the broker.";

@@ -10,14 +10,17 @@ mod groups;
 mod health;
 mod jobs;
 pub mod process;
+mod receivers;
 pub mod sampler;
 mod text;
 mod topics;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use streamgauge_alerting::overview::Health;
 use streamgauge_node::services::Broker;
 use streamgauge_node::services::lag::{self, GroupLag};
 use streamgauge_process::clock;
@@ -32,6 +35,8 @@ pub use topics::Topics;
 pub const SCRAPES_MAX: usize = 2;
 /// How long a client waits for its turn, and then for the coordinators of consumer groups.
 const PATIENCE: Duration = Duration::from_secs(5);
+/// A notifier that is still loading does not hold up the other metrics for longer than this.
+const NOTIFIER_PATIENCE: Duration = Duration::from_secs(1);
 /// A client must have taken the whole text by then.
 const READ_TIME_MAX: Duration = Duration::from_secs(60);
 /// Pieces that wait for the client.
@@ -61,10 +66,15 @@ pub async fn scrape(broker: &Arc<Broker>, format: Format) -> Result<Scrape, &'st
     };
     let groups = timeout(PATIENCE, lag::of_groups_here(broker)).await;
     let groups = groups.map_err(|_| "the consumer groups did not report in time; ask again")?;
+    // This fails at once on a broker that does not run the notifier.
+    let receivers = timeout(NOTIFIER_PATIENCE, broker.notifier.health()).await;
+    let receivers = receivers.ok().and_then(Result::ok).unwrap_or_default();
     let (sender, pieces) = mpsc::channel(PIECES_MAX);
     let (broker, runtime) = (Arc::clone(broker), Handle::current());
     tokio::task::spawn_blocking(move || {
-        write(&broker, &groups, format, &runtime, &sender, place);
+        write(
+            &broker, &groups, &receivers, format, &runtime, &sender, place,
+        );
     });
     Ok(Scrape {
         pieces,
@@ -76,6 +86,7 @@ pub async fn scrape(broker: &Arc<Broker>, format: Format) -> Result<Scrape, &'st
 fn write(
     broker: &Broker,
     groups: &[GroupLag],
+    receivers: &BTreeMap<String, Health>,
     format: Format,
     runtime: &Handle,
     pieces: &mpsc::Sender<Piece>,
@@ -100,6 +111,7 @@ fn write(
     groups::write_as_kafka(&mut text, groups);
 
     jobs::write(&mut text, broker.jobs.all(), now_ms);
+    receivers::write(&mut text, receivers);
     health::write(&mut text, broker);
     let (reporting, left_out) = broker.telemetry.reporting(now_ms);
     clients::write(&mut text, &reporting, left_out);

@@ -110,6 +110,7 @@ impl Now {
                 "sent": health.and_then(|health| health.sent_at),
                 "waiting": health.map_or(0, |health| health.waiting),
                 "error": error,
+                "failing_since": health.and_then(|health| health.failing_since),
             })
         });
         receivers.collect()

@@ -29,14 +29,15 @@ export function overview(main, context) {
 
 /**
  * Has room for three alerts whether any fires or not: nothing below moves when one does. A job that sees nothing
- * comes before the news that no alert fires.
+ * comes before the news that no alert fires, and so does a receiver that fails.
  */
 function alertsNow(node, on) {
   const title = h('h2', { 'aria-live': 'polite' });
   const rows = h('ul', { class: 'alert-rows' });
   const rest = h('p', { class: 'quiet' });
   const trouble = h('p', { class: 'trouble' });
-  node.append(title, rows, trouble, rest);
+  const undelivered = h('p', { class: 'trouble undelivered' });
+  node.append(title, rows, trouble, undelivered, rest);
   let alerts = null;
   /** @type {?import('../health.js').JobSummary[]} Null until the broker has answered. */
   let jobs = null;
@@ -54,11 +55,16 @@ function alertsNow(node, on) {
     const muted = current.filter((a) => a.silenced && a.state === 'firing').length;
     const calm = muted ? 'Only silenced alerts are firing' : 'No alert is firing';
     const firing = plural(loud.length, 'alert is firing', 'alerts are firing');
-    text(title, loud.length ? firing : marked.length ? headline(marked) : calm);
+    const failing = alerts.receivers.filter((receiver) => receiver.error);
+    const unheard = `${plural(failing.length, 'receiver is', 'receivers are')} failing`;
+    const otherwise = marked.length ? headline(marked) : failing.length ? unheard : calm;
+    text(title, loud.length ? firing : otherwise);
     node.dataset.firing = loud.length > 0;
-    node.dataset.troubled = marked.length > 0;
+    node.dataset.troubled = marked.length + failing.length > 0;
     trouble.hidden = !marked.length;
     content(trouble, marked.map(problemOf), () => troubleLine(marked));
+    undelivered.hidden = !failing.length;
+    content(undelivered, failing.map(failureOf), failureLine);
     keyed(rows, loud.slice(0, 2), (a) => a.alert + JSON.stringify(a.labels), alertRow);
     const others = rules - new Set(loud.map((a) => (a.is_blind ? a.labels.rule : a.alert))).size;
     const more = loud.length > 2 ? `${loud.length - 2} more. ` : '';
@@ -73,8 +79,8 @@ function alertsNow(node, on) {
             ? `${watching} ${last.alert} was the last to fire, until ${second(last.to)}.`
             : watching;
     text(rest, more + quiet);
-    // The line about the jobs takes its room.
-    rest.hidden = marked.length > 0 && loud.length > 1;
+    // The lines about jobs and receivers take its room.
+    rest.hidden = marked.length + failing.length > 0 && loud.length > 1;
   }
 
   return (data) => {
@@ -108,6 +114,23 @@ function troubleLine(jobs) {
   const [topic, problem] = problemOf(jobs[0]);
   const more = jobs.length > 1 ? [' ', h('a', { href: link('jobs') }, `${plural(jobs.length - 1, 'more job')}`)] : [];
   return [h('a', { href: link('jobs', topic) }, topic), ': ', ...withCode(problem), '.', ...more];
+}
+
+/** @returns {[string, string]} The name of a receiver, and what is wrong. */
+const failureOf = ({ name, error, failing_since }) => [
+  name,
+  ` is failing${failing_since ? ` since ${second(failing_since)}` : ''}: ${error}`,
+];
+
+/**
+ * The first failing receiver, and the way to all of them.
+ * @param {[string, string][]} failures
+ * @returns {(string | Node)[]}
+ */
+function failureLine([first, ...others]) {
+  if (!first) return [];
+  const more = others.length ? ` (and ${plural(others.length, 'other')})` : '';
+  return ['Receiver ', h('a', { href: link('alerts') }, first[0]), more, first[1]];
 }
 
 function figure(node, name) {
