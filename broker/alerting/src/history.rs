@@ -4,9 +4,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use super::alert::{AlertId, Change, State};
+use super::footprint;
 
 /// The most changes that are remembered. Each takes about 2 KiB.
 pub const CHANGES_MAX: usize = if cfg!(test) { 5 } else { 10_000 };
+/// Fewer are remembered if they take more memory than this.
+const BYTES_MAX: usize = if cfg!(test) { 16 << 10 } else { 32 << 20 };
 
 /// What matters in the history of an alert.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,6 +48,8 @@ struct Entry {
 #[derive(Debug, Default)]
 pub struct History {
     entries: VecDeque<Entry>,
+    /// The memory that `entries` take.
+    bytes: usize,
     /// The phases of alerts that go on.
     phases: BTreeMap<AlertId, Phase>,
 }
@@ -74,8 +79,11 @@ impl History {
         if before.unwrap_or(Phase::Over) == phase {
             return;
         }
-        if self.entries.len() >= CHANGES_MAX {
-            self.entries.pop_front();
+        self.bytes += footprint::bytes(change);
+        while (self.entries.len() >= CHANGES_MAX || self.bytes > BYTES_MAX)
+            && let Some(oldest) = self.entries.pop_front()
+        {
+            self.bytes -= footprint::bytes(&oldest.change);
         }
         self.entries.push_back(Entry {
             id,
@@ -168,5 +176,11 @@ mod tests {
             note(&mut history, "amber", State::Resolved, 2 * minute + 1);
         }
         assert_eq!(history.entries.len(), CHANGES_MAX);
+        let large = Change {
+            expr: "x".repeat(BYTES_MAX),
+            ..change("elm", State::Firing)
+        };
+        history.note("alerts", &Arc::new(large));
+        assert_eq!(history.entries.len(), 1);
     }
 }

@@ -45,6 +45,8 @@ pub mod history;
 pub mod matcher;
 pub mod policy;
 
+mod footprint;
+
 pub mod alert;
 pub mod topics;
 

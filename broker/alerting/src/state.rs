@@ -17,6 +17,7 @@ use uuid::Uuid;
 
 use super::alert::{AlertId, Change, State as AlertState};
 use super::due::{Member, NEVER, Told, is_refreshed};
+use super::footprint;
 use super::health::{Feedback, ReceiverState};
 use super::legacy::LegacyIds;
 use super::policy::{Manner, Policy, REFRESH_INTERVAL_MS, RESOLVED_KEPT_MS};
@@ -25,6 +26,9 @@ use super::silence::{self, Silence};
 
 /// The most alerts that are kept at a time. An alert takes about 2 KiB.
 pub const ALERTS_MAX: usize = if cfg!(test) { 50 } else { 20_000 };
+/// Once the alerts take this much memory, further changes are kept without their details. At twice
+/// as much, there is no room for more alerts.
+const DETAILED_BYTES_MAX: usize = if cfg!(test) { 128 << 10 } else { 48 << 20 };
 /// The most silences that are kept at a time.
 const SILENCES_MAX: usize = 1_000;
 /// The memory of all silences' patterns from which on no further silence is accepted.
@@ -132,6 +136,10 @@ pub(super) struct Group {
 pub struct State {
     pub(super) policies: Arc<Policies>,
     pub(super) alerts: BTreeMap<AlertId, Alert>,
+    /// The memory that `alerts` take.
+    alert_bytes: usize,
+    /// Whether the log has said that alerts lose their details.
+    has_shortened: bool,
     legacy_ids: LegacyIds,
     pub(super) silences: BTreeMap<u64, Silence>,
     pub(super) groups: BTreeMap<GroupKey, Group>,
@@ -156,6 +164,8 @@ impl State {
         State {
             policies,
             alerts: BTreeMap::new(),
+            alert_bytes: 0,
+            has_shortened: false,
             legacy_ids: LegacyIds::default(),
             silences: BTreeMap::new(),
             groups: BTreeMap::new(),
@@ -192,6 +202,7 @@ impl State {
         match record {
             Record::Alert(id, alert) => {
                 if let Some(before) = self.alerts.remove(&id) {
+                    self.alert_bytes -= footprint::bytes(&before.change);
                     for key in self.groups_of(&before.change) {
                         let group = self.groups.entry(key.clone()).or_default();
                         group.members.remove(&id);
@@ -204,6 +215,7 @@ impl State {
                         group.members.insert(id);
                         self.changed.insert(key);
                     }
+                    self.alert_bytes += footprint::bytes(&alert.change);
                     self.legacy_ids.insert(id, &alert);
                     self.alerts.insert(id, alert);
                 } else {
@@ -339,23 +351,26 @@ impl State {
             .into_iter()
             .map(|change| self.identify(topic, change))
             .collect();
-        for (id, change) in latest {
+        for (id, mut change) in latest {
             let before = self.alerts.get(&id);
             if before.is_none() && change.state.is_over() {
                 continue;
             }
-            if before.is_none() && self.alerts.len() >= ALERTS_MAX {
+            let is_full =
+                self.alerts.len() >= ALERTS_MAX || self.alert_bytes >= 2 * DETAILED_BYTES_MAX;
+            if before.is_none() && is_full {
                 if self.left_out == 0 {
                     logging::error!(
                         topic,
                         max = ALERTS_MAX,
+                        bytes = self.alert_bytes,
                         "there are too many alerts; no more are told"
                     );
                 }
                 self.left_out += 1;
                 continue;
             }
-            if self.alerts.len() < ALERTS_MAX {
+            if !is_full {
                 // Those that were left out are written again within the hour.
                 self.left_out = 0;
             }
@@ -367,6 +382,7 @@ impl State {
                 _ => now_ms,
             };
             self.report_missing(&change);
+            self.shorten_if_crowded(&mut change);
             let alert = Alert {
                 topic: topic.to_owned(),
                 topic_id,
@@ -375,6 +391,21 @@ impl State {
             };
             let is_kept = self.is_kept(id, &alert, now_ms);
             self.write(Record::Alert(id, is_kept.then_some(alert)), step);
+        }
+    }
+
+    fn shorten_if_crowded(&mut self, change: &mut Change) {
+        let is_crowded = self.alert_bytes + footprint::bytes(change) > DETAILED_BYTES_MAX;
+        if is_crowded {
+            footprint::shorten(change);
+        }
+        if is_crowded && !std::mem::replace(&mut self.has_shortened, true) {
+            logging::warn!(
+                alert = change.alert,
+                bytes_max = DETAILED_BYTES_MAX,
+                "alerts take too much memory, so some lose their values and annotations; shorten \
+                 the annotations, or alert on fewer groups"
+            );
         }
     }
 

@@ -585,6 +585,30 @@ fn there_is_a_bound_on_alerts() {
     assert_eq!(world.state.left_out, 3);
 }
 
+#[test]
+fn large_alerts_lose_their_details_and_are_still_told() {
+    let mut world = World::with(Policy::default());
+    let changes = (0..ALERTS_MAX).map(|number| {
+        let mut large = change(&format!("shop-{number}"), Firing);
+        large.values["orders"] = vec!["x".repeat(1_000); 20].into();
+        large
+    });
+    world.step(Event::Read {
+        topic: "alerts".to_owned(),
+        place: PLACE,
+        next_offset: 1,
+        changes: changes.collect(),
+    });
+    world.pass(MINUTE);
+    assert_eq!(world.known["ops"].len(), ALERTS_MAX);
+    let kept = world.state.alerts.values();
+    let bytes: usize = kept.map(|alert| footprint::bytes(&alert.change)).sum();
+    assert!(bytes < 2 * DETAILED_BYTES_MAX, "{bytes}");
+    world.step(Event::Topics(BTreeSet::new()));
+    world.pass(HOUR);
+    assert_eq!(world.state.alert_bytes, 0);
+}
+
 #[derive(Debug, Clone)]
 enum Happening {
     Change(usize, AlertState),
