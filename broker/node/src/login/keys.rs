@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::{Request, Uri};
-use streamgauge_config::security::TokenConfig;
+use streamgauge_config::security::{Stores, TokenConfig};
 use streamgauge_process::clock;
 use streamgauge_process::logging;
 use streamgauge_security::token::{Expected, KeySet, TokenError, Verified};
@@ -100,14 +100,24 @@ impl TokenKeys {
 }
 
 fn client(config: &TokenConfig) -> Result<Client, String> {
-    let trust = match (&config.stores.trusted, &config.stores.keys) {
-        (None, None) => Trust::System,
-        _ => Trust::of(&config.stores)
-            .map_err(|reason| format!("the ssl options of sasl.jaas.config: {reason}"))?,
-    };
+    let trust = trust(&config.stores);
     let proxy = Proxy::at(config.proxy_url.as_ref());
     let proxy = proxy.map_err(|reason| format!("streamgauge.jwks.proxy.url: {reason}"))?;
     Ok(Client { trust, proxy })
+}
+
+/// Earlier releases ignored these options, so a store that cannot be read does not stop the broker.
+fn trust(stores: &Stores) -> Trust {
+    if stores.trusted.is_none() && stores.keys.is_none() {
+        return Trust::System;
+    }
+    Trust::of(stores).unwrap_or_else(|reason| {
+        logging::warn!(
+            %reason,
+            "the ssl options of sasl.jaas.config are ignored, and the system's CA certificates are used"
+        );
+        Trust::System
+    })
 }
 
 /// Fetches the keys until nobody needs them. While that fails, the last ones stay in use.
@@ -152,4 +162,19 @@ async fn fetch(
         return Err(format!("the server has answered {}", response.status()).into());
     }
     Ok(KeySet::parse(&response.body(KEYS_BYTES_MAX).await?)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_trust_store_that_cannot_be_read_leaves_the_systems_in_use() {
+        let missing =
+            |name: &str| (name == "ssl.truststore.location").then(|| "/no.jks".to_owned());
+        assert!(matches!(
+            trust(&Stores::from_settings(missing)),
+            Trust::System
+        ));
+    }
 }
