@@ -535,7 +535,7 @@ impl<'a> Running<'a> {
             .map_err(combine_error)
     }
 
-    /// Has the combiner take records of a partition. Returns false if it has stopped before the end.
+    /// Adds records of a partition to the combiner. Returns false if it stopped before the end.
     fn add(
         &mut self,
         partition: i32,

@@ -3,7 +3,7 @@
 //! **Between batches.** A batch with rows is not applied while the state is past a limit. Past the
 //! broker's limit, there is an exception for a batch that ends a window, because that frees state.
 //!
-//! **Within a batch.** Joins and patterns can multiply the rows of a batch without bound. So a batch
+//! **Within a batch.** Joins and patterns can multiply a batch's rows without bound. So a batch
 //! has a ceiling, a little above the limit, and is interrupted when the state passes it. The limits
 //! decide only when the work is done and never what it gives, so a replay may have other ones.
 

@@ -603,7 +603,7 @@ fn text_of(expr: &Expr) -> Result<&str, String> {
     }
 }
 
-/// What follows `LIKE`, with both texts passed through `spell`.
+/// The pattern and escape of a `LIKE`, with both texts passed through `spell`.
 fn like_pattern(
     pattern: &Expr,
     escape: Option<&Expr>,

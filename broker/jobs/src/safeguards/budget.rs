@@ -1,6 +1,6 @@
 //! The memory budget that all jobs of a broker share.
 //!
-//! A job that waits keeps its state. So the other jobs cannot use the same limit as the largest one,
+//! A job that waits keeps its state. So other jobs cannot have the same limit as the largest one,
 //! or they would all wait with it:
 //!
 //! - The largest job may use what the others leave of the budget.

@@ -1,7 +1,7 @@
 //! Detects a job that crashes its broker again and again.
 //!
 //! Each task says at which offset it is working. Those that stay at one offset for a while are
-//! written to a file, which a clean shutdown removes. So after a crash, the file names the jobs that
+//! written to a file, which a clean shutdown removes. After a crash, the file names the jobs that
 //! were at work. A busy job is at work during any crash, so a crash counts as a repetition only if
 //! the job had not come further than at the crashes before.
 //!

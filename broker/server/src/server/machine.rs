@@ -27,7 +27,7 @@ fn physical_bytes() -> Option<u64> {
         .checked_mul(u64::try_from(page_bytes).ok()?)
 }
 
-/// The lowest limit of the process's control group and its ancestors, in version 1 or 2. `groups` is
+/// The lowest limit of the process's cgroup and its ancestors, in version 1 or 2. `groups` is
 /// the text of `/proc/self/cgroup`. A container may have its own group mounted as the root.
 fn cgroup_limit(groups: &str, mount: &Path) -> Option<u64> {
     let files = groups.lines().filter_map(|line| {

@@ -12,7 +12,7 @@ use crate::types::regexp::RegexBudget;
 use crate::types::value::Value;
 
 thread_local! {
-    /// That of the declaration being compiled. Its expressions have no other state in common.
+    /// The budget of the declaration being compiled. Its expressions share no other state.
     static REGEX_BUDGET: Cell<Option<RegexBudget>> = const { Cell::new(None) };
 }
 
