@@ -215,6 +215,51 @@ fn two_sources_read_in_alignment_lose_nothing_that_is_within_the_bound() {
     assert_eq!(world.late(), BTreeSet::new());
 }
 
+/// The runtime sends a batch before the one before it is acknowledged. That one may be lost.
+#[test]
+fn the_batch_after_a_lost_one_makes_none_of_its_records_late() {
+    for was_idle in [false, true] {
+        let job = TextJob {
+            idle_timeout_ms: was_idle.then_some(500),
+            ..TextJob::new(10, 0)
+        };
+        let batches = |batches: &[&[&str]]| -> SourceLog {
+            let batch = |values: &&[&str]| values.iter().map(|it| it.to_string()).collect();
+            batches.iter().map(batch).collect()
+        };
+        let sources = vec![
+            batches(&[&["5,a,1"], &["15,a,1", "45,a,1"]]),
+            match was_idle {
+                true => batches(&[&["5,b,1"], &["45,b,1"]]),
+                // The last record is late, and names the watermark at which it arrived.
+                false => batches(&[&["5,b,1"], &["45,b,1", "25,b,1"]]),
+            },
+        ];
+        let mut world = World::new(job, sources, 1);
+        let read = |world: &mut World, source| {
+            let batch = world.batch_at(source, world.combiner.next_offset(source as i32).unwrap());
+            let added = world.combiner.add_batch(source as i32, &batch.unwrap(), 0);
+            assert!(added.unwrap().complete);
+        };
+        read(&mut world, 0);
+        read(&mut world, 1);
+        if was_idle {
+            world.combiner.caught_up(0, 60_000).unwrap();
+            world.combiner.caught_up(1, 60_000).unwrap();
+        }
+        world.step(&Step::Flush { appended: 1 });
+        read(&mut world, 0);
+        assert_eq!(world.combiner.flush(60_000).len(), 1, "the lost batch");
+        read(&mut world, 1);
+        world.step(&Step::Flush { appended: 1 });
+        world.step(&Step::Merge { internal: 0 });
+        world.start_combiner();
+        world.finish();
+        assert!(!world.late().contains(&(0, 1)), "was idle: {was_idle}");
+        world.check_against_recomputation();
+    }
+}
+
 /// A backlog lies in one of four partitions, and nothing new arrives. All partitions fall idle in
 /// the same tick, so merge sees none of them active.
 #[test]

@@ -40,6 +40,7 @@ impl<J: Job> Combiner<J> {
                     .is_none_or(|early| now_ms.saturating_sub(early) >= interval_ms),
             };
         let mut covers = Vec::new();
+        let mut has_news = false;
         for (partition, source) in &self.sources {
             let Some(sent) = internal.sent.get(partition) else {
                 continue;
@@ -51,12 +52,18 @@ impl<J: Job> Combiner<J> {
                 || watermark > sent.state.watermark
                 || state.idle != sent.state.idle
                 || source.leader_epoch != sent.leader_epoch;
-            let is_covered = match source.next_offset < sent.to_offset {
+            let is_behind = source.next_offset < sent.to_offset;
+            let is_needed = match is_behind {
                 // Merge has more than was read here. It must still wait for what comes after that.
                 true => sent.state.idle && !state.idle,
                 false => news || report_to.is_some() || is_early_due,
             };
-            if !is_covered {
+            has_news |= is_needed;
+            // Unchanged covers are repeated, because an earlier batch may be lost or refused.
+            // Without them merge would take this one, and close windows that lack those records.
+            let is_repeated =
+                !internal.unreported.contains(partition) && !(is_behind && state.idle);
+            if !is_needed && !is_repeated {
                 continue;
             }
             covers.push(Cover {
@@ -69,7 +76,7 @@ impl<J: Job> Combiner<J> {
                 initial: internal.unreported.contains(partition),
             });
         }
-        if covers.is_empty() {
+        if !has_news {
             assert!(
                 !internal.has_data,
                 "rows for internal partition {index} without a cover of their records"

@@ -93,7 +93,7 @@ fn merge_waits_for_idle_partitions_until_their_grace_period_is_over() {
     assert_eq!(watermark_at(&mut combiner, WAKE_MS + 1_000), 899);
     assert_eq!(
         covers(&mut combiner, WAKE_MS + 1_000),
-        ["1: 0..0 @ 49 idle", "2: 0..0 @ 49 idle"]
+        ["0: 3..3 @ 899", "1: 0..0 @ 49 idle", "2: 0..0 @ 49 idle"]
     );
     assert_eq!(covers(&mut combiner, WAKE_MS + 5_000), [""; 0]);
 }

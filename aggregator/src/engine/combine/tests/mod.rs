@@ -230,7 +230,7 @@ fn an_idle_partition_is_logged_and_no_longer_holds_the_watermark_back() {
     assert_eq!(combiner.watermark(), 49, "it does not go back");
     assert_eq!(
         describe(&combiner.flush(FIRST_FLUSH_MS)),
-        ["1: 0..1 @ 19", "late 0 at 49"]
+        ["0: 1..1 @ 49", "1: 0..1 @ 19", "late 0 at 49"]
     );
 }
 
