@@ -239,6 +239,10 @@ fn all_patterns_of_a_silence_share_a_limit() {
         "a=~a{25000} ".repeat(20)
     );
     assert_refused(on(&broker, &line, ""), "8 MiB together");
+    let long = format!("alert silence add a=~{} --for 1h", r"\pL".repeat(11_000));
+    assert_refused(on(&broker, &long, ""), "32768 bytes");
+    let many = format!("alert silence add {}--for 1h", "a=b ".repeat(101));
+    assert_refused(on(&broker, &many, ""), "100 matchers");
 }
 
 #[test]

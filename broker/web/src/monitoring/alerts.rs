@@ -27,6 +27,9 @@ const HISTORY_MS_DEFAULT: i64 = 6 * HOUR_MS;
 const HOUR_MS: i64 = 3_600_000;
 /// The longest silence.
 const SILENCE_MS_MAX: i64 = 366 * 24 * HOUR_MS;
+const MATCHERS_MAX: usize = 100;
+/// A regular expression is expanded to 2,000 times its length before its compiled size is known.
+const MATCHERS_BYTES_MAX: usize = 32 << 10;
 const COMMENT_BYTES_MAX: usize = 4_096;
 /// A test may take as long as the receiver does, twice.
 const TEST_TIME_MAX: Duration = Duration::from_secs(65);
@@ -154,6 +157,14 @@ impl NewSilence {
             Some(text) => Ok(text.to_owned()),
             None => Err(format!("{value} is no text")),
         };
+        let count = new.matchers.as_array().map(Vec::len);
+        let count = count.or(new.matchers.as_object().map(|labels| labels.len()));
+        if count > Some(MATCHERS_MAX) || new.matchers.to_string().len() > MATCHERS_BYTES_MAX {
+            return Err(format!(
+                "has more than {MATCHERS_MAX} matchers, or they are longer than \
+                 {MATCHERS_BYTES_MAX} bytes together; split it into several silences"
+            ));
+        }
         let mut regexes = RegexBudget::for_request();
         let matchers: Result<Vec<Matcher>, String> = match &new.matchers {
             Value::Object(labels) => labels
