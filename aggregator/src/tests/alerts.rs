@@ -8,6 +8,7 @@ use serde_json::Value as Json;
 use streamgauge_protocol::batch::BatchBuilder;
 
 use crate::compiled::plan::Plan;
+use crate::engine::version::Scope;
 use crate::tests::world::{SourceLog, Step, World, step};
 use crate::types::timestamp::timestamp_text;
 use crate::validation::check::{SourceTopic, compile_over};
@@ -84,6 +85,48 @@ fn batch(base_offset: i64, records: &[&str]) -> Bytes {
         builder.push(start_ms + MINUTE_MS - 1, Some(key.as_bytes()), value, &[]);
     }
     builder.build().unwrap()
+}
+
+#[test]
+fn the_alerts_of_a_removed_rule_are_resolved_in_portions() {
+    let plan = |rules: &str| {
+        let text = format!("topic: alerts\nfrom: {{ topic: results }}\nrules: [{rules}]");
+        compile_over("alerts", &text, |_| SourceTopic::Derived(SOURCE.to_owned())).unwrap()
+    };
+    let summary = "x".repeat(4_000);
+    let rule = format!("{{ alert: A, expr: orders > 0, annotations: {{ summary: {summary} }} }}");
+    for job_ends in [false, true] {
+        let results = (0..3_000).map(|shop| result(&shop.to_string(), 0, Some(1), 0));
+        let log = vec![results.collect()];
+        let mut world = World::over(plan(&rule), vec![log], 1, batch);
+        world.step(&Step::Read {
+            picked: true,
+            source: 0,
+        });
+        world
+            .combiner
+            .advance_watermark(0, BEGIN_MS + MINUTE_MS - 1)
+            .unwrap();
+        world.step(&Step::Flush { appended: 1 });
+        world.step(&Step::Merge { internal: 0 });
+        assert_eq!(world.internals[0].results.len(), 3_000);
+        let merger = &mut world.internals[0].merger;
+        let mut portions = vec![match job_ends {
+            true => merger.end_alerts(),
+            false => merger.change_rules(plan("{ alert: B, expr: orders > 9 }").into()),
+        }];
+        // The runtime sets the scope of the fence right away.
+        merger.set_scope(Scope {
+            times: 0..0,
+            ..Scope::default()
+        });
+        while !merger.is_done() {
+            portions.push(merger.go_on().unwrap());
+        }
+        let counts = portions.iter().map(|outputs| outputs.results.len());
+        assert_eq!(counts.sum::<usize>(), 3_000);
+        assert!(portions.iter().all(|outputs| outputs.bytes < 9 << 20));
+    }
 }
 
 /// The results of some groups in a partition of their own: those of each minute, then revised ones

@@ -5,6 +5,8 @@ mod job;
 mod random;
 
 use streamgauge_aggregator::check::compile;
+use streamgauge_aggregator::trial::Trial;
+use streamgauge_protocol::batch::{BatchBuilder, Header};
 
 use job::{Case, Outcome};
 
@@ -180,6 +182,87 @@ fn what_small_records_grow_into_is_counted() {
             "{outcome:?}"
         );
     }
+}
+
+#[test]
+fn the_running_totals_of_hopping_windows_do_not_multiply_the_state() {
+    let job = |aggregate: &str| {
+        format!(
+            "from: {{ topic: s }}\nwindow: {{ hopping: 5m, every: 1s }}\nhaving: c = 0\n\
+             aggregate: {{ c: count(*), m: {aggregate} }}"
+        )
+    };
+    let record = |second: i64, text: String| (second * 1_000, format!(r#"{{"s":"{text}"}}"#));
+    let one_large = (0..700).map(|second| match second {
+        250 => record(second, "z".repeat(900_000)),
+        _ => record(second, "a".to_owned()),
+    });
+    let outcome = run(&job("max(s)"), one_large);
+    assert!(!outcome.is_at_limit, "{outcome:?}");
+    assert!(outcome.peak_bytes <= PEAK_BYTES_MAX, "{outcome:?}");
+    let distinct = (0..400).map(|second| record(second, format!("{second:04000}")));
+    let outcome = run(&job("count(distinct s)"), distinct);
+    assert!(!outcome.is_at_limit, "{outcome:?}");
+    assert!(outcome.state_bytes <= 8 * MIB, "{outcome:?}");
+}
+
+#[test]
+fn long_column_names_do_not_multiply_the_groups() {
+    let name = "g".repeat(1_000);
+    let groups = repeated(10, |at| format!("{name}{at}: n"));
+    let declaration = format!(
+        "from: {{ topic: s }}\ngroup_by: {{ {groups} }}\nwindow: {{ tumbling: 1m }}\n\
+         aggregate: {{ c: count(*) }}\nhaving: c = 0"
+    );
+    let outcome = run(&declaration, texts(10_000, 0));
+    assert!(!outcome.is_at_limit, "{outcome:?}");
+    assert!(outcome.peak_bytes <= PEAK_BYTES_MAX, "{outcome:?}");
+}
+
+#[test]
+fn a_record_with_millions_of_values_is_not_indexed() {
+    let items = format!(r#"{{"a.b":1,"items":[{}0]}}"#, "0,".repeat(3_000_000));
+    for job in [
+        "from: { topic: s, unnest: items }\nselect: [items]",
+        "from: { topic: s }\nselect: { b: a.b, c: 'items[2]' }",
+        "from: { topic: s, format: connect_json }\nselect: [n]",
+    ] {
+        let outcome = run(job, [(0, items.clone())]);
+        let said = format!("{job}: {outcome:?}");
+        assert!(outcome.unreadable.concat().contains("1,048,576"), "{said}");
+        assert!(outcome.peak_bytes <= PEAK_BYTES_MAX, "{said}");
+    }
+    for (job, results) in [
+        ("from: { topic: s }\nwhere: cardinality(items) = 3000001", 1),
+        (
+            "from: { topic: s, format: text }\nwhere: json_value(value, '$.items[2]') = '1'",
+            0,
+        ),
+    ] {
+        let outcome = run(&format!("{job}\nselect: {{ n: 1 }}"), [(0, items.clone())]);
+        assert_eq!(outcome.results, results, "{job}: {outcome:?}");
+        assert!(outcome.peak_bytes <= PEAK_BYTES_MAX, "{job}: {outcome:?}");
+    }
+}
+
+#[test]
+fn empty_headers_count_towards_the_size_of_a_record() {
+    let header = Header {
+        key: "",
+        value: None,
+    };
+    let mut batch = BatchBuilder::new();
+    batch.push(0, None, Some(b"{}"), &vec![header; 2_000_000]);
+    let batch = batch.build().unwrap();
+    let text = "topic: t\nfrom: { topic: s }\ndead_letter: { topic: d }";
+    let mut trial = Trial::new(compile("t", text).unwrap(), &[0], 0);
+    let ((outputs, _), peak_bytes) = allocator::peak_of(|| {
+        trial.add(0, &batch).unwrap();
+        trial.end(0).unwrap();
+        trial.finish().unwrap()
+    });
+    assert_eq!((outputs.results.len(), outputs.dead_letters.len()), (0, 1));
+    assert!(peak_bytes <= PEAK_BYTES_MAX, "{peak_bytes}");
 }
 
 #[test]

@@ -180,7 +180,11 @@ impl<'a> Running<'a> {
         let mut settings = task.job.cluster.changes();
         settings.mark_changed();
         Ok(Running {
-            activity: task.job.cluster.crash_detector().activity(&task.plan.topic),
+            activity: task
+                .job
+                .cluster
+                .crash_detector()
+                .activity(&task.plan.topic, task.spec.first_producer_id),
             result_bytes_max: None,
             settings,
             delegation: Delegation::new(task.job.clone(), Arc::clone(&task.spec)),

@@ -24,7 +24,7 @@ use crate::formats::format::Format;
 use crate::formats::source::Source;
 use crate::query::event_time::EventTime;
 use crate::query::expression::Expression;
-use crate::types::bounds::check_row;
+use crate::types::bounds::{HEADER_BYTES, check_row};
 use crate::types::codec::{CodecError, Reader, put_bytes, put_optional_bytes};
 use crate::types::value::Value;
 
@@ -222,7 +222,7 @@ impl Flow {
                 put_bytes(out, value);
                 for header in record.headers {
                     let header = header.map_err(|_| "the headers are damaged")?;
-                    bytes += header.key.len() + header.value.map_or(0, <[u8]>::len);
+                    bytes += HEADER_BYTES + header.key.len() + header.value.map_or(0, <[u8]>::len);
                     check_row(bytes)?;
                     put_bytes(out, header.key.as_bytes());
                     put_optional_bytes(out, header.value);

@@ -2,6 +2,7 @@
 //!
 //! **Between batches.** A batch with rows is not applied while the state is past a limit. Past the
 //! broker's limit, there is an exception for a batch that ends a window, because that frees state.
+//! The exception ends a quarter above the task's share of the broker's memory.
 //!
 //! **Within a batch.** Joins and patterns can multiply a batch's rows without bound. So a batch
 //! has a ceiling, a little above the limit, and is interrupted when the state passes it. The limits
@@ -27,6 +28,15 @@ const EXCESS: Amount = Amount {
 /// After this much growth, the caller gets the chance to lower the limit.
 const PORTION_BYTES: usize = 8 << 20;
 
+/// A snapshot encodes a group or a key as a whole. Up to this size, its copies are not counted.
+const SMALL_BYTES_MAX: usize = 8 << 20;
+
+/// The memory to reserve for the snapshot of a group or a key of this size.
+#[inline]
+pub(super) fn reserve_for(bytes: usize) -> usize {
+    2 * bytes.saturating_sub(SMALL_BYTES_MAX)
+}
+
 /// An amount of state.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Amount {
@@ -45,6 +55,8 @@ impl Amount {
 pub(super) struct Budget {
     /// See [`Merger::set_limits`].
     declared: Limits,
+    /// See [`Merger::set_memory_bytes_max`].
+    memory_bytes_max: Option<usize>,
     /// See [`Merger::set_relieved`].
     is_relieved: bool,
     /// The size of the state once the rows of the last batch were added.
@@ -59,6 +71,29 @@ impl<J: Job> Merger<J> {
     /// Changes the bound from [`super::MergerConfig`].
     pub fn set_state_bytes_max(&mut self, bytes: usize) {
         self.config.state_bytes_max = bytes;
+    }
+
+    /// Sets the bound on [`Merger::memory_bytes`].
+    pub fn set_memory_bytes_max(&mut self, bytes: usize) {
+        self.budget.memory_bytes_max = Some(bytes);
+    }
+
+    /// The size of the state, and the reserve for snapshots of its large groups.
+    pub fn memory_bytes(&self) -> usize {
+        self.operator.size().bytes + self.operator.reserved_bytes()
+    }
+
+    /// The size that the state may have by the broker's limits.
+    fn state_bytes_max(&self) -> usize {
+        let memory = self.budget.memory_bytes_max.unwrap_or(usize::MAX);
+        let available = memory.saturating_sub(self.operator.reserved_bytes());
+        available.min(self.config.state_bytes_max)
+    }
+
+    /// False if the state must not grow, even if a window is about to end.
+    fn has_memory_for_relief(&self) -> bool {
+        let bytes_max = self.budget.memory_bytes_max;
+        bytes_max.is_none_or(|bytes| self.memory_bytes() <= bytes.saturating_add(bytes / 4))
     }
 
     /// Sets the limits of the job's declaration. Past one of them, no batch with rows is applied,
@@ -125,7 +160,7 @@ impl<J: Job> Merger<J> {
         let bytes_max = declared
             .state_bytes
             .unwrap_or(usize::MAX)
-            .min(self.config.state_bytes_max);
+            .min(self.state_bytes_max());
         let groups_max = declared.groups.unwrap_or(usize::MAX);
         let ceiling = Amount {
             bytes: bytes_max.max(start.bytes).saturating_add(excess.bytes),
@@ -152,7 +187,7 @@ impl<J: Job> Merger<J> {
 
     /// True if so much ends that the state may be too large for a moment.
     fn relieves_state(&self, watermark_after: i64) -> bool {
-        let state_bytes_max = self.config.state_bytes_max;
+        let state_bytes_max = self.state_bytes_max();
         // Where windows overlap, nearly every batch ends one, and that frees little. Flows drop
         // their records just as slowly.
         let bytes_max = match self.job.windows().has_overlaps() || self.job.sends_events() {
@@ -161,6 +196,7 @@ impl<J: Job> Merger<J> {
         };
         let size = self.operator.size();
         size.bytes <= bytes_max
+            && self.has_memory_for_relief()
             && size.exceeded(self.budget.declared).is_none()
             && self.frees_state(watermark_after)
     }
@@ -172,7 +208,8 @@ impl<J: Job> Merger<J> {
         watermark_after: i64,
     ) -> Result<(), MergeError> {
         let size = self.operator.size();
-        let fits = (self.budget.is_relieved || size.bytes <= self.config.state_bytes_max)
+        let is_relieved = self.budget.is_relieved && self.has_memory_for_relief();
+        let fits = (is_relieved || size.bytes <= self.state_bytes_max())
             && size.exceeded(self.budget.declared).is_none();
         if fits || !has_rows || self.relieves_state(watermark_after) {
             return Ok(());

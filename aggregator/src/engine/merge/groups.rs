@@ -17,6 +17,7 @@ use std::hint::black_box;
 use foldhash::fast::RandomState;
 use smallvec::SmallVec;
 
+use super::budget::reserve_for;
 use super::group::{GroupWindows, Shared};
 use super::index::{Hash, Index};
 use super::packed::{ALLOCATION_BYTES, Packed};
@@ -65,6 +66,7 @@ pub(super) struct Groups<G> {
     /// Memory for packing.
     state: Vec<u8>,
     bytes: usize,
+    reserved_bytes: usize,
 }
 
 #[derive(Debug)]
@@ -93,6 +95,7 @@ impl<G: GroupWindows> Groups<G> {
             packs,
             loaded: G::new(),
             state: Vec::new(),
+            reserved_bytes: 0,
             bytes: 0,
         }
     }
@@ -104,6 +107,10 @@ impl<G: GroupWindows> Groups<G> {
     /// Approximate memory of all groups.
     pub fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    pub fn reserved_bytes(&self) -> usize {
+        self.reserved_bytes
     }
 
     pub fn find(&self, name: &[u8]) -> Option<GroupId> {
@@ -221,6 +228,7 @@ impl<G: GroupWindows> Groups<G> {
             return;
         };
         let before = slot.bytes();
+        self.reserved_bytes -= slot.reserved_bytes();
         match slot {
             Slot::Packed(packed) if self.packs && is_small(&self.loaded) => {
                 pack(&self.loaded, rules, &mut self.state);
@@ -237,6 +245,7 @@ impl<G: GroupWindows> Groups<G> {
             Slot::Loose(loose) => loose.bytes = loose.group.bytes(),
         }
         self.bytes = (self.bytes + slot.bytes()).saturating_sub(before);
+        self.reserved_bytes += slot.reserved_bytes();
     }
 
     /// Adds the group that [`Groups::load_new`] has begun. There must be none of this name.
@@ -284,6 +293,7 @@ impl<G: GroupWindows> Groups<G> {
     #[inline]
     fn insert_slot(&mut self, hash: Hash, slot: Slot<G>) -> GroupId {
         self.bytes += slot.bytes();
+        self.reserved_bytes += slot.reserved_bytes();
         let id = self.slots.insert(slot);
         self.table.insert(hash, id);
         id
@@ -301,6 +311,7 @@ impl<G: GroupWindows> Groups<G> {
                     continue;
                 };
                 self.bytes = self.bytes.saturating_sub(slot.bytes());
+                self.reserved_bytes -= slot.reserved_bytes();
                 removed(id, slot.name());
                 if !lists_anew {
                     listed.push((self.hash(slot.name()), id));
@@ -326,6 +337,14 @@ impl<G> Slot<G> {
         match self {
             Slot::Packed(packed) => packed.split().0,
             Slot::Loose(loose) => &loose.name,
+        }
+    }
+
+    #[inline]
+    fn reserved_bytes(&self) -> usize {
+        match self {
+            Slot::Packed(_) => 0,
+            Slot::Loose(loose) => reserve_for(loose.bytes),
         }
     }
 

@@ -74,7 +74,7 @@ use thiserror::Error;
 use super::combine::SourceCover;
 use super::snapshot::SnapshotWriter;
 use super::version::Scope;
-use crate::compiled::alert::Usual;
+use crate::compiled::alert::{Rules, Usual};
 use crate::compiled::job::Job;
 use crate::types::codec::CodecError;
 use crate::types::levels::LevelError;
@@ -560,29 +560,35 @@ impl<J: Job> Merger<J> {
 
     /// Restricts the outputs from here on. Snapshots do not have the scope.
     pub fn set_scope(&mut self, scope: Scope) {
-        self.scope = scope;
-    }
-
-    /// Ends all alerts, because the job ends.
-    pub fn end_alerts(&mut self) -> Outputs {
-        let mut outputs = Outputs::default();
-        if let Some(rules) = self.job.rules() {
-            let none = Arc::new(rules.without_rules());
-            let (operator, mut results) = self.reporting(&mut outputs);
-            operator.change_rules(&none, &mut results);
+        match self.is_done() {
+            true => self.scope = scope,
+            false => self.steps.push_back(Step::Scope(Box::new(scope))),
         }
-        outputs
     }
 
-    /// Goes on under other alert rules. Alerts whose rules are gone end.
+    /// Ends all alerts, because the job ends. Unless [`Merger::is_done`], there are more outputs.
+    pub fn end_alerts(&mut self) -> Outputs {
+        let none = self.job.rules().map(|rules| rules.without_rules());
+        none.map_or_else(Outputs::default, |none| self.take_rules(&Arc::new(none)))
+    }
+
+    /// Goes on under other alert rules. Alerts whose rules are gone end. Unless
+    /// [`Merger::is_done`], there are more outputs.
     pub fn change_rules(&mut self, job: Arc<J>) -> Outputs {
         assert!(self.is_done(), "the batch before has outputs left");
-        let mut outputs = Outputs::default();
-        if let Some(rules) = job.rules() {
-            let (operator, mut results) = self.reporting(&mut outputs);
-            operator.change_rules(rules, &mut results);
-        }
+        let outputs = job.rules().map(|rules| self.take_rules(rules));
         self.job = job;
+        outputs.unwrap_or_default()
+    }
+
+    fn take_rules(&mut self, rules: &Arc<Rules>) -> Outputs {
+        let mut outputs = Outputs::default();
+        let (operator, mut results) = self.reporting(&mut outputs);
+        operator.change_rules(rules, &mut results);
+        if !operator.finish_rules(&mut results) {
+            self.begin_steps(self.operator.size(), Amount::default());
+            self.steps.push_back(Step::Rules);
+        }
         outputs
     }
 

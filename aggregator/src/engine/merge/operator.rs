@@ -63,13 +63,23 @@ pub trait Operator: Debug + Send {
 
     fn size(&self) -> StateSize;
 
+    /// The memory that a snapshot needs beside the state, because of large groups.
+    fn reserved_bytes(&self) -> usize {
+        0
+    }
+
     /// See [`crate::compiled::alert::Judge::usual_at`]. `None` for groups that are not known.
     fn usual_at(&self, _group: &[u8], _alert: &str, _starts_ms: &[i64]) -> Option<Vec<Usual>> {
         None
     }
 
-    /// Takes other alert rules, if this operator judges any.
+    /// Takes other alert rules, if this operator judges any. [`Operator::finish_rules`] is next.
     fn change_rules(&mut self, _rules: &Arc<Rules>, _reporter: &mut dyn Reporter) {}
+
+    /// Goes on with a change of the rules. Returns false if the reporter was full before the end.
+    fn finish_rules(&mut self, _reporter: &mut dyn Reporter) -> bool {
+        true
+    }
 
     /// Begins to save the state as it is now. A snapshot before must be complete, unless this one
     /// has everything.

@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 use super::operator::{Added, Due};
 use super::{LateRecord, MergeError, Merger, Outputs};
 use crate::compiled::job::Job;
+use crate::engine::version::Scope;
 use crate::types::codec::CodecError;
 use crate::windowing::accumulator::Position;
 use crate::windowing::partial::{Event, LateCandidate, RowBytes, RowTime, SourceRecord, Straggler};
@@ -21,6 +22,9 @@ pub(crate) enum Step {
     /// Raises the watermark, and reports what is then over.
     Advance(i64),
     Report(Due),
+    /// The rest of a change of the alert rules.
+    Rules,
+    Scope(Box<Scope>),
     Row(Row),
     /// An event that is stored once for each of its windows.
     Event(Position, Box<[u8]>),
@@ -72,7 +76,9 @@ impl Step {
                 row.group.len() + row.accumulators.len()
             }
             Step::Straggler(straggler) => straggler.payload.len(),
-            Step::Advance(_) | Step::Report(_) | Step::Event(..) => 0,
+            Step::Advance(_) | Step::Report(_) | Step::Rules | Step::Scope(_) | Step::Event(..) => {
+                0
+            }
         };
         512 + 2 * encoded
     }
@@ -124,6 +130,17 @@ impl<J: Job> Merger<J> {
                         self.steps.push_front(Step::Report(due));
                         return Ok(());
                     }
+                    Ok(())
+                }
+                Step::Rules => {
+                    let (operator, mut results) = self.reporting(outputs);
+                    if !operator.finish_rules(&mut results) {
+                        self.steps.push_front(Step::Rules);
+                    }
+                    Ok(())
+                }
+                Step::Scope(scope) => {
+                    self.scope = *scope;
                     Ok(())
                 }
                 Step::Row(row) => self.add_rows(&[row.bytes()]),

@@ -11,6 +11,7 @@ use std::hash::BuildHasher;
 use foldhash::fast::RandomState;
 use hashbrown::HashTable;
 
+use crate::engine::merge::budget::reserve_for;
 use crate::engine::merge::groups::GroupId;
 use crate::engine::merge::operator::{Extent, StateSize};
 use crate::engine::merge::unsaved::{Next, Unsaved};
@@ -60,6 +61,7 @@ pub(super) struct Store<C> {
     expiries: TimerQueue,
     next_serial: u64,
     bytes: usize,
+    reserved_bytes: usize,
     unsaved: Unsaved,
 }
 
@@ -75,6 +77,7 @@ pub(super) trait AnyStore<Context> {
     fn deadline(&self) -> Option<i64>;
     fn expiry(&self) -> Option<i64>;
     fn size(&self) -> StateSize;
+    fn reserved_bytes(&self) -> usize;
     fn early_bytes(&self) -> usize;
     fn begin_save(&mut self, extent: Extent);
     /// The next items of the snapshot, without the number of the store.
@@ -145,6 +148,7 @@ impl<C: Cell> Store<C> {
             cell,
         };
         self.bytes += slot.bytes();
+        self.reserved_bytes += reserve_for(slot.bytes());
         self.slots[id.index()] = slot;
         self.next_serial = self.next_serial.max(serial + 1);
         let hash = |id: &GroupId| self.hasher.hash_one(&*self.slots[id.index()].key);
@@ -159,10 +163,12 @@ impl<C: Cell> Store<C> {
             self.unsaved.write_early(&slot.item());
         }
         let before = slot.cell.timers().unwrap_or_default();
-        self.bytes -= slot.bytes();
+        let bytes_before = slot.bytes();
         let outcome = change(&slot.key, &mut slot.cell);
         let after = slot.cell.timers();
-        self.bytes += after.map_or(0, |_| slot.bytes());
+        let bytes = after.map_or(0, |_| slot.bytes());
+        self.bytes = self.bytes - bytes_before + bytes;
+        self.reserved_bytes = self.reserved_bytes - reserve_for(bytes_before) + reserve_for(bytes);
         self.move_timers(id, before, after.unwrap_or_default());
         if after.is_none() {
             let Slot { key, .. } = std::mem::take(&mut self.slots[id.index()]);
@@ -223,6 +229,10 @@ impl<C: Cell> AnyStore<C::Context> for Store<C> {
             groups: self.table.len(),
             bytes: self.bytes,
         }
+    }
+
+    fn reserved_bytes(&self) -> usize {
+        self.reserved_bytes
     }
 
     fn early_bytes(&self) -> usize {

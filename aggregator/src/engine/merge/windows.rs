@@ -3,6 +3,7 @@
 //! A group knows its own windows ([`GroupWindows`]) and says which one it must report next. `due`
 //! lists the groups by that window. So a report costs as much as there is to report.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
@@ -23,6 +24,12 @@ use crate::windowing::accumulator::row::RowLayout;
 use crate::windowing::partial::RowBytes;
 use crate::windowing::window::Window;
 
+/// The memory for the keys of a window's groups, beside half the size of the state.
+const KEYS_BYTES_MIN: usize = 16 << 20;
+
+/// An item of a snapshot that is larger than this does not keep its memory.
+const ITEM_BYTES_KEPT: usize = 1 << 20;
+
 /// A window that is being reported, its groups, and how many of them are done.
 type Reporting = (Window, KeyedGroups, usize);
 
@@ -38,6 +45,8 @@ pub(super) struct Windows<G: GroupWindows> {
     idle: BTreeMap<i64, Vec<GroupId>>,
     /// Set while [`Operator::report`] is to go on.
     reporting: Option<Reporting>,
+    /// Set while the rules change: the new ones, all groups, and how many of them are done.
+    changing: Option<(G::Assigner, KeyedGroups, usize)>,
     /// The groups of `reporting` that are to be removed once the window is done.
     ended: Vec<GroupId>,
     /// Open windows up to this one have been reported in the current report.
@@ -67,6 +76,7 @@ impl<G: GroupWindows> Windows<G> {
             due: BTreeMap::new(),
             idle: BTreeMap::new(),
             reporting: None,
+            changing: None,
             ended: Vec::new(),
             open_reported: None,
             unsaved: Unsaved::default(),
@@ -166,17 +176,22 @@ impl<G: GroupWindows> Windows<G> {
         if self.unsaved.note_change(id) {
             self.encode_group(id);
             self.unsaved.write_early(&self.item);
+            self.clear_item();
         }
     }
 
     /// Makes an item of a snapshot: the group's name as bytes, then what the group saves. For a
     /// group that is gone, nothing follows the name.
     fn encode_group(&mut self, id: GroupId) {
-        self.item.clear();
         if let Some((name, group)) = self.groups.load(id, &self.shared) {
             put_bytes(&mut self.item, name);
             group.save(&mut StateWriter::save(&self.shared.layout, &mut self.item));
         }
+    }
+
+    fn clear_item(&mut self) {
+        self.item.clear();
+        self.item.shrink_to(ITEM_BYTES_KEPT);
     }
 
     fn remove(&mut self, id: GroupId) {
@@ -239,16 +254,33 @@ impl<G: GroupWindows> Windows<G> {
         reporter: &dyn Reporter,
     ) -> KeyedGroups {
         let name = |id: GroupId| self.groups.name(id).unwrap_or_default();
-        let mut keyed = KeyedGroups::with_capacity(ids.len());
-        for ids in ids.chunks(FETCHED_MAX) {
+        let fetched = ids.chunks(FETCHED_MAX).flat_map(|ids| {
             self.groups.fetch(ids.iter().copied());
-            for id in ids.iter().filter(|id| is_wanted(**id)) {
-                keyed.push(*id, |key| reporter.write_group_key(name(*id), key));
-            }
-        }
+            ids.iter().copied().filter(|id| is_wanted(*id))
+        });
         // A group is listed twice if an earlier window became due meanwhile.
-        keyed.sort(name);
-        keyed
+        KeyedGroups::new(
+            fetched,
+            ids.len(),
+            KEYS_BYTES_MIN + self.groups.bytes() / 2,
+            |id, key| reporter.write_group_key(name(id), key),
+            name,
+        )
+    }
+
+    /// The key of a group of [`KeyedGroups`], which may not have kept it.
+    #[inline]
+    fn key_of<'k>(
+        &self,
+        kept: Option<&'k str>,
+        id: GroupId,
+        reporter: &dyn Reporter,
+    ) -> Cow<'k, str> {
+        kept.map(Cow::Borrowed).unwrap_or_else(|| {
+            let mut key = String::new();
+            reporter.write_group_key(self.groups.name(id).unwrap_or_default(), &mut key);
+            Cow::Owned(key)
+        })
     }
 
     /// Reports a closed window by the [`Shortcut`], and so ends the group, if that is possible.
@@ -398,6 +430,7 @@ impl<G: GroupWindows> Operator for Windows<G> {
                     self.unsaved.fetch(next.clone());
                     self.groups.fetch(next);
                 }
+                let key = &*self.key_of(key, id, reporter);
                 let is_last = window.is_closed_at(late_at);
                 if !is_last
                     || self
@@ -447,8 +480,14 @@ impl<G: GroupWindows> Operator for Windows<G> {
         }
     }
 
+    fn reserved_bytes(&self) -> usize {
+        self.groups.reserved_bytes()
+    }
+
     fn usual_at(&self, group: &[u8], alert: &str, starts_ms: &[i64]) -> Option<Vec<Usual>> {
-        let group = self.groups.loose(self.groups.find(group)?)?;
+        // While the rules change, some groups have the old ones.
+        let id = self.groups.find(group).filter(|_| self.changing.is_none());
+        let group = self.groups.loose(id?)?;
         group.usual_at(&self.shared.assigner, alert, starts_ms)
     }
 
@@ -457,7 +496,20 @@ impl<G: GroupWindows> Operator for Windows<G> {
             return;
         };
         let groups = self.in_order(&self.groups.ids(), |_| true, reporter);
-        for (key, id) in groups.iter_from(0) {
+        self.changing = Some((later, groups, 0));
+    }
+
+    fn finish_rules(&mut self, reporter: &mut dyn Reporter) -> bool {
+        let Some((later, groups, done)) = self.changing.take() else {
+            return true;
+        };
+        let mut stopped_at = None;
+        for (done, (key, id)) in (done..).zip(groups.iter_from(done)) {
+            if reporter.is_full(0) {
+                stopped_at = Some(done);
+                break;
+            }
+            let key = &*self.key_of(key, id, reporter);
             self.note_change(id);
             let Some((name, group)) = self.groups.load(id, &self.shared) else {
                 continue;
@@ -473,10 +525,15 @@ impl<G: GroupWindows> Operator for Windows<G> {
             group.change_rules(&self.shared.assigner, &later, &mut reporter);
             self.groups.store(id, &self.shared);
         }
+        if let Some(done) = stopped_at {
+            self.changing = Some((later, groups, done));
+            return false;
+        }
         self.shared.assigner = later;
         for (_, id) in groups.iter_from(0) {
             self.schedule_anew(id);
         }
+        true
     }
 
     fn begin_save(&mut self, extent: Extent) {
@@ -493,6 +550,7 @@ impl<G: GroupWindows> Operator for Windows<G> {
                     self.groups.fetch(self.unsaved.upcoming(FETCHED_MAX));
                     self.encode_group(id);
                     put_bytes(out, &self.item);
+                    self.clear_item();
                 }
             }
         }

@@ -15,7 +15,7 @@ use base64::prelude::BASE64_STANDARD;
 use serde_json::Value as Json;
 
 use super::binary::{date, decimal, owned_text, time_of_day};
-use super::{DecodeError, Field, PathStep, Projection, children};
+use super::{DecodeError, Field, PathStep, Projection, check_listable, children};
 use crate::types::timestamp::timestamp_text;
 
 /// The most schemas that stay parsed, and the longest text of one. Others are parsed each time.
@@ -91,6 +91,7 @@ impl Reader {
 
     /// The shape and the text of the payload; `None` if the text is no envelope.
     fn open<'t>(&self, text: &'t str) -> Result<Option<(Arc<Shape>, &'t str)>, DecodeError> {
+        check_listable(text.as_bytes())?;
         if let Some(opened) = self.open_as_usual(text) {
             return Ok(Some(opened));
         }

@@ -70,6 +70,7 @@ impl<'a, 'p> Scanner<'a, 'p> {
         self.value(node.and_then(|node| self.nodes.get(node)), depth)
             .ok()?;
         if let Some(node) = node.filter(|_| self.needs_search) {
+            json_text::check_listable(self.source.bytes).ok()?;
             let place = Place::start(node, start..self.at, depth);
             search::complete(self.source, self.nodes, self.fields, place, None);
         }
@@ -97,6 +98,7 @@ impl<'a, 'p> Scanner<'a, 'p> {
             return Err(DecodeError::NotAnObject);
         }
         if self.needs_search {
+            json_text::check_listable(self.source.bytes)?;
             let (place, notes) = (Place::start(ROOT, value, 0), self.notes.take());
             search::complete(self.source, self.nodes, self.fields, place, notes);
         }
@@ -131,19 +133,25 @@ impl<'a, 'p> Scanner<'a, 'p> {
     }
 
     /// The members or elements of the value at `start`; a scalar has none.
-    pub(super) fn children_at(mut self, start: usize) -> Option<Vec<Child>> {
+    pub(super) fn children_at(self, start: usize) -> Option<Vec<Child>> {
+        let mut children = Vec::new();
+        self.each_child(start, |child| children.push(child))?;
+        Some(children)
+    }
+
+    pub(super) fn each_child(mut self, start: usize, mut take: impl FnMut(Child)) -> Option<()> {
         self.at = start;
         let end = match self.peek() {
             Some(b'{') => b'}',
             Some(b'[') => b']',
-            _ => return Some(Vec::new()),
+            _ => return Some(()),
         };
-        let mut children = Vec::new();
+        let mut is_first = true;
         loop {
             self.at += 1;
             self.skip_space();
-            if children.is_empty() && self.peek() == Some(end) {
-                return Some(children);
+            if std::mem::take(&mut is_first) && self.peek() == Some(end) {
+                return Some(());
             }
             let name = match end {
                 b'}' => self.member_name().ok()?.between_quotes,
@@ -152,10 +160,10 @@ impl<'a, 'p> Scanner<'a, 'p> {
             let start = self.at;
             self.value(None, 0).ok()?;
             let value = start..self.at;
-            children.push(Child { name, value });
+            take(Child { name, value });
             self.skip_space();
             if self.peek()? != b',' {
-                return (self.peek()? == end).then_some(children);
+                return (self.peek()? == end).then_some(());
             }
         }
     }

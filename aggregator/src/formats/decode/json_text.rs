@@ -15,6 +15,7 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
+use super::DecodeError;
 use super::json::Scanner;
 use crate::types::value::write_json_string;
 
@@ -71,6 +72,25 @@ pub(super) struct Child {
     /// The bytes between the quotes; empty for an element.
     pub name: Range<usize>,
     pub value: Range<usize>,
+}
+
+/// Fails if a text has too many values to list them. A list takes up to 30 times their size.
+pub(super) fn check_listable(text: &[u8]) -> Result<(), DecodeError> {
+    const COMMAS_MAX: usize = 1 << 20;
+    let commas = || text.iter().filter(|byte| **byte == b',').count();
+    match text.len() > COMMAS_MAX && commas() > COMMAS_MAX {
+        true => Err(DecodeError::Unfit(
+            "the value has more than 1,048,576 members and elements; send smaller records",
+        )),
+        false => Ok(()),
+    }
+}
+
+/// The number of [`children`].
+pub(crate) fn child_count(text: &str) -> Option<usize> {
+    let mut scanner = Scanner::skipping(Source::of_text(text));
+    let (start, mut count) = (scanner.skip_prefix(), 0);
+    scanner.each_child(start, |_| count += 1).map(|()| count)
 }
 
 /// The texts of the members of an object, each with its name as written, or those of the elements

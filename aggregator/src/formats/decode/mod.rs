@@ -45,7 +45,8 @@ use layouts::{Fields, Layouts, Notes};
 pub use binary::split_schema_id;
 pub(crate) use csv::CSV_HEADER_IN_ANOTHER_ORDER;
 pub use decoder::Decoder;
-pub(crate) use json_text::{children, compact, repaired};
+use json_text::check_listable;
+pub(crate) use json_text::{child_count, children, compact, repaired};
 pub use schemas::{Schemas, WriterSchema};
 pub(crate) use search::{Locator, text_at};
 

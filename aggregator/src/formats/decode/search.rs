@@ -10,7 +10,7 @@ use std::borrow::Cow;
 use std::ops::Range;
 
 use super::json::Scanner;
-use super::json_text::{Child, Source};
+use super::json_text::{Child, Source, check_listable};
 use super::layouts::Notes;
 use super::{Field, Node, PathStep, Projection, ROOT};
 use crate::types::value::Value;
@@ -81,8 +81,10 @@ impl Locator {
         Locator(projection.nodes)
     }
 
-    /// `None` if the text is malformed, or has no such path. The result keeps its faults.
+    /// `None` if the text is malformed or too large, or has no such path. The result keeps its
+    /// faults.
     pub fn find<'a>(&self, json: &'a str) -> Option<&'a str> {
+        check_listable(json.as_bytes()).ok()?;
         let source = Source::of_text(json);
         let whole = Scanner::skipping(source).whole(None).ok()?;
         let found = Search::run(source, &self.0, Place::start(ROOT, whole, 0));

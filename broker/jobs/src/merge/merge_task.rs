@@ -95,6 +95,8 @@ struct Running {
     is_interrupted: bool,
     share: Share,
     activity: Arc<Activity>,
+    /// Checkpoints are written between the portions of a batch.
+    checkpoint_activity: Arc<Activity>,
     /// Batches below this offset are applied even if the state is full, because the last of them
     /// ends a window.
     relief_at: i64,
@@ -167,7 +169,9 @@ impl Running {
         let now_ms = (task.clock)();
         let log = Arc::clone(&task.log);
         let checkpoints = Checkpoints::new(task.policy, log, found.chain.as_ref(), now_ms);
-        let activity = task.cluster.crash_detector().activity(&task.plan.topic);
+        let detector = task.cluster.crash_detector();
+        let [activity, checkpoint_activity] =
+            [(); 2].map(|()| detector.activity(&task.plan.topic, task.first_producer_id));
         let mut rules = None;
         let (mut merger, checkpoint) = match found.chain {
             Some(chain) => {
@@ -237,6 +241,7 @@ impl Running {
             is_interrupted: false,
             share: task.cluster.state_budget().join(&task.plan.topic),
             activity,
+            checkpoint_activity,
             relief_at: 0,
             rules,
             changing_rules: None,
@@ -262,7 +267,7 @@ impl Running {
             self.answer_requests();
             self.publish();
             let state_bytes = self.merger.state_size().bytes;
-            self.share.set(state_bytes);
+            self.share.set(self.merger.memory_bytes());
             if self.merger.is_done() && self.checkpoints.is_due(state_bytes, (self.task.clock)()) {
                 self.begin_checkpoint().await?;
             }
@@ -398,14 +403,15 @@ impl Running {
 
     /// Gives the merger the limits that the broker has now.
     fn update_limits(&mut self) -> BrokerLimits {
-        self.share.set(self.merger.state_size().bytes);
+        self.share.set(self.merger.memory_bytes());
         let of_all_jobs = self.task.cluster.memory_bytes_max();
         let limits = BrokerLimits {
             of_partition: self.task.cluster.state_bytes_max(),
             of_all_jobs,
             share: self.share.bytes_max(of_all_jobs),
         };
-        self.merger.set_state_bytes_max(limits.bytes_max());
+        self.merger.set_state_bytes_max(limits.of_partition);
+        self.merger.set_memory_bytes_max(limits.share);
         limits
     }
 
@@ -624,8 +630,11 @@ impl Running {
 
     /// Passes on as many chunks of the snapshot as the checkpoint can take now.
     fn write_chunks(&mut self) -> Result<(), JobError> {
+        let (partition, offset) = (self.task.internal_partition, self.position);
         while self.checkpoints.wants_chunk()
-            && let Some(chunk) = self.merger.next_chunk()
+            && let Some(chunk) =
+                self.checkpoint_activity
+                    .during("checkpoint", partition, offset, || self.merger.next_chunk())
         {
             self.checkpoints.add_chunk(&chunk, (self.task.clock)())?;
         }

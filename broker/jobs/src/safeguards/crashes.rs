@@ -21,7 +21,7 @@ use tokio::sync::{Notify, watch};
 const CRASHES_MAX: u32 = 3;
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(25);
 
-/// Offsets by the name of a task, such as `merge 0`.
+/// Offsets by the name of a task, such as `merge 0 of 17`.
 type Offsets = BTreeMap<String, i64>;
 
 /// The content of the file, by job.
@@ -67,6 +67,7 @@ pub struct CrashDetector {
 #[derive(Debug)]
 pub(crate) struct Activity {
     job: String,
+    version_id: i64,
     /// The kind of work, the partition and the offset.
     place: Mutex<Option<(&'static str, i32, i64)>>,
     changed: Arc<Notify>,
@@ -142,9 +143,11 @@ impl CrashDetector {
         self.changed.notify_one();
     }
 
-    pub(crate) fn activity(&self, job: &str) -> Arc<Activity> {
+    /// Offsets are compared only within one `version_id`, because a reset takes them back.
+    pub(crate) fn activity(&self, job: &str, version_id: i64) -> Arc<Activity> {
         let activity = Arc::new(Activity {
             job: job.to_owned(),
+            version_id,
             place: Mutex::default(),
             changed: Arc::clone(&self.changed),
         });
@@ -197,7 +200,8 @@ impl CrashDetector {
         let working = activities.iter().filter_map(|activity| {
             let activity = activity.upgrade()?;
             let (kind, partition, offset) = (*lock(&activity.place))?;
-            Some((activity.job.clone(), format!("{kind} {partition}"), offset))
+            let task = format!("{kind} {partition} of {}", activity.version_id);
+            Some((activity.job.clone(), task, offset))
         });
         working.collect()
     }
@@ -235,6 +239,20 @@ mod tests {
             }
         }
         job.crashes >= CRASHES_MAX
+    }
+
+    #[test]
+    fn a_job_that_was_reset_makes_progress_at_lower_offsets() {
+        let mut job = Job::default();
+        for (version_id, offset) in [(1, 1_000), (2, 100), (2, 500)] {
+            let detector = CrashDetector::default();
+            let activity = detector.activity("job", version_id);
+            activity.begin("combine", 0, offset);
+            let working = detector.working().into_iter();
+            job.working = working.map(|(_, task, offset)| (task, offset)).collect();
+            job.count_crash();
+        }
+        assert_eq!(job.crashes, 1);
     }
 
     #[test]

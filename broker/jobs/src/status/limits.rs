@@ -106,14 +106,10 @@ pub(crate) struct BrokerLimits {
 }
 
 impl BrokerLimits {
-    pub fn bytes_max(self) -> usize {
-        self.of_partition.min(self.share)
-    }
-
     /// True if a task that had to wait under the `earlier` limits should try again.
     pub fn supersedes(self, earlier: BrokerLimits) -> bool {
         (self.of_partition, self.of_all_jobs) != (earlier.of_partition, earlier.of_all_jobs)
-            || self.bytes_max() > earlier.bytes_max()
+            || self.share > earlier.share
     }
 }
 

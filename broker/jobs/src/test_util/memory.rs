@@ -384,6 +384,7 @@ pub struct MemoryCluster {
     version: watch::Sender<u64>,
     pub crash: Arc<CrashPoint>,
     state_bytes_max: AtomicUsize,
+    memory_bytes_max: AtomicUsize,
     result_bytes_max: AtomicUsize,
 }
 
@@ -414,12 +415,18 @@ impl MemoryCluster {
             version: watch::channel(0).0,
             crash: Arc::default(),
             state_bytes_max: AtomicUsize::new(usize::MAX),
+            memory_bytes_max: AtomicUsize::new(usize::MAX),
             result_bytes_max: AtomicUsize::new(usize::MAX),
         })
     }
 
     pub fn set_result_bytes_max(&self, bytes: usize) {
         self.result_bytes_max.store(bytes, Ordering::SeqCst);
+        self.changed();
+    }
+
+    pub fn set_memory_bytes_max(&self, bytes: usize) {
+        self.memory_bytes_max.store(bytes, Ordering::SeqCst);
         self.changed();
     }
 
@@ -677,6 +684,10 @@ impl JobCluster for MemoryCluster {
 
     fn result_bytes_max(&self, _topic: &str) -> Option<usize> {
         Some(self.result_bytes_max.load(Ordering::SeqCst))
+    }
+
+    fn memory_bytes_max(&self) -> usize {
+        self.memory_bytes_max.load(Ordering::SeqCst)
     }
 
     fn state_bytes_max(&self) -> usize {

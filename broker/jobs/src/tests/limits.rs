@@ -1,5 +1,7 @@
 //! Tests that limits change when a job works, and never make it lose or repeat an output.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -111,4 +113,61 @@ fn a_replay_rejects_the_same_results_after_the_size_limit_has_changed() {
     }
     assert_eq!(numbers(&world.cluster, "out"), [1, -1, 2, 3, -1, 5]);
     assert_eq!(numbers(&world.cluster, "dead"), [0, 4]);
+}
+
+/// Runs a job until it waits for the broker's memory, and then without a budget. Returns the size
+/// of its state while it waited.
+fn state_bytes_at_budget(world: &mut World, budget_bytes: usize) -> usize {
+    let waited_at = Arc::new(AtomicUsize::new(0));
+    let state_bytes = Arc::clone(&waited_at);
+    world.cluster.set_memory_bytes_max(budget_bytes);
+    world.live(|cluster, statuses| async move {
+        let job = || statuses.job("out").unwrap_or_default();
+        let has_results = || !numbers(&cluster, "out").is_empty();
+        let waits = || {
+            job()
+                .reason
+                .is_some_and(|it| it.contains("memory.max.bytes"))
+        };
+        wait_until(|| waits() || has_results(), &statuses).await;
+        settle().await;
+        assert!(waits() && !has_results(), "{:?}", job());
+        state_bytes.store(job().merges[&0].state_bytes, Ordering::SeqCst);
+        cluster.set_memory_bytes_max(usize::MAX);
+        wait_until(has_results, &statuses).await;
+        settle().await;
+    });
+    waited_at.load(Ordering::SeqCst)
+}
+
+#[test]
+fn a_window_that_is_about_to_close_does_not_lift_the_memory_budget() {
+    let mut world = world(
+        "from: { topic: in }\ntime: { idle_timeout: 1h }\ngroup_by: [s]\nwindow: { tumbling: 1m }\n\
+         aggregate: { n: count(*) }",
+    );
+    for at in 0..80 {
+        let text = format!("{at}{}", "x".repeat(500_000));
+        send(&world.cluster, at, [json!({ "s": text })]);
+    }
+    send(&world.cluster, 120_000, [json!({})]);
+    let state_bytes = state_bytes_at_budget(&mut world, 8 << 20);
+    assert!(state_bytes < 16 << 20, "{state_bytes}");
+    assert_eq!(numbers(&world.cluster, "out"), [1; 80]);
+}
+
+#[test]
+fn the_budget_leaves_room_for_the_checkpoint_of_a_large_group() {
+    let mut world = world(
+        "from: { topic: in }\ntime: { idle_timeout: 1h }\nwindow: { tumbling: 1m }\n\
+         aggregate: { n: count(distinct s) }",
+    );
+    for at in 0..80 {
+        let text = format!("{at}{}", "x".repeat(500_000));
+        send(&world.cluster, at, [json!({ "s": text })]);
+    }
+    send(&world.cluster, 120_000, [json!({})]);
+    let state_bytes = state_bytes_at_budget(&mut world, 48 << 20);
+    assert!(state_bytes < 34 << 20, "{state_bytes}");
+    assert_eq!(numbers(&world.cluster, "out"), [80]);
 }

@@ -20,7 +20,7 @@ use super::pending::RowIndex;
 use crate::compiled::job::Job;
 use crate::formats::decode::columns::{SMALL_RECORD_BYTES, is_large};
 use crate::formats::decode::reading::Reading;
-use crate::types::bounds::ROW_BYTES_MAX;
+use crate::types::bounds::{HEADER_BYTES, ROW_BYTES_MAX};
 use crate::windowing::accumulator::{Accumulator, encode_all};
 use crate::windowing::partial::{RowTime, SourceRecord, encode_dead_letter, encode_late_candidate};
 use crate::windowing::watermark::SourceWatermark;
@@ -566,7 +566,7 @@ fn source_record(source_partition: i32, record: &RecordRef<'_>, whole: bool) -> 
         .clone()
         .map(|header| header.key.len() + length(header.value));
     let bytes = length(record.key) + length(record.value) + of_headers.sum::<usize>();
-    if whole && bytes > ROW_BYTES_MAX {
+    if whole && bytes + HEADER_BYTES * headers.clone().count() > ROW_BYTES_MAX {
         return place.with_truncated(record.key, record.value, bytes);
     }
     SourceRecord {

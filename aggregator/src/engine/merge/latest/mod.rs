@@ -234,6 +234,10 @@ impl Operator for LatestOperator {
         }
     }
 
+    fn reserved_bytes(&self) -> usize {
+        self.stores().map(|store| store.reserved_bytes()).sum()
+    }
+
     fn early_bytes(&self) -> usize {
         self.stores().map(|store| store.early_bytes()).sum()
     }

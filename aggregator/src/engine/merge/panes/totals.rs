@@ -30,6 +30,7 @@ pub(super) const DIRECT_MAX: usize = 4;
 pub(super) struct Totals {
     /// Sums from a pane's start to the middle, with the longest one last.
     older: Vec<(i64, Aggregates)>,
+    older_heap_bytes: usize,
     newer: Aggregates,
     middle: i64,
     /// The end of the last window.
@@ -48,14 +49,22 @@ impl Totals {
         };
         let mut older = Vec::with_capacity(range.len() / spacing + 1);
         let mut sum = Aggregates::default();
-        for (count, row) in (1..).zip(panes.range(range).rev()) {
+        let (mut older_heap_bytes, mut skipped, mut skipped_bytes) = (0, 0, 0);
+        for row in panes.range(range).rev() {
             sum.merge_copy(layout, &row.aggregates);
-            if count % spacing == 0 {
-                older.push((row.span.start(), sum.clone()));
+            (skipped, skipped_bytes) = (skipped + 1, skipped_bytes + row.bytes());
+            // One large value is in all sums that have its pane. So a sum is kept only if it is at
+            // most twice as large as the panes since the last one.
+            if skipped >= spacing && sum.heap_bytes() <= 2 * skipped_bytes {
+                let kept = sum.clone();
+                older_heap_bytes += kept.heap_bytes();
+                older.push((row.span.start(), kept));
+                (skipped, skipped_bytes) = (0, 0);
             }
         }
         Totals {
             older,
+            older_heap_bytes,
             newer: Aggregates::default(),
             middle: window.end(),
             end: window.end(),
@@ -64,9 +73,7 @@ impl Totals {
 
     /// Approximate memory. Takes the same short time however much there is.
     pub fn bytes(&self) -> usize {
-        let older = self.older.last().map_or(0, |(_, sum)| sum.heap_bytes());
-        // The older sums become smaller towards the middle.
-        let older = self.older.len() * (size_of::<(i64, Aggregates)>() + older);
+        let older = self.older.len() * size_of::<(i64, Aggregates)>() + self.older_heap_bytes;
         size_of::<Totals>() + self.newer.heap_bytes() + older
     }
 
@@ -96,9 +103,8 @@ impl Totals {
             self.newer.merge_copy(layout, &row.aggregates);
         }
         self.end = window.end();
-        let has_left = |older: &(i64, _)| older.0 < window.start();
-        while self.older.last().is_some_and(has_left) {
-            self.older.pop();
+        while let Some((_, sum)) = self.older.pop_if(|(start, _)| *start < window.start()) {
+            self.older_heap_bytes -= sum.heap_bytes();
         }
         let kept_from = match self.older.last() {
             Some((start, sum)) => {

@@ -155,6 +155,14 @@ impl Operator for Timeline {
         put_items(out, WINDOWS, &items);
     }
 
+    fn reserved_bytes(&self) -> usize {
+        let of_stages = self
+            .stages
+            .iter()
+            .map(|stage| stage.store().reserved_bytes());
+        self.windows.reserved_bytes() + of_stages.sum::<usize>()
+    }
+
     fn early_bytes(&self) -> usize {
         let of_stages = self.stages.iter().map(|stage| stage.store().early_bytes());
         self.windows.early_bytes() + of_stages.sum::<usize>()

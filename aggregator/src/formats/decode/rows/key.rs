@@ -7,7 +7,8 @@ use std::borrow::Cow;
 
 use super::{Unread, json_of};
 use crate::formats::decode::{
-    DecodeError, Decoder, Field, PathStep, Projection, RecordInput, Row, Schemas, children, text_at,
+    DecodeError, Decoder, Field, PathStep, Projection, RecordInput, Row, Schemas, check_listable,
+    children, text_at,
 };
 use crate::formats::format::Format;
 use crate::types::value::Value;
@@ -37,6 +38,7 @@ impl KeyReader {
         };
         let json = self.json(key)?;
         let mut json = json.trim();
+        check_listable(json.as_bytes()).map_err(|error| error.kind())?;
         while json.starts_with('{')
             && let Some([(_, only)]) = children(json).as_deref()
         {

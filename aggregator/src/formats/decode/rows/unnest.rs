@@ -15,7 +15,9 @@ use std::borrow::Cow;
 use std::collections::HashSet;
 
 use super::{BYTES_MAX, ROWS_MAX, TOO_MANY_ROWS, Unread, json_of};
-use crate::formats::decode::{Decoder, PLAIN_FIELD, PathStep, Projection, Schemas, children};
+use crate::formats::decode::{
+    Decoder, PLAIN_FIELD, PathStep, Projection, Schemas, check_listable, children,
+};
 use crate::formats::source::Source;
 use crate::types::value::write_json_string;
 
@@ -83,6 +85,7 @@ impl Unnest {
     pub fn rows(&self, value: &[u8]) -> Result<Vec<Vec<u8>>, Unread> {
         let json = json_of(&self.decoder, value)?;
         let json = json.trim();
+        check_listable(json.as_bytes()).map_err(|error| error.kind())?;
         let is_whole = self
             .steps
             .first()

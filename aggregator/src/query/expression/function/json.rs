@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use crate::formats::decode::{Locator, PathStep, children, compact};
+use crate::formats::decode::{Locator, PathStep, child_count, compact};
 use crate::types::value::Value;
 
 /// A path in the syntax of SQL/JSON: `$.a.b[0]` or `$['a.b']`. Elements count from 0.
@@ -98,5 +98,5 @@ pub(super) fn cardinality(value: &Value<'_>) -> Option<usize> {
         return None;
     };
     let is_nested = json.trim_start().starts_with(['[', '{']);
-    children(json).filter(|_| is_nested).map(|all| all.len())
+    child_count(json).filter(|_| is_nested)
 }

@@ -127,7 +127,7 @@ async fn fold(
     let batches: Vec<_> = batches
         .collect::<Result<_, _>>()
         .map_err(|error| error.to_string())?;
-    let activity = host.cluster.crash_detector().activity(&plan.topic);
+    let activity = host.cluster.crash_detector().activity(&plan.topic, 0);
     activity.begin("combine", source, offset);
     let stopped = digester.read(source, |combiner| {
         if let Some(JobColumns { columns, places }) = &decoded
