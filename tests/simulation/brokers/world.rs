@@ -332,7 +332,7 @@ impl World {
             world.leadership_unknown().is_none()
         });
         self.until("all damaged replicas are replaced", |world| {
-            world.damaged().is_none()
+            world.damaged().is_none() && !world.finds_damage() && world.unled().is_none()
         });
         self.check_topics();
         // What follows reads from leaders, and leadership may be on its way to preferred ones.
@@ -861,6 +861,24 @@ impl World {
                 payload.iter().for_each(|byte| fold(u64::from(*byte)))
             }
         }
+    }
+
+    /// Reads the logs of the node whose disk may be damaged. Damage in a log that was closed
+    /// cleanly is noticed only by a read, and the replica is replaced then.
+    fn finds_damage(&self) -> bool {
+        let replicas = self.nodes[self.damaged_node].broker();
+        let replicas = replicas.map_or_else(Vec::new, |broker| partitions(&broker));
+        replicas.iter().any(|partition| {
+            let view = partition.view();
+            let (mut offset, end) = (view.log_start_offset(), view.high_watermark());
+            while offset < end {
+                match view.reader().read(offset, 1 << 20, end, true) {
+                    Ok(read) if read.next_offset > offset => offset = read.next_offset,
+                    _ => return true,
+                }
+            }
+            false
+        })
     }
 
     /// A replica that is damaged or not open, or a move that is not complete.
