@@ -37,7 +37,7 @@ impl<R: BufRead> Lines<R> {
         let mut line = Vec::new();
         match encoding {
             Encoding::Bytes => {
-                let mut input = self.input.by_ref().take(LINE_BYTES_MAX as u64);
+                let mut input = self.input.by_ref().take(LINE_BYTES_MAX as u64 + 2);
                 input.read_until(b'\n', &mut line)?;
             }
             Encoding::Utf16(unit_of) => line = self.read_utf16(unit_of)?.into_bytes(),
@@ -48,7 +48,12 @@ impl<R: BufRead> Lines<R> {
         if line.pop_if(|last| *last == b'\n').is_some() {
             line.pop_if(|last| *last == b'\r');
         }
-        Ok(Some(line))
+        match line.len() > LINE_BYTES_MAX {
+            true => Err(io::Error::other(
+                "has a line of more than 64 MiB; each line is one record",
+            )),
+            false => Ok(Some(line)),
+        }
     }
 
     /// Binary values may begin like UTF-16 too, so its first character must be a Latin one.
@@ -67,7 +72,7 @@ impl<R: BufRead> Lines<R> {
         let damaged = || io::Error::other("begins as UTF-16, but is damaged; save it as UTF-8");
         let mut units = Vec::new();
         while units.last() != Some(&b'\n'.into())
-            && units.len() < LINE_BYTES_MAX / 2
+            && units.len() < LINE_BYTES_MAX + 2
             && !self.input.fill_buf()?.is_empty()
         {
             let mut bytes = [0; 2];
@@ -138,5 +143,22 @@ mod tests {
     fn other_bytes_stay_as_they_are() {
         let expected: [&[u8]; 2] = [b"\xff\xfe\x01\x02", b"\xef\xbb\xbfa\rb"];
         assert_eq!(lines(&expected.join(&b'\n')).unwrap(), expected);
+    }
+
+    #[test]
+    fn a_line_that_is_too_long_is_not_split() {
+        let read = |bytes| {
+            let input = [vec![b'x'; bytes], b"\r\n".to_vec()].concat();
+            Lines::new(&input[..])
+                .collect::<io::Result<Vec<_>>>()
+                .map(|lines| lines.len())
+        };
+        assert_eq!(read(LINE_BYTES_MAX).unwrap(), 1);
+        assert!(
+            read(LINE_BYTES_MAX + 1)
+                .unwrap_err()
+                .to_string()
+                .contains("64 MiB")
+        );
     }
 }
