@@ -9,7 +9,7 @@
 //! block:  length i32 │ raw snappy block
 //! ```
 
-use std::io::{Read, Write};
+use std::io::{self, Read, Write};
 
 /// Codec of a batch's records, by its number in the batch's attributes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -72,6 +72,10 @@ const SNAPPY_EXPANSION_MAX: usize = 22;
 /// zstd's own limit for decoders; the highest level that Kafka allows (22) needs it.
 const ZSTD_WINDOW_LOG_MAX: u32 = 27;
 
+/// A buffer that grows by doubling takes up to four times its content. Larger output is measured
+/// first, and then unpacked again into a buffer of its size.
+const GROWN_BYTES_MAX: usize = 8 << 20;
+
 /// Unpacks `input` to at most `bytes_max` bytes.
 pub fn decompress(
     codec: Compression,
@@ -84,29 +88,22 @@ pub fn decompress(
             limit: bytes_max,
         }),
         Compression::None => Ok(input.to_vec()),
-        Compression::Gzip => read_limited(
-            codec,
-            flate2::read::MultiGzDecoder::new(input),
-            input.len(),
-            bytes_max,
-        ),
+        Compression::Gzip => {
+            let open = || Ok(flate2::read::MultiGzDecoder::new(input));
+            read_limited(codec, open, input.len(), bytes_max)
+        }
         Compression::Snappy => decompress_snappy(input, bytes_max),
-        Compression::Lz4 => read_limited(
-            codec,
-            lz4_flex::frame::FrameDecoder::new(input),
-            input.len(),
-            bytes_max,
-        ),
+        Compression::Lz4 => {
+            let open = || Ok(lz4_flex::frame::FrameDecoder::new(input));
+            read_limited(codec, open, input.len(), bytes_max)
+        }
         Compression::Zstd => {
-            let malformed = |error: std::io::Error| CompressionError::Malformed {
-                codec,
-                reason: error.to_string(),
+            let open = || {
+                let mut decoder = zstd::stream::read::Decoder::with_buffer(input)?;
+                decoder.window_log_max(ZSTD_WINDOW_LOG_MAX)?;
+                Ok(decoder)
             };
-            let mut decoder = zstd::stream::read::Decoder::with_buffer(input).map_err(malformed)?;
-            decoder
-                .window_log_max(ZSTD_WINDOW_LOG_MAX)
-                .map_err(malformed)?;
-            read_limited(codec, decoder, input.len(), bytes_max)
+            read_limited(codec, open, input.len(), bytes_max)
         }
     }
 }
@@ -155,25 +152,37 @@ pub fn compress_at(
     }
 }
 
-fn read_limited(
+fn read_limited<D: Read>(
     codec: Compression,
-    decoder: impl Read,
+    open: impl Fn() -> io::Result<D>,
     input_bytes: usize,
     bytes_max: usize,
 ) -> Result<Vec<u8>, CompressionError> {
+    let malformed = |error: io::Error| CompressionError::Malformed {
+        codec,
+        reason: error.to_string(),
+    };
+    let mut decoder = open()
+        .map_err(malformed)?
+        .take((bytes_max as u64).saturating_add(1));
+    let grown_max = GROWN_BYTES_MAX.max(input_bytes.saturating_mul(3));
     let mut out = Vec::with_capacity(input_bytes.saturating_mul(3).min(bytes_max));
-    decoder
-        .take((bytes_max as u64).saturating_add(1))
-        .read_to_end(&mut out)
-        .map_err(|error| CompressionError::Malformed {
-            codec,
-            reason: error.to_string(),
-        })?;
-    if out.len() > bytes_max {
+    let mut beginning = decoder.by_ref().take(grown_max as u64);
+    let mut length = beginning.read_to_end(&mut out).map_err(malformed)?;
+    if length == grown_max {
+        length += io::copy(&mut decoder, &mut io::sink()).map_err(malformed)? as usize;
+    }
+    if length > bytes_max {
         return Err(CompressionError::TooLarge {
             codec,
             limit: bytes_max,
         });
+    }
+    if length > out.len() {
+        drop((out, decoder));
+        out = vec![0; length];
+        let read = open().and_then(|mut decoder| decoder.read_exact(&mut out));
+        read.map_err(malformed)?;
     }
     Ok(out)
 }

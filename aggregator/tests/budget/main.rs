@@ -4,9 +4,16 @@ mod allocator;
 mod job;
 mod random;
 
+use std::sync::Arc;
+
 use streamgauge_aggregator::check::compile;
+use streamgauge_aggregator::combine::{Combiner, CombinerConfig};
+use streamgauge_aggregator::merge::operator::Extent;
+use streamgauge_aggregator::merge::{Merger, MergerConfig};
+use streamgauge_aggregator::plan::Plan;
 use streamgauge_aggregator::trial::Trial;
 use streamgauge_protocol::batch::{BatchBuilder, Header};
+use streamgauge_protocol::compression::{Compression, compress, decompress};
 
 use job::{Case, Outcome};
 
@@ -217,6 +224,58 @@ fn long_column_names_do_not_multiply_the_groups() {
     let outcome = run(&declaration, texts(10_000, 0));
     assert!(!outcome.is_at_limit, "{outcome:?}");
     assert!(outcome.peak_bytes <= PEAK_BYTES_MAX, "{outcome:?}");
+}
+
+#[test]
+fn closing_a_window_needs_little_memory_beside_its_state() {
+    let text = "topic: t\nfrom: { topic: s }\ntime: record\ngroup_by: [s]\n\
+                window: { tumbling: 1m }\naggregate: { c: count(*) }";
+    let plan = Arc::new(compile("t", text).unwrap());
+    let mut combiner = Combiner::new(Arc::clone(&plan), CombinerConfig::new(1, 1));
+    let mut merger = Merger::new(plan, 0, 1, MergerConfig::default());
+    combiner.assign_source(0, 0, 0, 0);
+    let mut apply = |merger: &mut Merger<Plan>, offset, time_ms, value: String| {
+        let batch = BatchBuilder::new().base_offset(offset);
+        let batch = batch.record(time_ms, None, Some(value.as_bytes()));
+        combiner
+            .add_batch(0, &batch.build().unwrap(), time_ms)
+            .unwrap();
+        for batch in combiner.flush(time_ms) {
+            let values = Vec::from_iter(batch.records.iter().map(|record| &record[..]));
+            let offset = merger.next_offset();
+            merger.apply(offset, offset + 1, &values).unwrap();
+            while !merger.is_done() {
+                merger.go_on().unwrap();
+            }
+        }
+    };
+    for (at, value) in texts(1_200, 100_000) {
+        apply(&mut merger, at, at, value);
+    }
+    merger.begin_snapshot(Extent::Everything);
+    while merger.next_chunk().is_some() {}
+    assert!(merger.can_save_changes());
+    let state_bytes = merger.state_size().bytes;
+    let ((), peak_bytes) = allocator::peak_of(|| apply(&mut merger, 1_200, 61_000, "{}".into()));
+    assert!(peak_bytes <= state_bytes / 4 + 48 * MIB, "{peak_bytes}");
+    assert!(merger.state_size().groups == 1 && !merger.can_save_changes());
+    merger.begin_snapshot(Extent::Everything);
+    assert!(merger.can_save_changes());
+}
+
+#[test]
+fn a_compressed_batch_takes_no_more_memory_than_its_records() {
+    let records = vec![b'x'; 33 * MIB];
+    let packed = compress(Compression::Zstd, &records).unwrap();
+    let unpack =
+        |bytes_max| allocator::peak_of(|| decompress(Compression::Zstd, &packed, bytes_max));
+    let (unpacked, peak_bytes) = unpack(usize::MAX);
+    assert!(
+        unpacked.unwrap() == records && peak_bytes <= 34 * MIB,
+        "{peak_bytes}"
+    );
+    let (unpacked, peak_bytes) = unpack(records.len() - 1);
+    assert!(unpacked.is_err() && peak_bytes <= 17 * MIB, "{peak_bytes}");
 }
 
 #[test]

@@ -81,6 +81,11 @@ pub trait Operator: Debug + Send {
         true
     }
 
+    /// False if the next snapshot must have [`Extent::Everything`].
+    fn knows_changes(&self) -> bool {
+        true
+    }
+
     /// Begins to save the state as it is now. A snapshot before must be complete, unless this one
     /// has everything.
     fn begin_save(&mut self, extent: Extent);

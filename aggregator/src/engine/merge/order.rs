@@ -57,6 +57,10 @@ impl KeyedGroups {
             if start < keys_bytes_max {
                 write_key(id, &mut keys);
                 length = keys.len() - start;
+                // Doubling could take twice the bound.
+                if keys.capacity() - keys.len() < length && 2 * keys.capacity() > keys_bytes_max {
+                    keys.reserve_exact(keys_bytes_max.saturating_sub(keys.len()) + length);
+                }
             } else {
                 start += 1;
             }

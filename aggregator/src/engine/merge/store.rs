@@ -78,6 +78,7 @@ pub(super) trait AnyStore<Context> {
     fn expiry(&self) -> Option<i64>;
     fn size(&self) -> StateSize;
     fn reserved_bytes(&self) -> usize;
+    fn knows_changes(&self) -> bool;
     fn early_bytes(&self) -> usize;
     fn begin_save(&mut self, extent: Extent);
     /// The next items of the snapshot, without the number of the store.
@@ -233,6 +234,10 @@ impl<C: Cell> AnyStore<C::Context> for Store<C> {
 
     fn reserved_bytes(&self) -> usize {
         self.reserved_bytes
+    }
+
+    fn knows_changes(&self) -> bool {
+        self.unsaved.knows_changes()
     }
 
     fn early_bytes(&self) -> usize {

@@ -17,6 +17,10 @@ const DUE: u8 = 4;
 /// There is a group with this number.
 const THERE: u8 = 8;
 
+/// When a large window closes, the names of its groups would take as much memory as it did. Past
+/// this size they are dropped, and the next snapshot has to have everything.
+const GONE_BYTES_MAX: usize = 16 << 20;
+
 /// See the top of this file.
 #[derive(Debug, Default)]
 pub(super) struct Unsaved {
@@ -26,6 +30,7 @@ pub(super) struct Unsaved {
     changed: Vec<GroupId>,
     /// The items of groups that a snapshot has and that are no longer there.
     gone: Vec<u8>,
+    has_dropped_gone: bool,
     present: Present,
 }
 
@@ -65,9 +70,18 @@ impl Unsaved {
         let mark = self.mark(id);
         let was_saved = *mark & SAVED != 0;
         *mark &= CHANGED;
-        if was_saved {
+        if !was_saved || self.has_dropped_gone {
+            return;
+        }
+        if self.gone.len() + name.len() > GONE_BYTES_MAX {
+            (self.gone, self.has_dropped_gone) = (Vec::new(), true);
+        } else {
             put_written(&mut self.gone, |item| put_bytes(item, name));
         }
+    }
+
+    pub fn knows_changes(&self) -> bool {
+        !self.has_dropped_gone
     }
 
     /// Takes the item of a group that is about to change.
@@ -85,8 +99,9 @@ impl Unsaved {
         let mut gone = std::mem::take(&mut self.gone);
         if let Extent::Everything = extent {
             due = (0..self.marks.len()).map(GroupId::from_index).collect();
-            gone = Vec::new();
+            (gone, self.has_dropped_gone) = (Vec::new(), false);
         }
+        assert!(self.knows_changes(), "a snapshot would lack removals");
         due.retain(|id| {
             let mark = self.mark(*id);
             let is_there = *mark & THERE != 0;
@@ -103,7 +118,7 @@ impl Unsaved {
     /// Forgets all changes: a snapshot has the state as it is.
     pub fn set_saved(&mut self) {
         self.changed = Vec::new();
-        self.gone = Vec::new();
+        (self.gone, self.has_dropped_gone) = (Vec::new(), false);
         for mark in &mut self.marks {
             *mark = if *mark & THERE != 0 { THERE | SAVED } else { 0 };
         }

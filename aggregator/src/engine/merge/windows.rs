@@ -24,7 +24,7 @@ use crate::windowing::accumulator::row::RowLayout;
 use crate::windowing::partial::RowBytes;
 use crate::windowing::window::Window;
 
-/// The memory for the keys of a window's groups, beside half the size of the state.
+/// The memory for the keys of a window's groups, beside a quarter of the size of the state.
 const KEYS_BYTES_MIN: usize = 16 << 20;
 
 /// An item of a snapshot that is larger than this does not keep its memory.
@@ -262,7 +262,7 @@ impl<G: GroupWindows> Windows<G> {
         KeyedGroups::new(
             fetched,
             ids.len(),
-            KEYS_BYTES_MIN + self.groups.bytes() / 2,
+            KEYS_BYTES_MIN + self.groups.bytes() / 4,
             |id, key| reporter.write_group_key(name(id), key),
             name,
         )
@@ -554,6 +554,10 @@ impl<G: GroupWindows> Operator for Windows<G> {
                 }
             }
         }
+    }
+
+    fn knows_changes(&self) -> bool {
+        self.unsaved.knows_changes()
     }
 
     fn early_bytes(&self) -> usize {

@@ -75,6 +75,11 @@ pub(crate) struct SnapshotWriter {
 }
 
 impl<J: Job> Merger<J> {
+    /// False if so much was removed that the next snapshot must have [`Extent::Everything`].
+    pub fn can_save_changes(&self) -> bool {
+        self.operator.knows_changes()
+    }
+
     /// Begins a snapshot of the state after everything below [`Merger::next_offset`]. One with
     /// changes can be restored only after the snapshot before, which must be complete.
     pub fn begin_snapshot(&mut self, extent: Extent) {

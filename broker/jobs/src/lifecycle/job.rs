@@ -69,6 +69,8 @@ async fn run(
         async move { drop(stop.wait_for(|stop| *stop).await) }
     };
     let config = &job.config;
+    let budget_bytes = job.cluster.memory_bytes_max();
+    config.reads.limit_to(budget_bytes / 4);
     let (stop_tasks, tasks_stopped) = watch::channel(false);
     let mut tasks = tokio::select! {
         biased;
@@ -124,6 +126,8 @@ async fn start(
         config,
     } = job;
     let opening = Opening { cluster, status };
+    // The merge tasks take over when they are created.
+    let _restoring = cluster.state_budget().begin_restore();
     let (mut sources, mut times) = (BTreeMap::new(), Vec::new());
     for (number, (name, input)) in plan.source_topics().iter().zip(&spec.inputs).enumerate() {
         let time = source_time(cluster, input.time).await?;

@@ -22,6 +22,7 @@ use streamgauge_process::logging;
 use streamgauge_protocol::batch::{BatchHeader, BatchIter};
 use streamgauge_replica::shard::derived_times::DerivedTime;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
+use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::merge_links::{MergeLinks, MergeState};
@@ -47,6 +48,9 @@ const CHECKPOINT_BYTES_MAX: usize = 16 << 20;
 
 /// How often a task that waits for memory checks whether other jobs have freed some.
 const BUDGET_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The longest wait for other jobs to restore their states. One that cannot start holds up no other.
+const RESTORES_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// Between two tries to put the task's own rules in force.
 const RULES_PAUSE: Duration = Duration::from_secs(1);
@@ -94,6 +98,9 @@ struct Running {
     /// True while the state is too large for the rest of the last batch.
     is_interrupted: bool,
     share: Share,
+    restored_at: Instant,
+    /// See [`Share::awaits_restores`].
+    awaits_restores: bool,
     activity: Arc<Activity>,
     /// Checkpoints are written between the portions of a batch.
     checkpoint_activity: Arc<Activity>,
@@ -121,7 +128,16 @@ struct Pause {
 impl MergeTask {
     /// Runs until it is told to stop. `found` is what [`crate::state::scan::scan`] has found in the
     /// log, if that was scanned already.
-    pub async fn run(self, found: Option<Found>) -> Result<(), JobError> {
+    pub fn run(self, found: Option<Found>) -> impl Future<Output = Result<(), JobError>> {
+        let restoring = self.cluster.state_budget().begin_restore();
+        self.restore_and_run(found, restoring)
+    }
+
+    async fn restore_and_run(
+        self,
+        found: Option<Found>,
+        restoring: Arc<()>,
+    ) -> Result<(), JobError> {
         let found = match found {
             Some(found) => found,
             None => {
@@ -130,6 +146,8 @@ impl MergeTask {
             }
         };
         let mut running = Running::restore(self, found).await?;
+        running.share.set(running.merger.memory_bytes());
+        drop(restoring);
         let result = running.run().await;
         // Everything sent must be answered before another task begins. Otherwise that one could not
         // be sure of the last sequences.
@@ -240,6 +258,8 @@ impl Running {
             pause: None,
             is_interrupted: false,
             share: task.cluster.state_budget().join(&task.plan.topic),
+            restored_at: Instant::now(),
+            awaits_restores: false,
             activity,
             checkpoint_activity,
             relief_at: 0,
@@ -300,7 +320,7 @@ impl Running {
                 () = std::future::ready(()), if progressed => {}
                 () = notify.notified() => {}
                 Ok(()) = settings.changed() => {}
-                () = tokio::time::sleep(BUDGET_INTERVAL), if self.pause.is_some() || self.is_interrupted => {}
+                () = tokio::time::sleep(BUDGET_INTERVAL), if self.pause.is_some() || self.is_interrupted || self.awaits_restores => {}
                 () = tokio::time::sleep(due), if self.checkpoints.is_wanted() && !self.checkpoints.is_writing() => {}
             }
         }
@@ -309,6 +329,13 @@ impl Running {
     /// Applies one chunk of the log. Returns false if there is none, if outputs or a checkpoint
     /// must be sent first, or if the state is full and no window ends.
     async fn apply_available(&mut self) -> Result<bool, JobError> {
+        self.awaits_restores = self.restored_at.elapsed() < RESTORES_TIME_MAX
+            && self
+                .share
+                .awaits_restores(self.task.cluster.memory_bytes_max());
+        if self.awaits_restores {
+            return Ok(false);
+        }
         if !self.merger.is_done() {
             return self.send_more();
         }
@@ -608,6 +635,7 @@ impl Running {
         self.outputs.drain().await?;
         let now_ms = (self.task.clock)();
         let after = self.checkpoints.predecessor();
+        let after = after.filter(|_| self.merger.can_save_changes());
         self.merger.begin_snapshot(match after {
             Some(_) => Extent::Changes,
             None => Extent::Everything,

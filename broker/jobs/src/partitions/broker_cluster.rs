@@ -616,7 +616,7 @@ impl JobCluster for BrokerCluster {
         let at_start = self.node.config.aggregation_memory_bytes_max;
         let bytes = self.dynamic_setting(AGGREGATION_MEMORY_BYTES_MAX, at_start);
         // State sizes are estimates, the budget has a reserve, and the rest needs memory too.
-        let by_default = self.memory_bytes.map_or(usize::MAX, |bytes| bytes / 3);
+        let by_default = self.memory_bytes.map_or(usize::MAX, |bytes| bytes / 4);
         usize::try_from(bytes).unwrap_or(by_default)
     }
 

@@ -13,7 +13,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The state sizes of a broker's jobs.
 #[derive(Debug, Default)]
-pub struct StateBudget(Mutex<Usage>);
+pub struct StateBudget {
+    usage: Mutex<Usage>,
+    /// Each task that restores its state has a clone.
+    restores: Arc<()>,
+}
 
 #[derive(Debug, Default)]
 struct Usage {
@@ -49,8 +53,13 @@ impl StateBudget {
         }
     }
 
+    /// Hold the result until the task's share has the size of its state.
+    pub(crate) fn begin_restore(&self) -> Arc<()> {
+        Arc::clone(&self.restores)
+    }
+
     fn lock(&self) -> MutexGuard<'_, Usage> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.usage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -66,6 +75,11 @@ impl Share {
             job.bytes = job.bytes - self.bytes + bytes;
         }
         self.bytes = bytes;
+    }
+
+    /// True if the task is large, and would grow into memory that other jobs are about to restore.
+    pub fn awaits_restores(&self, budget_bytes: usize) -> bool {
+        self.bytes > budget_bytes / 16 && Arc::strong_count(&self.budget.restores) > 1
     }
 
     /// The size that the task's state may have now, if the budget is `budget_bytes`.

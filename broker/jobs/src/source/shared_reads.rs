@@ -128,6 +128,11 @@ impl SharedReads {
         })))
     }
 
+    /// Keeps fewer chunks on a broker with little memory.
+    pub(crate) fn limit_to(&self, bytes: usize) {
+        self.lock().bytes_max = bytes.min(KEPT_BYTES_MAX);
+    }
+
     /// `None` for a job that needs whole records.
     pub fn join(&self, topic_id: Uuid, plan: &Arc<Plan>) -> Option<SharedReader> {
         let (wanted, format) = (plan.wanted()?, &plan.source.format);

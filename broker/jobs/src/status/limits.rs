@@ -128,7 +128,8 @@ pub(crate) fn full_state(
         ),
         None => (
             (AGGREGATION_MEMORY_BYTES_MAX, broker.of_all_jobs),
-            "that is for all jobs of the broker together, so raise it or pause another job",
+            "that is for all jobs of the broker together, and a group or key above 8 MiB counts \
+             three times, so raise it or pause another job",
         ),
     };
     format!(

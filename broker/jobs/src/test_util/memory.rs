@@ -23,6 +23,7 @@ use crate::partitions::cluster_log::PartitionPlace;
 use crate::partitions::log::{Chunk, JobLog, LogError};
 use crate::partitions::partition_request::Operation;
 use crate::partitions::reader::PartitionReader;
+use crate::safeguards::budget::StateBudget;
 
 const COMMIT_AFTER: Duration = Duration::from_millis(2);
 
@@ -385,6 +386,7 @@ pub struct MemoryCluster {
     pub crash: Arc<CrashPoint>,
     state_bytes_max: AtomicUsize,
     memory_bytes_max: AtomicUsize,
+    budget: Arc<StateBudget>,
     result_bytes_max: AtomicUsize,
 }
 
@@ -416,6 +418,7 @@ impl MemoryCluster {
             crash: Arc::default(),
             state_bytes_max: AtomicUsize::new(usize::MAX),
             memory_bytes_max: AtomicUsize::new(usize::MAX),
+            budget: Arc::default(),
             result_bytes_max: AtomicUsize::new(usize::MAX),
         })
     }
@@ -684,6 +687,10 @@ impl JobCluster for MemoryCluster {
 
     fn result_bytes_max(&self, _topic: &str) -> Option<usize> {
         Some(self.result_bytes_max.load(Ordering::SeqCst))
+    }
+
+    fn state_budget(&self) -> Arc<StateBudget> {
+        Arc::clone(&self.budget)
     }
 
     fn memory_bytes_max(&self) -> usize {

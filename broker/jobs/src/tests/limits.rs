@@ -171,3 +171,34 @@ fn the_budget_leaves_room_for_the_checkpoint_of_a_large_group() {
     assert!(state_bytes < 34 << 20, "{state_bytes}");
     assert_eq!(numbers(&world.cluster, "out"), [80]);
 }
+
+#[test]
+fn jobs_that_wait_for_memory_do_not_grow_when_they_are_restored() {
+    const BUDGET_BYTES: usize = 32 << 20;
+    let job = "from: { topic: in }\ntime: { idle_timeout: 1h }\ngroup_by: [s]\n\
+               window: { tumbling: 1m }\naggregate: { n: count(*) }";
+    let mut world = world(job);
+    let names = ["out", "second", "third"];
+    for name in &names[1..] {
+        let declaration = format!("topic: {name}\n{job}");
+        world.cluster.create(name, 1, Some(&declaration));
+    }
+    world.cluster.set_memory_bytes_max(BUDGET_BYTES);
+    for at in 0..80 {
+        let text = format!("{at}{}", "x".repeat(500_000));
+        send(&world.cluster, at, [json!({ "s": text })]);
+    }
+    for _ in 0..3 {
+        world.live(|_, statuses| async move {
+            let jobs = || names.map(|name| statuses.job(name).unwrap_or_default());
+            let all_wait = || jobs().iter().all(|job| job.state == JobState::Waiting);
+            wait_until(all_wait, &statuses).await;
+            settle().await;
+            let bytes = jobs().map(|job| job.merges[&0].state_bytes);
+            assert!(
+                bytes.iter().sum::<usize>() < BUDGET_BYTES * 3 / 2,
+                "{bytes:?}"
+            );
+        });
+    }
+}

@@ -238,6 +238,10 @@ impl Operator for LatestOperator {
         self.stores().map(|store| store.reserved_bytes()).sum()
     }
 
+    fn knows_changes(&self) -> bool {
+        self.stores().all(|store| store.knows_changes())
+    }
+
     fn early_bytes(&self) -> usize {
         self.stores().map(|store| store.early_bytes()).sum()
     }

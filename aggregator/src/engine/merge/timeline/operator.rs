@@ -163,6 +163,11 @@ impl Operator for Timeline {
         self.windows.reserved_bytes() + of_stages.sum::<usize>()
     }
 
+    fn knows_changes(&self) -> bool {
+        let mut stages = self.stages.iter();
+        self.windows.knows_changes() && stages.all(|stage| stage.store().knows_changes())
+    }
+
     fn early_bytes(&self) -> usize {
         let of_stages = self.stages.iter().map(|stage| stage.store().early_bytes());
         self.windows.early_bytes() + of_stages.sum::<usize>()
