@@ -2,6 +2,7 @@
 
 mod acks;
 mod admin;
+mod configuration;
 mod dump_log;
 mod java;
 mod kcat;

@@ -72,7 +72,8 @@ pub fn check_aggregation(
         return match old {
             None => Ok(()),
             Some(_) => Err(format!(
-                "the aggregation of '{topic}' cannot be taken away: delete the topic instead"
+                "the aggregation of '{topic}' cannot be taken away; `streamgauge job pause` stops \
+                 the job, and `streamgauge job delete` removes it with its results"
             )),
         };
     };

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use streamgauge_config::properties;
 use streamgauge_config::security::Stores;
 use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
@@ -15,6 +16,25 @@ use streamgauge_transport::tls::Trust;
 use super::cluster::ANY_VERSION;
 use super::connection::Connection;
 use super::error::{ClientError, check};
+
+const CHAIN: &str = "ssl.keystore.certificate.chain";
+const KEY: &str = "ssl.keystore.key";
+
+/// librdkafka's names for the properties of Java's client.
+const LIBRDKAFKA: [(&str, &str); 5] = [
+    ("sasl.mechanisms", "sasl.mechanism"),
+    ("ssl.ca.location", "ssl.truststore.location"),
+    ("ssl.ca.pem", "ssl.truststore.certificates"),
+    ("ssl.certificate.pem", CHAIN),
+    ("ssl.key.pem", KEY),
+];
+
+/// The properties that are read. The types of stores follow from their content.
+const KNOWN: &str = "sasl.jaas.config sasl.mechanism sasl.oauthbearer.token.endpoint.url \
+    sasl.password sasl.username security.protocol ssl.certificate.location ssl.key.location \
+    ssl.key.password ssl.keystore.certificate.chain ssl.keystore.key ssl.keystore.location \
+    ssl.keystore.password ssl.keystore.type ssl.truststore.certificates ssl.truststore.location \
+    ssl.truststore.password ssl.truststore.type";
 
 #[derive(Clone, Debug, Default)]
 pub struct ClientSecurity {
@@ -31,9 +51,22 @@ pub struct Login {
 }
 
 impl ClientSecurity {
-    /// Reads the stores that the properties name. Properties about other things are passed over.
+    /// The names in a properties file that [`ClientSecurity::from_properties`] does not read.
+    pub fn ignored_properties(text: &str) -> Vec<String> {
+        let mut names = Vec::from_iter(properties(text).into_keys());
+        names.retain(|name| !KNOWN.split(' ').any(|known| known == name));
+        names
+    }
+
+    /// Reads the stores that the properties name, in the spelling of Java or of librdkafka.
     pub fn from_properties(text: &str) -> Result<Self, String> {
-        let properties = properties(text);
+        let mut properties = properties(text);
+        if let Some(path) = properties.get("ssl.certificate.location") {
+            properties.insert(CHAIN.to_owned(), read(path)?);
+        }
+        if let Some(path) = properties.get("ssl.key.location") {
+            properties.insert(KEY.to_owned(), read(path)?);
+        }
         let get = |name: &str| properties.get(name).cloned();
         let (has_sasl, has_tls) = match get("security.protocol")
             .map(|name| name.to_uppercase())
@@ -54,25 +87,18 @@ impl ClientSecurity {
     }
 }
 
-/// Reads `name=value` as Java does, with comments, escapes, and lines that go on after a backslash.
+/// The properties by their names in Java's client.
 fn properties(text: &str) -> BTreeMap<String, String> {
-    let mut found = BTreeMap::new();
-    let mut lines = text.lines().map(str::trim_start);
-    while let Some(line) = lines.find(|line| !line.starts_with(['#', '!'])) {
-        let (mut letters, mut whole) = (line.chars(), String::new());
-        while let Some(letter) = letters.next() {
-            match (letter == '\\').then(|| letters.next()) {
-                None => whole.push(letter),
-                Some(Some('n')) => whole.push('\n'),
-                Some(Some(escaped)) => whole.push(escaped),
-                Some(None) => letters = lines.next().unwrap_or_default().chars(),
-            }
-        }
-        if let Some((name, value)) = whole.split_once(['=', ':']) {
-            found.insert(name.trim().to_owned(), value.trim().to_owned());
-        }
-    }
-    found
+    let named = properties::parse(text).into_iter().map(|property| {
+        let java = LIBRDKAFKA.iter().find(|(name, _)| *name == property.name);
+        let name = java.map_or(property.name, |(_, java)| (*java).to_owned());
+        (name, property.value)
+    });
+    named.collect()
+}
+
+fn read(path: &str) -> Result<String, String> {
+    std::fs::read_to_string(path).map_err(|error| format!("{path}: {error}"))
 }
 
 impl Login {
@@ -85,8 +111,7 @@ impl Login {
             let path = url
                 .strip_prefix("file:")
                 .ok_or("sasl.oauthbearer.token.endpoint.url must be file:PATH")?;
-            let token =
-                std::fs::read_to_string(path).map_err(|error| format!("{path}: {error}"))?;
+            let token = read(path)?;
             return Ok(Self {
                 mechanism,
                 user: String::new(),
@@ -171,13 +196,27 @@ impl Login {
 
 #[cfg(test)]
 mod tests {
+    use super::*;
+
     #[test]
-    fn properties_are_read_as_java_does() {
-        let read = super::properties("# a=1\n\nb = x=\"y\" \\\n   z;\nc: d\\\\e\n");
-        let read: Vec<_> = read
-            .iter()
-            .map(|(name, value)| (&**name, &**value))
-            .collect();
-        assert_eq!(read, [("b", "x=\"y\" z;"), ("c", "d\\e")]);
+    fn librdkafkas_spellings_are_read_and_other_names_are_reported() {
+        let text = "security.protocol=sasl_plaintext\nsasl.mechanisms=PLAIN\nsasl.username=a\n\
+                    sasl.password=b\nssl.ca.location=ca.pem\nsasl.mechanizm=x\nlinger.ms=5";
+        let login = ClientSecurity::from_properties(text)
+            .unwrap()
+            .login
+            .unwrap();
+        assert_eq!((login.mechanism, &*login.user), (Mechanism::Plain, "a"));
+        let ignored = ClientSecurity::ignored_properties(text);
+        assert_eq!(ignored, ["linger.ms", "sasl.mechanizm"]);
+        for name in [
+            "ssl.ca.location",
+            "ssl.certificate.location",
+            "ssl.key.location",
+        ] {
+            let text = format!("security.protocol=ssl\n{name}=missing.pem");
+            let error = ClientSecurity::from_properties(&text).unwrap_err();
+            assert!(error.contains("missing.pem"), "{error}");
+        }
     }
 }

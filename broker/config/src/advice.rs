@@ -24,7 +24,16 @@ pub fn on_broker(config: &BrokerConfig) -> Vec<String> {
     let mut advice: Vec<String> = without_effect(said, broker_definition)
         .into_iter()
         .collect();
+    advice.extend(config.unused.iter().cloned());
     advice.extend(on_security(config));
+    for name in ["log.flush.interval.messages", "log.flush.interval.ms"] {
+        if config.settings.get(name).is_some_and(|it| it.text != "1") {
+            advice.push(format!(
+                "{name} is set, so writes are acknowledged before they are synced, and a power \
+                 failure can lose them"
+            ));
+        }
+    }
     if !config.log_cleaner_enable || config.log_cleaner_threads == 0 {
         advice.push(NO_CLEANER.to_owned());
     }
@@ -91,7 +100,7 @@ fn on_security(config: &BrokerConfig) -> Vec<String> {
             "{listener} {danger}; see docs/operations/security.md"
         ));
     }
-    if let Some(address) = &config.peer_address
+    if let Some(address) = config.peer_bind_address()
         && address
             .rsplit_once(':')
             .is_some_and(|(host, _)| is_public(host))

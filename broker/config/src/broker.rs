@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
+use super::broker_table::CONNECTION_OVERRIDES;
 use super::definition::ConfigValue;
 use super::load::ConfigProblem;
 use super::security::SecurityConfig;
@@ -35,6 +36,10 @@ pub struct BrokerConfig {
     pub controller_quorum_voters: BTreeMap<i32, String>,
     /// Address for other brokers; absent on a broker that is a cluster of its own.
     pub peer_address: Option<String>,
+    /// See [`BrokerConfig::peer_bind_address`].
+    pub(super) peer_bound_at: Option<String>,
+    /// Warnings about what was given and is not used.
+    pub(super) unused: Vec<String>,
     pub security: SecurityConfig,
 
     pub num_partitions: i32,
@@ -156,6 +161,13 @@ impl BrokerConfig {
         }
     }
 
+    /// The address at which the broker listens for other brokers.
+    pub fn peer_bind_address(&self) -> Option<&str> {
+        self.peer_bound_at
+            .as_deref()
+            .or(self.peer_address.as_deref())
+    }
+
     /// Converts the settings to their types, and checks what a single definition cannot check.
     pub(super) fn from_settings(
         settings: StaticSettings,
@@ -187,6 +199,8 @@ impl BrokerConfig {
             log_dirs: read.log_dirs(),
             controller_quorum_voters: read.voters(),
             peer_address: read.peer_address(),
+            peer_bound_at: None,
+            unused: Vec::new(),
             num_partitions: read.number("num.partitions"),
             default_replication_factor: read.replication_factor("default.replication.factor"),
             auto_create_topics_enable: read.bool("auto.create.topics.enable"),
@@ -295,6 +309,20 @@ impl BrokerConfig {
     }
 }
 
+/// Reads the elements of `max.connections.per.ip.overrides`.
+pub fn parse_connection_overrides(elements: &[String]) -> Result<BTreeMap<IpAddr, usize>, String> {
+    let parse = |element: &String| {
+        let parsed = element.rsplit_once(':').and_then(|(address, count)| {
+            let address = address.trim_start_matches('[').trim_end_matches(']');
+            Some((address.parse().ok()?, count.parse().ok()?))
+        });
+        parsed.ok_or_else(|| {
+            format!("{CONNECTION_OVERRIDES} holds {element:?}, expected address:count")
+        })
+    };
+    elements.iter().map(parse).collect()
+}
+
 /// The name of this machine, for [`super::ConfigLoader::finish`].
 pub fn local_hostname() -> String {
     std::fs::read_to_string("/proc/sys/kernel/hostname")
@@ -400,23 +428,10 @@ impl Reader<'_> {
 
     fn connection_overrides(&mut self) -> BTreeMap<IpAddr, usize> {
         let name = "max.connections.per.ip.overrides";
-        let mut overrides = BTreeMap::new();
-        for element in self.list(name) {
-            let parsed = element.rsplit_once(':').and_then(|(address, count)| {
-                let address = address.trim_start_matches('[').trim_end_matches(']');
-                Some((address.parse::<IpAddr>().ok()?, count.parse().ok()?))
-            });
-            match parsed {
-                Some((address, count)) => {
-                    overrides.insert(address, count);
-                }
-                None => self.conflict(
-                    Some(name),
-                    format!("{name} holds {element:?}, expected address:count"),
-                ),
-            }
-        }
-        overrides
+        parse_connection_overrides(&self.list(name)).unwrap_or_else(|reason| {
+            self.conflict(Some(name), reason);
+            BTreeMap::new()
+        })
     }
 
     /// The listeners that a setting names. Each has a name of its own and a security protocol.
@@ -639,7 +654,7 @@ impl Reader<'_> {
 }
 
 impl Listener {
-    fn parse(text: &str) -> Result<Self, String> {
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
         let (name, address) = text.split_once("://").ok_or("expected NAME://host:port")?;
         let name = name.to_ascii_uppercase();
         let is_name = !name.is_empty()

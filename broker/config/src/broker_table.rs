@@ -41,6 +41,8 @@ pub const AGGREGATION_STATE_BYTES_MAX: &str = "streamgauge.aggregation.state.max
 pub const AGGREGATION_MEMORY_BYTES_MAX: &str = "streamgauge.aggregation.memory.max.bytes";
 pub const ALL_AGGREGATIONS_PAUSED: &str = "streamgauge.aggregation.paused";
 
+pub const CONNECTION_OVERRIDES: &str = "max.connections.per.ip.overrides";
+
 /// Bytes a second; see `shard::backlogs`.
 pub const CATCH_UP_RATE_MIN: &str = "streamgauge.catch.up.min.rate";
 
@@ -332,7 +334,7 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
          aggregation. The end of a window flushes them immediately."),
     setting(AGGREGATION_MEMORY_BYTES_MAX, Long, "-1", AtLeast(-1),
         "The maximum state size of all jobs on this broker together. Past it, the largest job \
-         waits. -1 means a third of the memory of the machine or container. Can be changed at run \
+         waits. -1 means a quarter of the memory of the machine or container. Can be changed at run \
          time."),
     setting(ALL_AGGREGATIONS_PAUSED, Boolean, "false", Any,
         "Whether this broker runs no jobs. Use it to start a broker that a job would crash, and \
@@ -430,17 +432,14 @@ pub static ALIASES: &[(&str, &str)] = &[
     ("log.dir", "log.dirs"),
 ];
 
-const ADDRESSES_OF_BROKERS: &str =
-    "brokers talk to each other at the addresses in controller.quorum.voters";
+const PEER_SECURITY: &str =
+    "brokers know each other by the certificates in streamgauge.peer.certs.dir";
 
-/// Settings of Kafka that would mean nothing here, and why.
+/// Security settings of Kafka that would mean nothing here, and why.
 pub static WITHOUT_MEANING: &[(&str, &str)] = &[
-    ("inter.broker.listener.name", ADDRESSES_OF_BROKERS),
-    (
-        "sasl.mechanism.inter.broker.protocol",
-        "brokers know each other by the certificates in streamgauge.peer.certs.dir",
-    ),
-    ("security.inter.broker.protocol", ADDRESSES_OF_BROKERS),
+    ("sasl.mechanism.controller.protocol", PEER_SECURITY),
+    ("sasl.mechanism.inter.broker.protocol", PEER_SECURITY),
+    ("security.inter.broker.protocol", PEER_SECURITY),
 ];
 
 /// The definition of a broker setting, by its own name.
@@ -473,7 +472,7 @@ pub fn is_dynamic_only(name: &str) -> bool {
 
 /// Whether a running broker accepts a change of the setting. It does for the defaults of topic
 /// settings, which topics look up whenever the metadata changes, for settings that exist only at
-/// run time, for the limits at which jobs wait, and for the least rate of backlogs.
+/// run time, for the limits of jobs and of connections, and for the least rate of backlogs.
 pub fn is_dynamic(name: &str) -> bool {
     is_dynamic_only(name)
         || is_topic_default(name)
@@ -481,6 +480,9 @@ pub fn is_dynamic(name: &str) -> bool {
             AGGREGATION_MEMORY_BYTES_MAX,
             AGGREGATION_STATE_BYTES_MAX,
             CATCH_UP_RATE_MIN,
+            CONNECTION_OVERRIDES,
+            "max.connections",
+            "max.connections.per.ip",
         ]
         .contains(&name)
 }

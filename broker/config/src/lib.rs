@@ -9,6 +9,7 @@ pub mod advice;
 
 // These import each other.
 pub mod broker;
+mod kafka;
 pub mod load;
 pub mod registry;
 pub mod security;
@@ -23,6 +24,7 @@ mod broker_table;
 mod topic_table;
 
 pub mod definition;
+pub mod properties;
 mod throttled_replicas;
 mod yaml;
 
@@ -32,8 +34,9 @@ mod tests;
 pub use broker::{BrokerConfig, Listener, LogFormat, local_hostname};
 pub use broker_table::{
     AGGREGATION_MEMORY_BYTES_MAX, AGGREGATION_STATE_BYTES_MAX, ALIASES, ALL_AGGREGATIONS_PAUSED,
-    BROKER_DEFINITIONS, CATCH_UP_RATE_MIN, FOLLOWER_THROTTLED_RATE, LEADER_THROTTLED_RATE,
-    broker_definition, has_effect, is_dynamic, is_dynamic_only, is_of_listeners,
+    BROKER_DEFINITIONS, CATCH_UP_RATE_MIN, CONNECTION_OVERRIDES, FOLLOWER_THROTTLED_RATE,
+    LEADER_THROTTLED_RATE, broker_definition, has_effect, is_dynamic, is_dynamic_only,
+    is_of_listeners,
 };
 pub use definition::{ConfigType, ConfigValue, Definition, InvalidValue, Validator};
 pub use load::{ConfigError, ConfigLoader, ConfigProblem, ENVIRONMENT_PREFIX};
@@ -47,6 +50,6 @@ pub use topic::{
     inherited_value,
 };
 pub use topic_table::{
-    AGGREGATION, AGGREGATION_PAUSED, AGGREGATION_PAUSED_REASON, AGGREGATION_RESET, Synonym,
-    TOPIC_DEFINITIONS, TopicDefinition, topic_definition,
+    AGGREGATION, AGGREGATION_PAUSED, AGGREGATION_PAUSED_REASON, AGGREGATION_RESET, JOB_SETTINGS,
+    Synonym, TOPIC_DEFINITIONS, TopicDefinition, topic_definition,
 };

@@ -2,6 +2,7 @@
 //! earlier ones. Reports everything that is wrong at once. This module is given text, and reads
 //! only the files of secrets (`NAME_file`).
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use thiserror::Error;
@@ -12,7 +13,9 @@ use super::broker_table::{
     is_of_listeners,
 };
 use super::definition::{Definition, InvalidValue};
-use super::settings::{Origin, StaticSettings, scope_of};
+use super::kafka::{self, KafkaSettings};
+use super::properties;
+use super::settings::{Origin, StaticSettings, StaticValue, scope_of};
 use super::yaml::{self, YamlProblem};
 
 /// Environment variables with this prefix are settings: `STREAMGAUGE_LOG_DIRS` is `log.dirs`, and
@@ -30,6 +33,11 @@ const ENVIRONMENT_OF_COMMAND_LINE: &[&str] = &[
 #[derive(Debug, Default)]
 pub struct ConfigLoader {
     settings: StaticSettings,
+    kafka: KafkaSettings,
+    /// `KAFKA_*` variables that stand for no setting.
+    unknown_variables: BTreeSet<String>,
+    /// Those that were not applied.
+    ignored_variables: BTreeSet<String>,
     problems: Vec<ConfigProblem>,
 }
 
@@ -73,6 +81,20 @@ impl ConfigLoader {
         self.set(key, value, Origin::Program);
     }
 
+    /// Adds the text of a file in YAML, or in the format of Kafka's `server.properties`.
+    pub fn file(&mut self, path: &str, text: &str) {
+        if !properties::is_properties(text) {
+            return self.yaml(path, text);
+        }
+        for property in properties::parse(text) {
+            let origin = Origin::File {
+                path: path.to_owned(),
+                line: property.line,
+            };
+            self.set(&property.name, &property.value, origin);
+        }
+    }
+
     /// Adds the text of a YAML file. Kafka's names may be flat (`log.dirs: …`), nested (`log: {
     /// dirs: … }`), or mixed. Lists may be sequences or comma-separated.
     pub fn yaml(&mut self, path: &str, text: &str) {
@@ -110,7 +132,9 @@ impl ConfigLoader {
             let Some(rest) = variable.strip_prefix(ENVIRONMENT_PREFIX) else {
                 continue;
             };
-            if ENVIRONMENT_OF_COMMAND_LINE.contains(&variable.as_str()) {
+            if ENVIRONMENT_OF_COMMAND_LINE.contains(&variable.as_str())
+                || kafka::is_service_link(&variable, &value)
+            {
                 continue;
             }
             let plain = rest.to_ascii_lowercase().replace('_', ".");
@@ -124,6 +148,35 @@ impl ConfigLoader {
         }
     }
 
+    /// Adds the variables of Kafka's container images. `KAFKA_CFG_*` wins over `KAFKA_*`.
+    pub fn kafka_environment(&mut self, variables: impl IntoIterator<Item = (String, String)>) {
+        let mut variables = Vec::from_iter(variables.into_iter().filter(is_set_by_user));
+        variables.sort_by_key(|(variable, _)| variable.starts_with("KAFKA_CFG_"));
+        for (variable, value) in variables {
+            let Some(key) = kafka::setting_of(&variable) else {
+                continue;
+            };
+            let is_known = find_scoped(&key).is_some() || kafka::may_ignore(&key, &value);
+            // The others are for the JVM, for the image's scripts, or for clients.
+            if is_known || kafka::is_about_security(&key) {
+                self.set(&key, &value, Origin::Environment { variable });
+            } else {
+                self.unknown_variables.insert(variable);
+            }
+        }
+    }
+
+    /// Notes the `KAFKA_*` variables for a warning, instead of adding them.
+    pub fn ignore_kafka_environment(
+        &mut self,
+        variables: impl IntoIterator<Item = (String, String)>,
+    ) {
+        let set = variables.into_iter().filter(is_set_by_user);
+        let names = set.map(|(variable, _)| variable);
+        self.ignored_variables
+            .extend(names.filter(|name| name.starts_with("KAFKA_")));
+    }
+
     /// Adds a command-line flag that sets `key`. `flag` is what the user wrote (`--data-dir`).
     pub fn flag(&mut self, flag: &str, key: &str, value: &str) {
         let name = flag.to_owned();
@@ -133,22 +186,50 @@ impl ConfigLoader {
     /// Returns the settings with their types, or all problems. `hostname` is advertised for a
     /// listener on every interface if nothing else is given.
     pub fn finish(mut self, hostname: &str) -> Result<BrokerConfig, ConfigError> {
-        if self.problems.is_empty() {
-            match BrokerConfig::from_settings(self.settings, hostname) {
-                Ok(config) => return Ok(config),
-                Err(problems) => self.problems = problems,
+        let peer_bound_at = self.kafka.apply(&mut self.settings, hostname);
+        let peer_bound_at = peer_bound_at.map_err(|problem| self.problems.push(problem));
+        let unused = self.warnings_on_unused();
+        // Conflicts are reported beside other problems. Refused settings have their defaults here.
+        match BrokerConfig::from_settings(self.settings, hostname) {
+            Ok(config) if self.problems.is_empty() => {
+                return Ok(BrokerConfig {
+                    peer_bound_at: peer_bound_at.unwrap_or_default(),
+                    unused,
+                    ..config
+                });
             }
-        } else {
-            // Report conflicts, too. Settings that were refused have their defaults here.
-            let conflicts = BrokerConfig::from_settings(self.settings, hostname).err();
-            self.problems.extend(conflicts.into_iter().flatten());
+            Ok(_) => {}
+            Err(conflicts) => self.problems.extend(conflicts),
         }
         Err(ConfigError {
             problems: self.problems,
         })
     }
 
+    fn warnings_on_unused(&self) -> Vec<String> {
+        let unknown = self.unknown_variables.iter().map(String::as_str);
+        let warnings = [
+            (
+                "these Kafka settings have no meaning here and are ignored",
+                Vec::from_iter(unknown.chain(self.kafka.ignored())),
+            ),
+            (
+                "these environment variables are ignored; pass --kafka-env to apply them",
+                Vec::from_iter(self.ignored_variables.iter().map(String::as_str)),
+            ),
+        ];
+        let warnings = warnings.into_iter().filter(|(_, names)| !names.is_empty());
+        Vec::from_iter(warnings.map(|(text, names)| format!("{text}: {}", names.join(", "))))
+    }
+
     fn set(&mut self, key: &str, value: &str, origin: Origin) {
+        if kafka::may_ignore(key, value) {
+            let text = value.to_owned();
+            self.kafka
+                .0
+                .insert(key.to_owned(), StaticValue { text, origin });
+            return;
+        }
         if let Some((_, reason)) = WITHOUT_MEANING.iter().find(|(name, _)| *name == key) {
             self.problems.push(ConfigProblem::Conflict {
                 origin: Some(origin),
@@ -193,6 +274,11 @@ impl ConfigLoader {
     }
 }
 
+/// Compose files leave a variable empty to unset it.
+fn is_set_by_user((variable, value): &(String, String)) -> bool {
+    !value.trim().is_empty() && !kafka::is_service_link(variable, value)
+}
+
 /// Finds a setting by its name or an alias.
 fn find(key: &str) -> Option<&'static Definition> {
     let name = ALIASES
@@ -229,6 +315,7 @@ fn suggestion(key: &str) -> Option<&'static str> {
         .iter()
         .map(|definition| definition.name)
         .chain(aliases)
+        .chain(kafka::IGNORED.lines())
         .map(|name| (strsim::jaro_winkler(key, name), name))
         .filter(|(likeness, _)| *likeness > 0.85)
         .max_by(|left, right| left.0.total_cmp(&right.0))

@@ -20,6 +20,7 @@ pub enum ConfigSource {
     DynamicDefaultBroker = 3,
     StaticBroker = 4,
     Default = 5,
+    BrokerLogger = 6,
     ClientMetrics = 7,
 }
 
@@ -115,6 +116,10 @@ impl StaticSettings {
         Ok(())
     }
 
+    pub(super) fn remove(&mut self, name: &str) {
+        self.values.remove(name);
+    }
+
     /// The settings of one listener or mechanism.
     pub fn scope(&mut self, scope: String) -> &mut StaticSettings {
         self.scoped.entry(scope).or_default()
@@ -178,6 +183,13 @@ impl<'a> BrokerLayers<'a> {
             dynamic_default: image.broker_overrides(None).unwrap_or(&NO_SETTINGS),
             fixed,
         }
+    }
+
+    /// The value in force, like [`StaticSettings::value`].
+    pub fn value(&self, name: &str) -> Option<ConfigValue> {
+        let mut dynamic = [self.dynamic_broker, self.dynamic_default].into_iter();
+        let set = dynamic.find_map(|map| broker_definition(name)?.parse(map.get(name)?).ok());
+        set.or_else(|| self.fixed.value(name))
     }
 
     /// All values that were given for the named settings, the one in force first. Defaults are not

@@ -350,11 +350,6 @@ fn listeners_that_could_not_work_are_refused_with_the_reason() {
             "listeners: A://:1\nadvertised.listeners: A://a:1,A://b:1",
             "advertised.listeners names A twice",
         ),
-        (
-            "listeners: A://:1\ninter.broker.listener.name: A",
-            "inter.broker.listener.name has no meaning here: brokers talk to each other at the \
-             addresses in controller.quorum.voters",
-        ),
     ] {
         let error = load(&format!("{map}{settings}")).unwrap_err().to_string();
         assert!(
@@ -411,14 +406,7 @@ fn every_setting_is_read_or_marked_as_without_effect() {
 
     for TopicDefinition { definition, .. } in TOPIC_DEFINITIONS {
         let name = definition.name;
-        let is_read = [
-            AGGREGATION,
-            AGGREGATION_PAUSED,
-            AGGREGATION_PAUSED_REASON,
-            AGGREGATION_RESET,
-        ]
-        .contains(&name)
-            || is_read(&topic, name);
+        let is_read = JOB_SETTINGS.contains(&name) || is_read(&topic, name);
         assert!(
             is_read || !definition.has_effect || is_fixed(definition),
             "nothing reads the topic setting {name}: mark it `without_effect`"

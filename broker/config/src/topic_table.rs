@@ -49,6 +49,14 @@ pub const AGGREGATION_PAUSED: &str = "aggregation.paused";
 pub const AGGREGATION_PAUSED_REASON: &str = "aggregation.paused.reason";
 pub const AGGREGATION_RESET: &str = "aggregation.reset";
 
+/// The topic settings that belong to a job.
+pub const JOB_SETTINGS: [&str; 4] = [
+    AGGREGATION,
+    AGGREGATION_PAUSED,
+    AGGREGATION_PAUSED_REASON,
+    AGGREGATION_RESET,
+];
+
 const NO_TIERED_STORAGE: &str = "Tiered storage is not supported";
 const LONG_MAX: &str = "9223372036854775807";
 
@@ -86,6 +94,8 @@ pub static TOPIC_DEFINITIONS: &[TopicDefinition] = &[
     topic(Definition::new("delete.retention.ms", Long, Some("86400000"), AtLeast(0),
         "How long a compacted topic retains tombstones, so that a consumer that reads from the \
          beginning has time to see them."), &[same("log.cleaner.delete.retention.ms")]),
+    topic(Definition::new("errors.deadletterqueue.group.enable", Boolean, Some("false"), Any,
+        "Whether share groups can write undeliverable records to this topic.").without_effect(), &[]),
     topic(Definition::new("file.delete.delay.ms", Long, Some("60000"), AtLeast(0),
         "The delay before the files of a deleted segment are removed.").without_effect(), &[same("log.segment.delete.delay.ms")]),
     topic(Definition::new("flush.messages", Long, Some(LONG_MAX), AtLeast(1),
@@ -113,6 +123,9 @@ pub static TOPIC_DEFINITIONS: &[TopicDefinition] = &[
         "With tiered storage, how long a segment is retained on local disk; -2 uses retention.ms.").without_effect(), &[same("log.local.retention.ms")]),
     topic(Definition::new("max.compaction.lag.ms", Long, Some(LONG_MAX), AtLeast(1),
         "The maximum time for which a record remains uncompacted."), &[same("log.cleaner.max.compaction.lag.ms")]),
+    topic(Definition::new("max.decompressed.message.bytes", Int, Some("2147483639"), AtLeast(1),
+        "The maximum size of a decompressed record. A decompressed batch is limited to 128 times \
+         max.message.bytes instead.").without_effect(), &[]),
     topic(Definition::new("max.message.bytes", Int, Some("1048588"), AtLeast(0),
         "The maximum size of a record batch, as sent by the producer."), &[same("message.max.bytes")]),
     topic(Definition::new("message.timestamp.after.max.ms", Long, Some("3600000"), AtLeast(0),
@@ -133,6 +146,10 @@ pub static TOPIC_DEFINITIONS: &[TopicDefinition] = &[
          majority of the replicas is always required."), &[same("min.insync.replicas")]),
     topic(Definition::new("preallocate", Boolean, Some("false"), Any,
         "Whether the file of a new segment is preallocated at its full size.").without_effect(), &[same("log.preallocate")]),
+    topic(Definition::new("remote.copy.lag.bytes", Long, Some("-1"), AtLeast(-1),
+        "With tiered storage, the bytes of newer records after which a segment is copied.").without_effect(), &[]),
+    topic(Definition::new("remote.copy.lag.ms", Long, Some("0"), AtLeast(-1),
+        "With tiered storage, the time after which a segment is copied.").without_effect(), &[]),
     topic(Definition::new("remote.log.copy.disable", Boolean, Some("false"), Only("false", NO_TIERED_STORAGE),
         "Whether copying to remote storage is disabled. Tiered storage is not supported, so only \
          false is accepted."), &[]),

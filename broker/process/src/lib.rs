@@ -5,6 +5,7 @@ pub mod heap;
 pub mod clock;
 pub mod fatal;
 pub mod ids;
+pub mod log_levels;
 pub mod meters;
 
 pub mod logging;

@@ -152,6 +152,11 @@ impl ConnectArgs {
         let mut options = ClientOptions::new(&self.bootstrap_server);
         if let Some(path) = &self.command_config {
             let text = std::fs::read_to_string(path).map_err(|error| error.to_string());
+            let ignored = ClientSecurity::ignored_properties(text.as_deref().unwrap_or_default());
+            if !ignored.is_empty() {
+                let (file, names) = (path.display(), terminal::printable(&ignored.join(", ")));
+                eprintln!("{file}: warning: these properties are unknown and ignored: {names}");
+            }
             let security = text.and_then(|text| ClientSecurity::from_properties(&text));
             options.security = security.map_err(|reason| ClientError::Invalid {
                 what: path.display().to_string(),

@@ -1,6 +1,6 @@
 //! `serve`: runs a broker in the foreground.
 //!
-//! Settings come from the config file, the environment (such as `STREAMGAUGE_LOG_DIRS`), `--set`,
+//! Settings come from the config file, `KAFKA_*` variables, `STREAMGAUGE_*` variables, `--set`,
 //! and the flags for single settings. Later ones in this order win.
 
 use std::io;
@@ -10,8 +10,10 @@ use clap::{Args, ValueEnum};
 use rustix::fs::Mode;
 use streamgauge_config::{BrokerConfig, ConfigLoader, LogFormat, local_hostname};
 use streamgauge_process::fatal::Failure;
+use streamgauge_process::log_levels;
 use streamgauge_server::server::{self, ServeError};
-use tracing_subscriber::EnvFilter;
+use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::{EnvFilter, reload};
 
 use super::error::CommandError;
 use super::terminal::PrintableFields;
@@ -28,9 +30,12 @@ pub(super) struct ServeArgs {
     /// The address to listen on, as host:port or NAME://host:port. Default: 127.0.0.1:9092.
     #[arg(long, value_name = "HOST:PORT")]
     listen: Option<String>,
-    /// A YAML file of broker settings.
+    /// A file of broker settings, in YAML or in the format of Kafka's server.properties.
     #[arg(long, env = "STREAMGAUGE_CONFIG", value_name = "FILE")]
     config: Option<PathBuf>,
+    /// Apply the KAFKA_* and KAFKA_CFG_* environment variables, as Kafka's container images do.
+    #[arg(long)]
+    kafka_env: bool,
     /// The id of this broker in its cluster. Default: 1.
     #[arg(long, value_name = "N")]
     node_id: Option<String>,
@@ -83,8 +88,15 @@ pub(super) fn load(args: &ServeArgs) -> Result<BrokerConfig, CommandError> {
     let mut loader = ConfigLoader::new();
     if let Some(path) = &args.config {
         let name = path.display().to_string();
-        let text = std::fs::read_to_string(path).map_err(CommandError::io(name.clone()))?;
-        loader.yaml(&name, &text);
+        let text = std::fs::read(path).map_err(CommandError::io(name.clone()))?;
+        // Java reads properties as Latin-1.
+        let text = String::from_utf8(text)
+            .unwrap_or_else(|error| error.into_bytes().into_iter().map(char::from).collect());
+        loader.file(&name, &text);
+    }
+    match args.kafka_env {
+        true => loader.kafka_environment(environment()),
+        false => loader.ignore_kafka_environment(environment()),
     }
     loader.environment(environment());
     for (key, value) in &args.set {
@@ -148,16 +160,20 @@ fn log_as_configured(config: &BrokerConfig) -> Result<(), CommandError> {
             config.log_filter
         ))
     })?;
-    let subscriber = tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(io::stderr);
+    let (filter, handle) = reload::Layer::new(filter);
+    log_levels::install(&config.log_filter, move |filter| {
+        // The filter is the configured one with more levels, so it is valid.
+        drop(handle.reload(EnvFilter::new(filter)));
+    });
+    let filtered = tracing_subscriber::registry().with(filter);
+    let output = tracing_subscriber::fmt::layer().with_writer(io::stderr);
     let set = match config.log_format {
         LogFormat::Text => {
             let colour = io::IsTerminal::is_terminal(&io::stderr());
-            let subscriber = subscriber.with_ansi(colour).fmt_fields(PrintableFields);
-            tracing::subscriber::set_global_default(subscriber.finish())
+            let output = output.with_ansi(colour).fmt_fields(PrintableFields);
+            tracing::subscriber::set_global_default(filtered.with(output))
         }
-        LogFormat::Json => tracing::subscriber::set_global_default(subscriber.json().finish()),
+        LogFormat::Json => tracing::subscriber::set_global_default(filtered.with(output.json())),
     };
     // This fails only if the program has set a subscriber before.
     set.map_err(|error| CommandError::Refused(error.to_string()))

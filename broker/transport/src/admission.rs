@@ -13,10 +13,11 @@ use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use streamgauge_config::BrokerConfig;
+use streamgauge_config::broker::parse_connection_overrides;
+use streamgauge_config::{BrokerConfig, BrokerLayers, CONNECTION_OVERRIDES, ConfigValue};
 use tokio::sync::Notify;
 
-/// The limits, and the connections that count against them. Clones share both.
+/// The limits, and the connections that count against them. Clones share the connections.
 #[derive(Clone)]
 pub struct Admission {
     places: Arc<Mutex<Places>>,
@@ -57,6 +58,17 @@ impl Admission {
             per_ip_max: config.max_connections_per_ip,
             per_ip_overrides: config.max_connections_per_ip_overrides.clone(),
         }
+    }
+
+    /// Takes the limits that were set at run time. Connections that are open stay so.
+    pub fn set_limits(&mut self, layers: &BrokerLayers<'_>) {
+        let number = |name| usize::try_from(layers.value(name)?.as_integer()?).ok();
+        self.total_max = number("max.connections").unwrap_or(self.total_max);
+        self.per_ip_max = number("max.connections.per.ip").unwrap_or(self.per_ip_max);
+        self.per_ip_overrides = match layers.value(CONNECTION_OVERRIDES) {
+            Some(ConfigValue::List(list)) => parse_connection_overrides(&list).unwrap_or_default(),
+            _ => BTreeMap::new(),
+        };
     }
 
     /// So many places, for any addresses.

@@ -5,12 +5,14 @@
 
 use std::collections::{HashMap, HashSet};
 
+use streamgauge_config::broker::parse_connection_overrides;
 use streamgauge_config::client_metrics::{
     Subscription, SubscriptionError, client_metrics_definition,
 };
 use streamgauge_config::{
-    BrokerConfig, BrokerLayers, ConfigImage, ConfigMap, ConfigType, Definition, TopicConfig,
-    broker_definition, is_dynamic, topic_definition,
+    AGGREGATION, BrokerConfig, BrokerLayers, CONNECTION_OVERRIDES, ConfigImage, ConfigMap,
+    ConfigType, ConfigValue, Definition, JOB_SETTINGS, TopicConfig, broker_definition, is_dynamic,
+    topic_definition,
 };
 use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::error::ErrorCode;
@@ -164,8 +166,8 @@ pub(super) fn as_legacy(response: IncrementalAlterConfigsResponse) -> AlterConfi
     AlterConfigsResponse::default().with_responses(responses.collect())
 }
 
-const SET: i8 = 0;
-const DELETE: i8 = 1;
+pub(super) const SET: i8 = 0;
+pub(super) const DELETE: i8 = 1;
 const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
 
@@ -230,7 +232,9 @@ impl Resource<'_> {
                         format!("The topic '{topic}' does not exist."),
                     )
                 })?;
-                let new = self.apply(old, |name| topic_definition(name).map(|t| &t.definition))?;
+                let mut new =
+                    self.apply(old, |name| topic_definition(name).map(|t| &t.definition))?;
+                self.keep_job(old, &mut new);
                 TopicConfig::resolve(&new, &layers)
                     .map_err(|error| (ErrorCode::InvalidConfig, error.to_string()))?;
                 check_topic(topic, old, &new)
@@ -293,6 +297,22 @@ impl Resource<'_> {
             other => Err(invalid_request(&format!(
                 "Unsupported resource type: {other}"
             ))),
+        }
+    }
+
+    /// Tools that replace all settings of a topic drop those that they do not know. The job stays
+    /// as it is then. A request that does nothing but delete the declaration is refused later.
+    fn keep_job(&self, old: &ConfigMap, new: &mut ConfigMap) {
+        let is_of_job = |alteration: &Alteration<'_>| alteration.name == AGGREGATION;
+        let is_deliberate = self.is_incremental && self.alterations.iter().all(is_of_job);
+        if !old.contains_key(AGGREGATION) || new.contains_key(AGGREGATION) || is_deliberate {
+            return;
+        }
+        for (name, value) in JOB_SETTINGS
+            .iter()
+            .filter_map(|name| old.get_key_value(*name))
+        {
+            new.entry(name.clone()).or_insert_with(|| value.clone());
         }
     }
 
@@ -411,9 +431,13 @@ fn check_broker(old: &ConfigMap, new: &ConfigMap) -> Result<(), Failure> {
     }
     for (name, text) in new {
         if let Some(definition) = broker_definition(name) {
-            definition
+            let value = definition
                 .parse(text)
                 .map_err(|error| (ErrorCode::InvalidConfig, error.to_string()))?;
+            if let (CONNECTION_OVERRIDES, ConfigValue::List(elements)) = (definition.name, value) {
+                parse_connection_overrides(&elements)
+                    .map_err(|reason| (ErrorCode::InvalidConfig, reason))?;
+            }
         }
     }
     Ok(())

@@ -20,14 +20,15 @@ use streamgauge_protocol::codec::StrBytes;
 use streamgauge_security::{Operation, Resource};
 
 use super::alter_configs::{self, AlterDecision, ConfigChange, ConfigResource, Mode};
-use super::describe_configs::{RESOURCE_GROUP, RESOURCE_TOPIC};
+use super::describe_configs::{RESOURCE_BROKER_LOGGER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use super::kafka::describe_configs_response::DescribeConfigsResult;
+use super::kafka::incremental_alter_configs_request::AlterConfigsResource;
 use super::kafka::{
     AlterConfigsRequest, AlterConfigsResponse, DescribeConfigsRequest, DescribeConfigsResponse,
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
     incremental_alter_configs_response,
 };
-use super::{Context, describe_configs};
+use super::{Context, broker_loggers, describe_configs};
 
 /// The answer for a resource that is refused. The APIs have the same fields in different types.
 macro_rules! refused {
@@ -98,6 +99,23 @@ async fn alter_resources(
             .map_err(|refusal| responses.push(refused!(Altered, resource, refusal)))
             .is_ok()
     });
+    let is_logger = |resource: &mut AlterConfigsResource| {
+        resource.resource_type == RESOURCE_BROKER_LOGGER && mode == Mode::Incremental
+    };
+    for resource in request.resources.extract_if(.., is_logger) {
+        let node_id = context.broker.node.id();
+        let altered = broker_loggers::alter(&resource, node_id, request.validate_only);
+        responses.push(match altered {
+            Ok(()) => Altered::default()
+                .with_error_message(None)
+                .with_resource_type(resource.resource_type)
+                .with_resource_name(resource.resource_name),
+            Err(refusal) => refused!(Altered, resource, refusal),
+        });
+    }
+    if request.resources.is_empty() {
+        return IncrementalAlterConfigsResponse::default().with_responses(responses);
+    }
     let altered = request.resources.iter().filter(|_| !request.validate_only);
     let sources = altered.flat_map(|resource| {
         let configs = resource.configs.iter();

@@ -123,7 +123,8 @@ fn new_topic(topic: CreatableTopic) -> NewTopic {
 fn created(context: &Context, topic: &Topic) -> CreatableTopicResult {
     let result = CreatableTopicResult::default()
         .with_name(super::metadata::topic_name(&topic.name))
-        .with_topic_id(topic.topic_id);
+        .with_topic_id(topic.topic_id)
+        .with_error_message(None);
     if !context
         .rights
         .allow(Operation::DescribeConfigs, Resource::Topic(&topic.name))

@@ -11,9 +11,10 @@ use streamgauge_aggregator::declaration::legacy;
 use streamgauge_config::client_metrics::CLIENT_METRICS_DEFINITIONS;
 use streamgauge_config::{
     AGGREGATION, BROKER_DEFINITIONS, BrokerConfig, BrokerLayers, ConfigImage, ConfigMap,
-    ConfigSource, Definition, TOPIC_DEFINITIONS, TopicDefinition, has_effect, inherited_value,
-    is_dynamic,
+    ConfigSource, Definition, JOB_SETTINGS, TOPIC_DEFINITIONS, TopicDefinition, has_effect,
+    inherited_value, is_dynamic,
 };
+use streamgauge_process::log_levels;
 use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_protocol::messages::describe_configs_request::{
@@ -86,6 +87,17 @@ pub(super) fn parse_broker_name(name: &str, node_id: i32) -> Result<Option<i32>,
     }
 }
 
+fn loggers() -> impl Iterator<Item = DescribeConfigsResourceResult> {
+    let levels = log_levels::of_process().all();
+    levels.into_iter().map(|(logger, level)| {
+        DescribeConfigsResourceResult::default()
+            .with_name(StrBytes::from_string(logger))
+            .with_value(Some(StrBytes::from_static_str(level)))
+            .with_config_source(ConfigSource::BrokerLogger as i8)
+            .with_documentation(None)
+    })
+}
+
 type Failure = (ErrorCode, Option<String>);
 
 struct Describer<'a> {
@@ -150,7 +162,7 @@ impl Describer<'_> {
                 .map(|definition| self.subscription_setting(definition, name))
                 .collect()),
             RESOURCE_BROKER_LOGGER => match parse_broker_name(name, self.node_id) {
-                Ok(Some(_)) => Ok(Vec::new()),
+                Ok(Some(_)) => Ok(loggers().filter(|it| is_wanted(&it.name)).collect()),
                 Ok(None) => Err(invalid("Broker id must not be empty".to_owned())),
                 Err(message) => Err(invalid(message)),
             },
@@ -198,7 +210,9 @@ impl Describer<'_> {
                 |value| value.to_string(),
             ),
         };
+        // MirrorMaker does not copy read-only settings. With the job's, the copy would run it too.
         self.setting(definition, Some(value), source, synonyms)
+            .with_read_only(JOB_SETTINGS.contains(&definition.name))
     }
 
     fn subscription_setting(
@@ -373,7 +387,8 @@ mod tests {
         assert_eq!(result.configs.len(), TOPIC_DEFINITIONS.len());
         for setting in &result.configs {
             assert!(setting.value.is_some() && setting.config_type != 0);
-            assert!(setting.documentation.is_some() && !setting.read_only);
+            assert!(setting.documentation.is_some());
+            assert_eq!(setting.read_only, setting.name.starts_with("aggregation"));
         }
     }
 

@@ -10,6 +10,7 @@ pub mod add_raft_voter;
 pub mod alter_configs;
 pub mod alter_partition_reassignments;
 pub mod api_versions;
+mod broker_loggers;
 pub mod client_quotas;
 pub mod configs;
 mod context;
@@ -146,7 +147,14 @@ pub fn handle(
     let served = ApiKey::try_from(key)
         .ok()
         .filter(|_| streamgauge_protocol::versions::is_served(key, version));
-    if served.is_some_and(is_controllers) && !broker.node.controller.is_active() {
+    let alters_loggers = || {
+        served == Some(ApiKey::IncrementalAlterConfigs)
+            && broker_loggers::are_altered_by(frame.clone())
+    };
+    if served.is_some_and(is_controllers)
+        && !broker.node.controller.is_active()
+        && !alters_loggers()
+    {
         // A request that cannot be read closes the connection here. The controller would only fail
         // to answer it. The handler does nothing yet.
         drop(handle_here(broker, peer, frame.clone())?);

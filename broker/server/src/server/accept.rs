@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use socket2::{Domain, Protocol, Socket, Type};
-use streamgauge_config::BrokerConfig;
+use streamgauge_config::{BrokerConfig, BrokerLayers};
 use streamgauge_node::login::Gate;
 use streamgauge_node::services::Broker;
 use streamgauge_process::clock;
@@ -91,7 +91,7 @@ async fn run_one(
     broker: Arc<Broker>,
     (gate, listener): Listening,
     memory: Budgets,
-    admission: Admission,
+    mut admission: Admission,
     mut stopping: watch::Receiver<bool>,
 ) {
     let mut connections = JoinSet::new();
@@ -107,6 +107,10 @@ async fn run_one(
             logging::debug!(%address, "connection refused: over connection_creation_rate");
             continue;
         };
+        let node = &broker.node;
+        node.controller.read(|image| {
+            admission.set_limits(&BrokerLayers::new(image, node.id(), &node.config.settings));
+        });
         let Some(place) = admission.admit(address.ip()) else {
             logging::warn!(%address, "connection refused: too many connections");
             continue;

@@ -202,7 +202,7 @@ async fn start_guarded(
         None => Receivers::none(page_url.clone()),
     };
 
-    let peer_socket = match &config.peer_address {
+    let peer_socket = match config.peer_bind_address() {
         Some(address) => {
             let failed = |source| ServeError::Listen {
                 listener: format!("for other brokers, {address}"),

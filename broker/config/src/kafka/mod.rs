@@ -1,0 +1,255 @@
+//! What it takes to start from Kafka's configuration: its settings that Streamgauge does not have,
+//! its controller listener, and the variables of its container images.
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use regex::Regex;
+
+use super::broker::Listener;
+use super::broker_table::broker_definition;
+use super::load::ConfigProblem;
+use super::security::is_public;
+use super::settings::{Origin, StaticSettings, StaticValue};
+
+/// The broker settings of Kafka 4.0 to 4.4 that Streamgauge does not have, except those about
+/// security: to ignore one of them could leave a broker unprotected.
+pub(super) const IGNORED: &str = include_str!("ignored.txt");
+
+const VOTERS: &str = "controller.quorum.voters";
+const BOOTSTRAP_SERVERS: &str = "controller.quorum.bootstrap.servers";
+const CONTROLLER_NAMES: &str = "controller.listener.names";
+const INTER_BROKER_NAME: &str = "inter.broker.listener.name";
+const ROLES: &str = "process.roles";
+const PEER_LISTENER: &str = "streamgauge.peer.listener";
+const PLAINTEXT: &str = "PLAINTEXT";
+
+/// Whether Kafka has this setting, and a broker can run without it.
+pub(super) fn may_ignore(name: &str, value: &str) -> bool {
+    IGNORED.lines().any(|ignored| ignored == name)
+        || name == "security.inter.broker.protocol" && value.trim() == PLAINTEXT
+}
+
+/// Whether a setting that is not known could be about security.
+pub(super) fn is_about_security(name: &str) -> bool {
+    const WORDS: &str = "acl acls auth authorizer delegation jaas keystore password passwords \
+                         policy principal providers sasl security ssl tls truststore users";
+    let mut words = name.split(['.', '_', '-']);
+    words.any(|word| WORDS.split(' ').any(|known| known == word))
+}
+
+/// The setting that a variable of Kafka's or Bitnami's image stands for.
+pub(super) fn setting_of(variable: &str) -> Option<String> {
+    if matches!(variable, "CLUSTER_ID" | "KAFKA_KRAFT_CLUSTER_ID") {
+        return Some("cluster.id".to_owned());
+    }
+    let name = variable.strip_prefix("KAFKA_")?;
+    let name = name.strip_prefix("CFG_").unwrap_or(name).replace('_', ".");
+    Some(name.replace("...", "-").replace("..", "_").to_lowercase())
+}
+
+/// Whether Kubernetes has made this variable for a Service in the pod's namespace.
+pub(super) fn is_service_link(variable: &str, value: &str) -> bool {
+    static LINK: LazyLock<Regex> = LazyLock::new(|| {
+        let link = "(_SERVICE_(HOST|PORT(_.+)?)|_PORT_[0-9]+_(TCP|UDP|SCTP)(_PROTO|_PORT|_ADDR)?)$";
+        Regex::new(link).expect("a valid pattern")
+    });
+    LINK.is_match(variable) || variable.ends_with("_PORT") && value.contains("://")
+}
+
+/// The settings for which [`may_ignore`] holds.
+#[derive(Debug, Default)]
+pub(super) struct KafkaSettings(pub BTreeMap<String, StaticValue>);
+
+/// Kafka's controller listener, as it is bound and as it is advertised.
+struct ControllerListener {
+    bound: Listener,
+    host: String,
+    port: u16,
+}
+
+impl KafkaSettings {
+    /// The names of the settings that have no effect.
+    pub fn ignored(&self) -> impl Iterator<Item = &str> {
+        let names = self.0.keys().map(String::as_str);
+        names.filter(|name| ![CONTROLLER_NAMES, BOOTSTRAP_SERVERS, ROLES].contains(name))
+    }
+
+    /// Turns the controller listener into the peer listener. Returns the address to bind for it, if
+    /// that is not the one at which other brokers connect.
+    pub fn apply(
+        &self,
+        settings: &mut StaticSettings,
+        hostname: &str,
+    ) -> Result<Option<String>, ConfigProblem> {
+        let roles = self.list(ROLES);
+        if !roles.is_empty() && !roles.iter().any(|role| role == "BROKER") {
+            let reason = "must include broker: there are no dedicated controllers, and the brokers \
+                          in controller.quorum.voters elect one among themselves";
+            return Err(self.conflict(ROLES, reason));
+        }
+        let controller = self.take_controller_listener(settings, hostname);
+        if settings.get(VOTERS).is_none() {
+            self.found_alone(settings, controller.as_ref())?;
+        }
+        let node_id = text(settings, "node.id");
+        let voters = elements(&text(settings, VOTERS));
+        let is_own = |voter: &&String| voter.split('@').next().map(str::trim) == Some(&node_id);
+        let own = voters.iter().find(is_own);
+        if voters.iter().any(|voter| !is_own(&voter)) {
+            self.check_peer_security(settings)?;
+        }
+        let Some(controller) = controller.filter(|_| !voters.is_empty()) else {
+            return Ok(None);
+        };
+        if own.is_none() && settings.get(PEER_LISTENER).is_none() {
+            self.set(settings, PEER_LISTENER, &controller.address());
+        }
+        let reached_at = own.map_or_else(|| text(settings, PEER_LISTENER), Clone::clone);
+        let reached_at = reached_at.rsplit('@').next().unwrap_or_default();
+        let Listener { host, port, .. } = &controller.bound;
+        // Nobody connects from outside to an address on loopback, so no other interface is opened.
+        let is_local = reached_at
+            .strip_suffix(&format!(":{port}"))
+            .is_some_and(|host| !is_public(host));
+        let host = if host.is_empty() { "0.0.0.0" } else { host };
+        Ok((!is_local).then(|| address(host, *port)))
+    }
+
+    /// Removes the controller listeners from `listeners` and `advertised.listeners`. As in Kafka,
+    /// the first name is the one that other nodes use.
+    fn take_controller_listener(
+        &self,
+        settings: &mut StaticSettings,
+        hostname: &str,
+    ) -> Option<ControllerListener> {
+        let names = self.list(CONTROLLER_NAMES);
+        let [bound, advertised] = ["listeners", "advertised.listeners"].map(|setting| {
+            let StaticValue { text, origin } = settings.get(setting)?.clone();
+            let (mut taken, mut kept) = (Vec::new(), Vec::new());
+            for element in elements(&text) {
+                match Listener::parse(&element) {
+                    Ok(listener) if names.contains(&listener.name) => taken.push(listener),
+                    _ => kept.push(element),
+                }
+            }
+            if !taken.is_empty() {
+                settings.remove(setting);
+                set(settings, setting, &kept.join(","), origin);
+            }
+            taken.into_iter().find(|it| names.first() == Some(&it.name))
+        });
+        let bound = bound?;
+        let advertised = advertised.unwrap_or_else(|| bound.clone());
+        let host = match advertised.is_on_every_interface() {
+            true => hostname.to_owned(),
+            false => advertised.host,
+        };
+        let port = advertised.port;
+        Some(ControllerListener { bound, host, port })
+    }
+
+    /// Makes this broker the only voter. Kafka learns the voters of a dynamic quorum from
+    /// `kafka-storage format`, so bootstrap servers other than this broker do not tell enough.
+    fn found_alone(
+        &self,
+        settings: &mut StaticSettings,
+        controller: Option<&ControllerListener>,
+    ) -> Result<(), ConfigProblem> {
+        let is_own = |server: &String| {
+            controller.is_some_and(|own| {
+                let local = ["localhost", "127.0.0.1"].map(|host| address(host, own.bound.port));
+                let mut addresses = local.into_iter().chain([own.address()]);
+                addresses.any(|address| address.eq_ignore_ascii_case(server))
+            })
+        };
+        if !self.list(BOOTSTRAP_SERVERS).iter().all(is_own) {
+            let reason = "names another node, but not its id; set controller.quorum.voters to the \
+                          id@host:port of the cluster's first brokers";
+            return Err(self.conflict(BOOTSTRAP_SERVERS, reason));
+        }
+        if let Some(controller) = controller.filter(|controller| controller.port != 0) {
+            let voter = format!("{}@{}", text(settings, "node.id"), controller.address());
+            self.set(settings, VOTERS, &voter);
+        }
+        Ok(())
+    }
+
+    /// Refuses to send in plaintext what Kafka would have protected between brokers.
+    fn check_peer_security(&self, settings: &StaticSettings) -> Result<(), ConfigProblem> {
+        let protocols = elements(&text(settings, "listener.security.protocol.map"));
+        let is_protected = |name: &String| {
+            let mut pairs = protocols.iter().filter_map(|pair| pair.split_once(':'));
+            pairs.any(|(listener, protocol)| {
+                listener.trim().eq_ignore_ascii_case(name) && protocol.trim() != PLAINTEXT
+            })
+        };
+        let protected = [CONTROLLER_NAMES, INTER_BROKER_NAME]
+            .into_iter()
+            .find(|setting| self.list(setting).iter().any(is_protected));
+        match protected.filter(|_| settings.get("streamgauge.peer.certs.dir").is_none()) {
+            None => Ok(()),
+            Some(setting) => Err(self.conflict(
+                setting,
+                "names a listener with TLS or SASL, but traffic between brokers is protected only \
+                 by streamgauge.peer.certs.dir; set that",
+            )),
+        }
+    }
+
+    /// The elements of a list, in upper case.
+    fn list(&self, name: &str) -> Vec<String> {
+        let value = self.0.get(name).map(|value| value.text.to_uppercase());
+        elements(&value.unwrap_or_default())
+    }
+
+    fn origin(&self, name: &str) -> Option<Origin> {
+        self.0.get(name).map(|value| value.origin.clone())
+    }
+
+    /// Sets what follows from the controller listener.
+    fn set(&self, settings: &mut StaticSettings, name: &str, text: &str) {
+        let origin = self.origin(CONTROLLER_NAMES).unwrap_or(Origin::Program);
+        set(settings, name, text, origin);
+    }
+
+    fn conflict(&self, name: &str, reason: &str) -> ConfigProblem {
+        ConfigProblem::Conflict {
+            origin: self.origin(name),
+            reason: format!("{name} {reason}"),
+        }
+    }
+}
+
+impl ControllerListener {
+    fn address(&self) -> String {
+        address(&self.host, self.port)
+    }
+}
+
+fn address(host: &str, port: u16) -> String {
+    match host.contains(':') {
+        true => format!("[{host}]:{port}"),
+        false => format!("{host}:{port}"),
+    }
+}
+
+fn elements(list: &str) -> Vec<String> {
+    let elements = list.split(',').map(str::trim);
+    Vec::from_iter(elements.filter(|it| !it.is_empty()).map(str::to_owned))
+}
+
+fn text(settings: &StaticSettings, name: &str) -> String {
+    let value = settings.value(name).map(|value| value.to_string());
+    value.unwrap_or_default()
+}
+
+/// An empty list is refused by its definition, and leaves the default.
+fn set(settings: &mut StaticSettings, name: &str, text: &str, origin: Origin) {
+    if let Some(definition) = broker_definition(name) {
+        drop(settings.set(definition, text, origin));
+    }
+}
+
+#[cfg(test)]
+mod tests;
