@@ -118,7 +118,7 @@ fn a_job_that_is_at_work_whenever_its_broker_dies_is_paused() {
         let is_alone = jobs["copy"]["working"]
             .as_object()
             .is_none_or(|it| it.is_empty());
-        (tasks.contains_key("merge 0") && is_alone).then_some(())
+        (tasks.keys().any(|task| task.starts_with("merge 0 ")) && is_alone).then_some(())
     };
     for _ in 0..10 {
         let is_paused = || {
@@ -190,6 +190,33 @@ fn a_result_that_is_too_large_for_its_topic_is_a_dead_letter() {
     assert_eq!(lengths("roomy", 2), [2_000_014, 15]);
     assert_eq!(lengths("dead", 2), [65_536; 2]);
     wait_for(&broker, "copy", "max.message.bytes");
+}
+
+#[test]
+fn several_jobs_read_highly_compressed_batches_in_little_memory() {
+    let Some(broker) = start("large-batches", &[]) else {
+        return;
+    };
+    let jobs = ["a", "b", "c", "d"];
+    for job in jobs {
+        apply(&broker, job, "from: { topic: in }\nselect: [k]").expect_success("apply");
+    }
+    let value = format!(r#"{{"k":1,"s":"{}"}}"#, "x".repeat(110_000_000));
+    let batch = BatchBuilder::new().compression(Compression::Zstd);
+    let batch = batch.record(1, None, Some(value.as_bytes()));
+    let request = requests::produce("in", 0, batch.build().unwrap());
+    let mut wire = Wire::connect_for(broker.address(), TIME_MAX);
+    for _ in 0..2 {
+        let answer = wire.ask(9, &request).unwrap();
+        assert_eq!(answer.responses[0].partition_responses[0].error_code, 0);
+    }
+    for job in jobs {
+        let line = format!("consume {job} --from-beginning --max-messages 2");
+        let results = on(&broker, &line, "").expect_success("consume");
+        assert_eq!(results, "{\"k\":1}\n".repeat(2));
+    }
+    let peak_bytes = broker.resident_bytes_max();
+    assert!(peak_bytes < RESIDENT_BYTES_MAX, "{peak_bytes}");
 }
 
 #[test]

@@ -23,8 +23,10 @@ use crate::types::value::Value;
 
 /// The most samples of one input.
 const SAMPLES_MAX: usize = 32;
-/// The most bytes in the samples of one input. The newest sample is kept whatever its size.
+/// The most bytes in the samples of one input. The newest sample may be larger.
 const SAMPLE_BYTES_MAX: usize = 256 << 10;
+/// Larger records, which only compressed batches usually hold, are not sampled.
+const RECORD_BYTES_MAX: usize = 2 << 20;
 /// Once there are enough samples, one is replaced at most this often.
 const SAMPLE_INTERVAL_MS: i64 = 250;
 
@@ -143,6 +145,10 @@ impl Observed {
             return;
         }
         for record in records.filter(|record| record.value.is_some()) {
+            let parts = record.key.iter().chain(&record.value);
+            if parts.map(|part| part.len()).sum::<usize>() > RECORD_BYTES_MAX {
+                continue;
+            }
             let sample = Sample {
                 source,
                 key: record.key.map(<[u8]>::to_vec),

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesOrdered, StreamExt};
 use streamgauge_aggregator::combine::due::Due;
@@ -45,6 +46,9 @@ const MERGE_LAG_MAX: i64 = 8192;
 /// How often a job without new records flushes, to mark idle sources and to send covers without
 /// rows.
 const QUIET_TICK_MS: i64 = 250;
+/// Batches that decompress to more are read by one job of a broker at a time, and by no remote
+/// worker.
+const SMALL_BATCH_BYTES_MAX: usize = 16 << 20;
 /// The longest wait for the clock.
 const WAIT_MS_MAX: i64 = 1_000;
 
@@ -151,8 +155,7 @@ impl<'a> Running<'a> {
         let count = |logs: usize| i32::try_from(logs).unwrap_or(i32::MAX);
         let config = CombinerConfig {
             combiner_id: task.job.config.broker_id,
-            // A batch that produce has accepted must not stop a job.
-            decompressed_bytes_max: UNPACK_BYTES_MAX,
+            decompressed_bytes_max: SMALL_BATCH_BYTES_MAX,
             ..CombinerConfig::new(count(task.internals.len()), count(task.sources.len()))
         };
         let mut combiner = Combiner::new(Arc::clone(&task.plan), config);
@@ -505,9 +508,12 @@ impl<'a> Running<'a> {
         self.task.plan.schemas.forget_unknown();
         let mut slices = &chunk.slices[..];
         if let Some(JobColumns { columns, places }) = &decoded {
-            while !self.add(partition, |combiner| {
-                combiner.add_columns(partition, columns, places, now_ms)
-            })? {
+            while !self
+                .add(partition, |combiner| {
+                    combiner.add_columns(partition, columns, places, now_ms)
+                })
+                .map_err(combine_error)?
+            {
                 if !self.unblock(partition, &mut now_ms).await? {
                     return Ok(());
                 }
@@ -522,9 +528,7 @@ impl<'a> Running<'a> {
                     ))
                 })?;
                 // A large batch may fill the combiner several times: flush each time.
-                while !self.add(partition, |combiner| {
-                    combiner.add_batch(partition, &batch, now_ms)
-                })? {
+                while !self.add_batch(partition, &batch, now_ms).await? {
                     if !self.unblock(partition, &mut now_ms).await? {
                         return Ok(());
                     }
@@ -539,17 +543,37 @@ impl<'a> Running<'a> {
             .map_err(combine_error)
     }
 
+    async fn add_batch(
+        &mut self,
+        partition: i32,
+        batch: &Bytes,
+        now_ms: i64,
+    ) -> Result<bool, JobError> {
+        let add = |combiner: &mut Combiner<Plan>| combiner.add_batch(partition, batch, now_ms);
+        let mut added = self.add(partition, add);
+        if added.as_ref().is_err_and(CombineError::is_too_large) {
+            let budget = self.task.job.cluster.state_budget();
+            let _turn = budget.large_batches.lock().await;
+            // A batch that produce has accepted must not stop a job.
+            self.combiner.set_decompressed_bytes_max(UNPACK_BYTES_MAX);
+            added = self.add(partition, add);
+            self.combiner
+                .set_decompressed_bytes_max(SMALL_BATCH_BYTES_MAX);
+        }
+        added.map_err(combine_error)
+    }
+
     /// Adds records of a partition to the combiner. Returns false if it stopped before the end.
     fn add(
         &mut self,
         partition: i32,
         add: impl FnOnce(&mut Combiner<Plan>) -> Result<Added, CombineError>,
-    ) -> Result<bool, JobError> {
+    ) -> Result<bool, CombineError> {
         let offset = self.combiner.next_offset(partition).unwrap_or(0);
         let added = self
             .activity
             .during("combine", partition, offset, || add(&mut self.combiner));
-        Ok(added.map_err(combine_error)?.complete)
+        Ok(added?.complete)
     }
 
     /// Does what the combiner has stopped for. Returns false if the job is stopped first.

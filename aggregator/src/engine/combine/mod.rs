@@ -71,6 +71,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use streamgauge_protocol::batch::{BatchError, BatchHeader, BatchRecords};
+use streamgauge_protocol::compression::CompressionError;
 use thiserror::Error;
 
 use super::version::Scope;
@@ -156,6 +157,19 @@ pub enum CombineError {
         base_offset: i64,
         error: BatchError,
     },
+}
+
+impl CombineError {
+    /// True for a batch that is past [`CombinerConfig::decompressed_bytes_max`].
+    pub fn is_too_large(&self) -> bool {
+        let too_large = |error: &BatchError| {
+            matches!(
+                error,
+                BatchError::Compression(CompressionError::TooLarge { .. })
+            )
+        };
+        matches!(self, CombineError::Batch { error, .. } if too_large(error))
+    }
 }
 
 /// The state machine that the top of this file describes.
@@ -460,6 +474,11 @@ impl<J: Job> Combiner<J> {
             next_offset: source.next_offset,
             complete,
         })
+    }
+
+    /// Changes [`CombinerConfig::decompressed_bytes_max`].
+    pub fn set_decompressed_bytes_max(&mut self, bytes: usize) {
+        self.config.decompressed_bytes_max = bytes;
     }
 
     /// The id of the schema for want of which the last batch was not completed.
