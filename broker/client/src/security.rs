@@ -53,14 +53,20 @@ pub struct Login {
 impl ClientSecurity {
     /// The names in a properties file that [`ClientSecurity::from_properties`] does not read.
     pub fn ignored_properties(text: &str) -> Vec<String> {
-        let mut names = Vec::from_iter(properties(text).into_keys());
-        names.retain(|name| !KNOWN.split(' ').any(|known| known == name));
-        names
+        let mut ignored = properties::parse(text);
+        ignored.retain(|it| !KNOWN.split(' ').any(|known| known == in_java(&it.name)));
+        let name = |property: properties::Property| match property.has_usual_name() {
+            true => property.name,
+            false => format!("line {}", property.line),
+        };
+        ignored.into_iter().map(name).collect()
     }
 
     /// Reads the stores that the properties name, in the spelling of Java or of librdkafka.
     pub fn from_properties(text: &str) -> Result<Self, String> {
-        let mut properties = properties(text);
+        let named = properties::parse(text).into_iter();
+        let mut properties =
+            BTreeMap::from_iter(named.map(|it| (in_java(&it.name).to_owned(), it.value)));
         if let Some(path) = properties.get("ssl.certificate.location") {
             properties.insert(CHAIN.to_owned(), read(path)?);
         }
@@ -87,14 +93,10 @@ impl ClientSecurity {
     }
 }
 
-/// The properties by their names in Java's client.
-fn properties(text: &str) -> BTreeMap<String, String> {
-    let named = properties::parse(text).into_iter().map(|property| {
-        let java = LIBRDKAFKA.iter().find(|(name, _)| *name == property.name);
-        let name = java.map_or(property.name, |(_, java)| (*java).to_owned());
-        (name, property.value)
-    });
-    named.collect()
+/// The name of a property in Java's client.
+fn in_java(name: &str) -> &str {
+    let found = LIBRDKAFKA.iter().find(|(other, _)| *other == name);
+    found.map_or(name, |(_, java)| java)
 }
 
 fn read(path: &str) -> Result<String, String> {
@@ -201,14 +203,14 @@ mod tests {
     #[test]
     fn librdkafkas_spellings_are_read_and_other_names_are_reported() {
         let text = "security.protocol=sasl_plaintext\nsasl.mechanisms=PLAIN\nsasl.username=a\n\
-                    sasl.password=b\nssl.ca.location=ca.pem\nsasl.mechanizm=x\nlinger.ms=5";
+                    sasl.password=b\nssl.ca.location=ca.pem\nsasl.mechanizm=x\nlinger.ms=5\nMIIE";
         let login = ClientSecurity::from_properties(text)
             .unwrap()
             .login
             .unwrap();
         assert_eq!((login.mechanism, &*login.user), (Mechanism::Plain, "a"));
         let ignored = ClientSecurity::ignored_properties(text);
-        assert_eq!(ignored, ["linger.ms", "sasl.mechanizm"]);
+        assert_eq!(ignored, ["sasl.mechanizm", "linger.ms", "line 8"]);
         for name in [
             "ssl.ca.location",
             "ssl.certificate.location",

@@ -86,12 +86,22 @@ impl ConfigLoader {
         if !properties::is_properties(text) {
             return self.yaml(path, text);
         }
-        for property in properties::parse(text) {
+        let mut properties = properties::parse(text);
+        properties.sort_by_key(|property| !is_alias(&property.name));
+        for property in properties {
             let origin = Origin::File {
                 path: path.to_owned(),
                 line: property.line,
             };
-            self.set(&property.name, &property.value, origin);
+            match property.has_usual_name() || find(&property.name).is_some() {
+                true => self.set(&property.name, &property.value, origin),
+                false => self.problems.push(ConfigProblem::Syntax {
+                    origin,
+                    reason: "expected a setting as name=value; a value that continues on the next \
+                             line ends with a backslash"
+                        .to_owned(),
+                }),
+            }
         }
     }
 
@@ -151,14 +161,17 @@ impl ConfigLoader {
     /// Adds the variables of Kafka's container images. `KAFKA_CFG_*` wins over `KAFKA_*`.
     pub fn kafka_environment(&mut self, variables: impl IntoIterator<Item = (String, String)>) {
         let mut variables = Vec::from_iter(variables.into_iter().filter(is_set_by_user));
-        variables.sort_by_key(|(variable, _)| variable.starts_with("KAFKA_CFG_"));
+        variables.sort_by_key(|(variable, _)| {
+            let is_alias = kafka::setting_of(variable).is_some_and(|key| is_alias(&key));
+            (!is_alias, variable.starts_with("KAFKA_CFG_"))
+        });
         for (variable, value) in variables {
             let Some(key) = kafka::setting_of(&variable) else {
                 continue;
             };
             let is_known = find_scoped(&key).is_some() || kafka::may_ignore(&key, &value);
             // The others are for the JVM, for the image's scripts, or for clients.
-            if is_known || kafka::is_about_security(&key) {
+            if is_known || kafka::is_critical(&key) {
                 self.set(&key, &value, Origin::Environment { variable });
             } else {
                 self.unknown_variables.insert(variable);
@@ -277,6 +290,11 @@ impl ConfigLoader {
 /// Compose files leave a variable empty to unset it.
 fn is_set_by_user((variable, value): &(String, String)) -> bool {
     !value.trim().is_empty() && !kafka::is_service_link(variable, value)
+}
+
+/// In Kafka, `log.dirs` wins over `log.dir`, whatever their order.
+fn is_alias(key: &str) -> bool {
+    ALIASES.iter().any(|(alias, _)| *alias == key)
 }
 
 /// Finds a setting by its name or an alias.

@@ -11,6 +11,13 @@ pub struct Property {
     pub line: usize,
 }
 
+impl Property {
+    /// False for what may be a line of a key in PEM, and so must not be shown.
+    pub fn has_usual_name(&self) -> bool {
+        self.name.contains('.')
+    }
+}
+
 /// Reads properties as `java.util.Properties` does, and trims their values as Kafka does. The text
 /// may begin with a byte order mark. Of equal names, the last one counts.
 pub fn parse(text: &str) -> Vec<Property> {

@@ -48,7 +48,7 @@ const MERGE_LAG_MAX: i64 = 8192;
 const QUIET_TICK_MS: i64 = 250;
 /// Batches that decompress to more are read by one job of a broker at a time, and by no remote
 /// worker.
-const SMALL_BATCH_BYTES_MAX: usize = 16 << 20;
+const SMALL_BATCH_BYTES_MAX: usize = 32 << 20;
 /// The longest wait for the clock.
 const WAIT_MS_MAX: i64 = 1_000;
 

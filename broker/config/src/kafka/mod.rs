@@ -30,12 +30,12 @@ pub(super) fn may_ignore(name: &str, value: &str) -> bool {
         || name == "security.inter.broker.protocol" && value.trim() == PLAINTEXT
 }
 
-/// Whether a setting that is not known could be about security.
-pub(super) fn is_about_security(name: &str) -> bool {
-    const WORDS: &str = "acl acls auth authorizer delegation jaas keystore password passwords \
-                         policy principal providers sasl security ssl tls truststore users";
+/// Whether a broker that ignored this unknown setting could be unprotected, or miss its cluster.
+pub(super) fn is_critical(name: &str) -> bool {
+    const STEMS: &str = "acl auth delegation jaas keystore password policy principal providers \
+                         quorum sasl security ssl tls truststore users zookeeper";
     let mut words = name.split(['.', '_', '-']);
-    words.any(|word| WORDS.split(' ').any(|known| known == word))
+    words.any(|word| STEMS.split(' ').any(|stem| word.starts_with(stem)))
 }
 
 /// The setting that a variable of Kafka's or Bitnami's image stands for.
@@ -97,7 +97,8 @@ impl KafkaSettings {
         let is_own = |voter: &&String| voter.split('@').next().map(str::trim) == Some(&node_id);
         let own = voters.iter().find(is_own);
         if voters.iter().any(|voter| !is_own(&voter)) {
-            self.check_peer_security(settings)?;
+            self.check_peer_security(settings, CONTROLLER_NAMES)?;
+            self.check_peer_security(settings, INTER_BROKER_NAME)?;
         }
         let Some(controller) = controller.filter(|_| !voters.is_empty()) else {
             return Ok(None);
@@ -112,6 +113,9 @@ impl KafkaSettings {
         let is_local = reached_at
             .strip_suffix(&format!(":{port}"))
             .is_some_and(|host| !is_public(host));
+        if !is_local {
+            self.check_peer_security(settings, CONTROLLER_NAMES)?;
+        }
         let host = if host.is_empty() { "0.0.0.0" } else { host };
         Ok((!is_local).then(|| address(host, *port)))
     }
@@ -168,6 +172,10 @@ impl KafkaSettings {
                           id@host:port of the cluster's first brokers";
             return Err(self.conflict(BOOTSTRAP_SERVERS, reason));
         }
+        if self.list(ROLES) == ["BROKER"] {
+            let reason = "says that other nodes are the controllers; set controller.quorum.voters";
+            return Err(self.conflict(ROLES, reason));
+        }
         if let Some(controller) = controller.filter(|controller| controller.port != 0) {
             let voter = format!("{}@{}", text(settings, "node.id"), controller.address());
             self.set(settings, VOTERS, &voter);
@@ -176,7 +184,11 @@ impl KafkaSettings {
     }
 
     /// Refuses to send in plaintext what Kafka would have protected between brokers.
-    fn check_peer_security(&self, settings: &StaticSettings) -> Result<(), ConfigProblem> {
+    fn check_peer_security(
+        &self,
+        settings: &StaticSettings,
+        setting: &str,
+    ) -> Result<(), ConfigProblem> {
         let protocols = elements(&text(settings, "listener.security.protocol.map"));
         let is_protected = |name: &String| {
             let mut pairs = protocols.iter().filter_map(|pair| pair.split_once(':'));
@@ -184,12 +196,10 @@ impl KafkaSettings {
                 listener.trim().eq_ignore_ascii_case(name) && protocol.trim() != PLAINTEXT
             })
         };
-        let protected = [CONTROLLER_NAMES, INTER_BROKER_NAME]
-            .into_iter()
-            .find(|setting| self.list(setting).iter().any(is_protected));
-        match protected.filter(|_| settings.get("streamgauge.peer.certs.dir").is_none()) {
-            None => Ok(()),
-            Some(setting) => Err(self.conflict(
+        let has_certificates = settings.get("streamgauge.peer.certs.dir").is_some();
+        match has_certificates || !self.list(setting).iter().any(is_protected) {
+            true => Ok(()),
+            false => Err(self.conflict(
                 setting,
                 "names a listener with TLS or SASL, but traffic between brokers is protected only \
                  by streamgauge.peer.certs.dir; set that",

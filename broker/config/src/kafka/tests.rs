@@ -168,6 +168,54 @@ fn the_variables_of_kafkas_images_are_applied_or_named() {
 }
 
 #[test]
+fn a_broker_does_not_start_alone_or_unprotected_by_mistake() {
+    for (variables, reason) in [
+        ("KAFKA_PROCESS_ROLES=broker", "set controller.quorum.voters"),
+        (
+            "KAFKA_ZOOKEEPER_CONNECT=z:2181",
+            "unknown setting zookeeper",
+        ),
+        (
+            "KAFKA_CONTROLLER_QUORUM_VOTER=1@a:1",
+            "did you mean controller.quorum.voters",
+        ),
+        ("KAFKA_AUTHORISER_CLASS_NAME=a", "did you mean authorizer"),
+    ] {
+        let error = of_variables(variables, true).map(drop).unwrap_err();
+        assert!(error.contains(reason), "{error}");
+    }
+    let alone = |controller: &str, clients: &str| {
+        load(&format!(
+            "controller.quorum.voters=1@a:9093\n\
+             listener.security.protocol.map=CONTROLLER:{controller},PLAINTEXT:{clients}"
+        ))
+    };
+    assert!(alone("SSL", "PLAINTEXT").is_err_and(|error| error.contains("peer.certs.dir")));
+    assert!(alone("PLAINTEXT", "SASL_PLAINTEXT").is_ok());
+}
+
+#[test]
+fn a_setting_wins_over_its_alias() {
+    for config in [
+        load("log.dirs=a\nlog.dir=b"),
+        of_variables("KAFKA_LOG_DIRS=a KAFKA_LOG_DIR=b", true),
+    ] {
+        assert_eq!(config.unwrap().log_dirs, [std::path::Path::new("a")]);
+    }
+}
+
+#[test]
+fn the_lines_of_a_key_without_backslashes_are_not_printed() {
+    let error = load("ssl.keystore.key=-----BEGIN\nMIIEsecret\nsecret==")
+        .map(drop)
+        .unwrap_err();
+    assert!(
+        error.contains(":13: expected") && !error.contains("secret"),
+        "{error}"
+    );
+}
+
+#[test]
 fn the_variables_of_kubernetes_services_do_no_harm() {
     for service in ["STREAMGAUGE", "STREAMGAUGE_UI", "KAFKA", "KAFKA_SSL"] {
         let variables = "SERVICE_HOST=10.0.0.1 SERVICE_PORT=9092 SERVICE_PORT_HTTP_ALT=9644 \
