@@ -61,8 +61,7 @@ impl<J: Job> Combiner<J> {
             has_news |= is_needed;
             // Unchanged covers are repeated, because an earlier batch may be lost or refused.
             // Without them merge would take this one, and close windows that lack those records.
-            let is_repeated =
-                !internal.unreported.contains(partition) && !(is_behind && state.idle);
+            let is_repeated = !(internal.unreported.contains(partition) || is_behind && state.idle);
             if !is_needed && !is_repeated {
                 continue;
             }

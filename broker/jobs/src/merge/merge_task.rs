@@ -49,7 +49,7 @@ const CHECKPOINT_BYTES_MAX: usize = 16 << 20;
 /// How often a task that waits for memory checks whether other jobs have freed some.
 const BUDGET_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The longest wait for other jobs to restore their states. One that cannot start holds up no other.
+/// The longest wait for other jobs to restore their states. Some may never start.
 const RESTORES_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// Between two tries to put the task's own rules in force.
