@@ -321,7 +321,8 @@ impl Opening<'_> {
             segment.seal();
             return Ok(segment);
         }
-        let found = self.scan(base, next, file_bytes, epochs)?;
+        // Compaction may have moved the frames since a recovery point in this segment was written.
+        let found = self.scan(base, next, (0, file_bytes), epochs)?;
         let end = found.segment.end();
         if end < file_bytes
             && self.report.corruption.is_none()
@@ -409,7 +410,7 @@ impl Opening<'_> {
                 file_bytes,
             });
         }
-        let found = self.scan(base, next, file_bytes, epochs)?;
+        let found = self.scan(base, next, (synced, file_bytes), epochs)?;
         found.segment.keep_file(file);
         let end = found.segment.end();
         self.report.scanned_entries += found.places.len() as u64;
@@ -452,12 +453,13 @@ impl Opening<'_> {
         .has_aborted_file(self.aborted_files.contains(&summary.base_offset))
     }
 
-    /// Reads a segment from its beginning to the first frame that does not count.
+    /// Reads a segment from its beginning to the first frame that does not count. Frames before
+    /// `synced` must have the terms that the recovery point names.
     fn scan(
         &mut self,
         base: i64,
         next: (RaftIndex, i64),
-        file_bytes: u64,
+        (synced, file_bytes): (u64, u64),
         epochs: &mut EpochTable,
     ) -> Result<Found, StorageError> {
         let (first_index, _) = next;
@@ -479,7 +481,6 @@ impl Opening<'_> {
         };
         found.segment.set_index(SparseIndex::default());
         let mut next_offset = base;
-        let synced = self.synced_in(base);
         let mut walk = Frames::new(&whole, 0, usize::MAX);
         loop {
             let frame = match walk.next() {

@@ -362,6 +362,22 @@ fn read_table(world: &World, reader: &LogReader, limit: i64) -> Table {
     table
 }
 
+/// Compaction moves the batches of a later term in front of the recovery point's position.
+#[test]
+fn an_old_recovery_point_does_not_make_a_compacted_segment_corrupt() {
+    let mut world = World::new();
+    (0..4).for_each(|_| world.put_one(1, true));
+    world.log.write_recovery_point().unwrap();
+    world.term += 1;
+    (0..30).for_each(|_| world.put_one(1, true));
+    world.compact();
+    // The entry index is not synced, so a loss of power may tear it.
+    let index = directory().join(crate::segment::file_name(0, "ridx"));
+    crate::disk::Disk::remove_file(&world.sim, &index).unwrap();
+    world.reopen();
+    world.check();
+}
+
 #[test]
 fn of_each_key_the_newest_record_stays_and_disk_use_follows_the_keys() {
     let mut world = World::new();
