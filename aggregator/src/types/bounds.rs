@@ -8,7 +8,7 @@ pub(crate) const ROW_BYTES_MAX: usize = 16 << 20;
 /// The most bytes of all rows that a record is split into.
 pub(crate) const SPLIT_BYTES_MAX: usize = 32 << 20;
 
-/// What a header adds to a row, beside its name and its value.
+/// The overhead of a header in a row, beside its name and its value.
 pub(crate) const HEADER_BYTES: usize = 64;
 
 /// How much of its key and its value a dead letter keeps if the record or result is too large.

@@ -36,7 +36,7 @@ pub struct ConfigLoader {
     kafka: KafkaSettings,
     /// `KAFKA_*` variables that stand for no setting.
     unknown_variables: BTreeSet<String>,
-    /// Those that were not applied.
+    /// `KAFKA_*` variables that were set without `--kafka-env`.
     ignored_variables: BTreeSet<String>,
     problems: Vec<ConfigProblem>,
 }

@@ -2,7 +2,7 @@
 
 use std::str::Chars;
 
-/// One `name=value`.
+/// A property, written as `name=value`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Property {
     pub name: String,

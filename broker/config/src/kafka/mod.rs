@@ -1,5 +1,5 @@
-//! What it takes to start from Kafka's configuration: its settings that Streamgauge does not have,
-//! its controller listener, and the variables of its container images.
+//! Support for Kafka's configuration: its settings that Streamgauge does not have, its controller
+//! listener, and the variables of its container images.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;

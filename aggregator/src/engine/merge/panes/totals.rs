@@ -53,8 +53,8 @@ impl Totals {
         for row in panes.range(range).rev() {
             sum.merge_copy(layout, &row.aggregates);
             (skipped, skipped_bytes) = (skipped + 1, skipped_bytes + row.bytes());
-            // One large value is in all sums that have its pane. So a sum is kept only if it is at
-            // most twice as large as the panes since the last one.
+            // A sum is kept only if it is at most twice as large as the panes since the last one.
+            // Otherwise a single large value would be copied once per pane.
             if skipped >= spacing && sum.heap_bytes() <= 2 * skipped_bytes {
                 let kept = sum.clone();
                 older_heap_bytes += kept.heap_bytes();
