@@ -24,7 +24,7 @@ pub fn on_broker(config: &BrokerConfig) -> Vec<String> {
     let mut advice: Vec<String> = without_effect(said, broker_definition)
         .into_iter()
         .collect();
-    advice.extend(config.unused.iter().cloned());
+    advice.extend(config.settings.unused.iter().cloned());
     advice.extend(on_security(config));
     for name in ["log.flush.interval.messages", "log.flush.interval.ms"] {
         if config.settings.get(name).is_some_and(|it| it.text != "1") {

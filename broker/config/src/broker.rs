@@ -36,10 +36,6 @@ pub struct BrokerConfig {
     pub controller_quorum_voters: BTreeMap<i32, String>,
     /// Address for other brokers; absent on a broker that is a cluster of its own.
     pub peer_address: Option<String>,
-    /// See [`BrokerConfig::peer_bind_address`].
-    pub(super) peer_bound_at: Option<String>,
-    /// Warnings about what was given and is not used.
-    pub(super) unused: Vec<String>,
     pub security: SecurityConfig,
 
     pub num_partitions: i32,
@@ -163,7 +159,8 @@ impl BrokerConfig {
 
     /// The address at which the broker listens for other brokers.
     pub fn peer_bind_address(&self) -> Option<&str> {
-        self.peer_bound_at
+        self.settings
+            .peer_bound_at
             .as_deref()
             .or(self.peer_address.as_deref())
     }
@@ -199,8 +196,6 @@ impl BrokerConfig {
             log_dirs: read.log_dirs(),
             controller_quorum_voters: read.voters(),
             peer_address: read.peer_address(),
-            peer_bound_at: None,
-            unused: Vec::new(),
             num_partitions: read.number("num.partitions"),
             default_replication_factor: read.replication_factor("default.replication.factor"),
             auto_create_topics_enable: read.bool("auto.create.topics.enable"),

@@ -199,18 +199,14 @@ impl ConfigLoader {
     /// Returns the settings with their types, or all problems. `hostname` is advertised for a
     /// listener on every interface if nothing else is given.
     pub fn finish(mut self, hostname: &str) -> Result<BrokerConfig, ConfigError> {
-        let peer_bound_at = self.kafka.apply(&mut self.settings, hostname);
-        let peer_bound_at = peer_bound_at.map_err(|problem| self.problems.push(problem));
-        let unused = self.warnings_on_unused();
+        match self.kafka.apply(&mut self.settings, hostname) {
+            Ok(address) => self.settings.peer_bound_at = address,
+            Err(problem) => self.problems.push(problem),
+        }
+        self.settings.unused = self.warnings_on_unused();
         // Conflicts are reported beside other problems. Refused settings have their defaults here.
         match BrokerConfig::from_settings(self.settings, hostname) {
-            Ok(config) if self.problems.is_empty() => {
-                return Ok(BrokerConfig {
-                    peer_bound_at: peer_bound_at.unwrap_or_default(),
-                    unused,
-                    ..config
-                });
-            }
+            Ok(config) if self.problems.is_empty() => return Ok(config),
             Ok(_) => {}
             Err(conflicts) => self.problems.extend(conflicts),
         }

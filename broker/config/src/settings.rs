@@ -31,6 +31,10 @@ pub struct StaticSettings {
     values: BTreeMap<&'static str, StaticValue>,
     /// The settings of single listeners and mechanisms, by [`scope_of`] them.
     scoped: BTreeMap<String, StaticSettings>,
+    /// The address of Kafka's controller listener, if it is bound instead of the peer address.
+    pub(super) peer_bound_at: Option<String>,
+    /// Warnings about settings and variables that are not used.
+    pub(super) unused: Vec<String>,
 }
 
 #[derive(Clone, Debug)]
