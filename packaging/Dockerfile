@@ -1,0 +1,33 @@
+# The Streamgauge image. In the root of the repository:
+#
+#   docker build -f packaging/Dockerfile -t streamgauge:0.1.0 .
+#
+# build.sh builds the last stage of this file, and supplies BASE and BINARY itself.
+ARG BASE=debian
+ARG BINARY=compiled
+
+FROM docker.io/library/rust:1-trixie AS compiled
+WORKDIR /src
+COPY . .
+RUN cargo build --locked --profile dist && strip -o /streamgauge target/dist/streamgauge
+
+FROM docker.io/library/debian:trixie-slim AS debian
+RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates \
+ && rm -rf /var/lib/apt/lists/*
+
+FROM ${BINARY} AS program
+
+FROM ${BASE}
+COPY --from=program /streamgauge /usr/bin/streamgauge
+COPY LICENSE /usr/share/doc/streamgauge/copyright
+COPY packaging/image/ /usr/lib/streamgauge/
+RUN /usr/lib/streamgauge/setup
+LABEL org.opencontainers.image.title=Streamgauge org.opencontainers.image.licenses=Apache-2.0
+ENV PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
+ENV STREAMGAUGE_CONFIG=/etc/streamgauge/streamgauge.yaml
+USER 1000:1000
+WORKDIR /var/lib/streamgauge
+VOLUME /var/lib/streamgauge
+EXPOSE 9092 9644
+# There is no ENTRYPOINT, because Testcontainers replaces only the command with its `sh -c`.
+CMD ["streamgauge", "serve", "--kafka-env"]

@@ -1,0 +1,47 @@
+image:
+  # Required: the repository to which you have pushed the image.
+  repository: ""
+  # Defaults to the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# The number of brokers. Before you lower it, reassign the partitions of the last brokers.
+replicas: 3
+# The number of brokers that found the cluster and vote on its metadata. It can never change.
+founders: 3
+
+# Broker settings, by their flat names. The chart sets node.id, log.dirs, listeners,
+# advertised.listeners and the peer addresses itself, and adds its names to http.allowed.hosts.
+# With three or more founders, topics default to three replicas and min.insync.replicas=2.
+config:
+  listener.security.protocol.map: CLIENT:PLAINTEXT
+  http.listeners: 0.0.0.0:9644
+
+# An existing Secret with certificates or passwords, to mount at /etc/streamgauge/secrets.
+secretName: ""
+# Further environment variables, in the format of a container's `env`.
+env: []
+
+# Each broker has a volume claim, because a broker that has lost its data is rejected.
+storage:
+  size: 10Gi
+  # Defaults to the cluster's default storage class.
+  className: ""
+
+networkPolicy:
+  # Brokers trust each other, so the policy closes their port to all other pods. If your network
+  # plugin does not enforce policies, set streamgauge.peer.certs.dir.
+  enabled: true
+  # Who can reach the Kafka and HTTP ports: by default, the pods of the same namespace.
+  clients:
+    - podSelector: {}
+
+clusterDomain: cluster.local
+resources:
+  requests: { cpu: 250m, memory: 256Mi }
+podAnnotations: {}
+nodeSelector: {}
+tolerations: []
+# By default, brokers prefer different nodes.
+affinity: {}
