@@ -2,23 +2,19 @@
 #
 #   docker build -f packaging/Dockerfile -t streamgauge:0.1.0 .
 #
-# build.sh builds the last stage of this file, and supplies BASE and BINARY itself.
-ARG BASE=debian
-ARG BINARY=compiled
+# build.sh builds only the last stage, and supplies its own `compiled` and `base`.
 
 FROM docker.io/library/rust:1-trixie AS compiled
 WORKDIR /src
 COPY . .
 RUN cargo build --locked --profile dist && strip -o /streamgauge target/dist/streamgauge
 
-FROM docker.io/library/debian:trixie-slim AS debian
+FROM docker.io/library/debian:trixie-slim AS base
 RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates \
  && rm -rf /var/lib/apt/lists/*
 
-FROM ${BINARY} AS program
-
-FROM ${BASE}
-COPY --from=program /streamgauge /usr/bin/streamgauge
+FROM base
+COPY --from=compiled /streamgauge /usr/bin/streamgauge
 COPY LICENSE /usr/share/doc/streamgauge/copyright
 COPY packaging/image/ /usr/lib/streamgauge/
 RUN /usr/lib/streamgauge/setup

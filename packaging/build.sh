@@ -65,6 +65,8 @@ build_archive() {
   install -m 644 "$repository/LICENSE" "$work/$name"
   tar -C "$work" --sort=name --owner=root:0 --group=root:0 -czf "$results/$name.tar.gz" "$name"
   install -m 644 "$work/$name.debug" "$results"
+  [[ $(readelf --sections "$binary") == *.debug_line* ]] ||
+    echo "build.sh: warning: $binary has no line tables, so neither has $name.debug" >&2
 }
 
 build_deb() {
@@ -108,11 +110,11 @@ build_image() {
     "${buildah[@]}" commit --quiet --rm "$container" "localhost/$1" >/dev/null
   }
   scratch_image base "$base"
-  scratch_image binary "$files/bin/streamgauge"
-  "${buildah[@]}" build --quiet --isolation chroot --pull-never --identity-label=false \
-    --build-arg BASE=localhost/base --build-arg BINARY=localhost/binary \
+  scratch_image compiled "$files/bin/streamgauge"
+  sed -n '/^FROM base$/,$p' "$packaging/Dockerfile" >"$work/Dockerfile"
+  "${buildah[@]}" build --quiet --isolation chroot --pull-never \
     --label "org.opencontainers.image.version=$version" --tag localhost/image \
-    --ignorefile "$packaging/Dockerfile.dockerignore" --file "$packaging/Dockerfile" \
+    --ignorefile "$packaging/Dockerfile.dockerignore" --file "$work/Dockerfile" \
     "$repository" >/dev/null
   "${buildah[@]}" push --quiet localhost/image "oci:$layout:$tag"
 
