@@ -1,13 +1,14 @@
 #!/usr/bin/env bash
 # Runs the tests that `cargo test --workspace` leaves out: the suites with `test = false` in
-# tests/Cargo.toml, and more seeds of both simulators.
+# tests/Cargo.toml, the tests of the packages, and more seeds of both simulators.
 #
 #   long.sh            runs them all
 #   long.sh --check    only reports the programs that are missing
 #
 # They need Java 17 with Maven, Python 3, Node 20, Go, kcat, OpenSSL 3, curl and Chromium, and root
-# or `unshare -rm` for the full disks. The first run downloads clients, Kafka and Flink into
-# target/e2e-cache. A test whose program is missing is skipped, or fails if CI is set.
+# or `unshare -rm` for the full disks. tests/packaging/run.sh needs more. The first run downloads
+# clients, Kafka and Flink into target/e2e-cache. A test whose program is missing is skipped, or
+# fails if CI is set.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -38,6 +39,9 @@ need curl curl
 need Chromium chromium chromium-browser google-chrome
 need "Debian's apt-get, to download Prometheus and Alertmanager" apt-get
 unshare -m true 2>/dev/null || unshare -rm true 2>/dev/null || missing+=('root, or unshare -rm')
+while read -r what; do
+  missing+=("$what, for the packages")
+done < <(tests/packaging/run.sh --check)
 
 report_missing() {
   if [ ${#missing[@]} = 0 ]; then return; fi
@@ -55,6 +59,9 @@ done < <(awk -F'"' '/^name = / { name = $2 } /^test = false/ { print name }' tes
 
 status=0
 cargo test --workspace --no-fail-fast "${suites[@]}" || status=$?
+# The suites above have built the binary.
+tests/packaging/run.sh "${STREAMGAUGE_BIN:-${CARGO_TARGET_DIR:-target}/debug/streamgauge}" ||
+  status=$?
 # The seeds that follow those of `cargo test`.
 SIMULATION_FIRST=64 SIMULATION_SEEDS=236 \
   cargo test --workspace --test simulation whatever_fails || status=$?
