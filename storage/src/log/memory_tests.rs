@@ -1,9 +1,7 @@
 //! Reads that must not wait for the disk.
 
-use std::fs::File;
 use std::sync::Arc;
 
-use rustix::fs::{Advice, fadvise};
 use streamgauge_protocol::batch::{BatchBuilder, StampedBatch};
 
 use super::index_tests::fill;
@@ -43,8 +41,12 @@ fn a_consumer_of_old_records_needs_the_disk_only_for_its_first_read() {
     }
 }
 
+#[cfg(target_os = "linux")]
 #[test]
 fn records_that_have_left_memory_are_not_waited_for() {
+    use rustix::fs::{Advice, fadvise};
+    use std::fs::File;
+
     let (_directory, log, sealed) = filled();
     assert_eq!(read_one(&log.reader(), 0).unwrap(), 1);
     assert_eq!(read_from_memory(&log, 1), Some(2));

@@ -464,11 +464,22 @@ fn page_url(scheme: &str, addresses: &[SocketAddr]) -> String {
 
 /// Every open partition holds a file; the default limit of 1024 would be met early.
 fn raise_file_limit() {
-    use rustix::process::{Resource, getrlimit, setrlimit};
-    let mut limit = getrlimit(Resource::Nofile);
-    limit.current = limit.maximum;
-    if let Err(error) = setrlimit(Resource::Nofile, limit) {
-        logging::debug!(%error, "the limit on open files was not raised");
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+    let limit = getrlimit(Resource::Nofile);
+    let Some(before) = limit.current.filter(|_| limit.current != limit.maximum) else {
+        return;
+    };
+    // macOS has no hard limit, but rejects a soft limit above `kern.maxfilesperproc`.
+    let halves = std::iter::successors(limit.maximum.or(Some(1 << 20)), |files| Some(files / 2));
+    let is_raised = halves.take_while(|files| *files > before).any(|files| {
+        let current = Some(files);
+        setrlimit(Resource::Nofile, Rlimit { current, ..limit }).is_ok()
+    });
+    if !is_raised {
+        logging::warn!(
+            limit = before,
+            "the limit on open files could not be raised"
+        );
     }
 }
 

@@ -8,7 +8,7 @@ use rustix::process::{Resource, getrlimit};
 /// The unit of processor times in `/proc`, the same on all of Linux.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// Numbers are 0 if the system does not tell them.
+/// Numbers are 0 on systems without `/proc`, such as macOS.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Process {
     pub cpu_seconds: f64,
@@ -82,10 +82,12 @@ mod tests {
 
     #[test]
     fn the_system_tells_of_this_process() {
-        let process = Process::read();
-        assert!(process.private_bytes > 0 && process.private_bytes <= process.resident_bytes);
-        assert!(process.resident_bytes <= process.virtual_bytes);
-        assert!(open_files() >= 3);
+        if cfg!(target_os = "linux") {
+            let process = Process::read();
+            assert!(process.private_bytes > 0 && process.private_bytes <= process.resident_bytes);
+            assert!(process.resident_bytes <= process.virtual_bytes);
+            assert!(open_files() >= 3);
+        }
         let disk = Disk::of(Path::new("/")).unwrap();
         assert!(disk.size_bytes > 0 && disk.free_bytes <= disk.size_bytes);
     }
