@@ -7,6 +7,7 @@ mod dump_log;
 mod java;
 mod kcat;
 mod listeners;
+mod mirror_maker;
 mod python;
 mod tools;
 mod transactions;

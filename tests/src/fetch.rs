@@ -43,6 +43,12 @@ pub fn java_of(version: &str) -> Option<Command> {
     Some(java_with(&jars))
 }
 
+/// `java` with MirrorMaker 2 on its class path.
+pub fn mirror_maker() -> Option<Command> {
+    let pom = clients_dir().join("java/mirror/pom.xml");
+    Some(java_with(&maven("mirror-maker", &pom, &[])?))
+}
+
 /// `java` with Apache Flink, its SQL planner and its Kafka connector on its class path.
 pub fn flink() -> Option<Command> {
     let pom = Path::new(env!("CARGO_MANIFEST_DIR")).join("flink/pom.xml");
@@ -243,7 +249,7 @@ pub fn missing<T>(runtime: &str, needed_by: &str) -> Option<T> {
     None
 }
 
-fn on_path(program: &str) -> bool {
+pub fn on_path(program: &str) -> bool {
     find_on_path(program).is_some()
 }
 
