@@ -10,6 +10,7 @@ pub use streamgauge_client as client;
 pub use streamgauge_cluster::{cluster, controller};
 pub use streamgauge_config as config;
 pub use streamgauge_coordinators::{coordinator, transaction};
+pub use streamgauge_ingest as ingest;
 pub use streamgauge_jobs as jobs;
 pub use streamgauge_node::{login, services, telemetry};
 pub use streamgauge_process::{clock, fatal, heap, ids, meters};

@@ -6,6 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use streamgauge_tests::broker::{free_port, only_streamgauge, streamgauge};
+use streamgauge_tests::fetch::{missing, on_path};
 use streamgauge_tests::process::{poll, run, spawn};
 
 const README: &str = include_str!("../../README.md");
@@ -37,6 +38,9 @@ fn the_tour_shows_the_result_of_its_only_order() {
     if only_streamgauge("derived topics") {
         return;
     }
+    if !on_path("curl") && missing::<()>("curl", "the commands of the tour").is_none() {
+        return;
+    }
     let tour = tour();
     let [build, serve, commands @ ..] = &tour[..] else {
         panic!("{tour:?}");
@@ -44,7 +48,7 @@ fn the_tour_shows_the_result_of_its_only_order() {
     assert!(build.starts_with("cargo build"), "{build}");
     let serve = serve.split(" &").next().unwrap_or_default();
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let port = free_port();
+    let (port, http_port) = (free_port(), free_port().to_string());
     let mut broker = streamgauge();
     for word in serve.split_whitespace().skip(1) {
         match word {
@@ -54,15 +58,17 @@ fn the_tour_shows_the_result_of_its_only_order() {
     }
     broker.env(
         "STREAMGAUGE_HTTP_LISTENERS",
-        format!("127.0.0.1:{}", free_port()),
+        format!("127.0.0.1:{http_port}"),
     );
     let mut broker = spawn(broker);
     let listens = poll(TIME_MAX, || TcpStream::connect(("127.0.0.1", port)).ok());
     assert!(listens.is_some(), "{serve}: nothing listens");
 
+    let commands = commands.join("\n").replace("9644", &http_port);
     let mut shell = Command::new("bash");
     shell
-        .args(["-c", &format!("{PRELUDE}{}", commands.join("\n"))])
+        .args(["-c", &format!("{PRELUDE}{commands}")])
+        .env("no_proxy", "*")
         .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(".."))
         .env("PROGRAM", streamgauge().get_program())
         .env("STREAMGAUGE_BOOTSTRAP_SERVER", format!("127.0.0.1:{port}"));

@@ -32,7 +32,7 @@ fn each_question_needs_its_rights() {
     );
     assert_eq!(status("", "/healthz"), "200");
     assert_eq!(status("-u alice:guess", "/"), "401");
-    assert_eq!(status("-H Host:evil.example", "/healthz"), "421");
+    assert_eq!(status("-H Host:evil.example", "/"), "421");
     assert_eq!(
         status("-X POST -H Origin:http://evil.example", "/api/silences"),
         "403"

@@ -5,6 +5,7 @@ mod attacks;
 mod certificates;
 mod clients;
 mod http;
+mod ingest;
 mod issuer;
 mod parsers;
 mod quotas;

@@ -12,7 +12,6 @@ use crate::process::poll;
 
 const TIME_MAX: Duration = Duration::from_secs(30);
 
-/// An answer whose status is 200.
 pub struct Answer {
     /// Status line and headers.
     pub head: String,
@@ -32,26 +31,43 @@ pub fn address(log: &Path) -> SocketAddr {
 
 /// Sends `GET path` and panics if that does not succeed. Each of `headers` is a line.
 pub fn get(address: SocketAddr, path: &str, headers: &[&str]) -> Answer {
+    let (status, answer) = send(address, "GET", path, headers, b"");
+    assert_eq!(status, 200, "GET {path}: {}\n{}", answer.head, answer.body);
+    answer
+}
+
+/// Sends a request and returns the status too. `Host` is the address unless `headers` has one.
+pub fn send(
+    address: SocketAddr,
+    method: &str,
+    path: &str,
+    headers: &[&str],
+    body: &[u8],
+) -> (u16, Answer) {
     let mut stream = TcpStream::connect(address).expect("the port is open");
     stream
         .set_read_timeout(Some(TIME_MAX))
         .expect("a time-out can be set");
-    let headers: String = headers.iter().map(|line| format!("{line}\r\n")).collect();
+    let mut lines: String = headers.iter().map(|line| format!("{line}\r\n")).collect();
+    if !headers.iter().any(|line| line.starts_with("Host:")) {
+        lines += &format!("Host: {address}\r\n");
+    }
     // In this version of HTTP, the server closes the connection behind its answer.
-    let request = format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n{headers}\r\n");
+    let length = body.len();
+    let head = format!("{method} {path} HTTP/1.0\r\nContent-Length: {length}\r\n{lines}\r\n");
     stream
-        .write_all(request.as_bytes())
+        .write_all(&[head.as_bytes(), body].concat())
         .expect("the request can be sent");
-    let mut answer = String::new();
-    stream
-        .read_to_string(&mut answer)
-        .expect("the answer is text");
+    let mut answer = Vec::new();
+    stream.read_to_end(&mut answer).expect("an answer comes");
+    let answer = String::from_utf8_lossy(&answer);
     let (head, body) = answer.split_once("\r\n\r\n").expect("a head and a body");
-    assert!(head.contains(" 200 "), "GET {path}: {answer}");
-    Answer {
+    let status = head.split(' ').nth(1).and_then(|code| code.parse().ok());
+    let answer = Answer {
         head: head.to_owned(),
         body: body.to_owned(),
-    }
+    };
+    (status.expect("a status line"), answer)
 }
 
 /// Like [`get`], for an answer in JSON.

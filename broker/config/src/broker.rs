@@ -26,6 +26,7 @@ pub struct BrokerConfig {
     /// True if `http.listeners` is the default, so that another port will do as well.
     pub http_port_may_change: bool,
     pub http_allowed_hosts: Vec<String>,
+    pub ingest: super::ingest::IngestConfig,
     /// Whether `/metrics` has series for each partition.
     pub metrics_partitions: bool,
     /// The most that a client may push at a time.
@@ -190,6 +191,7 @@ impl BrokerConfig {
             http_listeners,
             http_port_may_change: settings.get("http.listeners").is_none(),
             http_allowed_hosts: read.list("http.allowed.hosts"),
+            ingest: read.ingest(),
             metrics_partitions: read.bool("streamgauge.metrics.partitions"),
             telemetry_max_bytes: read.number("telemetry.max.bytes"),
             alert_receivers_file: read.text("alert.receivers.file").map(PathBuf::from),
@@ -320,11 +322,10 @@ pub fn parse_connection_overrides(elements: &[String]) -> Result<BTreeMap<IpAddr
 
 /// The name of this machine, for [`super::ConfigLoader::finish`].
 pub fn local_hostname() -> String {
-    std::fs::read_to_string("/proc/sys/kernel/hostname")
-        .map(|name| name.trim().to_owned())
-        .ok()
-        .filter(|name| !name.is_empty())
-        .unwrap_or_else(|| "localhost".to_owned())
+    match rustix::system::uname().nodename().to_str() {
+        Ok("") | Err(_) => "localhost".to_owned(),
+        Ok(name) => name.to_owned(),
+    }
 }
 
 pub(super) struct Reader<'a> {

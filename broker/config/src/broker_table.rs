@@ -118,8 +118,8 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
         "The minimum session timeout that a group member can request."),
     setting("http.allowed.hosts", List, "", Any,
         "Host names under which the HTTP port can be reached, in addition to IP addresses, \
-         localhost and the machine's host name. Other names are rejected to prevent DNS rebinding \
-         attacks."),
+         localhost, the machine's host name and the hosts of advertised.listeners. Other names are \
+         rejected to prevent DNS rebinding attacks."),
     setting("http.listeners", List, "127.0.0.1:9644", Any,
         "The addresses of the web UI, the HTTP API and /metrics, as host:port or \
          https://host:port. An empty list disables HTTP. If the default port is in use, the \
@@ -351,6 +351,18 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
          time."),
     unset("streamgauge.declarations.dir", String, NotEmpty,
         "A directory of declarations (*.yaml) that are applied at startup."),
+    setting("streamgauge.ingest.body.max.bytes", Int, "33554432", AtLeast(1024),
+        "The maximum size of the body of an HTTP request that writes records, as it is sent."),
+    setting("streamgauge.ingest.decompressed.max.bytes", Int, "67108864", AtLeast(1024),
+        "The maximum size of such a body after decompression. Its records can take twice as much."),
+    setting("streamgauge.ingest.enable", Boolean, "true", Any,
+        "Whether the HTTP port accepts records, at /topics/TOPIC and the OTLP routes."),
+    unset("streamgauge.ingest.otlp.logs.topic", String, NotEmpty,
+        "The topic for OpenTelemetry logs. Setting it enables POST /v1/logs."),
+    unset("streamgauge.ingest.otlp.metrics.topic", String, NotEmpty,
+        "The topic for OpenTelemetry metrics. Setting it enables POST /v1/metrics."),
+    unset("streamgauge.ingest.otlp.traces.topic", String, NotEmpty,
+        "The topic for OpenTelemetry spans. Setting it enables POST /v1/traces."),
     unset("streamgauge.jwks.proxy.url", Password, Any,
         "The HTTP proxy for sasl.oauthbearer.jwks.endpoint.url, as http://user:password@host:port. \
          The credentials are optional."),

@@ -9,6 +9,7 @@ pub mod advice;
 
 // These import each other.
 pub mod broker;
+pub mod ingest;
 mod kafka;
 pub mod load;
 pub mod registry;

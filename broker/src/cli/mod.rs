@@ -22,6 +22,7 @@ mod export;
 mod group;
 mod job;
 mod life;
+mod manual;
 mod notes;
 mod produce;
 mod record_line;
@@ -73,7 +74,7 @@ enum Command {
     /// List, create, describe, alter and delete topics.
     #[command(subcommand)]
     Topic(topic::TopicCommand),
-    /// Produce each line of stdin as a record to a topic.
+    /// Produce each line of files or stdin as a record to a topic.
     Produce(produce::ProduceArgs),
     /// Print a topic's records to stdout.
     Consume(consume::ConsumeArgs),
@@ -110,6 +111,17 @@ enum Command {
     /// List, add and remove ACLs.
     #[command(subcommand)]
     Acl(acl::AclCommand),
+    /// Print the completion script for a shell.
+    Completions {
+        /// The shell that will load the script.
+        shell: clap_complete::Shell,
+    },
+    /// Write a man page for each command.
+    Manpages {
+        /// The directory for the pages, which is created if necessary.
+        #[arg(value_name = "DIR")]
+        directory: PathBuf,
+    },
 }
 
 /// The options for connecting to a cluster.
@@ -219,6 +231,8 @@ fn run(command: Command) -> Result<(), CommandError> {
         Command::Certs(args) => certs::run(&args),
         Command::User(command) => on_threads(None, user::run(command)),
         Command::Acl(command) => on_threads(None, acl::run(command)),
+        Command::Completions { shell } => manual::completions(self::command(), shell),
+        Command::Manpages { directory } => manual::man_pages(self::command(), &directory),
     }
 }
 

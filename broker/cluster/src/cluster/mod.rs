@@ -16,6 +16,7 @@ pub mod news;
 pub mod node;
 pub mod producer_ids;
 pub mod quorum;
+pub mod readiness;
 pub mod reassignments;
 mod relay;
 pub mod replica_count;

@@ -78,6 +78,14 @@ impl Broker {
         ErrorCode::UnknownTopicOrPartition
     }
 
+    /// Creates a topic with the cluster's defaults for a client that waits for it.
+    pub async fn create_for(self: &Arc<Self>, topic: &str, caller: &Caller) -> Result<(), Refusal> {
+        self.create_for_client(topic).await?;
+        let change = serde_json::json!({ "type": "topic-asked-for", "name": topic });
+        self.node.audit.note(caller, Event::Changed { change });
+        Ok(())
+    }
+
     /// Checks whether the controller would refuse the topic, as far as this broker knows.
     fn check_new(&self, topic: &str) -> Result<(), Refusal> {
         if [GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC].contains(&topic) {
@@ -117,14 +125,11 @@ async fn create(broker: Arc<Broker>, place: Place, caller: Arc<Caller>) {
     let created = tokio::select! {
         biased;
         () = broker.node.stopping() => return,
-        created = broker.create_for_client(&place.topic) => created,
+        created = broker.create_for(&place.topic, &caller) => created,
     };
     if let Err(refusal) = created {
         logging::warn!(topic = place.topic, %refusal, "a topic that a client asked for was not created");
-        return;
     }
-    let change = serde_json::json!({ "type": "topic-asked-for", "name": place.topic });
-    broker.node.audit.note(&caller, Event::Changed { change });
 }
 
 /// A topic with the defaults of the cluster.

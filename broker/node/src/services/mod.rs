@@ -6,6 +6,7 @@
 //! [`coordinators`] connects them to the partitions that this broker leads, [`markers`] and
 //! [`verify`] to the leaders and coordinators on other brokers.
 
+pub mod account;
 pub mod alerts;
 mod audit;
 pub mod auto_creation;
@@ -17,6 +18,7 @@ pub mod lag;
 pub mod lag_history;
 pub mod markers;
 pub mod plans;
+pub mod produce;
 pub mod records;
 pub mod tail;
 pub mod verify;

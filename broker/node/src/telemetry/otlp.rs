@@ -12,6 +12,8 @@
 //! The numbers are those of protobuf's fields. Whatever is not here is skipped: clients send only
 //! gauges and sums. The bytes come from clients, and nothing in them is trusted.
 
+use streamgauge_ingest::otlp::wire::{self, Fields, Value};
+
 /// What a client has pushed.
 #[derive(Debug, Default, PartialEq)]
 pub struct Pushed {
@@ -38,6 +40,12 @@ pub struct Point {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("these are no metrics in OpenTelemetry's protocol")]
 pub struct Malformed;
+
+impl From<wire::Malformed> for Malformed {
+    fn from(_: wire::Malformed) -> Malformed {
+        Malformed
+    }
+}
 
 type Result<T> = std::result::Result<T, Malformed>;
 
@@ -143,78 +151,8 @@ fn messages(bytes: &[u8], wanted: u32) -> impl Iterator<Item = Result<&[u8]>> {
     Fields(bytes).filter_map(move |field| match field {
         Ok((field, Value::Bytes(message))) if field == wanted => Some(Ok(message)),
         Ok(_) => None,
-        Err(malformed) => Some(Err(malformed)),
+        Err(malformed) => Some(Err(malformed.into())),
     })
-}
-
-/// The fields of a message in protobuf, with their numbers.
-struct Fields<'b>(&'b [u8]);
-
-enum Value<'b> {
-    /// Any number, by its bits.
-    Number(u64),
-    Bytes(&'b [u8]),
-}
-
-impl<'b> Fields<'b> {
-    fn varint(&mut self) -> Result<u64> {
-        let mut value = 0;
-        for shift in (0..64).step_by(7) {
-            let (byte, rest) = self.0.split_first().ok_or(Malformed)?;
-            self.0 = rest;
-            value |= u64::from(byte & 0x7f) << shift;
-            if byte & 0x80 == 0 {
-                return Ok(value);
-            }
-        }
-        Err(Malformed)
-    }
-
-    fn exact(&mut self, length: usize) -> Result<&'b [u8]> {
-        let (bytes, rest) = self.0.split_at_checked(length).ok_or(Malformed)?;
-        self.0 = rest;
-        Ok(bytes)
-    }
-
-    fn field(&mut self) -> Result<(u32, Value<'b>)> {
-        let tag = self.varint()?;
-        let number = u32::try_from(tag >> 3).map_err(|_| Malformed)?;
-        let value = match tag & 7 {
-            0 => Value::Number(self.varint()?),
-            1 => {
-                let mut bits = [0; 8];
-                bits.copy_from_slice(self.exact(8)?);
-                Value::Number(u64::from_le_bytes(bits))
-            }
-            2 => {
-                let length = usize::try_from(self.varint()?).map_err(|_| Malformed)?;
-                Value::Bytes(self.exact(length)?)
-            }
-            5 => {
-                let mut bits = [0; 4];
-                bits.copy_from_slice(self.exact(4)?);
-                Value::Number(u64::from(u32::from_le_bytes(bits)))
-            }
-            _ => return Err(Malformed),
-        };
-        Ok((number, value))
-    }
-}
-
-impl<'b> Iterator for Fields<'b> {
-    type Item = Result<(u32, Value<'b>)>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        if self.0.is_empty() {
-            return None;
-        }
-        let field = self.field();
-        if field.is_err() {
-            // There is no way to find the next field.
-            self.0 = &[];
-        }
-        Some(field)
-    }
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ use streamgauge_coordinators::group::coordinator::RequestInfo;
 use streamgauge_jobs::BrokerCluster;
 use streamgauge_jobs::source_ends::source_ends;
 use streamgauge_node::services::Broker;
+use streamgauge_node::services::account::Account;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_protocol::frame::RequestHeader;
 use streamgauge_protocol::versions::{API_VERSIONS, Api};
@@ -23,7 +24,6 @@ use streamgauge_security::policy::Change;
 use streamgauge_security::{Operation, Policy, Resource, Rights};
 
 use super::Peer;
-use super::account::Account;
 
 #[derive(Clone)]
 pub struct Context {

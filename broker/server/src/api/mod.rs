@@ -2,7 +2,6 @@
 //! `streamgauge_protocol::versions`. Each handler checks its client's rights, as listed in
 //! `docs/reference/acls.md`.
 
-mod account;
 pub mod acls;
 pub mod add_offsets_to_txn;
 pub mod add_partitions_to_txn;
@@ -65,6 +64,7 @@ use streamgauge_cluster::cluster::ClusterRequest;
 use streamgauge_cluster::controller::decide::Refusal;
 use streamgauge_cluster::controller::levels::Format;
 use streamgauge_node::services::Broker;
+use streamgauge_node::services::account::Account;
 use streamgauge_process::logging;
 use streamgauge_protocol::codec::{Decodable, Encodable, HeaderVersion, StrBytes};
 use streamgauge_protocol::frame::{self, FrameError};
@@ -289,7 +289,29 @@ fn handle_holding(
         body,
         context: Context::new(broker, peer, api, header, memory),
     };
-    request.context.account.clone().meter(|| dispatch(request))
+    meter(request.context.account.clone(), || dispatch(request))
+}
+
+/// Starts a request, charges the time that threads work on it, and gives its answer the pause.
+fn meter(
+    account: Account,
+    start: impl FnOnce() -> Result<Handling, RequestError>,
+) -> Result<Handling, RequestError> {
+    if !account.is_limited() {
+        return start();
+    }
+    let mut answering = account.timed(start)?.answer;
+    let answer = std::future::poll_fn(move |task| {
+        account.timed(|| {
+            answering.as_mut().poll(task).map_ok(|mut answer| {
+                answer.pause = account.pause();
+                answer
+            })
+        })
+    });
+    Ok(Handling {
+        answer: Box::pin(answer),
+    })
 }
 
 /// A request whose body has not been decoded yet.

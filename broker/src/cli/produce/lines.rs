@@ -5,19 +5,14 @@
 
 use std::io::{self, BufRead, Read};
 
+use streamgauge_ingest::text::{Encoding, byte_order_mark};
+
 const LINE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 pub(super) struct Lines<R> {
     input: R,
     /// `None` before the first line.
     encoding: Option<Encoding>,
-}
-
-#[derive(Clone, Copy)]
-enum Encoding {
-    Bytes,
-    /// With the function that makes a code unit of two bytes.
-    Utf16(fn([u8; 2]) -> u16),
 }
 
 impl<R: BufRead> Lines<R> {
@@ -56,14 +51,8 @@ impl<R: BufRead> Lines<R> {
         }
     }
 
-    /// Binary values may begin like UTF-16 too, so its first character must be a Latin one.
     fn take_byte_order_mark(&mut self) -> io::Result<Encoding> {
-        let (encoding, length) = match self.input.fill_buf()? {
-            [0xef, 0xbb, 0xbf, ..] => (Encoding::Bytes, 3),
-            [0xff, 0xfe, 1..=0xff, 0, ..] => (Encoding::Utf16(u16::from_le_bytes), 2),
-            [0xfe, 0xff, 0, 1..=0xff, ..] => (Encoding::Utf16(u16::from_be_bytes), 2),
-            _ => (Encoding::Bytes, 0),
-        };
+        let (encoding, length) = byte_order_mark(self.input.fill_buf()?);
         self.input.consume(length);
         Ok(encoding)
     }

@@ -1,30 +1,33 @@
-//! `produce TOPIC`: writes a record for each line of stdin.
+//! `produce TOPIC [FILE…]`: writes a record for each line of the files, or of stdin.
 //!
 //! Lines that are available are sent together. Nothing waits for more lines, so one can also type
 //! them.
 
+mod input;
 mod lines;
 
+use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::{Args, ValueEnum};
+use indicatif::ProgressBar;
 use streamgauge_client::{Acks, Producer, ProducerOptions, ProducerRecord};
 use streamgauge_protocol::batch::Header;
 use streamgauge_protocol::compression::Compression;
-use tokio::sync::mpsc;
 
 use super::ConnectArgs;
 use super::error::CommandError;
 use super::record_line::{ParsedRecord, parse_json, parse_plain};
-use super::terminal::stop_signal;
-use lines::Lines;
-
-const LINES_WAITING_MAX: usize = 1024;
+use super::terminal::{printable, stop_signal};
+use input::Event;
 
 #[derive(Debug, Args)]
 pub(super) struct ProduceArgs {
     /// The topic to produce to.
     topic: String,
+    /// The files to read, in order; - is stdin. gzip and zstd are decompressed. Default: stdin.
+    #[arg(value_name = "FILE")]
+    files: Vec<PathBuf>,
     /// The input format.
     #[arg(long, value_enum, default_value_t)]
     format: Format,
@@ -59,6 +62,15 @@ pub(super) enum Format {
 }
 
 pub(super) async fn run(args: &ProduceArgs) -> Result<(), CommandError> {
+    let progress = input::check(&args.files)?;
+    let produced = produce(args, &progress).await;
+    progress.finish_and_clear();
+    produced
+}
+
+async fn produce(args: &ProduceArgs, progress: &ProgressBar) -> Result<(), CommandError> {
+    // Nobody types into a regular file, so its lines can wait for a full batch.
+    let has_only_files = progress.length().is_some();
     let client = args.connect.connect_with(|options| {
         options.operation_timeout = args.timeout;
         options.allow_auto_create_topics = true;
@@ -71,42 +83,54 @@ pub(super) async fn run(args: &ProduceArgs) -> Result<(), CommandError> {
         ..ProducerOptions::default()
     };
     let mut producer = Producer::new(client, options);
-    let mut lines = read_lines();
+    let mut events = input::read(args.files.clone(), progress.clone());
     let mut stopped = std::pin::pin!(stop_signal());
+    // The beginning of messages about the current input, which is empty for stdin.
+    let mut file = String::new();
     let mut number = 0u64;
-    loop {
-        let line = match lines.try_recv() {
-            Ok(line) => Some(line),
-            Err(_) => {
-                producer.flush().await?;
-                tokio::select! {
-                    line = lines.recv() => line,
-                    _ = &mut stopped => None,
+    let ended = loop {
+        if events.is_empty() && !has_only_files {
+            producer.flush().await?;
+        }
+        let event = tokio::select! {
+            biased;
+            _ = &mut stopped => {
+                if !file.is_empty() {
+                    progress.suspend(|| eprintln!("{file}stopped after line {number}"));
                 }
+                break Ok(());
             }
+            event = events.recv() => event,
         };
-        let Some(line) = line else { break };
+        let line = match event {
+            Some(Event::Line(line)) => line,
+            Some(Event::Opened(name)) => {
+                file = name.map_or(String::new(), |name| format!("{}: ", printable(&name)));
+                number = 0;
+                continue;
+            }
+            Some(Event::Failed(error)) => break Err(error),
+            None => break Ok(()),
+        };
         number += 1;
-        let line = line.map_err(CommandError::io("stdin"))?;
         if number == 1
             && let Some(doubt) = lines::doubt_about(&line)
         {
-            eprintln!("warning: {doubt}");
+            progress.suspend(|| eprintln!("{file}warning: {doubt}"));
         }
-        let sent = send(&mut producer, args, &line).await;
-        if let Err(error) = sent {
-            // Write the records that came before the failed line.
-            producer.flush().await?;
-            return Err(match error {
-                CommandError::Refused(reason) => {
-                    CommandError::Refused(format!("line {number} {reason}"))
-                }
-                other => other,
-            });
+        match send(&mut producer, args, &line).await {
+            Ok(()) => {}
+            Err(CommandError::Refused(reason)) => {
+                break Err(CommandError::Refused(format!(
+                    "{file}line {number} {reason}"
+                )));
+            }
+            Err(error) => break Err(error),
         }
-    }
+    };
+    // After an error too, the records of the earlier lines are written.
     producer.flush().await?;
-    Ok(())
+    ended
 }
 
 async fn send(
@@ -136,21 +160,6 @@ async fn send(
         headers: &headers,
     };
     Ok(producer.send(&record).await?)
-}
-
-/// Reads the lines of stdin on a thread of its own, because a read from a terminal cannot be
-/// cancelled.
-fn read_lines() -> mpsc::Receiver<std::io::Result<Vec<u8>>> {
-    let (sender, receiver) = mpsc::channel(LINES_WAITING_MAX);
-    std::thread::spawn(move || {
-        for line in Lines::new(std::io::stdin().lock()) {
-            let failed = line.is_err();
-            if sender.blocking_send(line).is_err() || failed {
-                return;
-            }
-        }
-    });
-    receiver
 }
 
 pub(super) fn now_ms() -> i64 {

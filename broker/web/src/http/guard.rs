@@ -5,7 +5,7 @@
 //!
 //! - **Host.** A page can let its own name point to 127.0.0.1 and then read our answers as its own
 //!   (DNS rebinding). The browser still sends that name as `Host`. So only addresses, `localhost`,
-//!   this machine's name and names from `http.allowed.hosts` are served.
+//!   this machine's name, its advertised names and those in `http.allowed.hosts` are served.
 //! - **Origin.** A page may send requests to other sites without reading the answers. For requests
 //!   that change something, browsers send the page's `Origin`, which must be ours. Programs that are
 //!   no browsers send none.

@@ -1,11 +1,12 @@
-//! The HTTP port: the page, the API of [`crate::monitoring`], `/metrics`, the schema registry, and
-//! probes for whatever runs the broker.
+//! The HTTP port: the page, the API of [`crate::monitoring`], `/metrics`, the schema registry, the
+//! routes that write records, and probes for whatever runs the broker.
 //!
 //! This folder has the sockets and the rules for browsers. `guard` refuses requests that other web
 //! pages send through a visitor's browser. What the answers say is decided in `monitoring`.
 
 mod assets;
 mod guard;
+mod ingest;
 mod metrics;
 mod registry;
 mod results;
@@ -27,6 +28,7 @@ use hyper::header::{self, HeaderValue};
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use streamgauge_cluster::cluster::readiness::Readiness;
 use streamgauge_config::BrokerConfig;
 use streamgauge_config::security::HTTPS;
 use streamgauge_node::login::Gate;
@@ -43,12 +45,15 @@ use tokio::task::JoinSet;
 
 use crate::monitoring::{self, Answer, Problem, Question};
 use guard::Guard;
+use ingest::Ingest;
 use visitor::Visitor;
 
 /// The most connections at a time. Each tab of a browser takes one for its stream, and some for a
 /// moment.
 const CONNECTIONS_MAX: usize = 512;
-/// The largest body of a request.
+/// Connections that write records move to places of their own, and so never keep the page out.
+const INGEST_CONNECTIONS_MAX: usize = 2048;
+/// The largest body of a request that writes no records.
 const BODY_BYTES_MAX: usize = 1 << 20;
 /// A client has so long to send the head of a request, and as long again for the body.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(15);
@@ -85,6 +90,9 @@ struct Shared {
     broker: Arc<Broker>,
     gate: Gate,
     guard: Guard,
+    readiness: Readiness,
+    ingest: Ingest,
+    ingest_places: Admission,
     stopping: watch::Receiver<bool>,
 }
 
@@ -95,9 +103,16 @@ pub async fn run(
     listeners: Vec<TcpListener>,
     stopping: watch::Receiver<bool>,
 ) {
+    let config = &broker.node.config;
+    let advertised = config.advertised_listeners.iter();
+    let mut hosts = config.http_allowed_hosts.clone();
+    hosts.extend(advertised.map(|listener| listener.host.clone()));
     let shared = Arc::new(Shared {
         gate,
-        guard: Guard::new(&broker.node.config.http_allowed_hosts),
+        guard: Guard::new(&hosts),
+        readiness: Readiness::default(),
+        ingest: Ingest::new(&config.ingest),
+        ingest_places: Admission::with_places(INGEST_CONNECTIONS_MAX),
         broker,
         stopping,
     });
@@ -182,6 +197,7 @@ async fn serve(shared: Arc<Shared>, stream: Stream, visitor: Visitor, place: Pla
     let admitted = Mutex::new(Admitted {
         place,
         user: Principal::anonymous(),
+        writes_records: false,
     });
     let service = service_fn(|request: Request<Incoming>| {
         let visitor = Visitor {
@@ -189,13 +205,15 @@ async fn serve(shared: Arc<Shared>, stream: Stream, visitor: Visitor, place: Pla
             ..visitor.clone()
         };
         let (shared, admitted) = (&shared, &admitted);
-        let refusal = match is_registry_path(request.uri().path()) {
-            true => registry::refusal,
-            false => Answer::from,
-        };
+        let ingest = ingest::Route::of(&request);
+        let is_registry = is_registry_path(request.uri().path());
         async move {
-            let response = respond(shared, visitor, admitted, request).await;
-            let response = response.unwrap_or_else(|problem| from_answer(refusal(problem)));
+            let response = respond(shared, visitor, admitted, ingest.as_ref(), request).await;
+            let response = response.unwrap_or_else(|problem| match &ingest {
+                Some(route) => route.refusal(problem.into()),
+                None if is_registry => from_answer(registry::refusal(problem)),
+                None => from_answer(problem.into()),
+            });
             Ok::<_, Infallible>(finished(response))
         }
     });
@@ -227,31 +245,47 @@ struct Admitted {
     place: Place,
     /// The user of the last request. The audit hears only of a new one.
     user: Principal,
+    writes_records: bool,
 }
 
 async fn respond(
     shared: &Arc<Shared>,
     visitor: Visitor,
     admitted: &Mutex<Admitted>,
+    ingest: Option<&ingest::Route>,
     request: Request<Incoming>,
 ) -> Result<Response<Body>, Problem> {
-    shared.guard.check(&request)?;
+    // Probes disclose nothing, and come under whatever name the orchestrator has for the broker.
     match (request.method(), request.uri().path()) {
-        (&Method::GET | &Method::HEAD, "/healthz") => return Ok(text(StatusCode::OK, "ok\n")),
-        (&Method::GET | &Method::HEAD, "/readyz") => return Ok(ready(&shared.broker)),
+        (&Method::GET | &Method::HEAD, "/healthz") => return Ok(text(StatusCode::OK, "ok")),
+        (&Method::GET | &Method::HEAD, "/readyz") => return Ok(ready(shared).await),
         _ => {}
     }
+    shared.guard.check(&request)?;
     let caller = visitor.identify(shared).await?;
     let is_anonymous = caller.principal == Principal::anonymous();
     {
         let mut admitted = admitted.lock().unwrap_or_else(PoisonError::into_inner);
+        if ingest.is_some() && !admitted.writes_records {
+            let full = || Problem::unavailable("too many connections write records; retry later");
+            admitted.place = shared.ingest_places.admit(visitor.host).ok_or_else(full)?;
+            admitted.writes_records = true;
+        }
         admitted.place.keep();
         if !is_anonymous && admitted.user != caller.principal {
             admitted.user = caller.principal.clone();
             shared.gate.admit(&shared.broker.node, &caller, "HTTP");
         }
     }
-    let mut response = route(shared, visitor, caller, request).await;
+    let mut response = match ingest {
+        Some(route) => {
+            (shared
+                .ingest
+                .respond(&shared.broker, &caller, route, request))
+            .await
+        }
+        None => route(shared, visitor, caller, request).await,
+    };
     if is_anonymous && response.status() == StatusCode::FORBIDDEN {
         // Browsers then ask for a password.
         *response.status_mut() = StatusCode::UNAUTHORIZED;
@@ -297,15 +331,10 @@ async fn route(
     }
 }
 
-/// A broker is ready while it reaches a majority of its cluster: only then can it lead partitions
-/// and learn of changes.
-fn ready(broker: &Broker) -> Response<Body> {
-    match broker.node.reaches_majority() {
-        true => text(StatusCode::OK, "ready\n"),
-        false => text(
-            StatusCode::SERVICE_UNAVAILABLE,
-            "this broker does not reach a majority of its cluster\n",
-        ),
+async fn ready(shared: &Shared) -> Response<Body> {
+    match shared.readiness.check(&shared.broker.node).await {
+        Ok(()) => text(StatusCode::OK, "ready"),
+        Err(reason) => text(StatusCode::SERVICE_UNAVAILABLE, &reason),
     }
 }
 
@@ -350,8 +379,8 @@ fn from_answer(answer: Answer) -> Response<Body> {
     respond_with(answer.status, answer.content_type, body)
 }
 
-fn text(status: StatusCode, text: &'static str) -> Response<Body> {
-    let body = Full::new(Bytes::from_static(text.as_bytes())).boxed_unsync();
+fn text(status: StatusCode, line: &str) -> Response<Body> {
+    let body = Full::new(Bytes::from(format!("{line}\n"))).boxed_unsync();
     respond_with(status, "text/plain; charset=utf-8", body)
 }
 

@@ -11,12 +11,11 @@ pub mod transactional;
 
 use std::sync::Arc;
 
-use streamgauge_config::{CompressionType, TimestampType, TopicConfig};
+use streamgauge_node::services::produce::validation_rules;
 use streamgauge_process::clock;
-use streamgauge_protocol::batch::validate::{ValidationError, ValidationRules, validate};
-use streamgauge_protocol::batch::{BatchHeader, TimestampType as BatchTimestampType};
+use streamgauge_protocol::batch::BatchHeader;
+use streamgauge_protocol::batch::validate::{ValidationError, validate};
 use streamgauge_protocol::codec::StrBytes;
-use streamgauge_protocol::compression::Compression;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_replica::shard::event::{Acks, AppendError, Appended, Held};
 use streamgauge_replica::shard::handle::PendingAppend;
@@ -240,37 +239,9 @@ fn send_part(
             "a produce request must hold exactly one record batch for each partition",
         ));
     }
-    let rules = rules(&config, context.version);
+    let rules = validation_rules(&config, context.version);
     let validated = validate(batch, &rules, now_ms).map_err(refused)?;
     Ok(partition.append_verified(validated.batch, acks, wait_ms_max, guard, memory))
-}
-
-fn rules(config: &TopicConfig, produce_version: i16) -> ValidationRules {
-    ValidationRules {
-        batch_bytes_max: usize::try_from(config.max_message_bytes).unwrap_or(0),
-        compression: match config.compression_type {
-            CompressionType::Producer => None,
-            CompressionType::Uncompressed => Some(Compression::None),
-            CompressionType::Gzip => Some(Compression::Gzip),
-            CompressionType::Snappy => Some(Compression::Snappy),
-            CompressionType::Lz4 => Some(Compression::Lz4),
-            CompressionType::Zstd => Some(Compression::Zstd),
-        },
-        compression_level: match config.compression_type {
-            // Kafka's -1 is the codec's own level.
-            CompressionType::Gzip => Some(config.compression_gzip_level).filter(|level| *level > 0),
-            CompressionType::Zstd => Some(config.compression_zstd_level),
-            _ => None,
-        },
-        timestamp_type: match config.message_timestamp_type {
-            TimestampType::CreateTime => BatchTimestampType::CreateTime,
-            TimestampType::LogAppendTime => BatchTimestampType::LogAppendTime,
-        },
-        timestamp_before_max_ms: config.message_timestamp_before_max_ms,
-        timestamp_after_max_ms: config.message_timestamp_after_max_ms,
-        compacted: config.cleanup_policy.compact,
-        produce_version,
-    }
 }
 
 fn refused(error: ValidationError) -> Failure {

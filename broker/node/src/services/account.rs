@@ -1,20 +1,18 @@
 //! Charges one request to the quotas of its client, and finds the pause that the answer asks for.
 
 use std::collections::BTreeMap;
-use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::{Duration, Instant};
 
 use streamgauge_cluster::controller::decide::{Refusal, TOPIC_PARTITIONS_MAX};
-use streamgauge_node::services::Broker;
 use streamgauge_process::clock;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_security::quota::Quota;
 use streamgauge_security::throttle::{Limit, Throttles};
 use streamgauge_security::{Caller, Policy};
 
-use super::{Handling, RequestError};
+use super::Broker;
 
 /// As in Kafka, so that one slow request does not keep its client out for long.
 const REQUEST_TIME_PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -99,30 +97,16 @@ impl Account {
             .map_or(0, |account| account.pause_ms.load(Ordering::Relaxed))
     }
 
-    /// Starts a request, charges the time that threads work on it, and gives its answer the pause.
-    pub(super) fn meter(
-        self,
-        start: impl FnOnce() -> Result<Handling, RequestError>,
-    ) -> Result<Handling, RequestError> {
-        if self.0.is_none() {
-            return start();
-        }
-        let mut answering = self.timed(start)?.answer;
-        let answer = poll_fn(move |task| {
-            self.timed(|| {
-                answering.as_mut().poll(task).map_ok(|mut answer| {
-                    answer.pause =
-                        Duration::from_millis(self.throttle_time_ms().unsigned_abs().into());
-                    answer
-                })
-            })
-        });
-        Ok(Handling {
-            answer: Box::pin(answer),
-        })
+    pub fn pause(&self) -> Duration {
+        Duration::from_millis(self.throttle_time_ms().unsigned_abs().into())
     }
 
-    fn timed<T>(&self, work: impl FnOnce() -> T) -> T {
+    pub fn is_limited(&self) -> bool {
+        self.0.is_some()
+    }
+
+    /// Does some work, and charges the time that it takes.
+    pub fn timed<T>(&self, work: impl FnOnce() -> T) -> T {
         let begun = Instant::now();
         let done = work();
         self.charge(Quota::RequestTime, begun.elapsed().as_secs_f64() * 100.0);

@@ -1,0 +1,27 @@
+//! The settings of the HTTP routes that write records.
+
+use super::broker::Reader;
+
+#[derive(Clone, Debug)]
+pub struct IngestConfig {
+    pub is_enabled: bool,
+    pub body_bytes_max: usize,
+    pub decompressed_bytes_max: usize,
+    /// An OTLP route without a topic is disabled.
+    pub otlp_logs_topic: Option<String>,
+    pub otlp_metrics_topic: Option<String>,
+    pub otlp_traces_topic: Option<String>,
+}
+
+impl Reader<'_> {
+    pub(super) fn ingest(&self) -> IngestConfig {
+        IngestConfig {
+            is_enabled: self.bool("streamgauge.ingest.enable"),
+            body_bytes_max: self.number("streamgauge.ingest.body.max.bytes"),
+            decompressed_bytes_max: self.number("streamgauge.ingest.decompressed.max.bytes"),
+            otlp_logs_topic: self.text("streamgauge.ingest.otlp.logs.topic"),
+            otlp_metrics_topic: self.text("streamgauge.ingest.otlp.metrics.topic"),
+            otlp_traces_topic: self.text("streamgauge.ingest.otlp.traces.topic"),
+        }
+    }
+}

@@ -1,0 +1,195 @@
+//! Assigns records to partitions, and collects them in batches that pass the topic's validation.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use streamgauge_protocol::batch::BatchBuilder;
+use streamgauge_protocol::batch::validate::{ValidationError, ValidationRules, validate};
+use streamgauge_protocol::partitioner::partition_for_key;
+
+use crate::Error;
+
+/// The size at which a batch is closed, unless `max.message.bytes` is lower.
+const BATCH_BYTES: usize = 256 << 10;
+/// The most bytes that a record takes besides its key and value.
+const RECORD_OVERHEAD_BYTES: usize = 32;
+
+/// The topic that a body is for.
+#[derive(Debug, Clone)]
+pub struct Destination {
+    pub partition_count: i32,
+    /// The partition of all records that have no key, so that they stay in order.
+    pub partition: i32,
+    /// Whether `partition` is for records with a key as well.
+    pub is_partition_fixed: bool,
+    pub rules: ValidationRules,
+    pub now_ms: i64,
+}
+
+/// The records of a body.
+#[derive(Debug, Default)]
+pub struct Batches {
+    pub by_partition: BTreeMap<i32, Vec<Batch>>,
+    /// The partition of each record, in the order of the body. Only REST Proxy requests have it.
+    pub order: Vec<i32>,
+    pub bytes: usize,
+}
+
+#[derive(Debug, Clone)]
+pub struct Batch {
+    pub bytes: Bytes,
+    pub records: i32,
+}
+
+pub(crate) struct Record<'a> {
+    pub key: Option<&'a [u8]>,
+    pub value: Option<&'a [u8]>,
+    pub partition: Option<i32>,
+    /// The time of the request replaces a timestamp that is missing, or that the topic rejects.
+    pub timestamp: Option<i64>,
+}
+
+impl Record<'_> {
+    pub fn of(value: &[u8]) -> Record<'_> {
+        Record {
+            key: None,
+            value: Some(value),
+            partition: None,
+            timestamp: None,
+        }
+    }
+}
+
+pub(crate) struct Batcher<'a> {
+    destination: &'a Destination,
+    open: BTreeMap<i32, BatchBuilder>,
+    closed: Batches,
+    keeps_order: bool,
+    /// The size of all batches before compression.
+    bytes: usize,
+    bytes_max: usize,
+}
+
+impl<'a> Batcher<'a> {
+    pub fn new(destination: &'a Destination, bytes_max: usize) -> Batcher<'a> {
+        Batcher {
+            destination,
+            open: BTreeMap::new(),
+            closed: Batches::default(),
+            keeps_order: false,
+            bytes: 0,
+            bytes_max,
+        }
+    }
+
+    /// Fills [`Batches::order`] from now on.
+    pub fn keep_order(&mut self) {
+        self.keeps_order = true;
+    }
+
+    pub fn now_ms(&self) -> i64 {
+        self.destination.now_ms
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.open.is_empty()
+    }
+
+    /// Fails if a record of at least this size cannot be added.
+    pub fn check_size(&self, bytes: usize) -> Result<(), Error> {
+        let limit = self.destination.rules.batch_bytes_max;
+        if bytes > limit {
+            return Err(too_large(limit));
+        }
+        match self.bytes + bytes > self.bytes_max {
+            true => Err(Error::Expanded {
+                bytes_max: self.bytes_max,
+            }),
+            false => Ok(()),
+        }
+    }
+
+    /// Adds a record. The caller puts its position in front of an error.
+    pub fn push(&mut self, record: &Record<'_>) -> Result<(), Error> {
+        let Destination { rules, now_ms, .. } = self.destination;
+        let bytes = record.key.map_or(0, <[u8]>::len) + record.value.map_or(0, <[u8]>::len);
+        self.check_size(bytes)?;
+        if rules.compacted && record.key.is_none() {
+            let reason = "has no key, but the topic is compacted; for JSON lines, name the key's \
+                          field with ?key=FIELD";
+            return Err(Error::Invalid(reason.to_owned()));
+        }
+        let timestamp = record.timestamp.filter(|time| {
+            now_ms.saturating_sub(*time) <= rules.timestamp_before_max_ms
+                && time.saturating_sub(*now_ms) <= rules.timestamp_after_max_ms
+        });
+
+        let partition = self.partition_of(record)?;
+        let batch = self.open.entry(partition).or_default();
+        let batch_bytes = BATCH_BYTES.min(rules.batch_bytes_max);
+        let mut before = batch.size_in_bytes();
+        if batch.records_count() > 0 && before + bytes + RECORD_OVERHEAD_BYTES > batch_bytes {
+            let full = std::mem::take(batch);
+            self.closed.add(partition, full, self.destination)?;
+            batch.reserve(before.min(batch_bytes));
+        }
+        if batch.records_count() == 0 {
+            before = 0;
+        }
+        batch.push(timestamp.unwrap_or(*now_ms), record.key, record.value, &[]);
+        if batch.size_in_bytes() > rules.batch_bytes_max {
+            return Err(too_large(rules.batch_bytes_max));
+        }
+        self.bytes += batch.size_in_bytes() - before;
+        if self.keeps_order {
+            self.closed.order.push(partition);
+        }
+        Ok(())
+    }
+
+    fn partition_of(&self, record: &Record<'_>) -> Result<i32, Error> {
+        let destination = self.destination;
+        let count = destination.partition_count;
+        match (record.partition, record.key) {
+            _ if destination.is_partition_fixed => Ok(destination.partition),
+            (Some(partition), _) if (0..count).contains(&partition) => Ok(partition),
+            (Some(partition), _) => Err(Error::UnknownPartition(format!(
+                "is for partition {partition}, but the topic has partitions 0 to {}",
+                count - 1
+            ))),
+            (None, Some(key)) => Ok(partition_for_key(key, count)),
+            (None, None) => Ok(destination.partition),
+        }
+    }
+
+    pub fn finish(mut self) -> Result<Batches, Error> {
+        for (partition, batch) in self.open {
+            let added = self.closed.add(partition, batch, self.destination);
+            added.map_err(|error| error.at("the body"))?;
+        }
+        Ok(self.closed)
+    }
+}
+
+impl Batches {
+    /// Validates the batch as Produce does, which also applies the topic's compression.
+    fn add(&mut self, partition: i32, batch: BatchBuilder, to: &Destination) -> Result<(), Error> {
+        let built = batch.build().map_err(ValidationError::Corrupt);
+        let validated = built.and_then(|batch| validate(batch, &to.rules, to.now_ms));
+        let validated = validated.map_err(|error| {
+            Error::Invalid(format!("ends a batch that the topic rejects: {error}"))
+        })?;
+        self.bytes += validated.batch.len();
+        self.by_partition.entry(partition).or_default().push(Batch {
+            bytes: validated.batch,
+            records: validated.records_count,
+        });
+        Ok(())
+    }
+}
+
+fn too_large(limit: usize) -> Error {
+    Error::TooLarge(format!(
+        "makes a record larger than the topic's max.message.bytes ({limit})"
+    ))
+}

@@ -1,0 +1,45 @@
+//! The reasons for which a body is rejected.
+
+use std::fmt::Display;
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    #[error("{0}")]
+    Invalid(String),
+    #[error("the body has no records; with curl, send a file with --data-binary @FILE")]
+    Empty,
+    #[error(
+        "the body looks like a REST Proxy request; set Content-Type to \
+         application/vnd.kafka.json.v2+json or application/vnd.kafka.binary.v2+json, or to \
+         application/x-ndjson to store it as one record"
+    )]
+    UndeclaredRestProxy,
+    #[error("{0}")]
+    UnknownPartition(String),
+    /// A single record is too large, or a request has too many.
+    #[error("{0}")]
+    TooLarge(String),
+    #[error(
+        "the decoded body is larger than {bytes_max} bytes; send fewer records per request, or \
+         raise streamgauge.ingest.decompressed.max.bytes"
+    )]
+    Decompressed { bytes_max: usize },
+    #[error(
+        "the records of the body take more than {bytes_max} bytes; send fewer records per \
+         request, or raise streamgauge.ingest.decompressed.max.bytes"
+    )]
+    Expanded { bytes_max: usize },
+}
+
+impl Error {
+    /// Puts the position of a record in front of an error about that record.
+    pub(crate) fn at(self, position: impl Display) -> Error {
+        let placed = |reason| format!("{position} {reason}");
+        match self {
+            Error::Invalid(reason) => Error::Invalid(placed(reason)),
+            Error::UnknownPartition(reason) => Error::UnknownPartition(placed(reason)),
+            Error::TooLarge(reason) => Error::TooLarge(placed(reason)),
+            about_the_body => about_the_body,
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! Takes valid JSON apart without building a tree, so that numbers keep their digits.
+
+use std::borrow::Cow;
+
+use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use serde_json::Deserializer;
+use serde_json::value::RawValue;
+
+/// How JSON carries bytes. Padding is optional.
+pub(crate) const BASE64: GeneralPurpose = GeneralPurpose::new(
+    &base64::alphabet::STANDARD,
+    GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
+);
+
+/// The elements of an array, or the names and values of an object in turn. A scalar has none.
+pub(crate) fn parts(container: &str) -> impl Iterator<Item = &str> {
+    let mut rest = container.strip_prefix(['[', '{']).unwrap_or_default();
+    std::iter::from_fn(move || {
+        let text = rest.trim_start_matches([' ', '\t', '\r', '\n', ',', ':']);
+        if text.starts_with([']', '}']) {
+            return None;
+        }
+        let mut values = Deserializer::from_str(text).into_iter::<&RawValue>();
+        let part = values.next()?.ok()?.get();
+        rest = text.get(part.len()..)?;
+        Some(part)
+    })
+}
+
+/// The members of an object. Any other value has none.
+pub(crate) fn members(value: &str) -> impl Iterator<Item = (Cow<'_, str>, &str)> {
+    let mut parts = parts(if value.starts_with('{') { value } else { "" });
+    std::iter::from_fn(move || Some((content(parts.next()?), parts.next()?)))
+}
+
+/// The content of a string, or the text of any other value.
+pub(crate) fn content(value: &str) -> Cow<'_, str> {
+    let quoted = value.strip_prefix('"');
+    match quoted.and_then(|rest| rest.strip_suffix('"')) {
+        Some(inner) if !inner.contains('\\') => Cow::Borrowed(inner),
+        // A lone surrogate has no UTF-8, and stays escaped.
+        Some(inner) => serde_json::from_str(value).map_or(Cow::Borrowed(inner), Cow::Owned),
+        None => Cow::Borrowed(value),
+    }
+}
+
+/// The value without white space between its tokens.
+pub(crate) fn compact(value: &str) -> Vec<u8> {
+    let (mut is_in_string, mut is_escaped) = (false, false);
+    let kept = value.bytes().filter(|byte| {
+        is_in_string ^= *byte == b'"' && !is_escaped;
+        is_escaped = *byte == b'\\' && !is_escaped;
+        is_in_string || !byte.is_ascii_whitespace()
+    });
+    kept.collect()
+}
+
+/// The byte offset at which `part`, a slice of `whole`, begins.
+pub(crate) fn offset_of(part: &str, whole: &str) -> usize {
+    part.as_ptr().addr() - whole.as_ptr().addr()
+}

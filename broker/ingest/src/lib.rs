@@ -1,0 +1,122 @@
+//! Converts the body of an HTTP request to record batches. No sockets, clocks or metadata.
+//!
+//! A body is converted completely before anything is appended, so an invalid one writes nothing.
+//! No format is parsed into a tree: the memory of a conversion is that of the decompressed body
+//! and of its batches, and both have a limit.
+
+mod json_lines;
+pub mod otlp;
+mod rest_proxy;
+
+mod batches;
+mod json;
+pub mod text;
+
+mod error;
+
+#[cfg(test)]
+mod tests;
+
+use std::borrow::Cow;
+
+use streamgauge_protocol::compression::{Compression, CompressionError, decompress};
+
+use batches::{Batcher, Record};
+
+pub use batches::{Batch, Batches, Destination};
+pub use error::Error;
+pub use rest_proxy::Embedded;
+
+/// The batches of a request may be this many times as large as the limit of its decompressed body.
+pub const EXPANSION_MAX: usize = 2;
+
+/// The format of a body.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Format {
+    /// JSON values, usually one per line.
+    JsonLines {
+        /// The path of the field that becomes the record key, such as `customer.id`.
+        key: Option<String>,
+        /// Whether the `Content-Type` says JSON lines, so that the body is not for REST Proxy.
+        is_declared: bool,
+    },
+    /// Lines that are stored as they are.
+    Text,
+    RestProxy(Embedded),
+    Otlp(otlp::Signal, otlp::Encoding),
+}
+
+/// Converts a body. Without a `codec`, gzip and zstd are recognised by their magic numbers.
+pub fn decode(
+    body: &[u8],
+    codec: Option<Compression>,
+    format: &Format,
+    destination: &Destination,
+    decompressed_bytes_max: usize,
+) -> Result<Batches, Error> {
+    let body = decompressed(body, codec, decompressed_bytes_max)?;
+    let mut batcher = Batcher::new(destination, decompressed_bytes_max * EXPANSION_MAX);
+    match format {
+        Format::JsonLines { key, is_declared } => {
+            let body = text::decode(body, decompressed_bytes_max)?;
+            let body = text::utf8(&body)?;
+            if !is_declared && rest_proxy::resembles(body) {
+                return Err(Error::UndeclaredRestProxy);
+            }
+            json_lines::read(body, key.as_deref(), &mut batcher)?;
+        }
+        Format::Text => read_text(&text::decode(body, decompressed_bytes_max)?, &mut batcher)?,
+        Format::RestProxy(embedded) => {
+            let body = text::decode(body, decompressed_bytes_max)?;
+            rest_proxy::read(text::utf8(&body)?, *embedded, &mut batcher)?;
+        }
+        Format::Otlp(signal, otlp::Encoding::Protobuf) => otlp::read(&body, *signal, &mut batcher)?,
+        Format::Otlp(signal, otlp::Encoding::Json) => {
+            let json = text::decode(body, decompressed_bytes_max)?;
+            let message = otlp::from_json(text::utf8(&json)?, *signal, decompressed_bytes_max)?;
+            drop(json);
+            otlp::read(&message, *signal, &mut batcher)?;
+        }
+    }
+    batcher.finish()
+}
+
+/// The codec whose magic number begins the bytes. No text and no OTLP message begins with one.
+pub fn detect_codec(bytes: &[u8]) -> Option<Compression> {
+    match bytes {
+        [0x1f, 0x8b, 0x08, ..] => Some(Compression::Gzip),
+        [0x28, 0xb5, 0x2f, 0xfd, ..] => Some(Compression::Zstd),
+        _ => None,
+    }
+}
+
+fn decompressed(
+    body: &[u8],
+    codec: Option<Compression>,
+    bytes_max: usize,
+) -> Result<Cow<'_, [u8]>, Error> {
+    match codec.or_else(|| detect_codec(body)) {
+        None if body.len() > bytes_max => Err(Error::Decompressed { bytes_max }),
+        None => Ok(Cow::Borrowed(body)),
+        Some(codec) => match decompress(codec, body, bytes_max) {
+            Ok(bytes) => Ok(Cow::Owned(bytes)),
+            Err(CompressionError::TooLarge { .. }) => Err(Error::Decompressed { bytes_max }),
+            Err(error) => Err(Error::Invalid(format!("the body's {error}"))),
+        },
+    }
+}
+
+/// Adds a record for each line that is not empty.
+fn read_text(body: &[u8], batcher: &mut Batcher<'_>) -> Result<(), Error> {
+    for (index, line) in body.split(|byte| *byte == b'\n').enumerate() {
+        let line = line.strip_suffix(b"\r").unwrap_or(line);
+        if !line.is_empty() {
+            let pushed = batcher.push(&Record::of(line));
+            pushed.map_err(|error| error.at(format_args!("line {}", index + 1)))?;
+        }
+    }
+    match batcher.is_empty() {
+        true => Err(Error::Empty),
+        false => Ok(()),
+    }
+}

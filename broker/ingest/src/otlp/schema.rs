@@ -1,0 +1,134 @@
+//! The names, numbers and types of the OTLP fields that are read, for the conversion from JSON.
+
+use super::Signal;
+use super::{metrics::TEMPORALITIES, spans::KINDS, spans::STATUSES};
+
+/// A field's name in JSON, its number and its type. An array in JSON is a repeated field.
+pub(super) type Field = (&'static str, u32, Type);
+
+#[derive(Clone, Copy)]
+pub(super) enum Type {
+    Nested(&'static [Field]),
+    /// An `AnyValue`. It contains itself, which a constant cannot.
+    Any,
+    Text,
+    Base64,
+    /// A trace or span id of so many bytes.
+    Id(usize),
+    Bool,
+    /// An enum, with the last words of its names.
+    Enum(&'static [&'static str]),
+    Severity,
+    Int64,
+    Uint64,
+    Sint32,
+    Fixed64,
+    Sfixed64,
+    Double,
+}
+
+use Type::*;
+
+#[rustfmt::skip]
+pub(super) fn request(signal: Signal) -> &'static [Field] {
+    const RESOURCE: Field = ("resource", 1, Nested(&[attributes(1)]));
+    const SCOPE: Field = ("scope", 1, Nested(&[("name", 1, Text)]));
+    const LOGS: Field = ("scopeLogs", 2, Nested(&[SCOPE, ("logRecords", 2, Nested(LOG))]));
+    const SPANS: Field = ("scopeSpans", 2, Nested(&[SCOPE, ("spans", 2, Nested(SPAN))]));
+    const METRICS: Field = ("scopeMetrics", 2, Nested(&[SCOPE, ("metrics", 2, Nested(METRIC))]));
+    match signal {
+        Signal::Logs => &[("resourceLogs", 1, Nested(&[RESOURCE, LOGS]))],
+        Signal::Traces => &[("resourceSpans", 1, Nested(&[RESOURCE, SPANS]))],
+        Signal::Metrics => &[("resourceMetrics", 1, Nested(&[RESOURCE, METRICS]))],
+    }
+}
+
+const KEY_VALUE: Type = Nested(&[("key", 1, Text), ("value", 2, Any)]);
+
+const fn attributes(number: u32) -> Field {
+    ("attributes", number, KEY_VALUE)
+}
+
+pub(super) const ANY_VALUE: &[Field] = &[
+    ("stringValue", 1, Text),
+    ("boolValue", 2, Bool),
+    ("intValue", 3, Int64),
+    ("doubleValue", 4, Double),
+    ("arrayValue", 5, Nested(&[("values", 1, Any)])),
+    ("kvlistValue", 6, Nested(&[("values", 1, KEY_VALUE)])),
+    ("bytesValue", 7, Base64),
+];
+
+const LOG: &[Field] = &[
+    ("timeUnixNano", 1, Fixed64),
+    ("severityNumber", 2, Severity),
+    ("severityText", 3, Text),
+    ("body", 5, Any),
+    attributes(6),
+    ("traceId", 9, Id(16)),
+    ("spanId", 10, Id(8)),
+    ("observedTimeUnixNano", 11, Fixed64),
+    ("eventName", 12, Text),
+];
+
+#[rustfmt::skip]
+const SPAN: &[Field] = &[
+    ("traceId", 1, Id(16)),
+    ("spanId", 2, Id(8)),
+    ("traceState", 3, Text),
+    ("parentSpanId", 4, Id(8)),
+    ("name", 5, Text),
+    ("kind", 6, Enum(&KINDS)),
+    ("startTimeUnixNano", 7, Fixed64),
+    ("endTimeUnixNano", 8, Fixed64),
+    attributes(9),
+    ("events", 11, Nested(&[("timeUnixNano", 1, Fixed64), ("name", 2, Text), attributes(3)])),
+    ("links", 13, Nested(&[("traceId", 1, Id(16)), ("spanId", 2, Id(8)), attributes(4)])),
+    ("status", 15, Nested(&[("message", 2, Text), ("code", 3, Enum(&STATUSES))])),
+];
+
+#[rustfmt::skip]
+const METRIC: &[Field] = &[
+    ("name", 1, Text),
+    ("unit", 3, Text),
+    ("gauge", 5, Nested(&[points(NUMBER)])),
+    ("sum", 7, Nested(&[points(NUMBER), TEMPORALITY, ("isMonotonic", 3, Bool)])),
+    ("histogram", 9, Nested(&[points(HISTOGRAM), TEMPORALITY])),
+    ("exponentialHistogram", 10, Nested(&[points(EXPONENTIAL_HISTOGRAM), TEMPORALITY])),
+    ("summary", 11, Nested(&[points(SUMMARY)])),
+];
+
+const fn points(fields: &'static [Field]) -> Field {
+    ("dataPoints", 1, Nested(fields))
+}
+
+const TEMPORALITY: Field = ("aggregationTemporality", 2, Enum(&TEMPORALITIES));
+const START: Field = ("startTimeUnixNano", 2, Fixed64);
+const TIME: Field = ("timeUnixNano", 3, Fixed64);
+const COUNT: Field = ("count", 4, Fixed64);
+const SUM: Field = ("sum", 5, Double);
+const BUCKETS: Type = Nested(&[("offset", 1, Sint32), ("bucketCounts", 2, Uint64)]);
+
+#[rustfmt::skip]
+const NUMBER: &[Field] = &[
+    START, TIME, ("asDouble", 4, Double), ("asInt", 6, Sfixed64), attributes(7),
+];
+
+#[rustfmt::skip]
+const HISTOGRAM: &[Field] = &[
+    START, TIME, COUNT, SUM, ("bucketCounts", 6, Fixed64), ("explicitBounds", 7, Double),
+    attributes(9), ("min", 11, Double), ("max", 12, Double),
+];
+
+#[rustfmt::skip]
+const EXPONENTIAL_HISTOGRAM: &[Field] = &[
+    attributes(1), START, TIME, COUNT, SUM, ("scale", 6, Sint32), ("zeroCount", 7, Fixed64),
+    ("positive", 8, BUCKETS), ("negative", 9, BUCKETS), ("min", 12, Double), ("max", 13, Double),
+    ("zeroThreshold", 14, Double),
+];
+
+#[rustfmt::skip]
+const SUMMARY: &[Field] = &[
+    START, TIME, COUNT, SUM, attributes(7),
+    ("quantileValues", 6, Nested(&[("quantile", 1, Double), ("value", 2, Double)])),
+];

@@ -1,0 +1,189 @@
+//! Protobuf's wire format, read in place. The bytes come from clients and are not trusted.
+
+use crate::Error;
+
+/// The bytes are not protobuf, or a field has another wire type than expected.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Malformed;
+
+impl From<Malformed> for Error {
+    fn from(_: Malformed) -> Error {
+        let reason = "is not valid OTLP protobuf; check the route and the Content-Type";
+        Error::Invalid(reason.to_owned())
+    }
+}
+
+type Result<T> = std::result::Result<T, Malformed>;
+
+pub(super) const VARINT: u8 = 0;
+pub(super) const FIXED_64: u8 = 1;
+pub(super) const LENGTH: u8 = 2;
+const FIXED_32: u8 = 5;
+
+/// The fields of a message, with their numbers.
+pub struct Fields<'b>(pub &'b [u8]);
+
+#[derive(Clone, Copy)]
+pub enum Value<'b> {
+    /// Any number, by its bits.
+    Number(u64),
+    Bytes(&'b [u8]),
+}
+
+impl<'b> Fields<'b> {
+    fn varint(&mut self) -> Result<u64> {
+        let mut value = 0;
+        for shift in (0..64).step_by(7) {
+            let (byte, rest) = self.0.split_first().ok_or(Malformed)?;
+            self.0 = rest;
+            value |= u64::from(byte & 0x7f) << shift;
+            if byte & 0x80 == 0 {
+                return Ok(value);
+            }
+        }
+        Err(Malformed)
+    }
+
+    fn fixed<const BYTES: usize>(&mut self) -> Result<[u8; BYTES]> {
+        let (bytes, rest) = self.0.split_first_chunk().ok_or(Malformed)?;
+        self.0 = rest;
+        Ok(*bytes)
+    }
+
+    fn value(&mut self, wire_type: u8) -> Result<Value<'b>> {
+        Ok(match wire_type {
+            VARINT => Value::Number(self.varint()?),
+            FIXED_64 => Value::Number(u64::from_le_bytes(self.fixed()?)),
+            FIXED_32 => Value::Number(u32::from_le_bytes(self.fixed()?).into()),
+            LENGTH => {
+                let length = usize::try_from(self.varint()?).map_err(|_| Malformed)?;
+                let (bytes, rest) = self.0.split_at_checked(length).ok_or(Malformed)?;
+                self.0 = rest;
+                Value::Bytes(bytes)
+            }
+            _ => return Err(Malformed),
+        })
+    }
+
+    fn field(&mut self) -> Result<(u32, Value<'b>)> {
+        let tag = self.varint()?;
+        let number = u32::try_from(tag >> 3).ok().filter(|number| *number > 0);
+        Ok((number.ok_or(Malformed)?, self.value(tag as u8 & 7)?))
+    }
+}
+
+impl<'b> Iterator for Fields<'b> {
+    type Item = Result<(u32, Value<'b>)>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        if self.0.is_empty() {
+            return None;
+        }
+        let field = self.field();
+        if field.is_err() {
+            // There is no way to find the next field.
+            self.0 = &[];
+        }
+        Some(field)
+    }
+}
+
+/// A message whose fields are well-formed. A field that is absent has protobuf's default.
+pub(super) struct Message<'b> {
+    bytes: &'b [u8],
+    /// The last value of each field, by number. OTLP's higher numbers are not read.
+    last: [Option<Value<'b>>; 16],
+}
+
+impl<'b> Message<'b> {
+    pub fn parse(bytes: &'b [u8]) -> Result<Message<'b>> {
+        let mut last = [None; 16];
+        for field in Fields(bytes) {
+            let (number, value) = field?;
+            if let Some(last) = last.get_mut(number as usize) {
+                *last = Some(value);
+            }
+        }
+        Ok(Message { bytes, last })
+    }
+
+    pub fn get(&self, field: u32) -> Option<Value<'b>> {
+        *self.last.get(field as usize)?
+    }
+
+    pub fn optional(&self, field: u32) -> Result<Option<u64>> {
+        match self.get(field) {
+            None => Ok(None),
+            Some(Value::Number(number)) => Ok(Some(number)),
+            Some(Value::Bytes(_)) => Err(Malformed),
+        }
+    }
+
+    pub fn number(&self, field: u32) -> Result<u64> {
+        Ok(self.optional(field)?.unwrap_or(0))
+    }
+
+    /// A field of the type `sint32`.
+    pub fn signed(&self, field: u32) -> Result<i64> {
+        let zigzag = self.number(field)?;
+        Ok((zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed())
+    }
+
+    pub fn bytes(&self, field: u32) -> Result<&'b [u8]> {
+        match self.get(field) {
+            None => Ok(&[]),
+            Some(Value::Bytes(bytes)) => Ok(bytes),
+            Some(Value::Number(_)) => Err(Malformed),
+        }
+    }
+
+    pub fn message(&self, field: u32) -> Result<Message<'b>> {
+        Message::parse(self.bytes(field)?)
+    }
+
+    fn repeated(&self, field: u32) -> impl Iterator<Item = Value<'b>> + use<'b> {
+        let fields = Fields(self.get(field).map_or(&[], |_| self.bytes)).flatten();
+        fields.filter_map(move |(number, value)| (number == field).then_some(value))
+    }
+
+    pub fn messages(&self, field: u32) -> impl Iterator<Item = Result<Message<'b>>> + use<'b> {
+        self.repeated(field).map(|value| match value {
+            Value::Bytes(bytes) => Message::parse(bytes),
+            Value::Number(_) => Err(Malformed),
+        })
+    }
+
+    /// The numbers of a repeated field, packed or not. The caller stops at the first error.
+    pub fn numbers(&self, field: u32, wire_type: u8) -> impl Iterator<Item = Result<u64>> {
+        self.repeated(field).flat_map(move |value| {
+            let (single, mut packed) = match value {
+                Value::Number(number) => (Some(Ok(number)), Fields(&[])),
+                Value::Bytes(bytes) => (None, Fields(bytes)),
+            };
+            single.into_iter().chain(std::iter::from_fn(move || {
+                (!packed.0.is_empty()).then(|| match packed.value(wire_type)? {
+                    Value::Number(number) => Ok(number),
+                    Value::Bytes(_) => Err(Malformed),
+                })
+            }))
+        })
+    }
+}
+
+pub(super) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
+    while value >= 0x80 {
+        out.push(value as u8 | 0x80);
+        value >>= 7;
+    }
+    out.push(value as u8);
+}
+
+pub(super) fn put_tag(out: &mut Vec<u8>, field: u32, wire_type: u8) {
+    put_varint(out, u64::from(field) << 3 | u64::from(wire_type));
+}
+
+pub(super) fn put_bytes(out: &mut Vec<u8>, field: u32, bytes: &[u8]) {
+    put_tag(out, field, LENGTH);
+    put_varint(out, bytes.len() as u64);
+    out.extend_from_slice(bytes);
+}

@@ -1,0 +1,240 @@
+//! Writes the JSON of flat records: the fields and the attribute values that all signals share.
+
+use std::io::Write;
+
+use base64::Engine;
+use crc_fast::{CrcAlgorithm, checksum};
+use serde::Serialize;
+
+use super::wire::{Message, Value};
+use crate::Error;
+use crate::batches::{Batcher, Record};
+use crate::json::BASE64;
+
+/// The deepest nesting of lists and maps in an attribute or a log body.
+const DEPTH_MAX: usize = 32;
+
+type Result<T = ()> = std::result::Result<T, Error>;
+
+/// What the records of one resource and scope have in common.
+pub(super) struct Origin<'b> {
+    /// The attribute `service.name`.
+    service: &'b [u8],
+    pub scope: &'b [u8],
+    /// The resource's attributes as a JSON object.
+    resource: Vec<u8>,
+    pub resource_hash: u64,
+}
+
+/// Every value is followed by a comma, which the end of its container replaces.
+pub(super) struct Writer<'w, 'd> {
+    batcher: &'w mut Batcher<'d>,
+    out: Vec<u8>,
+    records: usize,
+}
+
+impl<'w, 'd> Writer<'w, 'd> {
+    pub fn new(batcher: &'w mut Batcher<'d>) -> Writer<'w, 'd> {
+        Writer {
+            batcher,
+            out: Vec::new(),
+            records: 0,
+        }
+    }
+
+    pub fn records(&self) -> usize {
+        self.records
+    }
+
+    pub fn origin<'b>(&mut self, resource: &Message<'b>) -> Result<Origin<'b>> {
+        let mut service: &[u8] = &[];
+        for attribute in resource.messages(1) {
+            let attribute = attribute?;
+            if attribute.bytes(1)? == b"service.name" {
+                service = attribute.message(2)?.bytes(1)?;
+            }
+        }
+        self.out.clear();
+        let resource_hash = self.map(resource, 1, 0)?;
+        Ok(Origin {
+            service,
+            scope: &[],
+            resource: self.out.clone(),
+            resource_hash,
+        })
+    }
+
+    /// Begins a record, and returns its timestamp. A time of 0 is unknown, and becomes the time of
+    /// the request.
+    pub fn begin(&mut self, time_ns: u64, origin: &Origin<'_>) -> Result<i64> {
+        let time_ns = match time_ns {
+            0 => self.batcher.now_ms().unsigned_abs() * 1_000_000,
+            known => known,
+        };
+        self.out.clear();
+        self.out.push(b'{');
+        self.time("time", time_ns);
+        self.text("service", origin.service)?;
+        Ok((time_ns / 1_000_000).cast_signed())
+    }
+
+    pub fn finish(&mut self, origin: &Origin<'_>, timestamp: i64, key: Option<&[u8]>) -> Result {
+        self.text("scope", origin.scope)?;
+        self.name("resource");
+        self.out.extend_from_slice(&origin.resource);
+        self.close(b'}');
+        self.out.pop();
+        self.batcher.push(&Record {
+            key,
+            timestamp: Some(timestamp),
+            ..Record::of(&self.out)
+        })?;
+        self.records += 1;
+        Ok(())
+    }
+
+    pub fn name(&mut self, name: &'static str) {
+        for part in ["\"", name, "\":"] {
+            self.out.extend_from_slice(part.as_bytes());
+        }
+    }
+
+    /// Writes a number, a boolean or a string. JSON has no NaN or infinity, so they become null.
+    pub fn scalar(&mut self, value: impl Serialize) {
+        // Writing to a `Vec` cannot fail.
+        drop(serde_json::to_writer(&mut self.out, &value));
+        self.out.push(b',');
+    }
+
+    pub fn field(&mut self, name: &'static str, value: impl Serialize) {
+        self.name(name);
+        self.scalar(value);
+    }
+
+    fn string(&mut self, bytes: &[u8]) -> Result {
+        self.batcher.check_size(self.out.len() + bytes.len())?;
+        self.scalar(String::from_utf8_lossy(bytes));
+        Ok(())
+    }
+
+    /// Writes a string field unless it is empty.
+    pub fn text(&mut self, name: &'static str, bytes: &[u8]) -> Result {
+        if bytes.is_empty() {
+            return Ok(());
+        }
+        self.name(name);
+        self.string(bytes)
+    }
+
+    /// Writes a time in RFC 3339 unless it is 0.
+    pub fn time(&mut self, name: &'static str, time_ns: u64) {
+        if let Ok(time) = jiff::Timestamp::from_nanosecond(time_ns.into())
+            && time_ns != 0
+        {
+            self.name(name);
+            drop(write!(self.out, "\"{time:.9}\","));
+        }
+    }
+
+    /// Writes a trace or span id unless it is empty or all zeros, which means that there is none.
+    pub fn id(&mut self, name: &'static str, id: &[u8]) -> Result {
+        if let Some(hex) = hex_id(id)? {
+            self.field(name, hex);
+        }
+        Ok(())
+    }
+
+    /// Writes the attributes in a field of a message. Returns a hash that ignores their order.
+    pub fn attributes(&mut self, message: &Message<'_>, field: u32) -> Result<u64> {
+        self.name("attributes");
+        self.map(message, field, 0)
+    }
+
+    pub fn object(&mut self, members: impl FnOnce(&mut Self) -> Result) -> Result {
+        self.out.push(b'{');
+        members(self)?;
+        self.close(b'}');
+        Ok(())
+    }
+
+    pub fn array<T, E: Into<Error>>(
+        &mut self,
+        elements: impl Iterator<Item = std::result::Result<T, E>>,
+        mut write: impl FnMut(&mut Self, T) -> Result,
+    ) -> Result {
+        self.out.push(b'[');
+        for element in elements {
+            self.batcher.check_size(self.out.len())?;
+            write(self, element.map_err(Into::into)?)?;
+        }
+        self.close(b']');
+        Ok(())
+    }
+
+    fn close(&mut self, bracket: u8) {
+        self.out.pop_if(|last| *last == b',');
+        self.out.extend_from_slice(&[bracket, b',']);
+    }
+
+    fn map(&mut self, message: &Message<'_>, field: u32, depth: usize) -> Result<u64> {
+        let mut hash = 0u64;
+        self.object(|writer| {
+            for pair in message.messages(field) {
+                let (pair, start) = (pair?, writer.out.len());
+                writer.string(pair.bytes(1)?)?;
+                writer.out.pop();
+                writer.out.push(b':');
+                writer.any(&pair.message(2)?, depth)?;
+                if depth == 0 {
+                    hash = hash.wrapping_add(hash_of(&writer.out[start..]));
+                }
+            }
+            Ok(())
+        })?;
+        Ok(hash)
+    }
+
+    /// Writes an `AnyValue`. Bytes become base64.
+    pub fn any(&mut self, value: &Message<'_>, depth: usize) -> Result {
+        if depth > DEPTH_MAX {
+            let reason = format!("has a value that is nested more than {DEPTH_MAX} levels deep");
+            return Err(Error::Invalid(reason));
+        }
+        match (1..=7).find_map(|field| Some((field, value.get(field)?))) {
+            Some((1, Value::Bytes(text))) => self.string(text)?,
+            Some((2, Value::Number(truth))) => self.scalar(truth != 0),
+            Some((3, Value::Number(bits))) => self.scalar(bits.cast_signed()),
+            Some((4, Value::Number(bits))) => self.scalar(f64::from_bits(bits)),
+            Some((5, _)) => {
+                let elements = value.message(5)?.messages(1);
+                self.array(elements, |writer, element| writer.any(&element, depth + 1))?;
+            }
+            Some((6, _)) => drop(self.map(&value.message(6)?, 1, depth + 1)?),
+            Some((7, Value::Bytes(bytes))) => {
+                self.batcher.check_size(bytes.len())?;
+                self.string(BASE64.encode(bytes).as_bytes())?;
+            }
+            Some(_) => return Err(super::wire::Malformed.into()),
+            None => self.scalar(()),
+        }
+        Ok(())
+    }
+}
+
+/// Record keys contain this hash, so it must not change between releases.
+pub(super) fn hash_of(bytes: &[u8]) -> u64 {
+    // A checksum is linear, so sums of checksums would collide. The rest is SplitMix64's finaliser.
+    let mut hash = checksum(CrcAlgorithm::Crc64Nvme, bytes);
+    hash = (hash ^ hash >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    hash = (hash ^ hash >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
+    hash ^ hash >> 31
+}
+
+pub(super) fn hex_id(id: &[u8]) -> Result<Option<String>> {
+    if id.len() > 16 {
+        let reason = "has a trace or span id of more than 16 bytes";
+        return Err(Error::Invalid(reason.to_owned()));
+    }
+    let number = (id.iter()).fold(0u128, |number, byte| number << 8 | u128::from(*byte));
+    Ok((number != 0).then(|| format!("{number:0digits$x}", digits = 2 * id.len())))
+}

@@ -1,0 +1,159 @@
+//! Validates and appends the records of clients. A Kafka client finds each leader itself. For an HTTP
+//! client, the broker that has the request does that, and retries as a producer would.
+
+use std::time::Duration;
+
+use streamgauge_cluster::cluster::ClusterRequest;
+use streamgauge_config::{CompressionType, TimestampType, TopicConfig};
+use streamgauge_ingest::Batch;
+use streamgauge_jobs::log::LogError;
+use streamgauge_jobs::partition_request::{self, Operation};
+use streamgauge_process::ids;
+use streamgauge_protocol::batch::TimestampType as BatchTimestampType;
+use streamgauge_protocol::batch::validate::ValidationRules;
+use streamgauge_protocol::compression::Compression;
+use streamgauge_replica::shard::event::{Acks, AppendError, Held};
+use streamgauge_replica::shard::handle::PartitionHandle;
+use streamgauge_replica::shard::view::PartitionKey;
+use streamgauge_replica::topics::TopicHandle;
+use tokio::time::Instant;
+
+use super::Broker;
+
+/// The most bytes that are sent to a leader before its answer, unless one batch is larger.
+const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
+
+/// The checks that a topic's settings demand of a batch.
+pub fn validation_rules(config: &TopicConfig, produce_version: i16) -> ValidationRules {
+    ValidationRules {
+        batch_bytes_max: usize::try_from(config.max_message_bytes).unwrap_or(0),
+        compression: match config.compression_type {
+            CompressionType::Producer => None,
+            CompressionType::Uncompressed => Some(Compression::None),
+            CompressionType::Gzip => Some(Compression::Gzip),
+            CompressionType::Snappy => Some(Compression::Snappy),
+            CompressionType::Lz4 => Some(Compression::Lz4),
+            CompressionType::Zstd => Some(Compression::Zstd),
+        },
+        compression_level: match config.compression_type {
+            // Kafka's -1 is the codec's own level.
+            CompressionType::Gzip => Some(config.compression_gzip_level).filter(|level| *level > 0),
+            CompressionType::Zstd => Some(config.compression_zstd_level),
+            _ => None,
+        },
+        timestamp_type: match config.message_timestamp_type {
+            TimestampType::CreateTime => BatchTimestampType::CreateTime,
+            TimestampType::LogAppendTime => BatchTimestampType::LogAppendTime,
+        },
+        timestamp_before_max_ms: config.message_timestamp_before_max_ms,
+        timestamp_after_max_ms: config.message_timestamp_after_max_ms,
+        compacted: config.cleanup_policy.compact,
+        produce_version,
+    }
+}
+
+/// Why an append failed.
+enum Failure {
+    /// Another leader may accept the batches.
+    Retriable(String),
+    Final(String),
+}
+
+impl Broker {
+    /// A random partition for records without a key, preferably one that has a leader.
+    pub fn any_partition(&self, topic: &TopicHandle) -> i32 {
+        let count = topic.partition_count().max(1);
+        let first = (ids::new_id().as_u128() as i32).rem_euclid(count);
+        let mut partitions = (first..count).chain(0..first);
+        let led = partitions.find(|index| self.node.leadership(topic.topic_id, *index).is_some());
+        led.unwrap_or(first)
+    }
+
+    /// Appends batches in order, on whichever broker leads the partition. Returns their base
+    /// offsets once all are committed. A retry may write a batch twice, and after an error any of
+    /// them may have been written. `memory` is kept while a shard has one of the batches.
+    pub async fn produce(
+        &self,
+        topic: &TopicHandle,
+        index: i32,
+        batches: &[Batch],
+        deadline: Instant,
+        memory: &Held,
+    ) -> Result<Vec<i64>, String> {
+        let mut offsets = Vec::with_capacity(batches.len());
+        while let Some(left @ [first, ..]) = batches.get(offsets.len()..) {
+            let mut room = IN_FLIGHT_BYTES_MAX.max(first.bytes.len());
+            let fitting = left.iter().map_while(|batch| {
+                room = room.checked_sub(batch.bytes.len())?;
+                Some(batch)
+            });
+            let fitting: Vec<&Batch> = fitting.collect();
+            let key = PartitionKey {
+                topic_id: topic.topic_id,
+                index,
+            };
+            let appended = match topic
+                .partition(index)
+                .filter(|here| here.view().is_serving())
+            {
+                Some(here) => append_here(&here, &fitting, deadline, memory).await,
+                None => self.append_there(key, &fitting, deadline).await,
+            };
+            match appended {
+                Ok(appended) => offsets.extend(appended),
+                Err(Failure::Retriable(_)) if Instant::now() + RETRY_BACKOFF < deadline => {
+                    tokio::time::sleep(RETRY_BACKOFF).await;
+                }
+                Err(Failure::Retriable(reason) | Failure::Final(reason)) => return Err(reason),
+            }
+        }
+        Ok(offsets)
+    }
+
+    async fn append_there(
+        &self,
+        key: PartitionKey,
+        batches: &[&Batch],
+        deadline: Instant,
+    ) -> Result<Vec<i64>, Failure> {
+        let node = &self.node;
+        let leader = node.leadership(key.topic_id, key.index);
+        let leader = leader.filter(|known| known.leader != node.id());
+        let leader = leader.ok_or_else(|| Failure::Retriable("it has no leader".to_owned()))?;
+        let append = Operation::Append(batches.iter().map(|batch| batch.bytes.clone()).collect());
+        let request = ClusterRequest::Partition(partition_request::encode(key, &append));
+        let time_max = deadline.saturating_duration_since(Instant::now());
+        let answer = node.cluster.ask(leader.leader, &request, time_max).await;
+        let answer = answer.map_err(|error| Failure::Retriable(error.to_string()))?;
+        partition_request::appended(answer, batches.len()).map_err(|error| match error {
+            LogError::NotLeader => Failure::Retriable(error.to_string()),
+            _ => Failure::Final(error.to_string()),
+        })
+    }
+}
+
+async fn append_here(
+    partition: &PartitionHandle,
+    batches: &[&Batch],
+    deadline: Instant,
+    memory: &Held,
+) -> Result<Vec<i64>, Failure> {
+    let wait = deadline.saturating_duration_since(Instant::now());
+    let wait_ms = i64::try_from(wait.as_millis()).unwrap_or(i64::MAX);
+    let pending = batches.iter().map(|batch| {
+        let (bytes, memory) = (batch.bytes.clone(), Some(memory.clone()));
+        partition.append_verified(bytes, Acks::All, wait_ms, None, memory)
+    });
+    let mut offsets = Vec::with_capacity(batches.len());
+    for pending in pending.collect::<Vec<_>>() {
+        let appended = pending.answer().await.map_err(|error| match error {
+            AppendError::NotLeader
+            | AppendError::PredecessorRefused
+            | AppendError::UnknownPartition => Failure::Retriable(error.to_string()),
+            _ => Failure::Final(error.to_string()),
+        })?;
+        offsets.push(appended.base_offset);
+    }
+    Ok(offsets)
+}

@@ -1,0 +1,117 @@
+//! The inputs of `produce`: files or stdin, plain or compressed, and the progress through them.
+
+use std::fs::File;
+use std::io::{self, BufRead, BufReader};
+use std::path::{Path, PathBuf};
+
+use indicatif::{ProgressBar, ProgressStyle};
+use streamgauge_ingest::detect_codec;
+use streamgauge_protocol::compression::Compression;
+use tokio::sync::mpsc;
+
+use super::super::error::CommandError;
+use super::super::terminal::printable;
+use super::lines::Lines;
+
+const LINES_WAITING_MAX: usize = 1024;
+const BUFFER_BYTES: usize = 64 << 10;
+const STDIN: &str = "-";
+
+pub(super) enum Event {
+    /// The following lines are from this file, or from stdin.
+    Opened(Option<String>),
+    Line(Vec<u8>),
+    Failed(CommandError),
+}
+
+/// Fails if a file is missing or unreadable, before any record is written. Returns the progress
+/// line, which is visible only if stderr is a terminal and all inputs are regular files.
+pub(super) fn check(paths: &[PathBuf]) -> Result<ProgressBar, CommandError> {
+    let mut total = (!paths.is_empty()).then_some(0);
+    for path in paths {
+        let size = match path.as_os_str() == STDIN {
+            true => None,
+            false => size_of(path).map_err(CommandError::io(path.display().to_string()))?,
+        };
+        total = total.zip(size).map(|(total, size)| total + size);
+    }
+    let template = "{msg} {wide_bar} {percent}% of {total_bytes}, {eta} left";
+    let style = ProgressStyle::with_template(template).expect("the template is valid");
+    let progress = total.map_or_else(ProgressBar::hidden, ProgressBar::new);
+    Ok(progress.with_style(style))
+}
+
+/// `None` for a pipe or a device, which must be opened only once.
+fn size_of(path: &Path) -> io::Result<Option<u64>> {
+    match path.metadata()? {
+        found if found.is_dir() => Err(io::Error::other("is a directory; name the files in it")),
+        found if found.is_file() => File::open(path).map(|_| Some(found.len())),
+        _ => Ok(None),
+    }
+}
+
+/// Reads the inputs in turn, on a thread of its own, because a read from a terminal cannot be
+/// cancelled. Without paths, the input is stdin.
+pub(super) fn read(mut paths: Vec<PathBuf>, progress: ProgressBar) -> mpsc::Receiver<Event> {
+    if paths.is_empty() {
+        paths.push(STDIN.into());
+    }
+    let (sender, receiver) = mpsc::channel(LINES_WAITING_MAX);
+    std::thread::spawn(move || {
+        for path in paths {
+            let name = (path.as_os_str() != STDIN).then(|| path.display().to_string());
+            if let Err(error) = send_lines(&path, name.clone(), &progress, &sender) {
+                let failed = CommandError::io(name.unwrap_or_else(|| "stdin".to_owned()))(error);
+                drop(sender.blocking_send(Event::Failed(failed)));
+                return;
+            }
+        }
+    });
+    receiver
+}
+
+fn send_lines(
+    path: &Path,
+    name: Option<String>,
+    progress: &ProgressBar,
+    sender: &mpsc::Sender<Event>,
+) -> io::Result<()> {
+    let send = |event| {
+        sender
+            .blocking_send(event)
+            .map_err(|_| io::ErrorKind::BrokenPipe)
+    };
+    let mut input: Box<dyn BufRead> = match &name {
+        Some(name) => {
+            progress.set_message(printable(name).to_string());
+            let file = progress.wrap_read(File::open(path)?);
+            Box::new(BufReader::with_capacity(BUFFER_BYTES, file))
+        }
+        None => Box::new(io::stdin().lock()),
+    };
+    send(Event::Opened(name))?;
+    let beginning = input.fill_buf()?;
+    if beginning.is_empty() {
+        // A terminal reports the end of its input only once.
+        return Ok(());
+    }
+    let codec = detect_codec(beginning);
+    input = match codec {
+        Some(Compression::Gzip) => {
+            Box::new(BufReader::new(flate2::bufread::MultiGzDecoder::new(input)))
+        }
+        Some(_) => Box::new(BufReader::new(zstd::Decoder::with_buffer(input)?)),
+        None => input,
+    };
+    for (read, line) in Lines::new(input).enumerate() {
+        let line = line.map_err(|error| match codec {
+            Some(codec) => io::Error::other(format!(
+                "its {} data is damaged or cut off after line {read}: {error}",
+                codec.name()
+            )),
+            None => error,
+        });
+        send(Event::Line(line?))?;
+    }
+    Ok(())
+}

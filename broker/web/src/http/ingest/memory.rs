@@ -1,0 +1,198 @@
+//! Bounds the memory of all requests that write records. A request that finds none waits for it.
+//!
+//! There are two pools, and no request waits for a pool of which it holds a part:
+//! - **Bodies** are counted as they arrive, so a client that sends slowly holds little. If the pool
+//!   is empty, one request at a time continues without it.
+//! - **Conversions** reserve for the decompressed body and its batches. The first attempt reserves
+//!   an estimate, and a second one the maximum. What the batches take is held until their commit.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use http_body_util::BodyExt;
+use hyper::body::{Body, Incoming};
+use hyper::header::EXPECT;
+use hyper::{HeaderMap, StatusCode};
+use streamgauge_config::ingest::IngestConfig;
+use streamgauge_ingest::{Batches, EXPANSION_MAX, Error, detect_codec};
+use streamgauge_replica::shard::event::Held;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::super::REQUEST_TIME_MAX;
+use super::response::Rejection;
+
+/// The pools count in units of this many bytes.
+const UNIT_BYTES: usize = 1024;
+/// The time for a whole body. No pause in it may be longer than [`REQUEST_TIME_MAX`].
+const UPLOAD_TIME_MAX: Duration = Duration::from_secs(120);
+const DISCARD_TIME_MAX: Duration = Duration::from_secs(5);
+/// The smallest estimate. It also bounds the number of threads that convert.
+const ESTIMATE_BYTES_MIN: usize = 1 << 20;
+
+pub(super) struct Memory {
+    body_bytes_max: usize,
+    decompressed_bytes_max: usize,
+    bodies: Arc<Semaphore>,
+    overdraft: Arc<Semaphore>,
+    conversions: Arc<Semaphore>,
+}
+
+/// A body that the client has yet to send.
+pub(super) struct Upload {
+    body: Incoming,
+    /// Whether the client waits for `100 Continue`, which the first read sends.
+    is_withheld: bool,
+}
+
+pub(super) struct Received {
+    pub bytes: Vec<u8>,
+    counted: Option<OwnedSemaphorePermit>,
+    overdraft: Option<OwnedSemaphorePermit>,
+}
+
+impl Upload {
+    pub fn new(headers: &HeaderMap, body: Incoming) -> Upload {
+        let is_withheld = headers.contains_key(EXPECT);
+        Upload { body, is_withheld }
+    }
+
+    /// Reads the rest of a rejected body. Most clients read no response until they have sent all.
+    pub async fn discard(mut self) {
+        let reading = async { while let Some(Ok(_)) = self.body.frame().await {} };
+        if !self.is_withheld {
+            drop(timeout(DISCARD_TIME_MAX, reading).await);
+        }
+    }
+}
+
+impl Memory {
+    pub fn new(config: &IngestConfig) -> Memory {
+        let pool = |bytes| Arc::new(Semaphore::new(units(bytes) as usize));
+        Memory {
+            body_bytes_max: config.body_bytes_max,
+            decompressed_bytes_max: config.decompressed_bytes_max,
+            bodies: pool(2 * config.body_bytes_max),
+            overdraft: pool(1),
+            // Batches that wait for a commit leave room for the largest conversion.
+            conversions: pool((EXPANSION_MAX + 2) * config.decompressed_bytes_max),
+        }
+    }
+
+    pub async fn receive(&self, upload: &mut Upload) -> Result<Received, Rejection> {
+        let declared = usize::try_from(upload.body.size_hint().lower()).unwrap_or(usize::MAX);
+        self.check_size(declared)?;
+        upload.is_withheld = false;
+        let mut received = Received {
+            bytes: Vec::new(),
+            counted: None,
+            overdraft: None,
+        };
+        let deadline = Instant::now() + UPLOAD_TIME_MAX;
+        loop {
+            let next = deadline.min(Instant::now() + REQUEST_TIME_MAX);
+            let frame = timeout_at(next, upload.body.frame()).await.map_err(|_| {
+                Rejection::new(
+                    StatusCode::REQUEST_TIMEOUT,
+                    "the body took too long to arrive",
+                )
+            })?;
+            let Some(frame) = frame else {
+                return Ok(received);
+            };
+            let frame = frame.map_err(|_| Rejection::invalid("the body is cut off"))?;
+            let Some(data) = frame.data_ref() else {
+                continue;
+            };
+            let length = received.bytes.len() + data.len();
+            self.check_size(length)?;
+            if length > received.bytes.capacity() {
+                let expected = Some(declared).filter(|declared| *declared >= length);
+                // Large steps save copies, but a client must send before it can hold memory.
+                let capacity = match expected {
+                    Some(declared) => declared.min(16 * length),
+                    None => self.body_bytes_max.min(2 * length),
+                };
+                self.grow(&mut received, capacity).await?;
+            }
+            received.bytes.extend_from_slice(data);
+        }
+    }
+
+    fn check_size(&self, bytes: usize) -> Result<(), Rejection> {
+        if bytes <= self.body_bytes_max {
+            return Ok(());
+        }
+        let reason = format!(
+            "the body is larger than streamgauge.ingest.body.max.bytes ({}); split it, or use \
+             streamgauge produce",
+            self.body_bytes_max
+        );
+        Err(Rejection::new(StatusCode::PAYLOAD_TOO_LARGE, reason))
+    }
+
+    async fn grow(&self, received: &mut Received, capacity: usize) -> Result<(), Rejection> {
+        if received.overdraft.is_none() {
+            let more = capacity - received.bytes.capacity();
+            tokio::select! {
+                biased;
+                more = reserve(&self.bodies, more) => match &mut received.counted {
+                    Some(counted) => counted.merge(more?),
+                    counted => *counted = Some(more?),
+                },
+                overdraft = reserve(&self.overdraft, 1) => received.overdraft = Some(overdraft?),
+            }
+        }
+        let bytes = &mut received.bytes;
+        bytes.reserve_exact(capacity - bytes.len());
+        Ok(())
+    }
+
+    /// Converts a body on a blocking thread. `convert` gets the limit for the decompressed body.
+    /// Returns the batches, and their memory.
+    pub async fn convert(
+        &self,
+        mut body: Received,
+        mut convert: impl Fn(&[u8], usize) -> Result<Batches, Error> + Send + 'static,
+    ) -> Result<(Batches, Held), Rejection> {
+        let ratio = detect_codec(&body.bytes).map_or(4, |_| 32);
+        let estimate = (ratio * body.bytes.len()).max(ESTIMATE_BYTES_MIN);
+        let mut limit = estimate.min(self.decompressed_bytes_max);
+        loop {
+            let reserved = reserve(&self.conversions, (EXPANSION_MAX + 1) * limit).await?;
+            // The thread owns the memory, because it runs on if the client disconnects.
+            let converting = tokio::task::spawn_blocking(move || {
+                (convert(&body.bytes, limit), reserved, body, convert)
+            });
+            let failed = |_| Rejection::new(StatusCode::INTERNAL_SERVER_ERROR, "internal error");
+            let (converted, mut reserved);
+            (converted, reserved, body, convert) = converting.await.map_err(failed)?;
+            match converted {
+                Ok(batches) => {
+                    let kept = reserved.split(units(batches.bytes) as usize);
+                    return Ok((batches, Arc::new(kept.unwrap_or(reserved))));
+                }
+                Err(Error::Decompressed { .. } | Error::Expanded { .. })
+                    if limit < self.decompressed_bytes_max =>
+                {
+                    limit = self.decompressed_bytes_max;
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+}
+
+async fn reserve(pool: &Arc<Semaphore>, bytes: usize) -> Result<OwnedSemaphorePermit, Rejection> {
+    let reserving = Arc::clone(pool).acquire_many_owned(units(bytes));
+    match timeout(REQUEST_TIME_MAX, reserving).await {
+        Ok(Ok(reserved)) => Ok(reserved),
+        _ => Err(Rejection::unavailable(
+            "other requests that write records hold all memory; nothing was written, so retry",
+        )),
+    }
+}
+
+fn units(bytes: usize) -> u32 {
+    u32::try_from(bytes.div_ceil(UNIT_BYTES)).unwrap_or(u32::MAX)
+}

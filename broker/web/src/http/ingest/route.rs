@@ -1,0 +1,157 @@
+//! Reads the path, the parameters and the headers of a request that writes records.
+
+use hyper::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderName};
+use hyper::http::request::Parts;
+use hyper::{Method, Request, StatusCode};
+use streamgauge_config::ingest::IngestConfig;
+use streamgauge_ingest::otlp::{Encoding, Signal};
+use streamgauge_ingest::{Embedded, Format};
+use streamgauge_protocol::compression::Compression;
+
+use super::response::Rejection;
+use crate::monitoring::{JSON, Question};
+
+pub(super) const PROTOBUF: &str = "application/x-protobuf";
+const REST_PROXY: &str = "application/vnd.kafka.";
+
+/// The API that a request belongs to, which decides the form of the response.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Route {
+    Lines,
+    RestProxy,
+    Otlp(Signal, Encoding),
+}
+
+/// What a request asks for.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Wanted {
+    pub topic: String,
+    pub partition: Option<i32>,
+    pub format: Format,
+    pub codec: Option<Compression>,
+}
+
+impl Route {
+    /// `None` for a request to any other route.
+    pub fn of<B>(request: &Request<B>) -> Option<Route> {
+        let media_type = || header(request.headers(), &CONTENT_TYPE);
+        let signal = match request.uri().path().trim_matches('/') {
+            "v1/logs" => Signal::Logs,
+            "v1/traces" => Signal::Traces,
+            "v1/metrics" => Signal::Metrics,
+            path if path.split('/').next() != Some("topics") => return None,
+            _ if media_type().starts_with(REST_PROXY) => return Some(Route::RestProxy),
+            _ => return Some(Route::Lines),
+        };
+        let encoding = match media_type().as_str() {
+            PROTOBUF | "application/protobuf" => Encoding::Protobuf,
+            _ => Encoding::Json,
+        };
+        Some(Route::Otlp(signal, encoding))
+    }
+
+    pub(super) fn wanted(&self, head: &Parts, config: &IngestConfig) -> Result<Wanted, Rejection> {
+        if !config.is_enabled {
+            let reason = "writing over HTTP is disabled by streamgauge.ingest.enable";
+            return Err(Rejection::new(StatusCode::NOT_FOUND, reason));
+        }
+        if head.method != Method::POST {
+            let reason = "this route only writes records, with POST; /api/topics describes topics";
+            return Err(Rejection::new(StatusCode::METHOD_NOT_ALLOWED, reason));
+        }
+        let codec = match header(&head.headers, &CONTENT_ENCODING).as_str() {
+            "" | "identity" => None,
+            "gzip" | "x-gzip" => Some(Compression::Gzip),
+            "zstd" => Some(Compression::Zstd),
+            other => return Err(unsupported("Content-Encoding", other, "gzip or zstd")),
+        };
+        let media_type = header(&head.headers, &CONTENT_TYPE);
+        let Route::Otlp(signal, encoding) = *self else {
+            return for_topic(head, &media_type, codec);
+        };
+        let (name, topic) = match signal {
+            Signal::Logs => ("logs", &config.otlp_logs_topic),
+            Signal::Traces => ("traces", &config.otlp_traces_topic),
+            Signal::Metrics => ("metrics", &config.otlp_metrics_topic),
+        };
+        let topic = topic.clone().ok_or_else(|| {
+            let reason = format!("to receive {name}, set streamgauge.ingest.otlp.{name}.topic");
+            Rejection::new(StatusCode::NOT_FOUND, reason)
+        })?;
+        if encoding == Encoding::Json && media_type != JSON {
+            let expected = format!("{PROTOBUF} or {JSON}");
+            return Err(unsupported("Content-Type", &media_type, &expected));
+        }
+        Ok(Wanted {
+            topic,
+            partition: None,
+            format: Format::Otlp(signal, encoding),
+            codec,
+        })
+    }
+}
+
+fn for_topic(
+    head: &Parts,
+    media_type: &str,
+    codec: Option<Compression>,
+) -> Result<Wanted, Rejection> {
+    let target = head.uri.path_and_query().map_or("/", |all| all.as_str());
+    let question = Question::new("POST", target, Default::default())?;
+    let (topic, partition) = match &question.path[..] {
+        [_, topic] => (topic, None),
+        [_, topic, word, index] if word == "partitions" => {
+            let invalid = |_| Rejection::invalid(format!("{index:?} is not a partition number"));
+            (topic, Some(index.parse().map_err(invalid)?))
+        }
+        _ => {
+            let reason = "the path must be /topics/TOPIC or /topics/TOPIC/partitions/N";
+            return Err(Rejection::new(StatusCode::NOT_FOUND, reason));
+        }
+    };
+    let key = question.parameter("key").map(str::to_owned);
+    let format = match media_type.strip_prefix(REST_PROXY) {
+        Some("json.v1+json" | "json.v2+json") => Format::RestProxy(Embedded::Json),
+        Some("binary.v1+json" | "binary.v2+json" | "v1+json" | "v2+json") => {
+            Format::RestProxy(Embedded::Binary)
+        }
+        Some(_) => {
+            let expected = format!("{REST_PROXY}json.v2+json or {REST_PROXY}binary.v2+json");
+            return Err(unsupported("Content-Type", media_type, &expected));
+        }
+        None if media_type.starts_with("multipart/") => {
+            let expected = "the records themselves as the body, as curl --data-binary sends them";
+            return Err(unsupported("Content-Type", media_type, expected));
+        }
+        None if media_type.starts_with("text/") && !media_type.contains("json") => Format::Text,
+        None => Format::JsonLines {
+            key,
+            is_declared: media_type.contains("ndjson") || media_type.contains("jsonl"),
+        },
+    };
+    let is_known = |name: &str| name == "key" && matches!(format, Format::JsonLines { .. });
+    if let Some((name, _)) = question.parameters.iter().find(|(name, _)| !is_known(name)) {
+        return Err(Rejection::invalid(format!(
+            "the parameter {name:?} does not apply; the only parameter is key, for JSON lines"
+        )));
+    }
+    Ok(Wanted {
+        topic: topic.clone(),
+        partition,
+        format,
+        codec,
+    })
+}
+
+/// The value of a header in lower case, without its parameters.
+fn header(headers: &HeaderMap, name: &HeaderName) -> String {
+    let value = headers.get(name).map_or(&[][..], |value| value.as_bytes());
+    let value = String::from_utf8_lossy(value);
+    let bare = value.split(';').next().unwrap_or_default();
+    bare.trim().to_ascii_lowercase()
+}
+
+fn unsupported(header: &str, value: &str, expected: &str) -> Rejection {
+    let reason = format!("{header} {value:?} is not supported; expected {expected}");
+    Rejection::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, reason)
+}

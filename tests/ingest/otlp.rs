@@ -1,0 +1,201 @@
+//! OTLP over HTTP, from OpenTelemetry's own SDKs.
+
+use std::fs;
+use std::path::Path;
+
+use serde_json::json;
+use streamgauge_tests::broker::{Broker, only_streamgauge};
+use streamgauge_tests::fetch::{node_packages, python_with};
+use streamgauge_tests::process::poll;
+
+use crate::*;
+
+const HERE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/ingest");
+const NOON: &str = "2026-01-01T12:00:00.000000000Z";
+
+fn start(name: &str) -> Option<Broker> {
+    let settings = [
+        "streamgauge.ingest.otlp.logs.topic=logs",
+        "streamgauge.ingest.otlp.metrics.topic=metrics",
+        "streamgauge.ingest.otlp.traces.topic=spans",
+        "num.partitions=1",
+    ];
+    (!only_streamgauge("OTLP")).then(|| Broker::start_with(name, &settings))
+}
+
+fn python(script: &str) -> Option<Command> {
+    let requirements = Path::new(HERE).join("requirements.txt");
+    let python = python_with("otlp-python", &requirements, "OpenTelemetry's exporters")?;
+    let mut python = Command::new(python);
+    python.arg(format!("{HERE}/{script}"));
+    Some(python)
+}
+
+fn export(broker: &Broker, mut client: Command, arguments: &[&str]) {
+    client.arg(format!("http://{}", broker.http_address()));
+    client.args(arguments).env("no_proxy", "*");
+    let exported = run(client, TIME_MAX);
+    assert_eq!(exported.stderr, "");
+    exported.expect_success("the exporter");
+}
+
+fn flat(broker: &Broker, topic: &str, count: usize) -> Vec<Value> {
+    let values = values(&broker.bootstrap(), topic, count).into_iter();
+    let values = values.map(|value| serde_json::from_str(&value).unwrap());
+    values.collect()
+}
+
+/// Removes a field whose value differs between runs.
+fn take(record: &mut Value, field: &str) -> String {
+    let value = record.as_object_mut().unwrap().remove(field);
+    value.unwrap().as_str().unwrap().to_owned()
+}
+
+fn check_sdk(name: &str, client: Command, arguments: &[&str]) {
+    let Some(broker) = start(name) else { return };
+    export(&broker, client, arguments);
+    let of_cart = |mut record: Value| {
+        record["service"] = json!("cart");
+        record["scope"] = json!("shop");
+        record["resource"] = json!({ "service.name": "cart" });
+        record
+    };
+
+    let [mut query, mut request] = flat(&broker, "spans", 2).try_into().unwrap();
+    let [trace, span] = ["trace_id", "span_id"].map(|id| take(&mut request, id));
+    assert_eq!((trace.len(), span.len()), (32, 16));
+    let expected = json!({
+        "time": "2026-01-01T12:00:00.012500000Z", "start_time": NOON, "duration_ms": 12.5,
+        "name": "GET /cart", "kind": "server", "status": "error", "status_message": "no stock",
+        "attributes": { "http.route": "/cart", "tries": [1, 2], "cached": false },
+    });
+    assert_eq!(request, of_cart(expected));
+    assert_eq!(take(&mut query, "parent_span_id"), span);
+    let time = "2026-01-01T12:00:00.002000000Z";
+    let events = json!([{ "time": time, "name": "retry", "attributes": { "after": 0.5 } }]);
+    assert_eq!(query["events"], events);
+    let stored = records(&broker.bootstrap(), "spans", 1).remove(0);
+    let stored = json!([stored["key"], stored["timestamp"]]);
+    assert_eq!(stored, json!([trace, 1_767_268_800_003_i64]));
+
+    let expected = json!({
+        "time": NOON, "severity": "WARN", "severity_number": 13, "trace_id": trace, "span_id": span,
+        "body": { "text": "Köln \"1\"\n" }, "attributes": { "order": -7 },
+    });
+    assert_eq!(flat(&broker, "logs", 1), [of_cart(expected)]);
+
+    let [mut orders, mut latency] = flat(&broker, "metrics", 2).try_into().unwrap();
+    for point in [&mut orders, &mut latency] {
+        assert!(take(point, "start_time").as_str() > NOON && take(point, "time").as_str() > NOON);
+    }
+    // Node's counters are doubles.
+    orders["value"] = json!(orders["value"].as_f64());
+    let expected = json!({
+        "name": "orders", "type": "sum", "value": 3.0, "temporality": "cumulative",
+        "monotonic": true, "attributes": { "shop": "amber" },
+    });
+    assert_eq!(orders, of_cart(expected));
+    let expected = json!({
+        "name": "latency", "type": "histogram", "unit": "ms", "temporality": "cumulative",
+        "count": 2, "sum": 22.5, "min": 2.5, "max": 20.0, "bounds": [10.0], "bucket_counts": [1, 1],
+        "attributes": {},
+    });
+    assert_eq!(latency, of_cart(expected));
+}
+
+#[test]
+fn pythons_sdk_exports_all_signals() {
+    if let Some(python) = python("sdk.py") {
+        check_sdk("otlp-python", python, &[]);
+    }
+}
+
+#[test]
+fn nodes_sdk_exports_all_signals_in_both_encodings() {
+    let Some(modules) = node_packages("otlp-node", "ingest/node/package.json") else {
+        return;
+    };
+    for encoding in ["http", "proto"] {
+        let mut node = Command::new("node");
+        node.env("NODE_PATH", &modules);
+        node.arg(format!("{HERE}/node/sdk.js"));
+        check_sdk(&format!("otlp-node-{encoding}"), node, &[encoding]);
+    }
+}
+
+#[test]
+fn rare_points_are_the_same_in_both_encodings() {
+    let (Some(python), Some(broker)) = (python("points.py"), start("otlp-points")) else {
+        return;
+    };
+    export(&broker, python, &[]);
+    let expected = [
+        json!({ "name": "a", "type": "gauge", "value": null, "attributes": {} }),
+        json!({
+            "name": "b", "type": "sum", "value": i64::MIN, "temporality": "delta",
+            "monotonic": false, "attributes": {},
+        }),
+        json!({
+            "name": "c", "type": "exponential_histogram", "temporality": "cumulative", "count": 6,
+            "sum": -1.5, "min": -4.0, "max": 2.0, "scale": -2, "zero_count": 1,
+            "zero_threshold": 0.25, "positive": { "offset": -1, "bucket_counts": [300, 2] },
+            "negative": { "offset": 0, "bucket_counts": [1] },
+            "attributes": { "raw": "//4=", "none": null },
+        }),
+        json!({
+            "name": "d", "type": "summary", "count": 2, "sum": 3.0,
+            "quantiles": [{ "quantile": 0.5, "value": 1.5 }], "attributes": {},
+        }),
+    ];
+    let expected = expected.map(|mut point| {
+        (point["time"], point["resource"]) = (json!(NOON), json!({}));
+        point
+    });
+    let expected = [expected.clone(), expected].concat();
+    assert_eq!(flat(&broker, "metrics", 8), expected);
+
+    let protobuf = ["Content-Type: application/x-protobuf"];
+    let (status, answer) = post(broker.http_address(), "/v1/logs", &protobuf, "{}");
+    assert_eq!(status, 400);
+    assert!(answer.as_str().unwrap().starts_with("\x12"), "{answer}");
+}
+
+#[test]
+fn the_example_turns_spans_into_rates_and_an_alert() {
+    let Some(broker) = start("otlp-example") else {
+        return;
+    };
+    let (bootstrap, examples) = (broker.bootstrap(), Path::new(HERE).join("../../examples"));
+    cli(&bootstrap, "topic create spans");
+    let mut apply = command(&bootstrap, "apply -f traces.yaml dashboards/services.yaml");
+    apply.current_dir(&examples);
+    run(apply, TIME_MAX).expect_success("apply");
+    let spans = fs::read(examples.join("data/otlp-spans.jsonl")).unwrap();
+    let json = ["Content-Type: application/json"];
+    let answer = post(broker.http_address(), "/v1/traces", &json, spans);
+    assert_eq!(answer, (200, json!({})));
+
+    let columns = ["service", "requests", "per_second", "error_rate"];
+    let mut results = flat(&broker, "service-health", 2);
+    results.sort_by_key(|result| result["service"].to_string());
+    let rows = results.iter().map(|row| columns.map(|name| &row[name]));
+    let expected = json!([["checkout", 6, 0.1, 0.5], ["search", 3, 0.05, 0]]);
+    assert_eq!(json!(rows.collect::<Vec<_>>()), expected);
+    let p99_ms = results[0]["p99_ms"].as_f64().unwrap();
+    assert!((p99_ms / 2400.0 - 1.0).abs() < 0.02, "{p99_ms}");
+    let alert = flat(&broker, "service-alerts", 1).remove(0).to_string();
+    assert!(
+        alert.contains("3 of 6 requests to checkout failed"),
+        "{alert}"
+    );
+    let dashboard = || {
+        send(
+            broker.http_address(),
+            "GET",
+            "/api/dashboards/services",
+            &[],
+            b"",
+        )
+    };
+    assert!(poll(TIME_MAX, || (dashboard().0 == 200).then_some(())).is_some());
+}
