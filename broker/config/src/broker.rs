@@ -376,9 +376,10 @@ impl Reader<'_> {
         self.settings.value(name).map(|value| value.to_string())
     }
 
+    /// Empty elements are skipped, as scripts that build a list often leave a trailing comma.
     pub(super) fn list(&self, name: &str) -> Vec<String> {
         match self.settings.value(name) {
-            Some(ConfigValue::List(list)) => list,
+            Some(ConfigValue::List(list)) => list.into_iter().filter(|it| !it.is_empty()).collect(),
             _ => Vec::new(),
         }
     }

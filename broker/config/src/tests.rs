@@ -260,6 +260,15 @@ fn every_mistake_is_reported_at_once_with_its_place() {
 }
 
 #[test]
+fn a_list_may_end_with_a_comma() {
+    let config = load(
+        "listeners: A://:1,\nadvertised.listeners: A://a:1,\nlog.dirs: /a,\n\
+         listener.security.protocol.map: A:PLAINTEXT,\ncontroller.quorum.voters: 1@a:2,",
+    );
+    assert_eq!(config.unwrap().advertised_listeners.len(), 1);
+}
+
+#[test]
 fn a_listener_on_every_interface_is_advertised_by_host_name() {
     let config = load(
         "listeners: PLAINTEXT://:9092,inside://[::1]:9093\n\
