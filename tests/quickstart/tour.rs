@@ -18,7 +18,7 @@ const PRELUDE: &str = r#"
 set -eu
 streamgauge() {
     case "$1" in
-        consume) timeout 15 "$PROGRAM" "$@" --max-messages 1 ;;
+        consume) "$PROGRAM" "$@" --max-messages 1 --timeout 15s ;;
         *) "$PROGRAM" "$@" ;;
     esac
 }

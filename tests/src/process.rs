@@ -3,15 +3,12 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{Read, Write};
-use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Mutex, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
-
-use rustix::process::{Signal, set_parent_process_death_signal};
 
 /// Connection state in the form of `/proc/net/tcp`.
 const TCP_ESTABLISHED: &str = "01";
@@ -110,11 +107,11 @@ pub fn spawn_logged(mut command: Command, log: &Path) -> Child {
     spawn(command)
 }
 
-/// Starts a program that the kernel kills when this test process ends, in whatever way it ends.
+/// Starts a program that Linux kills when this test process ends, in whatever way it ends.
 ///
 /// The kernel sends this signal when the *thread* that started the child ends, and test threads
 /// come and go. So one thread that lives as long as the process starts all children.
-pub fn spawn(mut command: Command) -> Child {
+pub fn spawn(command: Command) -> Child {
     type Order = (Command, Sender<std::io::Result<Child>>);
     static SPAWNER: OnceLock<Mutex<Sender<Order>>> = OnceLock::new();
     let spawner = SPAWNER.get_or_init(|| {
@@ -126,11 +123,8 @@ pub fn spawn(mut command: Command) -> Child {
         });
         Mutex::new(orders)
     });
-    // SAFETY: between fork and exec the closure makes one system call and touches no memory of
-    // ours.
-    unsafe {
-        command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::KILL))?));
-    }
+    #[cfg(target_os = "linux")]
+    let command = killed_with_parent(command);
     let what = format!("{command:?}");
     let (answer, child) = channel();
     spawner
@@ -142,6 +136,19 @@ pub fn spawn(mut command: Command) -> Child {
         .recv()
         .expect("the spawner answers")
         .unwrap_or_else(|error| panic!("cannot start {what}: {error}"))
+}
+
+#[cfg(target_os = "linux")]
+fn killed_with_parent(mut command: Command) -> Command {
+    use rustix::process::{Signal, set_parent_process_death_signal};
+    use std::os::unix::process::CommandExt;
+
+    // SAFETY: between fork and exec the closure makes one system call and touches no memory of
+    // ours.
+    unsafe {
+        command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::KILL))?));
+    }
+    command
 }
 
 /// A memory size from `/proc/PID/status`, such as `VmRSS:`, in bytes.

@@ -4,6 +4,9 @@
 //! Each seed is one run. `SIMULATION_SEEDS=1000` runs more of them, starting at `SIMULATION_FIRST`.
 //! `SIMULATION_SEED=17` repeats one run.
 
+// `host` replaces functions of Linux's C library.
+#![cfg(target_os = "linux")]
+
 mod aimed;
 mod bursts;
 mod changes;
