@@ -1,4 +1,4 @@
-# Rate, errors and latency of each service. examples/traces.yaml makes the topic.
+# Rate, errors and latency of each service. examples/service-health.yaml makes the topic.
 #
 #   streamgauge apply -f examples/dashboards/services.yaml
 dashboard: services

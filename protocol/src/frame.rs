@@ -15,9 +15,17 @@ use crate::versions::{self, Api};
 /// The size field in front of every frame.
 pub const FRAME_SIZE_BYTES: usize = 4;
 
+/// The first bytes of HTTP, read as a frame size, mean that two ports were mixed up.
+fn http_hint(size: i32) -> &'static str {
+    match &size.to_be_bytes() {
+        b"HTTP" | b"POST" | b"GET " => "; the other side speaks HTTP, so check the port",
+        _ => "",
+    }
+}
+
 #[derive(Debug, thiserror::Error)]
 pub enum FrameError {
-    #[error("frame size {size} is not between 1 and {limit}")]
+    #[error("frame size {size} is not between 1 and {limit}{}", http_hint(*.size))]
     Size { size: i32, limit: usize },
     #[error("frame ends inside its header")]
     ShortHeader,

@@ -96,3 +96,26 @@ fn a_restarted_broker_is_ready_only_once_its_replicas_are_in_sync() {
     assert!(poll(TIME_MAX, || (ready(&cluster).0 == 200).then_some(())).is_some());
     assert!(has_records(&cluster));
 }
+
+#[test]
+fn forwarded_writes_leave_room_for_other_requests_between_brokers() {
+    if only_streamgauge("HTTP") {
+        return;
+    }
+    let cluster = Cluster::start("ingest-forwarding");
+    cluster.create_topic("t", 60);
+    let address = cluster.http_address(cluster.controller() % 3 + 1);
+    let lines: Vec<String> = (0..300).map(|n| format!(r#"{{"id":{n}}}"#)).collect();
+    let body = lines.join("\n");
+    std::thread::scope(|scope| {
+        let write = || (0..3).all(|_| post(address, "/topics/t?key=id", &[], &body).0 == 200);
+        let writers = [(); 40].map(|()| scope.spawn(write));
+        // Each new topic needs a request to the controller.
+        let writing = || writers.iter().any(|writer| !writer.is_finished());
+        for topic in (0..10).take_while(|_| writing()) {
+            let (status, answer) = post(address, &format!("/topics/new-{topic}"), &[], "{}");
+            assert_eq!(status, 200, "{answer}");
+        }
+        assert!(writers.into_iter().all(|writer| writer.join().unwrap()));
+    });
+}

@@ -1,10 +1,12 @@
 //! `produce TOPIC FILE…`.
 
 use std::fs;
+use std::io::Write;
+use std::process::Stdio;
 
 use streamgauge_protocol::compression::{Compression, compress};
 use streamgauge_tests::broker::Broker;
-use streamgauge_tests::process::run_with_input;
+use streamgauge_tests::process::{run_with_input, spawn};
 
 use crate::*;
 
@@ -18,6 +20,8 @@ fn files_are_read_in_order_and_decompressed() {
         ("a.txt", "\u{feff}a\r\nb".into()),
         ("b.gz", [gzip("\u{feff}c\n"), gzip("d\n")].concat()),
         ("empty", Vec::new()),
+        ("d.xz", b"\xfd7zXZ\0\0".into()),
+        ("long", format!("1\n2\n{}\n4", "x".repeat(2 << 20)).into()),
         ("c.zst", compress(Compression::Zstd, b"f\n").unwrap()),
         ("cut.gz", whole[..whole.len() - 4].to_vec()),
     ] {
@@ -31,6 +35,8 @@ fn files_are_read_in_order_and_decompressed() {
     cli(&bootstrap, "topic create t --partitions 1");
     for (arguments, error) in [
         ("t a.txt missing", "missing: No such file"),
+        ("t d.xz", "d.xz: is in the xz format"),
+        ("long long --partition 0", "long: line 3: long-0: batch of"),
         ("t a.txt .", ".: is a directory"),
         (
             "t a.txt --key-separator =",
@@ -52,5 +58,24 @@ fn files_are_read_in_order_and_decompressed() {
     assert_eq!(produced.stderr, "", "progress is for terminals");
     produced.expect_success("produce");
     assert_eq!(values(&bootstrap, "t", 6), ["a", "b", "c", "d", "e", "f"]);
+    assert_eq!(values(&bootstrap, "long", 2), ["1", "2"]);
     assert_eq!(values(&bootstrap, "other", 2), ["k=1", "k=2"]);
+}
+
+#[test]
+fn an_interrupted_load_fails_and_says_how_far_it_came() {
+    let broker = Broker::start("produce-interrupted");
+    let bootstrap = broker.bootstrap();
+    cli(&bootstrap, "topic create t --partitions 1");
+    let mut produce = command(&bootstrap, "produce t /dev/stdin");
+    produce.stdin(Stdio::piped()).stderr(Stdio::piped());
+    let mut produce = spawn(produce);
+    let mut input = produce.stdin.take().unwrap();
+    input.write_all(b"a\nb\n").unwrap();
+    assert_eq!(values(&bootstrap, "t", 2), ["a", "b"]);
+    terminate(produce.id());
+    let ended = produce.wait_with_output().unwrap();
+    let said = String::from_utf8(ended.stderr).unwrap();
+    assert_eq!(said, "streamgauge: /dev/stdin: stopped after line 2\n");
+    assert_eq!(ended.status.code(), Some(1));
 }

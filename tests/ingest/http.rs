@@ -6,6 +6,8 @@ use std::net::TcpStream;
 use serde_json::json;
 use streamgauge_protocol::compression::{Compression, compress};
 use streamgauge_tests::broker::{Broker, only_streamgauge};
+use streamgauge_tests::http::{get, get_json};
+use streamgauge_tests::process::poll;
 
 use crate::*;
 
@@ -88,7 +90,7 @@ fn a_rejected_request_names_the_cause_and_writes_nothing() {
     let large = lines(50_000).join("\n");
     let bomb = compress(Compression::Gzip, large.as_bytes()).unwrap();
     #[rustfmt::skip]
-    let cases: [(&str, &str, &[u8], u16, &str); 15] = [
+    let cases: [(&str, &str, &[u8], u16, &str); 16] = [
         ("/topics/t", "A: b", bad_end.as_bytes(), 400, "line 9001 is not valid JSON"),
         ("/topics/t", "A: b", large.as_bytes(), 413, "streamgauge.ingest.body.max.bytes"),
         ("/topics/t", "A: b", &bomb, 413, "streamgauge.ingest.decompressed.max.bytes"),
@@ -100,6 +102,7 @@ fn a_rejected_request_names_the_cause_and_writes_nothing() {
         ("/topics/t", "Sec-Fetch-Site: cross-site", b"{}", 403, "another site"),
         ("/topics/t", "Host: shop.example", b"{}", 421, "http.allowed.hosts"),
         ("/topics/t?kye=a", "A: b", b"{}", 400, "kye"),
+        ("/topics/t?key=a.a.a.a.a.a.a.a.a", "A: b", b"{}", 400, "more than 8 parts"),
         ("/topics/missing", "A: b", b"{}", 404, "topic create"),
         ("/topics/a%20b", "A: b", b"{}", 400, "characters"),
         ("/topics/__consumer_offsets", "A: b", b"{}", 400, "internal"),
@@ -154,18 +157,24 @@ fn idle_writers_do_not_keep_the_page_out() {
     if only_streamgauge("HTTP") {
         return;
     }
-    let broker = Broker::start_with("ingest-disabled", &["streamgauge.ingest.enable=false"]);
+    let broker = Broker::start("ingest-idle");
     let address = broker.http_address();
     let _open = [(); 520].map(|()| {
         let mut stream = TcpStream::connect(address).unwrap();
-        let request = "POST /topics/t HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\n\r\n{}";
+        let request = "POST /topics/t HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\n\r\n{";
         stream.write_all(request.as_bytes()).unwrap();
         let mut status = [0; 12];
         stream.read_exact(&mut status).unwrap();
-        assert_eq!(&status, b"HTTP/1.1 404");
+        assert_eq!(&status, b"HTTP/1.1 400");
         stream
     });
-    assert_eq!(send(address, "GET", "/api/topics", &[], b"").0, 200);
+    assert_eq!(
+        get_json(address, "/api/topics")["total"],
+        0,
+        "nothing is created either"
+    );
+    let counted = r#"streamgauge_ingest_requests_total{api="lines",status="400"} 520"#;
+    assert!(get(address, "/metrics", &[]).body.contains(counted));
 }
 
 #[test]
@@ -174,10 +183,69 @@ fn probes_answer_under_any_name_and_other_routes_under_the_advertised_one() {
         return;
     }
     let advertised = "advertised.listeners=PLAINTEXT://gauge.example:{port}";
-    let broker = Broker::start_with("ingest-hosts", &[advertised]);
+    let settings = [advertised, "streamgauge.ingest.enable=false"];
+    let broker = Broker::start_with("ingest-hosts", &settings);
+    assert_eq!(post(broker.http_address(), "/topics/t", &[], "{}").0, 404);
     let status = |path, host| send(broker.http_address(), "GET", path, &[host], b"").0;
     assert_eq!(status("/healthz", "Host: other.example"), 200);
     assert_eq!(status("/readyz", "Host: other.example"), 200);
     assert_eq!(status("/metrics", "Host: other.example"), 421);
     assert_eq!(status("/metrics", "Host: gauge.example:9644"), 200);
+}
+
+/// Sends the head of a request and, once the broker reads the body, all but its last byte.
+fn begin_upload(address: SocketAddr, body: &str) -> TcpStream {
+    let mut stream = TcpStream::connect(address).unwrap();
+    let length = body.len();
+    let head = format!(
+        "POST /topics/t HTTP/1.1\r\nHost: localhost\r\nContent-Length: {length}\r\n\
+         Expect: 100-continue\r\n\r\n"
+    );
+    stream.write_all(head.as_bytes()).unwrap();
+    stream.read_exact(&mut [0; 25]).unwrap();
+    stream.write_all(&body.as_bytes()[..length - 1]).unwrap();
+    stream
+}
+
+fn finish_upload(mut stream: TcpStream) -> String {
+    stream.write_all(b"}").unwrap();
+    let mut status = [0; 12];
+    stream.read_exact(&mut status).unwrap();
+    String::from_utf8_lossy(&status).into_owned()
+}
+
+#[test]
+fn a_stopping_broker_finishes_the_requests_in_progress() {
+    if only_streamgauge("HTTP") {
+        return;
+    }
+    let broker = Broker::start("ingest-stopping");
+    cli(&broker.bootstrap(), "topic create t");
+    let upload = begin_upload(broker.http_address(), "{}");
+    terminate(broker.pid());
+    let is_closed = poll(TIME_MAX, || TcpStream::connect(broker.address()).err());
+    assert!(is_closed.is_some());
+    assert_eq!(finish_upload(upload), "HTTP/1.1 200");
+}
+
+#[test]
+fn slow_uploads_of_large_bodies_do_not_hold_up_small_ones() {
+    if only_streamgauge("HTTP") {
+        return;
+    }
+    let limit = "streamgauge.ingest.body.max.bytes=1200000";
+    let broker = Broker::start_with("ingest-slow", &[limit]);
+    let (address, large) = (broker.http_address(), lines(11_000).join("\n"));
+    let slow = [(); 2].map(|()| begin_upload(address, &large));
+    std::thread::scope(|scope| {
+        let waiting = [(); 3].map(|()| scope.spawn(|| post(address, "/topics/t", &[], &large).0));
+        for count in [1, 5_000] {
+            assert_eq!(
+                post(address, "/topics/t", &[], lines(count).join("\n")).0,
+                200
+            );
+        }
+        assert_eq!(slow.map(finish_upload), ["HTTP/1.1 200"; 2]);
+        assert_eq!(waiting.map(|thread| thread.join().unwrap()), [200; 3]);
+    });
 }

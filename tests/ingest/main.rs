@@ -45,3 +45,8 @@ fn post(address: SocketAddr, path: &str, headers: &[&str], body: impl AsRef<[u8]
     let body = serde_json::from_str(&answer.body).unwrap_or(Value::String(answer.body));
     (status, body)
 }
+
+fn terminate(pid: u32) {
+    let pid = rustix::process::Pid::from_raw(pid.cast_signed()).unwrap();
+    rustix::process::kill_process(pid, rustix::process::Signal::TERM).unwrap();
+}

@@ -146,13 +146,14 @@ fn rare_points_are_the_same_in_both_encodings() {
             "name": "d", "type": "summary", "count": 2, "sum": 3.0,
             "quantiles": [{ "quantile": 0.5, "value": 1.5 }], "attributes": {},
         }),
+        json!({ "name": "e", "type": "histogram", "temporality": "unspecified", "attributes": {} }),
     ];
     let expected = expected.map(|mut point| {
         (point["time"], point["resource"]) = (json!(NOON), json!({}));
         point
     });
     let expected = [expected.clone(), expected].concat();
-    assert_eq!(flat(&broker, "metrics", 8), expected);
+    assert_eq!(flat(&broker, "metrics", 10), expected);
 
     let protobuf = ["Content-Type: application/x-protobuf"];
     let (status, answer) = post(broker.http_address(), "/v1/logs", &protobuf, "{}");
@@ -167,7 +168,7 @@ fn the_example_turns_spans_into_rates_and_an_alert() {
     };
     let (bootstrap, examples) = (broker.bootstrap(), Path::new(HERE).join("../../examples"));
     cli(&bootstrap, "topic create spans");
-    let mut apply = command(&bootstrap, "apply -f traces.yaml dashboards/services.yaml");
+    let mut apply = command(&bootstrap, "apply -f service-health.yaml dashboards/services.yaml");
     apply.current_dir(&examples);
     run(apply, TIME_MAX).expect_success("apply");
     let spans = fs::read(examples.join("data/otlp-spans.jsonl")).unwrap();

@@ -22,6 +22,7 @@ metrics = [
     {"name": "c", "exponential_histogram": {"data_points": [exponential],
                                             "aggregation_temporality": 2}},
     {"name": "d", "summary": {"data_points": [summary]}},
+    {"name": "e", "histogram": {"data_points": [{**time, "flags": 1}]}},
 ]
 request = ExportMetricsServiceRequest(resource_metrics=[{"scope_metrics": [{"metrics": metrics}]}])
 for media_type, body in [

@@ -140,6 +140,11 @@ impl Producer {
         Ok(())
     }
 
+    /// Whether every record that was added has been sent.
+    pub fn is_flushed(&self) -> bool {
+        self.pending.is_empty()
+    }
+
     /// Sends everything and waits until it is acknowledged. Every batch is tried, and the first
     /// error that remains is returned. Batches that failed are not kept.
     pub async fn flush(&mut self) -> Result<(), ClientError> {

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use streamgauge_protocol::batch::BatchBuilder;
 use streamgauge_protocol::batch::validate::{ValidationError, ValidationRules, validate};
+use streamgauge_protocol::batch::{BatchBuilder, TimestampType};
 use streamgauge_protocol::partitioner::partition_for_key;
 
 use crate::Error;
@@ -172,18 +172,20 @@ impl<'a> Batcher<'a> {
 }
 
 impl Batches {
-    /// Validates the batch as Produce does, which also applies the topic's compression.
+    /// Applies the topic's compression and timestamp type, as Produce does. The other checks of
+    /// [`validate`] were made for each record, so most batches are spared its second pass.
     fn add(&mut self, partition: i32, batch: BatchBuilder, to: &Destination) -> Result<(), Error> {
-        let built = batch.build().map_err(ValidationError::Corrupt);
-        let validated = built.and_then(|batch| validate(batch, &to.rules, to.now_ms));
-        let validated = validated.map_err(|error| {
+        let (rules, records) = (&to.rules, batch.records_count() as i32);
+        let mut bytes = batch.build().map_err(ValidationError::Corrupt);
+        if rules.compression.is_some() || rules.timestamp_type == TimestampType::LogAppendTime {
+            bytes = bytes.and_then(|batch| Ok(validate(batch, rules, to.now_ms)?.batch));
+        }
+        let bytes = bytes.map_err(|error| {
             Error::Invalid(format!("ends a batch that the topic rejects: {error}"))
         })?;
-        self.bytes += validated.batch.len();
-        self.by_partition.entry(partition).or_default().push(Batch {
-            bytes: validated.batch,
-            records: validated.records_count,
-        });
+        self.bytes += bytes.len();
+        let batches = self.by_partition.entry(partition).or_default();
+        batches.push(Batch { bytes, records });
         Ok(())
     }
 }

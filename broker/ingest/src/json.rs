@@ -45,12 +45,12 @@ pub(crate) fn content(value: &str) -> Cow<'_, str> {
 }
 
 /// The value without white space between its tokens.
-pub(crate) fn compact(value: &str) -> Vec<u8> {
+pub(crate) fn compact(value: &str) -> String {
     let (mut is_in_string, mut is_escaped) = (false, false);
-    let kept = value.bytes().filter(|byte| {
-        is_in_string ^= *byte == b'"' && !is_escaped;
-        is_escaped = *byte == b'\\' && !is_escaped;
-        is_in_string || !byte.is_ascii_whitespace()
+    let kept = value.chars().filter(|next| {
+        is_in_string ^= *next == '"' && !is_escaped;
+        is_escaped = *next == '\\' && !is_escaped;
+        is_in_string || !next.is_ascii_whitespace()
     });
     kept.collect()
 }

@@ -10,28 +10,47 @@ use serde_json::value::RawValue;
 
 use crate::batches::{Batcher, Record};
 use crate::json::{compact, content, members, offset_of, parts};
+use crate::one_line::object_length;
 use crate::{Error, text};
 
-pub(crate) fn read(body: &str, key: Option<&str>, batcher: &mut Batcher<'_>) -> Result<(), Error> {
+pub(crate) fn read(
+    body: &str,
+    key: Option<&str>,
+    splits_array: bool,
+    batcher: &mut Batcher<'_>,
+) -> Result<(), Error> {
     let line_of = |part: &str| text::line_at(body.as_bytes(), offset_of(part, body));
-    let mut push = |value: &str| {
-        push(value, key, batcher).map_err(|error| error.at(format_args!("line {}", line_of(value))))
+    let mut push = |value: &str, is_one_line: bool| {
+        let pushed = push(value, is_one_line, key, batcher);
+        pushed.map_err(|error| error.at(format_args!("line {}", line_of(value))))
     };
     let whole = body.trim_ascii();
     if whole.is_empty() {
         return Err(Error::Empty);
     }
     let mut rest = body;
-    for value in Deserializer::from_str(body).into_iter::<&RawValue>() {
-        let value = value.map_err(|error| malformed(line_of(rest.trim_ascii_start()), &error))?;
-        let value = value.get();
-        let (before, after) = rest.split_at(offset_of(value, rest));
+    loop {
+        // Files that are joined with `cat` keep their byte order marks.
+        let next = rest.trim_start_matches([' ', '\t', '\r', '\n', '\u{feff}']);
+        if let Some(length) = object_length(next) {
+            let object;
+            (object, rest) = next.split_at(length);
+            push(object, true)?;
+            continue;
+        }
+        let Some(value) = Deserializer::from_str(next).into_iter::<&RawValue>().next() else {
+            return Ok(());
+        };
+        let value = value
+            .map_err(|error| malformed(body, next, Some(&error)))?
+            .get();
         let is_first = rest.len() == body.len();
-        rest = &after[value.len()..];
+        let before = &rest[..rest.len() - next.len()];
+        rest = &next[value.len()..];
 
         let is_only_array = value.starts_with('[') && value.len() == whole.len();
-        if is_only_array && parts(value).all(|element| element.starts_with('{')) {
-            return parts(value).try_for_each(push);
+        if splits_array && is_only_array && parts(value).all(|element| element.starts_with('{')) {
+            return parts(value).try_for_each(|element| push(element, !element.contains('\n')));
         }
         // Text such as `200 404` is a sequence of JSON values too, but is not meant as one.
         let is_alone = || {
@@ -40,32 +59,57 @@ pub(crate) fn read(body: &str, key: Option<&str>, batcher: &mut Batcher<'_>) -> 
                 && (after.is_empty() || after.starts_with(['\r', '\n']))
         };
         if !value.starts_with('{') && !is_alone() {
-            return Err(malformed(line_of(value), &"it has more than one value"));
+            return Err(malformed(body, value, None));
         }
-        push(value)?;
+        push(value, !value.contains('\n'))?;
     }
-    Ok(())
 }
 
-fn malformed(line: usize, reason: &dyn std::fmt::Display) -> Error {
-    Error::Invalid(format!(
-        "line {line} is not valid JSON: {reason}; to store lines as they are, set Content-Type to \
-         text/plain"
-    ))
-}
-
-fn push(value: &str, key: Option<&str>, batcher: &mut Batcher<'_>) -> Result<(), Error> {
-    let key = key.map(|path| key_of(value, path)).transpose()?;
-    let value = match value.contains('\n') {
-        true => {
-            batcher.check_size(value.bytes().filter(u8::is_ascii_graphic).count())?;
-            Cow::Owned(compact(value))
+/// The error for a value that begins with `rest`. Without a parser's error, it shares its line.
+fn malformed(body: &str, rest: &str, error: Option<&serde_json::Error>) -> Error {
+    let start = offset_of(rest, body);
+    let line = text::line_at(body.as_bytes(), start);
+    let reason = error.map_or("it has more than one value".to_owned(), |error| {
+        // The parser counts from the beginning of the value.
+        let indent = start - body[..start].rfind('\n').map_or(0, |end| end + 1);
+        let column = error.column() + if error.line() == 1 { indent } else { 0 };
+        let message = error.to_string();
+        let cause = message.split(" at line ").next().unwrap_or_default();
+        format!(
+            "{cause} at line {} column {column}",
+            line + error.line() - 1
+        )
+    });
+    let remedy = match rest.starts_with(['{', '[']) {
+        true => "",
+        false => {
+            "; curl sends a file with --data-binary @FILE, and lines of other formats need \
+             Content-Type: text/plain"
         }
-        false => Cow::Borrowed(value.as_bytes()),
     };
+    Error::Invalid(format!("line {line} is not valid JSON: {reason}{remedy}"))
+}
+
+fn push(
+    value: &str,
+    is_one_line: bool,
+    key: Option<&str>,
+    batcher: &mut Batcher<'_>,
+) -> Result<(), Error> {
+    let compacted;
+    let value = match is_one_line {
+        true => value,
+        false => {
+            batcher.check_size(value.bytes().filter(u8::is_ascii_graphic).count())?;
+            compacted = compact(value);
+            &compacted
+        }
+    };
+    batcher.check_size(value.len())?;
+    let key = key.map(|path| key_of(value, path)).transpose()?;
     batcher.push(&Record {
         key: key.as_deref().map(str::as_bytes),
-        ..Record::of(&value)
+        ..Record::of(value.as_bytes())
     })
 }
 

@@ -10,6 +10,7 @@ mod rest_proxy;
 
 mod batches;
 mod json;
+mod one_line;
 pub mod text;
 
 mod error;
@@ -19,6 +20,7 @@ mod tests;
 
 use std::borrow::Cow;
 
+use serde_json::value::RawValue;
 use streamgauge_protocol::compression::{Compression, CompressionError, decompress};
 
 use batches::{Batcher, Record};
@@ -37,10 +39,11 @@ pub enum Format {
     JsonLines {
         /// The path of the field that becomes the record key, such as `customer.id`.
         key: Option<String>,
-        /// Whether the `Content-Type` says JSON lines, so that the body is not for REST Proxy.
+        /// Whether the `Content-Type` says JSON lines. Such a body is not for REST Proxy, and an
+        /// array in it is one record.
         is_declared: bool,
     },
-    /// Lines that are stored as they are.
+    /// Lines that are stored as they are, unless the whole body is one JSON object or array.
     Text,
     RestProxy(Embedded),
     Otlp(otlp::Signal, otlp::Encoding),
@@ -55,6 +58,9 @@ pub fn decode(
     decompressed_bytes_max: usize,
 ) -> Result<Batches, Error> {
     let body = decompressed(body, codec, decompressed_bytes_max)?;
+    if let Some(archive) = detect_archive(&body) {
+        return Err(Error::Invalid(format!("the body {archive}")));
+    }
     let mut batcher = Batcher::new(destination, decompressed_bytes_max * EXPANSION_MAX);
     match format {
         Format::JsonLines { key, is_declared } => {
@@ -63,7 +69,7 @@ pub fn decode(
             if !is_declared && rest_proxy::resembles(body) {
                 return Err(Error::UndeclaredRestProxy);
             }
-            json_lines::read(body, key.as_deref(), &mut batcher)?;
+            json_lines::read(body, key.as_deref(), !is_declared, &mut batcher)?;
         }
         Format::Text => read_text(&text::decode(body, decompressed_bytes_max)?, &mut batcher)?,
         Format::RestProxy(embedded) => {
@@ -90,6 +96,20 @@ pub fn detect_codec(bytes: &[u8]) -> Option<Compression> {
     }
 }
 
+/// If the bytes begin an archive that cannot be read, the end of a sentence that says so.
+pub fn detect_archive(bytes: &[u8]) -> Option<String> {
+    let name = match bytes {
+        [b'P', b'K', 3, 4, ..] => "zip",
+        [b'B', b'Z', b'h', _, b'1', b'A', b'Y', b'&', ..] => "bzip2",
+        [0xfd, b'7', b'z', b'X', b'Z', 0, ..] => "xz",
+        _ if matches!(bytes.get(257..264), Some(b"ustar\x000" | b"ustar  ")) => "tar",
+        _ => return None,
+    };
+    Some(format!(
+        "is in the {name} format; unpack it first, since only gzip and zstd are read"
+    ))
+}
+
 fn decompressed(
     body: &[u8],
     codec: Option<Compression>,
@@ -108,7 +128,17 @@ fn decompressed(
 
 /// Adds a record for each line that is not empty.
 fn read_text(body: &[u8], batcher: &mut Batcher<'_>) -> Result<(), Error> {
-    for (index, line) in body.split(|byte| *byte == b'\n').enumerate() {
+    // JavaScript's `fetch` sends the result of `JSON.stringify` as plain text.
+    if body
+        .trim_ascii_start()
+        .first()
+        .is_some_and(|first| b"{[".contains(first))
+        && let Ok(json) = serde_json::from_slice::<&RawValue>(body)
+    {
+        return json_lines::read(json.get(), None, true, batcher);
+    }
+    let end = if body.contains(&b'\n') { b'\n' } else { b'\r' };
+    for (index, line) in body.split(|byte| *byte == end).enumerate() {
         let line = line.strip_suffix(b"\r").unwrap_or(line);
         if !line.is_empty() {
             let pushed = batcher.push(&Record::of(line));

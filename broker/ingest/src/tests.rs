@@ -1,6 +1,6 @@
 use proptest::prelude::*;
 use serde_json::{Value, json};
-use streamgauge_protocol::batch::validate::ValidationRules;
+use streamgauge_protocol::batch::validate::{ValidationRules, validate};
 use streamgauge_protocol::batch::{BatchHeader, BatchRecords, TimestampType};
 use streamgauge_protocol::compression::compress;
 use streamgauge_protocol::partitioner::partition_for_key;
@@ -49,6 +49,7 @@ fn store_in(to: &Destination, format: &Format, body: &[u8]) -> Result<Vec<Stored
     for (partition, batches) in decode(body, None, format, to, LIMIT)?.by_partition {
         for batch in batches {
             assert!(batch.bytes.len() <= to.rules.batch_bytes_max);
+            validate(batch.bytes.clone(), &to.rules, NOW_MS).unwrap();
             let records = BatchRecords::open(&batch.bytes, LIMIT).unwrap();
             stored.extend(records.iter().map(Result::unwrap).map(|record| Stored {
                 partition,
@@ -85,10 +86,11 @@ fn a_file_gives_the_same_records_however_it_was_saved_or_sent() {
     let indented =
         "[\n {\n  \"a\": 19.90,\n  \"b\": \"Köln \\\" \\\\\"\n },\n {\"c\":\n[1, {}]}\n]\n";
     let gzip = |text: &str| compress(Compression::Gzip, text.as_bytes()).unwrap();
-    let bodies: [Vec<u8>; 11] = [
+    let bodies: [Vec<u8>; 12] = [
         lines.join("\n").into(),
         lines.join("\r").into(),
         lines.concat().into(),
+        format!("\u{feff}{first}\n\u{feff}{second}").into(),
         format!("  {first} \t\n{second}\n\n").into(),
         format!("[{first},{second}]").into(),
         indented.into(),
@@ -104,6 +106,13 @@ fn a_file_gives_the_same_records_however_it_was_saved_or_sent() {
     let others = ["1", "\"a\"", "[{}]", "null", "{ \"a\": 1 }"];
     assert_eq!(values(&LINES, others.join("\n")), others);
     assert_eq!(values(&LINES, "[1, 2]"), ["[1, 2]"]);
+    let declared = Format::JsonLines {
+        key: None,
+        is_declared: true,
+    };
+    assert_eq!(values(&declared, "[{},{}]"), ["[{},{}]"]);
+    assert_eq!(values(&Format::Text, indented), lines);
+    assert_eq!(values(&Format::Text, "[1] a\r[2] b"), ["[1] a", "[2] b"]);
     assert_eq!(values(&Format::Text, "\u{feff}a,b\r\n\n c"), ["a,b", " c"]);
 }
 
@@ -125,6 +134,13 @@ fn an_invalid_line_is_named() {
         assert_rejected(&LINES, body, &format!("line 3 {reason}"));
     }
     assert_rejected(&LINES, b"\xff\xfe1\0\n\0\0\xd8", "line 2 is damaged UTF-16");
+    let position = "line 3 is not valid JSON: expected `:` at line 3 column 5";
+    assert_rejected(&LINES, "{\"a\":1}\n{}\n{\"a\"}\n".repeat(9), position);
+    assert_rejected(
+        &Format::Text,
+        b"PK\x03\x04",
+        "the body is in the zip format",
+    );
     assert_rejected(&LINES, " \n", "the body has no records");
     assert_rejected(&Format::Text, "\r\n", "the body has no records");
     assert_rejected(&Format::Text, format!("a\n{long}"), "line 2 makes a record");
@@ -201,6 +217,8 @@ fn rest_proxy_requests_have_keys_partitions_and_tombstones() {
     assert_eq!(stored.collect::<Vec<_>>(), expected);
     let batches = decode(body.as_bytes(), None, &json, &topic(), LIMIT).unwrap();
     assert_eq!(batches.order, [3, 0, 2]);
+    let escaped = store(&json, r#"{"records":[{"key":"K\u00f6ln\/\n"}]}"#);
+    assert_eq!(escaped[0].key.as_deref(), Some(r#""Köln/\n""#));
     let encoded = r#"{"records":[{"value":"Pz8\/"},{"value":"YQ"},{"value":""}]}"#;
     assert_eq!(values(&binary, encoded), ["???", "a", ""]);
 

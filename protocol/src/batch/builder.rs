@@ -166,11 +166,13 @@ impl BatchBuilder {
     }
 
     /// How many records have been added.
+    #[inline]
     pub fn records_count(&self) -> usize {
         self.count as usize
     }
 
     /// Size that the batch would have if it were built now without compression.
+    #[inline]
     pub fn size_in_bytes(&self) -> usize {
         self.bytes.len().max(BATCH_HEADER_BYTES)
     }

@@ -5,7 +5,7 @@
 //! broker away from the partitions that it leads.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::node::Node;
 use crate::controller::image::Topic;
@@ -13,12 +13,24 @@ use crate::controller::image::Topic;
 /// Kubernetes waits one second for a probe by default.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_millis(800);
 
-#[derive(Debug, Default)]
+/// Until so long after the start, a broker that is not reached may just not be connected yet.
+const CONNECT_TIME: Duration = Duration::from_secs(15);
+const PARTITIONS_NAMED: usize = 3;
+
+#[derive(Debug)]
 pub struct Readiness {
+    started: Instant,
     has_caught_up: AtomicBool,
 }
 
 impl Readiness {
+    pub fn new(started: Instant) -> Readiness {
+        Readiness {
+            started,
+            has_caught_up: AtomicBool::new(false),
+        }
+    }
+
     /// Returns the reason if the broker is not ready.
     pub async fn check(&self, node: &Node) -> Result<(), String> {
         if !node.reaches_majority() {
@@ -33,32 +45,36 @@ impl Readiness {
             return Err("this broker has not caught up with the metadata log yet".to_owned());
         }
         let topics: Vec<_> = (node.controller).read(|image| image.topics().cloned().collect());
-        let lagging = topics.iter().flat_map(|topic| lagging(node, topic));
-        match lagging.count() {
-            0 => {
-                self.has_caught_up.store(true, Ordering::Relaxed);
-                Ok(())
-            }
-            count => Err(format!("replicas that are not in sync yet: {count}")),
+        let is_connected = self.started.elapsed() > CONNECT_TIME;
+        let is_down = |broker| is_connected && !node.cluster.is_there(broker);
+        let mut lagging = topics.iter().flat_map(|topic| {
+            let partitions = (0..).zip(&topic.partitions);
+            let lagging = partitions.filter(|(index, replicas)| {
+                let others = replicas.iter().filter(|replica| **replica != node.id());
+                let has_source = others.copied().any(|replica| !is_down(replica));
+                has_source && replicas.contains(&node.id()) && is_lagging(node, topic, *index)
+            });
+            lagging.map(|(index, _)| (&topic.name, index))
+        });
+        let first = lagging.by_ref().take(PARTITIONS_NAMED);
+        let first: Vec<_> = first.map(|(name, at)| format!("{name}-{at}")).collect();
+        if first.is_empty() {
+            self.has_caught_up.store(true, Ordering::Relaxed);
+            return Ok(());
         }
+        let count = first.len() + lagging.count();
+        let first = first.join(", ");
+        Err(format!(
+            "replicas that are not in sync yet: {count}, such as {first}"
+        ))
     }
 }
 
-/// The partitions of a topic whose replica here can catch up, but has not.
-fn lagging<'a>(node: &'a Node, topic: &'a Topic) -> impl Iterator<Item = i32> + 'a {
-    let id = node.id();
-    let partitions = (0..).zip(&topic.partitions);
-    let lagging = partitions.filter(move |(index, replicas)| {
-        // A replica that a reassignment adds is not needed for a majority yet.
-        let moved = topic.moved.get(index);
-        let moving = moved.and_then(|moved| moved.reassignment.as_ref());
-        let is_new = moving.is_some_and(|moving| !moving.previous.contains(&id));
-        if !replicas.contains(&id) || is_new {
-            return false;
-        }
-        let has_source = || (replicas.iter()).any(|at| *at != id && node.cluster.is_there(*at));
-        let leadership = node.leadership(topic.topic_id, *index);
-        !leadership.is_some_and(|known| known.in_sync.contains(&id)) && has_source()
-    });
-    lagging.map(|(index, _)| index)
+/// Whether this broker's replica of a partition is needed for a majority, but is not in sync.
+fn is_lagging(node: &Node, topic: &Topic, index: i32) -> bool {
+    let moved = topic.moved.get(&index);
+    let moving = moved.and_then(|moved| moved.reassignment.as_ref());
+    let is_new = moving.is_some_and(|moving| !moving.previous.contains(&node.id()));
+    let leadership = node.leadership(topic.topic_id, index);
+    !is_new && !leadership.is_some_and(|known| known.in_sync.contains(&node.id()))
 }

@@ -15,21 +15,27 @@ struct Type {
     field: u32,
     /// The field of a point that has its attributes.
     attributes: u32,
+    /// The field of a point that has its flags.
+    flags: u32,
     has_temporality: bool,
     write_values: fn(&Message<'_>, &mut Writer<'_, '_>) -> Result,
 }
 
 const SUM: u32 = 7;
+/// The flag of a point that marks the end of its series. Its zeros are no measurements.
+const NO_RECORDED_VALUE: u64 = 1;
 
 #[rustfmt::skip]
 const TYPES: [Type; 5] = [
-    Type { name: "gauge", field: 5, attributes: 7, has_temporality: false, write_values: number },
-    Type { name: "sum", field: SUM, attributes: 7, has_temporality: true, write_values: number },
-    Type { name: "histogram", field: 9, attributes: 9, has_temporality: true,
+    Type { name: "gauge", field: 5, attributes: 7, flags: 8, has_temporality: false,
+        write_values: number },
+    Type { name: "sum", field: SUM, attributes: 7, flags: 8, has_temporality: true,
+        write_values: number },
+    Type { name: "histogram", field: 9, attributes: 9, flags: 10, has_temporality: true,
         write_values: histogram },
-    Type { name: "exponential_histogram", field: 10, attributes: 1, has_temporality: true,
-        write_values: exponential_histogram },
-    Type { name: "summary", field: 11, attributes: 7, has_temporality: false,
+    Type { name: "exponential_histogram", field: 10, attributes: 1, flags: 10,
+        has_temporality: true, write_values: exponential_histogram },
+    Type { name: "summary", field: 11, attributes: 7, flags: 8, has_temporality: false,
         write_values: summary },
 ];
 
@@ -44,7 +50,9 @@ pub(super) fn read(metric: &Message<'_>, origin: &Origin<'_>, out: &mut Writer<'
         let timestamp = out.begin(point.number(3)?, origin)?;
         out.text("name", name)?;
         out.field("type", kind.name);
-        (kind.write_values)(&point, out)?;
+        if point.number(kind.flags)? & NO_RECORDED_VALUE == 0 {
+            (kind.write_values)(&point, out)?;
+        }
         out.text("unit", metric.bytes(3)?)?;
         if kind.has_temporality {
             out.field("temporality", TEMPORALITIES.get(data.number(2)? as usize));

@@ -102,6 +102,10 @@ const fn points(fields: &'static [Field]) -> Field {
     ("dataPoints", 1, Nested(fields))
 }
 
+const fn flags(number: u32) -> Field {
+    ("flags", number, Uint64)
+}
+
 const TEMPORALITY: Field = ("aggregationTemporality", 2, Enum(&TEMPORALITIES));
 const START: Field = ("startTimeUnixNano", 2, Fixed64);
 const TIME: Field = ("timeUnixNano", 3, Fixed64);
@@ -111,24 +115,24 @@ const BUCKETS: Type = Nested(&[("offset", 1, Sint32), ("bucketCounts", 2, Uint64
 
 #[rustfmt::skip]
 const NUMBER: &[Field] = &[
-    START, TIME, ("asDouble", 4, Double), ("asInt", 6, Sfixed64), attributes(7),
+    START, TIME, ("asDouble", 4, Double), ("asInt", 6, Sfixed64), attributes(7), flags(8),
 ];
 
 #[rustfmt::skip]
 const HISTOGRAM: &[Field] = &[
     START, TIME, COUNT, SUM, ("bucketCounts", 6, Fixed64), ("explicitBounds", 7, Double),
-    attributes(9), ("min", 11, Double), ("max", 12, Double),
+    attributes(9), flags(10), ("min", 11, Double), ("max", 12, Double),
 ];
 
 #[rustfmt::skip]
 const EXPONENTIAL_HISTOGRAM: &[Field] = &[
     attributes(1), START, TIME, COUNT, SUM, ("scale", 6, Sint32), ("zeroCount", 7, Fixed64),
     ("positive", 8, BUCKETS), ("negative", 9, BUCKETS), ("min", 12, Double), ("max", 13, Double),
-    ("zeroThreshold", 14, Double),
+    ("zeroThreshold", 14, Double), flags(10),
 ];
 
 #[rustfmt::skip]
 const SUMMARY: &[Field] = &[
-    START, TIME, COUNT, SUM, attributes(7),
+    START, TIME, COUNT, SUM, attributes(7), flags(8),
     ("quantileValues", 6, Nested(&[("quantile", 1, Double), ("value", 2, Double)])),
 ];

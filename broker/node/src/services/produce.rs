@@ -1,9 +1,12 @@
 //! Validates and appends the records of clients. A Kafka client finds each leader itself. For an HTTP
 //! client, the broker that has the request does that, and retries as a producer would.
 
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use streamgauge_cluster::cluster::ClusterRequest;
+use streamgauge_cluster::cluster::node::Node;
 use streamgauge_config::{CompressionType, TimestampType, TopicConfig};
 use streamgauge_ingest::Batch;
 use streamgauge_jobs::log::LogError;
@@ -16,12 +19,14 @@ use streamgauge_replica::shard::event::{Acks, AppendError, Held};
 use streamgauge_replica::shard::handle::PartitionHandle;
 use streamgauge_replica::shard::view::PartitionKey;
 use streamgauge_replica::topics::TopicHandle;
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
-
-use super::Broker;
 
 /// The most bytes that are sent to a leader before its answer, unless one batch is larger.
 const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
+/// A quarter of the requests and of the bytes that can wait for another broker.
+const LINK_PERMITS: usize = 64;
+const PERMIT_BYTES: usize = 128 << 10;
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 /// The checks that a topic's settings demand of a batch.
@@ -60,13 +65,20 @@ enum Failure {
     Final(String),
 }
 
-impl Broker {
+/// Writes the records of HTTP clients.
+#[derive(Default)]
+pub struct Producer {
+    /// Room for forwarded batches, by leader. Raft, the controller and jobs use the same links.
+    links: Mutex<HashMap<i32, Arc<Semaphore>>>,
+}
+
+impl Producer {
     /// A random partition for records without a key, preferably one that has a leader.
-    pub fn any_partition(&self, topic: &TopicHandle) -> i32 {
+    pub fn any_partition(node: &Node, topic: &TopicHandle) -> i32 {
         let count = topic.partition_count().max(1);
         let first = (ids::new_id().as_u128() as i32).rem_euclid(count);
         let mut partitions = (first..count).chain(0..first);
-        let led = partitions.find(|index| self.node.leadership(topic.topic_id, *index).is_some());
+        let led = partitions.find(|index| node.leadership(topic.topic_id, *index).is_some());
         led.unwrap_or(first)
     }
 
@@ -75,6 +87,7 @@ impl Broker {
     /// them may have been written. `memory` is kept while a shard has one of the batches.
     pub async fn produce(
         &self,
+        node: &Node,
         topic: &TopicHandle,
         index: i32,
         batches: &[Batch],
@@ -97,11 +110,14 @@ impl Broker {
                 .partition(index)
                 .filter(|here| here.view().is_serving())
             {
-                Some(here) => append_here(&here, &fitting, deadline, memory).await,
-                None => self.append_there(key, &fitting, deadline).await,
+                Some(here) => append_here(&here, &fitting, deadline, memory, &mut offsets).await,
+                None => {
+                    let appended = self.append_there(node, key, &fitting, deadline).await;
+                    appended.map(|appended| offsets.extend(appended))
+                }
             };
             match appended {
-                Ok(appended) => offsets.extend(appended),
+                Ok(()) => {}
                 Err(Failure::Retriable(_)) if Instant::now() + RETRY_BACKOFF < deadline => {
                     tokio::time::sleep(RETRY_BACKOFF).await;
                 }
@@ -113,14 +129,24 @@ impl Broker {
 
     async fn append_there(
         &self,
+        node: &Node,
         key: PartitionKey,
         batches: &[&Batch],
         deadline: Instant,
     ) -> Result<Vec<i64>, Failure> {
-        let node = &self.node;
         let leader = node.leadership(key.topic_id, key.index);
         let leader = leader.filter(|known| known.leader != node.id());
         let leader = leader.ok_or_else(|| Failure::Retriable("it has no leader".to_owned()))?;
+        let link = {
+            let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+            let new = || Arc::new(Semaphore::new(LINK_PERMITS));
+            Arc::clone(links.entry(leader.leader).or_insert_with(new))
+        };
+        let bytes: usize = batches.iter().map(|batch| batch.bytes.len()).sum();
+        let permits = bytes.div_ceil(PERMIT_BYTES).min(LINK_PERMITS) as u32;
+        let room = tokio::time::timeout_at(deadline, link.acquire_many(permits)).await;
+        let busy = |_| Failure::Final(format!("too many writes wait for broker {}", leader.leader));
+        let _room = room.map_err(busy)?;
         let append = Operation::Append(batches.iter().map(|batch| batch.bytes.clone()).collect());
         let request = ClusterRequest::Partition(partition_request::encode(key, &append));
         let time_max = deadline.saturating_duration_since(Instant::now());
@@ -133,19 +159,20 @@ impl Broker {
     }
 }
 
+/// Adds the offsets of the batches that commit, so that a retry skips them.
 async fn append_here(
     partition: &PartitionHandle,
     batches: &[&Batch],
     deadline: Instant,
     memory: &Held,
-) -> Result<Vec<i64>, Failure> {
+    offsets: &mut Vec<i64>,
+) -> Result<(), Failure> {
     let wait = deadline.saturating_duration_since(Instant::now());
     let wait_ms = i64::try_from(wait.as_millis()).unwrap_or(i64::MAX);
     let pending = batches.iter().map(|batch| {
         let (bytes, memory) = (batch.bytes.clone(), Some(memory.clone()));
         partition.append_verified(bytes, Acks::All, wait_ms, None, memory)
     });
-    let mut offsets = Vec::with_capacity(batches.len());
     for pending in pending.collect::<Vec<_>>() {
         let appended = pending.answer().await.map_err(|error| match error {
             AppendError::NotLeader
@@ -155,5 +182,5 @@ async fn append_here(
         })?;
         offsets.push(appended.base_offset);
     }
-    Ok(offsets)
+    Ok(())
 }

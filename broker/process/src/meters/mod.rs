@@ -29,6 +29,8 @@ pub struct Meters {
     /// Memory of large requests that are being received or handled.
     pub request_bytes: Arc<Gauge>,
     connections: Mutex<BTreeMap<Arc<str>, Arc<Gauge>>>,
+    /// HTTP requests that write records, by API and status.
+    ingest: Mutex<BTreeMap<(&'static str, u16), u64>>,
     history: Mutex<History>,
 }
 
@@ -39,6 +41,7 @@ impl Meters {
             requests: Requests::default(),
             request_bytes: Arc::default(),
             connections: Mutex::default(),
+            ingest: Mutex::default(),
             history: Mutex::default(),
         }
     }
@@ -55,6 +58,16 @@ impl Meters {
         let each = connections.iter();
         each.map(|(listener, open)| (Arc::clone(listener), open.get()))
             .collect()
+    }
+
+    pub fn count_ingest(&self, api: &'static str, status: u16) {
+        let mut counts = self.ingest.lock().unwrap_or_else(PoisonError::into_inner);
+        *counts.entry((api, status)).or_default() += 1;
+    }
+
+    pub fn ingest_requests(&self) -> BTreeMap<(&'static str, u16), u64> {
+        let counts = self.ingest.lock().unwrap_or_else(PoisonError::into_inner);
+        counts.clone()
     }
 
     pub fn history(&self) -> MutexGuard<'_, History> {

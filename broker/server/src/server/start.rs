@@ -89,6 +89,7 @@ pub struct RunningBroker {
     pub failures: Failures,
     stop: watch::Sender<bool>,
     accepting: tokio::task::JoinHandle<()>,
+    serving_http: tokio::task::JoinHandle<()>,
     auditing: tokio::task::JoinHandle<()>,
     tasks: Vec<tokio::task::JoinHandle<()>>,
     jobs: JobsHandle,
@@ -304,7 +305,7 @@ async fn start_guarded(
         http_listeners,
         stop.subscribe(),
     );
-    tasks.push(failures.spawn("the HTTP listeners", serving_http));
+    let serving_http = failures.spawn("the HTTP listeners", serving_http);
     let accepting = accept::run(Arc::clone(&broker), listeners, stop.subscribe());
     let accepting = failures.spawn("the listeners for clients", accepting);
     logging::info!(
@@ -327,6 +328,7 @@ async fn start_guarded(
         failures: failures.clone(),
         stop,
         accepting,
+        serving_http,
         tasks,
         jobs,
         crash_watch,
@@ -393,11 +395,10 @@ impl RunningBroker {
         // Nobody follows the leadership any more, and a member that waits for others would be
         // waited for.
         self.broker.resign_coordinators();
-        if tokio::time::timeout(patience, self.accepting)
-            .await
-            .is_err()
-        {
+        let connections = async { tokio::join!(self.accepting, &mut self.serving_http) };
+        if tokio::time::timeout(patience, connections).await.is_err() {
             logging::warn!("connections did not end in time");
+            self.serving_http.abort();
         }
         // Aggregations leave checkpoints, for which the partitions have to be there.
         if tokio::time::timeout(patience, self.jobs.stop())

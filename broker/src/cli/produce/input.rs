@@ -5,7 +5,7 @@ use std::io::{self, BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
 use indicatif::{ProgressBar, ProgressStyle};
-use streamgauge_ingest::detect_codec;
+use streamgauge_ingest::{detect_archive, detect_codec};
 use streamgauge_protocol::compression::Compression;
 use tokio::sync::mpsc;
 
@@ -89,6 +89,7 @@ fn send_lines(
         }
         None => Box::new(io::stdin().lock()),
     };
+    let is_file = name.is_some();
     send(Event::Opened(name))?;
     let beginning = input.fill_buf()?;
     if beginning.is_empty() {
@@ -103,6 +104,9 @@ fn send_lines(
         Some(_) => Box::new(BufReader::new(zstd::Decoder::with_buffer(input)?)),
         None => input,
     };
+    if let Some(archive) = detect_archive(input.fill_buf()?).filter(|_| is_file) {
+        return Err(io::Error::other(archive));
+    }
     for (read, line) in Lines::new(input).enumerate() {
         let line = line.map_err(|error| match codec {
             Some(codec) => io::Error::other(format!(

@@ -87,6 +87,10 @@ pub(super) fn doubt_about(first_line: &[u8]) -> Option<&'static str> {
             "each line becomes a record, but this JSON has several; pass it through jq -c . or, \
              for a record of each element, jq -c '.[]'",
         ),
+        line if line.starts_with("[{") && line.ends_with("}]") => Some(
+            "each line becomes a record, also an array; for a record of each element, pass it \
+             through jq -c '.[]'",
+        ),
         line if line.contains('\r') => Some(
             "the lines end with CR alone, so they become one record; pass them through \
              tr '\\r' '\\n'",
@@ -124,6 +128,7 @@ mod tests {
     #[test]
     fn lines_that_are_no_records_get_a_warning() {
         assert!(doubt_about(b"[").is_some_and(|doubt| doubt.contains("jq -c")));
+        assert!(doubt_about(b"[{},{}]").is_some_and(|doubt| doubt.contains("each element")));
         assert!(doubt_about(b"a,1\rb,2\r").is_some_and(|doubt| doubt.contains("CR alone")));
         assert_eq!(doubt_about(b"{\"a\":1}"), None);
     }

@@ -5,21 +5,21 @@
 
 mod input;
 mod lines;
+mod output;
 
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::{Args, ValueEnum};
 use indicatif::ProgressBar;
-use streamgauge_client::{Acks, Producer, ProducerOptions, ProducerRecord};
-use streamgauge_protocol::batch::Header;
+use streamgauge_client::Acks;
 use streamgauge_protocol::compression::Compression;
 
 use super::ConnectArgs;
 use super::error::CommandError;
-use super::record_line::{ParsedRecord, parse_json, parse_plain};
-use super::terminal::{printable, stop_signal};
+use super::terminal::stop_signal;
 use input::Event;
+use output::Output;
 
 #[derive(Debug, Args)]
 pub(super) struct ProduceArgs {
@@ -71,95 +71,50 @@ pub(super) async fn run(args: &ProduceArgs) -> Result<(), CommandError> {
 async fn produce(args: &ProduceArgs, progress: &ProgressBar) -> Result<(), CommandError> {
     // Nobody types into a regular file, so its lines can wait for a full batch.
     let has_only_files = progress.length().is_some();
-    let client = args.connect.connect_with(|options| {
-        options.operation_timeout = args.timeout;
-        options.allow_auto_create_topics = true;
-    });
-    let client = client.await?;
-    let options = ProducerOptions {
-        acks: args.acks,
-        compression: args.compression,
-        delivery_timeout: args.timeout,
-        ..ProducerOptions::default()
-    };
-    let mut producer = Producer::new(client, options);
+    let mut output = Output::connect(args, has_only_files).await?;
     let mut events = input::read(args.files.clone(), progress.clone());
     let mut stopped = std::pin::pin!(stop_signal());
-    // The beginning of messages about the current input, which is empty for stdin.
-    let mut file = String::new();
-    let mut number = 0u64;
+    let mut is_stopped = false;
     let ended = loop {
         if events.is_empty() && !has_only_files {
-            producer.flush().await?;
+            output.flush().await?;
         }
         let event = tokio::select! {
             biased;
-            _ = &mut stopped => {
-                if !file.is_empty() {
-                    progress.suspend(|| eprintln!("{file}stopped after line {number}"));
-                }
-                break Ok(());
+            _ = &mut stopped, if !is_stopped => {
+                // The lines that have been read are still written.
+                is_stopped = true;
+                events.close();
+                continue;
             }
             event = events.recv() => event,
         };
-        let line = match event {
-            Some(Event::Line(line)) => line,
-            Some(Event::Opened(name)) => {
-                file = name.map_or(String::new(), |name| format!("{}: ", printable(&name)));
-                number = 0;
-                continue;
+        match event {
+            Some(Event::Line(line)) => {
+                if let Some(doubt) = (output.lines == 0)
+                    .then(|| lines::doubt_about(&line))
+                    .flatten()
+                {
+                    progress.suspend(|| eprintln!("{}warning: {doubt}", output.file));
+                }
+                if let Err(error) = output.send(&line).await {
+                    break Err(error);
+                }
             }
+            Some(Event::Opened(name)) => output.begin(name).await?,
             Some(Event::Failed(error)) => break Err(error),
-            None => break Ok(()),
-        };
-        number += 1;
-        if number == 1
-            && let Some(doubt) = lines::doubt_about(&line)
-        {
-            progress.suspend(|| eprintln!("{file}warning: {doubt}"));
-        }
-        match send(&mut producer, args, &line).await {
-            Ok(()) => {}
-            Err(CommandError::Refused(reason)) => {
+            None if is_stopped && !args.files.is_empty() => {
+                let (file, lines) = (&output.file, output.lines);
                 break Err(CommandError::Refused(format!(
-                    "{file}line {number} {reason}"
+                    "{file}stopped after line {lines}"
                 )));
             }
-            Err(error) => break Err(error),
+            None => break Ok(()),
         }
     };
     // After an error too, the records of the earlier lines are written.
-    producer.flush().await?;
+    output.flush().await?;
     ended
-}
-
-async fn send(
-    producer: &mut Producer,
-    args: &ProduceArgs,
-    line: &[u8],
-) -> Result<(), CommandError> {
-    let parsed: ParsedRecord = match args.format {
-        Format::Plain => parse_plain(line, args.key_separator.as_deref().map(str::as_bytes)),
-        Format::Json => parse_json(line),
-    }
-    .map_err(CommandError::Refused)?;
-    let headers: Vec<Header<'_>> = parsed
-        .headers
-        .iter()
-        .map(|(key, value)| Header {
-            key,
-            value: value.as_deref(),
-        })
-        .collect();
-    let record = ProducerRecord {
-        topic: &args.topic,
-        partition: args.partition.or(parsed.partition),
-        timestamp: parsed.timestamp.unwrap_or_else(now_ms),
-        key: parsed.key.as_deref(),
-        value: parsed.value.as_deref(),
-        headers: &headers,
-    };
-    Ok(producer.send(&record).await?)
 }
 
 pub(super) fn now_ms() -> i64 {

@@ -110,7 +110,7 @@ pub async fn run(
     let shared = Arc::new(Shared {
         gate,
         guard: Guard::new(&hosts),
-        readiness: Readiness::default(),
+        readiness: Readiness::new(std::time::Instant::now()),
         ingest: Ingest::new(&config.ingest),
         ingest_places: Admission::with_places(INGEST_CONNECTIONS_MAX),
         broker,
@@ -214,6 +214,10 @@ async fn serve(shared: Arc<Shared>, stream: Stream, visitor: Visitor, place: Pla
                 None if is_registry => from_answer(registry::refusal(problem)),
                 None => from_answer(problem.into()),
             });
+            if let Some(route) = ingest {
+                let meters = &shared.broker.meters;
+                meters.count_ingest(route.name(), response.status().as_u16());
+            }
             Ok::<_, Infallible>(finished(response))
         }
     });
@@ -266,23 +270,27 @@ async fn respond(
     let is_anonymous = caller.principal == Principal::anonymous();
     {
         let mut admitted = admitted.lock().unwrap_or_else(PoisonError::into_inner);
-        if ingest.is_some() && !admitted.writes_records {
-            let full = || Problem::unavailable("too many connections write records; retry later");
-            admitted.place = shared.ingest_places.admit(visitor.host).ok_or_else(full)?;
-            admitted.writes_records = true;
-        }
         admitted.place.keep();
         if !is_anonymous && admitted.user != caller.principal {
             admitted.user = caller.principal.clone();
             shared.gate.admit(&shared.broker.node, &caller, "HTTP");
         }
     }
+    let admit_writer = || {
+        let mut admitted = admitted.lock().unwrap_or_else(PoisonError::into_inner);
+        if !admitted.writes_records {
+            let full = || Problem::unavailable("too many connections write records; retry later");
+            admitted.place = shared.ingest_places.admit(visitor.host).ok_or_else(full)?;
+            admitted.place.keep();
+            admitted.writes_records = true;
+        }
+        Ok(())
+    };
     let mut response = match ingest {
         Some(route) => {
-            (shared
-                .ingest
-                .respond(&shared.broker, &caller, route, request))
-            .await
+            let (ingest, broker) = (&shared.ingest, &shared.broker);
+            let responding = ingest.respond(broker, &caller, route, request, admit_writer);
+            responding.await
         }
         None => route(shared, visitor, caller, request).await,
     };
@@ -327,7 +335,10 @@ async fn route(
             from_answer(registry::answer(&shared.broker, &caller, request).await)
         }
         _ if is_read => assets::respond(path, request.headers()),
-        _ => from_answer(Problem::not_found(format!("there is no page {path}")).into()),
+        _ => {
+            let routes = "records go to /topics/TOPIC, /v1/logs, /v1/traces or /v1/metrics";
+            from_answer(Problem::not_found(format!("there is no page {path}; {routes}")).into())
+        }
     }
 }
 

@@ -146,6 +146,10 @@ pub fn write(text: &mut Text<'_>, broker: &Broker) {
     }
     text.family(&f::REQUEST_BYTES);
     text.value(&[], broker.meters.request_bytes.get());
+    text.family(&f::INGEST_REQUESTS);
+    for ((api, status), count) in broker.meters.ingest_requests() {
+        text.value(&[api.into(), i32::from(status).into()], count);
+    }
     let cleaner = &broker.cleaner.meters;
     for (family, counter) in [
         (&f::COMPACTIONS, &cleaner.runs),

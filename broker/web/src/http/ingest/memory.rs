@@ -1,8 +1,9 @@
 //! Bounds the memory of all requests that write records. A request that finds none waits for it.
 //!
-//! There are two pools, and no request waits for a pool of which it holds a part:
-//! - **Bodies** are counted as they arrive, so a client that sends slowly holds little. If the pool
-//!   is empty, one request at a time continues without it.
+//! No request waits for a pool of which it holds a part:
+//! - **Bodies** have a pool for those up to 1 MiB and one for larger ones, so that slow uploads do
+//!   not hold up the usual requests. A body of unknown length moves up as it grows. The smallest
+//!   ones need no pool, as the number of connections bounds them.
 //! - **Conversions** reserve for the decompressed body and its batches. The first attempt reserves
 //!   an estimate, and a second one the maximum. What the batches take is held until their commit.
 
@@ -17,6 +18,7 @@ use streamgauge_config::ingest::IngestConfig;
 use streamgauge_ingest::{Batches, EXPANSION_MAX, Error, detect_codec};
 use streamgauge_replica::shard::event::Held;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::super::REQUEST_TIME_MAX;
@@ -29,12 +31,14 @@ const UPLOAD_TIME_MAX: Duration = Duration::from_secs(120);
 const DISCARD_TIME_MAX: Duration = Duration::from_secs(5);
 /// The smallest estimate. It also bounds the number of threads that convert.
 const ESTIMATE_BYTES_MIN: usize = 1 << 20;
+const SMALL_BODY_BYTES: usize = 16 << 10;
+const MEDIUM_BODY_BYTES: usize = 1 << 20;
 
 pub(super) struct Memory {
     body_bytes_max: usize,
     decompressed_bytes_max: usize,
-    bodies: Arc<Semaphore>,
-    overdraft: Arc<Semaphore>,
+    medium_bodies: Arc<Semaphore>,
+    large_bodies: Arc<Semaphore>,
     conversions: Arc<Semaphore>,
 }
 
@@ -47,8 +51,7 @@ pub(super) struct Upload {
 
 pub(super) struct Received {
     pub bytes: Vec<u8>,
-    counted: Option<OwnedSemaphorePermit>,
-    overdraft: Option<OwnedSemaphorePermit>,
+    _reserved: Option<OwnedSemaphorePermit>,
 }
 
 impl Upload {
@@ -72,8 +75,8 @@ impl Memory {
         Memory {
             body_bytes_max: config.body_bytes_max,
             decompressed_bytes_max: config.decompressed_bytes_max,
-            bodies: pool(2 * config.body_bytes_max),
-            overdraft: pool(1),
+            medium_bodies: pool(config.body_bytes_max),
+            large_bodies: pool(2 * config.body_bytes_max),
             // Batches that wait for a commit leave room for the largest conversion.
             conversions: pool((EXPANSION_MAX + 2) * config.decompressed_bytes_max),
         }
@@ -83,11 +86,7 @@ impl Memory {
         let declared = usize::try_from(upload.body.size_hint().lower()).unwrap_or(usize::MAX);
         self.check_size(declared)?;
         upload.is_withheld = false;
-        let mut received = Received {
-            bytes: Vec::new(),
-            counted: None,
-            overdraft: None,
-        };
+        let (mut bytes, mut reserved) = (Vec::new(), None);
         let deadline = Instant::now() + UPLOAD_TIME_MAX;
         loop {
             let next = deadline.min(Instant::now() + REQUEST_TIME_MAX);
@@ -98,24 +97,35 @@ impl Memory {
                 )
             })?;
             let Some(frame) = frame else {
-                return Ok(received);
+                return Ok(Received {
+                    bytes,
+                    _reserved: reserved,
+                });
             };
             let frame = frame.map_err(|_| Rejection::invalid("the body is cut off"))?;
             let Some(data) = frame.data_ref() else {
                 continue;
             };
-            let length = received.bytes.len() + data.len();
+            let length = bytes.len() + data.len();
             self.check_size(length)?;
-            if length > received.bytes.capacity() {
-                let expected = Some(declared).filter(|declared| *declared >= length);
-                // Large steps save copies, but a client must send before it can hold memory.
-                let capacity = match expected {
-                    Some(declared) => declared.min(16 * length),
-                    None => self.body_bytes_max.min(2 * length),
+            if length > bytes.capacity() {
+                let (class_bytes, pool) = match length.max(declared) {
+                    ..=SMALL_BODY_BYTES => (SMALL_BODY_BYTES, None),
+                    size if size <= MEDIUM_BODY_BYTES => {
+                        (MEDIUM_BODY_BYTES, Some(&self.medium_bodies))
+                    }
+                    _ => (usize::MAX, Some(&self.large_bodies)),
                 };
-                self.grow(&mut received, capacity).await?;
+                let capacity = match length <= declared {
+                    true => declared,
+                    false => class_bytes.min(self.body_bytes_max),
+                };
+                if let Some(pool) = pool {
+                    reserved = Some(reserve(pool, capacity).await?);
+                }
+                bytes.reserve_exact(capacity - bytes.len());
             }
-            received.bytes.extend_from_slice(data);
+            bytes.extend_from_slice(data);
         }
     }
 
@@ -131,42 +141,24 @@ impl Memory {
         Err(Rejection::new(StatusCode::PAYLOAD_TOO_LARGE, reason))
     }
 
-    async fn grow(&self, received: &mut Received, capacity: usize) -> Result<(), Rejection> {
-        if received.overdraft.is_none() {
-            let more = capacity - received.bytes.capacity();
-            tokio::select! {
-                biased;
-                more = reserve(&self.bodies, more) => match &mut received.counted {
-                    Some(counted) => counted.merge(more?),
-                    counted => *counted = Some(more?),
-                },
-                overdraft = reserve(&self.overdraft, 1) => received.overdraft = Some(overdraft?),
-            }
-        }
-        let bytes = &mut received.bytes;
-        bytes.reserve_exact(capacity - bytes.len());
-        Ok(())
-    }
-
     /// Converts a body on a blocking thread. `convert` gets the limit for the decompressed body.
     /// Returns the batches, and their memory.
     pub async fn convert(
         &self,
-        mut body: Received,
-        mut convert: impl Fn(&[u8], usize) -> Result<Batches, Error> + Send + 'static,
+        body: &Arc<Received>,
+        convert: impl Fn(&[u8], usize) -> Result<Batches, Error> + Send + Sync + 'static,
     ) -> Result<(Batches, Held), Rejection> {
+        let convert = Arc::new(convert);
         let ratio = detect_codec(&body.bytes).map_or(4, |_| 32);
         let estimate = (ratio * body.bytes.len()).max(ESTIMATE_BYTES_MIN);
         let mut limit = estimate.min(self.decompressed_bytes_max);
         loop {
             let reserved = reserve(&self.conversions, (EXPANSION_MAX + 1) * limit).await?;
             // The thread owns the memory, because it runs on if the client disconnects.
-            let converting = tokio::task::spawn_blocking(move || {
-                (convert(&body.bytes, limit), reserved, body, convert)
-            });
+            let (body, convert) = (Arc::clone(body), Arc::clone(&convert));
+            let converting = spawn_blocking(move || (convert(&body.bytes, limit), reserved));
             let failed = |_| Rejection::new(StatusCode::INTERNAL_SERVER_ERROR, "internal error");
-            let (converted, mut reserved);
-            (converted, reserved, body, convert) = converting.await.map_err(failed)?;
+            let (converted, mut reserved) = converting.await.map_err(failed)?;
             match converted {
                 Ok(batches) => {
                     let kept = reserved.split(units(batches.bytes) as usize);

@@ -12,6 +12,8 @@ use super::response::Rejection;
 use crate::monitoring::{JSON, Question};
 
 pub(super) const PROTOBUF: &str = "application/x-protobuf";
+/// Each part of a key's path takes another pass over a record.
+const KEY_DEPTH_MAX: usize = 8;
 const REST_PROXY: &str = "application/vnd.kafka.";
 
 /// The API that a request belongs to, which decides the form of the response.
@@ -23,7 +25,7 @@ pub enum Route {
 }
 
 /// What a request asks for.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone)]
 pub(super) struct Wanted {
     pub topic: String,
     pub partition: Option<i32>,
@@ -48,6 +50,17 @@ impl Route {
             _ => Encoding::Json,
         };
         Some(Route::Otlp(signal, encoding))
+    }
+
+    /// The label of the API in metrics.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Route::Lines => "lines",
+            Route::RestProxy => "rest_proxy",
+            Route::Otlp(Signal::Logs, _) => "otlp_logs",
+            Route::Otlp(Signal::Traces, _) => "otlp_traces",
+            Route::Otlp(Signal::Metrics, _) => "otlp_metrics",
+        }
     }
 
     pub(super) fn wanted(&self, head: &Parts, config: &IngestConfig) -> Result<Wanted, Rejection> {
@@ -110,6 +123,14 @@ fn for_topic(
         }
     };
     let key = question.parameter("key").map(str::to_owned);
+    if key
+        .as_ref()
+        .is_some_and(|path| path.split('.').count() > KEY_DEPTH_MAX)
+    {
+        let reason = format!("the path of the key has more than {KEY_DEPTH_MAX} parts");
+        return Err(Rejection::invalid(reason));
+    }
+    let is_text = media_type.starts_with("text/") && !media_type.contains("json");
     let format = match media_type.strip_prefix(REST_PROXY) {
         Some("json.v1+json" | "json.v2+json") => Format::RestProxy(Embedded::Json),
         Some("binary.v1+json" | "binary.v2+json" | "v1+json" | "v2+json") => {
@@ -123,7 +144,7 @@ fn for_topic(
             let expected = "the records themselves as the body, as curl --data-binary sends them";
             return Err(unsupported("Content-Type", media_type, expected));
         }
-        None if media_type.starts_with("text/") && !media_type.contains("json") => Format::Text,
+        None if is_text && key.is_none() => Format::Text,
         None => Format::JsonLines {
             key,
             is_declared: media_type.contains("ndjson") || media_type.contains("jsonl"),

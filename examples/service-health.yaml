@@ -9,7 +9,7 @@
 #
 #   streamgauge serve --set streamgauge.ingest.otlp.traces.topic=spans &
 #   streamgauge topic create spans
-#   streamgauge apply -f examples/traces.yaml examples/dashboards/services.yaml
+#   streamgauge apply -f examples/service-health.yaml examples/dashboards/services.yaml
 #   curl --json @examples/data/otlp-spans.jsonl localhost:9644/v1/traces
 #   streamgauge consume service-health --from-beginning
 topic: service-health

@@ -1,0 +1,136 @@
+//! Sends the lines of `produce`, and knows which are written, so that an error says where to resume.
+
+use streamgauge_client::{ClientError, Producer, ProducerOptions, ProducerRecord};
+use streamgauge_protocol::batch::Header;
+
+use super::super::error::CommandError;
+use super::super::record_line::{ParsedRecord, parse_json, parse_plain};
+use super::super::terminal::printable;
+use super::{Format, ProduceArgs, now_ms};
+
+/// The batches of files are larger than the default, which saves waits for the broker's disk.
+const FILE_BATCH_BYTES_MAX: usize = 512 << 10;
+
+pub(super) struct Output<'a> {
+    args: &'a ProduceArgs,
+    producer: Producer,
+    batch_bytes_max: usize,
+    /// The beginning of messages about the current input, which is empty for stdin.
+    pub file: String,
+    /// The lines of the current input so far, and those of them that are written.
+    pub lines: u64,
+    written: u64,
+}
+
+impl<'a> Output<'a> {
+    pub async fn connect(args: &'a ProduceArgs, is_bulk: bool) -> Result<Output<'a>, CommandError> {
+        let client = args.connect.connect_with(|options| {
+            options.operation_timeout = args.timeout;
+            options.allow_auto_create_topics = true;
+        });
+        let mut client = client.await?;
+        let mut options = ProducerOptions {
+            acks: args.acks,
+            compression: args.compression,
+            delivery_timeout: args.timeout,
+            ..ProducerOptions::default()
+        };
+        if is_bulk {
+            client.partitions_of(&args.topic).await?;
+            // A user who may only write keeps the default.
+            let configs = client.describe_topic_configs(&args.topic).await;
+            let mut configs = configs.into_iter().flatten();
+            let limit = configs.find(|config| config.name == "max.message.bytes");
+            if let Some(limit) = limit.and_then(|limit| limit.value?.parse::<usize>().ok()) {
+                // A batch is sent once it has passed this size, by at most as much again.
+                options.batch_bytes_max = FILE_BATCH_BYTES_MAX.min(limit / 3);
+            }
+        }
+        Ok(Output {
+            args,
+            batch_bytes_max: options.batch_bytes_max,
+            producer: Producer::new(client, options),
+            file: String::new(),
+            lines: 0,
+            written: 0,
+        })
+    }
+
+    /// Ends an input, and begins the file of this name, or stdin.
+    pub async fn begin(&mut self, name: Option<String>) -> Result<(), CommandError> {
+        self.flush().await?;
+        self.file = name.map_or(String::new(), |name| format!("{}: ", printable(&name)));
+        (self.lines, self.written) = (0, 0);
+        Ok(())
+    }
+
+    pub async fn send(&mut self, line: &[u8]) -> Result<(), CommandError> {
+        // A line that the broker may reject for its size must not take others with it.
+        if line.len() >= self.batch_bytes_max {
+            self.flush().await?;
+        }
+        self.lines += 1;
+        match send(&mut self.producer, self.args, line).await {
+            Ok(()) if self.producer.is_flushed() => self.written = self.lines,
+            Ok(()) => {}
+            Err(CommandError::Client(error)) => return Err(self.failed(&error)),
+            Err(reason) => {
+                let (file, number) = (&self.file, self.lines);
+                return Err(CommandError::Refused(format!(
+                    "{file}line {number} {reason}"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    pub async fn flush(&mut self) -> Result<(), CommandError> {
+        let flushed = self.producer.flush().await;
+        flushed.map_err(|error| self.failed(&error))?;
+        self.written = self.lines;
+        Ok(())
+    }
+
+    fn failed(&self, error: &ClientError) -> CommandError {
+        let (file, first, last) = (&self.file, self.written + 1, self.lines);
+        let lines = match first < last {
+            true => format!("lines {first} to {last}"),
+            false => format!("line {last}"),
+        };
+        let before = if first > 1 {
+            "; the earlier lines are written"
+        } else {
+            ""
+        };
+        CommandError::Refused(format!("{file}{lines}: {error}{before}"))
+    }
+}
+
+async fn send(
+    producer: &mut Producer,
+    args: &ProduceArgs,
+    line: &[u8],
+) -> Result<(), CommandError> {
+    let parsed: ParsedRecord = match args.format {
+        Format::Plain => parse_plain(line, args.key_separator.as_deref().map(str::as_bytes)),
+        Format::Json => parse_json(line),
+    }
+    .map_err(CommandError::Refused)?;
+    let headers: Vec<Header<'_>> = parsed
+        .headers
+        .iter()
+        .map(|(key, value)| Header {
+            key,
+            value: value.as_deref(),
+        })
+        .collect();
+    let record = ProducerRecord {
+        topic: &args.topic,
+        partition: args.partition.or(parsed.partition),
+        timestamp: parsed.timestamp.unwrap_or_else(now_ms),
+        key: parsed.key.as_deref(),
+        value: parsed.value.as_deref(),
+        headers: &headers,
+    };
+    Ok(producer.send(&record).await?)
+}

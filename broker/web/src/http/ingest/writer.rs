@@ -1,0 +1,171 @@
+//! Takes an authorized request from its body to its commit, and creates its topic if necessary.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use streamgauge_config::{BrokerLayers, TopicConfig};
+use streamgauge_ingest::{Batches, Destination, Error, decode};
+use streamgauge_node::services::Broker;
+use streamgauge_node::services::account::Account;
+use streamgauge_node::services::produce::{Producer, validation_rules};
+use streamgauge_process::clock;
+use streamgauge_protocol::error::ErrorCode;
+use streamgauge_replica::shard::event::Held;
+use streamgauge_replica::topics::TopicHandle;
+use streamgauge_security::quota::Quota;
+use streamgauge_security::{Operation, Rights};
+use tokio::time::Instant;
+
+use super::Ingest;
+use super::memory::{Received, Upload};
+use super::response::{Rejection, Written};
+use super::route::Wanted;
+
+/// Long enough for a leader election.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(15);
+/// The most partitions that one request appends to at a time.
+const PARTITIONS_AT_ONCE: usize = 64;
+
+pub(super) struct Writer<'a> {
+    pub ingest: &'a Ingest,
+    pub broker: &'a Arc<Broker>,
+    pub rights: Rights,
+    pub account: Account,
+    pub wanted: Wanted,
+}
+
+impl Writer<'_> {
+    pub async fn write(&self, upload: &mut Upload) -> Result<Written, Rejection> {
+        let body = Arc::new(self.ingest.memory.receive(upload).await?);
+        let sent_bytes = body.bytes.len();
+        self.account.charge(Quota::ProducedBytes, sent_bytes as f64);
+        let topic = match self.topic() {
+            Some(topic) => topic,
+            None => self.create(&body).await?,
+        };
+        let any = Producer::any_partition(&self.broker.node, &topic);
+        let (config, count) = (topic.config(), topic.partition_count());
+        let (batches, memory) = self.convert(&body, &config, count, any).await?;
+        drop(body);
+        // A compressed body counts with the size that it has in the log.
+        let growth = batches.bytes.saturating_sub(sent_bytes);
+        self.account.charge(Quota::ProducedBytes, growth as f64);
+        self.append(&topic, batches, &memory).await
+    }
+
+    fn topic(&self) -> Option<Arc<TopicHandle>> {
+        self.broker.node.topics.by_name(&self.wanted.topic)
+    }
+
+    /// The topic, if another broker has created it a moment ago.
+    async fn latest_topic(&self) -> Result<Option<Arc<TopicHandle>>, Rejection> {
+        let caught_up = self.broker.node.catch_up().await;
+        caught_up.map_err(|refusal| Rejection::unavailable(refusal.message))?;
+        Ok(self.topic())
+    }
+
+    /// Creates the topic if a Kafka producer's request for its metadata would, and if it would
+    /// accept the body.
+    async fn create(&self, body: &Arc<Received>) -> Result<Arc<TopicHandle>, Rejection> {
+        let (node, name) = (&self.broker.node, &self.wanted.topic);
+        if let Some(topic) = self.latest_topic().await? {
+            return Ok(topic);
+        }
+        let may_create = || (self.rights).check_here_or_on_cluster(Operation::Create, name);
+        if !node.config.auto_create_topics_enable || may_create().is_err() {
+            return Err(Rejection::unknown_topic(name));
+        }
+        let (defaults, _) = node.controller.read(|image| {
+            let layers = BrokerLayers::new(image, node.id(), &node.config.settings);
+            TopicConfig::resolve_valid(&Default::default(), &layers)
+        });
+        let partitions = node.config.num_partitions;
+        drop(self.convert(body, &defaults, partitions, 0).await?);
+
+        let _creating = self.ingest.creating.lock().await;
+        if let Some(topic) = self.topic() {
+            return Ok(topic);
+        }
+        let allowed = self.account.mutate(partitions as usize, true);
+        allowed.map_err(|_| Rejection::throttled(self.account.pause()))?;
+        let created = self.broker.create_for(name, self.rights.caller()).await;
+        created.map_err(|refusal| {
+            let reason = format!("topic {name} could not be created: {}", refusal.message);
+            match refusal.code {
+                ErrorCode::InvalidTopicException | ErrorCode::PolicyViolation => {
+                    Rejection::invalid(reason)
+                }
+                _ => Rejection::unavailable(reason),
+            }
+        })?;
+        let topic = self.latest_topic().await?;
+        topic.ok_or_else(|| Rejection::unavailable(format!("topic {name} is being created")))
+    }
+
+    async fn convert(
+        &self,
+        body: &Arc<Received>,
+        config: &TopicConfig,
+        partition_count: i32,
+        any_partition: i32,
+    ) -> Result<(Batches, Held), Rejection> {
+        let (wanted, account) = (self.wanted.clone(), self.account.clone());
+        let partition = wanted.partition.unwrap_or(any_partition);
+        if !(0..partition_count).contains(&partition) {
+            let last = partition_count - 1;
+            let reason = format!("the topic has partitions 0 to {last}, but not {partition}");
+            return Err(Error::UnknownPartition(reason).into());
+        }
+        let destination = Destination {
+            partition_count,
+            partition,
+            is_partition_fixed: wanted.partition.is_some(),
+            rules: validation_rules(config, i16::MAX),
+            now_ms: clock::now_ms(),
+        };
+        let convert = move |body: &[u8], bytes_max| {
+            account.timed(|| decode(body, wanted.codec, &wanted.format, &destination, bytes_max))
+        };
+        self.ingest.memory.convert(body, convert).await
+    }
+
+    async fn append(
+        &self,
+        topic: &TopicHandle,
+        batches: Batches,
+        memory: &Held,
+    ) -> Result<Written, Rejection> {
+        let (node, producer) = (&self.broker.node, &self.ingest.producer);
+        let deadline = Instant::now() + COMMIT_TIMEOUT;
+        let mut appends = stream::iter(batches.by_partition)
+            .map(|(index, batches)| async move {
+                let producing = producer.produce(node, topic, index, &batches, deadline, memory);
+                let offsets = producing.await;
+                topic.served().produced(1, offsets.is_err().into());
+                let ranges = offsets.map(|offsets| {
+                    let pairs = offsets.into_iter().zip(&batches);
+                    let ranges = pairs.map(|(base, batch)| base..base + i64::from(batch.records));
+                    ranges.collect()
+                });
+                (index, ranges)
+            })
+            .buffer_unordered(PARTITIONS_AT_ONCE);
+        let mut written = Written {
+            topic: Arc::clone(&topic.name),
+            offsets: Default::default(),
+            order: batches.order,
+        };
+        while let Some((index, ranges)) = appends.next().await {
+            let ranges = ranges.map_err(|reason| {
+                Rejection::unavailable(format!(
+                    "partition {index} of {} did not commit the records: {reason}; some may have \
+                     been written, and are then duplicated by a retry",
+                    topic.name
+                ))
+            })?;
+            written.offsets.insert(index, ranges);
+        }
+        Ok(written)
+    }
+}
