@@ -1,24 +1,55 @@
-//! The lists of `functions.md`, from the expression compiler's tables.
+//! The tables of `functions.md`, from those of the expression compiler.
 
-use streamgauge_aggregator::expression::{Signature, aggregate_functions, scalar_functions};
+use streamgauge_aggregator::expression::{
+    FunctionReference, Signature, aggregate_functions, scalar_function_reference,
+};
 
-use crate::markdown::{code, table};
+use crate::markdown::{code, codes, table};
 use crate::page;
 
-/// One test, because the explanations cannot be read while the page is being rewritten.
 #[test]
-fn the_pages_list_and_explain_every_function() {
-    let sections = [
-        ("scalar-functions", list(scalar_functions())),
-        ("aggregate-functions", list(aggregate_functions())),
-    ];
+fn the_page_lists_every_function() {
+    let functions: Vec<FunctionReference> = scalar_function_reference().collect();
+    let of_sections = functions.chunk_by(|one, other| one.section == other.section);
+    let mut sections: Vec<_> = of_sections
+        .map(|functions| (functions[0].section, scalar_table(functions)))
+        .collect();
+    let not_exported = functions.iter().filter(|function| !function.is_exported);
+    let not_exported = not_exported.map(|function| format!("- {}\n", code(function.usage)));
+    sections.push(("not-exported", not_exported.collect()));
+    sections.push(("aggregate-functions", aggregate_table()));
     page::check("functions.md", &sections);
-    assert_explained("functions.md", scalar_functions());
-    assert_explained("aggregates.md", aggregate_functions());
 }
 
-fn list(functions: impl Iterator<Item = Signature>) -> String {
-    let mut functions: Vec<Signature> = functions.collect();
+/// An explanation shows a call.
+#[test]
+fn every_aggregate_is_explained() {
+    let page = page::read("aggregates.md");
+    for Signature { name, .. } in aggregate_functions() {
+        assert!(
+            page.contains(&format!("`{name}(")),
+            "docs/reference/aggregates.md does not explain {name}"
+        );
+    }
+}
+
+fn scalar_table(functions: &[FunctionReference]) -> String {
+    let rows = functions.iter().map(|function| {
+        let aliases = match function.aliases {
+            [] => String::new(),
+            aliases => format!(", also named {}", codes(aliases)),
+        };
+        [
+            code(function.usage) + &aliases,
+            function.summary.to_owned(),
+            format!("{} → {}", code(function.example), code(function.result)),
+        ]
+    });
+    table(["Function", "Result", "Example"], rows)
+}
+
+fn aggregate_table() -> String {
+    let mut functions: Vec<Signature> = aggregate_functions().collect();
     functions.sort_by_key(|function| function.name);
     let rows = functions.into_iter().map(|function| {
         let arguments = match function.arguments.into_inner() {
@@ -28,15 +59,4 @@ fn list(functions: impl Iterator<Item = Signature>) -> String {
         [code(function.name), arguments]
     });
     table(["Function", "Arguments"], rows)
-}
-
-/// An explanation shows a call. The generated lists show only names, so they do not count.
-fn assert_explained(name_of_page: &str, functions: impl Iterator<Item = Signature>) {
-    let page = page::read(name_of_page);
-    for Signature { name, .. } in functions {
-        assert!(
-            page.contains(&format!("`{name}(")),
-            "docs/reference/{name_of_page} does not explain {name}"
-        );
-    }
 }

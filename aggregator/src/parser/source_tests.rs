@@ -270,6 +270,43 @@ fn only_what_older_brokers_refuse_needs_level_31() {
 }
 
 #[test]
+fn a_newer_function_needs_level_31_in_every_place() {
+    const SELECT: &str = "topic: t\nfrom: { topic: s, as: s }\ntime: record\nselect: [v: s.v]\n";
+    let join = |rest| format!("{SELECT}join: {{ topic: o, as: o, within: 1m, {rest} }}");
+    let pattern = |rest| format!("{SELECT}pattern: {{ within: 1m, {rest} }}");
+    for text in [
+        JOB.replace("field: at", "field: F(at)"),
+        JOB.replace("[shop]", "[shop: F(shop)]"),
+        JOB.replace("count(*)", "max(F(a))"),
+        JOB.replace("count(*)", "F(max(a))"),
+        format!("{JOB}where: F(a) = 1"),
+        format!("{JOB}having: F(n) = 1"),
+        SELECT.replace("s.v", "F(s.v)"),
+        format!("{SELECT}where: F(a) = 1"),
+        format!("{SELECT}key: [k: F(a)]"),
+        join("on: F(s.k) = o.k"),
+        join("on: s.k = F(o.k)"),
+        join("on: s.k = o.k AND F(s.v) < o.v"),
+        join("on: s.k = o.k, time: { field: F(at) }"),
+        join("on: s.k = o.k").replace("record", "{ field: F(at) }"),
+        pattern("sequence: [a: F(v) = 1]"),
+        pattern("by: [k: F(k)], sequence: [a: v = 1]"),
+        pattern("sequence: [a: v = 1]").replace("s.v", "F(sum(a.v))"),
+        ALERTS.replace("n > 1", "F(n) > 1"),
+    ] {
+        for (function, needs) in [("abs(", false), ("sign(", true)] {
+            let job = read(&text.replace("F(", function));
+            let of_plan = Plan::compile(&job).is_ok_and(|plan| plan.needs_level_31());
+            assert_eq!(
+                job.needs_level_31() || of_plan,
+                needs,
+                "{function} in {text}"
+            );
+        }
+    }
+}
+
+#[test]
 fn characters_that_are_hard_to_see_are_named() {
     check_refused(&format!("```yaml\n{JOB}```\n"), "Markdown");
     let no_break = JOB.replace("topic: t", "topic:\u{a0}t");

@@ -5,6 +5,12 @@
 /// The texts that an expression holds at one time have the same bound.
 pub(crate) const ROW_BYTES_MAX: usize = 16 << 20;
 
+/// The length up to which a function may make a value grow. Nested calls would multiply it.
+pub(crate) const GROWN_BYTES_MAX: usize = 1 << 20;
+
+/// The most elements of an array, or entries of a map, that a function takes apart.
+pub(crate) const ELEMENTS_MAX: usize = 100_000;
+
 /// The most bytes of all rows that a record is split into.
 pub(crate) const SPLIT_BYTES_MAX: usize = 32 << 20;
 

@@ -19,7 +19,7 @@ use crate::query::expression::{
     result_type,
 };
 use crate::types::value::Value;
-use crate::windowing::accumulator::Accumulator;
+use crate::windowing::accumulator::{Accumulator, LIST_BYTES_MAX};
 
 /// The longest text that an expression may give. Without a bound, columns that each join the one
 /// before to itself would double it a hundred times.
@@ -185,6 +185,12 @@ impl ResultColumns {
         }));
         let inner = accumulators.get(self.shown..).unwrap_or_default();
         fields.extend(inner.iter().map(|inner| Field::Value(inner.result())));
+        // An array, a map or bytes may be as long as a list, or as the value that they come from.
+        let given_bytes = fields.iter().map(|field| match field {
+            Field::Value(value) => value.payload_bytes(),
+            _ => 0,
+        });
+        let collection_bytes_max = given_bytes.fold(LIST_BYTES_MAX, usize::max);
         let mut row = Row::new();
         row.fields = fields;
         row.errors_are_null = true;
@@ -192,6 +198,7 @@ impl ResultColumns {
             if let ResultSource::Expression(expression) = &self.columns[*at].source {
                 let value = match expression.evaluate(&row) {
                     Ok(Value::String(text)) if text.len() > TEXT_BYTES_MAX => Value::Null,
+                    Ok(value) if value.payload_bytes() > collection_bytes_max => Value::Null,
                     Ok(value) => value.into_owned(),
                     Err(_) => Value::Null,
                 };

@@ -8,7 +8,7 @@ use crate::compiled::observed::Observed;
 use crate::compiled::plan::Plan;
 use crate::formats::decode::naming::{FlowColumn, Origin};
 use crate::formats::decode::{Field, Row};
-use crate::query::expression::{Comparison, Expression, Function, Node};
+use crate::query::expression::{Comparison, Expression, GREATEST, LEAST, Node};
 use crate::types::diagnostic::shortened;
 use crate::types::value::{Value, read_number};
 use crate::windowing::accumulator::AggregateFunction;
@@ -124,7 +124,9 @@ fn ordered_operands(node: &Node) -> Vec<&Node> {
         Node::Between {
             value, low, high, ..
         } => vec![value, low, high],
-        Node::Call(Function::Greatest | Function::Least, operands) => operands.iter().collect(),
+        Node::Call(call) if [&GREATEST, &LEAST].contains(&call.function) => {
+            call.arguments.iter().collect()
+        }
         _ => Vec::new(),
     }
 }

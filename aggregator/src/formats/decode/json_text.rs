@@ -174,7 +174,7 @@ pub(super) fn not_finite(bytes: &[u8]) -> Option<(usize, &'static str)> {
     Some((sign + word.len(), string))
 }
 
-pub(super) fn unescape(raw: &str) -> String {
+pub(crate) fn unescape(raw: &str) -> String {
     let mut text = String::with_capacity(raw.len());
     let mut rest = raw;
     while let Some((clean, after)) = rest.split_once('\\') {

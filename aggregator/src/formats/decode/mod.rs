@@ -46,7 +46,7 @@ pub use binary::split_schema_id;
 pub(crate) use csv::CSV_HEADER_IN_ANOTHER_ORDER;
 pub use decoder::Decoder;
 use json_text::check_listable;
-pub(crate) use json_text::{child_count, children, compact, repaired};
+pub(crate) use json_text::{child_count, children, compact, repaired, unescape};
 pub use schemas::{Schemas, WriterSchema};
 pub(crate) use search::{Locator, text_at};
 

@@ -5,6 +5,7 @@ use sqlparser::tokenizer::Token;
 use super::{Kind, Mapping, Node, Reader};
 use crate::query::declaration::Text;
 use crate::query::declaration::path::tokens;
+use crate::query::expression::{SharedRegexBudget, needs_level_31};
 
 /// The functions and aggregates that came with that level.
 const FUNCTIONS: [&str; 6] = [
@@ -36,6 +37,7 @@ impl Reader<'_> {
     }
 
     pub(super) fn note_functions_of_level_31(&mut self, declaration: &Mapping<'_>) {
+        let _budget = SharedRegexBudget::begin();
         let mut entries = declaration.entries.iter();
         self.needs_level_31 |= entries.any(|(key, node)| match (key.text.as_str(), &node.kind) {
             ("rules", Kind::List(rules)) => rules.iter().any(rule_has_newer_function),
@@ -49,7 +51,8 @@ fn rule_has_newer_function(rule: &Node) -> bool {
         return false;
     };
     entries.iter().any(|(key, node)| {
-        EXPRESSIONS_OF_RULES.contains(&key.text.as_str()) && has_newer_function(node)
+        EXPRESSIONS_OF_RULES.contains(&key.text.as_str())
+            && (has_newer_function(node) || needs_level_31(&node.place.text))
     })
 }
 

@@ -202,7 +202,9 @@ impl<'t> Cursor<'t> {
                 let is_distinct_from = term.is("FROM")
                     && before(1).is_some_and(|term| term.is("DISTINCT"))
                     && before(2).is_some_and(|term| term.is_any(&["IS", "NOT"]));
-                if term.token == Token::SemiColon || (self.is_at_any(ends) && !is_distinct_from) {
+                let is_function = is_called && term.is_any(&["LEFT", "RIGHT"]);
+                let is_end = self.is_at_any(ends) && !is_distinct_from && !is_function;
+                if term.token == Token::SemiColon || is_end {
                     break;
                 }
             }

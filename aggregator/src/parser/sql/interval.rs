@@ -4,16 +4,7 @@ use sqlparser::tokenizer::Token;
 
 use super::Refusal;
 use super::term::{Term, text_of};
-
-/// The units from the largest to the smallest, with the milliseconds of each.
-const UNITS: [(&str, i64); 6] = [
-    ("WEEK", 604_800_000),
-    ("DAY", 86_400_000),
-    ("HOUR", 3_600_000),
-    ("MINUTE", 60_000),
-    ("SECOND", 1000),
-    ("MILLISECOND", 1),
-];
+use crate::types::timestamp::interval::{has_fixed_length, milliseconds, singular};
 
 /// The interval in milliseconds. `function` is the place of a mistake if there is no other.
 pub(super) fn interval(terms: &[Term], function: &Term) -> Result<i64, Refusal> {
@@ -48,56 +39,16 @@ pub(super) fn interval(terms: &[Term], function: &Term) -> Result<i64, Refusal> 
             "the value in '{written}' must stand in single quotes"
         )));
     };
-    let unit = |term: &Term| {
-        let name = term.text().to_ascii_uppercase();
-        let name = name.strip_suffix('S').unwrap_or(&name);
-        let known = UNITS.iter().position(|(unit, _)| *unit == name);
-        known.ok_or_else(|| {
-            let mut refusal = term.refuse(format!("intervals in {name} are not supported"));
-            refusal.suggestion =
-                Some("known are SECOND, MINUTE, HOUR, DAY, WEEK and MILLISECOND".to_string());
-            refusal
-        })
-    };
-    let (from, to) = (unit(from)?, unit(to)?);
-    let milliseconds = match UNITS.get(from..=to) {
-        Some(units) => milliseconds(value, units),
-        None => None,
-    };
-    milliseconds.ok_or_else(|| refuse(format!("'{written}' is no interval in milliseconds")))
-}
-
-/// Reads a value such as `1 10:30:00.5`, which has a number for each unit, the last one perhaps
-/// with a fraction.
-fn milliseconds(value: &str, units: &[(&str, i64)]) -> Option<i64> {
-    let (negative, value) = match value.trim().strip_prefix('-') {
-        Some(value) => (true, value),
-        None => (false, value.trim()),
-    };
-    let mut numbers = value.split([' ', ':']);
-    let mut total: i64 = 0;
-    for (at, (_, unit)) in units.iter().enumerate() {
-        let number = numbers.next()?;
-        let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-        let digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
-        let has_fraction = !fraction.is_empty();
-        if whole.is_empty() || !digits(whole) || !digits(fraction) || fraction.len() > 9 {
-            return None;
-        }
-        total = total.checked_add(whole.parse::<i64>().ok()?.checked_mul(*unit)?)?;
-        if has_fraction {
-            let scale = 10_i64.pow(fraction.len() as u32);
-            let parts = fraction.parse::<i64>().ok()?.checked_mul(*unit)?;
-            if at + 1 < units.len() || parts % scale != 0 {
-                return None;
-            }
-            total = total.checked_add(parts / scale)?;
-        }
+    if let Some(unit) = [from, to]
+        .into_iter()
+        .find(|unit| !has_fixed_length(unit.text()))
+    {
+        let name = singular(unit.text());
+        let refusal = unit.refuse(format!("intervals in {name} are not supported"));
+        return Err(refusal.suggest("known are SECOND, MINUTE, HOUR, DAY, WEEK and MILLISECOND"));
     }
-    if numbers.next().is_some() {
-        return None;
-    }
-    Some(if negative { -total } else { total })
+    milliseconds(value, from.text(), to.text())
+        .ok_or_else(|| refuse(format!("'{written}' is no interval in milliseconds")))
 }
 
 #[cfg(test)]

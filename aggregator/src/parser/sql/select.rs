@@ -137,7 +137,9 @@ fn is_bare_alias(terms: &[Term], alias: &Term) -> bool {
     };
     let ends_value = match &before.token {
         Token::Word(_) => !before.is_any(&OPERATORS),
-        Token::Number(..) | Token::SingleQuotedString(_) => true,
+        // A unit follows the value of an interval.
+        Token::SingleQuotedString(_) => !matches!(terms, [.., word, _] if word.is("INTERVAL")),
+        Token::Number(..) => true,
         _ => before.closes(),
     };
     ends_value && alias.name().is_some() && !alias.is_any(&ENDS) && !alias.is_any(&OPERATORS)

@@ -314,7 +314,7 @@ impl Node {
             | Node::Like { text: inner, .. }
             | Node::Negate(inner)
             | Node::Cast(inner, ..) => visit(inner),
-            Node::And(parts) | Node::Or(parts) | Node::Concat(parts) | Node::Call(_, parts) => {
+            Node::And(parts) | Node::Or(parts) | Node::Concat(parts) => {
                 parts.iter().for_each(visit)
             }
             Node::Compare(_, left, right) | Node::Arithmetic(_, left, right) => {
@@ -335,7 +335,7 @@ impl Node {
                     .chain([&**otherwise])
                     .for_each(visit);
             }
-            Node::Prepared(call) => [&call.1, &call.2].into_iter().for_each(visit),
+            Node::Call(call) => call.arguments.iter().for_each(visit),
         }
     }
 }

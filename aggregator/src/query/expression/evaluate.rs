@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 
 use super::compute::{arithmetic, cast};
-use super::function::{Function, append_text};
+use super::function::{ARGUMENTS_MAX, Arguments, Body, Call, append_text};
 use super::{Arithmetic, Comparison, EvaluationError, Expression, LikePattern, LikeStep, Node};
 use crate::formats::decode::{Field, Row, text_or_bytes};
 use crate::types::bounds::ROW_BYTES_MAX;
@@ -71,13 +71,16 @@ fn evaluate<'r>(node: &'r Node, row: &'r Row<'_>) -> Result<Value<'r>, Evaluatio
     let mut value = try_evaluate(node, row);
     // The operands are dropped. The caller holds the value while it evaluates its other operands.
     row.held_bytes.set(held);
-    if let Ok(
-        Value::String(Cow::Owned(text))
-        | Value::List(Cow::Owned(text))
-        | Value::Object(Cow::Owned(text)),
-    ) = &value
-        && let Err(error) = hold(text.len(), row)
-    {
+    let computed_bytes = match &value {
+        Ok(
+            Value::String(Cow::Owned(text))
+            | Value::List(Cow::Owned(text))
+            | Value::Object(Cow::Owned(text)),
+        ) => Some(text.len()),
+        Ok(Value::Bytes(Cow::Owned(bytes))) => Some(bytes.len()),
+        _ => None,
+    };
+    if let Some(Err(error)) = computed_bytes.map(|bytes| hold(bytes, row)) {
         value = Err(error);
     }
     or_null(value, Value::Null, row)
@@ -203,30 +206,47 @@ fn try_evaluate<'r>(node: &'r Node, row: &'r Row<'_>) -> Result<Value<'r>, Evalu
             Err(_) if *lenient => Value::Null,
             result => result?,
         },
-        Node::Call(Function::Coalesce, arguments) => {
-            for argument in arguments {
-                let value = evaluate(argument, row)?;
-                if !value.is_null() {
-                    return Ok(value);
-                }
-            }
-            Value::Null
-        }
-        Node::Prepared(call) => {
-            let (function, first, second) = &**call;
-            function.apply(&*operand(first, row)?, &*operand(second, row)?)?
-        }
-        Node::Call(function, arguments) => {
-            let arguments = arguments.iter().map(|argument| evaluate(argument, row));
-            let held = row.held_bytes.get();
-            let arguments: Vec<_> = arguments.collect::<Result<_, _>>()?;
-            row.held_bytes.set(held);
-            match function {
-                Function::Concat => concat(arguments.into_iter().map(Ok), row)?,
-                _ => function.apply(arguments)?,
-            }
-        }
+        Node::Call(call) => match call.function.body {
+            Body::FirstNotNull => first_not_null(&call.arguments, row)?,
+            _ if call.arguments.len() <= 3 => apply::<3>(call, row)?,
+            _ if call.arguments.len() <= 8 => apply::<8>(call, row)?,
+            _ => apply::<ARGUMENTS_MAX>(call, row)?,
+        },
     })
+}
+
+fn first_not_null<'r>(nodes: &'r [Node], row: &'r Row<'_>) -> Result<Value<'r>, EvaluationError> {
+    for node in nodes {
+        let value = evaluate(node, row)?;
+        if !value.is_null() {
+            return Ok(value);
+        }
+    }
+    Ok(Value::Null)
+}
+
+/// Evaluates up to `N` arguments onto the stack, and applies the function to them. Inlined, the
+/// largest array would be part of every frame of the recursion.
+#[inline(never)]
+fn apply<'r, const N: usize>(
+    call: &'r Call,
+    row: &'r Row<'_>,
+) -> Result<Value<'r>, EvaluationError> {
+    let held = row.held_bytes.get();
+    let mut values = [const { Value::Null }; N];
+    for (value, argument) in values.iter_mut().zip(&call.arguments) {
+        *value = evaluate(argument, row)?;
+    }
+    row.held_bytes.set(held);
+    let values = values.get(..call.arguments.len()).unwrap_or_default();
+    let mut strict = values.iter().take(call.function.strict_arguments);
+    match call.function.body {
+        Body::Concat => concat(values.iter().map(|value| Ok(value.reborrow())), row),
+        Body::Values(compute) if !strict.any(Value::is_null) => {
+            compute(&Arguments { call, values })
+        }
+        _ => Ok(Value::Null),
+    }
 }
 
 fn field_of<'r>(node: &Node, row: &'r Row<'_>) -> Option<&'r Field<'r>> {

@@ -33,13 +33,15 @@ pub use compile::{
     compile, compile_aggregate, compile_over_columns, compile_over_results, is_aggregate,
     is_aggregate_call, result_type,
 };
-pub(crate) use compile::{is_bare_name, parse, returning};
+pub(crate) use compile::{is_bare_name, needs_level_31, parse};
 
 use crate::formats::decode::naming::TimeField;
 use crate::types::value::Value;
-use function::Prepared;
-pub(crate) use function::{Function, SharedRegexBudget};
-pub use function::{Signature, scalar_functions};
+use function::Call;
+pub(crate) use function::{
+    CONCAT, Flink, GREATEST, Invocation, LEAST, MOD, Parameter, Returns, SharedRegexBudget,
+};
+pub use function::{FunctionReference, Signature, scalar_function_reference, scalar_functions};
 
 /// The longest text of an expression, in bytes.
 pub const EXPRESSION_BYTES_MAX: usize = 4096;
@@ -289,11 +291,18 @@ pub(crate) enum Node {
         otherwise: Box<Node>,
     },
     Cast(Box<Node>, CastTarget, bool),
-    Call(Function, Vec<Node>),
-    Prepared(Box<(Prepared, Node, Node)>),
+    Call(Box<Call>),
 }
 
 impl Node {
+    /// The kind of the result, if the node is a call.
+    fn returns(&self) -> Option<Returns> {
+        match self {
+            Node::Call(call) => Some(call.function.returns),
+            _ => None,
+        }
+    }
+
     /// See [`Expression::compared`].
     fn compared(&self, is_wanted: &dyn Fn(&Node) -> bool) -> Option<&Node> {
         let found: &Node = match self {

@@ -110,6 +110,16 @@ fn what_older_brokers_refuse_needs_level_31() {
         ("a > 1e308", true),
         ("trim(a) > 1", true),
         ("trim(a) * 2", true),
+        ("floor(a) + length(substring(trim(b) FROM 2))", false),
+        (
+            "date_format(a, 'yyyy') || timestampdiff(SECOND, a, b)",
+            false,
+        ),
+        ("date_format(a, 'MMM')", true),
+        ("timestampdiff(MILLISECOND, a, b)", true),
+        ("TRIM(BOTH FROM a)", true),
+        ("TRIM(BOTH a)", true),
+        ("CAST(a AS TIMESTAMP(0))", true),
     ] {
         let mut projection = Projection::default();
         let expression = compile(text, &mut projection).unwrap();

@@ -8,11 +8,12 @@ use sqlparser::ast::{
     FunctionArguments, UnaryOperator,
 };
 
-use super::{ExportOptions, literal, quoted, regex};
+use super::call::are_computed_times;
+use super::{ExportOptions, literal, quoted};
 use crate::formats::decode::PathStep;
 use crate::formats::decode::naming::{FlowColumn, Metadata, Naming, Origin};
 use crate::query::declaration::{Declaration, Text};
-use crate::query::expression::{is_aggregate, parse, returning, time_literal};
+use crate::query::expression::{CONCAT, Invocation, MOD, is_aggregate, parse, time_literal};
 use crate::types::timestamp::timestamp_text;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,7 +23,9 @@ pub(super) enum Type {
     Ordered,
     Boolean,
     Text,
+    Bytes,
     List,
+    Map,
     Whole,
     Decimal,
     Double,
@@ -76,12 +79,12 @@ impl Translator<'_> {
         format!("`${}`", self.viewed.insert_full(sql).0)
     }
 
-    fn sql(&mut self, expr: &Expr, wanted: Type) -> Result<String, String> {
+    pub fn sql(&mut self, expr: &Expr, wanted: Type) -> Result<String, String> {
         Ok(self.typed(expr, wanted)?.0)
     }
 
     /// Translates expressions that have the same type.
-    fn alike(&mut self, all: &[&Expr], wanted: Type) -> Result<(Vec<String>, Type), String> {
+    pub fn alike(&mut self, all: &[&Expr], wanted: Type) -> Result<(Vec<String>, Type), String> {
         let (translated, common) = self.with_common_type(all, wanted)?;
         Ok((translated.into_iter().map(|(sql, _)| sql).collect(), common))
     }
@@ -111,6 +114,9 @@ impl Translator<'_> {
     /// Translates the operands of a comparison. Flink compares times as texts here, so each time
     /// literal gets the spelling of event times and window bounds.
     fn compared(&mut self, all: &[&Expr], wanted: Type) -> Result<Vec<String>, String> {
+        if are_computed_times(all) {
+            return all.iter().map(|expr| self.timestamp(expr)).collect();
+        }
         let (translated, common) = self.with_common_type(all, wanted)?;
         let translated = translated.into_iter().map(|one| converted(one, common).0);
         let mut translated: Vec<String> = translated.collect();
@@ -128,11 +134,19 @@ impl Translator<'_> {
         Ok(translated)
     }
 
-    fn typed(&mut self, expr: &Expr, wanted: Type) -> Result<Typed, String> {
+    pub fn typed(&mut self, expr: &Expr, wanted: Type) -> Result<Typed, String> {
         Ok(converted(self.as_written(expr, wanted)?, wanted))
     }
 
     fn as_written(&mut self, expr: &Expr, wanted: Type) -> Result<Typed, String> {
+        if let Expr::Function(call) = expr
+            && let Some(translated) = self.other_call(call, wanted)?
+        {
+            return Ok(translated);
+        }
+        if let Some(call) = Invocation::of(expr).map_err(|error| error.reason)? {
+            return self.scalar(&call, wanted);
+        }
         let condition = |sql: String| (format!("({sql})"), Type::Boolean);
         let not = |negated: &bool| if *negated { "NOT " } else { "" };
         Ok(match expr {
@@ -278,27 +292,6 @@ impl Translator<'_> {
                     target,
                 )
             }
-            Expr::Ceil { expr, .. } => self.scalar("CEIL", &[expr], wanted)?,
-            Expr::Floor { expr, .. } => self.scalar("FLOOR", &[expr], wanted)?,
-            Expr::Trim { expr, .. } => self.scalar("TRIM", &[expr], wanted)?,
-            Expr::Substring {
-                expr,
-                substring_from,
-                substring_for,
-                ..
-            } => {
-                let all = [
-                    Some(&**expr),
-                    substring_from.as_deref(),
-                    substring_for.as_deref(),
-                ];
-                self.scalar(
-                    "SUBSTRING",
-                    &Vec::from_iter(all.into_iter().flatten()),
-                    wanted,
-                )?
-            }
-            Expr::Function(call) => self.call(call, wanted)?,
             _ => return Err(format!("'{expr}' is not exported")),
         })
     }
@@ -310,9 +303,10 @@ impl Translator<'_> {
         right: &Expr,
     ) -> Result<Typed, String> {
         use BinaryOperator::*;
+        let call = |function| Invocation::new(function, vec![left.clone(), right.clone()]);
         let wanted = match operator {
-            StringConcat => return self.scalar("CONCAT", &[left, right], Type::Text),
-            Modulo => return self.scalar("MOD", &[left, right], Type::Decimal),
+            StringConcat => return self.scalar(&call(&CONCAT), Type::Text),
+            Modulo => return self.scalar(&call(&MOD), Type::Decimal),
             And | Or => Type::Boolean,
             Eq | NotEq => Type::Unknown,
             Plus | Minus | Multiply | Divide => Type::Decimal,
@@ -340,9 +334,13 @@ impl Translator<'_> {
         })
     }
 
-    fn call(&mut self, call: &ast::Function, wanted: Type) -> Result<Typed, String> {
+    /// Translates what looks like a call and is no scalar function: a name such as USER, an
+    /// aggregate, or FIRST or LAST in a pattern.
+    fn other_call(&mut self, call: &ast::Function, wanted: Type) -> Result<Option<Typed>, String> {
         let FunctionArguments::List(list) = &call.args else {
-            return self.name(&[ast::Ident::new(call.name.to_string())], wanted);
+            return self
+                .name(&[ast::Ident::new(call.name.to_string())], wanted)
+                .map(Some);
         };
         let arguments = list.args.iter().filter_map(|argument| match argument {
             FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Some(expr),
@@ -351,70 +349,33 @@ impl Translator<'_> {
         let arguments: Vec<&Expr> = arguments.collect();
         let name = call.name.to_string().to_uppercase();
         match (&*name, &arguments[..]) {
-            ("IF", [condition, then, otherwise]) => {
-                let condition = self.sql(condition, Type::Boolean)?;
-                let (results, common) = self.alike(&[then, otherwise], wanted)?;
-                let results = results.join(" ELSE ");
-                return Ok((format!("CASE WHEN {condition} THEN {results} END"), common));
+            ("FIRST" | "LAST", [value, offset @ ..]) => {
+                let (value, found) = self.in_scope(value, Scope::Match(None), wanted)?;
+                let offset = String::from_iter(offset.iter().map(|offset| format!(", {offset}")));
+                return Ok(Some((format!("{name}({value}{offset})"), found)));
             }
-            ("JSON_VALUE" | "JSON_QUERY", [document, path]) => {
-                return self.json(&name, document, path, returning(call));
+            ("PREV" | "NEXT" | "MATCH_ROWTIME", _) => {
+                return Err(format!(
+                    "the function {} is not exported",
+                    name.to_lowercase()
+                ));
             }
-            ("CARDINALITY", [list]) => return self.cardinality(list),
-            _ if !is_aggregate(&name) => return self.scalar(&name, &arguments, wanted),
+            _ if !is_aggregate(&name) => return Ok(None),
             _ => {}
         }
         let mut steps = self.naming.steps.iter();
         if let Some(step) =
             steps.find(|step| name == "COUNT" && list.to_string().trim_end_matches(".*") == *step)
         {
-            return Ok((format!("COUNT({}.`$time`)", quoted(step)), Type::Whole));
+            return Ok(Some((
+                format!("COUNT({}.`$time`)", quoted(step)),
+                Type::Whole,
+            )));
         }
         let is_distinct = list.duplicate_treatment == Some(ast::DuplicateTreatment::Distinct);
-        self.aggregate(
-            &name,
-            is_distinct,
-            &arguments,
-            call.filter.as_deref(),
-            wanted,
-        )
-    }
-
-    /// Flink's JSON format reads an object or an array into a STRING column as its JSON text.
-    fn json(
-        &mut self,
-        name: &str,
-        document: &Expr,
-        path: &Expr,
-        returning: Option<&DataType>,
-    ) -> Result<Typed, String> {
-        let (document, found) = self.typed(document, Type::Text)?;
-        if found == Type::List {
-            return Err(format!(
-                "Flink SQL cannot apply both cardinality and {} to one field",
-                name.to_lowercase()
-            ));
-        }
-        let path = literal(text_of(path)?);
-        Ok(match returning.map(cast_target) {
-            None | Some((_, Type::Text)) => (format!("{name}({document}, {path})"), Type::Text),
-            Some((list, Type::List)) => (
-                format!("{name}({document}, {path} RETURNING {list})"),
-                Type::List,
-            ),
-            Some((target, found)) => (
-                format!("CAST({name}({document}, {path}) AS {target})"),
-                found,
-            ),
-        })
-    }
-
-    fn cardinality(&mut self, list: &Expr) -> Result<Typed, String> {
-        let list = match self.typed(list, Type::List)? {
-            (list, Type::List) => list,
-            (text, _) => format!("JSON_QUERY({text}, '$' RETURNING ARRAY<STRING>)"),
-        };
-        Ok((format!("CAST(CARDINALITY({list}) AS BIGINT)"), Type::Whole))
+        let filter = call.filter.as_deref();
+        self.aggregate(&name, is_distinct, &arguments, filter, wanted)
+            .map(Some)
     }
 
     fn aggregate(
@@ -476,66 +437,6 @@ impl Translator<'_> {
         })
     }
 
-    fn scalar(&mut self, name: &str, arguments: &[&Expr], wanted: Type) -> Result<Typed, String> {
-        // The type of the leading arguments, their number, and the type of the result if it
-        // differs.
-        let (wanted, leading, result) = match name {
-            "COALESCE" | "NULLIF" => (wanted, usize::MAX, None),
-            "GREATEST" | "LEAST" => (wanted.max(Type::Ordered), usize::MAX, None),
-            "FIRST" | "LAST" => (wanted, 1, None),
-            "LOWER" | "UPPER" | "TRIM" | "SUBSTRING" | "SUBSTR" => (Type::Text, 1, None),
-            "HASH" | "SHA256" => (Type::Text, 1, Some(Type::Text)),
-            "REPLACE" => (Type::Text, 3, None),
-            "SPLIT_INDEX" | "REGEXP_EXTRACT" => (Type::Text, 2, None),
-            "REGEXP_LIKE" => (Type::Text, 2, Some(Type::Boolean)),
-            "CONCAT" => (Type::Unknown, 0, Some(Type::Text)),
-            "LENGTH" | "CHAR_LENGTH" | "CHARACTER_LENGTH" => (Type::Text, 1, Some(Type::Whole)),
-            "ABS" | "ROUND" | "TRUNCATE" | "FLOOR" | "CEIL" | "CEILING" => (Type::Decimal, 1, None),
-            "MOD" => (Type::Decimal, 2, None),
-            "SQRT" | "POWER" | "EXP" | "LN" | "SIN" | "COS" | "ASIN" | "ACOS" | "ATAN2"
-            | "RADIANS" => (Type::Decimal, 2, Some(Type::Double)),
-            _ => {
-                return Err(format!(
-                    "the function {} is not exported",
-                    name.to_lowercase()
-                ));
-            }
-        };
-        let (leading, rest) = arguments.split_at(leading.min(arguments.len()));
-        let outer = self.scope;
-        if matches!(name, "FIRST" | "LAST") {
-            self.scope = Scope::Match(None);
-        }
-        let (mut all, common) = self.alike(leading, wanted)?;
-        self.scope = outer;
-        match (name, &mut all[..], leading) {
-            ("HASH" | "SHA256", [value], _) if common != Type::Text => {
-                *value = format!("CAST({value} AS STRING)");
-            }
-            ("REGEXP_EXTRACT" | "REGEXP_LIKE", [_, sql], [_, pattern]) => {
-                *sql = literal(&regex::for_java(text_of(pattern)?)?);
-            }
-            _ => {}
-        }
-        for argument in rest {
-            all.push(match (name, argument) {
-                ("CONCAT", _) => format!("CAST({} AS STRING)", self.sql(argument, Type::Unknown)?),
-                (_, Expr::Value(value)) if text_of(argument).is_err() => value.to_string(),
-                _ => format!("CAST({} AS INT)", self.sql(argument, Type::Decimal)?),
-            });
-        }
-        let name = match name {
-            "HASH" => "SHA256",
-            "LENGTH" => "CHAR_LENGTH",
-            "REGEXP_LIKE" => "REGEXP",
-            same => same,
-        };
-        Ok((
-            format!("{name}({})", all.join(", ")),
-            result.unwrap_or(common),
-        ))
-    }
-
     fn name(&mut self, names: &[ast::Ident], wanted: Type) -> Result<Typed, String> {
         let written: Vec<&str> = names.iter().map(|name| &*name.value).collect();
         match (self.scope, &written[..]) {
@@ -592,7 +493,7 @@ impl Translator<'_> {
 }
 
 /// The text of a string literal. Never print one with sqlparser: it leaves some quotes single.
-fn text_of(expr: &Expr) -> Result<&str, String> {
+pub(super) fn text_of(expr: &Expr) -> Result<&str, String> {
     match expr {
         Expr::Nested(inner) => text_of(inner),
         Expr::Value(ast::ValueWithSpan {
@@ -626,7 +527,7 @@ fn converted((sql, found): Typed, wanted: Type) -> Typed {
     )
 }
 
-fn cast_target(data_type: &DataType) -> (String, Type) {
+pub(super) fn cast_target(data_type: &DataType) -> (String, Type) {
     let target = match data_type {
         DataType::Decimal(info) | DataType::Numeric(info) | DataType::Dec(info) => match info {
             ExactNumberInfo::None => Type::Decimal,

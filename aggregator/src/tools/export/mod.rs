@@ -3,6 +3,7 @@
 //! Flink needs a type for each field, which a declaration does not have. So the statement is
 //! written several times, and each time learns types from how the fields are used.
 
+mod call;
 mod expression;
 mod query;
 mod regex;

@@ -22,6 +22,8 @@ impl Type {
         let has = |parts: &[&str]| parts.iter().any(|part| name.contains(part));
         match () {
             () if has(&["ARRAY"]) => Type::List,
+            () if has(&["MAP"]) => Type::Map,
+            () if has(&["BYTES", "BINARY"]) => Type::Bytes,
             () if has(&["INT"]) => Type::Whole,
             () if has(&["DEC", "NUMERIC"]) => Type::Decimal,
             () if has(&["DOUBLE", "FLOAT"]) => Type::Double,
@@ -34,7 +36,9 @@ impl Type {
         match self {
             Type::Unknown | Type::Ordered | Type::Text => "STRING",
             Type::Boolean => "BOOLEAN",
+            Type::Bytes => "BYTES",
             Type::List => "ARRAY<STRING>",
+            Type::Map => "MAP<STRING, STRING>",
             Type::Whole => "BIGINT",
             Type::Decimal => "DECIMAL(38, 12)",
             Type::Double => "DOUBLE",
@@ -102,6 +106,17 @@ impl<'d> Translator<'d> {
         (sql, *known)
     }
 
+    /// The time attribute of an input, if `sql` is what [`Translator::field`] gives for its time
+    /// field.
+    pub fn event_time_of(&mut self, sql: &str) -> Option<String> {
+        (0..=self.job.join.len()).find_map(|input| {
+            let (path, _) = self.time_field(input).ok()??;
+            let path: Vec<&str> = path.iter().map(String::as_str).collect();
+            let is_time_field = self.field(input, &path, Type::Unknown).0 == sql;
+            is_time_field.then(|| format!("{}.`$time`", self.alias(input)))
+        })
+    }
+
     /// Gives a type to the fields that have none: first to those that are probably numbers. Returns
     /// false if there were none.
     pub fn guess_types(&mut self) -> bool {
@@ -132,6 +147,13 @@ impl<'d> Translator<'d> {
             (!assumed.is_empty())
                 .then(|| format!("Assumed types: {assumed}. To change one: --type FIELD=TYPE.")),
         );
+        if self
+            .fields
+            .values()
+            .any(|known| matches!(known, Type::List | Type::Map))
+        {
+            notes.push("Flink reads the elements of arrays and maps as strings.".to_owned());
+        }
         if (0..=self.job.join.len())
             .any(|input| matches!(self.time_field(input), Ok(Some((_, None)))))
         {

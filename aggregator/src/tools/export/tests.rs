@@ -61,6 +61,74 @@ fn export_where(condition: &str) -> Result<String, String> {
 }
 
 #[test]
+fn every_example_is_exported_or_refused_by_name() {
+    for function in crate::query::expression::scalar_function_reference() {
+        let exported = export(&format!("select:\n  - x: |\n      {}", function.example));
+        match (exported, function.is_exported) {
+            (Ok(_), true) => {}
+            (Err(reason), false) if reason.ends_with("is not exported") => {}
+            (other, _) => panic!("{}: {other:?}", function.example),
+        }
+    }
+}
+
+#[test]
+fn calls_are_spelled_as_their_entries_say() {
+    for (condition, part) in [
+        ("position('{1}' IN m) = 1", "POSITION('{1}' IN `s`.`m`)"),
+        ("TRIM(LEADING FROM m) = 'a'", "LTRIM(`s`.`m`, ' ')"),
+        ("m SIMILAR TO 'a.%'", r"REGEXP(`s`.`m`, '\A(?s:a\..*)\z')"),
+        ("left(m, id) = 'a'", "LEFT(`s`.`m`, CAST(`s`.`id` AS INT))"),
+        (
+            "array_contains(map_keys(m), 'a')",
+            "`m` MAP<STRING, STRING>",
+        ),
+        (
+            "json_object('a' VALUE id, 'b' VALUE m ABSENT ON NULL) = ''",
+            "JSON_OBJECT('a' VALUE `s`.`id`, 'b' VALUE `s`.`m` ABSENT ON NULL)",
+        ),
+        (
+            "id - INTERVAL '120' MINUTE > '2026-03-02'",
+            "(TIMESTAMPADD(HOUR, -2, CAST(TO_TIMESTAMP_LTZ(CAST(`s`.`id` AS BIGINT), 3) AS \
+             TIMESTAMP(3))) > TIMESTAMP '2026-03-02 00:00:00.000')",
+        ),
+    ] {
+        let sql = export_where(condition).unwrap();
+        assert!(sql.contains(part), "{part} in {sql}");
+    }
+}
+
+#[test]
+fn times_that_flink_would_read_otherwise_are_refused() {
+    let export = |fields: &str| {
+        let text =
+            format!("topic: t\nfrom: {{ topic: s }}\ntime: {{ field: t, unit: s }}\n{fields}");
+        let job = Declaration::parse_all(&text, "f").unwrap().remove(0);
+        to_flink(&job, &ExportOptions::default()).map(|export| export.to_string())
+    };
+    let sql = export("select: [h: hour(t)]").unwrap();
+    assert!(
+        sql.contains("HOUR(CAST(`s`.`$time` AS TIMESTAMP(3)))"),
+        "{sql}"
+    );
+    for (fields, part) in [
+        ("select: [d: 'timestampdiff(DAY, t, u)']", "time.unit ms"),
+        (
+            "select: [d: 'timestampdiff(millisecond, t, t)']",
+            "MILLISECOND",
+        ),
+        (r#"select: [d: "to_date(u, 'yyyy-MM-dd Z')"]"#, "a zone"),
+        (
+            "aggregate: { h: max(hour(t)) }\nwindow: { tumbling: 1d, time_zone: Asia/Tokyo }",
+            "window.time_zone",
+        ),
+    ] {
+        let reason = export(fields).unwrap_err();
+        assert!(reason.contains(part), "{reason}");
+    }
+}
+
+#[test]
 fn texts_stay_texts() {
     for (condition, part) in [
         ("m LIKE 'it''''s'", "LIKE 'it''''s')"),

@@ -55,6 +55,10 @@ impl TimePattern {
         Ok(TimePattern(pieces))
     }
 
+    pub fn has_year(&self) -> bool {
+        self.0.contains(&Piece::Year) || self.0.contains(&Piece::ShortYear)
+    }
+
     /// `None` unless the whole text has this pattern.
     pub fn read<'t>(&self, text: &'t str) -> Option<Parts<'t>> {
         let (mut text, mut parts) = (Scanner(text.trim()), Parts::default());

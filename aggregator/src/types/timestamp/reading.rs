@@ -76,12 +76,28 @@ impl TimeReading {
         }
     }
 
+    /// True if the format leaves the year to the record's timestamp.
+    pub(crate) fn lacks_year(&self) -> bool {
+        let format = self.format.as_ref();
+        format.is_some_and(|(_, pattern)| !pattern.has_year())
+    }
+
+    /// Reads a text that belongs to no record. `zone` applies if the text names none.
+    pub(crate) fn read_text_in(&self, text: &str, zone: Option<&TimeZone>) -> Option<i64> {
+        let sent_ms = None;
+        self.read_in_context(text, Context { zone, sent_ms }).ok()
+    }
+
     #[inline(never)]
     fn read_text(&self, text: &str, sent_ms: i64) -> Result<i64, &'static str> {
         let context = Context {
             zone: self.zone.as_ref(),
             sent_ms: (sent_ms >= 0).then_some(sent_ms),
         };
+        self.read_in_context(text, context)
+    }
+
+    fn read_in_context(&self, text: &str, context: Context<'_>) -> Result<i64, &'static str> {
         let instant = match &self.format {
             None => read_in(text, context),
             // A text with its own offset needs no pattern. Binary timestamps arrive in that form.

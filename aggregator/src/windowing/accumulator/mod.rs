@@ -24,7 +24,7 @@ pub mod sum;
 pub mod summary;
 pub mod tally;
 
-pub use function::{AggregateFunction, LIST_MAX, Share, TOP_MAX};
+pub use function::{AggregateFunction, LIST_BYTES_MAX, LIST_MAX, Share, TOP_MAX};
 pub use position::Position;
 
 use crate::types::codec::{CodecError, Reader};

@@ -4,6 +4,7 @@ use std::ops::RangeInclusive;
 
 use sqlparser::ast::{self, Expr, FunctionArgExpr, FunctionArguments};
 
+use super::call::plain_arguments;
 use super::names::bare_name;
 use super::{CompileError, Compiler, Scope, parse, refuse, want};
 use crate::formats::decode::Projection;
@@ -160,7 +161,7 @@ pub fn is_aggregate_call(text: &str) -> Result<bool, CompileError> {
     Ok(match parse(text)? {
         Expr::Function(call) if bare_name(&call).is_none() => {
             let name = call.name.to_string();
-            Function::find(&name).is_none() && !name.eq_ignore_ascii_case("header")
+            Function::named(&name).next().is_none()
         }
         _ => false,
     })
@@ -197,7 +198,7 @@ pub(super) fn compile_call(
         return Err(error);
     };
     let mut compiler = Compiler::new(Scope::Record(projection));
-    let arguments = compiler.arguments(call, parsed)?;
+    let arguments = plain_arguments(call, parsed)?;
     let mut counted = None;
     let (function, argument, by) = match (signature, arguments.as_slice()) {
         (Arguments::Condition, [FunctionArgExpr::Expr(condition)]) => {

@@ -6,6 +6,7 @@
 use sqlparser::ast::{self, Expr, FunctionArgExpr};
 
 use super::aggregate::{compile_call, is_aggregate, result_type};
+use super::call::plain_arguments;
 use super::names::bare_name;
 use super::{CompileError, Compiler, Scope, Typed, parse, refuse};
 use crate::formats::decode::Projection;
@@ -196,7 +197,7 @@ impl MatchScope<'_> {
         call: &ast::Function,
         kind: fn(usize) -> RegisterKind,
     ) -> Result<(Register, Option<StaticType>), CompileError> {
-        let arguments = self.over_event().arguments(call, expr)?;
+        let arguments = plain_arguments(call, expr)?;
         let read = match arguments.as_slice() {
             [FunctionArgExpr::Expr(value)] => Some((value, 0)),
             [FunctionArgExpr::Expr(value), offset] => offset

@@ -2,23 +2,24 @@
 //! work is refused, with the position of the mistake.
 
 mod aggregate;
+mod call;
 pub(super) mod conjuncts;
 pub(super) mod matches;
 mod names;
 pub(super) mod operands;
+mod respell;
 
 use std::collections::BTreeSet;
 
 use sqlparser::ast::{
-    self, BinaryOperator, CastKind, CeilFloorKind, DataType, ExactNumberInfo, Expr, Spanned,
-    UnaryOperator,
+    self, BinaryOperator, CastKind, DataType, ExactNumberInfo, Expr, Spanned, UnaryOperator,
 };
 use sqlparser::dialect::GenericDialect;
 use sqlparser::parser::Parser;
 use sqlparser::tokenizer::{Token, Tokenizer};
 
 use super::evaluate::lower;
-use super::function::Function;
+use super::function::Invocation;
 use super::{
     Arithmetic, CastTarget, Comparison, EXPRESSION_BYTES_MAX, EXPRESSION_DEPTH_MAX,
     EXPRESSION_TOKENS_MAX, Expression, LikePattern, LikeStep, Node, StaticType,
@@ -27,7 +28,8 @@ use crate::formats::decode::Projection;
 use crate::types::decimal::Decimal;
 use crate::types::value::{Value, nearest_double};
 
-pub(crate) use names::returning;
+pub(super) use call::check_clauses;
+pub(super) use names::bare_name;
 
 pub use aggregate::{
     AggregateCall, aggregate_functions, compile_aggregate, is_aggregate, is_aggregate_call,
@@ -138,6 +140,13 @@ pub fn check_condition(text: &str) -> Result<(), CompileError> {
     compiler.expression(&parsed)?.must_be_condition()
 }
 
+/// [`Expression::needs_level_31`] for an expression over results that are not known yet. False if
+/// it has mistakes.
+pub(crate) fn needs_level_31(text: &str) -> bool {
+    let compiled = parse(text).and_then(|it| Compiler::new(Scope::AnyResult).expression(&it));
+    compiled.is_ok_and(|expression| expression.needs_level_31)
+}
+
 /// True if the word is a name without quotes. Many of SQL's keywords are, such as `status`.
 pub(crate) fn is_bare_name(word: &str) -> bool {
     match parse(word) {
@@ -190,7 +199,7 @@ pub(crate) fn parse(text: &str) -> Result<Expr, CompileError> {
     }
     let mut parser = Parser::new(&GenericDialect {})
         .with_recursion_limit(EXPRESSION_DEPTH_MAX)
-        .with_tokens_with_locations(tokens);
+        .with_tokens_with_locations(respell::respelled(tokens));
     let parsed = parser.parse_expr().map_err(from_parser)?;
     let next = parser.peek_token();
     if next.token != Token::EOF {
@@ -204,7 +213,7 @@ pub(crate) fn parse(text: &str) -> Result<Expr, CompileError> {
     Ok(parsed)
 }
 
-fn refuse(at: &Expr, reason: impl Into<String>) -> CompileError {
+pub(super) fn refuse(at: &Expr, reason: impl Into<String>) -> CompileError {
     let start = at.span().start;
     CompileError {
         reason: reason.into(),
@@ -300,6 +309,9 @@ impl<'p, 'i> Compiler<'p, 'i> {
             return Ok(reference);
         }
         let depth = depth + 1;
+        if let Some(invocation) = Invocation::of(expr)? {
+            return self.call(expr, &invocation, depth);
+        }
         let boolean = |node| (node, StaticType::Boolean);
         Ok(match expr {
             Expr::Nested(inner) => self.node(inner, depth)?,
@@ -447,31 +459,11 @@ impl<'p, 'i> Compiler<'p, 'i> {
                     static_type,
                 )
             }
-            Expr::Ceil {
-                expr: inner,
-                field: CeilFloorKind::DateTimeField(ast::DateTimeField::NoDateTime),
-            } => self.call(expr, Function::Ceil, &[inner], depth)?,
-            Expr::Floor {
-                expr: inner,
-                field: CeilFloorKind::DateTimeField(ast::DateTimeField::NoDateTime),
-            } => self.call(expr, Function::Floor, &[inner], depth)?,
-            Expr::Substring {
-                expr: inner,
-                substring_from: Some(from),
-                substring_for,
-                ..
-            } => {
-                let mut arguments: Vec<&Expr> = vec![inner, from];
-                arguments.extend(substring_for.as_deref());
-                self.call(expr, Function::Substring, &arguments, depth)?
+            Expr::Function(call) => self.aggregate_or_name(expr, call)?,
+            Expr::Interval(_) => {
+                let reason = "an interval can only be added to a time, or subtracted from one";
+                return Err(refuse(expr, reason));
             }
-            Expr::Trim {
-                trim_where: None,
-                trim_what: None,
-                expr: inner,
-                trim_characters: None,
-            } => self.call(expr, Function::Trim, &[inner], depth)?,
-            Expr::Function(call) => self.function(expr, call, depth)?,
             other => {
                 return Err(refuse(
                     other,
@@ -656,7 +648,7 @@ fn literal(expr: &Expr, value: &ast::Value) -> Result<Typed, CompileError> {
     })
 }
 
-fn string_literal(expr: &Expr) -> Option<&str> {
+pub(super) fn string_literal(expr: &Expr) -> Option<&str> {
     match expr {
         Expr::Value(value) => match &value.value {
             ast::Value::SingleQuotedString(text) => Some(text),
@@ -666,6 +658,15 @@ fn string_literal(expr: &Expr) -> Option<&str> {
     }
 }
 
+/// The character after ESCAPE.
+pub(super) fn escape_letter(escape: Option<&Expr>) -> Result<Option<char>, CompileError> {
+    let escape = escape.map(|escape| {
+        let letter = string_literal(escape).and_then(|text| text.parse::<char>().ok());
+        letter.ok_or_else(|| refuse(escape, "ESCAPE needs one character"))
+    });
+    escape.transpose()
+}
+
 fn like_pattern(
     pattern: &Expr,
     escape: Option<&Expr>,
@@ -673,11 +674,7 @@ fn like_pattern(
 ) -> Result<LikePattern, CompileError> {
     let text = string_literal(pattern)
         .ok_or_else(|| refuse(pattern, "the LIKE pattern must be a string literal"))?;
-    let escape = escape.map(|escape| {
-        let letter = string_literal(escape).and_then(|text| text.parse::<char>().ok());
-        letter.ok_or_else(|| refuse(escape, "ESCAPE needs one character"))
-    });
-    let escape = escape.transpose()?;
+    let escape = escape_letter(escape)?;
     let exactly = |letter| match ignores_case {
         true => LikeStep::Caseless(lower(letter)),
         false => LikeStep::Char(letter),
@@ -730,7 +727,8 @@ fn cast_target(
             return Err(refuse(
                 expr,
                 format!(
-                    "cannot cast to {other}; known are BIGINT, DECIMAL(p, s), DOUBLE, VARCHAR and BOOLEAN"
+                    "cannot cast to {other}; known are BIGINT, DECIMAL(p, s), DOUBLE, VARCHAR, \
+                     BOOLEAN, TIMESTAMP and DATE"
                 ),
             ));
         }

@@ -7,8 +7,8 @@ use super::{CompileError, Compiler, Scope, Typed, refuse, string_literal, want};
 use crate::formats::decode::Projection;
 use crate::formats::decode::naming::TimeField;
 use crate::formats::decode::naming::{FlowColumn, Origin};
-use crate::query::expression::function::Function;
-use crate::query::expression::{Node, StaticType};
+use crate::query::expression::function::{HASH, Returns};
+use crate::query::expression::{CastTarget, Node, StaticType};
 use crate::types::timestamp::read_timestamp;
 use crate::types::value::{Value, read_instant, read_number};
 
@@ -22,8 +22,25 @@ impl Compiler<'_, '_> {
         depth: usize,
     ) -> Result<Node, CompileError> {
         let (node, found) = self.node(expr, depth)?;
+        self.checked(expr, node, found, wanted, user)
+    }
+
+    /// Like [`Compiler::check`]. A computed timestamp becomes text where text is wanted.
+    pub(super) fn checked(
+        &mut self,
+        expr: &Expr,
+        node: Node,
+        found: StaticType,
+        wanted: StaticType,
+        user: &str,
+    ) -> Result<Node, CompileError> {
         self.check(expr, &node, found, wanted, user)?;
-        Ok(node)
+        Ok(match (wanted, node.returns()) {
+            (StaticType::String, Some(Returns::Timestamp)) => {
+                Node::Cast(Box::new(node), CastTarget::String, false)
+            }
+            _ => node,
+        })
     }
 
     pub(super) fn check(
@@ -34,6 +51,16 @@ impl Compiler<'_, '_> {
         wanted: StaticType,
         user: &str,
     ) -> Result<(), CompileError> {
+        // `json_query` is exempt: declarations that misuse its array have always been accepted.
+        if let Node::Call(call) = node
+            && matches!(call.function.returns, Returns::Array | Returns::Map)
+            && call.function.name() != "json_query"
+            && wanted != StaticType::Unknown
+        {
+            let wanted = wanted.name();
+            let reason = format!("{user} needs {wanted}, but '{expr}' is not a single value");
+            return Err(refuse(expr, reason));
+        }
         if (found, wanted) != (StaticType::String, StaticType::Number) {
             return want(expr, found, wanted, user);
         }
@@ -71,7 +98,9 @@ impl Compiler<'_, '_> {
                 _ => return Err(mismatch()),
             };
             if let Some((expr, node)) = text {
-                if !may_spell_number(node) && !matches!(node, Node::Literal(Value::Timestamp(_))) {
+                let is_timestamp = matches!(node, Node::Literal(Value::Timestamp(_)))
+                    || node.returns() == Some(Returns::Timestamp);
+                if !may_spell_number(node) && !is_timestamp {
                     return Err(suggest_cast(mismatch(), expr, node));
                 }
                 self.require_level_31();
@@ -85,8 +114,8 @@ impl Compiler<'_, '_> {
         Ok((left, nodes))
     }
 
-    /// Where the job's time field is compared with nothing but times, reads it as the event time. A literal
-    /// without a zone is then in the field's zone.
+    /// Where the job's time field is compared with nothing but times, reads it as the event time. A
+    /// literal without a zone is then in the field's zone.
     fn compare_in_event_time(
         &mut self,
         operands: &[&Expr],
@@ -98,6 +127,7 @@ impl Compiler<'_, '_> {
             Node::Field { name, .. } => {
                 types[at] == StaticType::String && BOUNDS.contains(&&**name)
             }
+            Node::Call(call) => call.function.returns.is_time(),
             _ => time_literal(operands[at]).is_some(),
         };
         let others: Vec<usize> = (0..nodes.len()).filter(|at| !is_time(*at)).collect();
@@ -194,9 +224,8 @@ pub(crate) fn time_literal(expr: &Expr) -> Option<(&str, i64)> {
 fn may_spell_number(node: &Node) -> bool {
     match node {
         Node::Literal(Value::String(text)) => read_number(text).is_some(),
-        Node::Literal(_) | Node::Field { .. } | Node::Topic | Node::Call(Function::Hash, _) => {
-            false
-        }
+        Node::Literal(_) | Node::Field { .. } | Node::Topic => false,
+        Node::Call(call) => *call.function != HASH && !call.function.returns.is_time(),
         _ => true,
     }
 }

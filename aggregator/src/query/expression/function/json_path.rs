@@ -1,8 +1,8 @@
-//! Functions that look into JSON: a text that holds it, an object or a list.
+//! Paths into JSON: a text that holds it, an object or a list.
 
 use std::borrow::Cow;
 
-use crate::formats::decode::{Locator, PathStep, child_count, compact};
+use crate::formats::decode::{Locator, PathStep, compact};
 use crate::types::value::Value;
 
 /// A path in the syntax of SQL/JSON: `$.a.b[0]` or `$['a.b']`. Elements count from 0.
@@ -59,6 +59,11 @@ impl JsonPath {
         }
     }
 
+    /// True if the path leads to a value other than `null`.
+    pub(super) fn exists(&self, document: &Value<'_>) -> bool {
+        self.find(document).is_some_and(|json| json != "null")
+    }
+
     fn find(&self, document: &Value<'_>) -> Option<String> {
         let (Value::String(json) | Value::List(json) | Value::Object(json)) = document else {
             return None;
@@ -90,13 +95,4 @@ fn quoted(text: &str) -> Option<(PathStep, &str)> {
     let quote = text.chars().next().filter(|first| "'\"".contains(*first))?;
     let (name, rest) = text.strip_prefix(quote)?.split_once(quote)?;
     Some((PathStep::Field(name.to_owned()), rest))
-}
-
-/// The number of elements of a list, or of members of an object. A text may hold either.
-pub(super) fn cardinality(value: &Value<'_>) -> Option<usize> {
-    let (Value::String(json) | Value::List(json) | Value::Object(json)) = value else {
-        return None;
-    };
-    let is_nested = json.trim_start().starts_with(['[', '{']);
-    child_count(json).filter(|_| is_nested)
 }

@@ -1,0 +1,218 @@
+//! Compiles the calls of scalar functions by their entries in the table.
+
+use sqlparser::ast::{self, Expr, FunctionArg, FunctionArguments, JsonNullClause};
+
+use super::aggregate::is_aggregate;
+use super::{CompileError, Compiler, Scope, Typed, cast_target, refuse};
+use crate::query::expression::function::{
+    Body, Call, Constant, Function, Invocation, NULLIF, Parameter, Returns,
+};
+use crate::query::expression::{CastTarget, Node, StaticType};
+use crate::types::value::Value;
+
+impl Compiler<'_, '_> {
+    pub(super) fn call(
+        &mut self,
+        expr: &Expr,
+        invocation: &Invocation,
+        depth: usize,
+    ) -> Result<Typed, CompileError> {
+        let function = invocation.function;
+        if function.needs_level_31 {
+            self.require_level_31();
+        }
+        match (function.body, &invocation.arguments[..]) {
+            (Body::Case, [condition, then, otherwise]) => {
+                return self.case(None, &[(condition, then)], Some(otherwise), depth);
+            }
+            (Body::Header, [name]) => return self.header(expr, name),
+            _ => {}
+        }
+        let user = expr.to_string();
+        let (mut operands, mut constants) = (Vec::new(), Vec::new());
+        for (parameter, argument) in function.parameters().zip(&invocation.arguments) {
+            let constant = Constant::read(parameter, argument);
+            let at = if has_position(argument) {
+                argument
+            } else {
+                expr
+            };
+            match constant.map_err(|reason| refuse(at, reason))? {
+                Some(constant) => constants.push(constant),
+                None => {
+                    let node = self.operand(argument, parameter, &user, depth)?;
+                    // The older functions accept such a literal, and fail for each record.
+                    if function.needs_level_31 {
+                        check_literal(at, &node, parameter, &user)?;
+                    }
+                    operands.push((parameter, node));
+                }
+            }
+        }
+        if constants.iter().any(Constant::needs_level_31) {
+            self.require_level_31();
+        }
+        if let [Constant::PrintfFormat(format)] = &constants[..]
+            && format.conversions() != operands.len()
+        {
+            let (wanted, given) = (format.conversions(), operands.len());
+            return Err(refuse(
+                expr,
+                format!("the format takes {wanted} argument(s), got {given}"),
+            ));
+        }
+        let on_null = invocation.on_null.as_ref();
+        constants
+            .extend(on_null.map(|it| Constant::AbsentOnNull(*it == JsonNullClause::AbsentOnNull)));
+        let call = Node::Call(Box::new(Call {
+            function,
+            arguments: with_times_read_alike(operands),
+            constants,
+        }));
+        returned(expr, call, invocation)
+    }
+
+    fn operand(
+        &mut self,
+        argument: &Expr,
+        parameter: Parameter,
+        user: &str,
+        depth: usize,
+    ) -> Result<Node, CompileError> {
+        let (node, found) = self.node(argument, depth)?;
+        let needed = match (parameter, found, node.returns()) {
+            (Parameter::Array, StaticType::Boolean | StaticType::Number, _)
+            | (Parameter::Array, _, Some(Returns::Map)) => "an array",
+            (Parameter::Map, StaticType::Boolean | StaticType::Number, _)
+            | (Parameter::Map, _, Some(Returns::Array)) => "a map",
+            _ => "",
+        };
+        if !needed.is_empty() {
+            let reason = format!("{user} needs {needed}, but '{argument}' is none");
+            return Err(refuse(argument, reason));
+        }
+        let node = self.checked(argument, node, found, parameter.static_type(), user)?;
+        Ok(match (parameter, node) {
+            (Parameter::Divisor, node) => self.divisor(node),
+            (Parameter::Time, node) => self.as_time(node),
+            (Parameter::Serialized, Node::Cast(inner, CastTarget::String, _))
+                if inner.returns() == Some(Returns::Json) =>
+            {
+                *inner
+            }
+            (_, node) if parameter.may_be_nested() => self.as_nested(node),
+            (_, node) => node,
+        })
+    }
+
+    /// Over results, a divisor of zero becomes NULL, and so does the quotient.
+    pub(super) fn divisor(&self, node: Node) -> Node {
+        match self.scope {
+            Scope::Record(_) | Scope::Match(_) => node,
+            Scope::Result { .. } | Scope::AnyResult => Node::Call(Box::new(Call {
+                function: &NULLIF,
+                arguments: vec![node, Node::Literal(Value::Int(0))],
+                constants: Vec::new(),
+            })),
+        }
+    }
+}
+
+/// False for an argument that stands for a keyword or a default.
+fn has_position(argument: &Expr) -> bool {
+    ast::Spanned::span(argument).start.line > 0
+}
+
+fn check_literal(
+    at: &Expr,
+    node: &Node,
+    parameter: Parameter,
+    user: &str,
+) -> Result<(), CompileError> {
+    match (parameter, node) {
+        (Parameter::Integer, Node::Literal(Value::Decimal(number)))
+            if number.to_i64().is_none() =>
+        {
+            Err(refuse(
+                at,
+                format!("{user} needs a whole number, but got {at}"),
+            ))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// A sender writes all its times alike, so other fields are read like the job's time field.
+fn with_times_read_alike(operands: Vec<(Parameter, Node)>) -> Vec<Node> {
+    let of_time_field = operands.iter().find_map(|(_, node)| match node {
+        Node::EventTime(_, field) => Some(field.clone()),
+        _ => None,
+    });
+    let read_alike = |(parameter, node)| match (parameter, node, &of_time_field) {
+        (Parameter::Time, node @ Node::Field { .. }, Some(field)) => {
+            Node::EventTime(Box::new(node), field.clone())
+        }
+        (_, node, _) => node,
+    };
+    operands.into_iter().map(read_alike).collect()
+}
+
+/// Gives the result its type: that after RETURNING, or text for the functions that give JSON.
+fn returned(expr: &Expr, call: Node, invocation: &Invocation) -> Result<Typed, CompileError> {
+    let Function { returns, .. } = *invocation.function;
+    let text = (CastTarget::String, StaticType::String);
+    let target = match (returns, &invocation.returning) {
+        (Returns::JsonText, Some(other)) if cast_target(expr, other) != Ok(text) => {
+            return Err(refuse(expr, "json_query returns STRING or ARRAY<STRING>"));
+        }
+        (Returns::JsonText | Returns::Json, _) => text,
+        (_, Some(wanted)) => cast_target(expr, wanted)?,
+        (_, None) => return Ok((call, returns.static_type())),
+    };
+    Ok((Node::Cast(Box::new(call), target.0, false), target.1))
+}
+
+/// The arguments of a scalar or aggregate function. Fails if the call has clauses beyond the
+/// `known_clauses` that the caller has read.
+pub(crate) fn check_clauses<'c>(
+    call: &'c ast::Function,
+    at: &Expr,
+    known_clauses: usize,
+) -> Result<&'c [FunctionArg], CompileError> {
+    let FunctionArguments::List(list) = &call.args else {
+        return Err(refuse(
+            at,
+            format!("'{}' needs its arguments in parentheses", call.name),
+        ));
+    };
+    let is_aggregate = is_aggregate(&call.name.to_string());
+    if list.duplicate_treatment == Some(ast::DuplicateTreatment::Distinct) && !is_aggregate {
+        return Err(refuse(at, "DISTINCT belongs to count(DISTINCT x)"));
+    }
+    if call.over.is_some()
+        || !call.within_group.is_empty()
+        || list.clauses.len() > known_clauses
+        || call.null_treatment.is_some()
+    {
+        return Err(refuse(
+            at,
+            "OVER, WITHIN GROUP, ORDER BY and NULLS are not supported here",
+        ));
+    }
+    if call.filter.is_some() && !is_aggregate {
+        return Err(refuse(at, "FILTER belongs to aggregate functions"));
+    }
+    Ok(&list.args)
+}
+
+/// The arguments of a call that takes no clauses and no named arguments.
+pub(super) fn plain_arguments(
+    call: &ast::Function,
+    at: &Expr,
+) -> Result<Vec<ast::FunctionArgExpr>, CompileError> {
+    let plain = |argument: &FunctionArg| match argument {
+        FunctionArg::Unnamed(argument) => Ok(argument.clone()),
+        _ => Err(refuse(at, "named arguments are not supported")),
+    };
+    check_clauses(call, at, 0)?.iter().map(plain).collect()
+}

@@ -1,0 +1,314 @@
+//! What an entry of the table says about a function.
+
+use std::fmt;
+use std::ops::RangeInclusive;
+
+use super::arguments::{Arguments, Outcome};
+use crate::query::expression::StaticType;
+
+/// The most arguments of a call.
+pub(crate) const ARGUMENTS_MAX: usize = 64;
+
+type Compute = for<'r> fn(&Arguments<'_, 'r>) -> Outcome<'r>;
+
+/// One form of a scalar function. Forms with the same name are overloads.
+pub(crate) struct Function {
+    /// A call with the names of its parameters. It identifies the entry.
+    pub(super) usage: &'static str,
+    pub(super) aliases: &'static [&'static str],
+    /// The name in messages, for a form that has its own syntax and cannot be called by name.
+    keyword: Option<&'static str>,
+    parameters: &'static [Parameter],
+    /// The number of last parameters that a call may omit.
+    optional: usize,
+    /// The number of last parameters that a call may repeat.
+    repeated: usize,
+    /// The SQL literals that stand for the last parameters if a call omits them.
+    pub(super) defaults: &'static [&'static str],
+    pub returns: Returns,
+    pub(in crate::query::expression) body: Body,
+    /// The result is NULL if one of this many first evaluated arguments is.
+    pub(in crate::query::expression) strict_arguments: usize,
+    /// See [`Expression::needs_level_31`](crate::query::expression::Expression::needs_level_31).
+    pub needs_level_31: bool,
+    pub flink: Flink,
+    pub(super) summary: &'static str,
+    /// An expression, and its value as JSON.
+    pub(super) example: (&'static str, &'static str),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Parameter {
+    /// A single value that may become the result.
+    Alike,
+    /// Like `Alike`, and compared by size.
+    Ordered,
+    Condition,
+    Text,
+    /// A single value of any type, which is converted to text.
+    AsText,
+    Bytes,
+    Number,
+    /// A number. Over results, zero becomes NULL.
+    Divisor,
+    /// A whole number: INT in Flink.
+    Integer,
+    /// A whole number: BIGINT in Flink.
+    Long,
+    /// A whole number or a text.
+    LongOrText,
+    /// The position in an array, or the key in a map.
+    Subscript,
+    /// A timestamp, a text that spells one, or milliseconds since the epoch.
+    Time,
+    /// The name of a time zone.
+    Zone,
+    /// A text that holds JSON, an object or an array.
+    Json,
+    /// An array or an object, or a text that holds one.
+    Collection,
+    Array,
+    Map,
+    /// A value of any type that is, or becomes, an element of an array.
+    Element,
+    /// A value of any type that is written as JSON.
+    Serialized,
+
+    // The rest must be literals, and become a `Constant`.
+    /// A regular expression.
+    Pattern,
+    JsonPath,
+    /// A pattern for writing times.
+    OutputFormat,
+    /// A pattern for reading times.
+    InputFormat,
+    PrintfFormat,
+    /// A keyword such as `HOUR`, as the unit of a duration.
+    Unit,
+    /// A keyword such as `DOW`, as a field of a time.
+    Part,
+    /// One of these string or number literals, in any letter case.
+    Choice(&'static [&'static str]),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Returns {
+    /// The type of the arguments.
+    Alike,
+    Boolean,
+    Integer,
+    /// A number of the same kind as the arguments: exact, or a double.
+    Number,
+    Double,
+    Text,
+    /// A text that often spells a number, so that it has no static type.
+    Scalar,
+    /// A text that may spell a time.
+    TimeText,
+    /// A text such as `2026-03-02`.
+    Date,
+    Timestamp,
+    Bytes,
+    Array,
+    Map,
+    /// An element of an array, or a value of a map.
+    Element,
+    /// An object or an array that is cast to text.
+    JsonText,
+    /// Like `JsonText`, but as a [`Parameter::Serialized`] it is embedded and not quoted.
+    Json,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum Body {
+    /// Computes the result from the values of all arguments.
+    Values(Compute),
+    /// Evaluates the arguments only up to the first that is not NULL.
+    FirstNotNull,
+    /// Shares its code and its bound with `||`.
+    Concat,
+    /// Compiles to a CASE.
+    Case,
+    /// Compiles to a column of the record.
+    Header,
+}
+
+/// The spelling of a call in Flink SQL.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Flink {
+    SameName,
+    Named(&'static str),
+    /// `{0}` stands for the first argument, and so on.
+    Template(&'static str),
+    /// The text before the arguments, the separators between them in rotation, and the text after.
+    Joined(&'static str, &'static [&'static str], &'static str),
+    Unsupported,
+}
+
+impl Function {
+    /// A function that is NULL if any argument is, and that Flink knows by the same name. `usage`
+    /// begins with its name.
+    pub(super) const fn new(
+        usage: &'static str,
+        parameters: &'static [Parameter],
+        returns: Returns,
+        compute: Compute,
+    ) -> Function {
+        Function::with_body(usage, parameters, returns, Body::Values(compute))
+    }
+
+    pub(super) const fn with_body(
+        usage: &'static str,
+        parameters: &'static [Parameter],
+        returns: Returns,
+        body: Body,
+    ) -> Function {
+        Function {
+            usage,
+            aliases: &[],
+            keyword: None,
+            parameters,
+            optional: 0,
+            repeated: 0,
+            defaults: &[],
+            returns,
+            body,
+            strict_arguments: ARGUMENTS_MAX,
+            needs_level_31: true,
+            flink: Flink::SameName,
+            summary: "",
+            example: ("", ""),
+        }
+    }
+
+    pub(super) const fn aliases(mut self, aliases: &'static [&'static str]) -> Function {
+        self.aliases = aliases;
+        self
+    }
+
+    /// Marks a form that only `syntax.rs` selects.
+    pub(super) const fn syntax(mut self, keyword: &'static str) -> Function {
+        self.keyword = Some(keyword);
+        self
+    }
+
+    pub(super) const fn optional(mut self, count: usize) -> Function {
+        self.optional = count;
+        self
+    }
+
+    pub(super) const fn defaults(mut self, literals: &'static [&'static str]) -> Function {
+        self.defaults = literals;
+        self.optional(literals.len())
+    }
+
+    pub(super) const fn repeated(mut self, count: usize) -> Function {
+        self.repeated = count;
+        self
+    }
+
+    /// Lets the body see NULL in the evaluated arguments from this position on.
+    pub(super) const fn accepts_null_from(mut self, position: usize) -> Function {
+        self.strict_arguments = position;
+        self
+    }
+
+    /// Marks a function that brokers below metadata.version 31 know too.
+    pub(super) const fn before_level_31(mut self) -> Function {
+        self.needs_level_31 = false;
+        self
+    }
+
+    pub(super) const fn flink(mut self, spelling: Flink) -> Function {
+        self.flink = spelling;
+        self
+    }
+
+    pub(super) const fn doc(mut self, summary: &'static str) -> Function {
+        self.summary = summary;
+        self
+    }
+
+    pub(super) const fn example(mut self, sql: &'static str, json: &'static str) -> Function {
+        self.example = (sql, json);
+        self
+    }
+
+    pub fn name(&self) -> &'static str {
+        let called = || self.usage.split('(').next().unwrap_or_default();
+        self.keyword.unwrap_or_else(called)
+    }
+
+    /// The names by which it can be called.
+    pub(super) fn names(&self) -> impl Iterator<Item = &'static str> + use<> {
+        let own = self.keyword.is_none().then(|| self.name());
+        own.into_iter().chain(self.aliases.iter().copied())
+    }
+
+    pub(super) fn arity(&self) -> RangeInclusive<usize> {
+        let count = self.parameters.len();
+        let most = if self.repeated > 0 {
+            ARGUMENTS_MAX
+        } else {
+            count
+        };
+        count - self.optional..=most
+    }
+
+    /// The parameter of each argument in turn.
+    pub fn parameters(&self) -> impl Iterator<Item = Parameter> + use<> {
+        let repeated = self
+            .parameters
+            .iter()
+            .skip(self.parameters.len() - self.repeated);
+        self.parameters.iter().chain(repeated.cycle()).copied()
+    }
+}
+
+impl PartialEq for Function {
+    fn eq(&self, other: &Function) -> bool {
+        self.usage == other.usage
+    }
+}
+
+impl fmt::Debug for Function {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(self.usage)
+    }
+}
+
+impl Parameter {
+    /// The static type that an argument must have.
+    pub fn static_type(self) -> StaticType {
+        use Parameter::*;
+        match self {
+            Condition => StaticType::Boolean,
+            Text | Zone => StaticType::String,
+            Number | Divisor | Integer | Long => StaticType::Number,
+            _ => StaticType::Unknown,
+        }
+    }
+
+    /// True if the argument may be an object or an array.
+    pub fn may_be_nested(self) -> bool {
+        use Parameter::*;
+        matches!(self, Json | Collection | Array | Map | Element | Serialized)
+    }
+}
+
+impl Returns {
+    /// Results have times as text, so that is their static type.
+    pub fn static_type(self) -> StaticType {
+        use Returns::*;
+        match self {
+            Boolean => StaticType::Boolean,
+            Integer | Number | Double => StaticType::Number,
+            Text | TimeText | Date | Timestamp | JsonText | Json => StaticType::String,
+            Alike | Scalar | Bytes | Array | Map | Element => StaticType::Unknown,
+        }
+    }
+
+    pub fn is_time(self) -> bool {
+        matches!(self, Returns::Date | Returns::Timestamp)
+    }
+}

@@ -1,0 +1,311 @@
+//! Functions over arrays. Elements are equal as group keys are: `1` equals `1.0`, but not `"1"`.
+
+use std::cmp::Ordering;
+use std::collections::HashSet;
+
+use super::super::arguments::to_count;
+use super::super::nested::{compacted, json_of};
+use super::prelude::*;
+use crate::formats::decode::child_count;
+
+pub(super) const FUNCTIONS: &[Function] = &[
+    ARRAY,
+    Function::new("split(s, separator)", &[Text, Text], Returns::Array, split)
+        .doc("The parts of `s` between the separators; its characters if the separator is empty")
+        .example("split('a,,b', ',')", r#"["a","","b"]"#),
+    SUBSCRIPT,
+    Function::new("cardinality(x)", &[Collection], Returns::Integer, |call| {
+        let count = json_of(call.value(0)).and_then(child_count);
+        count
+            .map(integer)
+            .ok_or_else(|| call.wrong_type(0, "an array"))
+    })
+    .flink(Flink::Template("CAST(CARDINALITY({0}) AS BIGINT)"))
+    .doc("The number of elements of an array, or of members of an object")
+    .example("cardinality(ARRAY[4, 5])", "2"),
+    Function::new(
+        "element(array)",
+        &[Array],
+        Returns::Element,
+        |call| match &call.elements(0)?[..] {
+            [] => Ok(Value::Null),
+            [only] => Ok(owned(Some(only))),
+            _ => Err(call.error("the array has more than one element")),
+        },
+    )
+    .doc("The only element; NULL for an empty array, and an error for a longer one")
+    .example("element(ARRAY['a'])", r#""a""#),
+    Function::new(
+        "array_contains(array, x)",
+        &[Array, Element],
+        Returns::Boolean,
+        |call| {
+            Ok(Value::Bool(
+                call.elements(0)?.contains(&compacted(call.value(1))),
+            ))
+        },
+    )
+    .accepts_null_from(1)
+    .doc("True if an element equals `x`, which may be NULL")
+    .example("array_contains(ARRAY['a', 'b'], 'b')", "true"),
+    Function::new(
+        "array_position(array, x)",
+        &[Array, Element],
+        Returns::Integer,
+        |call| {
+            let (elements, sought) = (call.elements(0)?, compacted(call.value(1)));
+            let index = elements.iter().position(|element| *element == sought);
+            Ok(integer(index.map_or(0, |index| index + 1)))
+        },
+    )
+    .doc("The position of the first element that equals `x`, or 0 if there is none")
+    .example("array_position(ARRAY['a', 'b'], 'b')", "2"),
+    Function::new("array_min(array)", &[Array], Returns::Element, |call| {
+        Ok(owned(
+            comparable(call)?
+                .iter()
+                .filter(is_present)
+                .min_by(|a, b| a.total_cmp(b)),
+        ))
+    })
+    .doc("The smallest element that is not NULL")
+    .example("array_min(ARRAY[3, 1, 2])", "1"),
+    Function::new("array_max(array)", &[Array], Returns::Element, |call| {
+        Ok(owned(
+            comparable(call)?
+                .iter()
+                .filter(is_present)
+                .max_by(|a, b| a.total_cmp(b)),
+        ))
+    })
+    .doc("The largest element that is not NULL")
+    .example("array_max(ARRAY[3, 1, 2])", "3"),
+    Function::new(
+        "array_join(array, separator[, null_text])",
+        &[Array, Text, Text],
+        Returns::Text,
+        |call| {
+            let (elements, null_text) = (call.elements(0)?, call.optional(2, Arguments::text)?);
+            let texts = elements.iter().filter_map(|element| match element {
+                Value::Null => null_text.map(Into::into),
+                element => Some(element.to_text()),
+            });
+            call.join(texts, call.text(1)?)
+        },
+    )
+    .optional(1)
+    .doc("The elements joined by the separator; NULL is skipped, or written as `null_text`")
+    .example("array_join(ARRAY['a', 'b'], '+')", r#""a+b""#),
+    Function::new(
+        "array_append(array, x)",
+        &[Array, Element],
+        Returns::Array,
+        |call| call.array(call.elements(0)?.iter().chain([call.value(1)])),
+    )
+    .accepts_null_from(1)
+    .doc("The array with `x`, which may be NULL, at its end")
+    .example("array_append(ARRAY['a'], 'b')", r#"["a","b"]"#),
+    Function::new(
+        "array_prepend(array, x)",
+        &[Array, Element],
+        Returns::Array,
+        |call| call.array([call.value(1)].into_iter().chain(&call.elements(0)?)),
+    )
+    .accepts_null_from(1)
+    .doc("The array with `x`, which may be NULL, at its start")
+    .example("array_prepend(ARRAY['a'], 'b')", r#"["b","a"]"#),
+    Function::new(
+        "array_remove(array, x)",
+        &[Array, Element],
+        Returns::Array,
+        |call| {
+            let removed = compacted(call.value(1));
+            call.array(
+                call.elements(0)?
+                    .into_iter()
+                    .filter(|element| *element != removed),
+            )
+        },
+    )
+    .accepts_null_from(1)
+    .doc("The array without the elements that equal `x`, which may be NULL")
+    .example("array_remove(ARRAY['a', 'b', 'a'], 'a')", r#"["b"]"#),
+    Function::new(
+        "array_slice(array, from[, to])",
+        &[Array, Integer, Integer],
+        Returns::Array,
+        slice,
+    )
+    .optional(1)
+    .doc(
+        "The elements at the positions `from` to `to`; a negative position counts from \
+             the end",
+    )
+    .example("array_slice(ARRAY[1, 2, 3], -2)", "[2,3]"),
+    Function::new("array_reverse(array)", &[Array], Returns::Array, |call| {
+        call.array(call.elements(0)?.into_iter().rev())
+    })
+    .doc("The elements in reverse order")
+    .example("array_reverse(ARRAY[1, 2])", "[2,1]"),
+    Function::new(
+        "array_sort(array[, ascending[, nulls_first]])",
+        &[Array, Condition, Condition],
+        Returns::Array,
+        sort,
+    )
+    .optional(2)
+    .doc("The elements in order; by default ascending, with NULL as the smallest")
+    .example("array_sort(ARRAY[1, 3, 2], false)", "[3,2,1]"),
+    Function::new("array_distinct(array)", &[Array], Returns::Array, |call| {
+        distinct(call, call.elements(0)?)
+    })
+    .doc("The array without repeated elements")
+    .example("array_distinct(ARRAY[2, 1, 2])", "[2,1]"),
+    Function::new("array_concat(a, b, …)", &[Array], Returns::Array, |call| {
+        call.array(concatenated(call)?)
+    })
+    .repeated(1)
+    .doc("The elements of all arrays")
+    .example("array_concat(ARRAY[1, 2], ARRAY[2])", "[1,2,2]"),
+    Function::new(
+        "array_union(a, b)",
+        &[Array, Array],
+        Returns::Array,
+        |call| distinct(call, concatenated(call)?),
+    )
+    .doc("The distinct elements of both arrays")
+    .example("array_union(ARRAY[1, 2], ARRAY[2, 3])", "[1,2,3]"),
+    Function::new(
+        "array_intersect(a, b)",
+        &[Array, Array],
+        Returns::Array,
+        |call| filter_by_second(call, true),
+    )
+    .doc("The distinct elements of `a` that are in `b`")
+    .example("array_intersect(ARRAY[1, 2], ARRAY[2, 3])", "[2]"),
+    Function::new(
+        "array_except(a, b)",
+        &[Array, Array],
+        Returns::Array,
+        |call| filter_by_second(call, false),
+    )
+    .doc("The distinct elements of `a` that are not in `b`")
+    .example("array_except(ARRAY[1, 2], ARRAY[2, 3])", "[1]"),
+];
+
+pub(crate) const ARRAY: Function =
+    Function::new("ARRAY[a, b, …]", &[Element], Returns::Array, |call| {
+        call.array(call.values)
+    })
+    .syntax("ARRAY")
+    .repeated(1)
+    .accepts_null_from(0)
+    .flink(Flink::Joined("ARRAY[", &[", "], "]"))
+    .doc("An array of the arguments, which may be NULL")
+    .example("ARRAY['a', 'b']", r#"["a","b"]"#);
+
+pub(crate) const SUBSCRIPT: Function = Function::new(
+    "f(…)[n]",
+    &[Collection, Subscript],
+    Returns::Element,
+    |call| {
+        if json_of(call.value(0)).is_some_and(|json| json.starts_with('{')) {
+            return Ok(owned(call.entries(0)?.get(&call.value(1).to_text())));
+        }
+        let (elements, index) = (call.elements(0)?, call.count(1)?.checked_sub(1));
+        Ok(owned(index.and_then(|index| elements.get(index))))
+    },
+)
+.syntax("subscript")
+.flink(Flink::Template("{0}[{1}]"))
+.doc(
+    "Element `n` of a computed array, or the value of key `n` in a map; NULL if \
+             there is none",
+)
+.example("split('a,b', ',')[2]", r#""b""#);
+
+fn owned(element: Option<&Value<'_>>) -> Value<'static> {
+    element.map_or(Value::Null, |element| element.reborrow().into_owned())
+}
+
+fn is_present(element: &&Value<'_>) -> bool {
+    !element.is_null()
+}
+
+/// As in Flink, an empty text has no parts.
+fn split<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
+    let (text, separator) = (call.text(0)?, call.text(1)?);
+    let is_part = |part: &&str| !text.is_empty() && !(separator.is_empty() && part.is_empty());
+    let parts = text.split(separator).filter(is_part);
+    call.array(parts.map(|part| Value::String(part.into())))
+}
+
+/// The elements of the first argument. Fails unless those that are not NULL have one type.
+fn comparable<'c>(call: &Arguments<'c, '_>) -> Fallible<Vec<Value<'c>>> {
+    let elements = call.elements(0)?;
+    let mut types = elements.iter().filter(is_present).map(Value::type_name);
+    let first = types.next().unwrap_or_default();
+    match types.find(|other| *other != first) {
+        Some(other) => Err(call.error(format!("cannot compare {first} with {other}"))),
+        None => Ok(elements),
+    }
+}
+
+fn sort<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
+    let is_ascending = call.optional(1, Arguments::boolean)?.unwrap_or(true);
+    let are_nulls_first = call
+        .optional(2, Arguments::boolean)?
+        .unwrap_or(is_ascending);
+    let directed = |order: Ordering, is_kept: bool| if is_kept { order } else { order.reverse() };
+    let mut elements = comparable(call)?;
+    elements.sort_by(|one, other| {
+        let of_nulls = directed(other.is_null().cmp(&one.is_null()), are_nulls_first);
+        of_nulls.then_with(|| directed(one.total_cmp(other), is_ascending))
+    });
+    call.array(elements)
+}
+
+/// As in Flink, position 0 is the first element too.
+fn slice<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
+    let elements = call.elements(0)?;
+    let position = |written: i64| match written {
+        ..0 => (elements.len() + 1).saturating_sub(to_count(written.saturating_neg())),
+        _ => to_count(written).max(1),
+    };
+    let (from, to) = (call.whole(1)?, call.optional(2, Arguments::whole)?);
+    let up_to_end = elements.iter().take(to.map_or(elements.len(), position));
+    call.array(up_to_end.skip(position(from).saturating_sub(1)))
+}
+
+fn concatenated<'c>(call: &Arguments<'c, '_>) -> Fallible<Vec<Value<'c>>> {
+    let mut all = Vec::new();
+    for at in 0..call.values.len() {
+        all.extend(call.elements(at)?);
+        call.check_elements(all.len())?;
+        call.check_growth(all.iter().map(Value::payload_bytes).sum())?;
+    }
+    Ok(all)
+}
+
+/// Equal values have equal encodings.
+fn encoded(element: &Value<'_>) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    element.encode(&mut bytes);
+    bytes
+}
+
+fn distinct(call: &Arguments<'_, '_>, elements: Vec<Value<'_>>) -> Outcome<'static> {
+    let mut seen = HashSet::new();
+    call.array(
+        elements
+            .into_iter()
+            .filter(|element| seen.insert(encoded(element))),
+    )
+}
+
+fn filter_by_second(call: &Arguments<'_, '_>, keeps_shared: bool) -> Outcome<'static> {
+    let mut first = call.elements(0)?;
+    let second: HashSet<Vec<u8>> = call.elements(1)?.iter().map(encoded).collect();
+    first.retain(|element| second.contains(&encoded(element)) == keeps_shared);
+    distinct(call, first)
+}

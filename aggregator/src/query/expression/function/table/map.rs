@@ -1,0 +1,101 @@
+//! Functions over maps, which are JSON objects.
+
+use super::super::nested::Entries;
+use super::prelude::*;
+use super::regexp::matches;
+
+pub(super) const FUNCTIONS: &[Function] = &[
+    Function::new(
+        "str_to_map(s[, 'between_pairs'[, 'within_pair']])",
+        &[Text, Pattern, Pattern],
+        Returns::Map,
+        from_text,
+    )
+    .defaults(&["','", "'='"])
+    .doc("The pairs in `s`; the separators are regular expressions, by default `,` and `=`")
+    .example(
+        "str_to_map('env=prod,canary')",
+        r#"{"env":"prod","canary":null}"#,
+    ),
+    Function::new(
+        "map_from_arrays(keys, values)",
+        &[Array, Array],
+        Returns::Map,
+        from_arrays,
+    )
+    .doc("The map of two arrays of equal length; the keys become strings")
+    .example("map_from_arrays(ARRAY['a'], ARRAY['x'])", r#"{"a":"x"}"#),
+    Function::new("map_keys(map)", &[Map], Returns::Array, |call| {
+        call.array(call.entries(0)?.into_keys().map(Value::String))
+    })
+    .doc("The keys, as an array")
+    .example("map_keys(str_to_map('a=1,b=2'))", r#"["a","b"]"#),
+    Function::new("map_values(map)", &[Map], Returns::Array, |call| {
+        call.array(call.entries(0)?.into_values())
+    })
+    .doc("The values, as an array")
+    .example("map_values(str_to_map('a=1,b=2'))", r#"["1","2"]"#),
+    Function::new("map_entries(map)", &[Map], Returns::Array, |call| {
+        let entries = call.entries(0)?.into_iter().map(|(key, value)| {
+            let pair = [("key".into(), Value::String(key)), ("value".into(), value)];
+            call.object(&Entries::from(pair))
+        });
+        call.array(entries.collect::<Fallible<Vec<_>>>()?)
+    })
+    .flink(Flink::Unsupported)
+    .doc("An array with an object for each key and its value")
+    .example(
+        "map_entries(str_to_map('a=1'))",
+        r#"[{"key":"a","value":"1"}]"#,
+    ),
+    Function::new("map_union(a, b, …)", &[Map], Returns::Map, union)
+        .repeated(1)
+        .doc("The entries of all maps; the last value of a key counts")
+        .example(
+            "map_union(str_to_map('a=1'), str_to_map('a=2'))",
+            r#"{"a":"2"}"#,
+        ),
+];
+
+/// As in Flink, empty pairs at the end are dropped, and a pair without a separator has no value.
+fn from_text<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
+    let text = call.text(0)?;
+    let (mut pairs, mut start) = (Vec::new(), 0);
+    for separator in matches(call, call.constant(0, Constant::pattern)?, text) {
+        let separator = separator?;
+        if separator.end() > 0 {
+            pairs.extend(text.get(start..separator.start()));
+        }
+        start = separator.end();
+    }
+    pairs.extend(text.get(start..));
+    while pairs.pop_if(|pair| pair.is_empty()).is_some() {}
+    let within_pair = call.constant(1, Constant::pattern)?;
+    let entries = pairs.into_iter().map(|pair| {
+        let mut parts = within_pair.splitn(pair, 2).map(Into::into);
+        let key = parts.next().unwrap_or_default();
+        (key, parts.next().map_or(Value::Null, Value::String))
+    });
+    call.object(&entries.collect())
+}
+
+fn from_arrays<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
+    let (keys, values) = (call.elements(0)?, call.elements(1)?);
+    if keys.len() != values.len() {
+        return Err(call.error("the arrays differ in length"));
+    }
+    if keys.iter().any(Value::is_null) {
+        return Err(call.error("a key is NULL"));
+    }
+    call.object(&keys.iter().map(Value::to_text).zip(values).collect())
+}
+
+fn union<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
+    let mut all = Entries::new();
+    for at in 0..call.values.len() {
+        all.extend(call.entries(at)?);
+        call.check_elements(all.len())?;
+        call.check_growth(all.values().map(Value::payload_bytes).sum())?;
+    }
+    call.object(&all)
+}

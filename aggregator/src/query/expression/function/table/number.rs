@@ -1,0 +1,274 @@
+//! Functions over numbers.
+//!
+//! The standard library leaves sines and logarithms to the system, so they come from `libm`, which
+//! gives the same bits on every broker.
+
+use std::f64::consts::{E, PI};
+
+use super::prelude::*;
+use crate::query::expression::Arithmetic;
+use crate::query::expression::compute::arithmetic;
+use crate::types::decimal::Decimal;
+
+/// The radius of the earth in kilometres, as ksqlDB has it.
+const EARTH_RADIUS_KM: f64 = 6371.0;
+
+pub(super) const FUNCTIONS: &[Function] = &[
+    Function::new("abs(x)", &[Number], Returns::Number, |call| {
+        exactly(call, Decimal::abs, f64::abs)
+    })
+    .before_level_31()
+    .doc("The absolute value")
+    .example("abs(-2.5)", "2.5"),
+    Function::new("sign(x)", &[Number], Returns::Number, |call| {
+        let of_double = |x: f64| {
+            if x == 0.0 || x.is_nan() {
+                x
+            } else {
+                x.signum()
+            }
+        };
+        exactly(
+            call,
+            |x| Decimal::from(x.mantissa().signum() as i64),
+            of_double,
+        )
+    })
+    .doc("-1, 0 or 1")
+    .example("sign(-2.5)", "-1"),
+    Function::new("floor(x)", &[Number], Returns::Number, |call| {
+        exactly(call, Decimal::floor, f64::floor)
+    })
+    .before_level_31()
+    .doc("`x` rounded down to a whole number")
+    .example("floor(-1.5)", "-2"),
+    Function::new("ceil(x)", &[Number], Returns::Number, |call| {
+        exactly(call, Decimal::ceil, f64::ceil)
+    })
+    .aliases(&["ceiling"])
+    .before_level_31()
+    .doc("`x` rounded up to a whole number")
+    .example("ceil(1.2)", "2"),
+    Function::new(
+        "round(x[, digits])",
+        &[Number, Integer],
+        Returns::Number,
+        |call| to_places(call, Decimal::round, f64::round),
+    )
+    .optional(1)
+    .before_level_31()
+    .doc("`x` rounded half away from zero to `digits` decimal places (default 0)")
+    .example("round(12.345, 2)", "12.35"),
+    Function::new(
+        "truncate(x[, digits])",
+        &[Number, Integer],
+        Returns::Number,
+        |call| to_places(call, Decimal::truncate, f64::trunc),
+    )
+    .optional(1)
+    .before_level_31()
+    .doc("`x` rounded towards zero to `digits` decimal places (default 0)")
+    .example("truncate(12.349, 2)", "12.34"),
+    MOD,
+    Function::new("sqrt(x)", &[Number], Returns::Double, |call| {
+        of_double(call, f64::sqrt)
+    })
+    .before_level_31()
+    .doc("The square root")
+    .example("sqrt(6.25)", "2.5"),
+    Function::new("power(x, y)", &[Number, Number], Returns::Double, |call| {
+        Ok(double(libm::pow(call.double(0)?, call.double(1)?)))
+    })
+    .before_level_31()
+    .doc("`x` raised to the power of `y`")
+    .example("power(2, 10)", "1024"),
+    Function::new("exp(x)", &[Number], Returns::Double, |call| {
+        of_double(call, libm::exp)
+    })
+    .before_level_31()
+    .doc("e raised to the power of `x`")
+    .example("exp(0)", "1"),
+    Function::new("ln(x)", &[Number], Returns::Double, |call| {
+        of_double(call, libm::log)
+    })
+    .before_level_31()
+    .doc("The natural logarithm")
+    .example("ln(2)", "0.6931471805599453"),
+    Function::new(
+        "log([base, ]x)",
+        &[Number, Number],
+        Returns::Double,
+        |call| {
+            let first = libm::log(call.double(0)?);
+            let second = call.optional(1, Arguments::double)?;
+            Ok(double(second.map_or(first, |x| libm::log(x) / first)))
+        },
+    )
+    .optional(1)
+    .doc("The logarithm to the base; without a base, the natural logarithm")
+    .example("log(2, 8)", "3"),
+    Function::new("log2(x)", &[Number], Returns::Double, |call| {
+        of_double(call, libm::log2)
+    })
+    .doc("The logarithm to base 2")
+    .example("log2(1024)", "10"),
+    Function::new("log10(x)", &[Number], Returns::Double, |call| {
+        of_double(call, libm::log10)
+    })
+    .doc("The logarithm to base 10")
+    .example("log10(1000)", "3"),
+    Function::new("sin(x)", &[Number], Returns::Double, |call| {
+        of_double(call, libm::sin)
+    })
+    .before_level_31()
+    .doc("The sine")
+    .example("round(sin(1), 4)", "0.8415"),
+    Function::new("cos(x)", &[Number], Returns::Double, |call| {
+        of_double(call, libm::cos)
+    })
+    .before_level_31()
+    .doc("The cosine")
+    .example("cos(0)", "1"),
+    Function::new("tan(x)", &[Number], Returns::Double, |call| {
+        of_double(call, libm::tan)
+    })
+    .doc("The tangent")
+    .example("round(tan(1), 4)", "1.5574"),
+    Function::new("cot(x)", &[Number], Returns::Double, |call| {
+        of_double(call, |x| 1.0 / libm::tan(x))
+    })
+    .doc("The cotangent")
+    .example("round(cot(1), 4)", "0.6421"),
+    Function::new("asin(x)", &[Number], Returns::Double, |call| {
+        of_double(call, libm::asin)
+    })
+    .before_level_31()
+    .doc("The arc sine")
+    .example("round(asin(1), 4)", "1.5708"),
+    Function::new("acos(x)", &[Number], Returns::Double, |call| {
+        of_double(call, libm::acos)
+    })
+    .before_level_31()
+    .doc("The arc cosine")
+    .example("acos(1)", "0"),
+    Function::new("atan(x)", &[Number], Returns::Double, |call| {
+        of_double(call, libm::atan)
+    })
+    .doc("The arc tangent")
+    .example("round(atan(1), 4)", "0.7854"),
+    Function::new("atan2(y, x)", &[Number, Number], Returns::Double, |call| {
+        Ok(double(libm::atan2(call.double(0)?, call.double(1)?)))
+    })
+    .before_level_31()
+    .doc("The angle of the point (`x`, `y`)")
+    .example("round(atan2(1, -1), 4)", "2.3562"),
+    Function::new("sinh(x)", &[Number], Returns::Double, |call| {
+        of_double(call, libm::sinh)
+    })
+    .doc("The hyperbolic sine")
+    .example("round(sinh(1), 4)", "1.1752"),
+    Function::new("cosh(x)", &[Number], Returns::Double, |call| {
+        of_double(call, libm::cosh)
+    })
+    .doc("The hyperbolic cosine")
+    .example("round(cosh(1), 4)", "1.5431"),
+    Function::new("tanh(x)", &[Number], Returns::Double, |call| {
+        of_double(call, libm::tanh)
+    })
+    .doc("The hyperbolic tangent")
+    .example("round(tanh(1), 4)", "0.7616"),
+    Function::new("radians(x)", &[Number], Returns::Double, |call| {
+        of_double(call, radians)
+    })
+    .before_level_31()
+    .doc("The angle `x` converted from degrees to radians")
+    .example("round(radians(90), 4)", "1.5708"),
+    Function::new("degrees(x)", &[Number], Returns::Double, |call| {
+        of_double(call, |x| x * (180.0 / PI))
+    })
+    .doc("The angle `x` converted from radians to degrees")
+    .example("degrees(pi())", "180"),
+    Function::new("pi()", &[], Returns::Double, |_| Ok(double(PI)))
+        .doc("The double nearest to π")
+        .example("pi()", "3.141592653589793"),
+    Function::new("e()", &[], Returns::Double, |_| Ok(double(E)))
+        .doc("The double nearest to e")
+        .example("e()", "2.718281828459045"),
+    Function::new(
+        "geo_distance(lat1, lon1, lat2, lon2)",
+        &[Number; 4],
+        Returns::Double,
+        geo_distance,
+    )
+    .before_level_31()
+    .flink(Flink::Unsupported)
+    .doc("The great-circle distance in kilometres between two points given in degrees")
+    .example("round(geo_distance(0, 0, 0, 1))", "111"),
+];
+
+pub(crate) const MOD: Function =
+    Function::new("mod(x, y)", &[Number, Divisor], Returns::Number, |call| {
+        arithmetic(Arithmetic::Modulo, call.value(0), call.value(1))
+    })
+    .before_level_31()
+    .doc("The remainder, which has the sign of `x`")
+    .example("mod(-7, 3)", "-1");
+
+/// Processors differ in the sign that they give a NaN.
+fn double(result: f64) -> Value<'static> {
+    Value::Double(if result.is_nan() { f64::NAN } else { result })
+}
+
+fn of_double(call: &Arguments<'_, '_>, function: fn(f64) -> f64) -> Outcome<'static> {
+    Ok(double(function(call.double(0)?)))
+}
+
+/// An exact number stays exact, and a double stays a double.
+fn exactly(
+    call: &Arguments<'_, '_>,
+    of_decimal: impl Fn(Decimal) -> Decimal,
+    of_double: impl Fn(f64) -> f64,
+) -> Outcome<'static> {
+    Ok(match call.number(0)?.as_decimal() {
+        Some(decimal) => Value::from_decimal(of_decimal(decimal)),
+        None => Value::Double(of_double(call.double(0)?)),
+    })
+}
+
+fn to_places(
+    call: &Arguments<'_, '_>,
+    of_decimal: fn(Decimal, u32) -> Decimal,
+    of_double: fn(f64) -> f64,
+) -> Outcome<'static> {
+    let digits = u32::try_from(call.optional(1, Arguments::whole)?.unwrap_or(0))
+        .map_err(|_| call.error("the number of digits is negative"))?;
+    let power = 10f64.powi(digits.min(300) as i32);
+    exactly(
+        call,
+        |x| of_decimal(x, digits),
+        |x| of_double(x * power) / power,
+    )
+}
+
+fn radians(degrees: f64) -> f64 {
+    degrees * (PI / 180.0)
+}
+
+/// The distance along a great circle, by the haversine formula.
+fn geo_distance<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
+    let (lat1, lon1) = (call.double(0)?, call.double(1)?);
+    let (lat2, lon2) = (call.double(2)?, call.double(3)?);
+    let is_place = |lat: f64, lon: f64| lat.abs() <= 90.0 && lon.abs() <= 180.0;
+    if !is_place(lat1, lon1) || !is_place(lat2, lon2) {
+        return Err(call.error("needs latitudes from -90 to 90 and longitudes from -180 to 180"));
+    }
+    let haversine = |degrees: f64| {
+        let sine = libm::sin(radians(degrees) / 2.0);
+        sine * sine
+    };
+    let narrowing = libm::cos(radians(lat1)) * libm::cos(radians(lat2));
+    let sum = haversine(lat2 - lat1) + narrowing * haversine(lon2 - lon1);
+    Ok(double(
+        2.0 * EARTH_RADIUS_KM * libm::asin(sum.min(1.0).sqrt()),
+    ))
+}

@@ -1,0 +1,388 @@
+//! Functions over times. All of them compute in UTC, to the millisecond.
+
+use jiff::civil::DateTime;
+use jiff::tz::TimeZone;
+
+use super::super::calendar::{TimePart, find_zone, from_milliseconds, time_of, to_milliseconds};
+use super::prelude::*;
+use crate::query::expression::EvaluationError;
+use crate::types::decimal::Decimal;
+
+pub(super) const FUNCTIONS: &[Function] = &[
+    Function::new("year(t)", &[Time], Returns::Integer, |call| {
+        part(call, TimePart::Year)
+    })
+    .before_level_31()
+    .doc("The year")
+    .example("year('2026-03-02 10:01:30')", "2026"),
+    Function::new("quarter(t)", &[Time], Returns::Integer, |call| {
+        part(call, TimePart::Quarter)
+    })
+    .before_level_31()
+    .doc("The quarter, from 1 to 4")
+    .example("quarter('2026-03-02 10:01:30')", "1"),
+    Function::new("month(t)", &[Time], Returns::Integer, |call| {
+        part(call, TimePart::Month)
+    })
+    .before_level_31()
+    .doc("The month, from 1 to 12")
+    .example("month('2026-03-02 10:01:30')", "3"),
+    Function::new("week(t)", &[Time], Returns::Integer, |call| {
+        part(call, TimePart::Week)
+    })
+    .before_level_31()
+    .doc("The week, numbered as in ISO 8601")
+    .example("week('2026-03-02 10:01:30')", "10"),
+    Function::new("dayofyear(t)", &[Time], Returns::Integer, |call| {
+        part(call, TimePart::DayOfYear)
+    })
+    .before_level_31()
+    .doc("The day of the year, from 1")
+    .example("dayofyear('2026-03-02 10:01:30')", "61"),
+    Function::new("dayofmonth(t)", &[Time], Returns::Integer, |call| {
+        part(call, TimePart::DayOfMonth)
+    })
+    .before_level_31()
+    .doc("The day of the month, from 1")
+    .example("dayofmonth('2026-03-02 10:01:30')", "2"),
+    Function::new("dayofweek(t)", &[Time], Returns::Integer, |call| {
+        part(call, TimePart::DayOfWeek)
+    })
+    .before_level_31()
+    .doc("The day of the week; Sunday is 1")
+    .example("dayofweek('2026-03-02 10:01:30')", "2"),
+    Function::new("hour(t)", &[Time], Returns::Integer, |call| {
+        part(call, TimePart::Hour)
+    })
+    .before_level_31()
+    .doc("The hour, from 0 to 23")
+    .example("hour('2026-03-02 10:01:30')", "10"),
+    Function::new("minute(t)", &[Time], Returns::Integer, |call| {
+        part(call, TimePart::Minute)
+    })
+    .before_level_31()
+    .doc("The minute, from 0 to 59")
+    .example("minute('2026-03-02 10:01:30')", "1"),
+    Function::new("second(t)", &[Time], Returns::Integer, |call| {
+        part(call, TimePart::Second)
+    })
+    .before_level_31()
+    .doc("The second, from 0 to 59")
+    .example("second('2026-03-02 10:01:30')", "30"),
+    Function::new(
+        "extract(field FROM t)",
+        &[Part, Time],
+        Returns::Integer,
+        |call| part(call, call.constant(0, Constant::part)?),
+    )
+    .flink(Flink::Template("EXTRACT({0} FROM {1})"))
+    .doc("A field of the time")
+    .example("extract(EPOCH FROM '2026-03-02 10:00:00')", "1772445600"),
+    FLOOR_TO,
+    CEIL_TO,
+    ADD_INTERVAL,
+    Function::new(
+        "timestampadd(unit, n, t)",
+        &[Unit, Integer, Time],
+        Returns::Timestamp,
+        add,
+    )
+    .doc("`t` plus `n` units; a day that the resulting month lacks becomes its last day")
+    .example(
+        "timestampadd(MONTH, 1, '2026-01-31')",
+        r#""2026-02-28T00:00:00.000Z""#,
+    ),
+    Function::new(
+        "timestampdiff(unit, from, to)",
+        &[Unit, Time, Time],
+        Returns::Integer,
+        |call| {
+            let unit = call.constant(0, Constant::unit)?;
+            Ok(Value::Int(unit.between(call.time(0)?, call.time(1)?)))
+        },
+    )
+    .before_level_31()
+    .doc("The number of whole units between two times")
+    .example("timestampdiff(DAY, '2026-03-02', '2026-04-01')", "30"),
+    Function::new(
+        "date_format(t, 'format')",
+        &[Time, OutputFormat],
+        Returns::TimeText,
+        |call| format(call, call.time(0)?),
+    )
+    .before_level_31()
+    .doc("`t` formatted as a string")
+    .example(
+        "date_format('2026-03-02 14:05:00', 'd MMM, h:mm a')",
+        r#""2 Mar, 2:05 PM""#,
+    ),
+    Function::new(
+        "from_unixtime(seconds[, 'format'])",
+        &[Long, OutputFormat],
+        Returns::TimeText,
+        |call| {
+            let time = from_epoch(call, 1000)?;
+            format(call, time.ok_or_else(|| out_of_range(call))?)
+        },
+    )
+    .defaults(&["'yyyy-MM-dd HH:mm:ss'"])
+    .doc("Seconds since the epoch, formatted as a string")
+    .example("from_unixtime(1772445600)", r#""2026-03-02 10:00:00""#),
+    Function::new(
+        "convert_tz(t, from_zone, to_zone)",
+        &[Time, Zone, Zone],
+        Returns::TimeText,
+        convert_zone,
+    )
+    .flink(Flink::Template(
+        "CONVERT_TZ(DATE_FORMAT({0}, 'yyyy-MM-dd HH:mm:ss'), {1}, {2})",
+    ))
+    .doc("What the clocks of `to_zone` show when those of `from_zone` show `t`")
+    .example(
+        "convert_tz('2026-03-02 10:00:00', 'UTC', 'Asia/Tokyo')",
+        r#""2026-03-02 19:00:00""#,
+    ),
+    CAST_TO_TIMESTAMP,
+    TO_TIMESTAMP,
+    Function::new(
+        "to_timestamp(s, 'format')",
+        &[AsText, InputFormat],
+        Returns::Timestamp,
+        |call| Ok(read(call, None)?.map_or(Value::Null, timestamp)),
+    )
+    .doc("The timestamp that `s` spells in this format, or NULL")
+    .example(
+        "to_timestamp('02.03.2026 10:00', 'dd.MM.yyyy HH:mm')",
+        r#""2026-03-02T10:00:00.000Z""#,
+    ),
+    Function::new(
+        "to_timestamp_ltz(t)",
+        &[Time],
+        Returns::Timestamp,
+        try_timestamp,
+    )
+    .flink(Flink::Template("{0}"))
+    .doc("The same as `to_timestamp(t)`")
+    .example(
+        "to_timestamp_ltz(1772445600000)",
+        r#""2026-03-02T10:00:00.000Z""#,
+    ),
+    Function::new(
+        "to_timestamp_ltz(n, precision)",
+        &[Number, Choice(&["0", "3"])],
+        Returns::Timestamp,
+        |call| {
+            let is_in_seconds = call.constant(0, Constant::choice)? == "0";
+            let time = from_epoch(call, if is_in_seconds { 1000 } else { 1 })?;
+            Ok(time.map_or(Value::Null, timestamp))
+        },
+    )
+    .flink(Flink::Template(
+        "CAST(TO_TIMESTAMP_LTZ(CAST({0} * IF({1} = 0, 1000, 1) AS BIGINT), 3) AS \
+             TIMESTAMP(3))",
+    ))
+    .doc(
+        "The timestamp of `n` seconds (precision 0) or milliseconds (3) since the \
+             epoch; NULL if out of range",
+    )
+    .example(
+        "to_timestamp_ltz(1772445600, 0)",
+        r#""2026-03-02T10:00:00.000Z""#,
+    ),
+    Function::new(
+        "to_timestamp_ltz(s, 'format'[, zone])",
+        &[AsText, InputFormat, Zone],
+        Returns::Timestamp,
+        |call| Ok(read(call, Some(&zone(call, 1)?))?.map_or(Value::Null, timestamp)),
+    )
+    .defaults(&["'UTC'"])
+    .flink(Flink::Template(
+        "CAST(TO_TIMESTAMP_LTZ({0}, {1}, {2}) AS TIMESTAMP(3))",
+    ))
+    .doc("Like `to_timestamp(s, 'format')`, for a string in the local time of a zone")
+    .example(
+        "to_timestamp_ltz('2026-03-02 19:00', 'yyyy-MM-dd HH:mm', 'Asia/Tokyo')",
+        r#""2026-03-02T10:00:00.000Z""#,
+    ),
+    CAST_TO_DATE,
+    TO_DATE,
+    Function::new(
+        "to_date(s, 'format')",
+        &[AsText, InputFormat],
+        Returns::Date,
+        |call| Ok(read(call, None)?.map_or(Value::Null, date)),
+    )
+    .doc("The date that `s` spells in this format, or NULL")
+    .example("to_date('02.03.2026', 'dd.MM.yyyy')", r#""2026-03-02""#),
+    Function::new("unix_timestamp(t)", &[Time], Returns::Integer, |call| {
+        Ok(time_of(call.value(0)).map_or(Value::Null, epoch_seconds))
+    })
+    .flink(Flink::Template("EXTRACT(EPOCH FROM {0})"))
+    .doc("The whole seconds since the epoch; NULL if `t` is no time")
+    .example("unix_timestamp('2026-03-02 10:00:00')", "1772445600"),
+    Function::new(
+        "unix_timestamp(s, 'format')",
+        &[AsText, InputFormat],
+        Returns::Integer,
+        |call| Ok(read(call, None)?.map_or(Value::Null, epoch_seconds)),
+    )
+    .flink(Flink::Template(
+        "NULLIF(UNIX_TIMESTAMP({0}, {1}), -9223372036854775808)",
+    ))
+    .doc("The same for the time that `s` spells in this format")
+    .example("unix_timestamp('02.03.2026', 'dd.MM.yyyy')", "1772409600"),
+];
+
+pub(crate) const FLOOR_TO: Function = Function::new(
+    "floor(t TO unit)",
+    &[Time, Unit],
+    Returns::Timestamp,
+    |call| within_range(call, call.constant(0, Constant::unit)?.floor(call.time(0)?)),
+)
+.syntax("floor")
+.flink(Flink::Template("FLOOR({0} TO {1})"))
+.doc("`t` rounded down to the start of a unit; weeks begin on Sunday")
+.example(
+    "floor('2026-03-02 10:01:30' TO HOUR)",
+    r#""2026-03-02T10:00:00.000Z""#,
+);
+
+pub(crate) const CEIL_TO: Function = Function::new(
+    "ceil(t TO unit)",
+    &[Time, Unit],
+    Returns::Timestamp,
+    |call| within_range(call, call.constant(0, Constant::unit)?.ceil(call.time(0)?)),
+)
+.syntax("ceil")
+.flink(Flink::Template("CEIL({0} TO {1})"))
+.doc("`t` rounded up to the start of a unit")
+.example(
+    "ceil('2026-03-02 10:01:30' TO HOUR)",
+    r#""2026-03-02T11:00:00.000Z""#,
+);
+
+pub(crate) const ADD_INTERVAL: Function = Function::new(
+    "t + INTERVAL 'n' unit",
+    &[Unit, Integer, Time],
+    Returns::Timestamp,
+    add,
+)
+.syntax("INTERVAL")
+.flink(Flink::Named("TIMESTAMPADD"))
+.doc("`t` plus an interval, or minus it with `-`")
+.example(
+    "DATE '2026-03-02' - INTERVAL '90' MINUTE",
+    r#""2026-03-01T22:30:00.000Z""#,
+);
+
+pub(crate) const CAST_TO_TIMESTAMP: Function = Function::new(
+    "CAST(t AS TIMESTAMP)",
+    &[Time],
+    Returns::Timestamp,
+    |call| call.time(0).map(timestamp),
+)
+.syntax("CAST")
+.flink(Flink::Template("{0}"))
+.doc("`t` as a timestamp; `TIMESTAMP_LTZ` is the same type")
+.example(
+    "CAST('2026-03-02 10:00:00' AS TIMESTAMP)",
+    r#""2026-03-02T10:00:00.000Z""#,
+);
+
+pub(crate) const TO_TIMESTAMP: Function = Function::new(
+    "to_timestamp(t)",
+    &[Time],
+    Returns::Timestamp,
+    try_timestamp,
+)
+.flink(Flink::Template("{0}"))
+.doc("Like the cast, but NULL if `t` is no time; also `TRY_CAST(t AS TIMESTAMP)`")
+.example("to_timestamp('soon')", "null");
+
+pub(crate) const CAST_TO_DATE: Function =
+    Function::new("CAST(t AS DATE)", &[Time], Returns::Date, |call| {
+        call.time(0).map(date)
+    })
+    .syntax("CAST")
+    .flink(Flink::Template("CAST({0} AS DATE)"))
+    .doc("The date of `t`")
+    .example("CAST('2026-03-02 10:00:00' AS DATE)", r#""2026-03-02""#);
+
+pub(crate) const TO_DATE: Function = Function::new("to_date(t)", &[Time], Returns::Date, |call| {
+    Ok(time_of(call.value(0)).map_or(Value::Null, date))
+})
+.flink(Flink::Template("CAST({0} AS DATE)"))
+.doc("Like the cast, but NULL if `t` is no time; also `TRY_CAST(t AS DATE)`")
+.example("to_date('2026-02-30')", "null");
+
+fn timestamp(time: DateTime) -> Value<'static> {
+    Value::Timestamp(to_milliseconds(time))
+}
+
+fn date(time: DateTime) -> Value<'static> {
+    string(time.date().to_string())
+}
+
+fn epoch_seconds(time: DateTime) -> Value<'static> {
+    Value::Int(TimePart::Epoch.of(time))
+}
+
+fn out_of_range(call: &Arguments<'_, '_>) -> EvaluationError {
+    call.error("the time is outside the years -9999 to 9999")
+}
+
+fn within_range(call: &Arguments<'_, '_>, time: Option<DateTime>) -> Outcome<'static> {
+    let time = time.and_then(|time| from_milliseconds(to_milliseconds(time)));
+    time.map(timestamp).ok_or_else(|| out_of_range(call))
+}
+
+fn part(call: &Arguments<'_, '_>, part: TimePart) -> Outcome<'static> {
+    Ok(Value::Int(part.of(call.time(0)?)))
+}
+
+fn add<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
+    let unit = call.constant(0, Constant::unit)?;
+    within_range(call, unit.add(call.time(1)?, call.whole(0)?))
+}
+
+fn try_timestamp<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
+    Ok(time_of(call.value(0)).map_or(Value::Null, timestamp))
+}
+
+fn format(call: &Arguments<'_, '_>, time: DateTime) -> Outcome<'static> {
+    Ok(string(
+        call.constant(0, Constant::output_format)?.write(time),
+    ))
+}
+
+/// Reads the first argument by the call's format. `zone` applies if the text names none.
+fn read(call: &Arguments<'_, '_>, zone: Option<&TimeZone>) -> Fallible<Option<DateTime>> {
+    let format = call.constant(0, Constant::input_format)?;
+    let time = format.read_text_in(&call.value(0).to_text(), zone);
+    Ok(time.and_then(from_milliseconds))
+}
+
+/// Reads the first argument as a number of units since the epoch. A double goes by the digits that
+/// JSON would have, so that both give the same millisecond.
+fn from_epoch(call: &Arguments<'_, '_>, unit_ms: i64) -> Fallible<Option<DateTime>> {
+    let number = call.number(0)?;
+    let exact = number
+        .as_decimal()
+        .or_else(|| Decimal::parse(&number.to_json()).ok());
+    let time = exact.and_then(|exact| exact.checked_mul(unit_ms.into())?.floor().to_i64());
+    Ok(time.and_then(from_milliseconds))
+}
+
+fn zone(call: &Arguments<'_, '_>, at: usize) -> Fallible<TimeZone> {
+    find_zone(call.text(at)?).ok_or_else(|| call.error("the time zone is unknown"))
+}
+
+/// As in Flink, a text that is no time gives NULL, and a time that the clocks show twice is the
+/// later one.
+fn convert_zone<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
+    let (from, to) = (zone(call, 1)?, zone(call, 2)?);
+    let instant =
+        time_of(call.value(0)).and_then(|local| from.to_ambiguous_timestamp(local).later().ok());
+    let shown = instant.map(|instant| to.to_datetime(instant).strftime("%Y-%m-%d %H:%M:%S"));
+    Ok(shown.map_or(Value::Null, |shown| string(shown.to_string())))
+}

@@ -1,0 +1,97 @@
+//! Checks every entry of the table. Edge cases are in `testdata/functions/`.
+
+use std::collections::BTreeSet;
+
+use super::*;
+use crate::formats::decode::Projection;
+use crate::query::expression::compile;
+use crate::tests::cases::evaluate;
+
+#[test]
+fn every_example_calls_its_function_and_has_its_result() {
+    for function in Function::all() {
+        let (example, result) = function.example;
+        assert_eq!(evaluate(example, "{}").as_deref(), Ok(result), "{example}");
+        let mut is_called = matches!(function.body, Body::Case | Body::Header);
+        let compiled = compile(example, &mut Projection::default()).unwrap();
+        compiled.node.visit(&mut |node| {
+            is_called |= matches!(node, Node::Call(call) if call.function == function);
+        });
+        assert!(is_called, "{example} does not call {function:?}");
+        assert!(
+            compiled.needs_level_31() || !function.needs_level_31,
+            "{example}"
+        );
+        assert!(!function.summary.is_empty(), "{function:?}");
+    }
+}
+
+#[test]
+fn entries_have_usages_of_their_own() {
+    let usages: BTreeSet<&str> = Function::all().map(|function| function.usage).collect();
+    assert_eq!(usages.len(), Function::all().count());
+}
+
+/// This list is closed: brokers below metadata.version 31 know no other name.
+#[test]
+fn only_the_functions_of_older_brokers_are_not_gated() {
+    let old = Function::all().filter(|function| !function.needs_level_31);
+    let old = Vec::from_iter(BTreeSet::from_iter(old.flat_map(Function::names)));
+    assert_eq!(
+        old.join(" "),
+        "abs acos asin atan2 ceil ceiling char_length character_length coalesce concat cos \
+         date_format dayofmonth dayofweek dayofyear exp floor geo_distance greatest hash header \
+         hour least length ln lower minute mod month nullif power quarter radians regexp_extract \
+         replace round second sha256 sin split_index sqrt substr substring timestampdiff trim \
+         truncate upper week year"
+    );
+}
+
+/// Applies each body to all combinations of extreme values, with the constants of its example.
+#[test]
+fn no_arguments_cause_a_panic_or_an_unbounded_result() {
+    use crate::types::decimal::Decimal;
+    use crate::types::value::Value;
+
+    let values = [
+        Value::Null,
+        Value::Bool(true),
+        Value::Int(0),
+        Value::Int(2),
+        Value::Int(i64::MIN),
+        Value::Int(i64::MAX),
+        Value::Decimal(Decimal::parse(&"9".repeat(38)).unwrap()),
+        Value::Double(f64::NAN),
+        Value::Timestamp(253_402_207_200_000),
+        Value::Timestamp(-377_705_023_201_000),
+        Value::String("".into()),
+        Value::String("é😀%:/=,".into()),
+        Value::String("UTC".into()),
+        Value::String("[1,".into()),
+        Value::Bytes(vec![0xff].into()),
+        Value::List(r#"[null, 1e999, "\ud83d", [ ]]"#.into()),
+        Value::Object(r#"{"a":{},"a":1}"#.into()),
+    ];
+    for function in Function::all() {
+        let Body::Values(compute) = function.body else {
+            continue;
+        };
+        let compiled = compile(function.example.0, &mut Projection::default()).unwrap();
+        compiled.node.visit(&mut |node| {
+            let Node::Call(call) = node else { return };
+            if call.function != function {
+                return;
+            }
+            let most = (function.arity().end() - call.constants.len()).min(4);
+            for count in call.arguments.len()..=most {
+                for combination in 0..values.len().pow(count as u32) {
+                    let digit = |at| combination / values.len().pow(at as u32) % values.len();
+                    let values: Vec<_> = (0..count).map(|at| values[digit(at)].clone()).collect();
+                    let values = &values;
+                    let bytes = compute(&Arguments { call, values }).map(|it| it.payload_bytes());
+                    assert!(bytes.unwrap_or(0) < 1000, "{function:?} of {values:?}");
+                }
+            }
+        });
+    }
+}
