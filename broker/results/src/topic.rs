@@ -86,7 +86,7 @@ impl ResultTopic {
                 name: column.name.clone(),
                 merge: merge_of(function, overlaps),
                 adds_up,
-                is_number: !function.is_some_and(AggregateFunction::is_list),
+                is_number: !function.is_some_and(AggregateFunction::is_never_number),
             }
         });
         let columns = columns.collect();

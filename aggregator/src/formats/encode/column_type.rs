@@ -51,7 +51,8 @@ impl ColumnType {
             Sum => ColumnType::Number,
             Avg | VarPop | VarSamp | StddevPop | StddevSamp | Percentile(_)
             | ApproxPercentile(_) => ColumnType::Double,
-            Min | Max | FirstValue | LastValue | MinBy | MaxBy => ColumnType::Any,
+            Min | Max | FirstValue | LastValue | MinBy | MaxBy | Collect => ColumnType::Any,
+            Combined(_) => ColumnType::String,
             ArrayAgg { .. } | ListBy { .. } => ColumnType::List,
             TopK { .. } | ApproxTopK { .. } => ColumnType::Ranking,
         }

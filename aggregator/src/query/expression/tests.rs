@@ -126,7 +126,17 @@ fn what_older_brokers_refuse_needs_level_31() {
         assert_eq!(expression.needs_level_31(), is_new, "{text}");
         assert_eq!(projection.needs_level_31(), is_new, "{text}");
     }
-    let mut projection = Projection::default();
-    compile_aggregate("count_if(a)", &mut projection).unwrap();
-    assert!(projection.needs_level_31());
+    for (text, is_new) in [
+        ("var_samp(a)", false),
+        ("count_if(a)", true),
+        ("variance(a)", true),
+        ("collect(a)", true),
+        ("listagg(a)", true),
+        ("json_arrayagg(a)", true),
+        ("json_objectagg(a VALUE b)", true),
+    ] {
+        let mut projection = Projection::default();
+        compile_aggregate(text, &mut projection).unwrap();
+        assert_eq!(projection.needs_level_31(), is_new, "{text}");
+    }
 }

@@ -419,7 +419,7 @@ impl Translator<'_> {
                 (format!("COUNT(DISTINCT {value})"), Type::Whole)
             }
             "SUM" | "MIN" | "MAX" => (format!("{name}({value})"), found),
-            "AVG" | "VAR_POP" | "VAR_SAMP" | "STDDEV_POP" | "STDDEV_SAMP" => {
+            "AVG" | "VAR_POP" | "VAR_SAMP" | "VARIANCE" | "STDDEV_POP" | "STDDEV_SAMP" => {
                 (format!("{name}(CAST({value} AS DOUBLE))"), Type::Double)
             }
             "MEDIAN" | "PERCENTILE" | "APPROX_PERCENTILE" if scope == Scope::Record => {
@@ -427,6 +427,12 @@ impl Translator<'_> {
                     .get(1)
                     .map_or("0.5".to_owned(), ToString::to_string);
                 (format!("PERCENTILE({value}, {share})"), Type::Double)
+            }
+            "COLLECT" | "LISTAGG" | "JSON_ARRAYAGG" | "JSON_OBJECTAGG" => {
+                return Err(format!(
+                    "the aggregate {} is not exported",
+                    name.to_lowercase()
+                ));
             }
             _ => {
                 return Err(format!(

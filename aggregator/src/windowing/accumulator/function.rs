@@ -1,5 +1,6 @@
 //! The aggregate functions with their parameters.
 
+use super::combined::Combination;
 use super::list::Order;
 use crate::types::codec::{CodecError, Reader};
 use crate::types::decimal::Decimal;
@@ -50,6 +51,9 @@ pub enum AggregateFunction {
     ApproxTopK {
         k: u32,
     },
+    Collect,
+    /// `listagg`, `json_arrayagg` and `json_objectagg`
+    Combined(Combination),
 }
 
 impl AggregateFunction {
@@ -73,7 +77,7 @@ impl AggregateFunction {
         use AggregateFunction::*;
         matches!(
             self,
-            FirstValue | LastValue | MinBy | MaxBy | ArrayAgg { .. } | ListBy { .. }
+            FirstValue | LastValue | MinBy | MaxBy | ArrayAgg { .. } | ListBy { .. } | Combined(_)
         )
     }
 
@@ -90,6 +94,8 @@ impl AggregateFunction {
                 | TopK { .. }
                 | ApproxTopK { .. }
                 | ApproxCountDistinct
+                | Collect
+                | Combined(_)
         )
     }
 
@@ -100,6 +106,15 @@ impl AggregateFunction {
             self,
             ArrayAgg { .. } | ListBy { .. } | TopK { .. } | ApproxTopK { .. }
         )
+    }
+
+    /// True if the result is never a number, whatever the values are.
+    pub fn is_never_number(self) -> bool {
+        self.is_list()
+            || matches!(
+                self,
+                AggregateFunction::Collect | AggregateFunction::Combined(_)
+            )
     }
 
     /// How many values `approx_top_k` can tell apart for certain; `None` for other functions.
@@ -144,6 +159,10 @@ impl AggregateFunction {
             AggregateFunction::ApproxCountDistinct => 19,
             AggregateFunction::ApproxTopK { .. } => 20,
             AggregateFunction::ListBy { .. } => 21,
+            AggregateFunction::Collect => 22,
+            AggregateFunction::Combined(Combination::Text { .. }) => 23,
+            AggregateFunction::Combined(Combination::JsonArray) => 24,
+            AggregateFunction::Combined(Combination::JsonObject) => 25,
         }
     }
 }

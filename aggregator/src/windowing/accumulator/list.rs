@@ -131,6 +131,15 @@ impl List {
         self.values.is_empty()
     }
 
+    /// Each `y` with its value. `None` if the list has been cut.
+    pub(super) fn complete(
+        &self,
+    ) -> Option<impl Iterator<Item = (Option<&Value<'static>>, &Value<'static>)>> {
+        let entries = self.values.iter();
+        let entries = entries.map(|((rank, _), value)| (rank.by.as_ref().map(|by| &by.1), value));
+        self.cut.is_none().then_some(entries)
+    }
+
     pub fn write_json(&self, out: &mut String) {
         out.push('[');
         for (at, value) in self.values.values().enumerate() {

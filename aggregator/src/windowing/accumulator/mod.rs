@@ -9,6 +9,7 @@
 
 pub mod aggregates;
 pub mod average;
+pub mod combined;
 pub mod count;
 pub mod distinct_sketch;
 pub mod exact;
@@ -31,6 +32,7 @@ use crate::types::codec::{CodecError, Reader};
 use crate::types::value::Value;
 
 use average::Average;
+use combined::Combined;
 use count::Count;
 use distinct_sketch::DistinctSketch;
 use extreme::{Maximum, Minimum};
@@ -56,6 +58,7 @@ pub enum Accumulator {
     DistinctSketch(Box<DistinctSketch>),
     Pick(Box<Pick>),
     List(Box<List>),
+    Combined(Box<Combined>),
 }
 
 impl Accumulator {
@@ -71,6 +74,7 @@ impl Accumulator {
                 Accumulator::Spread(Box::new(Spread::new(function)))
             }
             CountDistinct
+            | Collect
             | Percentile(_)
             | ApproxPercentile(_)
             | TopK { .. }
@@ -79,6 +83,7 @@ impl Accumulator {
             FirstValue | LastValue | MinBy | MaxBy => {
                 Accumulator::Pick(Box::new(Pick::new(function)))
             }
+            Combined(how) => Accumulator::Combined(Box::new(combined::Combined::new(how))),
             ArrayAgg { limit } => Accumulator::List(Box::new(List::new(limit, None))),
             ListBy { limit, order } => Accumulator::List(Box::new(List::new(limit, Some(order)))),
         }
@@ -96,6 +101,7 @@ impl Accumulator {
             Accumulator::DistinctSketch(_) => AggregateFunction::ApproxCountDistinct,
             Accumulator::Pick(pick) => pick.function(),
             Accumulator::List(list) => list.function(),
+            Accumulator::Combined(combined) => combined.function(),
         }
     }
 
@@ -114,18 +120,19 @@ impl Accumulator {
             Accumulator::Spread(spread) => spread.add(value),
             Accumulator::Tally(tally) => tally.add(value),
             Accumulator::DistinctSketch(sketch) => sketch.add(value),
-            Accumulator::Pick(_) | Accumulator::List(_) => {
+            Accumulator::Pick(_) | Accumulator::List(_) | Accumulator::Combined(_) => {
                 debug_assert!(false, "{:?} needs a position", self.function());
             }
         }
     }
 
     /// Adds one record's value with the record's position. `by` is the second argument of `min_by`
-    /// and `max_by`, and NULL for all others.
+    /// and `max_by`, the key of `json_objectagg`, and NULL for all others.
     pub fn add_at(&mut self, value: &Value<'_>, by: &Value<'_>, position: Position) {
         match self {
             Accumulator::Pick(pick) => pick.add(value, by, position),
             Accumulator::List(list) => list.add(value, by, position),
+            Accumulator::Combined(combined) => combined.add(value, by, position),
             other => other.add(value),
         }
     }
@@ -150,6 +157,7 @@ impl Accumulator {
             }
             (Accumulator::Pick(left), Accumulator::Pick(right)) => left.merge(*right),
             (Accumulator::List(left), Accumulator::List(right)) => left.merge(*right),
+            (Accumulator::Combined(left), Accumulator::Combined(right)) => left.merge(*right),
             _ => return false,
         }
         true
@@ -181,6 +189,7 @@ impl Accumulator {
             Accumulator::DistinctSketch(sketch) => sketch.result(),
             Accumulator::Pick(pick) => pick.result(),
             Accumulator::List(_) => Value::Null,
+            Accumulator::Combined(combined) => combined.result(),
         }
     }
 
@@ -197,6 +206,7 @@ impl Accumulator {
             Accumulator::DistinctSketch(sketch) => sketch.heap_bytes(),
             Accumulator::Pick(pick) => pick.heap_bytes(),
             Accumulator::List(list) => list.heap_bytes(),
+            Accumulator::Combined(combined) => combined.heap_bytes(),
         }
     }
 
@@ -213,6 +223,7 @@ impl Accumulator {
             Accumulator::DistinctSketch(sketch) => sketch.encode(out),
             Accumulator::Pick(pick) => pick.encode(out),
             Accumulator::List(list) => list.encode(out),
+            Accumulator::Combined(combined) => combined.encode(out),
         }
     }
 
@@ -233,6 +244,7 @@ impl Accumulator {
                 Accumulator::Spread(Box::new(Spread::decode(function, reader)?))
             }
             CountDistinct
+            | Collect
             | Percentile(_)
             | ApproxPercentile(_)
             | TopK { .. }
@@ -242,6 +254,9 @@ impl Accumulator {
             }
             FirstValue | LastValue | MinBy | MaxBy => {
                 Accumulator::Pick(Box::new(Pick::decode(function, reader)?))
+            }
+            Combined(how) => {
+                Accumulator::Combined(Box::new(combined::Combined::decode(how, reader)?))
             }
             ArrayAgg { limit } => Accumulator::List(Box::new(List::decode(limit, None, reader)?)),
             ListBy { limit, order } => {

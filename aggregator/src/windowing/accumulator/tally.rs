@@ -8,6 +8,7 @@
 //!   digits are kept. So each value counts as up to 0.8 % nearer to zero than it is, and whole
 //!   numbers up to 256 are exact. Memory is bounded, because there are only 128 values between a
 //!   number and its double.
+//! - `collect(x)` gives all values with their counts, as an object.
 //! - `top_k(x, k)` gives the values that came most often; of equally frequent ones, the smaller
 //!   ones.
 //! - `approx_top_k(x, k)` does the same with bounded memory. When there are too many values, the
@@ -19,12 +20,14 @@
 //! Encoding: count of the values, then for each, in the order of the bytes: value bytes, times
 //! unsigned.
 
+use std::collections::BTreeMap;
 use std::hash::BuildHasher;
 
 use foldhash::fast::RandomState;
 use hashbrown::HashTable;
 
 use super::AggregateFunction;
+use super::combined::write_object;
 use super::function::{LIST_BYTES_MAX, Share};
 use crate::types::codec::{CodecError, Reader, put_bytes, put_unsigned};
 use crate::types::decimal::Decimal;
@@ -123,7 +126,38 @@ impl Tally {
                 self.percentile(share)
             }
             AggregateFunction::TopK { .. } | AggregateFunction::ApproxTopK { .. } => Value::Null,
+            AggregateFunction::Collect => self.multiset(),
             _ => Value::Int(self.entries.len() as i64),
+        }
+    }
+
+    /// The count of each value, by its text. NULL if that takes more than [`LIST_BYTES_MAX`].
+    fn multiset(&self) -> Value<'static> {
+        if self.is_empty() || self.entries.len() > LIST_BYTES_MAX {
+            return Value::Null;
+        }
+        let (mut counts, mut key_bytes) = (BTreeMap::<String, u64>::new(), 0);
+        for (value, times) in self.values() {
+            let count = counts
+                .entry(value.to_text().into_owned())
+                .or_insert_with_key(|key| {
+                    key_bytes += key.len();
+                    0
+                });
+            *count = count.saturating_add(times);
+            if key_bytes > LIST_BYTES_MAX {
+                return Value::Null;
+            }
+        }
+        let count = |times| Value::Int(i64::try_from(times).unwrap_or(i64::MAX));
+        let mut json = String::new();
+        write_object(
+            counts.into_iter().map(|(key, times)| (key, count(times))),
+            &mut json,
+        );
+        match json.len() <= LIST_BYTES_MAX {
+            true => Value::Object(json.into()),
+            false => Value::Null,
         }
     }
 

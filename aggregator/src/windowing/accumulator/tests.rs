@@ -41,6 +41,10 @@ fn all() -> Vec<AggregateFunction> {
         TopK { k: 2 },
         ApproxTopK { k: 2 },
         ApproxCountDistinct,
+        Collect,
+        Combined(combined::Combination::Text { separator_bytes: 0 }),
+        Combined(combined::Combination::JsonArray),
+        Combined(combined::Combination::JsonObject),
     ]);
     all
 }
@@ -530,5 +534,26 @@ proptest! {
             let found: f64 = result(function, &values).parse().unwrap();
             prop_assert!((found - wanted).abs() <= 1e-9 * wanted.max(1.0), "{found} {wanted}");
         }
+    }
+}
+
+#[test]
+fn a_result_without_a_limit_is_whole_or_null() {
+    use combined::Combination::{JsonArray, JsonObject, Text};
+    let combined = [Text { separator_bytes: 0 }, JsonArray, JsonObject];
+    let functions = combined.map(AggregateFunction::Combined);
+    for function in functions.into_iter().chain([AggregateFunction::Collect]) {
+        let result = |count: u32, width: usize| {
+            let mut accumulator = Accumulator::new(function);
+            for number in 0..count {
+                let value = Value::String(format!("{number:width$}").into());
+                accumulator.add_at(&value, &value, Position::default());
+            }
+            accumulator.result().into_owned()
+        };
+        assert!(!result(LIST_MAX, 1).is_null(), "{function:?}");
+        assert!(result(300, 1000).is_null(), "{function:?}");
+        let is_counted = function == AggregateFunction::Collect;
+        assert_eq!(result(LIST_MAX + 1, 1).is_null(), !is_counted);
     }
 }

@@ -6,13 +6,14 @@ use sqlparser::ast::{self, Expr, FunctionArgExpr, FunctionArguments};
 
 use super::call::plain_arguments;
 use super::names::bare_name;
-use super::{CompileError, Compiler, Scope, parse, refuse, want};
+use super::{CompileError, Compiler, Scope, parse, refuse, string_literal, want};
 use crate::formats::decode::Projection;
-use crate::query::expression::function::{Function, Signature};
+use crate::query::expression::function::{Function, Parameter, Signature};
 use crate::query::expression::{Expression, Node, StaticType};
 use crate::types::decimal::Decimal;
 use crate::types::diagnostic::did_you_mean;
 use crate::types::value::Value;
+use crate::windowing::accumulator::combined::Combination;
 use crate::windowing::accumulator::list::Order;
 use crate::windowing::accumulator::{AggregateFunction, LIST_MAX, Share, TOP_MAX};
 
@@ -26,6 +27,7 @@ const AGGREGATES: &[(&str, Arguments)] = &[
     ("avg", Arguments::One(AggregateFunction::Avg)),
     ("var_pop", Arguments::One(AggregateFunction::VarPop)),
     ("var_samp", Arguments::One(AggregateFunction::VarSamp)),
+    ("variance", Arguments::One(AggregateFunction::VarSamp)),
     ("stddev_pop", Arguments::One(AggregateFunction::StddevPop)),
     ("stddev_samp", Arguments::One(AggregateFunction::StddevSamp)),
     ("first_value", Arguments::One(AggregateFunction::FirstValue)),
@@ -68,6 +70,20 @@ const AGGREGATES: &[(&str, Arguments)] = &[
         "approx_percentile",
         Arguments::Share(AggregateFunction::ApproxPercentile),
     ),
+    ("collect", Arguments::One(AggregateFunction::Collect)),
+    ("listagg", Arguments::Separated),
+    ("json_arrayagg", Arguments::Element),
+    ("json_objectagg", Arguments::Member),
+];
+
+/// The aggregates that brokers below metadata.version 31 refuse.
+const OF_LEVEL_31: [&str; 6] = [
+    "count_if",
+    "variance",
+    "collect",
+    "listagg",
+    "json_arrayagg",
+    "json_objectagg",
 ];
 
 /// The arguments that an aggregate function takes.
@@ -83,14 +99,21 @@ enum Arguments {
     Limited(&'static str, u32, fn(u32) -> AggregateFunction),
     /// `f(x, p)`, with `p` from 0 to 1.
     Share(fn(Share) -> AggregateFunction),
+    /// `listagg(x)` or `listagg(x, 'separator')`
+    Separated,
+    /// `json_arrayagg(x)`
+    Element,
+    /// `json_objectagg(key VALUE x)`, whose arguments `respell` has separated by a comma.
+    Member,
 }
 
 impl Arguments {
     fn count(self) -> RangeInclusive<usize> {
         match self {
-            Arguments::One(_) | Arguments::Condition => 1..=1,
+            Arguments::One(_) | Arguments::Condition | Arguments::Element => 1..=1,
+            Arguments::Separated => 1..=2,
             Arguments::Two(..) => 2..=3,
-            Arguments::Limited(..) | Arguments::Share(_) => 2..=2,
+            Arguments::Limited(..) | Arguments::Share(_) | Arguments::Member => 2..=2,
         }
     }
 
@@ -99,7 +122,9 @@ impl Arguments {
             Arguments::One(AggregateFunction::Count) => {
                 "count(*), count(x) or count(DISTINCT x)".to_string()
             }
-            Arguments::One(_) => format!("{name}(x)"),
+            Arguments::One(_) | Arguments::Element => format!("{name}(x)"),
+            Arguments::Separated => format!("{name}(x) or {name}(x, 'separator')"),
+            Arguments::Member => format!("{name}(key VALUE x)"),
             Arguments::Condition => format!("{name}(condition)"),
             Arguments::Two(..) => format!("{name}(x, y) or {name}(x, y, limit)"),
             Arguments::Limited(parameter, ..) => format!("{name}(x, {parameter})"),
@@ -115,7 +140,7 @@ pub struct AggregateCall {
     pub function: AggregateFunction,
     /// `None` only for `count(*)`.
     pub argument: Option<Expression>,
-    /// The second argument of `min_by` and `max_by`.
+    /// The second argument of `min_by` and `max_by`, or the key of `json_objectagg`.
     pub by: Option<Expression>,
     /// The canonical SQL text.
     pub text: String,
@@ -132,6 +157,8 @@ pub fn result_type(
         Min | Max | FirstValue | LastValue | MinBy | MaxBy => {
             Some(argument.map_or(StaticType::Unknown, Expression::static_type))
         }
+        Collect => Some(StaticType::Unknown),
+        Combined(_) => Some(StaticType::String),
         _ => Some(StaticType::Number),
     }
 }
@@ -199,10 +226,12 @@ pub(super) fn compile_call(
     };
     let mut compiler = Compiler::new(Scope::Record(projection));
     let arguments = plain_arguments(call, parsed)?;
-    let mut counted = None;
+    if OF_LEVEL_31.contains(canonical_name) {
+        compiler.require_level_31();
+    }
+    let (mut counted, mut separator) = (None, ",");
     let (function, argument, by) = match (signature, arguments.as_slice()) {
         (Arguments::Condition, [FunctionArgExpr::Expr(condition)]) => {
-            compiler.require_level_31();
             counted = Some(compiler.typed(condition, StaticType::Boolean, canonical_name, 1)?);
             (AggregateFunction::Count, None, None)
         }
@@ -258,6 +287,28 @@ pub(super) fn compile_call(
             };
             (function(number), Some(argument), None)
         }
+        (Arguments::Separated, [FunctionArgExpr::Expr(argument), rest @ ..])
+            if matches!(rest, [] | [FunctionArgExpr::Expr(_)]) =>
+        {
+            if let [FunctionArgExpr::Expr(given)] = rest {
+                separator = string_literal(given)
+                    .ok_or_else(|| refuse(given, "the separator must be a string literal"))?;
+            }
+            let separator_bytes = u16::try_from(separator.len())
+                .map_err(|_| refuse(parsed, "the separator is too long"))?;
+            let text = Combination::Text { separator_bytes };
+            (AggregateFunction::Combined(text), Some(argument), None)
+        }
+        (Arguments::Element, [FunctionArgExpr::Expr(element)]) => (
+            AggregateFunction::Combined(Combination::JsonArray),
+            Some(element),
+            None,
+        ),
+        (Arguments::Member, [FunctionArgExpr::Expr(key), FunctionArgExpr::Expr(value)]) => (
+            AggregateFunction::Combined(Combination::JsonObject),
+            Some(value),
+            Some(key),
+        ),
         _ => {
             let usage = signature.usage(canonical_name);
             return Err(refuse(
@@ -286,8 +337,21 @@ pub(super) fn compile_call(
         (Some(filter), Some(counted)) => Some(Node::And(vec![filter, counted])),
         (filter, counted) => filter.or(counted),
     };
-    let mut expression = |argument: &Expr| -> Result<Expression, CompileError> {
-        let (node, static_type) = compiler.node(argument, 1)?;
+    let mut expression = |argument: &Expr, is_by: bool| -> Result<Expression, CompileError> {
+        let (node, static_type) = match function {
+            AggregateFunction::Combined(how) if is_by || how.is_text() => {
+                // A key and a part of `listagg` are texts; the part carries its separator.
+                let prefix = if is_by { "" } else { separator };
+                let prefix = Node::Literal(Value::String(prefix.to_owned().into()));
+                let parts = vec![prefix, compiler.node(argument, 1)?.0];
+                (Node::Concat(parts), StaticType::String)
+            }
+            AggregateFunction::Combined(_) => {
+                let node = compiler.operand(argument, Parameter::Serialized, canonical_name, 1)?;
+                (node, StaticType::Unknown)
+            }
+            _ => compiler.node(argument, 1)?,
+        };
         if function.needs_numbers() {
             compiler.check(
                 argument,
@@ -299,9 +363,9 @@ pub(super) fn compile_call(
         }
         Ok(compiler.filtered(&filter, node, static_type, parsed))
     };
-    let by = by.map(&mut expression).transpose()?;
+    let by = by.map(|by| expression(by, true)).transpose()?;
     let argument = match argument {
-        Some(argument) => Some(expression(argument)?),
+        Some(argument) => Some(expression(argument, false)?),
         None if filter.is_none() => None,
         None => {
             let one = Node::Literal(Value::Int(1));

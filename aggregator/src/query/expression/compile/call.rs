@@ -72,7 +72,7 @@ impl Compiler<'_, '_> {
         returned(expr, call, invocation)
     }
 
-    fn operand(
+    pub(super) fn operand(
         &mut self,
         argument: &Expr,
         parameter: Parameter,

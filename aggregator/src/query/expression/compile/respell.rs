@@ -2,8 +2,63 @@
 
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
-/// Drops the `KEY` of `KEY 'k' VALUE x`, and supplies the space in `TRIM(LEADING FROM s)`.
 pub(super) fn respelled(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
+    with_member_as_two_arguments(with_known_clauses(tokens))
+}
+
+/// Turns `json_objectagg(KEY k VALUE x)` into `json_objectagg(k, x)`. Fields may be named `key` and
+/// `value` too, so the keyword is the first VALUE that follows a complete operand.
+fn with_member_as_two_arguments(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
+    let is_name = |token: &Token| is_any(token, &["JSON_OBJECTAGG"]);
+    if !tokens.iter().any(|it| is_name(&it.token)) {
+        return tokens;
+    }
+    let words = tokens
+        .into_iter()
+        .filter(|it| !matches!(it.token, Token::Whitespace(_)));
+    let (mut words, mut result) = (words.peekable(), Vec::<TokenWithSpan>::new());
+    // For each open bracket: whether it belongs to such a call, and its VALUE is still to come.
+    let mut awaits_value = Vec::new();
+    while let Some(mut word) = words.next() {
+        let before = result.last().map_or(&Token::EOF, |it| &it.token);
+        match (&word.token, awaits_value.last_mut()) {
+            (Token::LParen, _) => awaits_value.push(is_name(before)),
+            (Token::RParen, _) => _ = awaits_value.pop(),
+            (key, Some(true))
+                if is_any(key, &["KEY"])
+                    && *before == Token::LParen
+                    && words.peek().is_some_and(|next| begins_key(&next.token)) =>
+            {
+                continue;
+            }
+            (value, Some(awaits @ true)) if is_any(value, &["VALUE"]) && ends_operand(before) => {
+                (word.token, *awaits) = (Token::Comma, false);
+            }
+            _ => {}
+        }
+        result.push(word);
+    }
+    result
+}
+
+/// True if this token after the word KEY shows that it is the keyword, and not a field.
+fn begins_key(token: &Token) -> bool {
+    matches!(
+        token,
+        Token::Word(_) | Token::SingleQuotedString(_) | Token::LParen
+    ) && !is_any(token, &["VALUE"])
+}
+
+fn ends_operand(token: &Token) -> bool {
+    use Token::{Number, RBracket, RParen, SingleQuotedString, Word};
+    matches!(
+        token,
+        Word(_) | Number(..) | SingleQuotedString(_) | RParen | RBracket
+    )
+}
+
+/// Drops the `KEY` of `KEY 'k' VALUE x`, and supplies the space in `TRIM(LEADING FROM s)`.
+fn with_known_clauses(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
     let words = tokens.iter().enumerate();
     let words = words.filter(|(_, token)| !matches!(token.token, Token::Whitespace(_)));
     let (places, words): (Vec<usize>, Vec<&Token>) = words.map(|(at, it)| (at, &it.token)).unzip();

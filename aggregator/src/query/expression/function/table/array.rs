@@ -139,7 +139,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     .optional(1)
     .doc(
         "The elements at the positions `from` to `to`; a negative position counts from \
-             the end",
+         the end",
     )
     .example("array_slice(ARRAY[1, 2, 3], -2)", "[2,3]"),
     Function::new("array_reverse(array)", &[Array], Returns::Array, |call| {
@@ -220,7 +220,7 @@ pub(crate) const SUBSCRIPT: Function = Function::new(
 .flink(Flink::Template("{0}[{1}]"))
 .doc(
     "Element `n` of a computed array, or the value of key `n` in a map; NULL if \
-             there is none",
+     there is none",
 )
 .example("split('a,b', ',')[2]", r#""b""#);
 

@@ -13,7 +13,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     )
     .doc(
         "The scalar at the path, as a string or cast to the type; NULL for an object or \
-             an array",
+         an array",
     )
     .example(r#"json_value('{"a":[7]}', '$.a[0]')"#, r#""7""#),
     Function::new(
@@ -45,7 +45,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     .flink(Flink::Joined("JSON_OBJECT(", &[" VALUE ", ", "], ")"))
     .doc(
         "A JSON string of an object, with its keys sorted; NULL is `null`, unless it is \
-             absent",
+         absent",
     )
     .example("json_object('n' VALUE 1)", r#""{\"n\":1}""#),
     Function::new(

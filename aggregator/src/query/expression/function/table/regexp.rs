@@ -34,7 +34,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     .before_level_31()
     .doc(
         "Capture group `n` of the first match, or the whole match without `n`; NULL if \
-             there is none",
+         there is none",
     )
     .example("regexp_extract('took 25ms', '([0-9]+)ms', 1)", r#""25""#),
     Function::new(
@@ -46,7 +46,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     .defaults(&["1"])
     .doc(
         "Capture group `n` (default 1) of every match, as an array; NULL if the pattern \
-             lacks it",
+         lacks it",
     )
     .example(
         "regexp_extract_all('a=1 b=22', '=([0-9]+)')",

@@ -111,7 +111,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     .defaults(&["' '"])
     .doc(
         "`s` without these characters (default: spaces) at both ends; also `TRIM(BOTH \
-             characters FROM s)`",
+         characters FROM s)`",
     )
     .example("btrim('[a]', '[]')", r#""a""#),
     Function::new(
@@ -148,7 +148,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     )
     .doc(
         "`s` padded on the left, or cut, to `length`; NULL if that is negative or `pad` \
-             is empty",
+         is empty",
     )
     .example("lpad('7', 3, '0')", r#""007""#),
     Function::new(
@@ -183,7 +183,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     )
     .doc(
         "`s` with each character of `from` replaced by the one at its position in `to`, \
-             or removed",
+         or removed",
     )
     .example("translate('1.234,5', ',.', '.')", r#""1234.5""#),
     Function::new(

@@ -178,12 +178,12 @@ pub(super) const FUNCTIONS: &[Function] = &[
         },
     )
     .flink(Flink::Template(
-        "CAST(TO_TIMESTAMP_LTZ(CAST({0} * IF({1} = 0, 1000, 1) AS BIGINT), 3) AS \
-             TIMESTAMP(3))",
+        "CAST(TO_TIMESTAMP_LTZ(CAST({0} * CAST(IF({1} = 0, 1000, 1) AS BIGINT) AS BIGINT), 3) \
+         AS TIMESTAMP(3))",
     ))
     .doc(
         "The timestamp of `n` seconds (precision 0) or milliseconds (3) since the \
-             epoch; NULL if out of range",
+         epoch; NULL if out of range",
     )
     .example(
         "to_timestamp_ltz(1772445600, 0)",

@@ -28,7 +28,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     )
     .doc(
         "The `PROTOCOL`, `AUTHORITY`, `USERINFO`, `HOST`, `PATH`, `QUERY`, `FILE` (path \
-             and query) or `REF` (fragment)",
+         and query) or `REF` (fragment)",
     )
     .example(
         "parse_url('https://example.com:8443/a?b=1', 'HOST')",

@@ -1,0 +1,109 @@
+//! `listagg`, `json_arrayagg` and `json_objectagg`: all values of a group, combined into one text.
+//!
+//! The values are kept in a [`List`], with its bounds and its encoding. If they do not all fit, the
+//! result is NULL: unlike `array_agg`, these calls name no limit, so a part would pass for all.
+
+use std::borrow::Borrow;
+use std::collections::BTreeMap;
+
+use super::list::{List, Order};
+use super::{AggregateFunction, LIST_MAX, Position};
+use crate::types::codec::{CodecError, Reader};
+use crate::types::value::{Value, write_json_string};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Combination {
+    /// `listagg`. Each value is a text that begins with the separator, which has this length.
+    Text {
+        separator_bytes: u16,
+    },
+    JsonArray,
+    /// `json_objectagg`. The second value of each record is its key, as text.
+    JsonObject,
+}
+
+#[derive(Debug, Clone)]
+pub struct Combined {
+    combination: Combination,
+    list: List,
+}
+
+impl Combination {
+    pub(crate) fn is_text(self) -> bool {
+        matches!(self, Combination::Text { .. })
+    }
+
+    fn order(self) -> Option<Order> {
+        (self == Combination::JsonObject).then_some(Order::Least)
+    }
+}
+
+impl Combined {
+    pub fn new(combination: Combination) -> Combined {
+        let list = List::new(LIST_MAX, combination.order());
+        Combined { combination, list }
+    }
+
+    pub fn function(&self) -> AggregateFunction {
+        AggregateFunction::Combined(self.combination)
+    }
+
+    pub fn add(&mut self, value: &Value<'_>, key: &Value<'_>, position: Position) {
+        self.list.add(value, key, position);
+    }
+
+    pub fn merge(&mut self, other: Combined) {
+        self.list.merge(other.list);
+    }
+
+    pub fn result(&self) -> Value<'static> {
+        let Some(entries) = self.list.complete().filter(|_| !self.list.is_empty()) else {
+            return Value::Null;
+        };
+        let mut text = String::new();
+        match self.combination {
+            Combination::Text { separator_bytes } => {
+                text.extend(entries.map(|(_, value)| value.to_text()));
+                text = text.get(separator_bytes.into()..).unwrap_or("").to_owned();
+            }
+            Combination::JsonArray => self.list.write_json(&mut text),
+            Combination::JsonObject => {
+                // The values of a key are in the order of their records, and the last one counts.
+                let members = entries.filter_map(|(key, value)| Some((key?.to_text(), value)));
+                write_object(BTreeMap::from_iter(members), &mut text);
+            }
+        }
+        Value::String(text.into())
+    }
+
+    pub fn heap_bytes(&self) -> usize {
+        size_of::<Combined>() - size_of::<List>() + self.list.heap_bytes()
+    }
+
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        self.list.encode(out);
+    }
+
+    pub fn decode(
+        combination: Combination,
+        reader: &mut Reader<'_>,
+    ) -> Result<Combined, CodecError> {
+        let list = List::decode(LIST_MAX, combination.order(), reader)?;
+        Ok(Combined { combination, list })
+    }
+}
+
+/// Appends a JSON object.
+pub(super) fn write_object<'v>(
+    members: impl IntoIterator<Item = (impl AsRef<str>, impl Borrow<Value<'v>>)>,
+    out: &mut String,
+) {
+    out.push('{');
+    for (at, (key, value)) in members.into_iter().enumerate() {
+        out.extend((at > 0).then_some(','));
+        write_json_string(key.as_ref(), out);
+        out.push(':');
+        value.borrow().write_json(out);
+    }
+    out.push('}');
+}
