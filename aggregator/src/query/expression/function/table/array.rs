@@ -235,7 +235,8 @@ fn is_present(element: &&Value<'_>) -> bool {
 /// As in Flink, an empty text has no parts.
 fn split<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
     let (text, separator) = (call.text(0)?, call.text(1)?);
-    let is_part = |part: &&str| !text.is_empty() && !(separator.is_empty() && part.is_empty());
+    let keeps_empty = !text.is_empty() && !separator.is_empty();
+    let is_part = |part: &&str| keeps_empty || !part.is_empty();
     let parts = text.split(separator).filter(is_part);
     call.array(parts.map(|part| Value::String(part.into())))
 }

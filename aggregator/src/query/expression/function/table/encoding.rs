@@ -68,7 +68,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         &[Text],
         Returns::Text,
         |call| match BASE64.decode(call.text(0)?) {
-            Ok(bytes) => Ok(string(String::from_utf8_lossy(&bytes))),
+            Ok(bytes) => call.join([String::from_utf8_lossy(&bytes)], ""),
             Err(_) => Err(call.error("the string is not Base64")),
         },
     )
