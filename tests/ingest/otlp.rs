@@ -168,7 +168,10 @@ fn the_example_turns_spans_into_rates_and_an_alert() {
     };
     let (bootstrap, examples) = (broker.bootstrap(), Path::new(HERE).join("../../examples"));
     cli(&bootstrap, "topic create spans");
-    let mut apply = command(&bootstrap, "apply -f service-health.yaml dashboards/services.yaml");
+    let mut apply = command(
+        &bootstrap,
+        "apply -f service-health.yaml dashboards/services.yaml",
+    );
     apply.current_dir(&examples);
     run(apply, TIME_MAX).expect_success("apply");
     let spans = fs::read(examples.join("data/otlp-spans.jsonl")).unwrap();

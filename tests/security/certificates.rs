@@ -35,6 +35,20 @@ fn only_known_names_from_the_right_authority_get_in() {
 }
 
 #[test]
+fn commands_connect_with_librdkafkas_names_for_certificates() {
+    let secured = Secured::start("librdkafka-names", &[]);
+    let topics = secured.sh("openssl x509 -in client-admin.pem -out admin.crt
+         openssl pkey -in client-admin.pem -out admin.key
+         printf '%s\\n' security.protocol=ssl ssl.ca.location=ca.pem \\
+           ssl.certificate.location=admin.crt ssl.key.location=admin.key >kcat.conf
+         streamgauge topic list -b $BOOTSTRAP --command-config kcat.conf 2>&1");
+    assert!(
+        topics.contains("orders") && !topics.contains("warning"),
+        "{topics}"
+    );
+}
+
+#[test]
 fn a_new_certificate_is_used_without_a_restart_and_a_broken_one_is_not() {
     let secured = Secured::start("renewal", &[]);
     let shown = || {
