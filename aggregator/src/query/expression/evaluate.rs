@@ -225,6 +225,17 @@ fn first_not_null<'r>(nodes: &'r [Node], row: &'r Row<'_>) -> Result<Value<'r>, 
     Ok(Value::Null)
 }
 
+/// A timestamp has the static type of a string, so a function that rejects it gets its text.
+#[cold]
+fn timestamps_as_text<'r>(values: &[Value<'r>]) -> Option<Vec<Value<'r>>> {
+    let is_timestamp = |value: &Value<'_>| matches!(value, Value::Timestamp(_));
+    let converted = values.iter().map(|value| match is_timestamp(value) {
+        true => Value::String(value.to_text().into_owned().into()),
+        false => value.clone(),
+    });
+    values.iter().any(is_timestamp).then(|| converted.collect())
+}
+
 /// Evaluates up to `N` arguments onto the stack, and applies the function to them. Inlined, the
 /// largest array would be part of every frame of the recursion.
 #[inline(never)]
@@ -243,7 +254,11 @@ fn apply<'r, const N: usize>(
     match call.function.body {
         Body::Concat => concat(values.iter().map(|value| Ok(value.reborrow())), row),
         Body::Values(compute) if !strict.any(Value::is_null) => {
-            compute(&Arguments { call, values })
+            compute(&Arguments { call, values }).or_else(|error| {
+                let values = timestamps_as_text(values).ok_or_else(|| error.clone())?;
+                let values = &values;
+                compute(&Arguments { call, values }).map_err(|_| error)
+            })
         }
         _ => Ok(Value::Null),
     }
@@ -371,6 +386,7 @@ fn try_truth(node: &Node, row: &Row<'_>) -> Result<Option<bool>, EvaluationError
         } => match &*operand(text, row)? {
             Value::Null => None,
             Value::String(text) => Some(pattern.matches(text) != *negated),
+            time @ Value::Timestamp(_) => Some(pattern.matches(&time.to_text()) != *negated),
             other => {
                 return Err(error(
                     "LIKE",

@@ -1,6 +1,6 @@
 //! Compiles the calls of scalar functions by their entries in the table.
 
-use sqlparser::ast::{self, Expr, FunctionArg, FunctionArguments, JsonNullClause};
+use sqlparser::ast::{self, DataType, Expr, FunctionArg, FunctionArguments, JsonNullClause};
 
 use super::aggregate::is_aggregate;
 use super::{CompileError, Compiler, Scope, Typed, cast_target, refuse};
@@ -91,7 +91,7 @@ impl Compiler<'_, '_> {
             let reason = format!("{user} needs {needed}, but '{argument}' is none");
             return Err(refuse(argument, reason));
         }
-        let node = self.checked(argument, node, found, parameter.static_type(), user)?;
+        self.check(argument, &node, found, parameter.static_type(), user)?;
         Ok(match (parameter, node) {
             (Parameter::Divisor, node) => self.divisor(node),
             (Parameter::Time, node) => self.as_time(node),
@@ -166,6 +166,12 @@ fn returned(expr: &Expr, call: Node, invocation: &Invocation) -> Result<Typed, C
             return Err(refuse(expr, "json_query returns STRING or ARRAY<STRING>"));
         }
         (Returns::JsonText | Returns::Json, _) => text,
+        (_, Some(DataType::Timestamp(..) | DataType::Date)) => {
+            return Err(refuse(
+                expr,
+                "json_value returns no times; put a CAST around the call",
+            ));
+        }
         (_, Some(wanted)) => cast_target(expr, wanted)?,
         (_, None) => return Ok((call, returns.static_type())),
     };

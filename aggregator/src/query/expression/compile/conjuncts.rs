@@ -6,7 +6,8 @@ use sqlparser::ast::{BinaryOperator, Expr};
 
 use super::{CompileError, Compiler, Scope, parse, want};
 use crate::formats::decode::Projection;
-use crate::query::expression::{Expression, StaticType};
+use crate::query::expression::function::{Call, Returns, TO_TIMESTAMP};
+use crate::query::expression::{Expression, Node, StaticType};
 
 /// A part of a condition that AND connects with the others.
 #[derive(Debug)]
@@ -48,7 +49,7 @@ pub(crate) fn compile_conjuncts(
                 left,
                 op: BinaryOperator::Eq,
                 right,
-            } => Some((operand(left, projection)?, operand(right, projection)?)),
+            } => Some(sides(left, right, projection)?),
             _ => None,
         };
         let whole = operand(part, projection)?;
@@ -61,6 +62,31 @@ pub(crate) fn compile_conjuncts(
         conjuncts.push(Conjunct { whole, sides });
     }
     Ok(conjuncts)
+}
+
+/// Keys are compared by their bytes, so what is equal to a computed timestamp must become one.
+fn sides(
+    left: &Expr,
+    right: &Expr,
+    projection: &mut Projection,
+) -> Result<(Operand, Operand), CompileError> {
+    let (mut left, mut right) = (operand(left, projection)?, operand(right, projection)?);
+    let is_timestamp = |side: &Operand| side.expression.node.returns() == Some(Returns::Timestamp);
+    let other = match (is_timestamp(&left), is_timestamp(&right)) {
+        (true, false) => &mut right.expression.node,
+        (false, true) => &mut left.expression.node,
+        _ => return Ok((left, right)),
+    };
+    let time = Compiler::new(Scope::Record(projection)).as_time(other.clone());
+    *other = Node::Call(
+        Call {
+            function: &TO_TIMESTAMP,
+            arguments: vec![time],
+            constants: Vec::new(),
+        }
+        .into(),
+    );
+    Ok((left, right))
 }
 
 fn operand(part: &Expr, projection: &mut Projection) -> Result<Operand, CompileError> {

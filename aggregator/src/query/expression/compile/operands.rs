@@ -8,7 +8,7 @@ use crate::formats::decode::Projection;
 use crate::formats::decode::naming::TimeField;
 use crate::formats::decode::naming::{FlowColumn, Origin};
 use crate::query::expression::function::{HASH, Returns};
-use crate::query::expression::{CastTarget, Node, StaticType};
+use crate::query::expression::{Node, StaticType};
 use crate::types::timestamp::read_timestamp;
 use crate::types::value::{Value, read_instant, read_number};
 
@@ -22,25 +22,8 @@ impl Compiler<'_, '_> {
         depth: usize,
     ) -> Result<Node, CompileError> {
         let (node, found) = self.node(expr, depth)?;
-        self.checked(expr, node, found, wanted, user)
-    }
-
-    /// Like [`Compiler::check`]. A computed timestamp becomes text where text is wanted.
-    pub(super) fn checked(
-        &mut self,
-        expr: &Expr,
-        node: Node,
-        found: StaticType,
-        wanted: StaticType,
-        user: &str,
-    ) -> Result<Node, CompileError> {
         self.check(expr, &node, found, wanted, user)?;
-        Ok(match (wanted, node.returns()) {
-            (StaticType::String, Some(Returns::Timestamp)) => {
-                Node::Cast(Box::new(node), CastTarget::String, false)
-            }
-            _ => node,
-        })
+        Ok(node)
     }
 
     pub(super) fn check(

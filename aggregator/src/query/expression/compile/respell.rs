@@ -23,6 +23,7 @@ fn with_member_as_two_arguments(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan
         let before = result.last().map_or(&Token::EOF, |it| &it.token);
         match (&word.token, awaits_value.last_mut()) {
             (Token::LParen, _) => awaits_value.push(is_name(before)),
+            (Token::Comma, Some(awaits)) => *awaits = false,
             (Token::RParen, _) => _ = awaits_value.pop(),
             (key, Some(true))
                 if is_any(key, &["KEY"])
@@ -54,6 +55,11 @@ fn ends_operand(token: &Token) -> bool {
     matches!(
         token,
         Word(_) | Number(..) | SingleQuotedString(_) | RParen | RBracket
+    ) && !is_any(
+        token,
+        &[
+            "CASE", "WHEN", "THEN", "ELSE", "AND", "OR", "NOT", "LIKE", "BETWEEN",
+        ],
     )
 }
 

@@ -2,11 +2,12 @@
 
 use jiff::civil::{Date, DateTime};
 use jiff::tz::{Offset, TimeZone, TimeZoneDatabase};
-use jiff::{SignedDuration, Span, Timestamp};
+use jiff::{SignedDuration, Span};
 
 use crate::types::timestamp::read_timestamp;
 use crate::types::value::Value;
 
+const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 const DAY_MS: i64 = 86_400_000;
 const WEEK_MS: i64 = 7 * DAY_MS;
 /// 1970-01-04. As in Flink, times are rounded to weeks that begin on Sunday.
@@ -17,18 +18,27 @@ pub(super) fn time_of(value: &Value<'_>) -> Option<DateTime> {
     let whole = |number: &Value<'_>| number.as_decimal()?.floor().to_i64();
     from_milliseconds(match value {
         Value::Timestamp(time) => *time,
-        Value::String(text) => read_timestamp(text).or_else(|| whole(&value.to_number()?))?,
+        Value::String(text) => (read_timestamp(text).or_else(|| end_of_time(text)))
+            .or_else(|| whole(&value.to_number()?))?,
         number => whole(number)?,
     })
 }
 
+/// Reads a time on 9999-12-31, the usual end of an open period. Event times end a day earlier.
+fn end_of_time(text: &str) -> Option<i64> {
+    let text = Some(text).filter(|text| text.starts_with("9999-12-3"))?;
+    Some(to_milliseconds(text.trim_end_matches('Z').parse().ok()?))
+}
+
 /// `None` outside the years -9999 to 9999.
 pub(super) fn from_milliseconds(milliseconds: i64) -> Option<DateTime> {
-    Some(Offset::UTC.to_datetime(Timestamp::from_millisecond(milliseconds).ok()?))
+    EPOCH
+        .checked_add(SignedDuration::from_millis(milliseconds))
+        .ok()
 }
 
 pub(super) fn to_milliseconds(time: DateTime) -> i64 {
-    let since_epoch = time.duration_since(DateTime::constant(1970, 1, 1, 0, 0, 0, 0));
+    let since_epoch = time.duration_since(EPOCH);
     since_epoch.as_secs() * 1000 + i64::from(since_epoch.subsec_millis())
 }
 

@@ -29,7 +29,7 @@ pub(crate) use constant::SharedRegexBudget;
 pub(super) use definition::{ARGUMENTS_MAX, Body};
 pub(crate) use definition::{Flink, Function, Parameter, Returns};
 pub(crate) use syntax::Invocation;
-pub(crate) use table::{CONCAT, GREATEST, HASH, LEAST, MOD, NULLIF};
+pub(crate) use table::{CONCAT, GREATEST, HASH, LEAST, MOD, NULLIF, TO_TIMESTAMP};
 
 /// A compiled call.
 #[derive(Clone, Debug, PartialEq)]

@@ -85,8 +85,18 @@ pub(super) fn json_of<'v>(value: &'v Value<'_>) -> Option<&'v str> {
         .filter(|json| json.starts_with(['[', '{']))
 }
 
+/// The value as it is read back from an array that contains it.
+pub(super) fn as_element<'v>(value: &'v Value<'_>) -> Value<'v> {
+    match value {
+        Value::Double(_) | Value::Timestamp(_) | Value::Bytes(_) => {
+            value_of(&value.to_json()).into_owned()
+        }
+        other => compacted(other),
+    }
+}
+
 /// The value, with an array or an object in the form that elements have.
-pub(super) fn compacted<'v>(value: &'v Value<'_>) -> Value<'v> {
+fn compacted<'v>(value: &'v Value<'_>) -> Value<'v> {
     match value {
         Value::List(json) | Value::Object(json) => value_of(json),
         other => other.reborrow(),

@@ -312,7 +312,7 @@ fn interval_arithmetic(left: &Expr, operator: &BinaryOperator, right: &Expr) -> 
         (BinaryOperator::Plus, Some(scaled), None) => (right, scaled, 1),
         _ => return Ok(None),
     };
-    let (unit, count) = read_interval(interval).ok_or_else(|| {
+    let (unit, count) = read_interval(interval, factor.is_some()).ok_or_else(|| {
         let mut error = refuse(&interval.value, format!("{interval} is no interval"));
         error.suggestion = Some("write an interval such as INTERVAL '1' MINUTE".to_owned());
         error
@@ -350,8 +350,9 @@ fn scaled(expr: &Expr) -> Option<(&ast::Interval, Option<&Expr>)> {
     }
 }
 
-/// The largest unit that divides the interval, and the number of these units.
-fn read_interval(interval: &ast::Interval) -> Option<(&'static str, i64)> {
+/// The largest unit that divides the interval, and the number of these units. With a factor, which
+/// may have a fraction, the unit is at most a second.
+fn read_interval(interval: &ast::Interval, has_factor: bool) -> Option<(&'static str, i64)> {
     let value = string_literal(&interval.value)?;
     let from = interval.leading_field.as_ref()?.to_string();
     let to = interval.last_field.as_ref().map(ToString::to_string);
@@ -361,6 +362,7 @@ fn read_interval(interval: &ast::Interval) -> Option<(&'static str, i64)> {
     }
     let total_ms = interval::milliseconds(value, &from, to)?;
     UNITS.iter().rev().find_map(|(name, unit)| match unit {
+        TimeUnit::Milliseconds(1001..) if has_factor => None,
         TimeUnit::Milliseconds(unit) if total_ms % unit == 0 => Some((*name, total_ms / unit)),
         _ => None,
     })

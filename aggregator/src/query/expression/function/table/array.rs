@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::collections::HashSet;
 
 use super::super::arguments::to_count;
-use super::super::nested::{compacted, json_of};
+use super::super::nested::{as_element, json_of};
 use super::prelude::*;
 use crate::formats::decode::child_count;
 
@@ -41,7 +41,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Returns::Boolean,
         |call| {
             Ok(Value::Bool(
-                call.elements(0)?.contains(&compacted(call.value(1))),
+                call.elements(0)?.contains(&as_element(call.value(1))),
             ))
         },
     )
@@ -53,7 +53,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         &[Array, Element],
         Returns::Integer,
         |call| {
-            let (elements, sought) = (call.elements(0)?, compacted(call.value(1)));
+            let (elements, sought) = (call.elements(0)?, as_element(call.value(1)));
             let index = elements.iter().position(|element| *element == sought);
             Ok(integer(index.map_or(0, |index| index + 1)))
         },
@@ -119,7 +119,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         &[Array, Element],
         Returns::Array,
         |call| {
-            let removed = compacted(call.value(1));
+            let removed = as_element(call.value(1));
             call.array(
                 call.elements(0)?
                     .into_iter()

@@ -20,9 +20,8 @@ pub(super) use json::JSON_LIST;
 pub(crate) use number::MOD;
 pub(super) use regexp::{NOT_SIMILAR_TO, SIMILAR_TO};
 pub(crate) use text::CONCAT;
-pub(super) use time::{
-    ADD_INTERVAL, CAST_TO_DATE, CAST_TO_TIMESTAMP, CEIL_TO, FLOOR_TO, TO_DATE, TO_TIMESTAMP,
-};
+pub(crate) use time::TO_TIMESTAMP;
+pub(super) use time::{ADD_INTERVAL, CAST_TO_DATE, CAST_TO_TIMESTAMP, CEIL_TO, FLOOR_TO, TO_DATE};
 
 pub(super) static SECTIONS: [(&str, &[Function]); 10] = [
     ("general", general::FUNCTIONS),

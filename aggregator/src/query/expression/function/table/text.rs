@@ -349,11 +349,14 @@ fn replace<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
 fn translate<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
     let (text, from, to) = (call.text(0)?, character_set(call, 1)?, call.text(2)?);
     let mut result = String::new();
+    let replacements = to.chars().map(Some).chain(std::iter::repeat(None));
+    let mut pairs: Vec<(char, Option<char>)> = from.chars().zip(replacements).collect();
+    // The sort is stable, so the first of equal characters counts.
+    pairs.sort_by_key(|(known, _)| *known);
+    pairs.dedup_by_key(|(known, _)| *known);
     for letter in text.chars() {
-        match from.chars().position(|known| known == letter) {
-            Some(at) => result.extend(to.chars().nth(at)),
-            None => result.push(letter),
-        }
+        let found = pairs.binary_search_by_key(&letter, |(known, _)| *known);
+        result.extend(found.map_or(Some(letter), |at| pairs[at].1));
         call.check_growth(result.len())?;
     }
     Ok(string(result))
