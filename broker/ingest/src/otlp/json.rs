@@ -1,7 +1,7 @@
 //! Converts an OTLP request from JSON to protobuf, in one pass.
 //!
-//! Besides what OTLP specifies, this accepts what protobuf's generic JSON printers write: names with
-//! underscores, enums by name and ids in base64. Unknown fields are skipped.
+//! Besides what OTLP specifies, this accepts what protobuf's generic JSON printers write: names
+//! with underscores, enums by name and ids in base64. Unknown fields are skipped.
 
 use std::fmt;
 

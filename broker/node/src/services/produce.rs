@@ -1,5 +1,5 @@
-//! Validates and appends the records of clients. A Kafka client finds each leader itself. For an HTTP
-//! client, the broker that has the request does that, and retries as a producer would.
+//! Validates and appends the records of clients. A Kafka client finds each leader itself. For an
+//! HTTP client, the broker that has the request does that, and retries as a producer would.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};

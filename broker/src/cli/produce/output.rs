@@ -1,4 +1,5 @@
-//! Sends the lines of `produce`, and knows which are written, so that an error says where to resume.
+//! Sends the lines of `produce`, and knows which are written, so that an error says where to
+//! resume.
 
 use streamgauge_client::{ClientError, Producer, ProducerOptions, ProducerRecord};
 use streamgauge_protocol::batch::Header;
