@@ -14,6 +14,7 @@ import os
 import sys
 import threading
 import time
+from concurrent.futures import Future, wait
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
@@ -52,6 +53,23 @@ def insist(call):
         except KafkaException as failed:
             if not failed.args[0].retriable() or time.monotonic() > deadline:
                 raise
+
+
+def abandoning(call):
+    """librdkafka 2.16 can ignore the timeout of send_offsets_to_transaction if the group's coordinator
+    dies during the call. That is then a fatal error, after which a new producer fences the old one."""
+    outcome = Future()
+
+    def run():
+        try:
+            outcome.set_result(call())
+        except KafkaException as failed:
+            outcome.set_exception(failed)
+
+    threading.Thread(target=run, daemon=True).start()
+    if not wait([outcome], 2 * CALL_SECONDS).done:
+        raise KafkaException(KafkaError(KafkaError._FATAL, "librdkafka ignored its timeout", fatal=True))
+    return outcome.result()
 
 
 def begun(transactional_id):
@@ -139,7 +157,7 @@ def copy(name):
                 offsets[message.partition()] = message.offset() + 1
             offsets = [TopicPartition(topic, partition, offset) for partition, offset in offsets.items()]
             group = consumer.consumer_group_metadata()
-            insist(lambda: producer.send_offsets_to_transaction(offsets, group, CALL_SECONDS))
+            insist(lambda: abandoning(lambda: producer.send_offsets_to_transaction(offsets, group, CALL_SECONDS)))
             committed, failed = end(producer, True)
         except KafkaException as error:
             say("note", "copier", name, error)
