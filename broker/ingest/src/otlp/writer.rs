@@ -16,7 +16,7 @@ const DEPTH_MAX: usize = 32;
 
 type Result<T = ()> = std::result::Result<T, Error>;
 
-/// What the records of one resource and scope have in common.
+/// The fields that all records of one resource and scope share.
 pub(super) struct Origin<'b> {
     /// The attribute `service.name`.
     service: &'b [u8],

@@ -1,4 +1,4 @@
-//! What an entry of the table says about a function.
+//! The definition of a function: one entry of the table.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -11,7 +11,7 @@ pub(crate) const ARGUMENTS_MAX: usize = 64;
 
 type Compute = for<'r> fn(&Arguments<'_, 'r>) -> Outcome<'r>;
 
-/// One form of a scalar function. Forms with the same name are overloads.
+/// A scalar function with one signature. Entries with the same name are overloads.
 pub(crate) struct Function {
     /// A call with the names of its parameters. It identifies the entry.
     pub(super) usage: &'static str,
@@ -87,7 +87,7 @@ pub(crate) enum Parameter {
     Unit,
     /// A keyword such as `DOW`, as a field of a time.
     Part,
-    /// One of these string or number literals, in any letter case.
+    /// A string or number literal from this list, in any letter case.
     Choice(&'static [&'static str]),
 }
 

@@ -36,7 +36,7 @@ pub(super) static SECTIONS: [(&str, &[Function]); 10] = [
     ("map", map::FUNCTIONS),
 ];
 
-/// What the entries of every section use.
+/// The imports that all sections of the table share.
 mod prelude {
     pub(super) use super::super::arguments::{Arguments, Fallible, Outcome, integer, string};
     pub(super) use super::super::definition::Parameter::*;
