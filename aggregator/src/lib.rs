@@ -22,7 +22,7 @@ mod types;
 #[cfg(test)]
 mod tests;
 
-pub use compiled::{alert, flow, job, plan};
+pub use compiled::{alert, flow, job, plan, tree};
 pub use engine::{combine, health, merge, snapshot, version};
 pub use formats::{decode, encode, schema};
 pub use query::expression;

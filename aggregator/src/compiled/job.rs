@@ -6,9 +6,10 @@ use std::sync::Arc;
 use streamgauge_protocol::batch::RecordRef;
 
 use super::alert::Rules;
-use super::flow::Flow;
+use super::flow::{Flow, split_source};
 use super::observed::Observed;
 use super::plan::Latest;
+use super::tree::Tree;
 use crate::windowing::accumulator::row::{Place, RowState};
 use crate::windowing::accumulator::{Accumulator, AggregateFunction};
 use crate::windowing::window::{Window, WindowAssigner};
@@ -81,6 +82,19 @@ pub trait Job {
         None
     }
 
+    /// If set, merge runs these operators.
+    fn tree(&self) -> Option<&Arc<Tree>> {
+        None
+    }
+
+    /// True for the partitions of a table that a join looks up. They do not move the watermark.
+    fn is_table(&self, source_partition: i32) -> bool {
+        let of_tree = self.tree().map(|tree| &tree.inputs);
+        let inputs = self.flow().map(|flow| &flow.inputs).or(of_tree);
+        let input = inputs.and_then(|inputs| inputs.get(split_source(source_partition).0));
+        input.is_some_and(|input| input.is_table)
+    }
+
     /// If set, the records of the source replace each other, and travel to merge one by one.
     fn latest(&self) -> Option<&Arc<Latest>> {
         None
@@ -89,7 +103,9 @@ pub trait Job {
     /// True if records travel to merge one by one. Combine then does not know their windows, and
     /// waits for the time that merge names.
     fn sends_events(&self) -> bool {
-        self.flow().is_some() || self.latest().is_some()
+        self.flow().is_some()
+            || self.latest().is_some()
+            || self.tree().is_some_and(|tree| tree.takes_events())
     }
 
     /// True if all results of a group have the same key, so that only its latest window counts.

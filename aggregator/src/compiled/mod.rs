@@ -5,4 +5,5 @@ pub mod flow;
 pub mod job;
 pub mod observed;
 pub mod plan;
+pub mod tree;
 pub mod upserts;

@@ -6,9 +6,10 @@ use super::format::Format;
 
 /// The source topic.
 #[derive(Clone, Debug, Default, JsonSchema)]
-#[schemars(deny_unknown_fields)]
+#[schemars(deny_unknown_fields, transform = add_changelog)]
 pub struct Source {
-    /// The name of the topic.
+    /// The name of the topic. In `from`, it can be a list of topics with the same kind of records.
+    #[schemars(schema_with = "topic_schema")]
     pub topic: String,
     /// The alias of the topic in expressions, such as `c` in `c.session`.
     #[schemars(rename = "as")]
@@ -52,4 +53,23 @@ pub enum Start {
 
 fn bad_values_schema(_: &mut SchemaGenerator) -> Schema {
     json_schema!({ "enum": ["reject", "null", null] })
+}
+
+fn topic_schema(_: &mut SchemaGenerator) -> Schema {
+    json_schema!({ "type": ["string", "array"], "items": { "type": "string" } })
+}
+
+/// This field becomes a part of the logical plan.
+fn add_changelog(schema: &mut Schema) {
+    let changelog = serde_json::json!({
+        "enum": ["append", "upsert", "debezium"],
+        "description": "What a record means: a new row (`append`, default), the new row of its key, \
+                        which a tombstone deletes (`upsert`), or a change event (`debezium`).",
+    });
+    if let Some(properties) = schema
+        .get_mut("properties")
+        .and_then(|it| it.as_object_mut())
+    {
+        properties.insert("changelog".to_owned(), changelog);
+    }
 }

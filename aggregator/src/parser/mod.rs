@@ -19,6 +19,16 @@ impl Documents {
     pub fn parse(text: &str, file_name: &str) -> Result<Documents, Vec<Diagnostic>> {
         read::parse(text, file_name)
     }
+
+    /// Reads an SQL script. Each topic that it inserts into gets a declaration. If it ends with a
+    /// SELECT, `topic` gets the results.
+    pub fn parse_script(
+        text: &str,
+        file_name: &str,
+        topic: &str,
+    ) -> Result<Documents, Vec<Diagnostic>> {
+        read::parse_script(text, file_name, topic)
+    }
 }
 
 impl Declaration {

@@ -370,7 +370,7 @@ fn mistakes_on_later_lines_of_an_expression_have_their_place_too() {
 #[test]
 fn missing_parts_and_zero_sizes_are_refused() {
     let found = mistakes("topic: t\ngroup_by: [k]\n");
-    for field in ["from", "time", "window", "aggregate"] {
+    for field in ["from", "aggregate"] {
         assert!(
             found
                 .iter()

@@ -3,3 +3,4 @@
 pub mod declaration;
 pub mod event_time;
 pub mod expression;
+pub(crate) mod logical;

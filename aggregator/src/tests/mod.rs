@@ -9,4 +9,5 @@ mod emission;
 mod exactly_once;
 mod flows;
 pub mod text_job;
+mod trees;
 mod world;

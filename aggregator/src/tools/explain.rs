@@ -1,22 +1,20 @@
 //! A plan in words: which stage does what.
 
-use std::time::Duration;
-
 use crate::compiled::flow::{Conditions, Flow};
 use crate::compiled::job::Job;
 use crate::compiled::plan::Plan;
 use crate::formats::decode::{Decoder, path_text};
 use crate::query::declaration::legacy::NEVER_MS;
-use crate::query::declaration::{Column, Declaration, Pattern, Window, WindowKind, Within};
+use crate::query::declaration::window::duration_text as duration;
+use crate::query::declaration::{Column, Declaration, Pattern, Window, Within};
 use crate::query::event_time::EventTime;
-use crate::windowing::window::Length;
 
 /// Describes the plan of a declaration without rules.
 pub fn explain(job: &Declaration, plan: &Plan) -> String {
     let mut lines = Lines(String::new());
     let flow = plan.flow.as_deref();
     for (number, (source, time)) in plan.inputs().into_iter().enumerate() {
-        let input = flow.map(|flow| &flow.inputs[number]);
+        let input = plan.event_inputs().map(|inputs| &inputs[number]);
         lines.stage(&format!("combine {}", source.topic));
         lines.add("unnest", &source.unnest.join("."));
         lines.add(
@@ -51,13 +49,22 @@ pub fn explain(job: &Declaration, plan: &Plan) -> String {
             "the last result of each key; a tombstone takes it back",
         );
     }
+    if let Some(tree) = &job.tree {
+        // Combine evaluates a filter that is right above a scan.
+        lines
+            .0
+            .extend(tree.root.lines().iter().map(|line| format!("  {line}\n")));
+        lines.add("forget after", &list(job.forget_after_ms.map(duration)));
+        lines.results(job, plan);
+        return lines.0;
+    }
     if let Some(flow) = flow {
         lines.joins(job, flow);
     }
     if let Some(pattern) = &job.pattern {
         lines.pattern(pattern);
     }
-    lines.add("window", &list(job.window.iter().map(window_text)));
+    lines.add("window", &list(job.window.iter().map(Window::text)));
     lines.add("group by", &columns(&job.group_by));
     lines.add("aggregate", &columns(&job.aggregate));
     let growing = plan
@@ -72,13 +79,7 @@ pub fn explain(job: &Declaration, plan: &Plan) -> String {
         "having",
         &list(job.having.iter().map(|having| &having.text)),
     );
-    lines.stage(&format!("write {}", job.topic));
-    lines.add(
-        "select",
-        &columns(job.select.as_deref().unwrap_or_default()),
-    );
-    lines.add("late", &list(&plan.late_topic));
-    lines.add("unreadable", &list(&plan.dead_letter_topic));
+    lines.results(job, plan);
     lines.0
 }
 
@@ -91,8 +92,24 @@ impl Lines {
 
     fn add(&mut self, label: &str, text: &str) {
         if !text.is_empty() {
-            self.0 += &format!("  {label:<12}{text}\n");
+            self.0 += &format!("  {label:<11} {text}\n");
         }
+    }
+
+    fn results(&mut self, job: &Declaration, plan: &Plan) {
+        self.stage(&format!("write {}", job.topic));
+        self.add(
+            "select",
+            &columns(job.select.as_deref().unwrap_or_default()),
+        );
+        if plan.writes_upserts() {
+            self.add(
+                "upserts",
+                "the last value of each key counts; a tombstone deletes its row",
+            );
+        }
+        self.add("late", &list(&plan.late_topic));
+        self.add("unreadable", &list(&plan.dead_letter_topic));
     }
 
     fn joins(&mut self, job: &Declaration, flow: &Flow) {
@@ -207,30 +224,4 @@ fn time_text(time: Option<&EventTime>, plan: &Plan) -> String {
     };
     let disorder = duration(plan.max_out_of_orderness_ms);
     format!("{time}, up to {disorder} out of order, {idleness}")
-}
-
-fn window_text(window: &Window) -> String {
-    let length = |length| match length {
-        Length::Time(milliseconds) => duration(milliseconds),
-        days => days.to_string(),
-    };
-    let kind = match window.kind {
-        WindowKind::Tumbling { size } => format!("tumbling {}", length(size)),
-        WindowKind::Hopping { size, every } => {
-            format!("hopping {} every {}", length(size), length(every))
-        }
-        WindowKind::Cumulative { size, every } => {
-            format!("cumulative {} every {}", length(size), length(every))
-        }
-        WindowKind::Session { gap_ms, .. } => format!("sessions with gaps of {}", duration(gap_ms)),
-    };
-    list(std::iter::once(&kind).chain(&window.time_zone))
-}
-
-fn duration(milliseconds: i64) -> String {
-    let sign = if milliseconds < 0 { "-" } else { "" };
-    format!(
-        "{sign}{}",
-        humantime::format_duration(Duration::from_millis(milliseconds.unsigned_abs()))
-    )
 }

@@ -77,6 +77,9 @@ pub fn check_change(old: &Plan, new: &Plan) -> Change {
             "aggregate",
             "having",
             "rules",
+            "query",
+            "sql",
+            "forget_after",
         ] {
             if lines(old, part) != lines(new, part) {
                 fresh.push(part.to_string());

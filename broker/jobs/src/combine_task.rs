@@ -14,6 +14,7 @@ use streamgauge_aggregator::combine::due::Due;
 use streamgauge_aggregator::combine::{Added, CombineError, Combiner, CombinerConfig};
 use streamgauge_aggregator::flow::split_source;
 use streamgauge_aggregator::job::Emission;
+use streamgauge_aggregator::job::Job as _;
 use streamgauge_aggregator::partial::PartialBatch;
 use streamgauge_aggregator::plan::Plan;
 use streamgauge_aggregator::version::{Duty, Gate, Scope};
@@ -472,8 +473,7 @@ impl<'a> Running<'a> {
     }
 
     fn is_table(&self, partition: i32) -> bool {
-        let flow = self.task.plan.flow.as_ref();
-        flow.is_some_and(|flow| flow.is_table(partition))
+        self.task.plan.is_table(partition)
     }
 
     async fn read_from(&mut self, partition: i32, mut now_ms: i64) -> Result<(), JobError> {

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use super::input::{Input, InputColumn};
 use super::{Conditions, Flow, Grouping, JoinKey, JoinStage, Pattern, Selection, Sink};
-use crate::formats::decode::naming::{FlowColumn, InputName, Metadata, Naming, Origin};
+use crate::formats::decode::naming::{FlowColumn, InputName, Metadata, Naming, Origin, Schema};
 use crate::formats::decode::rows::Rows;
-use crate::formats::decode::{PathStep, Projection, Schemas};
+use crate::formats::decode::{Projection, Schemas};
 use crate::formats::source::{BadValues, Source};
 use crate::query::declaration::{Column, Declaration, Join, JoinKind, Text, WindowKind, Within};
 use crate::query::event_time::EventTime;
@@ -28,13 +28,14 @@ pub(crate) fn naming(declaration: &Declaration) -> Naming {
         let columns = select.is_some().then(Vec::new);
         return Naming {
             columns,
-            ..Naming::of_one(from.alias.as_deref())
+            ..Naming::of_table(from.alias.as_deref(), &declaration.schema)
         }
         .with_time_fields(declaration);
     }
     let name = |source: &Source, is_table| InputName {
         name: source.alias.as_ref().unwrap_or(&source.topic).clone(),
         is_table,
+        schema: Schema::default(),
     };
     let joined = join
         .iter()
@@ -60,6 +61,26 @@ pub(super) struct FlowCompiler<'c> {
 }
 
 impl Flow {
+    /// The flow of a declaration with a pattern, whose events are the rows of another operator.
+    pub(crate) fn of_pattern(
+        declaration: &Declaration,
+        projection: &mut Projection,
+        mistakes: &mut Vec<Diagnostic>,
+    ) -> Flow {
+        let unused = Grouping {
+            windows: WindowAssigner::endless(),
+            group_by: Vec::new(),
+            functions: Vec::new(),
+            arguments: Default::default(),
+        };
+        let schemas = Schemas::default();
+        let mut flow = Flow::compile(declaration, projection, unused, &schemas, mistakes);
+        // The rows may be joined ones. All their columns are in one part.
+        let columns = (0..flow.slots).map(|slot| (slot, InputColumn::EventTime));
+        flow.inputs[0].columns = columns.collect();
+        flow
+    }
+
     /// `projection` has the declaration's [`naming`], and `grouping` was compiled with it. The flow
     /// must not be used if there are mistakes.
     pub(crate) fn compile(
@@ -217,8 +238,10 @@ impl FlowCompiler<'_> {
                     continue;
                 }
             };
-            let is_text = self.is_record_key(&left) || self.is_record_key(&right);
-            stage.is_by_record_key = stage.right_key.0.is_empty() && self.is_record_key(&right);
+            let is_text =
+                is_record_key(&left, self.projection) || is_record_key(&right, self.projection);
+            stage.is_by_record_key =
+                stage.right_key.0.is_empty() && is_record_key(&right, self.projection);
             stage.left_key.0.push((left, is_text));
             stage.right_key.0.push((right, is_text));
         }
@@ -286,17 +309,6 @@ impl FlowCompiler<'_> {
             Within::SameWindow => return None,
         };
         Some((field, reason.to_owned()))
-    }
-
-    fn is_record_key(&self, expression: &Expression) -> bool {
-        let columns = self
-            .projection
-            .naming
-            .columns
-            .as_deref()
-            .unwrap_or_default();
-        let column = expression.field_slot().and_then(|slot| columns.get(slot));
-        matches!(column, Some(FlowColumn::Of(_, Origin::Own(Metadata::Key))))
     }
 
     /// Divides `where` into the parts that each input judges as it is read, and the rest.
@@ -449,28 +461,18 @@ impl FlowCompiler<'_> {
                 FlowColumn::Of(input, origin) if *input == number => origin,
                 _ => continue,
             };
-            if let Origin::Own(Metadata::Header(_)) = origin {
-                projection.read_headers();
+            let mut column = InputColumn::new(origin, source, is_table, &mut projection);
+            if let InputColumn::Field {
+                slot: in_record,
+                is_written,
+                ..
+            } = &mut column
+            {
+                *is_written = self.written.contains(&slot);
+                if self.projection.naming.nested.contains(&slot) {
+                    projection.keep_json(*in_record);
+                }
             }
-            let column = match origin {
-                Origin::Path(path) if path.is_empty() => InputColumn::WholeValue,
-                Origin::Path(path) if source.key_format.is_some() && is_in_key(path, is_table) => {
-                    InputColumn::KeyField(path[1..].to_vec())
-                }
-                Origin::Path(path) => {
-                    let in_record = projection.slot(path);
-                    if self.projection.naming.nested.contains(&slot) {
-                        projection.keep_json(in_record);
-                    }
-                    InputColumn::Field {
-                        slot: in_record,
-                        path: path.clone(),
-                        is_written: self.written.contains(&slot),
-                    }
-                }
-                Origin::Own(own) => InputColumn::Own(Expression::of_node(own.clone().into())),
-                Origin::EventTime => InputColumn::EventTime,
-            };
             columns.push((slot, column));
         }
         let (rows, decoder) = Rows::new(source, projection, schemas);
@@ -498,9 +500,10 @@ impl FlowCompiler<'_> {
     }
 }
 
-/// True for a path such as `key.id`, which names a field of the record's key.
-fn is_in_key(path: &[PathStep], is_table: bool) -> bool {
-    matches!(path, [PathStep::Field(first), _, ..] if first == "_key" || is_table && first == "key")
+pub(crate) fn is_record_key(expression: &Expression, projection: &Projection) -> bool {
+    let columns = projection.naming.columns.as_deref().unwrap_or_default();
+    let column = expression.field_slot().and_then(|slot| columns.get(slot));
+    matches!(column, Some(FlowColumn::Of(_, Origin::Own(Metadata::Key))))
 }
 
 /// A member of the results that the declaration does not name.

@@ -12,13 +12,14 @@ use std::borrow::Cow;
 use streamgauge_protocol::batch::RecordRef;
 
 use super::selection::object;
-use super::tuple::{Columns, put_column, put_value};
+use super::tuple::{Columns, put_column};
 use super::{Conditions, Flow, Sink, failed_in, put_as_text, split_source};
+use crate::formats::decode::naming::{Metadata, Origin};
 use crate::formats::decode::reading::Reading;
 use crate::formats::decode::rows::{Rows, Unread};
 use crate::formats::decode::{
-    DecodeError, Decoder, Field, JSON_DEPTH_MAX, PathStep, Projection, RecordInput, Row, path_text,
-    repaired, text_at, text_or_bytes,
+    DecodeError, Decoder, Field, JSON_DEPTH_MAX, PathStep, Projection, RecordInput, Row, Schemas,
+    path_text, repaired, text_at, text_or_bytes,
 };
 use crate::formats::format::Format;
 use crate::formats::source::Source;
@@ -63,16 +64,50 @@ pub(super) enum InputColumn {
     KeyField(Vec<PathStep>),
     Own(Expression),
     EventTime,
+    RawKey,
+}
+
+impl InputColumn {
+    /// Adds what the column needs to the projection of its records.
+    pub(super) fn new(
+        origin: &Origin,
+        source: &Source,
+        is_table: bool,
+        projection: &mut Projection,
+    ) -> InputColumn {
+        if let Origin::Own(Metadata::Header(_)) = origin {
+            projection.read_headers();
+        }
+        match origin {
+            Origin::Path(path) if path.is_empty() => InputColumn::WholeValue,
+            Origin::Path(path) if source.key_format.is_some() && is_in_key(path, is_table) => {
+                InputColumn::KeyField(path[1..].to_vec())
+            }
+            Origin::Path(path) => InputColumn::Field {
+                slot: projection.slot(path),
+                path: path.clone(),
+                is_written: false,
+            },
+            Origin::Own(own) => InputColumn::Own(Expression::of_node(own.clone().into())),
+            Origin::EventTime => InputColumn::EventTime,
+            Origin::RawKey | Origin::RowKey => InputColumn::RawKey,
+        }
+    }
+}
+
+/// True for a path such as `key.id`, which names a field of the record's key.
+fn is_in_key(path: &[PathStep], is_table: bool) -> bool {
+    matches!(path, [PathStep::Field(first), _, ..] if first == "_key" || is_table && first == "key")
 }
 
 /// Memory for reading, reused from record to record.
 #[derive(Debug, Default)]
 pub(crate) struct Scratch<'a> {
     /// By input.
-    rows: Vec<Row<'a>>,
+    pub rows: Vec<Row<'a>>,
     part: Vec<u8>,
     /// The input whose row has the fields of the record that was read last.
-    decoded: Option<usize>,
+    pub decoded: Option<usize>,
 }
 
 impl<'a> Scratch<'a> {
@@ -238,6 +273,37 @@ impl Flow {
 }
 
 impl Input {
+    /// An input of a tree. Its events have these columns, objects and arrays too.
+    pub(crate) fn of_columns(
+        source: &Source,
+        event_time: EventTime,
+        origins: impl Iterator<Item = Origin>,
+        is_table: bool,
+        mut projection: Projection,
+        schemas: &Schemas,
+    ) -> Input {
+        let columns = origins.map(|origin| {
+            let column = InputColumn::new(&origin, source, is_table, &mut projection);
+            if let InputColumn::Field { slot, .. } = column {
+                projection.keep_json(slot);
+            }
+            column
+        });
+        let columns = columns.enumerate().collect();
+        let (rows, decoder) = Rows::new(source, projection, schemas);
+        Input {
+            source: source.clone(),
+            is_table,
+            event_time,
+            has_own_time: true,
+            lacks_time: false,
+            decoder,
+            rows,
+            columns,
+            filter: Conditions::default(),
+        }
+    }
+
     pub(super) fn slots(&self) -> impl Iterator<Item = usize> {
         self.columns.iter().map(|(slot, _)| *slot)
     }
@@ -288,7 +354,7 @@ impl Input {
         })
     }
 
-    fn decode<'a>(
+    pub(crate) fn decode<'a>(
         &self,
         partition: i32,
         record: &RecordRef<'a>,
@@ -301,7 +367,12 @@ impl Input {
             .decode(RecordInput::of(partition, record), row)?)
     }
 
-    fn put_columns(&self, row: &Row<'_>, event_time: i64, out: &mut Vec<u8>) -> Result<(), Unread> {
+    pub(crate) fn put_columns(
+        &self,
+        row: &Row<'_>,
+        event_time: i64,
+        out: &mut Vec<u8>,
+    ) -> Result<(), Unread> {
         for (_, column) in &self.columns {
             match column {
                 InputColumn::Field {
@@ -325,12 +396,13 @@ impl Input {
                 }
                 InputColumn::KeyField(path) => {
                     let reader = self.rows.key.as_ref().ok_or("the job has no key_format")?;
-                    put_value(&reader.field(row.record().key, path)?, out);
+                    reader.field(row.record().key, path)?.encode_typed(out);
                 }
                 InputColumn::Own(own) => own
-                    .look(row, |value| put_value(value, out))
+                    .look(row, |value| value.encode_typed(out))
                     .map_err(failed_in("from"))?,
                 InputColumn::EventTime => Value::Int(event_time).encode(out),
+                InputColumn::RawKey => text_or_bytes(row.record().key).encode(out),
             }
             check_row(out.len())?;
         }

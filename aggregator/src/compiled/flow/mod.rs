@@ -28,7 +28,7 @@ use crate::types::value::Value;
 use crate::windowing::accumulator::AggregateFunction;
 use crate::windowing::window::{Window, WindowAssigner};
 
-pub(crate) use compile::naming;
+pub(crate) use compile::{is_record_key, naming};
 pub use input::Input;
 pub(crate) use input::{Scratch, TableChange};
 use pattern::Pattern;

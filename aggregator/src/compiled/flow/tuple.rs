@@ -23,7 +23,6 @@ use crate::windowing::accumulator::Position;
 use crate::windowing::partial::{SourceRecord, put_window, read_window};
 use crate::windowing::window::Window;
 
-const DOUBLE: u8 = 5;
 const OBJECT: u8 = 8;
 const ARRAY: u8 = 9;
 const OUT_OF_RANGE: u8 = 10;
@@ -141,37 +140,14 @@ impl<'a> Columns<'a> {
     /// noticed by its checksum before it gets here.
     pub(super) fn load(&mut self, slots: impl Iterator<Item = usize>, mut part: &'a [u8]) {
         for slot in slots {
-            let Some(field) = self.take_column(slot, &mut part) else {
+            let Some((field, json)) = take_column(&mut part) else {
                 return;
             };
+            if !json.is_empty() {
+                self.texts.push((slot, json));
+            }
             self.row.fields[slot] = field;
         }
-    }
-
-    fn take_column(&mut self, slot: usize, part: &mut &'a [u8]) -> Option<Field<'a>> {
-        let (tag, rest) = part.split_first()?;
-        if !(OBJECT..=NO_CONTAINER).contains(tag) {
-            let value = Value::decode(part).ok()?;
-            let (Value::List(Cow::Borrowed(json)) | Value::Object(Cow::Borrowed(json))) = value
-            else {
-                return Some(Field::Value(value));
-            };
-            self.texts.push((slot, json));
-            return Some(Field::Nested(Cow::Borrowed(json)));
-        }
-        let (length, rest) = rest.split_first_chunk()?;
-        let (text, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
-        *part = rest;
-        let text = std::str::from_utf8(text).ok()?;
-        if !text.is_empty() {
-            self.texts.push((slot, text));
-        }
-        Some(match *tag {
-            OBJECT => Field::Object,
-            ARRAY => Field::Array,
-            OUT_OF_RANGE => Field::NumberOutOfRange(text),
-            _ => Field::NoContainer("a value of another kind"),
-        })
     }
 
     /// The JSON of an object or array that the job writes whole.
@@ -225,10 +201,35 @@ impl Flow {
     }
 }
 
+/// Takes a column off the front of a part. Also returns its JSON, unless it is a single value.
+#[inline]
+pub(crate) fn take_column<'a>(part: &mut &'a [u8]) -> Option<(Field<'a>, &'a str)> {
+    let (tag, rest) = part.split_first()?;
+    if !(OBJECT..=NO_CONTAINER).contains(tag) {
+        return Some(match Value::decode(part).ok()? {
+            Value::List(Cow::Borrowed(json)) | Value::Object(Cow::Borrowed(json)) => {
+                (Field::Nested(Cow::Borrowed(json)), json)
+            }
+            value => (Field::Value(value), ""),
+        });
+    }
+    let (length, rest) = rest.split_first_chunk()?;
+    let (text, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+    *part = rest;
+    let text = std::str::from_utf8(text).ok()?;
+    let field = match *tag {
+        OBJECT => Field::Object,
+        ARRAY => Field::Array,
+        OUT_OF_RANGE => Field::NumberOutOfRange(text),
+        _ => Field::NoContainer("a value of another kind"),
+    };
+    Some((field, text))
+}
+
 /// Appends a column. `json` is the text of an object or array, or empty if nobody needs it.
 pub(super) fn put_column(field: &Field<'_>, json: &str, out: &mut Vec<u8>) {
     let (tag, text) = match field {
-        Field::Value(value) => return put_value(value, out),
+        Field::Value(value) => return value.encode_typed(out),
         Field::Nested(json) => return Value::of_nested(Cow::Borrowed(json)).encode(out),
         Field::Instant(time) => return Value::String(timestamp_text(*time).into()).encode(out),
         Field::Object => (OBJECT, json),
@@ -254,19 +255,8 @@ fn valid_json(text: &str) -> Cow<'_, str> {
         .unwrap_or_default()
 }
 
-/// Like [`Value::encode`], but a double stays a double.
-pub(super) fn put_value(value: &Value<'_>, out: &mut Vec<u8>) {
-    match value {
-        Value::Double(double) => {
-            out.push(DOUBLE);
-            out.extend_from_slice(&double.to_bits().to_le_bytes());
-        }
-        other => other.encode(out),
-    }
-}
-
 /// Writes a JSON object.
-pub(super) struct JsonObject(String);
+pub(crate) struct JsonObject(String);
 
 impl JsonObject {
     pub fn new() -> JsonObject {

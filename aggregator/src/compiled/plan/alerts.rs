@@ -58,6 +58,8 @@ impl Plan {
             rows: Default::default(),
             flow: None,
             latest: None,
+            tree: None,
+            is_table: false,
             aggregates,
             results: ResultColumns::default(),
             window: rules.windows.clone(),

@@ -130,7 +130,7 @@ impl Arguments {
         }))
     }
 
-    pub(super) fn places(&self) -> &[Place] {
+    pub(crate) fn places(&self) -> &[Place] {
         &self.places
     }
 
@@ -273,14 +273,22 @@ impl Arguments {
         position: Position,
         accumulators: &mut [Accumulator],
     ) {
-        for (at, (accumulator, value)) in accumulators.iter_mut().zip(&self.values).enumerate() {
-            let by = self.by.get(at).unwrap_or(&Source::Never);
-            accumulator.add_at(
-                value.find(record, computed),
-                by.find(record, computed),
-                position,
-            );
+        let operands = self.operands(record, computed);
+        for (accumulator, (value, by)) in accumulators.iter_mut().zip(operands) {
+            accumulator.add_at(value, by, position);
         }
+    }
+
+    /// The two arguments of each aggregate.
+    pub(crate) fn operands<'r>(
+        &'r self,
+        record: &'r Row<'_>,
+        computed: &'r [Value<'static>],
+    ) -> impl Iterator<Item = (&'r Value<'r>, &'r Value<'r>)> {
+        self.values.iter().enumerate().map(move |(at, value)| {
+            let by = self.by.get(at).unwrap_or(&Source::Never);
+            (value.find(record, computed), by.find(record, computed))
+        })
     }
 }
 

@@ -27,8 +27,9 @@ pub(super) fn avro_results(
     Ok(Some(Arc::new(avro)))
 }
 
-/// The columns of a window's result.
+/// The columns of an aggregation's result.
 pub(super) fn window_columns(
+    has_window: bool,
     group_by: &[GroupColumn],
     aggregates: &[Aggregate],
     results: &ResultColumns,
@@ -38,6 +39,7 @@ pub(super) fn window_columns(
         ("window_end".to_owned(), ColumnType::Bound),
         ("revision".to_owned(), ColumnType::Revision),
     ];
+    columns.retain(|_| has_window);
     for GroupColumn { name, expression } in group_by {
         columns.push((name.clone(), ColumnType::of_expression(expression)));
     }

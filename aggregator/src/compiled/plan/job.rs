@@ -10,6 +10,7 @@ use crate::compiled::alert::Rules;
 use crate::compiled::flow::{self, Flow, Sink, split_source};
 use crate::compiled::job::{Job, ResultText};
 use crate::compiled::observed::{Observed, Sample};
+use crate::compiled::tree::Tree;
 use crate::formats::decode::reading::{Reading, Split};
 use crate::formats::decode::rows::{ROWS_MAX, Rows, Unread};
 use crate::formats::decode::{RecordInput, Row};
@@ -57,6 +58,7 @@ impl Job for Plan {
     fn windows(&self) -> WindowAssigner {
         match self.flow.as_ref().map(|flow| &flow.sink) {
             Some(Sink::Windows(grouping)) => grouping.windows.clone(),
+            _ if self.is_table => WindowAssigner::endless(),
             _ => self.window.clone(),
         }
     }
@@ -67,6 +69,10 @@ impl Job for Plan {
 
     fn flow(&self) -> Option<&Arc<Flow>> {
         self.flow.as_ref()
+    }
+
+    fn tree(&self) -> Option<&Arc<Tree>> {
+        self.tree.as_ref()
     }
 
     fn latest(&self) -> Option<&Arc<Latest>> {
@@ -130,7 +136,7 @@ impl Job for Plan {
     }
 
     fn may_delegate(&self) -> bool {
-        let mut inputs = self.flow.iter().flat_map(|flow| &flow.inputs);
+        let mut inputs = self.event_inputs().into_iter().flatten();
         self.latest.is_none() && !self.rows.unnests() && !inputs.any(|input| input.rows.unnests())
     }
 
@@ -237,6 +243,15 @@ impl Plan {
                 &mut inputs.of_flow,
                 group,
             ));
+        }
+        if let Some(tree) = self.tree.as_ref().filter(|tree| tree.takes_events()) {
+            return tree.read(
+                source_partition,
+                record,
+                earliest_ms,
+                &mut inputs.of_flow,
+                group,
+            );
         }
         let row = &mut inputs.row;
         (inputs.is_decoded, inputs.argument_bytes) = (false, 0);

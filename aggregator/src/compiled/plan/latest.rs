@@ -24,7 +24,7 @@ impl Plan {
     /// True for aggregations of one topic, and for filters that keep the keys of their records.
     pub fn can_take_upserts(&self) -> bool {
         match &self.flow {
-            None => self.rules.is_none(),
+            None => self.rules.is_none() && self.tree.is_none(),
             Some(flow) => flow.keeps_keys(),
         }
     }

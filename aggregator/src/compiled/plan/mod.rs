@@ -9,6 +9,7 @@
 //! ISO-8601 in UTC with milliseconds (`2026-11-22T10:00:00.000Z`): they are unambiguous, and sort
 //! by time when sorted as text.
 
+mod aggregation;
 pub(crate) mod alerts;
 mod arguments;
 mod columns;
@@ -17,30 +18,30 @@ mod job;
 mod latest;
 mod reader;
 mod result;
+mod tree;
 mod write;
 
 use std::sync::Arc;
 
 use super::alert::Rules;
-use super::flow::{self, Flow, Grouping};
+use super::flow::{self, Flow, Grouping, Input};
+use super::tree::Tree;
 use crate::formats::decode::naming::Naming;
 use crate::formats::decode::rows::Rows;
 use crate::formats::decode::{Decoder, Projection, Schemas};
 use crate::formats::encode::AvroResults;
 use crate::formats::format::{Csv, Format};
 use crate::formats::source::Source;
-use crate::query::declaration::{
-    COLUMNS_MAX, Declaration, FORGET_AFTER_MS, Limits, ResultKey, Text,
-};
-use crate::query::expression::SharedRegexBudget;
-use crate::query::expression::{
-    CompileError, Expression, InnerAggregates, compile, compile_aggregate, is_aggregate_call,
-};
+use crate::query::declaration::legacy::NEVER_MS;
+use crate::query::declaration::{Declaration, FORGET_AFTER_MS, Limits, ResultKey, Text};
+use crate::query::expression::{CompileError, Expression, SharedRegexBudget, compile};
+use crate::query::logical;
 use crate::types::diagnostic::Diagnostic;
 use crate::windowing::accumulator::AggregateFunction;
 use crate::windowing::emission::Emission;
 use crate::windowing::window::WindowAssigner;
 
+pub(crate) use aggregation::Aggregation;
 pub(crate) use arguments::Arguments;
 pub(crate) use columns::Readings;
 
@@ -87,6 +88,9 @@ pub struct Plan {
     pub flow: Option<Arc<Flow>>,
     /// See [`super::job::Job::latest`].
     pub latest: Option<Arc<Latest>>,
+    /// See [`super::job::Job::tree`].
+    pub(crate) tree: Option<Arc<Tree>>,
+    is_table: bool,
     rows: Rows,
     functions: Vec<AggregateFunction>,
     arguments: Arguments,
@@ -121,6 +125,13 @@ impl Plan {
             return Err(vec![declaration.diagnostic(&rule.alert, "rules", reason)]);
         }
         let _budget = SharedRegexBudget::begin();
+        match &declaration.tree {
+            Some(tree) => Plan::of_tree(declaration, tree),
+            None => Plan::of_fields(declaration),
+        }
+    }
+
+    fn of_fields(declaration: &Declaration) -> Result<Plan, Vec<Diagnostic>> {
         let mut mistakes = Vec::new();
         let mut projection = Projection::with_naming(flow::naming(declaration));
         let is_flow = projection.naming.columns.is_some();
@@ -138,84 +149,25 @@ impl Plan {
                 Err(error) => report(text, "where", error),
             }
         }
-        let mut group_by = Vec::with_capacity(declaration.group_by.len());
-        for column in &declaration.group_by {
-            match compile(&column.expression.text, &mut projection) {
-                Ok(expression) => group_by.push(GroupColumn {
-                    name: column.name.clone(),
-                    expression,
-                }),
-                Err(error) => report(
-                    &column.expression,
-                    &format!("group_by.{}", column.name),
-                    error,
-                ),
-            }
+        let declared = logical::Aggregate::of_fields(declaration);
+        let mut aggregation =
+            Aggregation::compile(declaration, &declared, &mut projection, &mut mistakes);
+        let is_table = declaration.is_table();
+        if is_table {
+            aggregation.add_latest_timestamp(&mut projection);
         }
-        let mut aggregates = Vec::with_capacity(declaration.aggregate.len());
-        let mut aggregate_texts = Vec::new();
-        for column in &declaration.aggregate {
-            let text = &column.expression.text;
-            let compiled = match is_aggregate_call(text) {
-                Ok(true) => compile_aggregate(text, &mut projection),
-                Ok(false) => continue,
-                Err(error) => Err(error),
-            };
-            match compiled {
-                Ok(call) => {
-                    aggregate_texts.push(call.text);
-                    aggregates.push(Aggregate {
-                        name: column.name.clone(),
-                        function: call.function,
-                        argument: call.argument,
-                        by: call.by,
-                    });
-                }
-                Err(error) => {
-                    // Stands in for the column, so that the expressions over it are checked all the
-                    // same.
-                    aggregate_texts.push(String::new());
-                    aggregates.push(Aggregate {
-                        name: column.name.clone(),
-                        function: AggregateFunction::Min,
-                        argument: None,
-                        by: None,
-                    });
-                    report(
-                        &column.expression,
-                        &format!("aggregate.{}", column.name),
-                        error,
-                    );
-                }
-            }
-        }
-        let mut results = ResultColumns::default();
-        let mut inner = InnerAggregates {
-            projection: &mut projection,
-            calls: Vec::new(),
+        let tree = is_table.then(|| Arc::new(Tree::of_table(declaration, aggregation.clone())));
+        let Aggregation {
+            group_by,
+            aggregates,
+            aggregate_texts,
+            results,
+            functions,
+            arguments,
+        } = aggregation;
+        let mut report = |place: &Text, field: &str, error: CompileError| {
+            mistakes.push(declaration.mistake(place, field, error));
         };
-        let known: Vec<_> = aggregates.iter().zip(&aggregate_texts).collect();
-        match ResultColumns::compile(declaration, &group_by, &known, &mut inner) {
-            Ok(compiled) => results = compiled,
-            Err(errors) => errors
-                .into_iter()
-                .for_each(|(place, field, error)| report(place, &field, error)),
-        }
-        for call in inner.calls {
-            aggregate_texts.push(call.text.clone());
-            aggregates.push(Aggregate {
-                name: call.text,
-                function: call.function,
-                argument: call.argument,
-                by: call.by,
-            });
-        }
-        if let Some(column) = declaration.aggregate.first()
-            && aggregates.len() > COLUMNS_MAX
-        {
-            let error = CompileError::new(format!("has more than {COLUMNS_MAX} aggregates"));
-            report(&column.expression, "aggregate", error);
-        }
         // The inputs of a flow read their times themselves.
         let mut of_input =
             Projection::with_naming(Naming::of_one(declaration.from.alias.as_deref()));
@@ -236,12 +188,6 @@ impl Plan {
             Some(window) => window.assigner(),
             None => WindowAssigner::tumbling(1, 0),
         };
-        let functions: Vec<_> = aggregates
-            .iter()
-            .map(|aggregate| aggregate.function)
-            .collect();
-        let needs_positions = functions.iter().any(|function| function.needs_position());
-        let arguments = Arguments::new(&aggregates, needs_positions);
         let topics = declaration.sources().map(|source| source.topic.as_str());
         let schemas = Schemas::default().for_topics(topics);
         let flow = window.clone().filter(|_| is_flow).map(|windows| {
@@ -288,7 +234,7 @@ impl Plan {
         formats::check_fields(declaration, &decoder)?;
         let columns = match flow.as_ref().filter(|flow| !flow.aggregates()) {
             Some(flow) => flow.columns(),
-            None => formats::window_columns(&group_by, &aggregates, &results),
+            None => formats::window_columns(!is_table, &group_by, &aggregates, &results),
         };
         Ok(Plan {
             topic: declaration.topic.clone(),
@@ -303,19 +249,33 @@ impl Plan {
             functions,
             arguments,
             flow,
+            tree,
+            is_table,
             aggregates,
             results,
             window,
             event_time,
             max_out_of_orderness_ms: declaration.time.max_out_of_orderness_ms,
             idle_timeout_ms: declaration.time.idle_timeout_ms,
-            max_ahead_ms: declaration.time.max_ahead_ms,
+            // No window can close early.
+            max_ahead_ms: if is_table {
+                NEVER_MS
+            } else {
+                declaration.time.max_ahead_ms
+            },
             allowed_lateness_ms: declaration.allowed_lateness_ms,
-            emission: declaration.emit,
+            emission: match declaration.emit {
+                Emission::OnClose if is_table => Emission::OnChange,
+                emit => emit,
+            },
             forget_after_ms: declaration
                 .reports_empty
                 .then(|| declaration.forget_after_ms.unwrap_or(FORGET_AFTER_MS)),
-            key: declaration.key,
+            key: if is_table {
+                ResultKey::Group
+            } else {
+                declaration.key
+            },
             late_topic: declaration.late.as_ref().map(|side| side.topic.clone()),
             dead_letter_topic: declaration
                 .dead_letter
@@ -343,6 +303,7 @@ impl Plan {
     /// enough before get no more records.
     pub fn result_disorder_ms(&self, source_disorder_ms: i64) -> i64 {
         let of_flow = self.flow.as_ref().map_or(0, |flow| flow.reach_ms());
+        let of_flow = self.tree.as_ref().map_or(of_flow, |tree| tree.reach_ms());
         self.window
             .reach_ms()
             .saturating_add(of_flow)
@@ -354,11 +315,11 @@ impl Plan {
     /// The topics that the job reads, `from` first, each with its event time. Tables have none that
     /// would move the watermark.
     pub fn inputs(&self) -> Vec<(&Source, Option<&EventTime>)> {
-        let Some(flow) = &self.flow else {
+        let Some(inputs) = self.event_inputs() else {
             return vec![(&self.source, Some(&self.event_time))];
         };
-        let inputs = flow.inputs.iter();
         inputs
+            .iter()
             .map(|input| {
                 (
                     &input.source,
@@ -370,10 +331,17 @@ impl Plan {
 
     /// The decoder of each of [`Plan::inputs`].
     pub fn decoders(&self) -> Vec<&Decoder> {
-        match &self.flow {
-            Some(flow) => flow.inputs.iter().map(|input| &input.decoder).collect(),
+        match self.event_inputs() {
+            Some(inputs) => inputs.iter().map(|input| &input.decoder).collect(),
             None => vec![&self.decoder],
         }
+    }
+
+    /// The inputs of a flow or a tree; `None` if the plan reads its records itself.
+    pub(crate) fn event_inputs(&self) -> Option<&[Input]> {
+        let of_tree = self.tree.as_ref().filter(|tree| tree.takes_events());
+        let of_flow = self.flow.as_ref().map(|flow| &flow.inputs[..]);
+        of_flow.or(of_tree.map(|tree| &tree.inputs[..]))
     }
 
     /// True if an expression has a function, operator or literal that brokers below
@@ -388,7 +356,8 @@ impl Plan {
                     .find(|path| path.len() != 1)
                     .is_some_and(|path| !path.is_empty())
         };
-        decoders.any(|decoder| decoder.projection().needs_level_31())
+        self.tree.is_some()
+            || decoders.any(|decoder| decoder.projection().needs_level_31())
             || self
                 .rules
                 .as_ref()
@@ -402,14 +371,15 @@ impl Plan {
 
     /// True if the job reads each record by itself, and has no use for shared columns.
     fn reads_whole_records(&self) -> bool {
-        let has_steps = self.flow.is_some() || self.rules.is_some() || self.latest.is_some();
+        let has_steps =
+            self.event_inputs().is_some() || self.rules.is_some() || self.latest.is_some();
         has_steps || self.rows.unnests() || self.rows.key.is_some()
     }
 
     /// The reader of the rows of an input.
     fn rows(&self, input: usize) -> Option<&Rows> {
-        match &self.flow {
-            Some(flow) => flow.inputs.get(input).map(|input| &input.rows),
+        match self.event_inputs() {
+            Some(inputs) => inputs.get(input).map(|input| &input.rows),
             None => Some(&self.rows),
         }
     }
@@ -430,18 +400,36 @@ impl Plan {
 
     /// True if the job writes single records, not the results of windows.
     pub fn writes_records(&self) -> bool {
-        self.flow.as_ref().is_some_and(|flow| !flow.aggregates())
+        match &self.tree {
+            Some(_) => self.aggregates.is_empty(),
+            None => self.flow.as_ref().is_some_and(|flow| !flow.aggregates()),
+        }
+    }
+
+    /// True for an aggregation without a window. Each result replaces the row of its group.
+    pub fn writes_table(&self) -> bool {
+        self.is_table
+    }
+
+    /// True if results replace each other by their keys alone, and a tombstone deletes a row.
+    pub fn writes_upserts(&self) -> bool {
+        let updates = self.tree.as_ref().is_some_and(|tree| tree.updates);
+        self.is_table || updates && self.writes_records()
     }
 
     /// See [`Flow::result_delay_ms`].
     pub fn result_delay_ms(&self) -> i64 {
-        self.flow.as_ref().map_or(0, |flow| flow.result_delay_ms())
+        let of_flow = self.flow.as_ref().map_or(0, |flow| flow.result_delay_ms());
+        self.tree
+            .as_ref()
+            .map_or(of_flow, |tree| tree.result_delay_ms())
     }
 
     /// See [`Flow::is_stateless`]. The results of such a job are in the order in which it has read
     /// them, so [`Plan::result_disorder_ms`] does not hold for a backlog.
     pub fn is_stateless(&self) -> bool {
         self.flow.as_ref().is_some_and(|flow| flow.is_stateless())
+            || self.tree.as_ref().is_some_and(|tree| tree.is_stateless())
     }
 
     /// See [`Flow::is_partitioned`]. A rollup is not: a revision may move a row to another group,
@@ -449,7 +437,7 @@ impl Plan {
     pub fn is_partitioned(&self) -> bool {
         match &self.flow {
             Some(flow) => flow.is_partitioned(),
-            None => self.latest.is_none(),
+            None => self.latest.is_none() && self.event_inputs().is_none(),
         }
     }
 
@@ -488,6 +476,12 @@ fn state_text(
         format!("from.key_format {:?}", from.key_format),
         format!("from.bad_values {:?}", from.bad_values),
     ]);
+    let computed = declaration
+        .schema
+        .computed
+        .iter()
+        .filter(|(name, _)| !name.starts_with('$'));
+    lines.extend(computed.map(|(name, text)| format!("sql {name} = {text}")));
     if declaration.reports_empty {
         let forget_after_ms = declaration.forget_after_ms.unwrap_or(FORGET_AFTER_MS);
         lines.push(format!("empty {forget_after_ms}"));

@@ -13,11 +13,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Aggregate, GroupColumn};
 use crate::formats::decode::{Field, Row};
-use crate::query::declaration::{Column, Declaration, Text};
+use crate::query::declaration::{Column, Text};
 use crate::query::expression::{
     CompileError, Expression, InnerAggregates, ResultName, StaticType, compile_over_results,
     result_type,
 };
+use crate::query::logical;
 use crate::types::value::Value;
 use crate::windowing::accumulator::{Accumulator, LIST_BYTES_MAX};
 
@@ -61,12 +62,12 @@ impl ResultColumns {
     /// `aggregates` are the entries of the declaration that are aggregates, with their canonical
     /// texts; all others are compiled here. The aggregates inside them are left in `inner`.
     pub(super) fn compile<'d>(
-        declaration: &'d Declaration,
+        declaration: &'d logical::Aggregate,
         group_by: &[GroupColumn],
         aggregates: &[(&Aggregate, &String)],
         inner: &mut InnerAggregates<'_>,
     ) -> Result<ResultColumns, Vec<Mistake<'d>>> {
-        let declared = &declaration.aggregate;
+        let declared = &declaration.columns;
         let mistake = |at: usize, error| {
             let column = &declared[at];
             (
@@ -237,7 +238,7 @@ impl ComputedColumns<'_> {
 
 /// The names that expressions may use, in the order of a result's columns.
 fn names<'d>(
-    declaration: &'d Declaration,
+    declaration: &'d logical::Aggregate,
     group_by: &[GroupColumn],
     aggregates: &[(&Aggregate, &'d String)],
 ) -> Vec<ResultName<'d>> {
@@ -257,7 +258,7 @@ fn names<'d>(
         let static_type = known.map_or(StaticType::Unknown, |known| known.expression.static_type());
         name(&column.name, Some(static_type), None)
     }));
-    names.extend(declaration.aggregate.iter().map(|column| {
+    names.extend(declaration.columns.iter().map(|column| {
         let mut aggregates = aggregates.iter();
         match aggregates.find(|(known, _)| known.name == column.name) {
             None => name(&column.name, Some(StaticType::Unknown), None),
@@ -267,9 +268,12 @@ fn names<'d>(
             }
         }
     }));
-    // Declarations may have a column of that name, which then hides the window's.
-    if names.iter().skip(3).any(|name| name.name == "window_time") {
-        names[2].name = "";
+    // A column of the same name hides that of the window.
+    for at in 0..3 {
+        let is_hidden = names.iter().skip(3).any(|name| name.name == names[at].name);
+        if is_hidden || declaration.window.is_none() {
+            names[at].name = "";
+        }
     }
     names
 }

@@ -58,8 +58,10 @@ impl Plan {
         let json = &mut text.value;
         json.clear();
         json.push('{');
-        json.push_str(&text.bounds);
-        if revision > 0 {
+        if !self.is_table {
+            json.push_str(&text.bounds);
+        }
+        if revision > 0 && !self.is_table {
             json.push_str(",\"revision\":");
             Value::Int(revision.into()).write_json(json);
         }
@@ -85,6 +87,10 @@ impl Plan {
             }
         }
         json.push('}');
+        if self.is_table {
+            // No bounds precede the first comma.
+            json.remove(1);
+        }
         Some(json.as_bytes())
     }
 

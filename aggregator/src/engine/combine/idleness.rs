@@ -187,7 +187,7 @@ impl<J: Job> Combiner<J> {
     /// timeout, each call lets the watermark pass what the others had a grace period ago.
     pub fn caught_up(&mut self, source_partition: i32, now_ms: i64) -> Result<(), CombineError> {
         self.grace.update(self.counters.records_in, now_ms);
-        let is_table = self.is_table(source_partition);
+        let is_table = self.job.is_table(source_partition);
         let source = self
             .sources
             .get_mut(&source_partition)
@@ -214,17 +214,12 @@ impl<J: Job> Combiner<J> {
     /// The first value of [`Source::idle_to`]. After a restart, a partition that merge knows as
     /// idle gets the whole idle timeout again: its producers may be looking for a new leader.
     pub(super) fn first_idle_to(&self, source_partition: i32) -> i64 {
-        if self.is_table(source_partition) || self.job.idle_timeout_ms().is_none() {
+        if self.job.is_table(source_partition) || self.job.idle_timeout_ms().is_none() {
             return i64::MAX;
         }
         // An internal partition that has missed a batch may still need the records before it.
         let reached = self.internals.iter().map(|internal| internal.watermark);
         reached.min().unwrap_or(WATERMARK_MIN)
-    }
-
-    fn is_table(&self, source_partition: i32) -> bool {
-        let flow = self.job.flow();
-        flow.is_some_and(|flow| flow.is_table(source_partition))
     }
 
     /// The watermark that covers would give an internal partition without grace periods. After a

@@ -82,7 +82,7 @@ fn on_lookups(plan: &Plan, counts: &Counts) -> Option<Warning> {
     if misses < lookups {
         return Some(Warning::new(WarningKind::LookupsMissed, summary, ""));
     }
-    let inputs = plan.flow.iter().flat_map(|flow| &flow.inputs);
+    let inputs = plan.event_inputs().into_iter().flatten();
     let tables = inputs.filter(|input| input.is_table);
     let tables: Vec<&str> = tables.map(|input| &*input.source.topic).collect();
     let advice = format!(

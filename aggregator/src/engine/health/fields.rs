@@ -82,7 +82,7 @@ pub(super) fn paths(decoder: &Decoder) -> impl Iterator<Item = (usize, &[PathSte
 /// The slots that a job does without. A table is searched for the job's time field, and need not
 /// have it. The time `window_time` is found in that field or in `window_end`.
 fn optional_slots(plan: &Plan, input: usize, seen: &[bool]) -> Vec<usize> {
-    let (time, is_table) = match plan.flow.as_ref().and_then(|flow| flow.inputs.get(input)) {
+    let (time, is_table) = match plan.event_inputs().and_then(|inputs| inputs.get(input)) {
         Some(input) => (&input.event_time, input.is_table),
         None => (&plan.event_time, false),
     };

@@ -166,7 +166,7 @@ pub(super) fn sample_values(plan: &Plan, observed: &Observed, node: &Node) -> Ve
             plan.visit_rows(sample, |input, row| values.extend(value_of(input, row)));
         }
     };
-    if plan.flow.is_none() {
+    if plan.event_inputs().is_none() {
         let expression = Expression::of_node(node.clone());
         visit_rows(&|_, row| expression.evaluate(row).ok().map(Value::into_owned));
     } else if let Some(place) = place_in_input(plan, node) {

@@ -138,9 +138,9 @@ impl<J: Job> Merger<J> {
         let start = self.operator.size();
         // Events move from their queue to the next stage, where they may take more memory.
         // Overlapping windows build a running total for each group when they first report.
-        let before = match self.job.flow() {
-            Some(_) => before,
-            None => StateSize::default(),
+        let before = match self.job.flow().is_some() || self.job.tree().is_some() {
+            true => before,
+            false => StateSize::default(),
         };
         self.budget.start = start;
         self.budget.excess = Amount {

@@ -43,6 +43,7 @@
 mod alerts;
 mod budget;
 mod chunked;
+mod fold;
 mod group;
 mod groups;
 mod index;
@@ -60,6 +61,7 @@ mod state;
 mod steps;
 mod store;
 mod timeline;
+mod tree;
 mod unsaved;
 mod windows;
 
@@ -78,6 +80,7 @@ use crate::compiled::alert::{Rules, Usual};
 use crate::compiled::job::Job;
 use crate::types::codec::CodecError;
 use crate::types::levels::LevelError;
+use crate::windowing::accumulator::AggregateFunction;
 use crate::windowing::accumulator::row::RowLayout;
 use crate::windowing::partial::{
     Cover, DeadLetter, Partial, PartialHeader, RowTime, SourceRecord, decode_header, decode_partial,
@@ -94,6 +97,7 @@ use panes::{PaneRules, PanesOfGroup};
 use sessions::SessionsOfGroup;
 use steps::{Row, Step, Steps};
 use timeline::Timeline;
+use tree::TreeOperator;
 use windows::Windows;
 
 /// Bounds of one merger.
@@ -302,18 +306,17 @@ impl<J: Job> Merger<J> {
         config: MergerConfig,
     ) -> Merger<J> {
         let layout = RowLayout::new(job.functions(), &job.places());
-        let operator: Box<dyn Operator> = match (job.rules(), job.windows()) {
-            (Some(rules), _) => {
-                let rules = Arc::clone(rules);
-                Box::new(Windows::<AlertsOfGroup>::new(rules, layout))
+        let operator: Box<dyn Operator> = match (job.tree(), job.rules()) {
+            (Some(tree), _) => Box::new(TreeOperator::new(tree, &*job)),
+            (None, Some(rules)) => {
+                Box::new(Windows::<AlertsOfGroup>::new(Arc::clone(rules), layout))
             }
-            (None, WindowAssigner::Session(sessions)) => {
-                Box::new(Windows::<SessionsOfGroup>::new(sessions, layout))
-            }
-            (None, windows) => {
-                let rules = PaneRules::new(windows, job.forget_after_ms(), job.functions());
-                Box::new(Windows::<PanesOfGroup>::new(rules, layout))
-            }
+            (None, None) => windows_operator(
+                job.windows(),
+                job.forget_after_ms(),
+                job.functions(),
+                layout,
+            ),
         };
         let operator: Box<dyn Operator> = match (job.latest(), job.flow()) {
             (Some(latest), _) => Box::new(LatestOperator::new(&*job, latest.upserts)),
@@ -673,6 +676,24 @@ impl<J: Job> Merger<J> {
             .filter(|cover| cover.combiner_id != combiner_id)
             .map(|cover| cover.state);
         least_active(others).unwrap_or(i64::MAX)
+    }
+}
+
+/// For `empty_for_ms`, see [`Job::forget_after_ms`].
+fn windows_operator(
+    windows: WindowAssigner,
+    empty_for_ms: Option<i64>,
+    functions: &[AggregateFunction],
+    layout: RowLayout,
+) -> Box<dyn Operator> {
+    match windows {
+        WindowAssigner::Session(sessions) => {
+            Box::new(Windows::<SessionsOfGroup>::new(sessions, layout))
+        }
+        windows => {
+            let rules = PaneRules::new(windows, empty_for_ms, functions);
+            Box::new(Windows::<PanesOfGroup>::new(rules, layout))
+        }
     }
 }
 

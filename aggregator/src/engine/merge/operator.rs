@@ -177,6 +177,9 @@ pub trait Reporter {
     /// Tells of a record with which an expression of a flow could not compute.
     fn unreadable(&mut self, reason: String, record: SourceRecord);
 
+    /// Tells of a row that an operator has made too late for the operator above it.
+    fn late(&mut self, _record: SourceRecord, _window: Window) {}
+
     /// The counters to raise; `None` if nobody reads them.
     fn observed(&mut self) -> Option<&mut MergeObserved> {
         None

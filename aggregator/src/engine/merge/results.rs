@@ -5,7 +5,9 @@ use streamgauge_protocol::partitioner::partition_for_key;
 
 use super::budget::Amount;
 use super::operator::{Operator, Report, Reported, Reporter, StateSize};
-use super::{DeadLetterRecord, MergeObserved, Merger, MergerCounters, Outputs, ResultRecord};
+use super::{
+    DeadLetterRecord, LateRecord, MergeObserved, Merger, MergerCounters, Outputs, ResultRecord,
+};
 use crate::compiled::flow::Written;
 use crate::compiled::job::{Job, ResultText};
 use crate::engine::version::Scope;
@@ -30,6 +32,7 @@ pub(super) struct Results<'a, J> {
     counters: &'a mut MergerCounters,
     observed: &'a mut MergeObserved,
     sequences: &'a mut [u64],
+    watermark: i64,
     results_max: usize,
     result_bytes_max: usize,
     room: Amount,
@@ -50,6 +53,7 @@ impl<J: Job> Merger<J> {
             counters: &mut self.counters,
             observed: &mut self.observed,
             sequences: &mut self.sequences,
+            watermark: self.watermark,
             results_max: self.config.results_max,
             result_bytes_max: self.result_bytes_max,
             room: self.budget.room,
@@ -251,6 +255,18 @@ impl<J: Job> Reporter for Results<'_, J> {
         {
             self.dead_letter(reason, record);
         }
+    }
+
+    fn late(&mut self, record: SourceRecord, window: Window) {
+        self.outputs.bytes += record.value.as_ref().map_or(0, Bytes::len);
+        self.outputs.late.push(LateRecord {
+            event_time: record.timestamp,
+            record,
+            window,
+            watermark: self.watermark,
+            sequence: self.counters.late,
+        });
+        self.counters.late += 1;
     }
 
     fn observed(&mut self) -> Option<&mut MergeObserved> {

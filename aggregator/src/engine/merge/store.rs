@@ -15,7 +15,7 @@ use crate::engine::merge::budget::reserve_for;
 use crate::engine::merge::groups::GroupId;
 use crate::engine::merge::operator::{Extent, StateSize};
 use crate::engine::merge::unsaved::{Next, Unsaved};
-use crate::types::codec::{CodecError, Reader, put_bytes, put_unsigned};
+use crate::types::codec::{CodecError, Reader, put_bool, put_bytes, put_signed, put_unsigned};
 
 /// The memory of a key in the table and among the timers.
 const KEY_OVERHEAD_BYTES: usize = 96;
@@ -43,6 +43,34 @@ pub(super) struct Timers {
     pub deadline: Option<i64>,
     /// The cell has something to drop. Only the watermark reaches this time.
     pub expiry: Option<i64>,
+}
+
+impl Timers {
+    /// Moves the deadline to this time, unless it is earlier.
+    pub fn advance_deadline(&mut self, time: i64) {
+        self.deadline = Some(self.deadline.map_or(time, |known| known.min(time)));
+    }
+
+    pub fn encode(self, out: &mut Vec<u8>) {
+        put_time(out, self.deadline);
+        put_time(out, self.expiry);
+    }
+
+    pub fn decode(reader: &mut Reader<'_>) -> Result<Timers, CodecError> {
+        Ok(Timers {
+            deadline: read_time(reader)?,
+            expiry: read_time(reader)?,
+        })
+    }
+}
+
+pub(super) fn put_time(out: &mut Vec<u8>, time: Option<i64>) {
+    put_bool(out, time.is_some());
+    time.into_iter().for_each(|time| put_signed(out, time));
+}
+
+pub(super) fn read_time(reader: &mut Reader<'_>) -> Result<Option<i64>, CodecError> {
+    reader.bool()?.then(|| reader.signed()).transpose()
 }
 
 /// Timers of the same time are in the order in which their keys came. That order is in snapshots,

@@ -80,6 +80,7 @@ pub fn is_cut_by_time(old: &Plan, new: &Plan) -> bool {
 /// True if each result depends only on the records of a stretch of time that is known beforehand.
 pub(super) fn has_spans(plan: &Plan) -> bool {
     match plan.writes_records() {
+        _ if plan.tree.is_some() => false,
         true => flow_reach_ms(plan) > 0,
         false => plan.rules.is_none() && !matches!(plan.window, WindowAssigner::Session(_)),
     }

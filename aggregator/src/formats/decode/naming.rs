@@ -23,6 +23,8 @@ pub(crate) struct Naming {
     /// The slots of the columns into which functions look. The inputs must keep their JSON.
     pub nested: BTreeSet<usize>,
     pub time_fields: Vec<TimeField>,
+    /// The computed columns whose expressions are being compiled, each with its input.
+    pub expanding: Vec<(usize, String)>,
     /// The steps of a pattern, while its expressions are compiled.
     pub steps: Vec<String>,
     /// The inputs that were named since this was last cleared.
@@ -35,6 +37,21 @@ pub(crate) struct Naming {
 pub(crate) struct InputName {
     pub name: String,
     pub is_table: bool,
+    pub schema: Schema,
+}
+
+/// What is known of the columns of an input. By default, any name may be one.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Schema {
+    pub columns: Vec<String>,
+    /// True if it has no other columns.
+    pub is_closed: bool,
+    /// True if they are groups and aggregates.
+    pub is_aggregated: bool,
+    /// True if its other columns are found only after the input's name.
+    pub needs_name: bool,
+    /// The columns of a table that are expressions over its records, with those expressions.
+    pub computed: Vec<(String, String)>,
 }
 
 /// A value that expressions of a flow use.
@@ -54,6 +71,10 @@ pub(crate) enum Origin {
     /// The key, a header or the like.
     Own(Metadata),
     EventTime,
+    /// The bytes of the record's key, whatever its format.
+    RawKey,
+    /// What tells a row from all others of its relation, and stays the same when it is revised.
+    RowKey,
 }
 
 /// What a record has beside its value.

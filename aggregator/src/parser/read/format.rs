@@ -27,9 +27,9 @@ impl Reader<'_> {
         }
     }
 
-    pub(super) fn result_format(&mut self, root: &Mapping<'_>) -> ResultFormat {
+    pub(super) fn result_format(&mut self, root: &Mapping<'_>) -> Option<ResultFormat> {
         let formats = [("json", ResultFormat::Json), ("avro", ResultFormat::Avro)];
-        self.choice(root, "format", &formats).unwrap_or_default()
+        self.choice(root, "format", &formats)
     }
 
     fn csv(&mut self, node: &Node, path: &str) -> Option<Csv> {

@@ -22,23 +22,31 @@ impl Reader<'_> {
             self.mistake(&node.place, "join", reason, None);
             return None;
         }
-        let joins: Vec<_> = nodes.iter().map(|node| self.join(node)).collect();
+        let joins: Vec<_> = (1..)
+            .zip(nodes)
+            .map(|(input, node)| self.join(input, node))
+            .collect();
         joins.into_iter().collect()
     }
 
-    fn join(&mut self, node: &Node) -> Option<Join> {
+    fn join(&mut self, input: usize, node: &Node) -> Option<Join> {
         let fields = [SOURCE_FIELDS, &["table", "on", "type", "within", "time"]].concat();
         let mapping = self.mapping(node, "join", &fields)?;
         let on = self.text(&mapping, "on", true);
         let kind = self.choice(&mapping, "type", &KINDS).unwrap_or_default();
         let time = self.join_time(&mapping);
+        let changelog = self.changelog(&mapping).unwrap_or_default();
+        self.additions.changelogs.push((input, changelog));
         let (topic, within) = if self.find(&mapping, "table").is_some() {
             let reason = "has no effect beside 'table', which is always read from its beginning";
             self.refuse_fields(&mapping, &["topic", "within", "start"], reason);
             self.refuse_unnest_of_table(&mapping);
             (self.topic(&mapping, "table", true), Some(Within::Table))
         } else {
-            (self.topic(&mapping, "topic", true), self.within(&mapping))
+            (
+                self.topic(&mapping, "topic", true),
+                self.within(input, &mapping),
+            )
         };
         Some(Join {
             source: self.source_of(&mapping, topic)?,
@@ -49,9 +57,9 @@ impl Reader<'_> {
         })
     }
 
-    fn within(&mut self, mapping: &Mapping<'_>) -> Option<Within> {
+    fn within(&mut self, input: usize, mapping: &Mapping<'_>) -> Option<Within> {
         let Some(node) = self.find(mapping, "within") else {
-            let forms = "write 30m, { before: 0s, after: 30m } or 'same window'; a compacted topic \
+            let forms = "write 30m, { before: 0s, after: 30m }, 'same window' or 'unbounded'; a compacted topic \
                          is joined as 'table'";
             self.mistake(
                 mapping.place,
@@ -64,6 +72,10 @@ impl Reader<'_> {
         let (before_ms, after_ms) = match node.kind {
             Kind::Scalar if self.is_word(&node.place, "same window") => {
                 return Some(Within::SameWindow);
+            }
+            Kind::Scalar if self.is_word(&node.place, "unbounded") => {
+                self.additions.unbounded_joins.push(input);
+                (0, 0)
             }
             Kind::Scalar => {
                 let both_ms = self.duration(mapping, "within", true)?;

@@ -9,13 +9,16 @@ mod limits;
 mod pattern;
 mod query;
 mod rules;
+mod script;
 mod source;
 mod statement;
 mod time;
+mod tree;
 mod typing;
 mod window;
 
 use std::collections::HashSet;
+use std::mem::take;
 
 use indexmap::IndexMap;
 
@@ -28,9 +31,11 @@ use crate::query::declaration::{
     WindowKind, is_column_name, legacy, path,
 };
 use crate::query::expression::SharedRegexBudget;
+use crate::query::logical::Additions;
 use crate::types::diagnostic::{Diagnostic, did_you_mean};
 use crate::windowing::emission::Emission;
 use query::Query;
+pub(super) use script::parse_script;
 use source::SOURCE_FIELDS;
 
 pub(super) const FIELDS: &[&str] = &[
@@ -49,6 +54,8 @@ pub(super) const FIELDS: &[&str] = &[
     "window",
     "aggregate",
     "having",
+    "distinct",
+    "top",
     "allowed_lateness",
     "emit",
     "empty",
@@ -73,6 +80,7 @@ pub(super) fn parse(written: &str, file: &str) -> Result<Documents, Vec<Diagnost
         warnings: Vec::new(),
         needs_level_31: false,
         is_legacy: false,
+        additions: Additions::default(),
     };
     let text = written.strip_prefix('\u{feff}').unwrap_or(written);
     if text.len() > DECLARATION_BYTES_MAX {
@@ -130,7 +138,7 @@ pub(super) fn parse(written: &str, file: &str) -> Result<Documents, Vec<Diagnost
             continue;
         };
         declaration.needs_level_31 = reader.needs_level_31;
-        declaration.warnings = std::mem::take(&mut reader.warnings);
+        declaration.warnings = take(&mut reader.warnings);
         if declarations
             .iter()
             .any(|other| other.topic == declaration.topic)
@@ -197,6 +205,7 @@ struct Reader<'f> {
     warnings: Vec<Diagnostic>,
     needs_level_31: bool,
     is_legacy: bool,
+    additions: Additions,
 }
 
 /// A mapping whose entries are taken one by one.
@@ -251,9 +260,12 @@ impl Reader<'_> {
     /// `None` if a mistake makes the declaration unusable; the mistakes are in `self.mistakes`.
     fn declaration(&mut self, root: &Node, text: String) -> Option<Declaration> {
         let mapping = self.mapping(root, "", FIELDS)?;
-        self.note_fields_of_level_31(&mapping, &["blind_alert"]);
+        self.note_fields_of_level_31(&mapping, &["blind_alert", "distinct", "top"]);
         self.note_functions_of_level_31(&mapping);
-        let topic = self.topic(&mapping, "topic", true);
+        self.additions = Additions::default();
+        let has_sql =
+            self.find(&mapping, "sql").is_some() && self.find(&mapping, "rules").is_none();
+        let mut topic = self.topic(&mapping, "topic", !has_sql);
         let description = self
             .text(&mapping, "description", false)
             .map(|text| text.text);
@@ -276,15 +288,31 @@ impl Reader<'_> {
                 partitions,
                 text,
             };
-            return self.alerts(&mapping, head);
+            let alerts = self.alerts(&mapping, head);
+            if !self.additions.is_empty() {
+                let reason =
+                    "must be one derived topic, without 'changelog', since 'rules' is given";
+                self.mistake(mapping.place, "from", reason, None);
+            }
+            return alerts;
         }
         let reason = "has an effect with 'rules' only";
         self.refuse_fields(&mapping, &["notify", "blind_alert"], reason);
         let sql = self.text(&mapping, "sql", false);
         let mut query = match &sql {
             None => self.query(&mapping),
-            Some(sql) => self.statement(&mapping, sql),
+            Some(sql) => self.statement(&mapping, sql, topic.as_deref()),
         };
+        match query.settings.topic.clone() {
+            Some(target) => topic = self.topic_name(target, "sql"),
+            None if has_sql => _ = self.required(&mapping, "topic"),
+            None => {}
+        }
+        if sql.is_none() {
+            (self.additions.distinct, self.additions.top) =
+                (self.distinct(&mapping), self.top(&mapping));
+        }
+        query.additions = take(&mut self.additions);
         if let Some(time) = &query.time {
             time::inherit_time(&mut query.join, time);
         }
@@ -300,6 +328,9 @@ impl Reader<'_> {
         let empty = self.choice(&mapping, "empty", &[("zero", true)]);
         let reports_empty = empty.unwrap_or(false);
         let forget_after = self.duration(&mapping, "forget_after", false);
+        let is_table = query.select.is_none() && window.is_none();
+        let may_forget =
+            reports_empty || is_table || query.plan.is_some() || !query.additions.is_empty();
         let refines = emit != Emission::OnClose || allowed_lateness_ms > 0;
         if refines && window.is_some_and(|window| window.overlap() > REFINED_MAX) {
             let reason = "a record would be in more than 1,000 windows; with 'emit' or \
@@ -311,10 +342,11 @@ impl Reader<'_> {
         if reports_empty && is_session {
             let reason = "sessions are never empty; use other windows";
             self.mistake(mapping.place, "empty", reason, None);
-        } else if forget_after.is_some() && !reports_empty {
+        } else if forget_after.is_some() && !may_forget {
             let reason = "has an effect with 'empty: zero' only";
             self.mistake(mapping.place, "forget_after", reason, None);
         }
+        let of_script = self.setting_ms(query.settings.time_to_live.as_ref());
         let (key, key_columns) = self.key(&mapping, &query);
         let late = self.side_topic(&mapping, "late");
         let dead_letter = self.side_topic(&mapping, "dead_letter");
@@ -323,27 +355,30 @@ impl Reader<'_> {
         let complete = topic.is_some() && query.is_complete;
         // Placeholders stand in for missing parts, so that the expressions are checked all the
         // same.
-        let declaration = Declaration {
+        let mut declaration = Declaration {
             topic: topic.unwrap_or_default(),
-            format: self.result_format(&mapping),
+            format: self
+                .result_format(&mapping)
+                .or(query.settings.format)
+                .unwrap_or_default(),
             description,
             partitions,
-            from: query.from.unwrap_or_default(),
-            time: query.time.unwrap_or_default(),
+            from: query.from.take().unwrap_or_default(),
+            time: query.time.take().unwrap_or_default(),
             sql,
-            join: query.join,
-            pattern: query.pattern,
-            select: query.select,
-            predicate: query.predicate,
-            group_by: query.group_by,
-            window: query.window,
-            aggregate: query.aggregate,
-            having: query.having,
+            join: take(&mut query.join),
+            pattern: take(&mut query.pattern),
+            select: take(&mut query.select),
+            predicate: take(&mut query.predicate),
+            group_by: take(&mut query.group_by),
+            window: take(&mut query.window),
+            aggregate: take(&mut query.aggregate),
+            having: take(&mut query.having),
             key_columns,
             allowed_lateness_ms,
             emit,
             reports_empty,
-            forget_after_ms: forget_after,
+            forget_after_ms: forget_after.or(of_script),
             key,
             late,
             dead_letter,
@@ -356,7 +391,17 @@ impl Reader<'_> {
             file: self.file.to_string(),
             warnings: Vec::new(),
             needs_level_31: false,
+            schema: Default::default(),
+            tree: None,
         };
+        let is_whole = query.is_complete;
+        if !self.adopt_plan(&mapping, &mut declaration, query) {
+            return None;
+        }
+        if declaration.is_table() && is_whole {
+            self.refuse_beside_table(&mapping, &declaration);
+        }
+        self.needs_level_31 |= declaration.needs_level_31 || declaration.is_table();
         match Plan::compile(&declaration) {
             Ok(plan) => self.needs_level_31 |= plan.decoder.projection().needs_level_31(),
             Err(mistakes) => self.mistakes.extend(mistakes),
@@ -548,6 +593,23 @@ impl Reader<'_> {
             }
         }
         Some(columns)
+    }
+
+    /// Like a list of columns, or one of them alone.
+    fn one_or_more_columns(&mut self, node: &Node, path: &str) -> Option<Vec<Column>> {
+        let list = Node {
+            place: node.place.clone(),
+            kind: Kind::List(vec![node.clone()]),
+        };
+        self.columns(
+            if let Kind::Scalar = node.kind {
+                &list
+            } else {
+                node
+            },
+            path,
+            true,
+        )
     }
 
     /// A column that is named after the last step of its path.

@@ -2,7 +2,12 @@
 
 use super::{Kind, Mapping, Reader};
 use crate::formats::source::Source;
-use crate::query::declaration::{Column, Join, Pattern, ResultKey, Text, Time, Window, Within};
+use crate::parser::sql::Settings;
+use crate::query::declaration::{
+    Column, Declaration, Join, Pattern, ResultKey, Text, Time, Window, Within,
+};
+use crate::query::logical::{Additions, LogicalPlan};
+use crate::windowing::emission::Emission;
 
 /// The parts of a declaration that an SQL statement can give too.
 #[derive(Default)]
@@ -20,6 +25,11 @@ pub(super) struct Query {
     pub window: Option<Window>,
     pub aggregate: Vec<Column>,
     pub having: Option<Text>,
+    /// Set if a statement has become a plan. Of the fields above, only `time` and the shape of the
+    /// results are then set.
+    pub plan: Option<LogicalPlan>,
+    pub settings: Settings,
+    pub additions: Additions,
 }
 
 impl Reader<'_> {
@@ -33,15 +43,16 @@ impl Reader<'_> {
         };
         let joins_windows = join.iter().any(|join| join.within == Within::SameWindow);
         let mut has = |field| self.find(mapping, field).is_some();
-        let has_windows = has("window") && !joins_windows;
+        let has_window = has("window");
+        let has_windows = has_window && !joins_windows;
         let aggregates = !has("pattern")
             && (has("aggregate") || !has("select") && (has_windows || has("group_by")));
-        let time = match aggregates {
+        let time = match aggregates && has_window {
             true => self.required(mapping, "time"),
             false => self.find(mapping, "time"),
         };
         let time = time.map_or(Some(Time::default()), |node| self.time(node, None));
-        let needs_window = aggregates || joins_windows;
+        let needs_window = aggregates && has_window || joins_windows;
         let window = needs_window.then(|| self.required(mapping, "window"));
         let window = window.flatten().and_then(|node| self.window(node));
         let mut query = Query {
@@ -100,6 +111,9 @@ impl Reader<'_> {
 
     /// Refuses the fields that mean nothing to a job which writes single records.
     pub(super) fn refuse_beside_records(&mut self, mapping: &Mapping<'_>, query: &Query) {
+        if query.plan.is_some() || !query.additions.is_empty() {
+            return;
+        }
         self.refuse_fields(mapping, &["emit", "empty", "forget_after"], NOT_AGGREGATED);
         if query.pattern.is_some() {
             let reason = "has no effect on a pattern, which takes events in their order; raise \
@@ -108,6 +122,21 @@ impl Reader<'_> {
         } else if query.join.is_empty() {
             let reason = "has no effect: without window, join or pattern no record is late";
             self.refuse_fields(mapping, &["allowed_lateness", "late"], reason);
+        }
+    }
+
+    /// Refuses the fields that mean nothing to an aggregation without a window.
+    pub(super) fn refuse_beside_table(&mut self, mapping: &Mapping<'_>, job: &Declaration) {
+        let reason = "has no effect: the aggregation has no window";
+        self.refuse_fields(mapping, &["empty"], reason);
+        if job.tree.is_none() {
+            self.refuse_fields(mapping, &["allowed_lateness", "late"], reason);
+        }
+        if job.emit == Emission::OnClose {
+            self.refuse_fields(mapping, &["emit"], reason);
+        }
+        if job.key == ResultKey::Window {
+            self.refuse_fields(mapping, &["key"], reason);
         }
     }
 

@@ -151,6 +151,8 @@ impl Reader<'_> {
             file: self.file.to_string(),
             warnings: Vec::new(),
             needs_level_31: false,
+            schema: Default::default(),
+            tree: None,
         };
         if let Err(mistakes) = alert::check_alone(&declaration) {
             self.mistakes.extend(mistakes);

@@ -14,13 +14,24 @@ pub(super) const SOURCE_FIELDS: &[&str] = &[
     "unnest",
     "bad_values",
     "start",
+    "changelog",
 ];
 
 impl Reader<'_> {
     /// `read_by_sql` is the topic that an SQL statement reads.
     pub(super) fn source(&mut self, node: &Node, read_by_sql: Option<&Text>) -> Option<Source> {
         let mapping = self.mapping(node, "from", SOURCE_FIELDS)?;
-        let topic = self.topic(&mapping, "topic", read_by_sql.is_none());
+        let changelog = self.changelog(&mapping).unwrap_or_default();
+        self.additions.changelogs.push((0, changelog));
+        let topic = match self.find(&mapping, "topic") {
+            Some(
+                list @ Node {
+                    kind: Kind::List(_),
+                    ..
+                },
+            ) if read_by_sql.is_none() => self.topics(list),
+            _ => self.topic(&mapping, "topic", read_by_sql.is_none()),
+        };
         if let (Some(topic), Some(read)) = (&topic, read_by_sql)
             && *topic != read.text
         {
@@ -31,6 +42,34 @@ impl Reader<'_> {
             &mapping,
             read_by_sql.map(|read| read.text.clone()).or(topic),
         )
+    }
+
+    /// Returns the first topic of a list, and notes the others.
+    fn topics(&mut self, list: &Node) -> Option<String> {
+        self.needs_level_31 = true;
+        let mut topics = Vec::new();
+        for node in if let Kind::List(nodes) = &list.kind {
+            &nodes[..]
+        } else {
+            &[]
+        } {
+            let topic = self.topic_name(node.place.clone(), "from.topic")?;
+            if topics.contains(&topic) {
+                self.mistake(
+                    &node.place,
+                    "from.topic",
+                    format!("'{topic}' is given twice"),
+                    None,
+                );
+            }
+            topics.push(topic);
+        }
+        if topics.is_empty() {
+            self.mistake(&list.place, "from.topic", "names no topic", None);
+            return None;
+        }
+        self.additions.topics = topics.split_off(1);
+        topics.pop()
     }
 
     pub(super) fn source_of(

@@ -2,32 +2,40 @@
 
 use super::{Kind, Mapping, Node, Query, Reader, SOURCE_FIELDS};
 use crate::formats::source::Source;
-use crate::parser::sql::{self, Joined, TimeColumn};
+use crate::parser::sql::{self, Joined, Read, TimeColumn};
 use crate::query::declaration::TIMES;
 use crate::query::declaration::{Join, JoinTime, Pattern, Text, Time, Within};
 use crate::types::diagnostic::Diagnostic;
 
 /// The fields that a statement replaces.
-const REPLACED: [&str; 6] = [
+const REPLACED: [&str; 8] = [
     "select",
     "where",
     "group_by",
     "window",
     "aggregate",
     "having",
+    "distinct",
+    "top",
 ];
 
 impl Reader<'_> {
     /// Reads what is computed of what, from an SQL statement.
-    pub(super) fn statement(&mut self, mapping: &Mapping<'_>, sql: &Text) -> Query {
+    pub(super) fn statement(
+        &mut self,
+        mapping: &Mapping<'_>,
+        sql: &Text,
+        topic: Option<&str>,
+    ) -> Query {
         for field in REPLACED {
             if let Some(node) = self.find(mapping, field) {
                 let reason = "belongs into the statement, since 'sql' is given";
                 self.mistake(&node.place, field, reason, None);
             }
         }
-        let statement = match sql::read(sql) {
-            Ok(statement) => statement,
+        let statement = match sql::read(sql, topic) {
+            Ok(Read::Flat(statement)) => *statement,
+            Ok(Read::Tree(planned)) => return self.planned(mapping, planned.0, planned.1),
             Err(refusal) => {
                 let place = Text {
                     line: refusal.line,
@@ -70,6 +78,7 @@ impl Reader<'_> {
             window: statement.window,
             aggregate: statement.aggregate,
             having: statement.having,
+            ..Query::default()
         }
     }
 
@@ -125,7 +134,7 @@ impl Reader<'_> {
             Kind::List(nodes) => nodes.as_slice(),
             _ => std::slice::from_ref(node),
         };
-        let mut unset: Vec<&mut Join> = joins.iter_mut().collect();
+        let mut unset: Vec<(usize, &mut Join)> = (1..).zip(joins).collect();
         for node in nodes {
             let Some(mapping) = self.mapping(node, "join", &[SOURCE_FIELDS, &["time"]].concat())
             else {
@@ -135,7 +144,7 @@ impl Reader<'_> {
             let Some(source) = self.source_of(&mapping, Some(String::new())) else {
                 continue;
             };
-            let is_meant = |join: &mut &mut Join| {
+            let is_meant = |(_, join): &mut (usize, &mut Join)| {
                 (topic.is_some() || source.alias.is_some())
                     && topic
                         .as_ref()
@@ -148,7 +157,9 @@ impl Reader<'_> {
                     "must name a join of the statement by 'topic' or 'as', and each only once";
                 self.mistake(&node.place, "join", reason, None);
             }
-            for join in meant {
+            let changelog = self.changelog(&mapping).unwrap_or_default();
+            for (input, join) in meant {
+                self.additions.changelogs.push((input, changelog));
                 let Source { topic, alias, .. } = std::mem::take(&mut join.source);
                 join.source = Source {
                     topic,
@@ -181,7 +192,7 @@ impl Reader<'_> {
     }
 
     /// Reads `pattern` beside a statement, where it has only the bound on state.
-    fn settings_of_pattern(&mut self, node: &Node, pattern: Option<&mut Pattern>) {
+    pub(super) fn settings_of_pattern(&mut self, node: &Node, pattern: Option<&mut Pattern>) {
         let Some(pattern) = pattern else {
             let reason = "belongs into the statement as MATCH_RECOGNIZE, since 'sql' is given";
             return self.mistake(&node.place, "pattern", reason, None);

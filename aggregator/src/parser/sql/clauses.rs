@@ -4,7 +4,7 @@ use sqlparser::tokenizer::Token;
 
 use super::Refusal;
 use super::from::FromClause;
-use super::term::{Term, closing};
+use super::term::{Term, closing, split};
 use crate::query::expression::EXPRESSION_DEPTH_MAX;
 
 /// The clauses of a SELECT, each without its keyword.
@@ -15,10 +15,17 @@ pub(super) struct Clauses<'t> {
     pub(super) from: FromClause<'t>,
     pub(super) predicate: Option<&'t [Term]>,
     pub(super) grouping: Option<Grouping<'t>>,
+    pub(super) is_distinct: bool,
+    /// The clause WINDOW.
+    pub(super) windows: Option<&'t [Term]>,
+    pub(super) qualify: Option<&'t [Term]>,
+    pub(super) order_by: Option<&'t [Term]>,
+    /// The number after LIMIT, or after FETCH FIRST.
+    pub(super) limit: Option<&'t Term>,
 }
 
 pub(super) struct Grouping<'t> {
-    /// The word GROUP, as the place of mistakes.
+    /// The word GROUP, or else HAVING, as the place of mistakes.
     pub(super) word: &'t Term,
     pub(super) by: &'t [Term],
     pub(super) having: Option<&'t [Term]>,
@@ -72,42 +79,63 @@ impl<'t> Clauses<'t> {
             let name = first.text().to_ascii_uppercase();
             let refusal = first.refuse(format!("{name} is not supported"));
             return Err(refusal.suggest(
-                "write only the SELECT; the topic of the declaration receives its results",
+                "write CREATE TABLE, CREATE VIEW and SET, and then one SELECT or INSERT INTO",
             ));
         }
-        if let Some(term) = cursor.peek().filter(|term| term.is("DISTINCT")) {
-            let refusal = term.refuse("SELECT DISTINCT is not supported");
-            return Err(refusal.suggest("GROUP BY gives each group once"));
-        }
+        let is_distinct = cursor.take("DISTINCT");
         cursor.take("ALL");
         let selected = cursor.clause("SELECT")?;
         let from = FromClause::read(&mut cursor)?;
         let predicate = cursor.optional("WHERE")?;
         let mut grouping = None;
-        if cursor.is_at("GROUP") {
-            let word = cursor.expect("GROUP")?;
-            cursor.expect("BY")?;
-            let by = cursor.clause("GROUP BY")?;
+        if let Some(word) = cursor
+            .peek()
+            .filter(|word| word.is_any(&["GROUP", "HAVING"]))
+        {
+            let mut by: &[Term] = &[];
+            if cursor.take("GROUP") {
+                cursor.expect("BY")?;
+                by = cursor.clause("GROUP BY")?;
+            }
             let having = cursor.optional("HAVING")?;
             grouping = Some(Grouping { word, by, having });
         }
-        if let Some(term) = cursor.peek() {
-            if term.token != Token::SemiColon {
-                return Err(unsupported(term));
-            }
-            cursor.at += 1;
-        }
-        if let Some(term) = cursor.peek() {
-            return Err(term.refuse("only one statement is supported"));
-        }
-        Ok(Clauses {
+        let clauses = Clauses {
             select: first,
             selected,
             from,
             predicate,
             grouping,
-        })
+            is_distinct,
+            windows: cursor.optional("WINDOW")?,
+            qualify: cursor.optional("QUALIFY")?,
+            order_by: cursor.optional("ORDER BY")?,
+            limit: cursor.limit()?,
+        };
+        cursor
+            .peek()
+            .map_or(Ok(clauses), |term| Err(unsupported(term)))
     }
+
+    /// True if the statement has only what the fields of a declaration can say too.
+    pub(super) fn is_flat(&self) -> bool {
+        !self.has_steps_after_grouping() && self.from.is_flat()
+    }
+
+    pub(super) fn has_steps_after_grouping(&self) -> bool {
+        let has_clause = self.windows.or(self.qualify).or(self.order_by).is_some();
+        has_clause || self.is_distinct || self.limit.is_some() || has_over(self.selected)
+    }
+}
+
+/// True if OVER follows a call. Otherwise it is the name of a field.
+fn has_over(terms: &[Term]) -> bool {
+    let is_over = |three: &[Term]| {
+        three[1].is("OVER")
+            && (three[0].token == Token::RParen || three[0].is("NULLS"))
+            && three[2].token != Token::Comma
+    };
+    terms.windows(3).any(is_over)
 }
 
 pub(super) struct Cursor<'t> {
@@ -146,10 +174,7 @@ impl<'t> Cursor<'t> {
 
     pub(super) fn expect(&mut self, keyword: &str) -> Result<&'t Term, Refusal> {
         match self.peek() {
-            Some(term) if self.is_at(keyword) => {
-                self.at += 1;
-                Ok(term)
-            }
+            Some(term) if self.take(keyword) => Ok(term),
             Some(term) => Err(unsupported(term)),
             None => Err(self.refuse_end(&format!("expected {keyword}"))),
         }
@@ -160,6 +185,49 @@ impl<'t> Cursor<'t> {
         let reason = format!("the statement ends too early: {reason}");
         let last = self.terms.last();
         last.map_or_else(Refusal::default, |last| last.refuse(reason))
+    }
+
+    fn limit(&mut self) -> Result<Option<&'t Term>, Refusal> {
+        let is_fetch = self.take("FETCH FIRST") || self.take("FETCH NEXT");
+        if !is_fetch && !self.take("LIMIT") {
+            return Ok(None);
+        }
+        let number = self.next("a number")?;
+        if is_fetch && !self.take("ROW ONLY") {
+            self.expect("ROWS ONLY")?;
+        }
+        Ok(Some(number))
+    }
+
+    /// Takes any term. `wanted` says what is missing at the end.
+    pub(super) fn next(&mut self, wanted: &str) -> Result<&'t Term, Refusal> {
+        let term = self
+            .peek()
+            .ok_or_else(|| self.refuse_end(&format!("expected {wanted}")))?;
+        self.at += 1;
+        Ok(term)
+    }
+
+    /// Takes all terms that are left.
+    pub(super) fn rest(&mut self) -> &'t [Term] {
+        let rest = self.terms.get(self.at..).unwrap_or_default();
+        self.at = self.terms.len();
+        rest
+    }
+
+    /// Takes `(a, b)`, if a parenthesis comes next.
+    pub(super) fn names(&mut self) -> Result<Vec<String>, Refusal> {
+        let Some(open) = self.peek().filter(|term| term.token == Token::LParen) else {
+            return Ok(Vec::new());
+        };
+        let name = |terms: &[Term]| match terms {
+            [name] if name.name().is_some() => Ok(name.name().unwrap_or_default().to_owned()),
+            other => Err(other
+                .first()
+                .unwrap_or(open)
+                .refuse("expected the name of a column")),
+        };
+        split(self.parenthesised()?).into_iter().map(name).collect()
     }
 
     /// The terms up to the next clause.
@@ -193,9 +261,8 @@ impl<'t> Cursor<'t> {
                 };
                 depth = outer;
             } else if term.is("SELECT") && !is_member {
-                return Err(term.refuse("subqueries are not supported"));
-            } else if term.is("OVER") && is_called {
-                return Err(term.refuse("OVER windows are not supported"));
+                let refusal = term.refuse("a subquery can stand only in FROM");
+                return Err(refusal.suggest("join it there, or name it with WITH"));
             } else if term.is("WITHIN") && next.is_some_and(|next| next.is("GROUP")) {
                 return Err(term.refuse("WITHIN GROUP is not supported"));
             } else if depth == 0 && !is_member {
@@ -243,10 +310,12 @@ pub(super) fn unsupported(term: &Term) -> Refusal {
             .suggest("write the equalities after ON"),
         "SUBSET" => term.refuse("SUBSET is not supported"),
         "MATCH_RECOGNIZE" => term
-            .refuse("MATCH_RECOGNIZE must follow the only topic in FROM")
-            .suggest("a pattern over joined topics is declared in YAML"),
-        "ORDER" => term.refuse("ORDER BY is not supported: results come as their windows end"),
-        "WHERE" | "FROM" | "GROUP" | "HAVING" | "BY" | "JOIN" | "ON" => {
+            .refuse("MATCH_RECOGNIZE must follow the first table in FROM")
+            .suggest("write the join in a subquery, or in a view"),
+        "LATERAL" => term
+            .refuse("LATERAL is not supported")
+            .suggest("rank with ROW_NUMBER() OVER (PARTITION BY …) and join the result"),
+        "WHERE" | "ORDER" | "FROM" | "GROUP" | "HAVING" | "BY" | "JOIN" | "ON" => {
             term.refuse(format!("{name} stands in the wrong place"))
         }
         _ if term.is_any(&CLAUSES) || term.is_any(&AFTER_TABLE) => {

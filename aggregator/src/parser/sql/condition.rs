@@ -4,7 +4,7 @@ use sqlparser::tokenizer::Token;
 
 use super::interval::interval;
 use super::select::is_path;
-use super::term::{Term, closing};
+use super::term::{Term, are_equal, closing};
 use super::{REACH_MS_MAX, Refusal};
 
 /// The parts of a condition that AND connects. The clause's reader has bounded the nesting.
@@ -41,10 +41,10 @@ pub(super) fn conjunction(parts: &[&[Term]]) -> Vec<Term> {
         if !terms.is_empty() {
             terms.push(first.replaced("AND"));
         }
-        terms.extend(is_loose.then(|| first.replaced("(")));
+        terms.extend(is_loose.then(|| first.sign(Token::LParen)));
         terms.push(first.spaced());
         terms.extend_from_slice(rest);
-        terms.extend(is_loose.then(|| first.replaced(")")));
+        terms.extend(is_loose.then(|| first.sign(Token::RParen)));
     }
     terms
 }
@@ -75,19 +75,71 @@ fn outermost(terms: &[Term]) -> impl Iterator<Item = (usize, &Term)> {
     })
 }
 
+/// The bounds that a join's condition puts on the time of the right side.
+pub(super) struct TimeRange<'t> {
+    pub(super) left: &'t [Term],
+    pub(super) right: &'t [Term],
+    pub(super) before_ms: i64,
+    pub(super) after_ms: i64,
+    /// The rest of the condition.
+    pub(super) rest: Vec<Term>,
+}
+
+/// `None` unless the parts have a lower and an upper bound.
+pub(super) fn time_range<'t>(
+    parts: &[&'t [Term]],
+    is_right: impl Fn(&[Term]) -> bool,
+) -> Result<Option<TimeRange<'t>>, Refusal> {
+    let all: Vec<Vec<Bound<'_>>> = parts
+        .iter()
+        .map(|part| bounds(part))
+        .collect::<Result<_, _>>()?;
+    // Topics have no schemas, so only an INTERVAL shows which columns are the times.
+    let mut timed = all.iter().flatten().filter(|bound| bound.has_interval);
+    let (left, right) = match timed.find(|bound| is_right(bound.low) != is_right(bound.high)) {
+        None => return Ok(None),
+        Some(bound) if is_right(bound.high) => (bound.low, bound.high),
+        Some(bound) => (bound.high, bound.low),
+    };
+    let is =
+        |bound: &Bound<'_>, low, high| are_equal(bound.low, low) && are_equal(bound.high, high);
+    let slack_ms = |low, high| {
+        let own = all.iter().flatten().filter(|bound| is(bound, low, high));
+        own.map(|bound| -bound.gap_ms).min()
+    };
+    let mut rest: Vec<&[Term]> = Vec::new();
+    for (part, bounds) in parts.iter().zip(&all) {
+        let others = bounds
+            .iter()
+            .filter(|bound| !is(bound, left, right) && !is(bound, right, left));
+        match others.clone().count() == bounds.len() {
+            true => rest.push(part),
+            false => rest.extend(others.map(|bound| bound.terms.as_slice())),
+        }
+    }
+    let slacks = slack_ms(left, right).zip(slack_ms(right, left));
+    Ok(slacks.map(|(before_ms, after_ms)| TimeRange {
+        left,
+        right,
+        before_ms,
+        after_ms,
+        rest: conjunction(&rest),
+    }))
+}
+
 /// Says that `low + gap_ms <= high`, if the two columns are times.
-pub(super) struct Bound<'t> {
-    pub(super) low: &'t [Term],
-    pub(super) high: &'t [Term],
-    pub(super) gap_ms: i64,
+struct Bound<'t> {
+    low: &'t [Term],
+    high: &'t [Term],
+    gap_ms: i64,
     /// True if an INTERVAL shows that they are.
-    pub(super) has_interval: bool,
+    has_interval: bool,
     /// The same as a condition of its own.
-    pub(super) terms: Vec<Term>,
+    terms: Vec<Term>,
 }
 
 /// Reads a comparison of columns, which intervals may shift. Empty for any other condition.
-pub(super) fn bounds(terms: &[Term]) -> Result<Vec<Bound<'_>>, Refusal> {
+fn bounds(terms: &[Term]) -> Result<Vec<Bound<'_>>, Refusal> {
     let Some((left, operator, right)) = cut(terms, &["<", "<=", ">", ">=", "=", "BETWEEN"]) else {
         return Ok(Vec::new());
     };

@@ -1,11 +1,11 @@
-//! Reads FROM: a topic, and the joins or the MATCH_RECOGNIZE after it.
+//! Reads FROM: a topic or a subquery, and the joins or the MATCH_RECOGNIZE after it.
 
 use sqlparser::tokenizer::Token;
 
 use super::Refusal;
 use super::clauses::{AFTER_TABLE, CLAUSES, Cursor, unsupported};
 use super::select::is_path;
-use super::term::{Term, closing};
+use super::term::{Term, closing, split};
 use super::window::{TableFunction, table_function};
 use crate::query::declaration::{JOINS_MAX, JoinKind};
 
@@ -20,8 +20,9 @@ pub(super) struct FromClause<'t> {
     pub(super) recognize: Option<Recognize<'t>>,
 }
 
+#[derive(Default)]
 pub(super) struct Table<'t> {
-    /// The name, with the dots in it.
+    /// The name, with the dots in it. Empty for UNNEST and most subqueries.
     pub(super) topic: Vec<Term>,
     /// The name that may stand before a column.
     pub(super) alias: String,
@@ -30,6 +31,16 @@ pub(super) struct Table<'t> {
     pub(super) as_of: Option<&'t [Term]>,
     /// The condition in `(SELECT * FROM … WHERE …)`.
     pub(super) filter: Option<&'t [Term]>,
+    /// The terms between the parentheses.
+    pub(super) subquery: Option<&'t [Term]>,
+    pub(super) unnest: Option<Unnest<'t>>,
+    /// The names that follow the alias.
+    pub(super) columns: Vec<String>,
+}
+
+pub(super) struct Unnest<'t> {
+    pub(super) list: &'t [Term],
+    pub(super) has_ordinality: bool,
 }
 
 pub(super) struct JoinClause<'t> {
@@ -70,24 +81,23 @@ impl<'t> FromClause<'t> {
             if joins.len() == JOINS_MAX {
                 return Err(word.refuse(format!("there are more than {JOINS_MAX} joins")));
             }
-            if recognize.is_some() {
-                return Err(word
-                    .refuse("a join after MATCH_RECOGNIZE is not supported")
-                    .suggest("join the matches in a second job"));
-            }
             joins.push(cursor.join(word)?);
         }
-        let from = FromClause {
+        Ok(FromClause {
             table,
             joins,
             recognize,
+        })
+    }
+
+    /// See [`super::clauses::Clauses::is_flat`].
+    pub(super) fn is_flat(&self) -> bool {
+        let is_topic = |table: &Table<'_>| {
+            is_path(&table.topic)
+                && table.columns.is_empty()
+                && (table.filter.is_none() || self.recognize.is_some())
         };
-        let filter = from.tables().find_map(|table| table.filter);
-        if let (None, Some([filter, ..])) = (&from.recognize, filter) {
-            let refusal = filter.refuse("a subquery may have WHERE only before MATCH_RECOGNIZE");
-            return Err(refusal.suggest("write the condition in the outer WHERE, or in ON"));
-        }
-        Ok(from)
+        self.tables().all(is_topic) && (self.recognize.is_none() || self.joins.is_empty())
     }
 
     /// The first table, and then the joined ones.
@@ -145,15 +155,22 @@ impl<'t> Cursor<'t> {
     fn table(&mut self, before: &Term) -> Result<Table<'t>, Refusal> {
         let mut table = match self.peek() {
             Some(open) if open.token == Token::LParen => self.subquery(open)?,
+            Some(_) if self.is_at("UNNEST (") || self.is_at("LATERAL UNNEST (") => self.unnest()?,
             _ => self.topic(before)?,
         };
         if self.take("FOR SYSTEM_TIME AS OF") {
-            table.as_of = Some(self.path());
+            let start = self.at;
+            if !self.take("PROCTIME ( )") {
+                self.path();
+            }
+            table.as_of = Some(self.terms.get(start..self.at).unwrap_or_default());
             if let Some(term) = self.peek().filter(|_| self.is_at_any(&["(", "+", "-"])) {
                 return Err(term.refuse("AS OF takes only the time column of the other topic"));
             }
         }
-        table.alias = self.alias()?.unwrap_or(table.alias);
+        if let Some(alias) = self.alias()? {
+            (table.alias, table.columns) = (alias, self.names()?);
+        }
         if let Some(minus) = self.peek().filter(|term| term.token == Token::Minus) {
             let refusal = minus.refuse("a topic name with '-' needs quotes");
             return Err(refusal.suggest("such as `shop-orders`"));
@@ -161,17 +178,43 @@ impl<'t> Cursor<'t> {
         Ok(table)
     }
 
-    /// Reads `(SELECT * FROM … WHERE …)`. Flink's manual writes the sides of window joins so.
     fn subquery(&mut self, open: &Term) -> Result<Table<'t>, Refusal> {
-        let refusal = open.refuse("subqueries are not supported, except for (SELECT * FROM …)");
-        let refusal = refusal.suggest("declare the inner query as a topic of its own");
-        let mut inner = Cursor::new(self.parenthesised()?);
-        if !inner.take("SELECT * FROM") || inner.is_at("(") {
-            return Err(refusal);
+        let terms = self.parenthesised()?;
+        if terms.is_empty() {
+            return Err(open.refuse("the subquery is empty"));
         }
-        let mut table = inner.topic(open)?;
-        table.filter = inner.optional("WHERE")?;
-        inner.peek().map_or(Ok(table), |_| Err(refusal))
+        Ok(Table {
+            subquery: Some(terms),
+            ..Cursor::new(terms).whole_topic(open).unwrap_or_default()
+        })
+    }
+
+    /// Reads `SELECT * FROM … WHERE …`. Flink's manual writes the sides of window joins so.
+    fn whole_topic(&mut self, open: &Term) -> Option<Table<'t>> {
+        if !self.take("SELECT * FROM") {
+            return None;
+        }
+        let mut table = self.topic(open).ok()?;
+        table.filter = self.optional("WHERE").ok()?;
+        self.peek().is_none().then_some(table)
+    }
+
+    fn unnest(&mut self) -> Result<Table<'t>, Refusal> {
+        self.take("LATERAL");
+        let word = self.expect("UNNEST")?;
+        let list = self.parenthesised()?;
+        if list.is_empty() || split(list).len() > 1 {
+            return Err(word.refuse("UNNEST takes one array or map"));
+        }
+        let has_ordinality = self.take("WITH ORDINALITY");
+        Ok(Table {
+            alias: "element".to_owned(),
+            unnest: Some(Unnest {
+                list,
+                has_ordinality,
+            }),
+            ..Table::default()
+        })
     }
 
     /// Reads the name of a topic, or a table function over it.
@@ -195,9 +238,6 @@ impl<'t> Cursor<'t> {
             };
             self.at = close + 1;
             let call = call.unwrap_or_default();
-            if let Some(select) = call.iter().find(|term| term.is("SELECT")) {
-                return Err(select.refuse("subqueries are not supported"));
-            }
             if call.is_empty() {
                 return Err(first.refuse("TABLE() names no table function"));
             }
@@ -206,21 +246,26 @@ impl<'t> Cursor<'t> {
         } else {
             (self.path().to_vec(), None)
         };
-        let last = topic.last().and_then(Term::name);
-        let Some(name) = last.filter(|_| is_path(&topic)) else {
+        let is_subquery = topic
+            .first()
+            .is_some_and(|term| term.token == Token::LParen);
+        if !is_subquery && !is_path(&topic) {
             return Err(topic.first().unwrap_or(first).refuse("is no topic name"));
-        };
+        }
         Ok(Table {
-            alias: name.to_string(),
+            alias: topic
+                .last()
+                .and_then(Term::name)
+                .unwrap_or_default()
+                .to_owned(),
             topic,
             function,
-            as_of: None,
-            filter: None,
+            ..Table::default()
         })
     }
 
     /// Takes terms with dots between them.
-    fn path(&mut self) -> &'t [Term] {
+    pub(super) fn path(&mut self) -> &'t [Term] {
         let start = self.at;
         self.at += 1;
         while self.is_at(".") {

@@ -6,12 +6,13 @@
 
 use sqlparser::tokenizer::Token;
 
-use super::condition::{Bound, bounds, conjunction, conjuncts, cut};
+use super::condition::{conjunction, conjuncts, cut, time_range};
+use super::flat::time_column;
 use super::from::{FromClause, JoinClause, Table};
 use super::select::is_path;
 use super::term::{Term, are_equal, normalised, paths, qualified, text_of};
 use super::window::{TableFunction, WINDOW_COLUMNS};
-use super::{Joined, Refusal, Statement, text_of_topic, time_column};
+use super::{Joined, Refusal, Statement, text_of_topic};
 use crate::query::declaration::{JoinKind, Within};
 
 /// The topics of a statement, and what its joins have shown about them so far.
@@ -166,7 +167,9 @@ impl<'t> Inputs<'t> {
         let (place, text) = (column.first().unwrap_or(clause), text_of(column).text);
         let Some((number, field)) = self.owner(column).filter(|_| is_path(column)) else {
             let refusal = place.refuse(format!("'{text}' is no time column of a topic"));
-            return Err(refusal.suggest("begin it with the name of its topic, as in o.order_time"));
+            return Err(refusal
+                .suggest("begin it with the name of its topic, as in o.order_time")
+                .needs_tree());
         };
         let input = &mut self.0[number];
         if !input.is_latest {
@@ -176,7 +179,7 @@ impl<'t> Inputs<'t> {
             return Err(refusal.suggest(format!(
                 "write _time for the later time; to go by {text}, take this step before the join \
                  or in a second job"
-            )));
+            )).needs_tree());
         }
         let known = input.time.get_or_insert_with(|| field.to_vec());
         if !are_equal(known, field) {
@@ -195,54 +198,20 @@ impl<'t> Inputs<'t> {
         join: &JoinClause<'_>,
         parts: &[&[Term]],
     ) -> Result<(Within, Vec<Term>), Refusal> {
-        let unbounded = || {
-            let (left, right) = (&self.0[0].table.alias, &join.table.alias);
-            let reason = "a join needs a lower and an upper bound on time, or it keeps all records";
-            join.word.refuse(reason).suggest(format!(
-                "add to ON: {right}.t BETWEEN {left}.t AND {left}.t + INTERVAL '1' HOUR, or join a \
-                 table FOR SYSTEM_TIME AS OF {left}.t"
-            ))
-        };
-        let all: Vec<Vec<Bound<'_>>> = parts
-            .iter()
-            .map(|part| bounds(part))
-            .collect::<Result<_, _>>()?;
-        let is_own = |column| self.owner(column).is_some_and(|(input, _)| input == number);
-        // Topics have no schemas, so only an INTERVAL shows which columns are the times.
-        let timed = all
-            .iter()
-            .flatten()
-            .find(|bound| bound.has_interval && is_own(bound.low) != is_own(bound.high));
-        let (left, right) = match timed.ok_or_else(unbounded)? {
-            bound if is_own(bound.high) => (bound.low, bound.high),
-            bound => (bound.high, bound.low),
-        };
-        let is =
-            |bound: &Bound<'_>, low, high| are_equal(bound.low, low) && are_equal(bound.high, high);
-        let slack_ms = |low, high| {
-            all.iter()
-                .flatten()
-                .filter(|bound| is(bound, low, high))
-                .map(|bound| -bound.gap_ms)
-                .min()
+        let is_own = |column: &[Term]| self.owner(column).is_some_and(|(input, _)| input == number);
+        let Some(range) = time_range(parts, is_own)? else {
+            return Err(join
+                .word
+                .refuse("the join has no bound on time")
+                .needs_tree());
         };
         let within = Within::Interval {
-            before_ms: slack_ms(left, right).ok_or_else(unbounded)?,
-            after_ms: slack_ms(right, left).ok_or_else(unbounded)?,
+            before_ms: range.before_ms,
+            after_ms: range.after_ms,
         };
-        let mut rest: Vec<&[Term]> = Vec::new();
-        for (part, bounds) in parts.iter().zip(&all) {
-            let others = bounds
-                .iter()
-                .filter(|bound| !is(bound, left, right) && !is(bound, right, left));
-            match others.clone().count() == bounds.len() {
-                true => rest.push(part),
-                false => rest.extend(others.map(|bound| bound.terms.as_slice())),
-            }
-        }
-        self.go_by(left, join.word)?;
-        self.0[number].time = self.owner(right).map(|(_, field)| field.to_vec());
-        Ok((within, conjunction(&rest)))
+        self.go_by(range.left, join.word)?;
+        self.0[number].time = self.owner(range.right).map(|(_, field)| field.to_vec());
+        Ok((within, range.rest))
     }
 
     /// Checks that a window join equates the windows, and returns the rest of its condition.
@@ -301,7 +270,8 @@ impl<'t> Inputs<'t> {
                 (Missing::IsNull, _) if name == "window_time" => {
                     return Err(table
                         .refuse("window_time needs GROUP BY")
-                        .suggest("use window_end"));
+                        .suggest("use window_end")
+                        .needs_tree());
                 }
                 (_, false) => table.replaced(name),
                 (Missing::IsNull, true) => table.replaced(&format!(
@@ -311,7 +281,7 @@ impl<'t> Inputs<'t> {
                     let refusal = table.refuse(format!(
                         "{alias}.{name} is NULL where the outer join finds no partner"
                     ));
-                    return Err(refusal.suggest(format!("write {name} alone")));
+                    return Err(refusal.suggest(format!("write {name} alone")).needs_tree());
                 }
             });
         }

@@ -1,14 +1,16 @@
 //! Turns MATCH_RECOGNIZE into a strict pattern and its columns.
 
 use super::clauses::{Clauses, Cursor, unsupported};
-use super::from::Recognize;
+use super::flat::time_column;
+use super::from::{Recognize, Table};
 use super::interval::interval;
 use super::select::{self, is_path, is_star};
 use super::term::{Term, normalised, paths, qualified, split, text_of};
-use super::{REACH_MS_MAX, Refusal, Statement, time_column};
+use super::{REACH_MS_MAX, Refusal, Statement};
 use crate::query::declaration::{
     AfterMatch, Column, PARTIAL_MATCHES_MAX, Pattern, Quantifier, STEPS_MAX, Step,
 };
+use crate::query::logical::Match;
 
 /// The words that end a list of expressions.
 const PARTS: [&str; 7] = [
@@ -26,7 +28,35 @@ pub(super) fn read(
     recognize: &Recognize<'_>,
     statement: &mut Statement,
 ) -> Result<(), Refusal> {
-    refuse_other_clauses(clauses)?;
+    if clauses.predicate.is_some() || clauses.grouping.is_some() {
+        return Err(recognize
+            .word
+            .refuse("clauses follow MATCH_RECOGNIZE")
+            .needs_tree());
+    }
+    let table = &clauses.from.table;
+    let (found, time) = pattern(recognize, table)?;
+    statement.select = Some(selected(clauses, recognize, found.columns)?);
+    statement.time = Some(time_column(&time)?);
+    statement.predicate = table
+        .filter
+        .map(|terms| text_of(&normalised(terms, &table.names())));
+    statement.pattern = Some(found.pattern);
+    Ok(())
+}
+
+/// The pattern with the columns of PARTITION BY and MEASURES, and its time column.
+pub(super) fn pattern(
+    recognize: &Recognize<'_>,
+    table: &Table<'_>,
+) -> Result<(Match, Vec<Term>), Refusal> {
+    if let Some(function) = &table.function {
+        let refusal = function
+            .window
+            .name
+            .refuse("MATCH_RECOGNIZE cannot read windows");
+        return Err(refusal.suggest("name the topic, and bound the time with WITHIN"));
+    }
     let Recognize { word, inner, .. } = recognize;
     let mut cursor = Cursor::new(inner);
     let mut list = |name| {
@@ -49,7 +79,6 @@ pub(super) fn read(
     let mut sequence = sequence(cursor.parenthesised()?)?;
     let within_ms = within(&mut cursor)?;
 
-    let table = &clauses.from.table;
     let variables: Vec<String> = sequence.iter().map(|step| step.name.clone()).collect();
     let mut tables = table.names().to_vec();
     tables.retain(|table| variables.iter().all(|variable| variable != table));
@@ -70,45 +99,23 @@ pub(super) fn read(
     }
     let by = by.map_or(Ok(Vec::new()), |by| select::plain(&over_records(by)))?;
     let measures = measures.map_or(Ok(Vec::new()), |terms| select::plain(&over_match(terms)?))?;
-    statement.select = Some(selected(
-        clauses,
-        recognize,
-        [by.clone(), measures].concat(),
-    )?);
-    statement.time = Some(time_column(ordered_by(&over_records(order), word)?)?);
-    statement.predicate = table.filter.map(|terms| text_of(&over_records(terms)));
-    statement.pattern = Some(Pattern {
-        place: text_of(std::slice::from_ref(place)),
+    let columns = [by.clone(), measures].concat();
+    if columns.is_empty() {
+        return Err(word
+            .refuse("the matches have no columns")
+            .suggest("add MEASURES"));
+    }
+    let pattern = Pattern {
+        place: place.place(),
         by,
         sequence,
         within_ms,
         is_strict: true,
         after_match,
         partial_matches_max: PARTIAL_MATCHES_MAX,
-    });
-    Ok(())
-}
-
-fn refuse_other_clauses(clauses: &Clauses<'_>) -> Result<(), Refusal> {
-    if let Some([first, ..]) = clauses.predicate {
-        return Err(first.refuse("WHERE after MATCH_RECOGNIZE is not supported").suggest(
-            "filter the matches in a second job, or the events with FROM (SELECT * FROM … WHERE …)",
-        ));
-    }
-    if let Some(grouping) = &clauses.grouping {
-        let refusal = grouping
-            .word
-            .refuse("GROUP BY after MATCH_RECOGNIZE is not supported");
-        return Err(refusal.suggest("aggregate the matches in a second job"));
-    }
-    if let Some(function) = &clauses.from.table.function {
-        let refusal = function
-            .window
-            .name
-            .refuse("MATCH_RECOGNIZE cannot read windows");
-        return Err(refusal.suggest("name the topic, and bound the time with WITHIN"));
-    }
-    Ok(())
+    };
+    let time = ordered_by(&over_records(order), word)?.to_vec();
+    Ok((Match { pattern, columns }, time))
 }
 
 /// The time column in ORDER BY.
@@ -238,12 +245,6 @@ fn selected(
     recognize: &Recognize<'_>,
     all: Vec<Column>,
 ) -> Result<Vec<Column>, Refusal> {
-    if all.is_empty() {
-        return Err(recognize
-            .word
-            .refuse("the matches have no columns")
-            .suggest("add MEASURES"));
-    }
     let alias = recognize.alias.as_deref();
     if is_star(clauses.selected, alias.as_slice()) {
         return Ok(all);
@@ -260,7 +261,9 @@ fn selected(
         let Some(column) = named.next() else {
             let refusal =
                 place.refuse(format!("'{text}' is no column of PARTITION BY or MEASURES"));
-            return Err(refusal.suggest("compute it in MEASURES, and select its name"));
+            return Err(refusal
+                .suggest("compute it in MEASURES, and select its name")
+                .needs_tree());
         };
         if named.next().is_some() {
             return Err(place.refuse(format!("the column '{text}' is named twice")));

@@ -2,16 +2,20 @@
 
 use sqlparser::tokenizer::Token;
 
+use super::Refusal;
+use super::grouping::Group;
 use super::term::{Term, Writer, are_equal, as_name, closing, split, text_of};
 use super::window::{WINDOW_COLUMNS, WindowCall, auxiliary};
-use super::{Group, Refusal};
 use crate::query::declaration::{COLUMNS_MAX, Column, Text, is_column_name, path};
 use crate::query::expression::is_aggregate;
 
 /// A column of SELECT.
+#[derive(Clone, Copy)]
 pub(super) struct Item<'t> {
     pub(super) terms: &'t [Term],
-    alias: Option<&'t Term>,
+    pub(super) alias: Option<&'t Term>,
+    /// From 0.
+    pub(super) position: usize,
 }
 
 impl Item<'_> {
@@ -26,7 +30,14 @@ impl Item<'_> {
                 ))),
             };
         }
-        path_name(self.terms).ok_or_else(|| self.needs_name())
+        Ok(self.any_name())
+    }
+
+    /// Like [`Item::name`], with any characters. An expression gets the name that it has in Flink.
+    pub(super) fn any_name(&self) -> String {
+        let alias = self.alias.and_then(Term::name).map(str::to_owned);
+        let name = alias.or_else(|| path_name(self.terms));
+        name.unwrap_or_else(|| format!("EXPR${}", self.position))
     }
 
     fn needs_name(&self) -> Refusal {
@@ -37,7 +48,7 @@ impl Item<'_> {
 
     /// See [`super::Statement::has_name_of_key`].
     pub(super) fn has_name_of_key(&self) -> bool {
-        self.alias.is_none() && is_named_by_key(self.terms)
+        self.alias.is_none() && field_name(self.terms).is_none()
     }
 }
 
@@ -53,7 +64,7 @@ fn is_named_by_key(terms: &[Term]) -> bool {
 }
 
 /// The name that any path gives its column, also one with brackets.
-fn path_name(terms: &[Term]) -> Option<String> {
+pub(super) fn path_name(terms: &[Term]) -> Option<String> {
     field_name(terms).or_else(|| path::column_name(&text_of(terms).text))
 }
 
@@ -97,31 +108,41 @@ pub(super) fn plain(terms: &[Term]) -> Result<Vec<Column>, Refusal> {
     items(terms)?.iter().map(column).collect()
 }
 
-pub(super) fn items(selected: &[Term]) -> Result<Vec<Item<'_>>, Refusal> {
+pub(super) fn items<'t>(selected: &'t [Term]) -> Result<Vec<Item<'t>>, Refusal> {
     let items = split(selected);
     if items.len() > COLUMNS_MAX {
         return Err(selected[0].refuse(format!("SELECT has more than {COLUMNS_MAX} columns")));
     }
-    let items = items.into_iter().map(|terms| match terms {
-        [] => Err(selected[0].refuse("SELECT has an empty column")),
-        [star] | [.., star] if star.token == Token::Mul => {
-            let refusal = star.refuse("* is not supported beside other columns, joins or GROUP BY");
-            Err(refusal.suggest("name the columns of the result"))
+    let item = |(position, terms): (usize, &'t [Term])| match terms {
+        [.., star] if star.token == Token::Mul => Err(star
+            .refuse("* cannot stand here; name the columns")
+            .needs_tree()),
+        _ => item(terms, position, &selected[0]),
+    };
+    items.into_iter().enumerate().map(item).collect()
+}
+
+/// `first` is the place of a mistake if there is no other.
+pub(super) fn item<'t>(
+    terms: &'t [Term],
+    position: usize,
+    first: &Term,
+) -> Result<Item<'t>, Refusal> {
+    let (terms, alias) = match terms {
+        [] => return Err(first.refuse("SELECT has an empty column")),
+        [terms @ .., word, alias] if word.is("AS") && alias.name().is_some() => {
+            (terms, Some(alias))
         }
-        [terms @ .., word, alias] if word.is("AS") && alias.name().is_some() => Ok(Item {
+        [terms @ .., alias] if is_bare_alias(terms, alias) => (terms, Some(alias)),
+        terms => (terms, None),
+    };
+    match terms {
+        [] => Err(alias.unwrap_or(first).refuse("names no column")),
+        _ => Ok(Item {
             terms,
-            alias: Some(alias),
+            alias,
+            position,
         }),
-        [terms @ .., alias] if is_bare_alias(terms, alias) => Ok(Item {
-            terms,
-            alias: Some(alias),
-        }),
-        terms => Ok(Item { terms, alias: None }),
-    });
-    let items: Vec<Item<'_>> = items.collect::<Result<_, _>>()?;
-    match items.iter().find(|item| item.terms.is_empty()) {
-        Some(item) => Err(item.alias.unwrap_or(&selected[0]).refuse("names no column")),
-        None => Ok(items),
     }
 }
 
@@ -136,6 +157,10 @@ fn is_bare_alias(terms: &[Term], alias: &Term) -> bool {
         return false;
     };
     let ends_value = match &before.token {
+        // The name of a window follows OVER.
+        Token::Word(_) if matches!(terms, [.., call, over] if over.is("OVER") && call.closes()) => {
+            false
+        }
         Token::Word(_) => !before.is_any(&OPERATORS),
         // A unit follows the value of an interval.
         Token::SingleQuotedString(_) => !matches!(terms, [.., word, _] if word.is("INTERVAL")),
@@ -155,7 +180,9 @@ pub(super) fn name_groups(all: &[Item<'_>], groups: &mut [Group]) -> Result<(), 
             None => path_name(&group.terms).ok_or_else(|| {
                 let text = text_of(&group.terms).text;
                 let refusal = group.terms[0].refuse(format!("the group '{text}' needs a name"));
-                refusal.suggest(format!("select it too: {text} AS some_name"))
+                refusal
+                    .suggest(format!("select it too: {text} AS some_name"))
+                    .needs_tree()
             })?,
         };
         // The group is in the result even if SELECT leaves it out, so its name is taken. Flink,
@@ -182,7 +209,7 @@ pub(super) fn columns(items: &[Item<'_>], names: &Names<'_>) -> Result<Vec<Colum
     for item in items {
         let expression = names.over_results(item.terms)?;
         // Every result has these two.
-        let is_bound = ["window_start", "window_end"].contains(&expression.text.as_str());
+        let is_bound = names.window.is_some() && WINDOW_COLUMNS[..2].contains(&&*expression.text);
         let alias = item.alias.and_then(Term::name);
         if is_bound && alias.is_none_or(|alias| alias == expression.text) {
             continue;
@@ -211,7 +238,7 @@ pub(super) fn columns(items: &[Item<'_>], names: &Names<'_>) -> Result<Vec<Colum
 /// The meaning of names in expressions.
 pub(super) struct Names<'t> {
     pub(super) groups: &'t [Group],
-    pub(super) window: &'t WindowCall,
+    pub(super) window: Option<&'t WindowCall>,
     /// True if a table function added the columns of the window to the records.
     pub(super) has_window_columns: bool,
 }
@@ -233,7 +260,8 @@ impl Names<'_> {
                 let reason = format!("{} cannot be used here", term.text());
                 return Err(term
                     .refuse(reason)
-                    .suggest("only in SELECT and HAVING, or alone in GROUP BY"));
+                    .suggest("only in SELECT and HAVING, or alone in GROUP BY")
+                    .needs_tree());
             }
             writer.push(term);
         }
@@ -254,24 +282,17 @@ impl Names<'_> {
             } else {
                 None
             };
-            if let (Some(name), Some(mut close)) = (term.name(), close) {
-                if let Some(column) = auxiliary(&terms[at..=close], self.window)? {
-                    writer.push_as(column, term);
-                    at = close + 1;
-                    continue;
-                }
-                if is_aggregate(name) {
-                    if let [filter, open, ..] = &terms[close + 1..]
-                        && filter.is("FILTER")
-                        && open.token == Token::LParen
-                        && let Some(end) = closing(terms, close + 2)
-                    {
-                        close = end;
-                    }
-                    self.write_over_records(&terms[at..=close], &mut writer)?;
-                    at = close + 1;
-                    continue;
-                }
+            if let Some(close) = close
+                && let Some(column) = auxiliary(&terms[at..=close], self.window)?
+            {
+                writer.push_as(column, term);
+                at = close + 1;
+                continue;
+            }
+            if let Some(end) = aggregate_end(terms, at) {
+                self.write_over_records(&terms[at..end], &mut writer)?;
+                at = end;
+                continue;
             }
             let groups = self.groups.iter();
             let group = groups
@@ -293,8 +314,28 @@ impl Names<'_> {
     }
 }
 
+/// If the call of an aggregate begins at this position: the position after it and its FILTER.
+pub(super) fn aggregate_end(terms: &[Term], at: usize) -> Option<usize> {
+    let is_aggregate = terms.get(at)?.name().is_some_and(is_aggregate);
+    is_aggregate.then(|| call_end(terms, at))?
+}
+
+/// The same for any call.
+pub(super) fn call_end(terms: &[Term], at: usize) -> Option<usize> {
+    let after = |name: usize| {
+        let is_call =
+            terms.get(name)?.name().is_some() && terms.get(name + 1)?.token == Token::LParen;
+        is_call
+            .then(|| closing(terms, name + 1))?
+            .map(|close| close + 1)
+    };
+    let end = after(at)?;
+    let has_filter = terms.get(end).is_some_and(|term| term.is("FILTER"));
+    after(end).filter(|_| has_filter).or(Some(end))
+}
+
 /// True if `part` stands at this position of `terms` as a value of its own.
-fn stands_at(part: &[Term], terms: &[Term], at: usize) -> bool {
+pub(super) fn stands_at(part: &[Term], terms: &[Term], at: usize) -> bool {
     let Some(found) = terms.get(at..at + part.len()) else {
         return false;
     };

@@ -7,6 +7,7 @@ use super::Refusal;
 use crate::query::declaration::Text;
 use crate::query::declaration::text::Part;
 use crate::query::expression::is_bare_name;
+use crate::query::logical::quoted;
 
 /// The longest statement, in bytes.
 const STATEMENT_BYTES_MAX: usize = 64 * 1024;
@@ -75,12 +76,42 @@ impl Term {
         }
     }
 
+    /// A column's name at this term's place.
+    pub(super) fn named(&self, name: &str) -> Term {
+        Term {
+            token: Token::make_word(name, Some('"')),
+            text: quoted(name),
+            ..self.spaced()
+        }
+    }
+
+    /// A sign at this term's place.
+    pub(super) fn sign(&self, token: Token) -> Term {
+        Term {
+            text: token.to_string(),
+            token,
+            ..self.spaced()
+        }
+    }
+
+    /// The text of a string literal.
+    pub(super) fn string(&self) -> Option<&str> {
+        match &self.token {
+            Token::SingleQuotedString(text) => Some(text),
+            _ => None,
+        }
+    }
+
+    pub(super) fn place(&self) -> Text {
+        text_of(std::slice::from_ref(self))
+    }
+
     pub(super) fn refuse(&self, reason: impl Into<String>) -> Refusal {
         Refusal {
             line: self.line,
             column: self.column,
             reason: reason.into(),
-            suggestion: None,
+            ..Refusal::default()
         }
     }
 }
@@ -93,7 +124,7 @@ pub(super) fn read(statement: &Text) -> Result<Vec<Term>, Refusal> {
             line,
             column,
             reason,
-            suggestion: None,
+            ..Refusal::default()
         }
     };
     if statement.text.len() > STATEMENT_BYTES_MAX {
@@ -115,7 +146,8 @@ pub(super) fn read(statement: &Text) -> Result<Vec<Term>, Refusal> {
             Token::Whitespace(Whitespace::MultiLineComment(comment))
                 if comment.starts_with('+') =>
             {
-                return Err(refuse(position, "hints are not supported".to_string()));
+                let refusal = refuse(position, "hints are not supported".to_string());
+                return Err(refusal.suggest("write options after WITH in CREATE TABLE"));
             }
             Token::Whitespace(_) => {
                 is_spaced = true;
@@ -275,7 +307,12 @@ pub(super) fn are_equal(left: &[Term], right: &[Term]) -> bool {
 
 /// The terms between commas that are in no brackets.
 pub(super) fn split(terms: &[Term]) -> Vec<&[Term]> {
-    let mut depth = 0_usize;
+    split_at(terms, |term| term.token == Token::Comma)
+}
+
+/// The terms between the separators that are in no brackets and follow no dot.
+pub(super) fn split_at(terms: &[Term], is_separator: impl Fn(&Term) -> bool) -> Vec<&[Term]> {
+    let (mut depth, mut follows_dot) = (0_usize, false);
     terms
         .split(|term| {
             if term.opens() {
@@ -283,7 +320,8 @@ pub(super) fn split(terms: &[Term]) -> Vec<&[Term]> {
             } else if term.closes() {
                 depth = depth.saturating_sub(1);
             }
-            depth == 0 && term.token == Token::Comma
+            let is_member = std::mem::replace(&mut follows_dot, term.token == Token::Period);
+            depth == 0 && is_separator(term) && !(is_member && term.name().is_some())
         })
         .collect()
 }

@@ -5,7 +5,11 @@ use sqlparser::tokenizer::Token;
 
 use super::Refusal;
 use super::interval::interval;
-use super::term::{Term, are_equal, arguments, split};
+use super::term::{Term, are_equal, arguments, split, split_at};
+use crate::query::declaration::window::OVERLAP_MAX;
+use crate::query::declaration::{Window, WindowKind};
+pub(super) use crate::query::logical::WINDOW_COLUMNS;
+use crate::windowing::window::Length;
 
 /// A window function and its arguments.
 #[derive(Clone, Debug)]
@@ -58,9 +62,6 @@ impl Kind {
         kinds.find(|kind| name.is(kind.name()) && open.token == Token::LParen)
     }
 }
-
-/// The columns of a window, by the names that the table functions give them.
-pub(super) const WINDOW_COLUMNS: [&str; 3] = ["window_start", "window_end", "window_time"];
 
 /// Reads a group window, such as `HOP(order_time, INTERVAL '10' SECOND, INTERVAL '1' MINUTE)`.
 /// `None` for any other expression.
@@ -117,7 +118,7 @@ fn usage(kind: Kind, name: &Term) -> Refusal {
 /// Returns the name of the window's column. `None` for any other expression.
 pub(super) fn auxiliary(
     terms: &[Term],
-    window: &WindowCall,
+    window: Option<&WindowCall>,
 ) -> Result<Option<&'static str>, Refusal> {
     let Some(name) = terms.first().filter(|name| !name.is_quoted()) else {
         return Ok(None);
@@ -133,12 +134,17 @@ pub(super) fn auxiliary(
     let column = match column {
         "START" => "window_start",
         "END" => "window_end",
-        "ROWTIME" => "window_time",
-        "PROCTIME" => return Err(name.refuse(format!("{upper} is not supported"))),
+        "ROWTIME" | "PROCTIME" => "window_time",
         _ => return Ok(None),
     };
     let Some(inner) = arguments(terms) else {
         return Ok(None);
+    };
+    let Some(window) = window else {
+        let refusal = name.refuse(format!(
+            "{upper} belongs to a window, and GROUP BY has none"
+        ));
+        return Err(refusal.suggest(format!("add {}(…) with the same arguments", kind.name())));
     };
     let is_same = kind == window.kind && {
         let own = group_window_of(kind, name, inner)?;
@@ -250,13 +256,15 @@ fn data<'t>(
     let [first, rest @ ..] = terms else {
         return Err(table_usage(kind, function));
     };
-    if !first.is("TABLE") || rest.is_empty() {
+    let is_subquery = first.token == Token::LParen;
+    let rest = if is_subquery { terms } else { rest };
+    if !(first.is("TABLE") || is_subquery) || rest.is_empty() {
         let mut refusal = first.refuse(format!("{} reads a table", kind.name()));
         refusal.suggestion = Some("write TABLE before its name: TABLE orders".to_string());
         return Err(refusal);
     }
-    let end = rest.iter().position(|term| term.is("PARTITION"));
-    let (table, partition) = rest.split_at(end.unwrap_or(rest.len()));
+    let end = split_at(rest, |term| term.is("PARTITION"))[0].len();
+    let (table, partition) = rest.split_at(end);
     let [partition, by, columns @ ..] = partition else {
         return Ok((table, Vec::new()));
     };
@@ -287,4 +295,57 @@ fn descriptor<'t>(terms: &'t [Term], function: &Term) -> Result<&'t [Term], Refu
         }
         _ => Err(at.refuse("the time column is given as DESCRIPTOR(order_time)")),
     }
+}
+
+/// The window as a declaration has it. As in Flink, a day has 24 hours here, and a week begins on
+/// the weekday of the epoch.
+pub(super) fn declared(window: &WindowCall, offset_ms: i64) -> Result<Window, Refusal> {
+    let refuse = |reason: &str| {
+        let reason = format!("{}: {reason}", window.kind.name());
+        window.name.refuse(reason)
+    };
+    if window.durations.iter().any(|duration| *duration <= 0) {
+        return Err(refuse("the intervals must be greater than 0"));
+    }
+    if let [every, size] = window.durations[..]
+        && size / every > OVERLAP_MAX
+    {
+        let reason = "the first interval is so short that a record would be in more than 100,000 \
+                      windows";
+        return Err(refuse(reason));
+    }
+    let time = Length::Time;
+    let (kind, period_ms) = match (window.kind, &window.durations[..]) {
+        (Kind::Tumble, &[size]) => (WindowKind::Tumbling { size: time(size) }, size),
+        (Kind::Hop, &[every, size]) => {
+            let kind = WindowKind::Hopping {
+                size: time(size),
+                every: time(every),
+            };
+            (kind, every)
+        }
+        (Kind::Cumulate, &[every, size]) if every > size => {
+            return Err(refuse(
+                "the first interval must not be longer than the second",
+            ));
+        }
+        (Kind::Cumulate, &[every, size]) => {
+            let kind = WindowKind::Cumulative {
+                size: time(size),
+                every: time(every),
+            };
+            (kind, size)
+        }
+        (Kind::Session, &[gap_ms]) => {
+            let max_ms = None;
+            (WindowKind::Session { gap_ms, max_ms }, gap_ms)
+        }
+        _ => return Err(refuse("has the wrong number of intervals")),
+    };
+    Ok(Window {
+        kind,
+        // Flink takes offsets of either sign; only the rest after whole periods matters.
+        offset_ms: offset_ms.rem_euclid(period_ms),
+        time_zone: None,
+    })
 }

@@ -89,7 +89,7 @@ pub(super) fn schema(generator: &mut SchemaGenerator) -> Schema {
         "within": {
             "anyOf": [text("A duration in both directions, or `same window`."), bounds],
             "description": "The time bounds of a stream join: a duration in both directions, \
-                            separate bounds, or `same window` for a window join.",
+                            separate bounds, `same window` for a window join, or `unbounded`.",
         },
         "time": {
             "anyOf": [{ "const": "record" }, time],

@@ -26,10 +26,14 @@ pub(crate) mod rule;
 pub(crate) mod text;
 pub(crate) mod window;
 
+use std::sync::Arc;
+
 use indexmap::IndexMap;
 use schemars::JsonSchema;
 
 use super::expression::CompileError;
+use super::logical::LogicalPlan;
+use crate::formats::decode::naming::Schema;
 use crate::types::diagnostic::Diagnostic;
 use crate::windowing::emission::Emission;
 
@@ -39,6 +43,7 @@ pub use path::UNNEST_STEPS_MAX;
 pub use pattern::{AfterMatch, PARTIAL_MATCHES_MAX, Pattern, Quantifier, STEPS_MAX, Step};
 pub use rule::{Anomaly, Direction, NoData, RULES_MAX, Rule};
 
+pub use super::logical::{INPUTS_MAX, RANK_MAX};
 pub use crate::formats::format::{Csv, CsvType, Format, LineFormat, Plain, ResultFormat};
 pub use crate::formats::source::{BadValues, Source, Start};
 pub use crate::types::timestamp::Unit;
@@ -84,7 +89,7 @@ pub struct Declaration {
     /// a mapping.
     #[schemars(schema_with = "schema::time")]
     pub time: Time,
-    /// An SQL statement that replaces `join`, `where`, `pattern`, `select`, `group_by`, `window`,
+    /// An SQL query or script that replaces `join`, `where`, `pattern`, `select`, `group_by`, `window`,
     /// `aggregate` and `having`. It also specifies the source topic and the event time field.
     #[schemars(with = "Option<String>")]
     pub sql: Option<Text>,
@@ -107,7 +112,7 @@ pub struct Declaration {
     #[schemars(schema_with = "schema::group_by", default)]
     pub group_by: Vec<Column>,
     /// The window type and size. Set exactly one of `tumbling`, `hopping`, `cumulative` and
-    /// `session`.
+    /// `session`. Default: no window, so the results are a table with one row for each group.
     #[schemars(schema_with = "window::schema")]
     pub window: Option<Window>,
     /// The result columns: `name: aggregate`, such as `sum(amount)`, or `name: SQL expression` over
@@ -132,7 +137,8 @@ pub struct Declaration {
     pub reports_empty: bool,
     /// When an inactive group expires. With `empty: zero`, its results end this long after its last
     /// record. With `rules`, its evaluation ends this long after its last result, and its alerts
-    /// resolve. Default: 1d, and for rules at least ten windows.
+    /// resolve. Default: 1d, and for rules at least ten windows. Without a window, it is the time
+    /// to live of groups, ranks and joined rows, which by default have none.
     #[schemars(rename = "forget_after", with = "Option<String>")]
     pub forget_after_ms: Option<i64>,
     /// The record key of results: `window` (default) for the group columns with `window_start` and
@@ -176,6 +182,13 @@ pub struct Declaration {
     pub warnings: Vec<Diagnostic>,
     #[schemars(skip)]
     pub(crate) needs_level_31: bool,
+    /// The columns of `from`, if a script declares them.
+    #[schemars(skip)]
+    pub(crate) schema: Schema,
+    /// The whole query, if the fields above cannot hold it. They then describe only its first
+    /// topic, and its outermost aggregation if it ends with one.
+    #[schemars(skip)]
+    pub(crate) tree: Option<Arc<LogicalPlan>>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, JsonSchema)]
@@ -313,7 +326,15 @@ impl Declaration {
 
     /// The topics that the job reads: `from`, then those of its joins.
     pub fn sources(&self) -> impl Iterator<Item = &Source> {
-        std::iter::once(&self.from).chain(self.join.iter().map(|join| &join.source))
+        let joined = self.join.iter().map(|join| &join.source);
+        let own = std::iter::once(&self.from).chain(joined);
+        let of_tree = self.tree.iter().flat_map(|tree| tree.root.sources());
+        own.filter(|_| self.tree.is_none()).chain(of_tree)
+    }
+
+    /// True for an aggregation without a window, whose results are the rows of a table.
+    pub fn is_table(&self) -> bool {
+        self.window.is_none() && self.select.is_none() && self.rules.is_empty()
     }
 
     /// True if the text has a field, format, function or spelling that brokers below
@@ -377,8 +398,18 @@ mod schema {
 
     /// Declares what the forms of a declaration need.
     pub(super) fn forms(schema: &mut Schema) {
-        schema.insert("required".to_string(), json!(["topic"]));
-        let fields = json!({ "required": ["from", "time", "window", "aggregate"] });
+        schema.insert("required".to_string(), json!([]));
+        schema.insert(
+            "anyOf".to_string(),
+            json!([{ "required": ["topic"] }, { "required": ["sql"] }]),
+        );
+        if let Some(properties) = schema
+            .get_mut("properties")
+            .and_then(|it| it.as_object_mut())
+        {
+            properties.extend(steps());
+        }
+        let fields = json!({ "required": ["from", "aggregate"] });
         let statement = json!({ "required": ["sql"] });
         let rules = json!({ "required": ["from", "rules"] });
         let others = ["aggregate", "sql", "rules"].map(|field| json!({ "required": [field] }));
@@ -387,6 +418,47 @@ mod schema {
             "oneOf".to_string(),
             json!([fields, statement, rules, records]),
         );
+    }
+
+    /// The fields that become a part of the logical plan, and of no struct.
+    fn steps() -> [(String, serde_json::Value); 2] {
+        let columns = |description: &str| json!({ "type": ["array", "string", "object"], "description": description });
+        let distinct = json!({
+            "type": "object",
+            "description": "Deduplicates the records that pass `where`: the first one of each key counts.",
+            "properties": {
+                "by": columns("The key columns, each a field name or `name: SQL expression`."),
+                "within": {
+                    "type": "string",
+                    "description": "How long a key is remembered after its first record, in event \
+                                    time, such as 1h. Default: `forget_after`, or else for ever.",
+                },
+            },
+            "required": ["by"],
+            "additionalProperties": false,
+        });
+        let top = json!({
+            "type": "object",
+            "description": "Keeps only the first results, of each window if there are windows, and \
+                            adds their `rank`.",
+            "properties": {
+                "n": {
+                    "type": "integer",
+                    "minimum": 1,
+                    "maximum": super::RANK_MAX,
+                    "description": "The number of results to keep.",
+                },
+                "by": {
+                    "type": ["array", "string"],
+                    "description": "An SQL expression over the result columns, or a list of them. \
+                                    The greatest value is first, unless `asc` follows.",
+                },
+                "per": columns("The columns whose values each have their own ranking. Default: none."),
+            },
+            "required": ["n", "by"],
+            "additionalProperties": false,
+        });
+        [("distinct".to_owned(), distinct), ("top".to_owned(), top)]
     }
 
     pub(super) fn key(generator: &mut SchemaGenerator) -> Schema {

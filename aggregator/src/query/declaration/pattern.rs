@@ -25,6 +25,17 @@ pub struct Pattern {
     pub partial_matches_max: usize,
 }
 
+impl Pattern {
+    /// The columns of a job without `select`.
+    pub(crate) fn default_columns(&self) -> Vec<Column> {
+        let bounds = ["match_start", "match_end"].map(|name| Column {
+            name: name.to_owned(),
+            expression: self.place.with_text(name.to_owned()),
+        });
+        self.by.iter().cloned().chain(bounds).collect()
+    }
+}
+
 /// A step of a sequence.
 #[derive(Clone, Debug)]
 pub struct Step {

@@ -24,6 +24,25 @@ pub(crate) struct Part {
 }
 
 impl Text {
+    /// The place of errors about a declaration as a whole.
+    pub(crate) fn at_top() -> Text {
+        Text {
+            line: 1,
+            column: 1,
+            ..Text::default()
+        }
+    }
+
+    /// Another text at this one's place.
+    pub(crate) fn with_text(&self, text: String) -> Text {
+        Text {
+            text,
+            line: self.line,
+            column: self.column,
+            parts: Vec::new(),
+        }
+    }
+
     /// The line and column in the file of a line and column in the text. All count from 1.
     pub(crate) fn place(&self, line: usize, column: usize) -> (usize, usize) {
         let before = self.text.split_inclusive('\n').take(line.saturating_sub(1));

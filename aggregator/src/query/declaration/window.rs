@@ -1,5 +1,7 @@
 //! The field `window`.
 
+use std::time::Duration;
+
 use schemars::{Schema, SchemaGenerator, json_schema};
 use serde_json::json;
 
@@ -59,6 +61,30 @@ impl Window {
 }
 
 impl Window {
+    /// The windows in words.
+    pub(crate) fn text(&self) -> String {
+        let length = |length| match length {
+            Length::Time(milliseconds) => duration_text(milliseconds),
+            days => days.to_string(),
+        };
+        let kind = match self.kind {
+            WindowKind::Tumbling { size } => format!("tumbling {}", length(size)),
+            WindowKind::Hopping { size, every } => {
+                format!("hopping {} every {}", length(size), length(every))
+            }
+            WindowKind::Cumulative { size, every } => {
+                format!("cumulative {} every {}", length(size), length(every))
+            }
+            WindowKind::Session { gap_ms, .. } => {
+                format!("sessions with gaps of {}", duration_text(gap_ms))
+            }
+        };
+        match &self.time_zone {
+            Some(zone) => format!("{kind}, {zone}"),
+            None => kind,
+        }
+    }
+
     /// About how many windows hold the same record.
     pub fn overlap(&self) -> i64 {
         match self.kind {
@@ -68,6 +94,14 @@ impl Window {
             }
         }
     }
+}
+
+pub(crate) fn duration_text(milliseconds: i64) -> String {
+    let sign = if milliseconds < 0 { "-" } else { "" };
+    format!(
+        "{sign}{}",
+        humantime::format_duration(Duration::from_millis(milliseconds.unsigned_abs()))
+    )
 }
 
 /// One object for each kind of windows, so that editors offer only what belongs together.

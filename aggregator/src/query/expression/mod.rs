@@ -38,6 +38,7 @@ pub(crate) use compile::{is_bare_name, needs_level_31, parse};
 use crate::formats::decode::naming::TimeField;
 use crate::types::value::Value;
 use function::Call;
+pub(crate) use function::nested::{unescaped, value_of};
 pub(crate) use function::{
     CONCAT, Flink, GREATEST, Invocation, LEAST, MOD, Parameter, Returns, SharedRegexBudget,
 };

@@ -1,9 +1,12 @@
 //! Resolves the names in an expression to inputs, pattern steps and record metadata.
 
 use super::{Node, StaticType};
-use crate::formats::decode::naming::{FlowColumn, InputName, Metadata, Naming, Origin, TimeField};
+use crate::formats::decode::naming::{
+    FlowColumn, InputName, Metadata, Naming, Origin, Schema, TimeField,
+};
 use crate::formats::decode::{PathStep, path_text};
 use crate::query::declaration::Declaration;
+use crate::types::diagnostic::did_you_mean;
 
 impl Naming {
     /// For the records of one topic, which may have a name.
@@ -11,9 +14,30 @@ impl Naming {
         let input = alias.map(|name| InputName {
             name: name.to_owned(),
             is_table: false,
+            schema: Schema::default(),
         });
         Naming {
             inputs: input.into_iter().collect(),
+            ..Naming::default()
+        }
+    }
+
+    /// For the records of a table that a script declares.
+    pub fn of_table(alias: Option<&str>, schema: &Schema) -> Naming {
+        let mut naming = Naming::of_one(alias.or((!schema.columns.is_empty()).then_some("")));
+        for input in &mut naming.inputs {
+            input.schema = schema.clone();
+        }
+        naming
+    }
+
+    /// For the rows of a relation.
+    pub fn of_scope(inputs: Vec<InputName>) -> Naming {
+        let is_open = |input: &&InputName| !input.schema.is_closed && !input.schema.needs_name;
+        Naming {
+            needs_input: inputs.iter().filter(is_open).count() > 1,
+            inputs,
+            columns: Some(Vec::new()),
             ..Naming::default()
         }
     }
@@ -39,6 +63,8 @@ impl Naming {
             [PathStep::Field(name)] if is_bare => name.to_ascii_lowercase(),
             _ => String::new(),
         };
+        let input = input.or(self.expanding.last().map(|(input, _)| *input));
+        let input = input.map_or_else(|| self.owner(path), |input| Ok(Some(input)))?;
         match (input, word.as_str()) {
             (None, "window_start") if self.has_window => {
                 return Ok((FlowColumn::WindowStart, StaticType::String));
@@ -56,9 +82,12 @@ impl Naming {
             }
             _ => {}
         }
-        let input = input.unwrap_or(0);
+        let is_open = |input: &InputName| !input.schema.is_closed && !input.schema.needs_name;
+        let input = input.or(self.inputs.iter().position(is_open)).unwrap_or(0);
+        let is_declared = self.inputs.get(input).is_some_and(|input| input.has(path));
         let is_table = self.inputs.get(input).is_some_and(|input| input.is_table);
         let (origin, static_type) = match word.as_str() {
+            _ if is_declared => (Origin::Path(path.to_vec()), StaticType::Unknown),
             "key" if is_table => (Origin::Own(Metadata::Key), StaticType::Unknown),
             "_key" => (Origin::Own(Metadata::Key), StaticType::Unknown),
             "_timestamp" => (Origin::Own(Metadata::Timestamp), StaticType::Number),
@@ -66,9 +95,69 @@ impl Naming {
             "_offset" => (Origin::Own(Metadata::Offset), StaticType::Number),
             "_topic" => (Origin::Own(Metadata::Topic), StaticType::String),
             "_time" if self.columns.is_some() => (Origin::EventTime, StaticType::Number),
-            _ => (Origin::Path(path.to_vec()), StaticType::Unknown),
+            _ => {
+                self.check_open(input, path)?;
+                (Origin::Path(path.to_vec()), StaticType::Unknown)
+            }
         };
         Ok((FlowColumn::Of(input, origin), static_type))
+    }
+
+    /// The input that is known to have a column.
+    fn owner(&self, path: &[PathStep]) -> Result<Option<usize>, String> {
+        let mut owners = self.inputs.iter().enumerate().filter(|it| it.1.has(path));
+        match (owners.next(), owners.next()) {
+            (Some((_, one)), Some((_, other))) => Err(format!(
+                "'{}' is ambiguous; begin it with {}. or {}.",
+                path_text(path),
+                one.name,
+                other.name
+            )),
+            (first, _) => Ok(first.map(|(number, _)| number)),
+        }
+    }
+
+    /// Fails for a name that the input's schema rules out.
+    fn check_open(&self, input: usize, path: &[PathStep]) -> Result<(), String> {
+        let is_closed = self.inputs.get(input).is_some_and(|it| it.schema.is_closed);
+        let Some(PathStep::Field(name)) = path.first().filter(|_| is_closed) else {
+            return Ok(());
+        };
+        // The only field of a plain value has this name, whatever its column is called.
+        if name == "_key" || name == "value" && !self.expanding.is_empty() {
+            return Ok(());
+        }
+        let all = self.inputs.iter().flat_map(|input| &input.schema.columns);
+        let all: Vec<&str> = all
+            .map(String::as_str)
+            .filter(|it| !it.starts_with('$'))
+            .collect();
+        let is_aggregated = self
+            .inputs
+            .get(input)
+            .is_some_and(|it| it.schema.is_aggregated);
+        if is_aggregated && did_you_mean(name, all.iter().copied()).is_none() {
+            let known = all.join(", ");
+            return Err(format!(
+                "'{name}' is neither in GROUP BY nor in an aggregate; known are {known}"
+            ));
+        }
+        let advice = did_you_mean(name, all.iter().copied().filter(|known| known != name));
+        let advice = advice.unwrap_or_else(|| format!("known are {}", all.join(", ")));
+        Err(format!("there is no column '{name}' here; {advice}"))
+    }
+
+    /// The expression of a computed column, unless that is being compiled: there, the name stands
+    /// for the record's field.
+    pub fn computed(&self, column: &FlowColumn) -> Option<(usize, String, String)> {
+        let FlowColumn::Of(input, Origin::Path(path)) = column else {
+            return None;
+        };
+        let mut computed = self.inputs.get(*input)?.schema.computed.iter();
+        let is_first = |name: &str| matches!(path.first(), Some(PathStep::Field(it)) if it == name);
+        let (name, text) = computed.find(|(name, _)| is_first(name))?;
+        let is_expanding = self.expanding.contains(&(*input, name.clone()));
+        (!is_expanding).then(|| (*input, name.clone(), text.clone()))
     }
 
     /// The slot of a flow's column. A new column gets a new slot.
@@ -88,6 +177,13 @@ impl Naming {
                 columns.push(column);
                 columns.len() - 1
             })
+    }
+}
+
+impl InputName {
+    /// True if a path begins with a column that the input is known to have.
+    fn has(&self, path: &[PathStep]) -> bool {
+        matches!(path.first(), Some(PathStep::Field(name)) if self.schema.columns.contains(name))
     }
 }
 

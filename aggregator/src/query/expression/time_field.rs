@@ -30,7 +30,7 @@ impl TimeField {
         first.into_iter().chain(joined).collect()
     }
 
-    fn new(input: usize, time: &Time, alias: Option<&str>) -> Option<TimeField> {
+    pub(crate) fn new(input: usize, time: &Time, alias: Option<&str>) -> Option<TimeField> {
         let mut projection = Projection::with_naming(Naming::of_one(alias));
         let event_time = EventTime::compile(time, &mut projection).ok()?;
         let EventTime::Field {

@@ -14,6 +14,8 @@ use crate::formats::decode::{Projection, RecordInput, Row};
 use crate::query::declaration::Declaration;
 use crate::query::expression::{compile, compile_aggregate};
 use crate::tests::flows::Rig;
+use crate::tests::trees::{Sent, final_rows};
+use crate::tools::explain::explain;
 use crate::tools::trial::Trial;
 
 /// 2026-01-01T12:00:00Z.
@@ -34,6 +36,9 @@ const NOON_MS: i64 = 1_767_268_800_000;
 /// | `send TOPIC MS [key=KEY] [VALUE]` | Sends a record for each line. No value: a tombstone. |
 /// | `advance MS` | Moves all watermarks, and prints the new output. |
 /// | `wait MS` | Moves the clock, and prints the new output. |
+/// | `table` | Prints what all records so far amount to in the end. See [`final_rows`]. |
+/// | `explain` | Prints the plan. |
+/// | `warnings` | Prints the warnings about the declaration. |
 /// | `flush` | Prints the new output. |
 /// | `show key bounds letter` | Also prints result keys, window bounds or dead letter values. |
 ///
@@ -47,6 +52,7 @@ pub struct Session {
     declaration: String,
     rig: Option<Rig>,
     shown: String,
+    sent: Vec<Sent>,
 }
 
 impl Session {
@@ -94,6 +100,9 @@ impl Session {
                 output = Ok(self.flush());
             }
             "flush" => output = Ok(self.flush()),
+            "table" => output = Ok(self.table()),
+            "explain" => output = Ok(explain(&self.parsed(), &self.rig().plan)),
+            "warnings" => output = Ok(in_lines(self.parsed().warnings)),
             "show" => self.shown = argument,
             _ => panic!("unknown command '{word}'"),
         }
@@ -119,6 +128,7 @@ impl Session {
 
     fn start(&mut self, declaration: String) -> Result<String, String> {
         self.rig = None;
+        self.sent.clear();
         self.declaration = declaration;
         self.rig = Some(Rig::of(plan(&self.declaration)?));
         Ok(String::new())
@@ -136,14 +146,27 @@ impl Session {
             None => (None, rest),
         };
         let value = (!value.is_empty()).then(|| bytes(value));
-        let record = BatchBuilder::new().record(millis(time), key.as_deref(), value.as_deref());
-        let rig = self.rig();
-        let input = rig
-            .plan
-            .inputs()
-            .iter()
-            .position(|(source, _)| source.topic == topic);
-        rig.add(input.expect("the job does not read this topic"), record);
+        let sent = Sent {
+            topic: topic.to_owned(),
+            time_ms: millis(time),
+            key,
+            value,
+        };
+        sent.add_to(self.rig(), 0);
+        self.sent.push(sent);
+    }
+
+    fn parsed(&self) -> Declaration {
+        Declaration::parse_all(&self.declaration, "t.yaml")
+            .unwrap()
+            .remove(0)
+    }
+
+    fn table(&mut self) -> String {
+        let outputs = final_rows(&plan(&self.declaration).unwrap(), &self.sent);
+        let mut rows = Vec::from_iter(outputs.results.iter().map(|result| self.result(result)));
+        rows.sort();
+        in_lines(rows.into_iter().chain(self.rejected(&outputs)))
     }
 
     fn flush(&mut self) -> String {
@@ -188,7 +211,13 @@ impl Session {
         let mut value = text(&result.value);
         if value.starts_with(r#"{"window_start":""#) && !self.shown.contains("bounds") {
             let bounds = r#""window_start":"","window_end":"","#.len();
-            value.replace_range(1..1 + bounds + 2 * "1970-01-01T00:00:00.000Z".len(), "");
+            let end = 1 + bounds + 2 * "1970-01-01T00:00:00.000Z".len();
+            if value
+                .get(..end)
+                .is_some_and(|both| both.contains("window_end") && both.ends_with(','))
+            {
+                value.replace_range(1..end, "");
+            }
         }
         match self.shown.contains("key") {
             true => format!("key={} {value}", text(&result.key)),

@@ -1,6 +1,7 @@
 //! The rules of joins that need more than the commands of `testdata/flows/joins.txt`.
 
 use super::Rig;
+use crate::compiled::flow::source_id;
 
 fn orders(join: &str, rest: &str) -> Rig {
     Rig::new(&format!(
@@ -37,7 +38,9 @@ fn a_table_is_read_as_of_the_events_time() {
 fn the_oldest_version_stands_in_for_those_that_compaction_has_removed() {
     let mut rig = users("user = u.key");
     rig.put(1, 10, Some("new"), Some("{'country':'NL'}"));
-    rig.offsets[1] += 1;
+    rig.offsets
+        .entry(source_id(1, 0))
+        .and_modify(|offset| *offset += 1);
     rig.put(1, 10, Some("changed"), Some("{'country':'SE'}"));
     rig.send(0, 1, "{'user':'new'}");
     rig.send(0, 2, "{'user':'changed'}");

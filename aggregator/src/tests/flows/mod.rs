@@ -9,6 +9,7 @@ mod rows;
 mod sql;
 mod stateless;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -29,15 +30,15 @@ const CONFIG: MergerConfig = MergerConfig {
     targets: 2,
 };
 
-/// A job with one partition in each source. Every batch also goes to a merger that is restored from
+/// A job with the same number of partitions in each source. Every batch also goes to a merger that is restored from
 /// the snapshots so far, which must give the same outputs.
 pub(super) struct Rig {
     pub plan: Arc<Plan>,
     combiner: Combiner<Plan>,
     merger: Merger<Plan>,
     snapshots: Vec<Vec<Bytes>>,
-    /// The next offset of each input.
-    offsets: Vec<i64>,
+    /// The next offset of each source partition.
+    offsets: BTreeMap<i32, i64>,
     pub now_ms: i64,
     pub outputs: Outputs,
 }
@@ -49,22 +50,29 @@ impl Rig {
     }
 
     pub fn of(plan: Plan) -> Rig {
+        Rig::with_partitions(plan, 1)
+    }
+
+    pub fn with_partitions(plan: Plan, partitions: i32) -> Rig {
         let plan = Arc::new(plan);
-        let inputs = plan.inputs().len();
+        let of_input =
+            |input| (0..partitions).map(move |partition| (source_id(input, partition), 0));
+        let offsets: BTreeMap<i32, i64> = (0..plan.inputs().len()).flat_map(of_input).collect();
+        let inputs = offsets.len();
         let config = CombinerConfig {
             empty_cover_interval_ms: 0,
             ..CombinerConfig::new(1, inputs as i32)
         };
         let mut combiner = Combiner::new(Arc::clone(&plan), config);
-        for input in 0..inputs {
-            combiner.assign_source(source_id(input, 0), 0, 0, 0);
+        for source in offsets.keys() {
+            combiner.assign_source(*source, 0, 0, 0);
         }
         Rig {
             merger: Merger::new(Arc::clone(&plan), 0, inputs as i32, CONFIG),
             plan,
             combiner,
             snapshots: Vec::new(),
-            offsets: vec![0; inputs],
+            offsets,
             now_ms: 0,
             outputs: Outputs::default(),
         }
@@ -88,10 +96,14 @@ impl Rig {
     }
 
     pub fn add(&mut self, input: usize, record: BatchBuilder) {
+        self.add_to(source_id(input, 0), record);
+    }
+
+    pub fn add_to(&mut self, source: i32, record: BatchBuilder) {
         let mut batch = record.build().unwrap().to_vec();
-        batch[..8].copy_from_slice(&self.offsets[input].to_be_bytes());
-        self.offsets[input] += 1;
-        let source = source_id(input, 0);
+        let offset = self.offsets.get_mut(&source).unwrap();
+        batch[..8].copy_from_slice(&offset.to_be_bytes());
+        *offset += 1;
         self.combiner
             .add_batch(source, &batch.into(), self.now_ms)
             .unwrap();
@@ -104,10 +116,8 @@ impl Rig {
     }
 
     pub fn move_watermarks(&mut self, watermark: i64) {
-        for input in 0..self.offsets.len() {
-            self.combiner
-                .advance_watermark(source_id(input, 0), watermark)
-                .unwrap();
+        for source in self.offsets.keys() {
+            self.combiner.advance_watermark(*source, watermark).unwrap();
         }
     }
 
@@ -115,10 +125,8 @@ impl Rig {
     pub fn move_clock(&mut self, now_ms: i64) {
         self.flush();
         self.now_ms = now_ms;
-        for input in 0..self.offsets.len() {
-            self.combiner
-                .caught_up(source_id(input, 0), now_ms)
-                .unwrap();
+        for source in self.offsets.keys() {
+            self.combiner.caught_up(*source, now_ms).unwrap();
         }
     }
 

@@ -89,7 +89,7 @@ proptest! {
         let mut rig = Rig::new(&declaration(joins, if has_stragglers { 0 } else { 15 }, aggregates));
         let mut records: [Vec<Record>; 3] = Default::default();
         for (now, (input, key, back, flush)) in (20..).zip(arrivals) {
-            let record = Record { id: rig.offsets[input], time: now - back, key };
+            let record = Record { id: rig.offsets[&source_id(input, 0)], time: now - back, key };
             let key = if key == 0 { "null".to_owned() } else { key.to_string() };
             rig.send(input, record.time, &format!("{{'id':{},'k':{key}}}", record.id));
             records[input].push(record);

@@ -300,6 +300,17 @@ impl<'a> Value<'a> {
         }
     }
 
+    /// Like [`Value::encode`], but a double stays a double.
+    pub(crate) fn encode_typed(&self, out: &mut Vec<u8>) {
+        match self {
+            Value::Double(double) => {
+                out.push(5);
+                out.extend_from_slice(&double.to_bits().to_le_bytes());
+            }
+            other => other.encode(out),
+        }
+    }
+
     /// Takes one encoded value off the front of `input`; text borrows from it.
     pub fn decode(input: &mut &'a [u8]) -> Result<Value<'a>, ValueCodecError> {
         let [tag] = take(input)?;

@@ -19,6 +19,7 @@ mod kept;
 pub mod list;
 pub mod pick;
 mod position;
+pub(crate) mod retractable;
 pub mod row;
 pub mod spread;
 pub mod sum;
@@ -190,6 +191,19 @@ impl Accumulator {
             Accumulator::Pick(pick) => pick.result(),
             Accumulator::List(_) => Value::Null,
             Accumulator::Combined(combined) => combined.result(),
+        }
+    }
+
+    /// Like [`Accumulator::result`], but a list is a value too.
+    pub(crate) fn value(&self) -> Value<'_> {
+        if !self.function().is_list() {
+            return self.result();
+        }
+        let mut json = String::new();
+        self.write_json(&mut json);
+        match json.starts_with('[') {
+            true => Value::List(json.into()),
+            false => Value::Null,
         }
     }
 

@@ -112,6 +112,11 @@ impl WindowAssigner {
         Self::hopping(size_ms, size_ms, offset_ms)
     }
 
+    /// A single window for all times that records have.
+    pub(crate) fn endless() -> WindowAssigner {
+        Self::tumbling(1 << 61, -(1 << 60)).expect("the offset is within the size")
+    }
+
     /// Windows of `size_ms`, of which one begins every `every_ms`. `None` unless both are positive
     /// and `|offset_ms| < every_ms`.
     pub fn hopping(size_ms: i64, every_ms: i64, offset_ms: i64) -> Option<WindowAssigner> {

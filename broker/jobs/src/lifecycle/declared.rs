@@ -84,7 +84,17 @@ impl Declared {
             Ok(text) => text,
             Err(error) => return self.mistakes.push(format!("{name}: {error}")),
         };
-        match Documents::parse(&text, &name) {
+        let parsed = match file
+            .extension()
+            .is_some_and(|it| it.eq_ignore_ascii_case("sql"))
+        {
+            true => {
+                let topic = file.file_stem().unwrap_or_default().to_string_lossy();
+                Documents::parse_script(&text, &name, &topic)
+            }
+            false => Documents::parse(&text, &name),
+        };
+        match parsed {
             Ok(parsed) => {
                 for declaration in parsed.declarations {
                     self.add(&name, declaration);

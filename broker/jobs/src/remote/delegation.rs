@@ -13,6 +13,7 @@ use streamgauge_aggregator::combine::digest::{Digest, DigestStart};
 use streamgauge_aggregator::combine::{CombineError, Combiner};
 use streamgauge_aggregator::flow::split_source;
 use streamgauge_aggregator::job::Emission;
+use streamgauge_aggregator::job::Job as _;
 use streamgauge_aggregator::plan::Plan;
 use streamgauge_aggregator::window::WindowAssigner;
 use streamgauge_process::logging;
@@ -201,7 +202,7 @@ impl Delegation {
 
     fn other_leader(&self, source: i32) -> Option<i32> {
         let (plan, (input, partition)) = (&self.job.plan, split_source(source));
-        let is_table = plan.flow.as_ref().is_some_and(|flow| flow.is_table(source));
+        let is_table = plan.is_table(source);
         if is_table || plan.rules.is_some() {
             return None;
         }
@@ -273,7 +274,7 @@ fn hold(
     now_ms: i64,
 ) -> Option<Hold> {
     let plan = &job.plan;
-    let has_panes = plan.flow.is_none() && !matches!(plan.window, WindowAssigner::Session(_));
+    let has_panes = !plan.sends_events() && !matches!(plan.window, WindowAssigner::Session(_));
     let own = combiner
         .source_watermarks()
         .filter(|(partition, _)| partitions.contains(partition));

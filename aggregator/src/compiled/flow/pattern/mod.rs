@@ -10,7 +10,7 @@ use super::{Written, failed_in};
 use crate::formats::decode::Counter;
 use crate::formats::encode::ColumnType;
 use crate::formats::source::BadValues;
-use crate::query::declaration::{self, AfterMatch, Column, Quantifier, STEPS_MAX, Text};
+use crate::query::declaration::{self, AfterMatch, Quantifier, STEPS_MAX};
 use crate::query::expression::{
     Expression, MatchExpression, Register, RegisterKind, compile_over_match,
 };
@@ -80,7 +80,7 @@ impl Pattern {
             .select
             .clone()
             .filter(|select| !select.is_empty());
-        let select = select.unwrap_or_else(|| default_columns(declared));
+        let select = select.unwrap_or_else(|| declared.default_columns());
         let [value, key] =
             [(select, "select"), (compiler.key_columns(), "key")].map(|(columns, field)| {
                 compiler.columns(
@@ -263,16 +263,4 @@ fn why_not(
         ));
     }
     None
-}
-
-/// The columns of a job without `select`.
-fn default_columns(declared: &declaration::Pattern) -> Vec<Column> {
-    let bounds = ["match_start", "match_end"].map(|name| Column {
-        name: name.to_owned(),
-        expression: Text {
-            text: name.to_owned(),
-            ..declared.place.clone()
-        },
-    });
-    declared.by.iter().cloned().chain(bounds).collect()
 }

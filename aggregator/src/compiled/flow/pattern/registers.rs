@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 
-use crate::compiled::flow::tuple::put_value;
 use crate::formats::decode::{Field, Row};
 use crate::query::expression::{Expression, Register, RegisterKind};
 use crate::types::bounds::check_row;
@@ -146,7 +145,7 @@ impl Registers {
                     put_unsigned(out, values.len() as u64);
                     for value in values {
                         encoded.clear();
-                        put_value(value, &mut encoded);
+                        value.encode_typed(&mut encoded);
                         put_bytes(out, &encoded);
                     }
                 }

@@ -21,9 +21,11 @@ impl<J: Job> Combiner<J> {
         key: &[u8],
         payload: &[u8],
     ) {
-        let flow = fold.job.flow();
-        let is_table = flow.is_some_and(|flow| flow.is_table(fold.source_partition));
-        let waits = !is_table && flow.is_some_and(|flow| !flow.is_stateless());
+        let is_table = fold.job.is_table(fold.source_partition);
+        let waits = match fold.job.tree() {
+            Some(tree) => tree.waits(fold.source_partition),
+            None => !is_table && fold.job.flow().is_some_and(|flow| !flow.is_stateless()),
+        };
         let partition = match key {
             [] => self.partition_of_source(fold),
             key => partition_for_key(key, self.config.internal_partition_count),

@@ -8,7 +8,6 @@
 //! **Quiet streams.** The clock reaches deadlines like the watermark, but drops nothing. Records
 //! that come after all still find their partners and their partial matches.
 
-mod fold;
 mod join;
 mod matches;
 mod operator;
@@ -17,6 +16,7 @@ mod table;
 
 use std::sync::Arc;
 
+use super::fold::Fold;
 use super::operator::{Operator, Reporter};
 use super::store::{AnyStore, Store};
 use crate::compiled::flow::tuple::Tuple;
@@ -24,7 +24,6 @@ use crate::compiled::flow::{Flow, Sink, split_source};
 use crate::query::declaration::Within;
 use crate::windowing::watermark::WATERMARK_MIN;
 
-use fold::Fold;
 use join::{Partners, Side};
 use matches::{Matches, Search};
 use queue::Moment;
@@ -207,8 +206,11 @@ impl Timeline {
                 reporter.write_result_of(tuple.position, written)
             }
             (_, Sink::Windows(grouping)) => {
+                let time = tuple
+                    .window
+                    .map_or(tuple.time(), |window| window.max_timestamp());
                 self.fold
-                    .add(grouping, tuple, &flow.columns_of(tuple).row)?
+                    .add(grouping, time, tuple.position, &flow.columns_of(tuple).row)?
             }
             (None, Sink::Pattern(_)) => unreachable!("a pattern is the last stage"),
         }

@@ -197,7 +197,19 @@ impl Compiler<'_, '_> {
         };
         let resolved = projection.naming.resolve(path, is_bare);
         let (column, static_type) = resolved.map_err(|reason| refuse(expr, reason))?;
-        Ok((node_of(column, &path_text(path), projection), static_type))
+        let Some((input, name, text)) = projection.naming.computed(&column) else {
+            return Ok((node_of(column, &path_text(path), projection), static_type));
+        };
+        if !matches!(&column, FlowColumn::Of(_, Origin::Path(path)) if path.len() == 1) {
+            let reason = format!("the computed column '{name}' has no members or elements");
+            return Err(refuse(expr, reason));
+        }
+        projection.naming.expanding.push((input, name.clone()));
+        let expanded = super::parse(&text).and_then(|parsed| self.node(&parsed, 1));
+        if let Scope::Record(projection) = &mut self.scope {
+            projection.naming.expanding.pop();
+        }
+        expanded.map_err(|error| refuse(expr, format!("in the computed column '{name}': {error}")))
     }
 
     /// Compiles an aggregate, or a word that SQL calls without parentheses, such as USER. No such

@@ -11,7 +11,7 @@ mod calendar;
 mod constant;
 mod definition;
 mod json_path;
-mod nested;
+pub(super) mod nested;
 mod printf;
 mod similar;
 mod syntax;

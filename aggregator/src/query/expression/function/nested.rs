@@ -104,7 +104,7 @@ fn compacted<'v>(value: &'v Value<'_>) -> Value<'v> {
 }
 
 /// Reads JSON that the scanner has accepted. NaN and numbers beyond all doubles become texts.
-fn value_of(json: &str) -> Value<'_> {
+pub(crate) fn value_of(json: &str) -> Value<'_> {
     if let Some(quoted) = json.strip_prefix('"') {
         return Value::String(unescaped(quoted.strip_suffix('"').unwrap_or(quoted)));
     }
@@ -116,7 +116,7 @@ fn value_of(json: &str) -> Value<'_> {
     }
 }
 
-fn unescaped(raw: &str) -> Cow<'_, str> {
+pub(crate) fn unescaped(raw: &str) -> Cow<'_, str> {
     match raw.contains('\\') {
         true => Cow::Owned(unescape(raw)),
         false => Cow::Borrowed(raw),

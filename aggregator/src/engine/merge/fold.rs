@@ -1,17 +1,16 @@
-//! Folds joined tuples into rows for the job's windows, as combine does with the records of other
+//! Folds single records into rows for the job's windows, as combine does with the records of other
 //! jobs.
 
 use foldhash::fast::RandomState;
 use indexmap::IndexMap;
 
-use crate::compiled::flow::tuple::Tuple;
 use crate::compiled::flow::{Grouping, failed_in};
 use crate::engine::merge::operator::{Added, Operator};
 use crate::formats::decode::Row;
 use crate::types::bounds::check_row;
 use crate::types::codec::put_signed;
 use crate::types::value::Value;
-use crate::windowing::accumulator::{Accumulator, encode_all};
+use crate::windowing::accumulator::{Accumulator, Position, encode_all};
 use crate::windowing::partial::{RowBytes, RowTime};
 use crate::windowing::window::Window;
 
@@ -39,10 +38,14 @@ struct Folded {
 }
 
 impl Fold {
-    pub fn add(&mut self, grouping: &Grouping, tuple: &Tuple, row: &Row<'_>) -> Result<(), String> {
-        let time = tuple
-            .window
-            .map_or(tuple.time(), |window| window.max_timestamp());
+    /// `time` chooses the pane.
+    pub fn add(
+        &mut self,
+        grouping: &Grouping,
+        time: i64,
+        position: Position,
+        row: &Row<'_>,
+    ) -> Result<(), String> {
         let Some(pane) = grouping.windows.pane_at(time) else {
             return Ok(());
         };
@@ -76,7 +79,7 @@ impl Fold {
         let before = weigh(accumulators);
         grouping
             .arguments
-            .add(row, &self.computed, tuple.position, accumulators);
+            .add(row, &self.computed, position, accumulators);
         self.bytes = (self.bytes + weigh(accumulators)).saturating_sub(before);
         Ok(())
     }

@@ -1,0 +1,207 @@
+//! The compiled groups and columns of an aggregation.
+
+use super::{Aggregate, Arguments, GroupColumn, ResultColumns, ResultSource};
+use crate::formats::decode::Projection;
+use crate::query::declaration::{COLUMNS_MAX, Declaration, Text};
+use crate::query::expression::{
+    CompileError, InnerAggregates, compile, compile_aggregate, is_aggregate_call,
+};
+use crate::query::logical;
+use crate::types::diagnostic::Diagnostic;
+use crate::types::value::{Value, write_json_string};
+use crate::windowing::accumulator::{Accumulator, AggregateFunction};
+use crate::windowing::window::Window;
+
+/// See the top of this file.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Aggregation {
+    pub group_by: Vec<GroupColumn>,
+    pub aggregates: Vec<Aggregate>,
+    /// The canonical text of each aggregate.
+    pub aggregate_texts: Vec<String>,
+    pub results: ResultColumns,
+    pub functions: Vec<AggregateFunction>,
+    pub arguments: Arguments,
+}
+
+impl Aggregation {
+    /// The result must not be used if there are mistakes.
+    pub fn compile(
+        declaration: &Declaration,
+        declared: &logical::Aggregate,
+        projection: &mut Projection,
+        mistakes: &mut Vec<Diagnostic>,
+    ) -> Aggregation {
+        let mut report = |place: &Text, field: &str, error: CompileError| {
+            mistakes.push(declaration.mistake(place, field, error));
+        };
+        let mut group_by = Vec::with_capacity(declared.group_by.len());
+        for column in &declared.group_by {
+            match compile(&column.expression.text, projection) {
+                Ok(expression) => group_by.push(GroupColumn {
+                    name: column.name.clone(),
+                    expression,
+                }),
+                Err(error) => report(
+                    &column.expression,
+                    &format!("group_by.{}", column.name),
+                    error,
+                ),
+            }
+        }
+        let mut aggregates = Vec::with_capacity(declared.columns.len());
+        let mut aggregate_texts = Vec::new();
+        for column in &declared.columns {
+            let text = &column.expression.text;
+            let compiled = match is_aggregate_call(text) {
+                Ok(true) => compile_aggregate(text, projection),
+                Ok(false) => continue,
+                Err(error) => Err(error),
+            };
+            match compiled {
+                Ok(call) => {
+                    aggregate_texts.push(call.text);
+                    aggregates.push(Aggregate {
+                        name: column.name.clone(),
+                        function: call.function,
+                        argument: call.argument,
+                        by: call.by,
+                    });
+                }
+                Err(error) => {
+                    // Stands in for the column, so that the expressions over it are checked all the
+                    // same.
+                    aggregate_texts.push(String::new());
+                    aggregates.push(Aggregate {
+                        name: column.name.clone(),
+                        function: AggregateFunction::Min,
+                        argument: None,
+                        by: None,
+                    });
+                    report(
+                        &column.expression,
+                        &format!("aggregate.{}", column.name),
+                        error,
+                    );
+                }
+            }
+        }
+        let mut results = ResultColumns::default();
+        let mut inner = InnerAggregates {
+            projection,
+            calls: Vec::new(),
+        };
+        let known: Vec<_> = aggregates.iter().zip(&aggregate_texts).collect();
+        match ResultColumns::compile(declared, &group_by, &known, &mut inner) {
+            Ok(compiled) => results = compiled,
+            Err(errors) => errors
+                .into_iter()
+                .for_each(|(place, field, error)| report(place, &field, error)),
+        }
+        for call in inner.calls {
+            aggregate_texts.push(call.text.clone());
+            aggregates.push(Aggregate {
+                name: call.text,
+                function: call.function,
+                argument: call.argument,
+                by: call.by,
+            });
+        }
+        if let Some(column) = declared.columns.first()
+            && aggregates.len() > COLUMNS_MAX
+        {
+            let error = CompileError::new(format!("has more than {COLUMNS_MAX} aggregates"));
+            report(&column.expression, "aggregate", error);
+        }
+
+        let mut aggregation = Aggregation {
+            group_by,
+            aggregates,
+            aggregate_texts,
+            results,
+            ..Aggregation::default()
+        };
+        aggregation.arrange();
+        aggregation
+    }
+
+    /// Adds a last aggregate that no result shows: the latest timestamp of a group's records.
+    pub fn add_latest_timestamp(&mut self, projection: &mut Projection) {
+        let Ok(call) = compile_aggregate("max(_timestamp)", projection) else {
+            unreachable!("every record has a timestamp")
+        };
+        self.aggregate_texts.push(call.text.clone());
+        self.aggregates.push(Aggregate {
+            name: call.text,
+            function: call.function,
+            argument: call.argument,
+            by: None,
+        });
+        self.arrange();
+    }
+
+    fn arrange(&mut self) {
+        self.functions = self
+            .aggregates
+            .iter()
+            .map(|aggregate| aggregate.function)
+            .collect();
+        let needs_positions = self
+            .functions
+            .iter()
+            .any(|function| function.needs_position());
+        self.arguments = Arguments::new(&self.aggregates, needs_positions);
+    }
+
+    /// Appends a group as a JSON object.
+    pub fn write_group_key(&self, group: &[u8], out: &mut String) {
+        out.push('{');
+        for (at, (column, value)) in self.group_by.iter().zip(self.values(group)).enumerate() {
+            out.push_str(if at > 0 { "," } else { "" });
+            write_json_string(&column.name, out);
+            out.push(':');
+            value.write_json(out);
+        }
+        out.push('}');
+    }
+
+    /// Appends a result as a row: the start, the end and the time of the window, the groups, and
+    /// the columns. Returns false, and appends nothing, if `having` leaves it out.
+    pub fn write_row(
+        &self,
+        group: &[u8],
+        window: Window,
+        accumulators: &[Accumulator],
+        out: &mut Vec<u8>,
+    ) -> bool {
+        let times = [window.start(), window.end(), window.max_timestamp()].map(Value::Timestamp);
+        let mut computed = None;
+        if !self.results.is_plain() {
+            let leading = times.iter().cloned().chain(self.values(group)).collect();
+            computed = self.results.evaluate(leading, accumulators);
+            if computed.is_none() {
+                return false;
+            }
+        }
+        times.iter().for_each(|time| time.encode(out));
+        out.extend_from_slice(group);
+        for (at, column) in self.results.columns.iter().enumerate() {
+            match (
+                computed.as_ref().and_then(|it| it.value(at)),
+                &column.source,
+            ) {
+                (Some(value), _) => value.encode_typed(out),
+                (None, ResultSource::Aggregate(index)) => {
+                    accumulators[*index].value().encode_typed(out)
+                }
+                (None, ResultSource::Expression(_)) => Value::Null.encode(out),
+            }
+        }
+        true
+    }
+
+    fn values<'g>(&self, mut group: &'g [u8]) -> impl Iterator<Item = Value<'g>> {
+        let columns = self.group_by.iter();
+        columns.map(move |_| Value::decode(&mut group).unwrap_or(Value::Null))
+    }
+}

@@ -1,0 +1,120 @@
+//! The plan of a declaration whose query is a tree of operators.
+
+use std::sync::Arc;
+
+use super::{Plan, formats};
+use crate::compiled::tree::Tree;
+use crate::formats::decode::Schemas;
+use crate::formats::format::ResultFormat;
+use crate::query::declaration::{Declaration, ResultKey, Time};
+use crate::query::logical::{LogicalPlan, Operator};
+use crate::types::diagnostic::Diagnostic;
+
+impl Plan {
+    pub(super) fn of_tree(
+        declaration: &Declaration,
+        logical: &LogicalPlan,
+    ) -> Result<Plan, Vec<Diagnostic>> {
+        let topics = declaration.sources().map(|source| source.topic.as_str());
+        let schemas = Schemas::default().for_topics(topics);
+        let (tree, aggregation) = Tree::compile(declaration, logical, &schemas)?;
+        let mut plan = Plan::of_fields(&without_query(declaration))?;
+        let mut columns = tree.columns.clone();
+        if let Some(aggregation) = aggregation {
+            plan.is_table = declaration.window.is_none();
+            plan.group_by = aggregation.group_by;
+            plan.aggregates = aggregation.aggregates;
+            plan.results = aggregation.results;
+            plan.functions = aggregation.functions;
+            plan.arguments = aggregation.arguments;
+            columns = formats::window_columns(
+                !plan.is_table,
+                &plan.group_by,
+                &plan.aggregates,
+                &plan.results,
+            );
+        }
+        if plan.is_table {
+            plan.key = ResultKey::Group;
+        }
+        let mut streams = tree.inputs.iter().filter(|input| !input.is_table);
+        if let Some(first) = streams.next() {
+            plan.event_time = first.event_time.clone();
+        }
+        if streams.any(|input| input.event_time.follows_clock() != plan.event_time.follows_clock())
+        {
+            let reason = "one stream goes by processing time, and another by event time; a job has one \
+                          kind of time";
+            return Err(vec![declaration.diagnostic(
+                &logical.root.place,
+                "sql",
+                reason,
+            )]);
+        }
+        plan.avro = formats::avro_results(declaration, columns)?;
+        plan.state_text = state_text(declaration, logical, &tree);
+        (plan.schemas, plan.flow, plan.tree) = (schemas, None, Some(Arc::new(tree)));
+        Ok(plan)
+    }
+}
+
+/// The declaration's settings, with a query that cannot have mistakes.
+fn without_query(declaration: &Declaration) -> Declaration {
+    Declaration {
+        format: ResultFormat::Json,
+        time: Time {
+            field: None,
+            ..declaration.time.clone()
+        },
+        join: Vec::new(),
+        pattern: None,
+        select: Some(Vec::new()),
+        predicate: None,
+        group_by: Vec::new(),
+        aggregate: Vec::new(),
+        having: None,
+        key_columns: Vec::new(),
+        tree: None,
+        ..declaration.clone()
+    }
+}
+
+/// See [`Plan::state_text`].
+fn state_text(declaration: &Declaration, logical: &LogicalPlan, tree: &Tree) -> String {
+    let mut lines = vec![
+        format!("format {:?}", declaration.format),
+        format!("allowed_lateness {}", declaration.allowed_lateness_ms),
+        format!("forget_after {:?}", declaration.forget_after_ms),
+        format!("empty {}", declaration.reports_empty),
+        format!(
+            "key {:?} {:?} {}",
+            declaration.key, logical.key, logical.has_raw_key
+        ),
+    ];
+    for input in &tree.inputs {
+        let source = &input.source;
+        lines.extend([
+            format!("from.topic {}", source.topic),
+            format!("from.format {:?}", source.format),
+            format!("from.unnest {:?}", source.unnest),
+            format!("from.key_format {:?}", source.key_format),
+            format!("from.bad_values {:?}", source.bad_values),
+            format!("time {}", input.event_time.text()),
+        ]);
+    }
+    let mut query = logical.root.lines();
+    for relation in logical.root.all() {
+        query.push(match &relation.operator {
+            Operator::Scan(scan) => {
+                format!("{} {:?} {:?}", relation.name, scan.schema, scan.primary_key)
+            }
+            Operator::Join(join) => format!("{:?}", join.time_of),
+            Operator::Windows(window) => format!("{} {window:?}", relation.name),
+            Operator::Aggregate(aggregate) => format!("{:?}", aggregate.window),
+            _ => relation.name.clone(),
+        });
+    }
+    query.extend(tree.pattern_lines());
+    lines.extend(query.iter().map(|line| format!("query {line}")));
+    lines.join("\n")
+}

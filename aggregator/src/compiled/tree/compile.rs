@@ -1,0 +1,676 @@
+//! Compiles a logical plan from the root down. Each operator compiles its expressions, and then
+//! asks its input for the columns that they and the operators above it use.
+//!
+//! This file has the scans and the operators without state. `stateful.rs` has the others.
+
+use std::sync::Arc;
+
+use super::scan::Changes;
+use super::{Calc, Edge, Kind, Lateness, Node, Output, Scan, Tree, Unnest, Windows};
+use crate::compiled::flow::{Conditions, Input};
+use crate::compiled::plan::Aggregation;
+use crate::formats::decode::naming::{FlowColumn, Naming, Origin, TimeField};
+use crate::formats::decode::{Decoder, PathStep, Projection, Schemas, path_text};
+use crate::formats::encode::ColumnType;
+use crate::formats::format::Format;
+use crate::formats::source::{BadValues, Source};
+use crate::query::declaration::{Clock, Column, Declaration, Text, Time, Window};
+use crate::query::event_time::EventTime;
+use crate::query::expression::{CompileError, Expression, compile};
+use crate::query::logical::{
+    self, ChangelogMode, ColumnRef, LogicalPlan, Operator, Project, Relation, ScanTime,
+    WINDOW_COLUMNS,
+};
+use crate::types::diagnostic::Diagnostic;
+use crate::types::value::Value;
+use crate::windowing::window::WindowAssigner;
+
+/// How many windows may hold the same row if it is copied into each.
+pub(super) const OVERLAP_MAX: i64 = 1_000;
+
+/// A column that an operator asks of its input: the number of a named input there, and the place.
+pub(super) type Wanted = (usize, Origin);
+
+pub(super) struct Compiler<'c> {
+    pub declaration: &'c Declaration,
+    pub schemas: &'c Schemas,
+    pub mistakes: Vec<Diagnostic>,
+    pub tree: Tree,
+}
+
+/// The rows of a compiled relation, which have yet to get their consumer.
+#[derive(Default)]
+pub(super) struct Stream {
+    scans: Vec<usize>,
+    nodes: Vec<usize>,
+    pub delay_ms: i64,
+}
+
+/// What the operators above a relation need of its time.
+#[derive(Clone, Default)]
+pub(super) struct Need {
+    pub lateness: Option<Lateness>,
+    /// See [`Tree::waits`].
+    pub waits: bool,
+    /// True below the right side of a temporal join.
+    pub is_table: bool,
+}
+
+/// The slots of an operator.
+pub(super) struct Slots(pub Projection);
+
+impl Tree {
+    /// Also returns the aggregation at the root, if there is one.
+    pub(crate) fn compile(
+        declaration: &Declaration,
+        plan: &LogicalPlan,
+        schemas: &Schemas,
+    ) -> Result<(Tree, Option<Aggregation>), Vec<Diagnostic>> {
+        let mut compiler = Compiler::new(declaration, schemas, plan.root.updates());
+        let aggregation = match &plan.root.operator {
+            Operator::Aggregate(root) => Some(compiler.root_aggregate(&plan.root, root)),
+            _ => {
+                compiler.sink(plan);
+                None
+            }
+        };
+        let Compiler {
+            tree, mut mistakes, ..
+        } = compiler;
+        // A view that is used twice has its mistakes twice.
+        mistakes.sort_by_key(|mistake| (mistake.line, mistake.column));
+        mistakes.dedup();
+        match mistakes.is_empty() {
+            true => Ok((tree, aggregation)),
+            false => Err(mistakes),
+        }
+    }
+}
+
+impl<'c> Compiler<'c> {
+    pub fn new(declaration: &'c Declaration, schemas: &'c Schemas, updates: bool) -> Compiler<'c> {
+        let mut sources = declaration.sources();
+        Compiler {
+            declaration,
+            schemas,
+            mistakes: Vec::new(),
+            tree: Tree {
+                inputs: Vec::new(),
+                scans: Vec::new(),
+                nodes: Vec::new(),
+                updates,
+                nulls_bad_values: sources.any(|source| source.bad_values == BadValues::Null),
+                columns: Vec::new(),
+            },
+        }
+    }
+
+    fn sink(&mut self, plan: &LogicalPlan) {
+        let (root, updates) = (&plan.root, self.tree.updates);
+        let mut slots = self.slots_over(root);
+        let value = slots.column((0, Origin::Path(Vec::new())));
+        let mut member = |name: &String| {
+            let text = root.place.with_text(logical::quoted(name));
+            (name.clone(), self.output(&mut slots, "key", &text))
+        };
+        let key = match plan.key.as_slice() {
+            [] if updates => slots.column((0, Origin::RowKey)),
+            [] => slots.column((0, Origin::RawKey)),
+            [only] if plan.has_raw_key => member(only).1,
+            names => Output::object(names.iter().map(&mut member).collect::<Vec<_>>()),
+        };
+        let rows = self.relation(root, &slots.wanted(), Need::default());
+        let rows = self.calc(rows, &slots, 0, vec![value, key]);
+        self.add(Kind::Sink { updates }, vec![String::new(); 2], rows);
+        if let Operator::Project(project) = &root.operator
+            && project.rest.is_empty()
+        {
+            let mut scratch = self.slots_over(&root.inputs[0]).0;
+            self.tree
+                .columns
+                .extend(project.columns.iter().map(|column| {
+                    let compiled = compile(&column.expression.text, &mut scratch);
+                    let kind =
+                        compiled.map_or(ColumnType::Any, |it| ColumnType::of_expression(&it));
+                    (column.name.clone(), kind)
+                }));
+        }
+    }
+
+    /// Compiles a relation into rows that have exactly these columns.
+    pub fn relation(&mut self, relation: &Relation, wanted: &[Wanted], need: Need) -> Stream {
+        let input = || &relation.inputs[0];
+        match &relation.operator {
+            Operator::Scan(scan) => self.scan(relation, scan, None, wanted, need),
+            Operator::Filter(condition) => match &input().operator {
+                Operator::Scan(scan) => self.scan(input(), scan, Some(condition), wanted, need),
+                _ => self.filter(input(), condition, wanted, need),
+            },
+            Operator::Project(project) => self.project(input(), project, wanted, need),
+            Operator::Unnest(unnest) => self.unnest(relation, unnest, wanted, need),
+            Operator::Windows(window) => self.windows(relation, window, wanted, need),
+            Operator::Union => self.union(relation, wanted, need),
+            Operator::Join(join) => self.join(relation, join, wanted, need),
+            Operator::Aggregate(aggregate) => self.aggregate(relation, aggregate, wanted),
+            Operator::Match(found) => self.pattern(input(), found, wanted),
+            Operator::Rank(rank) => self.rank(input(), rank, wanted, need),
+            Operator::FirstSeen(distinct) => self.first_seen(input(), distinct, wanted, need),
+            Operator::Over(over) => self.over(input(), over, wanted, need),
+            Operator::Sort(keys) => self.sort(input(), keys, wanted, need),
+        }
+    }
+
+    fn scan(
+        &mut self,
+        relation: &Relation,
+        scan: &logical::Scan,
+        filter: Option<&Text>,
+        wanted: &[Wanted],
+        need: Need,
+    ) -> Stream {
+        let is_changelog = scan.changelog != ChangelogMode::Append;
+        let mut slots = self.slots_over(relation);
+        let outputs = wanted.iter().map(|column| match column.1 {
+            Origin::RowKey if is_changelog => Output::Added(0),
+            Origin::RowKey => {
+                Output::object([("partition", Output::Partition), ("offset", Output::Offset)])
+            }
+            _ => slots.column(column.clone()),
+        });
+        let outputs: Vec<Output> = outputs.collect();
+        let adds_key = is_changelog && wanted.iter().any(|column| column.1 == Origin::RowKey);
+        let mut all = Stream::default();
+        for source in &scan.sources {
+            let mut projection = Projection::with_naming(Naming {
+                time_fields: slots.0.naming.time_fields.clone(),
+                ..Naming::of_table(Some(&relation.name), &scan.schema)
+            });
+            let filter = filter.and_then(|text| self.condition(text, &mut projection));
+            // The job's time field is that of its streams.
+            let time = match need.is_table && scan.time.is_none() {
+                true => Time::default(),
+                false => self.time_of(scan),
+            };
+            let event_time = EventTime::compile(&time, &mut projection);
+            let event_time = self.take(&time.field.unwrap_or_default(), "time.field", event_time);
+            let (changes, format) = self.changes(scan, source);
+            let origins = slots.wanted().into_iter().map(|(_, origin)| origin);
+            let mut input = Input::of_columns(
+                &Source {
+                    format,
+                    ..source.clone()
+                },
+                event_time.unwrap_or(EventTime::Record),
+                origins,
+                need.is_table,
+                projection,
+                self.schemas,
+            );
+            input.source.format = source.format.clone();
+            if let Err(reason) = input.decoder.check_fields() {
+                self.refuse(&relation.place, "from.format", reason);
+            }
+            let mut rows = Stream {
+                scans: vec![self.tree.scans.len()],
+                ..Stream::default()
+            };
+            let is_waited_for = !is_changelog && !need.is_table;
+            self.tree.inputs.push(input);
+            self.tree.scans.push(Scan {
+                filter,
+                changes,
+                adds_key,
+                waits: need.waits && is_waited_for,
+                lateness: need.lateness.clone().filter(|_| is_waited_for),
+                parent: Edge::default(),
+            });
+            if is_changelog {
+                rows = self.add(
+                    Kind::Latest {
+                        ends_with_window: false,
+                    },
+                    Vec::new(),
+                    rows,
+                );
+            }
+            all.extend(rows);
+        }
+        self.calc(all, &slots, usize::from(adds_key), outputs)
+    }
+
+    /// Also returns the format of the rows.
+    fn changes(&self, scan: &logical::Scan, source: &Source) -> (Changes, Format) {
+        match scan.changelog {
+            ChangelogMode::Append => (Changes::None, source.format.clone()),
+            ChangelogMode::Upsert => (Changes::Upserts, source.format.clone()),
+            ChangelogMode::Debezium => {
+                let changes = Changes::Debezium {
+                    envelope: Decoder::new(&source.format, Projection::default(), self.schemas),
+                    primary_key: scan.primary_key.clone(),
+                };
+                (changes, Format::Json)
+            }
+        }
+    }
+
+    /// The settings that a scan leaves out are those of the job.
+    fn time_of(&self, scan: &logical::Scan) -> Time {
+        let job = self.declaration.time.clone();
+        match &scan.time {
+            Some(ScanTime::Processing) => Time {
+                clock: Some(Clock::Processing),
+                field: None,
+                ..job
+            },
+            Some(ScanTime::Event(own)) if own.field.is_some() || job.clock.is_none() => Time {
+                clock: None,
+                field: own.field.clone(),
+                unit: own.unit.or(job.unit),
+                format: own.format.clone().or(job.format.clone()),
+                time_zone: own.time_zone.clone().or(job.time_zone.clone()),
+                ..job
+            },
+            _ => job,
+        }
+    }
+
+    fn filter(
+        &mut self,
+        input: &Relation,
+        condition: &Text,
+        wanted: &[Wanted],
+        need: Need,
+    ) -> Stream {
+        let mut slots = self.slots_over(input);
+        let outputs = wanted
+            .iter()
+            .map(|column| slots.column(column.clone()))
+            .collect();
+        let filter = Conditions(Vec::from_iter(self.condition(condition, &mut slots.0)));
+        let rows = self.relation(input, &slots.wanted(), need);
+        self.add(
+            Kind::Calc(Arc::new(Calc { filter, outputs })),
+            slots.names(),
+            rows,
+        )
+    }
+
+    fn project(
+        &mut self,
+        input: &Relation,
+        project: &Project,
+        wanted: &[Wanted],
+        need: Need,
+    ) -> Stream {
+        let mut slots = self.slots_over(input);
+        // Columns that nothing uses have their mistakes reported too.
+        let mut unused = Slots(slots.0.clone());
+        for (at, column) in project.columns.iter().enumerate() {
+            self.column(&mut unused, column);
+            if project.columns[..at]
+                .iter()
+                .any(|other| other.name == column.name)
+            {
+                self.mistakes.push(Diagnostic {
+                    suggestion: Some(column.advice_on_clash()),
+                    ..self.declaration.diagnostic(
+                        &column.expression,
+                        "select",
+                        format!("the column '{}' is named twice", column.name),
+                    )
+                });
+            }
+        }
+        let outputs = wanted.iter().map(|(_, origin)| match origin {
+            Origin::Path(path) => self.projected(input, project, path, &mut slots),
+            other => slots.column((0, other.clone())),
+        });
+        let outputs = outputs.collect();
+        let rows = self.relation(input, &slots.wanted(), need);
+        self.calc(rows, &slots, 0, outputs)
+    }
+
+    fn projected(
+        &mut self,
+        input: &Relation,
+        project: &Project,
+        path: &[PathStep],
+        slots: &mut Slots,
+    ) -> Output {
+        let of_rest =
+            |slots: &mut Slots, rest: usize| slots.column((rest, Origin::Path(path.to_vec())));
+        let Some((first, below)) = path.split_first() else {
+            if let ([], [only]) = (&project.columns[..], &project.rest[..]) {
+                return of_rest(slots, *only);
+            }
+            let rest = project
+                .rest
+                .iter()
+                .map(|rest| of_rest(slots, *rest))
+                .collect();
+            let members = project.columns.iter();
+            let members = members.map(|column| (column.name.clone(), self.column(slots, column)));
+            return Output::Object {
+                rest,
+                members: members.collect(),
+            };
+        };
+        let mut columns = project.columns.iter();
+        let Some(column) =
+            columns.find(|it| matches!(first, PathStep::Field(name) if *name == it.name))
+        else {
+            return match project.rest.as_slice() {
+                [] => of_rest(slots, 0),
+                [only] => of_rest(slots, *only),
+                _ => {
+                    let reason = format!(
+                        "'{}' may be a field of several joined topics; name the columns in place of *",
+                        path_text(path)
+                    );
+                    self.refuse(&input.place, "select", reason);
+                    Output::Constant(Value::Null)
+                }
+            };
+        };
+        match input.resolve(&column.expression) {
+            ColumnRef::Of(number, Origin::Path(base))
+                if slots
+                    .0
+                    .naming
+                    .computed(&FlowColumn::Of(number, Origin::Path(base.clone())))
+                    .is_none() =>
+            {
+                slots.column((number, Origin::Path([&base, below].concat())))
+            }
+            _ => self.column(slots, column).part(below),
+        }
+    }
+
+    fn unnest(
+        &mut self,
+        relation: &Relation,
+        unnest: &logical::Unnest,
+        wanted: &[Wanted],
+        need: Need,
+    ) -> Stream {
+        let input = &relation.inputs[0];
+        let (mut slots, element) = (self.slots_over(input), input.scope().len());
+        let ordinal = || Output::Added(unnest.columns.len().max(1));
+        let outputs = wanted.iter().map(|column| match column {
+            (_, Origin::RowKey) => Output::object([
+                ("row", slots.column((0, Origin::RowKey))),
+                ("element", ordinal()),
+            ]),
+            (number, Origin::Path(path)) if *number == element => {
+                let is = |name: &String| path.first() == Some(&PathStep::Field(name.clone()));
+                match unnest.columns.iter().position(is) {
+                    _ if unnest.ordinality.as_ref().is_some_and(is) => ordinal(),
+                    Some(at) => Output::Added(at).part(&path[1..]),
+                    None => Output::Added(0).part(path),
+                }
+            }
+            (number, origin) => slots.column(((*number).min(element - 1), origin.clone())),
+        });
+        let outputs = outputs.collect();
+        let kept = Slots(slots.0.clone());
+        let compiled = Unnest {
+            list: self.output(&mut slots, "unnest", &unnest.list),
+            names: unnest.columns.clone(),
+            is_outer: unnest.is_outer,
+            kept: kept.wanted().len(),
+        };
+        let rows = self.relation(input, &slots.wanted(), need);
+        let rows = self.add(Kind::Unnest(Arc::new(compiled)), slots.names(), rows);
+        self.calc(rows, &kept, unnest.columns.len().max(1) + 1, outputs)
+    }
+
+    fn windows(
+        &mut self,
+        relation: &Relation,
+        window: &Window,
+        wanted: &[Wanted],
+        need: Need,
+    ) -> Stream {
+        let input = &relation.inputs[0];
+        let assigner = self.assigner(window, &relation.place, true);
+        let mut slots = self.slots_over(input);
+        let outputs =
+            wanted.iter().map(
+                |column| match (&column.1, position_among(column, WINDOW_COLUMNS)) {
+                    (Origin::RowKey, _) => Output::object([
+                        ("row", slots.column(column.clone())),
+                        ("window_end", Output::Added(1)),
+                    ]),
+                    (_, Some(at)) => Output::Added(at),
+                    _ => slots.column(column.clone()),
+                },
+            );
+        let outputs = outputs.collect();
+        let skips_closed = need.lateness.is_some();
+        let lateness = skips_closed.then(|| Lateness::Windows(assigner.clone()));
+        let rows = self.relation(input, &slots.wanted(), Need { lateness, ..need });
+        let windows = Arc::new(Windows {
+            assigner,
+            skips_closed,
+        });
+        let rows = self.add(Kind::Windows(windows), slots.names(), rows);
+        self.calc(rows, &slots, WINDOW_COLUMNS.len(), outputs)
+    }
+
+    /// `copies` says that each row is kept once for each of its windows.
+    pub fn assigner(&mut self, window: &Window, place: &Text, copies: bool) -> WindowAssigner {
+        if copies && window.overlap() > OVERLAP_MAX {
+            let reason = format!("each row would be copied into more than {OVERLAP_MAX} windows");
+            self.refuse(place, "window", reason);
+        }
+        window.assigner().unwrap_or_else(|| {
+            self.refuse(place, "window", "no such windows can be");
+            WindowAssigner::endless()
+        })
+    }
+
+    fn union(&mut self, relation: &Relation, wanted: &[Wanted], need: Need) -> Stream {
+        let mut all = Stream::default();
+        for (number, input) in (1..).zip(&relation.inputs) {
+            let mut slots = self.slots_over(input);
+            let outputs = wanted.iter().map(|column| match column.1 {
+                Origin::RowKey => Output::object([
+                    ("part", Output::Constant(Value::Int(number))),
+                    ("row", slots.column(column.clone())),
+                ]),
+                _ => slots.column(column.clone()),
+            });
+            let outputs = outputs.collect();
+            let rows = self.relation(input, &slots.wanted(), need.clone());
+            all.extend(self.calc(rows, &slots, 0, outputs));
+        }
+        all
+    }
+
+    /// Projects rows that have the columns of `slots`, and then so many added ones.
+    pub fn calc(
+        &mut self,
+        rows: Stream,
+        slots: &Slots,
+        added: usize,
+        mut outputs: Vec<Output>,
+    ) -> Stream {
+        let mut names = slots.names();
+        outputs
+            .iter_mut()
+            .for_each(|output| output.place_added(names.len()));
+        names.resize(names.len() + added, String::new());
+        self.calc_over(rows, names, outputs)
+    }
+
+    /// Adds no operator if the rows are as they should be.
+    pub fn calc_over(&mut self, rows: Stream, names: Vec<String>, outputs: Vec<Output>) -> Stream {
+        let is_in_place =
+            |(at, output): (usize, &Output)| matches!(output, Output::Column(slot) if *slot == at);
+        if outputs.len() == names.len() && outputs.iter().enumerate().all(is_in_place) {
+            return rows;
+        }
+        let calc = Calc {
+            outputs,
+            ..Calc::default()
+        };
+        self.add(Kind::Calc(Arc::new(calc)), names, rows)
+    }
+
+    /// Adds an operator with one input.
+    pub fn add(&mut self, kind: Kind, names: Vec<String>, input: Stream) -> Stream {
+        let slots = [(0..names.len()).collect(), Vec::new()];
+        self.add_node(kind, names, slots, vec![input])
+    }
+
+    pub fn add_node(
+        &mut self,
+        kind: Kind,
+        names: Vec<String>,
+        slots: [Vec<usize>; 2],
+        inputs: Vec<Stream>,
+    ) -> Stream {
+        let (node, mut delay_ms) = (self.tree.nodes.len(), 0);
+        for (side, input) in inputs.into_iter().enumerate() {
+            let edge = Edge { node, side };
+            input
+                .scans
+                .iter()
+                .for_each(|scan| self.tree.scans[*scan].parent = edge);
+            input
+                .nodes
+                .iter()
+                .for_each(|below| self.tree.nodes[*below].parent = Some(edge));
+            delay_ms = input.delay_ms.max(delay_ms);
+        }
+        self.tree.nodes.push(Node {
+            functions: kind.functions(),
+            kind,
+            parent: None,
+            slots,
+            names,
+            delay_ms,
+        });
+        Stream {
+            scans: Vec::new(),
+            nodes: vec![node],
+            delay_ms,
+        }
+    }
+
+    /// Empty slots for the expressions over a relation.
+    pub fn slots_over(&self, relation: &Relation) -> Slots {
+        let mut naming = relation.naming();
+        naming.time_fields = self.time_fields(relation, 0);
+        Slots(Projection::with_naming(naming))
+    }
+
+    /// The time fields of the topics that expressions over a relation read directly.
+    fn time_fields(&self, relation: &Relation, first: usize) -> Vec<TimeField> {
+        match &relation.operator {
+            Operator::Scan(scan) => Vec::from_iter(TimeField::new(
+                first,
+                &self.time_of(scan),
+                Some(&relation.name),
+            )),
+            Operator::Project(_)
+            | Operator::Aggregate(_)
+            | Operator::Match(_)
+            | Operator::Union => Vec::new(),
+            _ => {
+                let (mut fields, mut first) = (Vec::new(), first);
+                for input in &relation.inputs {
+                    fields.extend(self.time_fields(input, first));
+                    first += input.scope().len();
+                }
+                fields
+            }
+        }
+    }
+
+    pub fn column(&mut self, slots: &mut Slots, column: &Column) -> Output {
+        self.output(slots, &column.name, &column.expression)
+    }
+
+    pub fn output(&mut self, slots: &mut Slots, name: &str, text: &Text) -> Output {
+        let compiled = compile(&text.text, &mut slots.0);
+        let compiled = self.take(text, &format!("select.{name}"), compiled);
+        compiled.map_or(Output::Constant(Value::Null), |it| Output::of(name, it))
+    }
+
+    fn condition(&mut self, text: &Text, projection: &mut Projection) -> Option<Expression> {
+        let compiled = compile(&text.text, projection);
+        self.take(
+            text,
+            "where",
+            compiled.and_then(|it| it.must_be_condition().map(|()| it)),
+        )
+    }
+
+    /// Notes the mistake in an expression, if it has one.
+    pub fn take<T>(
+        &mut self,
+        place: &Text,
+        field: &str,
+        compiled: Result<T, CompileError>,
+    ) -> Option<T> {
+        let noted = compiled.map_err(|error| self.declaration.mistake(place, field, error));
+        noted.map_err(|mistake| self.mistakes.push(mistake)).ok()
+    }
+
+    pub fn refuse(&mut self, place: &Text, field: &str, reason: impl Into<String>) {
+        self.mistakes
+            .push(self.declaration.diagnostic(place, field, reason));
+    }
+}
+
+/// The position of a wanted column among those with these names.
+pub(super) fn position_among<'n>(
+    column: &Wanted,
+    names: impl IntoIterator<Item = &'n str>,
+) -> Option<usize> {
+    let column = ColumnRef::Of(column.0, column.1.clone());
+    let name = column.name()?;
+    names.into_iter().position(|known| known == name)
+}
+
+impl Stream {
+    fn extend(&mut self, other: Stream) {
+        self.scans.extend(other.scans);
+        self.nodes.extend(other.nodes);
+        self.delay_ms = self.delay_ms.max(other.delay_ms);
+    }
+}
+
+impl Slots {
+    pub fn column(&mut self, column: Wanted) -> Output {
+        Output::Column(self.slot(column))
+    }
+
+    pub fn slot(&mut self, (input, origin): Wanted) -> usize {
+        self.0.naming.slot(FlowColumn::Of(input, origin))
+    }
+
+    /// The columns so far, by slot.
+    pub fn wanted(&self) -> Vec<Wanted> {
+        let columns = self.0.naming.columns.iter().flatten();
+        let wanted = columns.filter_map(|column| match column {
+            FlowColumn::Of(input, origin) => Some((*input, origin.clone())),
+            FlowColumn::WindowStart | FlowColumn::WindowEnd => None,
+        });
+        wanted.collect()
+    }
+
+    /// See [`Node::names`].
+    pub fn names(&self) -> Vec<String> {
+        let inputs = &self.0.naming.inputs;
+        let name = |(input, origin): Wanted| match (origin, inputs.get(input)) {
+            (Origin::Path(path), Some(input)) if inputs.len() > 1 && !path.is_empty() => {
+                format!("{}.{}", input.name, path_text(&path))
+            }
+            (Origin::Path(path), _) => path_text(&path),
+            _ => String::new(),
+        };
+        self.wanted().into_iter().map(name).collect()
+    }
+}

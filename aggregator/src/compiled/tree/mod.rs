@@ -1,0 +1,285 @@
+//! A logical plan compiled into a tree of operators. `merge/tree` has their state.
+//!
+//! ```text
+//! combine:  record -> filter -> the columns that the query uses -> event
+//! merge:    events -> operator -> operator … -> results
+//! ```
+//!
+//! A row between two operators is an insert or a retraction, and has only the columns that the
+//! operators above it use. Each operator has its own slots for them.
+//!
+//! **Delay.** An interval join can emit a row long after the row's time. The operators above it go
+//! by a watermark that is held back by that long.
+
+mod compile;
+mod output;
+mod row;
+mod scan;
+mod stateful;
+
+use std::sync::Arc;
+
+use super::flow::{Conditions, Flow, Input, JoinKey, split_source};
+use super::plan::Aggregation;
+use crate::formats::decode::PathStep;
+use crate::formats::encode::ColumnType;
+use crate::query::declaration::JoinKind;
+use crate::query::expression::Expression;
+use crate::query::logical::{Firing, Frame, JoinBound, RankFunction};
+use crate::windowing::accumulator::AggregateFunction;
+use crate::windowing::window::{Window, WindowAssigner};
+pub(crate) use output::Output;
+pub(crate) use row::Loaded;
+pub(crate) use scan::Scan;
+
+/// See the top of this file.
+#[derive(Debug)]
+pub struct Tree {
+    /// Empty if combine pre-aggregates for the only operator.
+    pub inputs: Vec<Input>,
+    /// One for each input.
+    pub(crate) scans: Vec<Scan>,
+    /// Each after its inputs. A node's position names its state in snapshots.
+    pub(crate) nodes: Vec<Node>,
+    /// True if results replace each other by their keys.
+    pub(crate) updates: bool,
+    /// True if an input has `bad_values: null`. That then holds for all expressions.
+    pub(crate) nulls_bad_values: bool,
+    /// The columns of the results, unless they have those of a topic or an aggregation.
+    pub(crate) columns: Vec<(String, ColumnType)>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Node {
+    pub kind: Kind,
+    /// `None` for the root.
+    pub parent: Option<Edge>,
+    /// For each side: the slot of each column of its rows.
+    pub slots: [Vec<usize>; 2],
+    /// By slot, for dead letters. Empty for columns that have no name.
+    pub names: Vec<String>,
+    /// The delay of its inputs.
+    pub delay_ms: i64,
+    /// The aggregates in its state.
+    pub functions: Vec<AggregateFunction>,
+}
+
+/// The input of a node.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Edge {
+    pub node: usize,
+    pub side: usize,
+}
+
+#[derive(Debug)]
+pub(crate) enum Kind {
+    Calc(Arc<Calc>),
+    Unnest(Arc<Unnest>),
+    Windows(Arc<Windows>),
+    /// Turns upserts into inserts and retractions.
+    Latest {
+        ends_with_window: bool,
+    },
+    Aggregate(Arc<Aggregate>),
+    Rank(Arc<Rank>),
+    FirstSeen(Arc<FirstSeen>),
+    Sort(Arc<Vec<SortKey>>),
+    Over(Arc<Over>),
+    Join(Arc<Join>),
+    Match(Arc<Match>),
+    /// Its rows are the value and the key of a result.
+    Sink {
+        updates: bool,
+    },
+}
+
+/// A filter and a projection.
+#[derive(Debug, Default)]
+pub(crate) struct Calc {
+    pub filter: Conditions,
+    pub outputs: Vec<Output>,
+}
+
+/// Adds a column for each of `names`, or one for the element, and then the element's position.
+#[derive(Debug)]
+pub(crate) struct Unnest {
+    pub list: Output,
+    pub names: Vec<String>,
+    pub is_outer: bool,
+    /// The number of columns that are passed on.
+    pub kept: usize,
+}
+
+/// Adds the start, the end and the time of a window.
+#[derive(Debug)]
+pub(crate) struct Windows {
+    pub assigner: WindowAssigner,
+    /// True if an operator above ends its state with each window.
+    pub skips_closed: bool,
+}
+
+/// Unless it is the root, its rows are the start, the end and the time of the window, the groups,
+/// the columns, and the key.
+#[derive(Debug)]
+pub(crate) struct Aggregate {
+    pub aggregation: Aggregation,
+    pub windows: Option<WindowAssigner>,
+    pub firing: Firing,
+    pub takes_retractions: bool,
+    pub is_root: bool,
+    pub time_to_live_ms: Option<i64>,
+}
+
+/// Adds the rank.
+#[derive(Debug)]
+pub(crate) struct Rank {
+    pub partition_by: Vec<Output>,
+    pub order_by: Vec<SortKey>,
+    pub function: RankFunction,
+    pub limit: usize,
+    pub firing: Firing,
+    pub takes_retractions: bool,
+    /// False if nothing reads the rank, so that a row need not be revised when it moves.
+    pub shows_rank: bool,
+    /// True if the order is the reverse of the records' own, so that the later row wins a tie.
+    pub prefers_later: bool,
+    /// True if a temporal join needs all versions, and not only the last one of a batch.
+    pub emits_each_change: bool,
+    pub time_to_live_ms: Option<i64>,
+}
+
+#[derive(Debug)]
+pub(crate) struct SortKey {
+    pub value: Output,
+    pub is_descending: bool,
+    pub nulls_first: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct FirstSeen {
+    pub by: Vec<Output>,
+    pub within_ms: Option<i64>,
+}
+
+/// Adds a column for each call.
+#[derive(Debug)]
+pub(crate) struct Over {
+    pub partition_by: Vec<Output>,
+    pub calls: Vec<OverCall>,
+    pub time_to_live_ms: Option<i64>,
+}
+
+#[derive(Debug)]
+pub(crate) enum OverCall {
+    Aggregate {
+        function: AggregateFunction,
+        argument: Option<Expression>,
+        by: Option<Expression>,
+        frame: Frame,
+    },
+    Lag {
+        value: Output,
+        offset: usize,
+        default: Option<Output>,
+    },
+    Number(RankFunction),
+}
+
+/// Its rows have the columns of the left side, and then those of the right one.
+#[derive(Debug)]
+pub(crate) struct Join {
+    pub kind: JoinKind,
+    pub bound: JoinBound,
+    pub keys: [JoinKey; 2],
+    pub residual: Conditions,
+    pub time_of: Option<usize>,
+    /// True if the join may take back a row that it has emitted without a partner.
+    pub updates: bool,
+    /// Of a temporal join: the slot of the right row's key in its table.
+    pub right_key_slot: Option<usize>,
+    /// True for a table whose versions have only the timestamps of their records.
+    pub has_substitute_times: bool,
+    /// How long after its last partner was due a row is kept; `None` for ever.
+    pub kept_ms: Option<i64>,
+}
+
+/// A flow with a pattern. Its matches are JSON objects.
+#[derive(Debug)]
+pub(crate) struct Match {
+    pub flow: Arc<Flow>,
+    /// The parts of a match that become the columns of its row, after its key.
+    pub paths: Vec<Vec<PathStep>>,
+}
+
+impl Tree {
+    /// True if the job's records travel to merge one by one.
+    pub fn takes_events(&self) -> bool {
+        !self.inputs.is_empty()
+    }
+
+    /// True if an operator waits for the watermark of this source partition.
+    pub(crate) fn waits(&self, source: i32) -> bool {
+        self.scans
+            .get(split_source(source).0)
+            .is_some_and(|scan| scan.waits)
+    }
+
+    /// See [`Flow::result_delay_ms`].
+    pub fn result_delay_ms(&self) -> i64 {
+        self.nodes.last().map_or(0, |root| root.delay_ms)
+    }
+
+    /// The canonical text of the patterns.
+    pub(crate) fn pattern_lines(&self) -> Vec<String> {
+        let lines = self.nodes.iter().flat_map(|node| match &node.kind {
+            Kind::Match(found) => found.flow.state_lines.clone(),
+            _ => Vec::new(),
+        });
+        lines.collect()
+    }
+
+    /// True if no operator keeps rows.
+    pub fn is_stateless(&self) -> bool {
+        self.nodes.iter().all(|node| {
+            matches!(
+                node.kind,
+                Kind::Calc(_) | Kind::Unnest(_) | Kind::Windows(_) | Kind::Sink { .. }
+            )
+        })
+    }
+
+    /// How far the time of a result can lie from that of the record which completes it, as far as
+    /// windows and intervals bound that.
+    pub fn reach_ms(&self) -> i64 {
+        let reaches = self.nodes.iter().map(|node| match &node.kind {
+            Kind::Windows(windows) => windows.assigner.reach_ms(),
+            Kind::Aggregate(aggregate) if !aggregate.is_root => aggregate
+                .windows
+                .as_ref()
+                .map_or(0, WindowAssigner::reach_ms),
+            Kind::Match(found) => found.flow.reach_ms(),
+            _ => 0,
+        });
+        reaches.fold(self.result_delay_ms(), i64::saturating_add)
+    }
+}
+
+/// When a record is late for the first operator that goes by its time.
+#[derive(Clone, Debug)]
+pub(crate) enum Lateness {
+    /// When all its windows are closed.
+    Windows(WindowAssigner),
+    /// When the watermark is so many milliseconds past it.
+    After(i64),
+}
+
+impl Lateness {
+    /// The span that is over at `late_at`, if a record of this time is late.
+    pub fn closed_span(&self, time: i64, late_at: i64) -> Option<Window> {
+        let span = match self {
+            Lateness::Windows(windows) => windows.pane_at(time)?.last,
+            Lateness::After(grace_ms) => Window::new(time, time.saturating_add(grace_ms + 1))?,
+        };
+        span.is_closed_at(late_at).then_some(span)
+    }
+}

@@ -1,0 +1,185 @@
+//! The values that an operator computes from a row.
+
+use std::borrow::Cow;
+
+use super::Loaded;
+use crate::compiled::flow::failed_in;
+use crate::formats::decode::{PathStep, children, text_at};
+use crate::query::expression::{Expression, unescaped, value_of};
+use crate::types::bounds::check_row;
+use crate::types::value::{Value, write_json_string};
+use crate::windowing::accumulator::Position;
+
+/// See the top of this file.
+#[derive(Debug)]
+pub(crate) enum Output {
+    Column(usize),
+    /// A column that the operator below has added. See [`Output::place_added`].
+    Added(usize),
+    /// With the name that an error gives.
+    Expression(String, Expression),
+    Constant(Value<'static>),
+    /// A member or an element of an object or an array.
+    Part(Box<Output>, Vec<PathStep>),
+    /// The members of the objects in `rest`, and then the named ones, which replace those.
+    Object {
+        rest: Vec<Output>,
+        members: Vec<(String, Output)>,
+    },
+    /// The event time, in milliseconds.
+    Time,
+    Partition,
+    Offset,
+}
+
+impl Output {
+    pub fn of(name: &str, expression: Expression) -> Output {
+        match expression.field_slot() {
+            Some(slot) => Output::Column(slot),
+            None => Output::Expression(name.to_owned(), expression),
+        }
+    }
+
+    pub fn object<N: ToString>(members: impl IntoIterator<Item = (N, Output)>) -> Output {
+        let members = members.into_iter();
+        Output::Object {
+            rest: Vec::new(),
+            members: members
+                .map(|(name, value)| (name.to_string(), value))
+                .collect(),
+        }
+    }
+
+    pub fn part(self, path: &[PathStep]) -> Output {
+        match path {
+            [] => self,
+            path => Output::Part(Box::new(self), path.to_vec()),
+        }
+    }
+
+    /// Gives the added columns their slots, which follow all others.
+    pub fn place_added(&mut self, first: usize) {
+        match self {
+            Output::Added(at) => *self = Output::Column(first + *at),
+            Output::Part(whole, _) => whole.place_added(first),
+            Output::Object { rest, members } => {
+                let all = rest
+                    .iter_mut()
+                    .chain(members.iter_mut().map(|(_, value)| value));
+                all.for_each(|output| output.place_added(first));
+            }
+            _ => {}
+        }
+    }
+
+    /// Appends the value as a column of a row. `text` is memory for objects.
+    pub fn write(
+        &self,
+        row: &Loaded<'_>,
+        position: Position,
+        text: &mut String,
+        out: &mut Vec<u8>,
+    ) -> Result<(), String> {
+        match self {
+            Output::Column(slot) => out.extend_from_slice(row.encoded(*slot)),
+            Output::Object { .. } => {
+                text.clear();
+                self.write_json(row, position, text)?;
+                Value::Object(Cow::Borrowed(text)).encode(out);
+            }
+            _ => self.value(row, position)?.encode_typed(out),
+        }
+        Ok(())
+    }
+
+    /// An error says why the row is unreadable.
+    pub fn value<'r>(
+        &'r self,
+        row: &'r Loaded<'_>,
+        position: Position,
+    ) -> Result<Value<'r>, String> {
+        Ok(match self {
+            Output::Column(slot) => row.value(*slot),
+            Output::Added(_) => unreachable!("added columns have slots by now"),
+            Output::Expression(name, expression) => {
+                expression.evaluate(&row.row).map_err(failed_in(name))?
+            }
+            Output::Constant(value) => value.reborrow(),
+            Output::Part(whole, path) => match whole.value(row, position)? {
+                Value::Object(Cow::Borrowed(json)) | Value::List(Cow::Borrowed(json)) => {
+                    text_at(json, path).map_or(Value::Null, value_of)
+                }
+                Value::Object(json) | Value::List(json) => {
+                    text_at(&json, path).map_or(Value::Null, |part| value_of(part).into_owned())
+                }
+                _ => Value::Null,
+            },
+            Output::Object { .. } => {
+                let mut json = String::new();
+                self.write_json(row, position, &mut json)?;
+                Value::Object(json.into())
+            }
+            Output::Time => Value::Int(position.event_time),
+            Output::Partition => Value::Int(position.partition.into()),
+            Output::Offset => Value::Int(position.offset),
+        })
+    }
+
+    fn write_json(
+        &self,
+        row: &Loaded<'_>,
+        position: Position,
+        out: &mut String,
+    ) -> Result<(), String> {
+        let Output::Object { rest, members } = self else {
+            self.value(row, position)?.write_json(out);
+            return Ok(());
+        };
+        out.push('{');
+        let start = out.len();
+        let separate = |out: &mut String| out.push_str(if out.len() > start { "," } else { "" });
+        let objects = rest.iter().map(|object| object.value(row, position));
+        let objects = objects.collect::<Result<Vec<_>, _>>()?;
+        let mut taken = Vec::new();
+        for object in &objects {
+            let Value::Object(json) = object else {
+                continue;
+            };
+            for (written, value) in children(json).unwrap_or_default() {
+                if members.iter().any(|(name, _)| *name == unescaped(written)) {
+                    continue;
+                }
+                // As in Flink, a name that an earlier topic of a join has too gets a number.
+                let earlier = taken.iter().filter(|name| **name == written).count();
+                let number = earlier.checked_sub(1).map(|number| number.to_string());
+                taken.extend((objects.len() > 1).then_some(written));
+                separate(out);
+                out.extend(["\"", written, number.as_deref().unwrap_or(""), "\":", value]);
+            }
+        }
+        for (name, value) in members {
+            separate(out);
+            write_json_string(name, out);
+            out.push(':');
+            value.write_json(row, position, out)?;
+            check_row(out.len())?;
+        }
+        out.push('}');
+        Ok(())
+    }
+
+    /// Replaces `key` by the canonical bytes of these values.
+    pub fn encode_key(
+        all: &[Output],
+        row: &Loaded<'_>,
+        position: Position,
+        key: &mut Vec<u8>,
+    ) -> Result<(), String> {
+        key.clear();
+        for output in all {
+            output.value(row, position)?.encode(key);
+            check_row(key.len())?;
+        }
+        Ok(())
+    }
+}

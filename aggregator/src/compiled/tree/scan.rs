@@ -1,0 +1,228 @@
+//! Turns the records of a tree's topics into events, which combine sends to merge.
+//!
+//! ```text
+//! of a stream      its row
+//! of a changelog   until the end, each: has a row u8 | bytes: key bytes, then the row if any
+//! ```
+
+use streamgauge_protocol::batch::RecordRef;
+
+use super::{Edge, Lateness, Tree};
+use crate::compiled::flow::tuple::JsonObject;
+use crate::compiled::flow::{Input, Scratch, failed_in, split_source};
+use crate::formats::decode::reading::Reading;
+use crate::formats::decode::rows::Unread;
+use crate::formats::decode::{
+    DecodeError, Decoder, PathStep, RecordInput, Row, compact, text_at, text_or_bytes,
+};
+use crate::formats::format::Format;
+use crate::query::event_time::EventTime;
+use crate::query::expression::Expression;
+use crate::types::codec::{put_bool, put_bytes, put_written};
+
+const NO_KEY: &str = "the record has no key, which a table of upserts needs";
+const NO_EVENT: &str = "the value is no Debezium event: 'op' is none of c, r, u and d";
+const NO_BEFORE: &str = "the Debezium event names no row: declare a PRIMARY KEY, give the record a \
+                         key, or send 'before' (REPLICA IDENTITY FULL)";
+
+/// How the records of an input become rows.
+#[derive(Debug)]
+pub(crate) struct Scan {
+    pub(super) filter: Option<Expression>,
+    pub(super) changes: Changes,
+    /// True if the rows of a changelog end with their key.
+    pub(super) adds_key: bool,
+    /// See [`Tree::waits`].
+    pub(super) waits: bool,
+    pub lateness: Option<Lateness>,
+    pub parent: Edge,
+}
+
+#[derive(Debug)]
+pub(super) enum Changes {
+    None,
+    Upserts,
+    /// The input's own decoder reads the JSON of `before` and `after`.
+    Debezium {
+        envelope: Decoder,
+        primary_key: Vec<String>,
+    },
+}
+
+impl Tree {
+    /// See [`Reading::Event`].
+    pub(crate) fn read<'a>(
+        &self,
+        source: i32,
+        record: &RecordRef<'a>,
+        earliest_ms: i64,
+        scratch: &mut Scratch<'a>,
+        out: &mut Vec<u8>,
+    ) -> Result<Reading, Unread> {
+        let (number, partition) = split_source(source);
+        scratch.decoded = None;
+        scratch.rows.resize_with(self.inputs.len(), Row::new);
+        let (input, scan) = (self.inputs.get(number).zip(self.scans.get(number)))
+            .ok_or("the job has no such input")?;
+        let reader = Reader {
+            input,
+            scan,
+            partition,
+            earliest_ms,
+        };
+        let row = &mut scratch.rows[number];
+        let event_time = match &scan.changes {
+            Changes::None => {
+                input.decode(partition, record, row)?;
+                scratch.decoded = Some(number);
+                let (event_time, passes) = reader.evaluate(row)?;
+                if !passes {
+                    return Ok(Reading::Filtered { event_time });
+                }
+                input.put_columns(row, event_time, out)?;
+                event_time
+            }
+            Changes::Upserts => {
+                let key = record.key.ok_or(NO_KEY)?;
+                match input.decode(partition, record, row) {
+                    Ok(()) => {
+                        scratch.decoded = Some(number);
+                        reader.put_row(key, row, out)?
+                    }
+                    Err(_) if record.value.is_none() => reader.put_deletion(key, record, out),
+                    // Connect's older tombstones are envelopes with a null payload.
+                    Err(Unread(Reading::Skipped)) if input.source.format == Format::ConnectJson => {
+                        reader.put_deletion(key, record, out)
+                    }
+                    Err(unread) => return Err(unread),
+                }
+            }
+            Changes::Debezium {
+                envelope,
+                primary_key,
+            } => reader.put_change_event(envelope, primary_key, record, out)?,
+        };
+        Ok(Reading::Event {
+            event_time,
+            key_bytes: 0,
+        })
+    }
+}
+
+impl Scan {
+    pub fn is_changelog(&self) -> bool {
+        !matches!(self.changes, Changes::None)
+    }
+}
+
+/// Reads one record. Its methods return the event time.
+struct Reader<'s> {
+    input: &'s Input,
+    scan: &'s Scan,
+    partition: i32,
+    earliest_ms: i64,
+}
+
+impl Reader<'_> {
+    /// Also returns whether the row passes the filter.
+    fn evaluate(&self, row: &Row<'_>) -> Result<(i64, bool), Unread> {
+        let event_time = self.input.event_time.read(row, self.earliest_ms)?;
+        let passes = self
+            .scan
+            .filter
+            .as_ref()
+            .map(|filter| filter.evaluate_predicate(row));
+        let passes = passes.transpose().map_err(failed_in("where"))?;
+        Ok((event_time, passes != Some(false)))
+    }
+
+    /// A row that fails the filter deletes the one that it replaces.
+    fn put_row(&self, key: &[u8], row: &Row<'_>, out: &mut Vec<u8>) -> Result<i64, Unread> {
+        let (event_time, passes) = self.evaluate(row)?;
+        let mut outcome = Ok(());
+        put_bool(out, passes);
+        put_written(out, |out| {
+            put_bytes(out, key);
+            if passes {
+                outcome = self.input.put_columns(row, event_time, out);
+            }
+            if passes && self.scan.adds_key {
+                text_or_bytes(Some(key)).encode(out);
+            }
+        });
+        outcome.map(|()| event_time)
+    }
+
+    fn put_deletion(&self, key: &[u8], record: &RecordRef<'_>, out: &mut Vec<u8>) -> i64 {
+        put_bool(out, false);
+        put_written(out, |out| put_bytes(out, key));
+        // A deletion has no time field, and must not move the watermark of those that do.
+        match self.input.is_table || matches!(self.input.event_time, EventTime::Record) {
+            true => record.timestamp,
+            false => self.earliest_ms.saturating_sub(1).max(0),
+        }
+    }
+
+    fn put_change_event(
+        &self,
+        envelope: &Decoder,
+        primary_key: &[String],
+        record: &RecordRef<'_>,
+        out: &mut Vec<u8>,
+    ) -> Result<i64, Unread> {
+        // A tombstone follows each delete event, for the sake of compaction.
+        let json = envelope.to_json(record.value.ok_or(DecodeError::NoData)?)?;
+        let payload = member(&json, "payload").filter(|_| member(&json, "op").is_none());
+        let event = payload.unwrap_or(&json);
+        let (before, after) = match (member(event, "op"), member(event, "after")) {
+            (Some("\"c\"" | "\"r\""), Some(after)) => (None, Some(after)),
+            (Some("\"u\""), Some(after)) => (Some(member(event, "before")), Some(after)),
+            (Some("\"d\""), _) => (Some(member(event, "before")), None),
+            _ => return Err(NO_EVENT.into()),
+        };
+        let key_of = |row: Option<&str>| match (primary_key, record.key, row) {
+            ([], Some(key), _) => Some(key.to_vec()),
+            (_, _, None) => None,
+            ([], None, Some(row)) => Some(compact(row.as_bytes()).into()),
+            (columns, _, Some(row)) => {
+                let mut key = JsonObject::new();
+                for name in columns {
+                    key.member(name)
+                        .push_str(member(row, name).unwrap_or("null"));
+                }
+                Some(key.finish())
+            }
+        };
+        let new_key = after.and_then(|after| key_of(Some(after)));
+        let old_key = match before.map(key_of) {
+            Some(None) if primary_key.is_empty() || after.is_none() => return Err(NO_BEFORE.into()),
+            old_key => old_key
+                .flatten()
+                .filter(|old| Some(old) != new_key.as_ref()),
+        };
+        let mut event_time = record.timestamp;
+        if let Some(key) = old_key {
+            event_time = self.put_deletion(&key, record, out);
+        }
+        if let Some((key, after)) = new_key.zip(after) {
+            let (input, mut row) = (self.input, Row::new());
+            let record = RecordRef {
+                value: Some(after.as_bytes()),
+                ..*record
+            };
+            input
+                .rows
+                .begin(&input.source.topic, &record, &input.decoder, &mut row)?;
+            input
+                .decoder
+                .decode(RecordInput::of(self.partition, &record), &mut row)?;
+            event_time = self.put_row(&key, &row, out)?;
+        }
+        Ok(event_time)
+    }
+}
+
+/// `None` if the member is missing or null.
+fn member<'j>(object: &'j str, name: &str) -> Option<&'j str> {
+    text_at(object, &[PathStep::Field(name.to_owned())]).filter(|text| *text != "null")
+}

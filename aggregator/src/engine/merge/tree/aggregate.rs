@@ -1,0 +1,344 @@
+//! An aggregation that keeps one row for each group, or for each group and window: without a
+//! window, or over rows that can be retracted. A group that has changed is due.
+
+use std::sync::Arc;
+
+use super::changes::Head;
+use super::{Context, Functions, Stage, instant, state_in};
+use crate::compiled::flow::failed_in;
+use crate::compiled::tree::{Aggregate, Loaded};
+use crate::engine::merge::operator::{Report, Reported};
+use crate::engine::merge::store::{AnyStore, Cell, Store, Timers};
+use crate::query::logical::Firing;
+use crate::types::bounds::check_row;
+use crate::types::codec::{CodecError, Reader, put_bool, put_signed, put_unsigned};
+use crate::types::value::Value;
+use crate::windowing::accumulator::retractable::{Operands, Retractable};
+use crate::windowing::accumulator::{Accumulator, decode_all, encode_all};
+use crate::windowing::partial::RowBytes;
+use crate::windowing::window::Window;
+
+/// The deadline of a group that has expired. It is due whatever the job's `emit` is.
+const EXPIRED: i64 = i64::MIN;
+/// The deadline of a group without a window that has changed.
+const CHANGED: i64 = i64::MIN + 1;
+/// A key ends with the start and the end of its window, if it has one.
+const WINDOW_BYTES: usize = 16;
+
+#[derive(Debug)]
+pub(super) struct AggregateStage {
+    aggregate: Arc<Aggregate>,
+    groups: Store<Group>,
+    /// Memory that is reused from row to row.
+    key: Vec<u8>,
+    group_key: String,
+    computed: Vec<Value<'static>>,
+    accumulators: Vec<Accumulator>,
+}
+
+#[derive(Debug, Default)]
+struct Group {
+    /// Inserts less retractions.
+    rows: u64,
+    /// One of these two is empty.
+    accumulators: Vec<Accumulator>,
+    retractables: Vec<Retractable>,
+    /// The latest event time of a change.
+    latest: i64,
+    /// Rows up to this time may have expired, so that their retractions do not count.
+    since: i64,
+    reported: Reported,
+    timers: Timers,
+}
+
+impl AggregateStage {
+    pub fn new(aggregate: &Arc<Aggregate>) -> AggregateStage {
+        AggregateStage {
+            aggregate: Arc::clone(aggregate),
+            groups: Store::default(),
+            key: Vec::new(),
+            group_key: String::new(),
+            computed: Vec::new(),
+            accumulators: Vec::new(),
+        }
+    }
+
+    /// Applies a row to the group in `self.key`.
+    fn change(&mut self, head: Head, row: &Loaded<'_>, window: Option<Window>, closed_at: i64) {
+        let (aggregate, computed) = (&*self.aggregate, &self.computed);
+        let (functions, arguments) = (
+            &aggregate.aggregation.functions,
+            &aggregate.aggregation.arguments,
+        );
+        let time_to_live_ms = aggregate.time_to_live_ms.filter(|_| window.is_none());
+        let time = head.retracted_at.unwrap_or(i64::MIN).max(head.time());
+        let length = self.key.len();
+        for bound in window
+            .iter()
+            .flat_map(|window| [window.start(), window.end()])
+        {
+            self.key.extend_from_slice(&bound.to_le_bytes());
+        }
+        self.groups.update(&self.key, |group| {
+            if group.timers().is_none() {
+                group.latest = i64::MIN;
+                group.since = time_to_live_ms.map_or(i64::MIN, |ttl| closed_at.saturating_sub(ttl));
+            }
+            // The watermark may not have come between the two rows.
+            if time_to_live_ms.is_some_and(|ttl| time > group.latest.saturating_add(ttl))
+                && group.rows > 0
+            {
+                group.expire();
+            }
+            if head.is_retraction() && (group.rows == 0 || head.time() <= group.since) {
+                return;
+            }
+            if aggregate.takes_retractions {
+                group
+                    .retractables
+                    .resize_with(functions.len(), Retractable::default);
+                let all = arguments.operands(&row.row, computed).zip(functions);
+                for (((value, by), function), state) in all.zip(&mut group.retractables) {
+                    let operands = Operands {
+                        value,
+                        by,
+                        position: head.position,
+                    };
+                    state.change(*function, operands, head.is_retraction());
+                }
+            } else {
+                if group.accumulators.is_empty() {
+                    group.accumulators = functions.iter().copied().map(Accumulator::new).collect();
+                }
+                arguments.add(&row.row, computed, head.position, &mut group.accumulators);
+            }
+            group.rows = if head.is_retraction() {
+                group.rows - 1
+            } else {
+                group.rows + 1
+            };
+            group.latest = group.latest.max(time);
+            let end = window.map(|window| window.max_timestamp());
+            group.timers = Timers {
+                deadline: end.or(Some(CHANGED)),
+                expiry: end.or(time_to_live_ms.map(|ttl| group.latest.saturating_add(ttl))),
+            };
+        });
+        self.key.truncate(length);
+    }
+
+    /// Reports the group that is due first.
+    fn report_first(&mut self, context: &mut Context<'_>) {
+        let (aggregate, results) = (&*self.aggregate, context.results());
+        self.groups.fire(|key, group| {
+            group.timers.deadline = None;
+            let (key, window) = match aggregate.firing {
+                Firing::Continuous => (key, instant(group.latest)),
+                Firing::PerWindow | Firing::Final => split_window(key),
+            };
+            let Some(window) = window else { return };
+            self.group_key.clear();
+            results.write_group_key(key, &mut self.group_key);
+            if group.rows == 0 {
+                if std::mem::take(&mut group.reported.is_shown) {
+                    results.retract(&self.group_key, window);
+                    group.reported.results = group.reported.results.saturating_add(1);
+                }
+                group.retractables.clear();
+                group
+                    .timers
+                    .expiry
+                    .take_if(|_| aggregate.firing == Firing::Continuous);
+                return;
+            }
+            let states = group
+                .retractables
+                .iter()
+                .zip(&aggregate.aggregation.functions);
+            self.accumulators.clear();
+            self.accumulators
+                .extend(states.map(|(state, function)| state.accumulator(*function)));
+            group.reported = results.report(Report {
+                group: key,
+                group_key: &self.group_key,
+                window,
+                accumulators: match aggregate.takes_retractions {
+                    true => &self.accumulators,
+                    false => &group.accumulators,
+                },
+                before: group.reported,
+            });
+        });
+    }
+}
+
+fn split_window(key: &[u8]) -> (&[u8], Option<Window>) {
+    let Some((group, bounds)) = key.split_last_chunk::<WINDOW_BYTES>() else {
+        return (key, None);
+    };
+    let both = u128::from_le_bytes(*bounds);
+    (group, Window::new(both as i64, (both >> 64) as i64))
+}
+
+impl Stage for AggregateStage {
+    fn take(
+        &mut self,
+        head: Head,
+        row: &Loaded<'_>,
+        context: &mut Context<'_>,
+    ) -> Result<(), String> {
+        let (aggregate, closed_at) = (Arc::clone(&self.aggregate), context.clock.closed_at);
+        self.key.clear();
+        for column in &aggregate.aggregation.group_by {
+            let encoded = column
+                .expression
+                .look(&row.row, |value| value.encode(&mut self.key));
+            encoded.map_err(failed_in("group_by"))?;
+            check_row(self.key.len())?;
+        }
+        aggregate
+            .aggregation
+            .arguments
+            .read(&row.row, &mut self.computed)?;
+        match (&aggregate.windows, aggregate.firing) {
+            (None, Firing::Continuous) => self.change(head, row, None, closed_at),
+            // The groups include the window whose time the row has.
+            (None, _) if context.is_late(head, row) => {}
+            (None, _) => self.change(head, row, instant(head.time()), closed_at),
+            (Some(windows), _) => {
+                let Some(pane) = windows.pane_at(head.time()) else {
+                    return Ok(());
+                };
+                if pane.last.is_closed_at(closed_at) {
+                    context.late(head, row, pane.last);
+                }
+                let mut after = closed_at.saturating_add(1);
+                while let Some(window) = windows.first_ending_after(&pane, after) {
+                    after = window.end();
+                    self.change(head, row, Some(window), closed_at);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn add_partial(&mut self, row: &RowBytes<'_>) -> Result<(), CodecError> {
+        decode_all(
+            &self.aggregate.aggregation.functions,
+            row.accumulators,
+            &mut self.accumulators,
+        )?;
+        self.groups.update(row.group, |group| {
+            if group.accumulators.is_empty() {
+                group.accumulators = self.accumulators.clone();
+            } else {
+                for (sum, part) in group
+                    .accumulators
+                    .iter_mut()
+                    .zip(self.accumulators.drain(..))
+                {
+                    let merged = sum.merge(part);
+                    debug_assert!(merged, "all rows of a job have the same functions");
+                }
+            }
+            // See `Aggregation::add_latest_timestamp`.
+            if let Some(Value::Int(latest)) = group.accumulators.last().map(Accumulator::result) {
+                group.latest = latest;
+            }
+            (group.rows, group.timers.deadline) = (1, Some(CHANGED));
+        });
+        Ok(())
+    }
+
+    fn fire(&mut self, context: &mut Context<'_>) -> bool {
+        let (clock, firing) = (context.clock, self.aggregate.firing);
+        if firing == Firing::Continuous {
+            self.groups.expire(clock.late_at, |_, group| group.expire());
+        }
+        let waits = firing == Firing::Continuous && clock.is_paced && !clock.and_open;
+        let due_at = if waits { EXPIRED } else { clock.due_at(firing) };
+        if self
+            .groups
+            .deadline()
+            .is_some_and(|deadline| deadline <= due_at)
+        {
+            self.report_first(context);
+            return true;
+        }
+        self.groups
+            .expire(clock.late_at, |_, group| *group = Group::default());
+        false
+    }
+
+    fn firing(&self) -> Firing {
+        self.aggregate.firing
+    }
+
+    state_in!(Store, groups);
+}
+
+impl Group {
+    fn expire(&mut self) {
+        *self = Group {
+            latest: self.latest,
+            since: self.latest,
+            reported: self.reported,
+            timers: Timers {
+                deadline: Some(EXPIRED),
+                expiry: None,
+            },
+            ..Group::default()
+        };
+    }
+}
+
+impl Cell for Group {
+    type Context = Functions;
+
+    fn timers(&self) -> Option<Timers> {
+        let has_timer = self.timers.deadline.or(self.timers.expiry).is_some();
+        (self.rows > 0 || has_timer).then_some(self.timers)
+    }
+
+    fn bytes(&self) -> usize {
+        let plain = self.accumulators.iter().map(Accumulator::heap_bytes);
+        let retractable = self.retractables.iter().map(Retractable::bytes);
+        size_of_val(&*self.accumulators) + plain.chain(retractable).sum::<usize>()
+    }
+
+    fn encode(&self, out: &mut Vec<u8>) {
+        put_unsigned(out, self.rows);
+        put_signed(out, self.latest);
+        put_signed(out, self.since);
+        put_unsigned(out, self.reported.results.into());
+        put_bool(out, self.reported.is_shown);
+        self.timers.encode(out);
+        put_unsigned(out, self.accumulators.len() as u64);
+        encode_all(&self.accumulators, out);
+        put_unsigned(out, self.retractables.len() as u64);
+        self.retractables.iter().for_each(|state| state.encode(out));
+    }
+
+    fn decode(functions: &Functions, reader: &mut Reader<'_>) -> Result<Group, CodecError> {
+        let mut group = Group {
+            rows: reader.unsigned()?,
+            latest: reader.signed()?,
+            since: reader.signed()?,
+            reported: Reported {
+                results: reader.unsigned32()?,
+                is_shown: reader.bool()?,
+            },
+            timers: Timers::decode(reader)?,
+            ..Group::default()
+        };
+        for function in functions.iter().take(reader.count()?) {
+            group
+                .accumulators
+                .push(Accumulator::decode(*function, reader)?);
+        }
+        for _ in 0..reader.count()? {
+            group.retractables.push(Retractable::decode(reader)?);
+        }
+        Ok(group)
+    }
+}

@@ -1,0 +1,311 @@
+//! The operator of a [tree](crate::compiled::tree): passes batches of rows from the scans to the
+//! root.
+//!
+//! Events wait in the inbox of their first node until the merger asks for a report. Then each node,
+//! after its inputs, takes its rows by the watermark of the last report, and emits what is due at
+//! the new one. A large inbox is emptied first, which bounds the rows between the nodes.
+//!
+//! The order of the steps depends on the rows alone, and not on where a report pauses. So a replay
+//! gives the same results in the same order.
+
+mod aggregate;
+mod changes;
+mod first_seen;
+mod join;
+mod latest;
+mod matches;
+mod operator;
+mod order;
+mod over;
+mod rank;
+mod rows;
+mod sink;
+mod sort;
+mod stateless;
+mod temporal;
+mod windows;
+
+use std::fmt::Debug;
+use std::sync::Arc;
+
+use super::operator::{Operator, Reporter};
+use super::store::AnyStore;
+use crate::compiled::job::Job;
+use crate::compiled::tree::{Kind, Loaded, Node, Tree};
+use crate::query::logical::Firing;
+use crate::types::codec::{CodecError, Reader};
+use crate::windowing::accumulator::AggregateFunction;
+use crate::windowing::emission::Emission;
+use crate::windowing::partial::{RowBytes, SourceRecord};
+use crate::windowing::watermark::WATERMARK_MIN;
+use crate::windowing::window::Window;
+use changes::{Changes, Head};
+
+/// The most rows that a node takes in one step, and the most times that it fires.
+const STEP_ROWS: usize = 512;
+/// A step ends when the next inbox has grown to this size.
+const INBOX_BYTES: usize = 1 << 20;
+
+/// What a node needs to decode its state.
+type Functions = Vec<AggregateFunction>;
+
+/// See the top of this file.
+#[derive(Debug)]
+pub(super) struct TreeOperator {
+    tree: Arc<Tree>,
+    /// One for each node.
+    stages: Vec<Box<dyn Stage>>,
+    /// One for each node, and an unused one for the root. All are empty between two reports.
+    inboxes: Vec<Changes>,
+    /// The nodes before this one are done with the report that is being made.
+    done: usize,
+    /// True if the job's `emit` says when continuous aggregates emit.
+    is_paced: bool,
+    /// The `late_at` of the last complete report.
+    late_at: i64,
+    /// The first item of the snapshot that is being written.
+    head: Option<Vec<u8>>,
+}
+
+/// The state of a node.
+trait Stage: Debug + Send {
+    /// An error says why the row is unreadable. The state must then be as it was.
+    fn take(
+        &mut self,
+        head: Head,
+        row: &Loaded<'_>,
+        context: &mut Context<'_>,
+    ) -> Result<(), String>;
+
+    /// Adds a row that combine has pre-aggregated.
+    fn add_partial(&mut self, _row: &RowBytes<'_>) -> Result<(), CodecError> {
+        Err(Reader::new("partial row", &[]).invalid("the job takes events"))
+    }
+
+    /// Emits a little of what is due. Returns false, after it has dropped what has expired, if
+    /// nothing is left.
+    fn fire(&mut self, _context: &mut Context<'_>) -> bool {
+        false
+    }
+
+    fn firing(&self) -> Firing {
+        Firing::PerWindow
+    }
+
+    fn state(&self) -> State<'_> {
+        State::None
+    }
+
+    fn state_mut(&mut self) -> StateMut<'_> {
+        StateMut::None
+    }
+}
+
+enum State<'s> {
+    None,
+    Store(&'s dyn AnyStore<Functions>),
+    Operator(&'s dyn Operator),
+}
+
+enum StateMut<'s> {
+    None,
+    Store(&'s mut dyn AnyStore<Functions>),
+    Operator(&'s mut dyn Operator),
+}
+
+/// The times of a report, held back by the delay of a node.
+#[derive(Clone, Copy, Debug)]
+struct Clock {
+    /// Rows of windows that are closed at this time are late.
+    closed_at: i64,
+    /// Windows that are over at this time emit their rows. The broker's clock can move it.
+    over_at: i64,
+    /// No more rows come for windows that are closed at this time.
+    late_at: i64,
+    /// True if open windows emit their rows too.
+    and_open: bool,
+    /// See [`TreeOperator::is_paced`].
+    is_paced: bool,
+}
+
+/// What a node works with during a step.
+struct Context<'c> {
+    node: &'c Node,
+    clock: Clock,
+    out: &'c mut Changes,
+    reporter: &'c mut dyn Reporter,
+    nulls_bad_values: bool,
+}
+
+impl TreeOperator {
+    pub fn new(tree: &Arc<Tree>, job: &impl Job) -> TreeOperator {
+        let stage = |node: &Node| -> Box<dyn Stage> {
+            match &node.kind {
+                Kind::Calc(calc) => Box::new(stateless::CalcStage::new(calc)),
+                Kind::Unnest(unnest) => Box::new(Arc::clone(unnest)),
+                Kind::Windows(windows) => Box::new(Arc::clone(windows)),
+                Kind::Latest { ends_with_window } => {
+                    Box::new(latest::Latest::new(*ends_with_window))
+                }
+                Kind::Aggregate(it) => {
+                    match it.windows.as_ref().filter(|_| !it.takes_retractions) {
+                        Some(windows) => {
+                            let empty_for_ms = job.forget_after_ms().filter(|_| it.is_root);
+                            Box::new(windows::WindowStage::new(it, windows, empty_for_ms))
+                        }
+                        None => Box::new(aggregate::AggregateStage::new(it)),
+                    }
+                }
+                Kind::Rank(rank) => Box::new(rank::RankStage::new(rank)),
+                Kind::FirstSeen(it) => Box::new(first_seen::FirstSeenStage::new(it)),
+                Kind::Sort(keys) => Box::new(sort::SortStage::new(keys)),
+                Kind::Over(over) => Box::new(over::OverStage::new(over)),
+                Kind::Join(join) if join.bound.is_temporal() => {
+                    Box::new(temporal::TemporalStage::new(join))
+                }
+                Kind::Join(join) => Box::new(join::JoinStage::new(join)),
+                Kind::Match(found) => Box::new(matches::MatchStage::new(found)),
+                Kind::Sink { updates } => Box::new(sink::Sink::new(*updates)),
+            }
+        };
+        TreeOperator {
+            tree: Arc::clone(tree),
+            stages: tree.nodes.iter().map(stage).collect(),
+            inboxes: (0..=tree.nodes.len()).map(|_| Changes::default()).collect(),
+            done: 0,
+            is_paced: matches!(job.emission(), Emission::Every(_)),
+            late_at: WATERMARK_MIN,
+            head: None,
+        }
+    }
+
+    /// Returns false if nothing was left to do.
+    fn step(&mut self, clock: Clock, reporter: &mut dyn Reporter) -> bool {
+        let (tree, count) = (&*self.tree, self.stages.len());
+        let crowded = self.inboxes[..count]
+            .iter()
+            .rposition(|inbox| inbox.bytes() >= INBOX_BYTES);
+        let at = crowded.unwrap_or(self.done);
+        let Some((node, stage)) = tree.nodes.get(at).zip(self.stages.get_mut(at)) else {
+            return false;
+        };
+        let parent = node.parent.map_or(count, |edge| edge.node);
+        let (below, above) = self.inboxes.split_at_mut(parent);
+        let (inbox, out) = (&mut below[at], &mut above[0]);
+        out.turn_to(node.parent.map_or(0, |edge| edge.side));
+        let mut context = Context {
+            node,
+            clock: clock.delayed(node.delay_ms),
+            out,
+            reporter,
+            nulls_bad_values: tree.nulls_bad_values,
+        };
+        if !inbox.is_empty() {
+            context.feed(inbox, |head, row, context| stage.take(head, row, context));
+            return true;
+        }
+        for _ in 0..STEP_ROWS {
+            if !stage.fire(&mut context) {
+                self.done += 1;
+                break;
+            }
+            // Only the root writes results, and no node follows it.
+            let is_root_full = node.parent.is_none() && context.reporter.is_full(0);
+            if context.out.bytes() >= INBOX_BYTES || is_root_full {
+                break;
+            }
+        }
+        true
+    }
+}
+
+impl Clock {
+    fn delayed(self, delay_ms: i64) -> Clock {
+        Clock {
+            closed_at: self.closed_at.saturating_sub(delay_ms),
+            over_at: self.over_at.saturating_sub(delay_ms),
+            late_at: self.late_at.saturating_sub(delay_ms),
+            ..self
+        }
+    }
+
+    /// The deadlines up to this time are due.
+    fn due_at(self, firing: Firing) -> i64 {
+        match firing {
+            Firing::Final => self.late_at,
+            Firing::PerWindow if !self.and_open => self.over_at,
+            Firing::PerWindow | Firing::Continuous => i64::MAX,
+        }
+    }
+}
+
+impl Context<'_> {
+    /// Takes the first rows of an inbox, and passes each on with its columns loaded.
+    fn feed(
+        &mut self,
+        inbox: &mut Changes,
+        mut take: impl FnMut(Head, &Loaded<'_>, &mut Self) -> Result<(), String>,
+    ) {
+        let (mut row, mut taken) = (self.loaded(), 0);
+        for (head, bytes) in inbox.iter().take(STEP_ROWS) {
+            row.load(&self.node.slots[head.side], bytes);
+            taken += 1;
+            // A retraction fails as its insert did, which has been reported.
+            if let (Err(reason), false) = (take(head, &row, self), head.is_retraction()) {
+                self.reporter.unreadable(reason, self.record(head, &row));
+            }
+            if self.out.bytes() >= INBOX_BYTES {
+                break;
+            }
+        }
+        if let Some(observed) = self.reporter.observed() {
+            observed.bad_values += row.row.bad_values.take();
+        }
+        inbox.discard(taken);
+    }
+
+    /// An empty row with the slots of the node.
+    fn loaded<'a>(&self) -> Loaded<'a> {
+        Loaded::new(self.node.names.len(), self.nulls_bad_values)
+    }
+
+    /// Reports a row whose window is closed. The retraction of such a row changes nothing.
+    fn late(&mut self, head: Head, row: &Loaded<'_>, window: Window) {
+        if !head.is_retraction() {
+            self.reporter.late(self.record(head, row), window);
+        }
+    }
+
+    /// Reports the row if its own time is closed, as that of a row of a closed window is.
+    fn is_late(&mut self, head: Head, row: &Loaded<'_>) -> bool {
+        let closed = instant(head.time()).filter(|it| it.is_closed_at(self.clock.closed_at));
+        closed
+            .inspect(|window| self.late(head, row, *window))
+            .is_some()
+    }
+
+    /// Merge does not have the source record, so the value is an object of the row's columns.
+    fn record(&self, head: Head, row: &Loaded<'_>) -> SourceRecord {
+        let json = row.to_json(&self.node.names, &self.node.slots[head.side]);
+        SourceRecord::at(head.position, json)
+    }
+}
+
+/// The window of a single millisecond.
+fn instant(time: i64) -> Option<Window> {
+    Window::new(time, time.saturating_add(1))
+}
+
+/// Implements [`Stage::state`] and [`Stage::state_mut`] for a field.
+macro_rules! state_in {
+    ($kind:ident, $field:ident) => {
+        fn state(&self) -> super::State<'_> {
+            super::State::$kind(&self.$field)
+        }
+
+        fn state_mut(&mut self) -> super::StateMut<'_> {
+            super::StateMut::$kind(&mut self.$field)
+        }
+    };
+}
+use state_in;

@@ -1,0 +1,233 @@
+//! The tree as the merger sees it.
+//!
+//! Each item of a snapshot begins with a byte that says whose it is: the number of a node among
+//! those with state, or [`HEAD`]. Nodes without state do not count, so that a later version may
+//! project differently.
+
+use super::changes::{Changes, Head};
+use super::{Clock, STEP_ROWS, State, StateMut, TreeOperator};
+use crate::compiled::flow::split_source;
+use crate::compiled::tree::Node;
+use crate::engine::merge::operator::{Added, Due, Extent, Operator, Reporter, StateSize};
+use crate::engine::merge::store::{put_item, put_items};
+use crate::query::logical::Firing;
+use crate::types::codec::{CodecError, Reader, put_signed};
+use crate::windowing::partial::{Event, RowBytes};
+use crate::windowing::window::Window;
+
+/// The item with the state that belongs to no node.
+const HEAD: u8 = 255;
+
+impl TreeOperator {
+    fn states(&self) -> impl Iterator<Item = State<'_>> {
+        self.stages.iter().map(|stage| stage.state())
+    }
+
+    fn states_mut(&mut self) -> impl Iterator<Item = (&Node, StateMut<'_>)> {
+        let states = self.stages.iter_mut().map(|stage| stage.state_mut());
+        let all = self.tree.nodes.iter().zip(states);
+        all.filter(|(_, state)| !matches!(state, StateMut::None))
+    }
+}
+
+impl Operator for TreeOperator {
+    fn add(&mut self, row: &RowBytes<'_>, _late_at: i64) -> Result<Added, CodecError> {
+        self.stages[0].add_partial(row).map(|()| Added::Counted)
+    }
+
+    fn add_event(
+        &mut self,
+        event: &Event<'_>,
+        late_at: i64,
+        _reporter: &mut dyn Reporter,
+    ) -> Result<Added, CodecError> {
+        let (position, mut reader) = (event.position, Reader::new("event", event.payload));
+        let Some(scan) = self.tree.scans.get(split_source(position.partition).0) else {
+            return Err(reader.invalid("the job has no such input"));
+        };
+        if position.event_time <= late_at
+            && let Some(lateness) = &scan.lateness
+            && let Some(span) = lateness.closed_span(position.event_time, late_at)
+        {
+            return Ok(Added::Late(span));
+        }
+        let inbox = &mut self.inboxes[scan.parent.node];
+        inbox.turn_to(scan.parent.side);
+        if !scan.is_changelog() {
+            inbox.push(Head::insert(position), &[event.payload]);
+            return Ok(Added::Counted);
+        }
+        while !reader.is_empty() {
+            let head = match reader.bool()? {
+                true => Head::insert(position),
+                false => Head::retraction(position, position.event_time),
+            };
+            inbox.push(head, &[reader.bytes()?]);
+        }
+        Ok(Added::Counted)
+    }
+
+    fn report(&mut self, due: Due, late_at: i64, reporter: &mut dyn Reporter) -> bool {
+        let clock = Clock {
+            closed_at: self.late_at,
+            over_at: due.over_at,
+            late_at,
+            and_open: due.and_open,
+            is_paced: self.is_paced,
+        };
+        let mut steps = 0;
+        while self.step(clock, reporter) {
+            // A step takes about as long as a few dozen results.
+            steps += STEP_ROWS / 16;
+            if reporter.is_full(steps) || !reporter.has_room(self.size()) {
+                return false;
+            }
+        }
+        (self.done, self.late_at) = (0, late_at);
+        true
+    }
+
+    fn has_due(&self, over_at: i64, late_at: i64) -> bool {
+        self.tree
+            .nodes
+            .iter()
+            .zip(&self.stages)
+            .any(|(node, stage)| {
+                let [over_at, late_at] =
+                    [over_at, late_at].map(|it| it.saturating_sub(node.delay_ms));
+                match (stage.state(), stage.firing()) {
+                    (State::None, _) => false,
+                    (State::Operator(operator), _) => operator.has_due(over_at, late_at),
+                    (State::Store(store), firing) => {
+                        let deadline = store.deadline().filter(|_| firing != Firing::Continuous);
+                        deadline.is_some_and(|time| time <= over_at)
+                            || store.expiry().is_some_and(|time| time <= late_at)
+                    }
+                }
+            })
+    }
+
+    fn next_due(&self) -> Option<i64> {
+        let times = self
+            .tree
+            .nodes
+            .iter()
+            .zip(&self.stages)
+            .filter_map(|(node, stage)| {
+                // The clock has no say in the others.
+                let time = match stage.state() {
+                    _ if stage.firing() != Firing::PerWindow => None,
+                    State::None => None,
+                    State::Store(store) => store.deadline(),
+                    State::Operator(operator) => operator.next_due(),
+                };
+                Some(time?.saturating_add(node.delay_ms))
+            });
+        times.min()
+    }
+
+    fn open_panes(&self) -> Vec<Window> {
+        // Combine goes by `next_due` instead.
+        Vec::new()
+    }
+
+    fn size(&self) -> StateSize {
+        let mut size = StateSize {
+            bytes: self.inboxes.iter().map(Changes::bytes).sum(),
+            ..StateSize::default()
+        };
+        for state in self.states() {
+            let own = match state {
+                State::None => continue,
+                State::Store(store) => store.size(),
+                State::Operator(operator) => operator.size(),
+            };
+            size.windows += own.windows;
+            size.groups += own.groups;
+            size.bytes += own.bytes;
+        }
+        size
+    }
+
+    fn reserved_bytes(&self) -> usize {
+        let bytes = self.states().map(|state| match state {
+            State::None => 0,
+            State::Store(store) => store.reserved_bytes(),
+            State::Operator(operator) => operator.reserved_bytes(),
+        });
+        bytes.sum()
+    }
+
+    fn knows_changes(&self) -> bool {
+        self.states().all(|state| match state {
+            State::None => true,
+            State::Store(store) => store.knows_changes(),
+            State::Operator(operator) => operator.knows_changes(),
+        })
+    }
+
+    fn early_bytes(&self) -> usize {
+        let bytes = self.states().map(|state| match state {
+            State::None => 0,
+            State::Store(store) => store.early_bytes(),
+            State::Operator(operator) => operator.early_bytes(),
+        });
+        bytes.sum()
+    }
+
+    fn begin_save(&mut self, extent: Extent) {
+        put_signed(self.head.insert(Vec::new()), self.late_at);
+        for (_, state) in self.states_mut() {
+            match state {
+                StateMut::None => {}
+                StateMut::Store(store) => store.begin_save(extent),
+                StateMut::Operator(operator) => operator.begin_save(extent),
+            }
+        }
+    }
+
+    fn save(&mut self, out: &mut Vec<u8>, bytes: usize) {
+        if let Some(head) = self.head.take() {
+            put_item(out, HEAD, &head);
+        }
+        for (owner, (_, mut state)) in (0..HEAD).zip(self.states_mut()) {
+            while out.len() < bytes {
+                let mut items = Vec::new();
+                match &mut state {
+                    StateMut::None => {}
+                    StateMut::Store(store) => items = store.save().unwrap_or_default(),
+                    StateMut::Operator(operator) => operator.save(&mut items, bytes - out.len()),
+                }
+                if items.is_empty() {
+                    break;
+                }
+                put_items(out, owner, &items);
+            }
+        }
+    }
+
+    fn restore(&mut self, item: &[u8]) -> Result<(), CodecError> {
+        let mut reader = Reader::new("snapshot of a tree", item);
+        let owner = reader.byte()?;
+        if owner == HEAD {
+            self.late_at = reader.signed()?;
+            return reader.finish();
+        }
+        let item = reader.exact(reader.remaining())?;
+        match self.states_mut().nth(owner.into()) {
+            Some((node, StateMut::Store(store))) => store.restore(&node.functions, item),
+            Some((_, StateMut::Operator(operator))) => operator.restore(item),
+            _ => Err(reader.unknown(owner.into())),
+        }
+    }
+
+    fn finish_restore(&mut self) {
+        for (_, state) in self.states_mut() {
+            match state {
+                StateMut::None => {}
+                StateMut::Store(store) => store.finish_restore(),
+                StateMut::Operator(operator) => operator.finish_restore(),
+            }
+        }
+    }
+}

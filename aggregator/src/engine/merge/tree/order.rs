@@ -1,0 +1,139 @@
+//! A row with the values by which it is sorted.
+
+use std::cmp::Ordering;
+
+use smallvec::SmallVec;
+
+use crate::compiled::tree::{Loaded, SortKey};
+use crate::types::codec::{CodecError, Reader, put_bool, put_bytes, put_unsigned};
+use crate::types::value::{Value, read_instant};
+use crate::windowing::accumulator::Position;
+use crate::windowing::accumulator::retractable::read_value;
+
+/// Rows with equal keys are in the order of their positions.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Ordered {
+    pub keys: SmallVec<[Key; 1]>,
+    /// True if the later of two rows with equal keys comes first.
+    prefers_later: bool,
+    pub position: Position,
+    pub row: Box<[u8]>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Key {
+    value: Value<'static>,
+    is_descending: bool,
+    nulls_first: bool,
+}
+
+impl Ordered {
+    /// A text that spells a time is sorted as that time. Where the latest time comes first, so does
+    /// the latest of its rows.
+    pub fn new(
+        keys: &[SortKey],
+        prefers_later: bool,
+        position: Position,
+        row: &Loaded<'_>,
+    ) -> Result<Ordered, String> {
+        let key = |key: &SortKey| {
+            let value = key.value.value(row, position)?;
+            let time = if let Value::String(text) = &value {
+                read_instant(text)
+            } else {
+                None
+            };
+            Ok(Key {
+                value: time.map_or_else(|| value.into_owned(), Value::Timestamp),
+                is_descending: key.is_descending,
+                nulls_first: key.nulls_first,
+            })
+        };
+        let keys: SmallVec<_> = keys.iter().map(key).collect::<Result<_, String>>()?;
+        let is_latest_first =
+            |key: &Key| key.is_descending && matches!(key.value, Value::Timestamp(_));
+        Ok(Ordered {
+            prefers_later: prefers_later || keys.first().is_some_and(is_latest_first),
+            keys,
+            position,
+            row: row.bytes.into(),
+        })
+    }
+
+    /// Approximate memory, with that of its place in a collection.
+    pub fn bytes(&self) -> usize {
+        let keys = self
+            .keys
+            .iter()
+            .map(|key| key.value.payload_bytes() + size_of::<Key>());
+        size_of::<Ordered>() + 32 + self.row.len() + keys.sum::<usize>()
+    }
+
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        put_unsigned(out, self.keys.len() as u64);
+        for key in &self.keys {
+            key.value.encode_typed(out);
+            put_bool(out, key.is_descending);
+            put_bool(out, key.nulls_first);
+        }
+        put_bool(out, self.prefers_later);
+        self.position.encode(out);
+        put_bytes(out, &self.row);
+    }
+
+    pub fn decode(reader: &mut Reader<'_>) -> Result<Ordered, CodecError> {
+        let mut keys = SmallVec::new();
+        for _ in 0..reader.count()? {
+            keys.push(Key {
+                value: read_value(reader)?,
+                is_descending: reader.bool()?,
+                nulls_first: reader.bool()?,
+            });
+        }
+        Ok(Ordered {
+            keys,
+            prefers_later: reader.bool()?,
+            position: Position::decode(reader)?,
+            row: reader.bytes()?.into(),
+        })
+    }
+}
+
+impl Ord for Ordered {
+    fn cmp(&self, other: &Ordered) -> Ordering {
+        self.keys.cmp(&other.keys).then_with(|| {
+            let by_position = self.position.cmp(&other.position);
+            let by_position = if self.prefers_later {
+                by_position.reverse()
+            } else {
+                by_position
+            };
+            by_position.then_with(|| self.row.cmp(&other.row))
+        })
+    }
+}
+
+impl PartialOrd for Ordered {
+    fn partial_cmp(&self, other: &Ordered) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Ord for Key {
+    fn cmp(&self, other: &Key) -> Ordering {
+        let has_null = self.value.is_null() || other.value.is_null();
+        let is_reversed = if has_null {
+            !self.nulls_first
+        } else {
+            self.is_descending
+        };
+        let order = self.value.total_cmp(&other.value);
+        if is_reversed { order.reverse() } else { order }
+    }
+}
+
+impl PartialOrd for Key {
+    fn partial_cmp(&self, other: &Key) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}

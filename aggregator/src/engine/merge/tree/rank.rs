@@ -1,0 +1,304 @@
+//! Top-N: keeps the first rows of each partition, and emits how they differ from those that it has
+//! emitted. The rows behind them are kept only if a retraction can make room for them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::changes::{Changes, Head};
+use super::order::Ordered;
+use super::{Context, Functions, Stage, state_in};
+use crate::compiled::tree::{Loaded, Output, Rank};
+use crate::engine::merge::store::{AnyStore, Cell, Store, Timers};
+use crate::query::logical::{Firing, RankFunction};
+use crate::types::codec::{CodecError, Reader, put_bool, put_signed, put_unsigned};
+use crate::types::value::Value;
+
+#[derive(Debug)]
+pub(super) struct RankStage {
+    rank: Arc<Rank>,
+    partitions: Store<Partition>,
+    key: Vec<u8>,
+}
+
+#[derive(Debug, Default)]
+struct Partition {
+    /// In order, and none after a row of `rest`. Until it is settled, it may have too many or few.
+    top: Vec<Arc<Ordered>>,
+    /// With the number of copies of each.
+    rest: BTreeMap<Arc<Ordered>, u64>,
+    /// The rows that were emitted, each with its rank.
+    shown: Vec<(Arc<Ordered>, u64)>,
+    /// The latest event time of a change.
+    latest: i64,
+    timers: Timers,
+    bytes: usize,
+}
+
+impl RankStage {
+    pub fn new(rank: &Arc<Rank>) -> RankStage {
+        RankStage {
+            rank: Arc::clone(rank),
+            partitions: Store::default(),
+            key: Vec::new(),
+        }
+    }
+}
+
+impl Stage for RankStage {
+    fn take(
+        &mut self,
+        head: Head,
+        row: &Loaded<'_>,
+        context: &mut Context<'_>,
+    ) -> Result<(), String> {
+        let rank = &*self.rank;
+        let is_continuous = rank.firing == Firing::Continuous;
+        if !is_continuous && context.is_late(head, row) {
+            return Ok(());
+        }
+        Output::encode_key(&rank.partition_by, row, head.position, &mut self.key)?;
+        let ordered = Ordered::new(&rank.order_by, rank.prefers_later, head.position, row)?;
+        // Rows that can be retracted go when their input lets them go.
+        let time_to_live_ms = rank
+            .time_to_live_ms
+            .filter(|_| is_continuous && !rank.takes_retractions);
+        let time = head.retracted_at.unwrap_or(i64::MIN).max(head.time());
+        self.partitions.update(&self.key, |partition| {
+            // The watermark may not have come between the two rows.
+            if partition
+                .timers
+                .expiry
+                .is_some_and(|expiry| is_continuous && time > expiry)
+            {
+                partition.emit(rank, context.out);
+                partition.expire(rank, context.out);
+            }
+            if partition.timers().is_none() {
+                partition.latest = time;
+            }
+            match head.is_retraction() {
+                true => partition.remove(&ordered),
+                false => partition.insert(rank, ordered),
+            }
+            partition.latest = partition.latest.max(time);
+            partition.timers = match is_continuous {
+                true => Timers {
+                    deadline: Some(i64::MIN),
+                    expiry: time_to_live_ms.map(|ttl| partition.latest.saturating_add(ttl)),
+                },
+                false => Timers {
+                    deadline: Some(head.time()),
+                    expiry: Some(head.time()),
+                },
+            };
+            if rank.emits_each_change {
+                partition.emit(rank, context.out);
+            }
+        });
+        Ok(())
+    }
+
+    fn fire(&mut self, context: &mut Context<'_>) -> bool {
+        let (rank, due_at) = (&*self.rank, context.clock.due_at(self.rank.firing));
+        if self
+            .partitions
+            .deadline()
+            .is_some_and(|deadline| deadline <= due_at)
+        {
+            self.partitions
+                .fire(|_, partition| partition.emit(rank, context.out));
+            return true;
+        }
+        self.partitions
+            .expire(context.clock.late_at, |_, it| it.expire(rank, context.out));
+        false
+    }
+
+    fn firing(&self) -> Firing {
+        self.rank.firing
+    }
+
+    state_in!(Store, partitions);
+}
+
+impl Partition {
+    fn insert(&mut self, rank: &Rank, row: Ordered) {
+        self.bytes += row.bytes();
+        if self
+            .rest
+            .first_key_value()
+            .is_some_and(|(first, _)| row >= **first)
+        {
+            *self.rest.entry(Arc::new(row)).or_default() += 1;
+            return;
+        }
+        let at = self.top.partition_point(|other| **other <= row);
+        if self.top.is_empty() {
+            self.top.reserve_exact(1);
+        }
+        self.top.insert(at, Arc::new(row));
+        // Ties can keep any number of rows, so the length decides when to look again.
+        if self.top.len() > 2 * rank.limit && self.top.len().is_power_of_two() {
+            self.settle(rank);
+        }
+    }
+
+    fn remove(&mut self, row: &Ordered) {
+        match (
+            self.top.binary_search_by(|other| (**other).cmp(row)),
+            self.rest.get_mut(row),
+        ) {
+            (_, Some(count @ 2..)) => *count -= 1,
+            (_, Some(_)) => _ = self.rest.remove(row),
+            (Ok(at), None) => _ = self.top.remove(at),
+            (Err(_), None) => return,
+        }
+        self.bytes -= row.bytes();
+    }
+
+    /// Leaves exactly the rows within the limit in `top`, and returns their ranks.
+    fn settle(&mut self, rank: &Rank) -> Vec<u64> {
+        let mut ranks: Vec<u64> = Vec::with_capacity(self.top.len());
+        loop {
+            let at = ranks.len();
+            if at == self.top.len() {
+                let Some(mut first) = self.rest.first_entry() else {
+                    break;
+                };
+                self.top.push(Arc::clone(first.key()));
+                *first.get_mut() -= 1;
+                if *first.get() == 0 {
+                    first.remove();
+                }
+            }
+            let is_tie = || self.top[at - 1].keys == self.top[at].keys;
+            let place = match (rank.function, ranks.last()) {
+                (RankFunction::Rank | RankFunction::DenseRank, Some(last)) if is_tie() => *last,
+                (RankFunction::DenseRank, Some(last)) => last + 1,
+                _ => at as u64 + 1,
+            };
+            if place > rank.limit as u64 {
+                break;
+            }
+            ranks.push(place);
+        }
+        for row in self.top.drain(ranks.len()..) {
+            match rank.takes_retractions {
+                true => *self.rest.entry(row).or_default() += 1,
+                false => self.bytes -= row.bytes(),
+            }
+        }
+        ranks
+    }
+
+    /// Emits the retractions first, so that the insert of a rank is the last word on it.
+    fn emit(&mut self, rank: &Rank, out: &mut Changes) {
+        self.timers.deadline = None;
+        let ranks = self.settle(rank).into_iter();
+        let ranks = ranks.map(|place| if rank.shows_rank { place } else { 0 });
+        let now: Vec<_> = self.top.iter().cloned().zip(ranks).collect();
+        for (row, place) in missing(&self.shown, &now) {
+            put(
+                Head::retraction(row.position, self.latest),
+                row,
+                *place,
+                out,
+            );
+        }
+        for (row, place) in missing(&now, &self.shown) {
+            put(Head::insert(row.position), row, *place, out);
+        }
+        self.shown = now;
+    }
+
+    /// The rows of a closed window stay valid, and so does the one that deduplication has let
+    /// through. Those of any other ranking are deleted.
+    fn expire(&mut self, rank: &Rank, out: &mut Changes) {
+        if rank.firing == Firing::Continuous && rank.limit > 1 {
+            for (row, place) in &self.shown {
+                put(
+                    Head::retraction(row.position, self.latest),
+                    row,
+                    *place,
+                    out,
+                );
+            }
+        }
+        *self = Partition::default();
+    }
+}
+
+/// The items of one sorted list that another lacks.
+fn missing<'l, T: Ord>(these: &'l [T], among: &'l [T]) -> impl Iterator<Item = &'l T> {
+    let mut others = among.iter().peekable();
+    these.iter().filter(move |item| {
+        while others.next_if(|other| other < item).is_some() {}
+        others.next_if(|other| other == item).is_none()
+    })
+}
+
+fn put(head: Head, row: &Ordered, place: u64, out: &mut Changes) {
+    out.write(head, |out| {
+        out.extend_from_slice(&row.row);
+        Value::Int(place as i64).encode(out);
+    });
+}
+
+impl Cell for Partition {
+    type Context = Functions;
+
+    fn timers(&self) -> Option<Timers> {
+        (!self.top.is_empty() || self.timers.deadline.is_some()).then_some(self.timers)
+    }
+
+    fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    fn encode(&self, out: &mut Vec<u8>) {
+        put_signed(out, self.latest);
+        self.timers.encode(out);
+        put_unsigned(out, self.top.len() as u64);
+        self.top.iter().for_each(|row| row.encode(out));
+        put_unsigned(out, self.rest.len() as u64);
+        for (row, count) in &self.rest {
+            row.encode(out);
+            put_unsigned(out, *count);
+        }
+        put_unsigned(out, self.shown.len() as u64);
+        for (at, (row, place)) in self.shown.iter().enumerate() {
+            let is_in_top = self.top.get(at) == Some(row);
+            put_bool(out, is_in_top);
+            if !is_in_top {
+                row.encode(out);
+            }
+            put_unsigned(out, *place);
+        }
+    }
+
+    fn decode(_: &Functions, reader: &mut Reader<'_>) -> Result<Partition, CodecError> {
+        let mut partition = Partition {
+            latest: reader.signed()?,
+            timers: Timers::decode(reader)?,
+            ..Partition::default()
+        };
+        for _ in 0..reader.count()? {
+            let row = Ordered::decode(reader)?;
+            partition.bytes += row.bytes();
+            partition.top.push(Arc::new(row));
+        }
+        for _ in 0..reader.count()? {
+            let (row, count) = (Ordered::decode(reader)?, reader.unsigned()?);
+            partition.bytes += row.bytes() * count as usize;
+            partition.rest.insert(Arc::new(row), count);
+        }
+        for at in 0..reader.count()? {
+            let row = match (reader.bool()?, partition.top.get(at)) {
+                (true, Some(row)) => Arc::clone(row),
+                _ => Arc::new(Ordered::decode(reader)?),
+            };
+            partition.shown.push((row, reader.unsigned()?));
+        }
+        Ok(partition)
+    }
+}

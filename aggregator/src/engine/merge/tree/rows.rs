@@ -1,0 +1,143 @@
+//! Turns what an aggregation or a pattern reports into rows for the node above it.
+
+use super::changes::Head;
+use super::{Context, STEP_ROWS};
+use crate::compiled::flow::Written;
+use crate::compiled::tree::{Aggregate, Kind};
+use crate::engine::merge::MergeObserved;
+use crate::engine::merge::operator::{Report, Reported, Reporter};
+use crate::formats::decode::{text_at, text_or_bytes};
+use crate::query::expression::value_of;
+use crate::query::logical::Firing;
+use crate::types::codec::put_bytes;
+use crate::types::timestamp::timestamp_text;
+use crate::types::value::Value;
+use crate::windowing::accumulator::Position;
+use crate::windowing::partial::SourceRecord;
+use crate::windowing::window::Window;
+
+impl Context<'_> {
+    /// Takes the reports of the node: the job's own reporter at the root, or else its parent.
+    pub(super) fn results(&mut self) -> &mut dyn Reporter {
+        match self.node.parent {
+            None => self.reporter,
+            Some(_) => self,
+        }
+    }
+
+    fn aggregate(&self) -> &Aggregate {
+        match &self.node.kind {
+            Kind::Aggregate(aggregate) => aggregate,
+            _ => unreachable!("only aggregations report groups"),
+        }
+    }
+
+    /// The key of a group's row, as a JSON object.
+    fn key(&self, group_key: &str, window: Window) -> String {
+        if self.aggregate().windows.is_none() {
+            return group_key.to_owned();
+        }
+        let [start, end] = [window.start(), window.end()].map(timestamp_text);
+        let members = group_key.strip_suffix('}').unwrap_or(group_key);
+        let comma = if members.len() > 1 { "," } else { "" };
+        format!("{members}{comma}\"window_start\":\"{start}\",\"window_end\":\"{end}\"}}")
+    }
+}
+
+/// The position of a result, which has no single source record.
+fn position_of(window: Window) -> Position {
+    Position {
+        event_time: window.max_timestamp(),
+        partition: -1,
+        offset: -1,
+    }
+}
+
+impl Reporter for Context<'_> {
+    fn write_group_key(&self, group: &[u8], out: &mut String) {
+        self.aggregate().aggregation.write_group_key(group, out);
+    }
+
+    fn is_full(&self, reports: usize) -> bool {
+        reports >= STEP_ROWS || self.out.bytes() >= super::INBOX_BYTES
+    }
+
+    fn keeps_latest_only(&self) -> bool {
+        false
+    }
+
+    fn report(&mut self, report: Report<'_>) -> Reported {
+        let Report {
+            group,
+            group_key,
+            window,
+            accumulators,
+            before,
+        } = report;
+        let Kind::Aggregate(aggregate) = &self.node.kind else {
+            return before;
+        };
+        let key = self.key(group_key, window);
+        let written = self
+            .out
+            .try_write(Head::insert(position_of(window)), |out| {
+                // Other rows are upserts, for the node `Latest`.
+                if aggregate.firing != Firing::Final {
+                    put_bytes(out, key.as_bytes());
+                }
+                let passes = aggregate
+                    .aggregation
+                    .write_row(group, window, accumulators, out);
+                Value::Object(key.as_str().into()).encode(out);
+                passes.then_some(()).ok_or(())
+            });
+        if written.is_err() && before.is_shown {
+            self.retract(group_key, window);
+        }
+        Reported {
+            results: before.results.saturating_add(1),
+            is_shown: written.is_ok(),
+        }
+    }
+
+    fn retract(&mut self, group_key: &str, window: Window) {
+        let (key, position) = (self.key(group_key, window), position_of(window));
+        let head = Head::retraction(position, position.event_time);
+        self.out.write(head, |out| put_bytes(out, key.as_bytes()));
+    }
+
+    fn write_record(&mut self, _key: Vec<u8>, _window: Window, _value: Vec<u8>) {
+        unreachable!("a tree has no alert rules")
+    }
+
+    fn write_single(&mut self, _written: Written) {
+        unreachable!("a match has a last event")
+    }
+
+    fn write_result_of(&mut self, source: Position, written: Written) {
+        let Kind::Match(found) = &self.node.kind else {
+            return;
+        };
+        let json = String::from_utf8_lossy(&written.value);
+        let head = Head::insert(Position {
+            event_time: written.timestamp,
+            ..source
+        });
+        self.out.write(head, |out| {
+            text_or_bytes(written.key.as_deref()).encode(out);
+            for path in &found.paths {
+                text_at(&json, path)
+                    .map_or(Value::Null, value_of)
+                    .encode_typed(out);
+            }
+        });
+    }
+
+    fn unreadable(&mut self, reason: String, record: SourceRecord) {
+        self.reporter.unreadable(reason, record);
+    }
+
+    fn observed(&mut self) -> Option<&mut MergeObserved> {
+        self.reporter.observed()
+    }
+}

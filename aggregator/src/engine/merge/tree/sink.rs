@@ -1,0 +1,121 @@
+//! Writes rows as records. Where rows are revised, all changes of a key within a report become one
+//! record: its last value, or a tombstone.
+
+use foldhash::fast::RandomState;
+use indexmap::IndexMap;
+
+use super::changes::Head;
+use super::{Context, Stage};
+use crate::compiled::flow::Written;
+use crate::compiled::tree::Loaded;
+use crate::engine::merge::operator::Reporter;
+use crate::types::value::Value;
+use crate::windowing::accumulator::Position;
+
+/// Pending changes are written early when they take this much memory.
+const PENDING_BYTES_MAX: usize = 4 << 20;
+
+#[derive(Debug)]
+pub(super) struct Sink {
+    updates: bool,
+    /// By key.
+    pending: IndexMap<Vec<u8>, Pending, RandomState>,
+    bytes: usize,
+}
+
+#[derive(Debug)]
+struct Pending {
+    /// The value that the topic has, if it has one that was retracted.
+    before: Option<Vec<u8>>,
+    value: Option<Vec<u8>>,
+    position: Position,
+}
+
+impl Sink {
+    pub fn new(updates: bool) -> Sink {
+        Sink {
+            updates,
+            pending: IndexMap::default(),
+            bytes: 0,
+        }
+    }
+
+    fn flush(&mut self, reporter: &mut dyn Reporter) {
+        self.bytes = 0;
+        for (
+            key,
+            Pending {
+                before,
+                value,
+                position,
+            },
+        ) in self.pending.drain(..)
+        {
+            match value {
+                value if value == before => {}
+                Some(value) => write(Some(key), value, position, reporter),
+                None => reporter.write_tombstone(&key, position.event_time),
+            }
+        }
+    }
+}
+
+impl Stage for Sink {
+    fn take(
+        &mut self,
+        head: Head,
+        row: &Loaded<'_>,
+        context: &mut Context<'_>,
+    ) -> Result<(), String> {
+        let (value, key) = (
+            bytes_of(row.value(0)).unwrap_or_default(),
+            bytes_of(row.value(1)),
+        );
+        if !self.updates {
+            write(key, value, head.position, context.reporter);
+            return Ok(());
+        }
+        let key = key.unwrap_or_default();
+        self.bytes += key.len() + value.len() + size_of::<Pending>();
+        let mut position = head.position;
+        position.event_time = head.retracted_at.unwrap_or(i64::MIN).max(head.time());
+        let pending = self.pending.entry(key).or_insert_with(|| Pending {
+            before: head.is_retraction().then(|| value.clone()),
+            value: None,
+            position,
+        });
+        if !head.is_retraction() {
+            (pending.value, pending.position) = (Some(value), position);
+        } else if pending.value.as_ref().is_none_or(|newer| *newer == value) {
+            // Under a key that the job declares, the new row may come before the old one goes.
+            (pending.value, pending.position) = (None, position);
+        }
+        if self.bytes >= PENDING_BYTES_MAX {
+            self.flush(context.reporter);
+        }
+        Ok(())
+    }
+
+    fn fire(&mut self, context: &mut Context<'_>) -> bool {
+        self.flush(context.reporter);
+        false
+    }
+}
+
+fn write(key: Option<Vec<u8>>, value: Vec<u8>, position: Position, reporter: &mut dyn Reporter) {
+    let written = Written {
+        key,
+        value,
+        headers: Vec::new(),
+        timestamp: position.event_time,
+    };
+    reporter.write_result_of(position, written);
+}
+
+fn bytes_of(value: Value<'_>) -> Option<Vec<u8>> {
+    match value {
+        Value::Null => None,
+        Value::Bytes(bytes) => Some(bytes.into_owned()),
+        other => Some(other.to_text().into_owned().into_bytes()),
+    }
+}

@@ -1,0 +1,164 @@
+//! The nodes that keep no rows. A retraction takes the same way through them as its insert did.
+
+use std::sync::Arc;
+
+use super::changes::Head;
+use super::{Context, Stage};
+use crate::compiled::tree::{Calc, Loaded, Unnest, Windows};
+use crate::formats::decode::children;
+use crate::query::expression::{unescaped, value_of};
+use crate::types::bounds::{ELEMENTS_MAX, SPLIT_BYTES_MAX, check_row};
+use crate::types::value::Value;
+use crate::windowing::accumulator::Position;
+
+#[derive(Debug)]
+pub(super) struct CalcStage {
+    calc: Arc<Calc>,
+    /// Memory for objects.
+    text: String,
+}
+
+impl CalcStage {
+    pub fn new(calc: &Arc<Calc>) -> CalcStage {
+        CalcStage {
+            calc: Arc::clone(calc),
+            text: String::new(),
+        }
+    }
+}
+
+impl Stage for CalcStage {
+    fn take(
+        &mut self,
+        head: Head,
+        row: &Loaded<'_>,
+        context: &mut Context<'_>,
+    ) -> Result<(), String> {
+        if !self.calc.filter.hold(&row.row, "where")? {
+            return Ok(());
+        }
+        context.out.try_write(head, |out| {
+            let start = out.len();
+            for output in &self.calc.outputs {
+                output.write(row, head.position, &mut self.text, out)?;
+                check_row(out.len() - start)?;
+            }
+            Ok(())
+        })
+    }
+}
+
+impl Stage for Arc<Unnest> {
+    fn take(
+        &mut self,
+        head: Head,
+        row: &Loaded<'_>,
+        context: &mut Context<'_>,
+    ) -> Result<(), String> {
+        let list = self.list.value(row, head.position)?;
+        let elements = match &list {
+            Value::Null => Vec::new(),
+            Value::List(json) | Value::Object(json) => children(json).unwrap_or_default(),
+            other => {
+                return Err(format!(
+                    "UNNEST needs an array or a map, got {}",
+                    other.type_name()
+                ));
+            }
+        };
+        let (kept, width) = (row.first_columns(self.kept), self.names.len().max(1));
+        if elements.len() > ELEMENTS_MAX || elements.len() * kept.len() > SPLIT_BYTES_MAX {
+            return Err("UNNEST gives more than 100,000 rows, or more than 32 MiB".to_owned());
+        }
+        if elements.is_empty() && self.is_outer {
+            context.out.write(head, |out| {
+                out.extend_from_slice(kept);
+                (0..=width).for_each(|_| Value::Null.encode(out));
+            });
+        }
+        for (ordinal, (name, json)) in (1..).zip(elements) {
+            context.out.write(head, |out| {
+                out.extend_from_slice(kept);
+                match list {
+                    Value::Object(_) => put_entry(name, json, width, out),
+                    _ => put_element(&self.names, json, out),
+                }
+                Value::Int(ordinal).encode(out);
+            });
+        }
+        Ok(())
+    }
+}
+
+/// An entry of a map has two columns. Without names for both, it is an object of them.
+fn put_entry(name: &str, json: &str, width: usize, out: &mut Vec<u8>) {
+    if width == 1 {
+        return Value::Object(format!("{{\"key\":\"{name}\",\"value\":{json}}}").into())
+            .encode(out);
+    }
+    Value::String(unescaped(name)).encode(out);
+    value_of(json).encode_typed(out);
+    (2..width).for_each(|_| Value::Null.encode(out));
+}
+
+/// The members of an object go by these names. If it has none of them, they go by their positions,
+/// as the fields of a row do in Flink. A single name then stands for the whole element.
+fn put_element(names: &[String], json: &str, out: &mut Vec<u8>) {
+    let members = json
+        .starts_with('{')
+        .then(|| children(json))
+        .flatten()
+        .unwrap_or_default();
+    let named = |name: &String| members.iter().rfind(|(known, _)| unescaped(known) == *name);
+    let has_names = names.iter().any(|name| named(name).is_some());
+    if !has_names && (names.len() <= 1 || members.is_empty()) {
+        value_of(json).encode_typed(out);
+        return (1..names.len()).for_each(|_| Value::Null.encode(out));
+    }
+    for (at, name) in names.iter().enumerate() {
+        let member = if has_names {
+            named(name)
+        } else {
+            members.get(at)
+        };
+        member
+            .map_or(Value::Null, |(_, json)| value_of(json))
+            .encode_typed(out);
+    }
+}
+
+impl Stage for Arc<Windows> {
+    fn take(
+        &mut self,
+        head: Head,
+        row: &Loaded<'_>,
+        context: &mut Context<'_>,
+    ) -> Result<(), String> {
+        let Some(pane) = self.assigner.pane_at(head.time()) else {
+            return Ok(());
+        };
+        let closed_at = if self.skips_closed {
+            context.clock.closed_at
+        } else {
+            i64::MIN
+        };
+        if pane.last.is_closed_at(closed_at) {
+            context.late(head, row, pane.last);
+        }
+        let mut after = closed_at.saturating_add(1);
+        while let Some(window) = self.assigner.first_ending_after(&pane, after) {
+            after = window.end();
+            let position = Position {
+                event_time: window.max_timestamp(),
+                ..head.position
+            };
+            context.out.write(head.at(position), |out| {
+                out.extend_from_slice(row.bytes);
+                for time in [window.start(), window.end(), window.max_timestamp()] {
+                    Value::Timestamp(time).encode(out);
+                }
+            });
+        }
+        Ok(())
+    }
+}

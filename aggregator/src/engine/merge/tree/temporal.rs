@@ -1,0 +1,243 @@
+//! Temporal joins: each left row meets the versions of the right rows that were valid at its time.
+//!
+//! A version is kept until the watermark has passed the next one. A left row that is older than all
+//! versions of a right row takes the oldest, if earlier ones were dropped here or the table has no
+//! event times of its own.
+
+use std::sync::Arc;
+
+use super::changes::{Changes, Head};
+use super::join::pad;
+use super::{Context, Functions, Stage, state_in};
+use crate::compiled::tree::{Join, Loaded};
+use crate::engine::merge::store::{Cell, Store, Timers};
+use crate::query::logical::{Firing, JoinBound};
+use crate::types::codec::{
+    CodecError, Reader, put_bool, put_bytes, put_optional_bytes, put_signed, put_unsigned,
+};
+
+#[derive(Debug)]
+pub(super) struct TemporalStage {
+    join: Arc<Join>,
+    tables: Store<Versions>,
+    /// The left rows of this report. They wait until the right side has given all its changes.
+    waiting: Changes,
+    key: Vec<u8>,
+}
+
+/// The versions with one join key, in the order of their ids and then of their times.
+#[derive(Debug, Default)]
+struct Versions {
+    versions: Vec<Version>,
+    expiry: Option<i64>,
+    bytes: usize,
+}
+
+#[derive(Debug)]
+struct Version {
+    /// The key of the row in its table.
+    id: Box<[u8]>,
+    time: i64,
+    /// `None` if the row was deleted.
+    row: Option<Box<[u8]>>,
+    /// True if the version is valid before its time, for lack of earlier ones.
+    stands_in: bool,
+}
+
+impl TemporalStage {
+    pub fn new(join: &Arc<Join>) -> TemporalStage {
+        TemporalStage {
+            join: Arc::clone(join),
+            tables: Store::default(),
+            waiting: Changes::default(),
+            key: Vec::new(),
+        }
+    }
+
+    fn look_up(
+        &mut self,
+        head: Head,
+        row: &Loaded<'_>,
+        context: &mut Context<'_>,
+    ) -> Result<(), String> {
+        let (join, node) = (&*self.join, context.node);
+        let (mut is_found, mut is_alone) = (false, join.kind.keeps_left());
+        self.key.clear();
+        let has_key = join.keys[0].encode(&row.row, &mut self.key)?;
+        let versions = self.tables.get(&self.key).filter(|_| has_key);
+        for right in versions
+            .into_iter()
+            .flat_map(|versions| versions.valid_at(head.time()))
+        {
+            is_found = true;
+            if !join.residual.is_empty() {
+                let mut pair = context.loaded();
+                pair.load(&node.slots[0], row.bytes);
+                pair.load(&node.slots[1], right);
+                if !join.residual.hold(&pair.row, "on")? {
+                    continue;
+                }
+            }
+            is_alone = false;
+            context.out.push(head, &[row.bytes, right]);
+        }
+        if is_alone {
+            pad(node, 0, head, row.bytes, context.out);
+        }
+        if let Some(observed) = context.reporter.observed().filter(|_| has_key) {
+            observed.lookups += 1;
+            observed.lookup_misses += u64::from(!is_found);
+        }
+        Ok(())
+    }
+}
+
+impl Stage for TemporalStage {
+    fn take(&mut self, head: Head, row: &Loaded<'_>, _: &mut Context<'_>) -> Result<(), String> {
+        let Some(id) = self.join.right_key_slot.filter(|_| head.side == 1) else {
+            self.waiting.push(head, &[row.bytes]);
+            return Ok(());
+        };
+        self.key.clear();
+        if self.join.keys[1].encode(&row.row, &mut self.key)? {
+            let version = Version {
+                id: row.encoded(id).into(),
+                time: match self.join.bound {
+                    JoinBound::AsOfProcessingTime => i64::MIN,
+                    _ => head.retracted_at.unwrap_or(head.time()),
+                },
+                row: (!head.is_retraction()).then(|| row.bytes.into()),
+                stands_in: self.join.has_substitute_times,
+            };
+            self.tables
+                .update(&self.key, |versions| versions.add(version));
+        }
+        Ok(())
+    }
+
+    fn fire(&mut self, context: &mut Context<'_>) -> bool {
+        if self.waiting.is_empty() {
+            let late_at = context.clock.late_at;
+            self.tables
+                .expire(late_at, |_, versions| versions.forget(late_at));
+            return false;
+        }
+        let mut waiting = std::mem::take(&mut self.waiting);
+        context.feed(&mut waiting, |head, row, context| {
+            self.look_up(head, row, context)
+        });
+        self.waiting = waiting;
+        true
+    }
+
+    fn firing(&self) -> Firing {
+        Firing::Continuous
+    }
+
+    state_in!(Store, tables);
+}
+
+impl Versions {
+    fn add(&mut self, version: Version) {
+        // A revision begins with a retraction of the same time. A deletion has no time field, and
+        // its timestamp may be later than the time of what follows it.
+        self.versions.retain(|other| {
+            let is_outdated =
+                other.time == version.time || other.row.is_none() && other.time > version.time;
+            other.id != version.id || !is_outdated
+        });
+        let at = self
+            .versions
+            .partition_point(|it| (&it.id, it.time) < (&version.id, version.time));
+        self.versions.insert(at, version);
+        self.measure();
+    }
+
+    fn by_row(&self) -> impl Iterator<Item = &[Version]> {
+        self.versions.chunk_by(|one, other| one.id == other.id)
+    }
+
+    fn valid_at(&self, time: i64) -> impl Iterator<Item = &[u8]> {
+        self.by_row().filter_map(move |versions| {
+            let later = versions.partition_point(|version| version.time <= time);
+            let version = versions.get(later.saturating_sub(1))?;
+            version
+                .row
+                .as_deref()
+                .filter(|_| later > 0 || version.stands_in)
+        })
+    }
+
+    fn forget(&mut self, late_at: i64) {
+        let mut versions = std::mem::take(&mut self.versions).into_iter().peekable();
+        while let Some(version) = versions.next() {
+            match versions
+                .peek_mut()
+                .filter(|next| next.id == version.id && next.time <= late_at)
+            {
+                Some(next) => next.stands_in |= version.row.is_some(),
+                None if version.row.is_none() && version.time <= late_at => {}
+                None => self.versions.push(version),
+            }
+        }
+        self.measure();
+    }
+
+    fn measure(&mut self) {
+        let needless_from = self.by_row().filter_map(|versions| match versions {
+            [
+                Version {
+                    row: None, time, ..
+                },
+                ..,
+            ]
+            | [_, Version { time, .. }, ..] => Some(*time),
+            _ => None,
+        });
+        self.expiry = needless_from.min();
+        let bytes = self
+            .versions
+            .iter()
+            .map(|it| it.id.len() + it.row.as_ref().map_or(0, |row| row.len()));
+        self.bytes = bytes.sum::<usize>() + 2 * size_of_val(&*self.versions);
+    }
+}
+
+impl Cell for Versions {
+    type Context = Functions;
+
+    fn timers(&self) -> Option<Timers> {
+        (!self.versions.is_empty()).then_some(Timers {
+            deadline: None,
+            expiry: self.expiry,
+        })
+    }
+
+    fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    fn encode(&self, out: &mut Vec<u8>) {
+        put_unsigned(out, self.versions.len() as u64);
+        for version in &self.versions {
+            put_bytes(out, &version.id);
+            put_signed(out, version.time);
+            put_optional_bytes(out, version.row.as_deref());
+            put_bool(out, version.stands_in);
+        }
+    }
+
+    fn decode(_: &Functions, reader: &mut Reader<'_>) -> Result<Versions, CodecError> {
+        let mut decoded = Versions::default();
+        for _ in 0..reader.count()? {
+            decoded.versions.push(Version {
+                id: reader.bytes()?.into(),
+                time: reader.signed()?,
+                row: reader.optional_bytes()?.map(Box::from),
+                stands_in: reader.bool()?,
+            });
+        }
+        decoded.measure();
+        Ok(decoded)
+    }
+}

@@ -1,0 +1,99 @@
+//! A windowed aggregation of rows that are never retracted. It keeps panes and sessions as a job
+//! without a tree does.
+
+use std::sync::Arc;
+
+use super::changes::Head;
+use super::{Context, Stage, State, StateMut};
+use crate::compiled::flow::Grouping;
+use crate::compiled::tree::{Aggregate, Loaded};
+use crate::engine::merge::fold::Fold;
+use crate::engine::merge::operator::{Due, Operator};
+use crate::engine::merge::windows_operator;
+use crate::query::logical::Firing;
+use crate::windowing::accumulator::row::RowLayout;
+use crate::windowing::window::WindowAssigner;
+
+#[derive(Debug)]
+pub(super) struct WindowStage {
+    grouping: Grouping,
+    firing: Firing,
+    fold: Fold,
+    windows: Box<dyn Operator>,
+}
+
+impl WindowStage {
+    /// For `empty_for_ms`, see [`crate::compiled::job::Job::forget_after_ms`].
+    pub fn new(
+        aggregate: &Arc<Aggregate>,
+        windows: &WindowAssigner,
+        empty_for_ms: Option<i64>,
+    ) -> Self {
+        let aggregation = &aggregate.aggregation;
+        let functions = &aggregation.functions;
+        let layout = RowLayout::new(functions, aggregation.arguments.places());
+        WindowStage {
+            windows: windows_operator(windows.clone(), empty_for_ms, functions, layout),
+            grouping: Grouping {
+                windows: windows.clone(),
+                group_by: aggregation.group_by.clone(),
+                functions: functions.clone(),
+                arguments: aggregation.arguments.clone(),
+            },
+            firing: aggregate.firing,
+            fold: Fold::default(),
+        }
+    }
+}
+
+impl Stage for WindowStage {
+    fn take(
+        &mut self,
+        head: Head,
+        row: &Loaded<'_>,
+        context: &mut Context<'_>,
+    ) -> Result<(), String> {
+        let closed_at = context.clock.closed_at;
+        if head.time() <= closed_at
+            && let Some(pane) = self.grouping.windows.pane_at(head.time())
+            && pane.last.is_closed_at(closed_at)
+        {
+            context.late(head, row, pane.last);
+            return Ok(());
+        }
+        self.fold
+            .add(&self.grouping, head.time(), head.position, &row.row)?;
+        if self.fold.is_full() {
+            self.fold.flush(&mut *self.windows, closed_at);
+        }
+        Ok(())
+    }
+
+    fn fire(&mut self, context: &mut Context<'_>) -> bool {
+        let clock = context.clock;
+        self.fold.flush(&mut *self.windows, clock.closed_at);
+        let due = match self.firing {
+            Firing::Final => Due {
+                over_at: clock.late_at,
+                and_open: false,
+            },
+            _ => Due {
+                over_at: clock.over_at,
+                and_open: clock.and_open,
+            },
+        };
+        !self.windows.report(due, clock.late_at, context.results())
+    }
+
+    fn firing(&self) -> Firing {
+        self.firing
+    }
+
+    fn state(&self) -> State<'_> {
+        State::Operator(&*self.windows)
+    }
+
+    fn state_mut(&mut self) -> StateMut<'_> {
+        StateMut::Operator(&mut *self.windows)
+    }
+}

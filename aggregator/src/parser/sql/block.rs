@@ -1,0 +1,407 @@
+//! Lowers one SELECT, in the order of SQL:
+//!
+//! ```text
+//! FROM, WHERE -> GROUP BY, HAVING -> OVER, QUALIFY -> DISTINCT -> ORDER BY, LIMIT -> SELECT
+//! ```
+
+use sqlparser::tokenizer::Token;
+
+use super::Refusal;
+use super::clauses::Clauses;
+use super::condition::{conjuncts, cut};
+use super::grouping::{Grouped, has_aggregate};
+use super::over::{self, Windowed};
+use super::query::{Definition, Lowering, Target, distinct, rename};
+use super::select::{self, Item};
+use super::sources::{Spelling, go_by};
+use super::term::{Term, split, text_of};
+use super::window::{TableFunction, WINDOW_COLUMNS};
+use crate::query::declaration::{COLUMNS_MAX, Column};
+use crate::query::logical::{Firing, Operator, Project, Rank, RankFunction, Relation, SortKey};
+
+/// A column of SELECT.
+enum Selected<'t> {
+    /// `*`, with the name of a table if one stands before it.
+    All(&'t Term, Option<&'t str>),
+    One(Item<'t>),
+}
+
+/// The expressions that are evaluated after GROUP BY.
+struct Expressions {
+    /// One for each [`Selected::One`].
+    items: Vec<Vec<Term>>,
+    windows: Vec<Term>,
+    qualify: Vec<Term>,
+    order_by: Vec<Term>,
+}
+
+impl Lowering {
+    pub(super) fn block(
+        &mut self,
+        clauses: &Clauses<'_>,
+        known: &[Definition<'_>],
+        target: Target<'_>,
+    ) -> Result<Relation, Refusal> {
+        let spelling = Spelling::of(&clauses.from);
+        let function = aggregated_function(clauses, &spelling);
+        let mut relation = self.from(clauses, &spelling, function.is_some(), known)?;
+        let terms = Vec::from_iter(
+            split(clauses.selected)
+                .into_iter()
+                .map(|terms| match terms {
+                    [.., star] if star.token == Token::Mul => terms.to_vec(),
+                    _ => spelling.normal(terms),
+                }),
+        );
+        let selected = selected(&terms, clauses.select)?;
+        let items = Vec::from_iter(selected.iter().filter_map(Selected::item));
+        let normal = |terms: Option<&[Term]>| spelling.normal(terms.unwrap_or_default());
+        let mut expressions = Expressions {
+            items: items.iter().map(|item| item.terms.to_vec()).collect(),
+            windows: normal(clauses.windows),
+            qualify: with_aliases(&normal(clauses.qualify), &items),
+            order_by: with_aliases(
+                &normal(clauses.order_by.filter(|_| !clauses.is_distinct)),
+                &items,
+            ),
+        };
+        if clauses.grouping.is_some() || has_aggregate(clauses.selected) {
+            let word = clauses
+                .grouping
+                .as_ref()
+                .map_or(clauses.select, |grouping| grouping.word);
+            let by = normal(clauses.grouping.as_ref().map(|grouping| grouping.by));
+            let having = normal(
+                clauses
+                    .grouping
+                    .as_ref()
+                    .and_then(|grouping| grouping.having),
+            );
+            let grouped = Grouped::read(&by, function.as_ref(), word)?;
+            if let Some(window) = &grouped.window {
+                go_by(&mut relation, &window.time)?;
+            }
+            let groups = Vec::from_iter(split(&by).into_iter().map(text_of));
+            let is_per_window = grouped.window.is_none() && relation.is_per_window(groups.iter());
+            if let Some(Selected::All(star, _)) = selected.iter().find(|it| it.item().is_none()) {
+                return Err(star
+                    .refuse("* cannot stand beside aggregates")
+                    .suggest("name the columns"));
+            }
+            if target.takes_results && !is_per_window && !clauses.has_steps_after_grouping() {
+                match results(
+                    grouped.clone(),
+                    &items,
+                    &having,
+                    target.names,
+                    clauses.select,
+                ) {
+                    Err(refusal) if refusal.needs_tree || !target.names.is_empty() => {}
+                    other => return Ok(relation.then(other?, &word.place())),
+                }
+            }
+            let having = with_aliases_unless_grouped(&having, &items, &by);
+            relation = aggregated(
+                relation,
+                grouped,
+                is_per_window,
+                &having,
+                &items,
+                &mut expressions,
+                word,
+            )?;
+        }
+        relation = finish(relation, clauses, &selected, expressions)?;
+        if !target.names.is_empty() {
+            rename(&mut relation, target.names, "the list of its columns")?;
+        }
+        Ok(relation)
+    }
+}
+
+impl<'t> Selected<'t> {
+    fn item(&self) -> Option<Item<'t>> {
+        match self {
+            Selected::All(..) => None,
+            Selected::One(item) => Some(*item),
+        }
+    }
+}
+
+fn selected<'t>(columns: &'t [Vec<Term>], select: &Term) -> Result<Vec<Selected<'t>>, Refusal> {
+    if columns.len() > COLUMNS_MAX {
+        return Err(select.refuse(format!("SELECT has more than {COLUMNS_MAX} columns")));
+    }
+    let column = |(position, terms): (usize, &'t Vec<Term>)| match terms.as_slice() {
+        [star] if star.token == Token::Mul => Ok(Selected::All(star, None)),
+        [table, dot, star] if dot.token == Token::Period && star.token == Token::Mul => {
+            Ok(Selected::All(table, table.name()))
+        }
+        terms => select::item(terms, position, select).map(Selected::One),
+    };
+    columns.iter().enumerate().map(column).collect()
+}
+
+/// The table function in FROM, if GROUP BY has its windows and no row needs to know its own. The
+/// aggregation then forms the windows itself, and keeps each row once.
+fn aggregated_function(clauses: &Clauses<'_>, spelling: &Spelling<'_>) -> Option<TableFunction> {
+    let (from, grouping) = (&clauses.from, clauses.grouping.as_ref()?);
+    let mut function = from
+        .table
+        .function
+        .clone()
+        .filter(|_| from.joins.is_empty())?;
+    let by = spelling.normal(grouping.by);
+    let is_alone =
+        |terms: &[Term], name: &str| matches!(terms, [term] if term.name() == Some(name));
+    let has_bounds = WINDOW_COLUMNS[..2]
+        .iter()
+        .all(|name| split(&by).iter().any(|it| is_alone(it, name)));
+    let has_window = |terms: &[Term]| terms.iter().any(|term| term.is_any(&WINDOW_COLUMNS));
+    let all = [clauses.selected, grouping.having.unwrap_or_default()].concat();
+    let mut arguments =
+        (0..all.len()).filter_map(|at| Some(&all[at..select::aggregate_end(&all, at)?]));
+    let is_read = clauses.predicate.is_some_and(has_window)
+        || arguments.any(has_window)
+        || split(&by)
+            .iter()
+            .any(|terms| terms.len() > 1 && has_window(terms));
+    function.window.time = spelling.normal(&function.window.time);
+    function
+        .partition_by
+        .iter_mut()
+        .for_each(|terms| *terms = spelling.normal(terms));
+    (has_bounds && !is_read).then_some(function)
+}
+
+/// The aggregation that writes the results of the job, with these names if there are any.
+fn results(
+    grouped: Grouped,
+    items: &[Item<'_>],
+    having: &[Term],
+    names: &[String],
+    select: &Term,
+) -> Result<Operator, Refusal> {
+    if !names.is_empty() && names.len() != items.len() {
+        return Err(Refusal::default().needs_tree());
+    }
+    let aliases = Vec::from_iter(
+        items
+            .iter()
+            .zip(names)
+            .map(|(item, name)| item.terms[0].named(name)),
+    );
+    let mut renamed = items.to_vec();
+    renamed
+        .iter_mut()
+        .zip(&aliases)
+        .for_each(|(item, alias)| item.alias = Some(alias));
+    if renamed
+        .iter()
+        .any(|item| item.name().is_err() || item.any_name() == "revision")
+    {
+        return Err(Refusal::default().needs_tree());
+    }
+    let having = Some(having).filter(|terms| !terms.is_empty());
+    grouped
+        .into_results(&renamed, having, select)
+        .map(Operator::Aggregate)
+}
+
+/// Aggregates a relation, and makes the expressions read its results.
+fn aggregated(
+    input: Relation,
+    mut grouped: Grouped,
+    is_per_window: bool,
+    having: &[Term],
+    items: &[Item<'_>],
+    expressions: &mut Expressions,
+    word: &Term,
+) -> Result<Relation, Refusal> {
+    grouped.name_groups(items);
+    let Expressions {
+        items,
+        windows,
+        qualify,
+        order_by,
+    } = expressions;
+    for terms in items.iter_mut().chain([windows, qualify, order_by]) {
+        *terms = grouped.hoist(terms)?;
+    }
+    let having = grouped.hoist(having)?;
+    let mut aggregate = grouped.into_subquery(word)?;
+    if is_per_window {
+        aggregate.firing = Firing::PerWindow;
+    }
+    Ok(filtered(
+        input.then(Operator::Aggregate(aggregate), &word.place()),
+        &having,
+    ))
+}
+
+/// Lowers everything after HAVING.
+fn finish(
+    mut relation: Relation,
+    clauses: &Clauses<'_>,
+    selected: &[Selected<'_>],
+    expressions: Expressions,
+) -> Result<Relation, Refusal> {
+    let (place, mut project) = (clauses.select.place(), Project::default());
+    let mut windowed = Windowed::new(&expressions.windows)?;
+    let mut items = expressions.items.iter();
+    for column in selected {
+        match column {
+            Selected::All(term, name) => {
+                let name = name.filter(|_| !clauses.from.joins.is_empty());
+                let all = relation.star(name, &term.place());
+                add_all(
+                    &mut project,
+                    all.ok_or_else(|| term.refuse(format!("FROM has no table {}", term.text())))?,
+                );
+            }
+            Selected::One(item) => project.columns.push(Column {
+                name: item.any_name(),
+                expression: text_of(&windowed.extract(items.next().map_or(&[], Vec::as_slice))?),
+            }),
+        }
+    }
+    let qualify = windowed.extract(&expressions.qualify)?;
+    let mut order_by = over::sort_keys(&windowed.extract(&expressions.order_by)?)?;
+    relation = filtered(windowed.apply(relation)?, &qualify);
+    if clauses.is_distinct {
+        relation = distinct(
+            relation.then(Operator::Project(project), &place),
+            clauses.select,
+        )?;
+        project = relation.star(None, &place).unwrap_or_default();
+        order_by = over::sort_keys(clauses.order_by.unwrap_or_default())?;
+    }
+    for key in &mut order_by {
+        let position = key.expression.text.parse::<usize>().ok();
+        if let Some(column) = position.and_then(|at| project.columns.get(at.checked_sub(1)?)) {
+            key.expression = column.expression.clone();
+        }
+    }
+    Ok(ordered(relation, order_by, clauses.limit)?.then(Operator::Project(project), &place))
+}
+
+/// As in Flink, a column of `*` whose name is taken gets a number.
+fn add_all(project: &mut Project, all: Project) {
+    project.rest.extend(all.rest);
+    for mut column in all.columns {
+        let numbered = (0..).map(|number| format!("{}{number}", column.name));
+        let mut names = std::iter::once(column.name.clone()).chain(numbered);
+        let is_free = |name: &String| project.columns.iter().all(|other| other.name != *name);
+        column.name = names.find(is_free).unwrap_or_default();
+        project.columns.push(column);
+    }
+}
+
+fn ordered(
+    relation: Relation,
+    mut keys: Vec<SortKey>,
+    limit: Option<&Term>,
+) -> Result<Relation, Refusal> {
+    match (limit, keys.first()) {
+        (None, None) => Ok(relation),
+        (Some(limit), None) => Err(limit
+            .refuse("LIMIT needs ORDER BY")
+            .suggest("say which rows come first")),
+        (Some(limit), Some(_)) => {
+            let rank = Rank {
+                partition_by: Vec::new(),
+                order_by: keys,
+                function: RankFunction::RowNumber,
+                limit: Some(
+                    limit
+                        .text()
+                        .parse()
+                        .map_err(|_| limit.refuse("LIMIT takes a whole number"))?,
+                ),
+                column: "$limit".to_owned(),
+                firing: Firing::Continuous,
+            };
+            Ok(relation.ranked(rank, &limit.place()))
+        }
+        (None, Some(first)) if first.is_descending => Err(Refusal::at(
+            &first.expression,
+            "a stream can be sorted only by its time, ascending",
+        )
+        .suggest("add LIMIT 10 for the first ten rows at any time")),
+        (None, Some(_)) => {
+            let mut sorted = relation.in_order_of(&keys.remove(0).expression, "ORDER BY")?;
+            if let Operator::Sort(then) = &mut sorted.operator {
+                *then = keys;
+            }
+            Ok(sorted)
+        }
+    }
+}
+
+/// Applies a condition. Where it bounds a rank, the rank keeps no other rows.
+pub(super) fn filtered(mut relation: Relation, condition: &[Term]) -> Relation {
+    for part in conjuncts(condition) {
+        let Some((left, operator, right)) = cut(part, &["<", "<=", "=", ">", ">=", "BETWEEN"])
+        else {
+            continue;
+        };
+        let (column, number, less) = match (operator.text(), left, right) {
+            ("<", column, [number]) | (">", [number], column) => (column, number, 1),
+            (
+                "=",
+                [
+                    number @ Term {
+                        token: Token::Number(..),
+                        ..
+                    },
+                ],
+                column,
+            ) => (column, number, 0),
+            ("<=" | "=", column, [number]) | (">=", [number], column) => (column, number, 0),
+            (_, column, [_, _, number]) if operator.is("BETWEEN") => (column, number, 0),
+            _ => continue,
+        };
+        if let Ok(limit) = number.text().parse::<usize>() {
+            relation.limit_rank(&text_of(column), limit.saturating_sub(less));
+        }
+    }
+    relation.filtered((!condition.is_empty()).then(|| text_of(condition)))
+}
+
+/// Replaces the aliases of SELECT by their expressions, outside of any call.
+fn with_aliases(terms: &[Term], items: &[Item<'_>]) -> Vec<Term> {
+    let (mut written, mut at) = (Vec::new(), 0);
+    while let Some(term) = terms.get(at) {
+        let is_dot = |at: Option<usize>| {
+            at.and_then(|at| terms.get(at))
+                .is_some_and(|it| it.token == Token::Period)
+        };
+        let is_alone = !is_dot(at.checked_sub(1)) && !is_dot(Some(at + 1));
+        let item = items
+            .iter()
+            .find(|item| item.alias.is_some_and(|it| it.name() == term.name()));
+        let call_end = select::call_end(terms, at).filter(|_| !term.is_any(&["AND", "OR", "NOT"]));
+        match (item.filter(|_| is_alone), call_end) {
+            (Some(item), None) => {
+                written.push(term.sign(Token::LParen));
+                written.extend_from_slice(item.terms);
+                written.push(term.sign(Token::RParen));
+            }
+            (_, end) => written.extend_from_slice(&terms[at..end.unwrap_or(at + 1)]),
+        }
+        at = call_end.unwrap_or(at + 1);
+    }
+    written
+}
+
+/// In HAVING, a name of GROUP BY hides an alias.
+fn with_aliases_unless_grouped(having: &[Term], items: &[Item<'_>], by: &[Term]) -> Vec<Term> {
+    let is_free = |item: &&Item<'_>| {
+        by.iter()
+            .all(|term| item.alias.and_then(Term::name) != term.name())
+    };
+    with_aliases(
+        having,
+        &Vec::from_iter(items.iter().filter(is_free).copied()),
+    )
+}

@@ -1,0 +1,385 @@
+//! The options of a table: its topic, its formats and its key.
+//!
+//! A table is always a topic of this cluster. Addresses and other client properties are not used.
+
+use super::Refusal;
+use super::table::{Content, TableDefinition};
+use crate::formats::decode::PathStep;
+use crate::formats::decode::naming::{Origin, Schema};
+use crate::formats::format::{Csv, CsvType, Format, Plain, ResultFormat};
+use crate::formats::source::{Source, Start};
+use crate::query::declaration::Text;
+use crate::query::logical::{ChangelogMode, ColumnRef, Scan, quoted};
+use crate::types::diagnostic::did_you_mean;
+
+const CONNECTORS: [&str; 2] = ["kafka", "upsert-kafka"];
+
+/// The options that have an effect.
+const OPTIONS: [&str; 11] = [
+    "connector",
+    "topic",
+    "topic-pattern",
+    "format",
+    "value.format",
+    "key.format",
+    "key.fields",
+    "key.fields-prefix",
+    "value.fields-include",
+    "scan.startup.mode",
+    "changelog.mode",
+];
+
+/// The beginnings of the options that tune a client or a format.
+const TUNING: [&str; 13] = [
+    "properties.",
+    "scan.",
+    "sink.",
+    "key.",
+    "value.",
+    "json.",
+    "csv.",
+    "raw.",
+    "avro",
+    "debezium-",
+    "kafka.",
+    "lookup.",
+    "error-handling.",
+];
+
+/// A table as the target of INSERT INTO.
+pub(super) struct Sink {
+    pub(super) format: ResultFormat,
+    pub(super) key: Vec<String>,
+    pub(super) has_raw_key: bool,
+    /// True if a record replaces the one before it with its key.
+    pub(super) takes_upserts: bool,
+}
+
+impl TableDefinition {
+    fn option(&self, name: &str) -> Option<&Text> {
+        let found = self.options.iter().rfind(|(known, _)| known.text == name);
+        found.map(|(_, value)| value)
+    }
+
+    fn option_is(&self, name: &str, value: &str) -> bool {
+        self.option(name)
+            .is_some_and(|found| found.text.eq_ignore_ascii_case(value))
+    }
+
+    /// An option of the value's format, such as `csv.field-delimiter`.
+    fn value_option(&self, name: &str) -> Option<&Text> {
+        self.option(&format!("value.{name}")).or(self.option(name))
+    }
+
+    pub(super) fn check_options(&self) -> Result<(), Refusal> {
+        if let Some(connector) = self.option("connector")
+            && !CONNECTORS.contains(&connector.text.as_str())
+        {
+            let refusal = Refusal::at(
+                connector,
+                format!("the connector '{}' is not supported", connector.text),
+            );
+            return Err(
+                refusal.suggest("jobs read and write topics: use 'kafka' or 'upsert-kafka'")
+            );
+        }
+        let is_known =
+            |name: &str| OPTIONS.contains(&name) || TUNING.iter().any(|it| name.starts_with(it));
+        if let Some((name, _)) = self.options.iter().find(|(name, _)| !is_known(&name.text)) {
+            let advice = did_you_mean(&name.text, OPTIONS)
+                .unwrap_or(format!("known are {}", OPTIONS.join(", ")));
+            return Err(
+                Refusal::at(name, format!("the option '{}' is not known", name.text))
+                    .suggest(advice),
+            );
+        }
+        if self.option_is("connector", "upsert-kafka") && self.primary_key.is_empty() {
+            let refusal = Refusal::at(
+                &self.name,
+                "a table with the connector 'upsert-kafka' needs a key",
+            );
+            return Err(refusal.suggest("add PRIMARY KEY (id) NOT ENFORCED"));
+        }
+        self.option("key.fields").map_or(Ok(()), |place| {
+            self.check_columns(&self.key_columns(), place)
+        })
+    }
+
+    /// What the job does otherwise than the options say, each with its place.
+    pub(super) fn warnings(&self) -> Vec<Refusal> {
+        let warning = |(name, value): &(Text, Text)| {
+            let is_secret = ["password", "jaas", "user-info", "secret"]
+                .iter()
+                .any(|it| name.text.contains(it));
+            let reason = match name.text.as_str() {
+                "scan.bounded.mode" if value.text != "unbounded" => {
+                    "has no effect: a job does not end"
+                }
+                _ if is_secret => {
+                    "is not used, and whoever can describe the topic sees it; remove it"
+                }
+                _ => return None,
+            };
+            Some(Refusal::at(name, format!("'{}' {reason}", name.text)))
+        };
+        self.options.iter().filter_map(warning).collect()
+    }
+
+    /// Without the option, a table has the topic of its name.
+    pub(super) fn topics(&self) -> Vec<String> {
+        let topics = self.option("topic").unwrap_or(&self.name).text.split(';');
+        topics.map(|topic| topic.trim().to_owned()).collect()
+    }
+
+    fn key_columns(&self) -> Vec<String> {
+        match self.option("key.fields") {
+            Some(fields) => fields
+                .text
+                .split(';')
+                .map(|name| name.trim().to_owned())
+                .collect(),
+            None => self.primary_key.clone(),
+        }
+    }
+
+    /// A table without a connector is one of upserts if it has a primary key.
+    fn has_upserts(&self) -> bool {
+        match self.option("connector") {
+            Some(connector) => connector.text == "upsert-kafka",
+            None => !self.primary_key.is_empty() && !self.option_is("changelog.mode", "append"),
+        }
+    }
+
+    /// The table as a source.
+    pub(super) fn scan(&self) -> Result<Scan, Refusal> {
+        if let Some(pattern) = self.option("topic-pattern") {
+            return Err(Refusal::at(pattern, "'topic-pattern' is not supported"));
+        }
+        let mut scan = Scan {
+            schema: Schema {
+                is_closed: !self.columns.is_empty(),
+                ..Schema::default()
+            },
+            primary_key: self.primary_key.clone(),
+            ..Scan::default()
+        };
+        for column in &self.columns {
+            let name = column.name.clone();
+            match &column.content {
+                Content::ProcessingTime => {
+                    scan = scan.with_processing_column(&name);
+                    continue;
+                }
+                Content::Computed(text) => scan.schema.computed.push((name.clone(), text.clone())),
+                Content::Physical(_) => {}
+            }
+            scan.schema.columns.push(name);
+        }
+        let source = Source {
+            format: self.value_format(&mut scan)?,
+            key_format: self.key_format(&mut scan)?,
+            start: self.start()?,
+            ..Source::default()
+        };
+        scan.sources = Vec::from_iter(self.topics().into_iter().map(|topic| Source {
+            topic,
+            ..source.clone()
+        }));
+        if let Some((column, delay_ms)) = &self.watermark {
+            let path = Origin::Path(vec![PathStep::Field(column.text.clone())]);
+            scan.time = scan.time_of(&ColumnRef::Of(0, path), column);
+            (scan.watermark_column, scan.out_of_orderness_ms) =
+                (Some(column.text.clone()), *delay_ms);
+        }
+        Ok(scan)
+    }
+
+    /// The columns that only the key of a record has.
+    fn only_in_key(&self) -> Vec<String> {
+        let are_left_out = self.option_is("value.fields-include", "EXCEPT_KEY");
+        if are_left_out {
+            self.key_columns()
+        } else {
+            Vec::new()
+        }
+    }
+
+    fn value_format(&self, scan: &mut Scan) -> Result<Format, Refusal> {
+        let name = self.value_option("format");
+        let (name, place) = (
+            name.map_or("json", |name| &name.text),
+            name.unwrap_or(&self.name),
+        );
+        scan.changelog = match name.contains("debezium") {
+            true => ChangelogMode::Debezium,
+            false if self.has_upserts() => ChangelogMode::Upsert,
+            false => ChangelogMode::Append,
+        };
+        let in_key = self.only_in_key();
+        let fields = Vec::from_iter(self.physical().filter(|(name, _)| !in_key.contains(name)));
+        Ok(match (name, fields.as_slice()) {
+            // This also reads events without the envelope of Kafka Connect.
+            ("debezium-json", _) => Format::ConnectJson,
+            ("debezium-avro-confluent" | "avro-debezium-registry", _) => Format::Avro,
+            ("csv", fields) => Format::Csv(Csv {
+                columns: fields
+                    .iter()
+                    .map(|(name, kind)| ((*name).clone(), csv_type(kind)))
+                    .collect(),
+                delimiter: self.delimiter()?,
+            }),
+            ("raw", [(column, kind)]) => {
+                scan.schema
+                    .computed
+                    .push(((*column).clone(), "\"value\"".to_owned()));
+                Format::Plain(plain(kind))
+            }
+            ("raw", _) => {
+                return Err(Refusal::at(
+                    place,
+                    "the format 'raw' takes exactly one column",
+                ));
+            }
+            _ => structured(name)
+                .ok_or_else(|| unknown_format(place, "csv, raw and debezium-json"))?,
+        })
+    }
+
+    fn delimiter(&self) -> Result<u8, Refusal> {
+        match self
+            .value_option("csv.field-delimiter")
+            .map(|text| (text, text.text.as_bytes()))
+        {
+            None => Ok(b','),
+            Some((_, b"\\t")) => Ok(b'\t'),
+            Some((_, [delimiter])) if !b"\"\r\n".contains(delimiter) => Ok(*delimiter),
+            Some((text, _)) => Err(Refusal::at(
+                text,
+                "the delimiter must be one ASCII character other than a quote",
+            )),
+        }
+    }
+
+    /// Makes the columns that the value lacks read the key. `None` if that needs no format.
+    fn key_format(&self, scan: &mut Scan) -> Result<Option<Format>, Refusal> {
+        let in_key = self.only_in_key();
+        let Some(place) = self.option("key.format").filter(|_| !in_key.is_empty()) else {
+            return Ok(None);
+        };
+        let prefix = self
+            .option("key.fields-prefix")
+            .map_or("", |prefix| &prefix.text);
+        let has_fields = !self
+            .value_option("format")
+            .is_some_and(|it| ["csv", "raw"].contains(&&*it.text));
+        for name in &in_key {
+            let of_key = match in_key.len() {
+                1 => "_key".to_owned(),
+                _ => format!("_key.{}", quoted(name.strip_prefix(prefix).unwrap_or(name))),
+            };
+            // Many producers repeat the key in the value, and some leave the key out.
+            let text = if has_fields {
+                format!("coalesce({of_key}, {})", quoted(name))
+            } else {
+                of_key
+            };
+            scan.schema.computed.push((name.clone(), text));
+        }
+        let mut kinds = self.physical().filter(|(name, _)| in_key.contains(name));
+        match (
+            place.text.as_str(),
+            kinds.next().map(|(_, kind)| plain(kind)),
+            in_key.len(),
+        ) {
+            ("raw", Some(Plain::Text) | None, 1) => Ok(None),
+            ("raw", Some(number), 1) => Ok(Some(Format::Plain(number))),
+            ("raw", ..) => Err(Refusal::at(
+                place,
+                "the format 'raw' takes exactly one column",
+            )),
+            (name, ..) => structured(name)
+                .map(Some)
+                .ok_or_else(|| unknown_format(place, "raw")),
+        }
+    }
+
+    fn start(&self) -> Result<Start, Refusal> {
+        match self
+            .option("scan.startup.mode")
+            .map(|mode| (mode, mode.text.as_str()))
+        {
+            None | Some((_, "earliest-offset" | "group-offsets")) => Ok(Start::Earliest),
+            Some((_, "latest-offset")) => Ok(Start::Latest),
+            Some((place, mode)) => Err(Refusal::at(
+                place,
+                format!("the startup mode '{mode}' is not supported"),
+            )
+            .suggest("write 'earliest-offset' or 'latest-offset'; apply --from starts at a time")),
+        }
+    }
+
+    /// The table as the target of INSERT INTO.
+    pub(super) fn sink(&self) -> Result<Sink, Refusal> {
+        let format = match self
+            .value_option("format")
+            .map(|place| (place, place.text.as_str()))
+        {
+            None | Some((_, "json")) => ResultFormat::Json,
+            Some((_, "avro-confluent" | "avro-registry")) => ResultFormat::Avro,
+            Some((place, other)) => {
+                let refusal = Refusal::at(
+                    place,
+                    format!("results cannot be written in the format '{other}'"),
+                );
+                return Err(refusal.suggest("write 'json' or 'avro-confluent'"));
+            }
+        };
+        let key = self.key_columns();
+        Ok(Sink {
+            format,
+            has_raw_key: self.option_is("key.format", "raw") && key.len() == 1,
+            key,
+            takes_upserts: self.has_upserts(),
+        })
+    }
+}
+
+/// The formats whose records name their fields.
+fn structured(name: &str) -> Option<Format> {
+    Some(match name {
+        "json" => Format::Json,
+        "json-registry" => Format::JsonSchema,
+        "avro-confluent" | "avro-registry" => Format::Avro,
+        "protobuf-confluent" | "proto-registry" => Format::Protobuf,
+        _ => return None,
+    })
+}
+
+fn unknown_format(place: &Text, others: &str) -> Refusal {
+    let refusal = Refusal::at(
+        place,
+        format!("the format '{}' is not supported", place.text),
+    );
+    refusal.suggest(format!(
+        "known are json, json-registry, avro-confluent, proto-registry, {others}"
+    ))
+}
+
+/// The serializer of a column's type.
+fn plain(kind: &str) -> Plain {
+    match kind {
+        "INT" | "INTEGER" => Plain::Integer,
+        "BIGINT" => Plain::Long,
+        "DOUBLE" => Plain::Double,
+        _ => Plain::Text,
+    }
+}
+
+fn csv_type(kind: &str) -> CsvType {
+    match kind {
+        "TINYINT" | "SMALLINT" | "INT" | "INTEGER" | "BIGINT" | "FLOAT" | "REAL" | "DOUBLE"
+        | "DECIMAL" | "DEC" | "NUMERIC" => CsvType::Number,
+        "BOOLEAN" => CsvType::Boolean,
+        _ => CsvType::Text,
+    }
+}

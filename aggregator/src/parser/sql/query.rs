@@ -1,0 +1,265 @@
+//! Lowers a query to a logical plan: WITH, UNION, and the names of tables and views. `block.rs`
+//! lowers each SELECT, and `sources.rs` its FROM.
+
+use sqlparser::tokenizer::Token;
+
+use super::Refusal;
+use super::clauses::{Clauses, Cursor};
+use super::grouping::row_count;
+use super::table::TableDefinition;
+use super::term::{Term, closing, split_at};
+use crate::query::declaration::Text;
+use crate::query::logical::{Aggregate, Distinct, OPERATORS_MAX, Operator, Relation};
+
+/// The deepest nesting of subqueries and views.
+const DEPTH_MAX: usize = 24;
+
+/// What a name in FROM stands for, unless it is that of a topic.
+#[derive(Clone)]
+pub(super) enum Named<'t> {
+    Table(Box<TableDefinition>),
+    /// A view, or a query of WITH. It is inlined wherever it is used.
+    View {
+        query: &'t [Term],
+        columns: Vec<String>,
+    },
+}
+
+/// A name, and its meaning. Later ones hide earlier ones, and a view sees only those before it.
+pub(super) type Definition<'t> = (String, Named<'t>);
+
+/// What becomes of the rows of a query.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Target<'n> {
+    /// True if an aggregation may write the results of the job in its own shape.
+    pub(super) takes_results: bool,
+    /// The names that the columns get, by position. Empty if they keep their own.
+    pub(super) names: &'n [String],
+}
+
+#[derive(Default)]
+pub(super) struct Lowering {
+    depth: usize,
+    /// The tables and SELECTs so far.
+    parts: usize,
+}
+
+impl Lowering {
+    /// Unless the target takes results, the relation is a projection or a union of projections.
+    pub(super) fn query(
+        &mut self,
+        terms: &[Term],
+        known: &[Definition<'_>],
+        target: Target<'_>,
+    ) -> Result<Relation, Refusal> {
+        let first = terms.first().ok_or_else(Refusal::default)?;
+        if self.depth == DEPTH_MAX {
+            return Err(first.refuse(format!("queries are nested more than {DEPTH_MAX} deep")));
+        }
+        self.depth += 1;
+        let mut cursor = Cursor::new(terms);
+        let relation = match cursor.take("WITH") {
+            true => {
+                let known = [known, &with(&mut cursor)?].concat();
+                cursor
+                    .peek()
+                    .ok_or_else(|| cursor.refuse_end("expected SELECT"))?;
+                self.query(cursor.rest(), &known, target)
+            }
+            false => self.union(terms, known, target),
+        };
+        self.depth -= 1;
+        relation
+    }
+
+    /// Counts a part of the plan, before it is made.
+    pub(super) fn count(&mut self, place: &Term) -> Result<(), Refusal> {
+        self.parts += 1;
+        match self.parts <= OPERATORS_MAX {
+            true => Ok(()),
+            false => Err(too_large(&place.place())),
+        }
+    }
+
+    fn union(
+        &mut self,
+        terms: &[Term],
+        known: &[Definition<'_>],
+        target: Target<'_>,
+    ) -> Result<Relation, Refusal> {
+        let parts = split_at(terms, |term| term.is("UNION"));
+        if let [only] = parts[..] {
+            return self.operand(only, known, target, false);
+        }
+        let target = Target {
+            takes_results: false,
+            ..target
+        };
+        let (mut all, mut end) = (Vec::new(), 0);
+        for (number, part) in parts.into_iter().enumerate() {
+            let word = &terms[end - usize::from(number > 0)];
+            end += part.len() + 1;
+            let mut cursor = Cursor::new(part);
+            let is_distinct = number > 0 && !cursor.take("ALL");
+            cursor.take("DISTINCT");
+            cursor
+                .peek()
+                .ok_or_else(|| word.refuse("UNION needs a SELECT on each side"))?;
+            all.push(self.operand(cursor.rest(), known, target, true)?);
+            if is_distinct {
+                all = vec![distinct(unite(all, &word.place())?, word)?];
+            }
+        }
+        unite(all, &terms[0].place())
+    }
+
+    fn operand(
+        &mut self,
+        terms: &[Term],
+        known: &[Definition<'_>],
+        target: Target<'_>,
+        is_in_union: bool,
+    ) -> Result<Relation, Refusal> {
+        if let [open, inner @ .., _] = terms
+            && open.token == Token::LParen
+        {
+            return match closing(terms, 0) {
+                Some(close) if close == terms.len() - 1 && !inner.is_empty() => {
+                    self.query(inner, known, target)
+                }
+                _ => Err(open.refuse(
+                    "expected one query between these parentheses, and nothing after them",
+                )),
+            };
+        }
+        let clauses = Clauses::read(terms)?;
+        if let Some(place) = clauses
+            .order_by
+            .and_then(<[Term]>::first)
+            .or(clauses.limit)
+            .filter(|_| is_in_union)
+        {
+            let refusal = place.refuse("ORDER BY and LIMIT are not supported in a union");
+            return Err(refusal.suggest("write the union, or this part of it, as a subquery"));
+        }
+        self.count(clauses.select)?;
+        self.block(&clauses, known, target)
+    }
+}
+
+pub(super) fn too_large(place: &Text) -> Refusal {
+    let reason =
+        format!("the query has more than {OPERATORS_MAX} operators, with each use of a view");
+    Refusal::at(place, reason).suggest("declare a part of it as a topic of its own")
+}
+
+/// Reads the queries after WITH.
+fn with<'t>(cursor: &mut Cursor<'t>) -> Result<Vec<Definition<'t>>, Refusal> {
+    let mut definitions = Vec::new();
+    loop {
+        let name = cursor.next("the name of a query")?;
+        let Some(text) = name.name().filter(|_| !name.is("RECURSIVE")) else {
+            return Err(name.refuse(format!("WITH {} is not supported", name.text())));
+        };
+        let columns = cursor.names()?;
+        cursor.expect("AS")?;
+        let query = cursor.parenthesised()?;
+        if query.is_empty() {
+            return Err(name.refuse(format!("the query '{text}' is empty")));
+        }
+        definitions.push((text.to_owned(), Named::View { query, columns }));
+        if !cursor.take(",") {
+            return Ok(definitions);
+        }
+    }
+}
+
+/// UNION ALL of these queries. Their columns go by position, and have the names of the first.
+pub(super) fn unite(parts: Vec<Relation>, place: &Text) -> Result<Relation, Refusal> {
+    let mut inputs = Vec::new();
+    for part in parts {
+        match part.operator {
+            Operator::Union => inputs.extend(part.inputs),
+            _ => inputs.push(part),
+        }
+    }
+    if inputs.len() == 1 {
+        return Ok(inputs.remove(0));
+    }
+    let schemas = Vec::from_iter(
+        inputs
+            .iter()
+            .flat_map(Relation::scope)
+            .map(|input| input.schema),
+    );
+    // The fields of topics without a schema have no order, so they go by their names.
+    if schemas.iter().any(|schema| schema.is_closed) {
+        for input in &mut inputs {
+            rename(input, &schemas[0].columns, "the first part of the union")?;
+        }
+    }
+    Ok(Relation {
+        operator: Operator::Union,
+        inputs,
+        name: String::new(),
+        place: place.clone(),
+    })
+}
+
+/// Names the columns of a projection by position. `owner` is what has these names.
+pub(super) fn rename(
+    relation: &mut Relation,
+    names: &[String],
+    owner: &str,
+) -> Result<(), Refusal> {
+    let Operator::Project(project) = &mut relation.operator else {
+        return relation
+            .inputs
+            .iter_mut()
+            .try_for_each(|input| rename(input, names, owner));
+    };
+    if !project.rest.is_empty() {
+        let reason = format!(
+            "the columns go by the positions in {owner}, but the fields of a topic have none"
+        );
+        return Err(Refusal::at(&relation.place, reason).suggest("name the columns in place of *"));
+    }
+    if project.columns.len() != names.len() {
+        let (own, count) = (project.columns.len(), names.len());
+        let reason = format!("the query has {own} columns, but {owner} has {count}");
+        return Err(
+            Refusal::at(&relation.place, reason).suggest(format!("they are {}", names.join(", ")))
+        );
+    }
+    for (column, name) in project.columns.iter_mut().zip(names) {
+        column.name.clone_from(name);
+    }
+    Ok(())
+}
+
+/// Each row of a projection once.
+pub(super) fn distinct(mut relation: Relation, word: &Term) -> Result<Relation, Refusal> {
+    let place = word.place();
+    relation.settle()?;
+    let all = relation.star(None, &place).unwrap_or_default();
+    if !all.rest.is_empty() {
+        let refusal =
+            word.refuse("rows are compared by their columns, and a topic has no fixed ones");
+        return Err(refusal.suggest("name the columns in place of *"));
+    }
+    let operator = match relation.updates() {
+        true => Operator::Aggregate(Aggregate {
+            group_by: all.columns.clone(),
+            columns: vec![row_count(word)],
+            ..Aggregate::default()
+        }),
+        false => Operator::FirstSeen(Distinct {
+            by: all.columns.clone(),
+            within_ms: None,
+            column: None,
+        }),
+    };
+    Ok(relation
+        .then(operator, &place)
+        .then(Operator::Project(all), &place))
+}

@@ -1,0 +1,332 @@
+//! Reads the statements of a script, and makes the plan that writes one of its targets.
+
+use sqlparser::tokenizer::Token;
+
+use super::Refusal;
+use super::clauses::Cursor;
+use super::connector::Sink;
+use super::query::{Definition, Lowering, Named, Target, too_large, unite};
+use super::table::{self, TableDefinition};
+use super::term::{Term, split_at};
+use crate::formats::format::ResultFormat;
+use crate::query::declaration::Text;
+use crate::query::logical::{LogicalPlan, OPERATORS_MAX, Operator, Relation, WINDOW_COLUMNS};
+
+/// See the top of this file.
+#[derive(Default)]
+pub(super) struct Script<'t> {
+    definitions: Vec<Definition<'t>>,
+    queries: Vec<Query<'t>>,
+    settings: Settings,
+    statements: usize,
+}
+
+/// A SELECT, or an INSERT INTO.
+struct Query<'t> {
+    terms: &'t [Term],
+    /// The number of definitions before it.
+    known: usize,
+    target: Option<TableDefinition>,
+    /// The columns after the name of the target, or else all that it has.
+    columns: Vec<String>,
+}
+
+/// What a script says beside its query.
+#[derive(Clone, Debug, Default)]
+pub(in crate::parser) struct Settings {
+    pub(in crate::parser) topic: Option<Text>,
+    pub(in crate::parser) format: Option<ResultFormat>,
+    /// Both are durations, as they are written.
+    pub(in crate::parser) time_to_live: Option<Text>,
+    pub(in crate::parser) idle_timeout: Option<Text>,
+    pub(in crate::parser) warnings: Vec<Refusal>,
+}
+
+impl<'t> Script<'t> {
+    pub(super) fn read(terms: &'t [Term], sql: &Text) -> Result<Script<'t>, Refusal> {
+        let mut script = Script::default();
+        for statement in split_at(terms, |term| term.token == Token::SemiColon) {
+            let mut cursor = Cursor::new(statement);
+            script.statements += usize::from(!statement.is_empty());
+            for words in [
+                "BEGIN STATEMENT SET",
+                "EXECUTE STATEMENT SET BEGIN",
+                "EXECUTE",
+                "END",
+            ] {
+                cursor.take(words);
+            }
+            if cursor.peek().is_some() {
+                script.add(&mut cursor)?;
+            }
+        }
+        match script.queries.as_slice() {
+            [] if script.statements == 0 => Err(Refusal::at(sql, "holds no statement")),
+            [] => Err(Refusal::at(sql, "the script has no query")
+                .suggest("end it with SELECT or INSERT INTO")),
+            [_, second, ..] if script.queries.iter().any(|query| query.target.is_none()) => {
+                let refusal = second.terms[0].refuse("a script can have only one SELECT");
+                Err(refusal
+                    .suggest("give each query its topic with INSERT INTO, or write UNION ALL"))
+            }
+            _ => Ok(script),
+        }
+    }
+
+    fn add(&mut self, cursor: &mut Cursor<'t>) -> Result<(), Refusal> {
+        if cursor.take("SET") {
+            return table::options(cursor.rest())
+                .and_then(|all| all.into_iter().try_for_each(|it| self.set(it)));
+        }
+        if cursor.take("INSERT INTO") {
+            return self.insert(cursor);
+        }
+        if cursor.is_at_any(&["SELECT", "WITH", "("]) {
+            return self.add_query(cursor, None, Vec::new());
+        }
+        let first = cursor.next("a statement")?;
+        cursor.take("OR REPLACE");
+        cursor.take("TEMPORARY");
+        cursor.take("SYSTEM");
+        let kind = cursor
+            .peek()
+            .filter(|_| first.is_any(&["CREATE", "DROP", "ALTER", "INSERT"]));
+        let Some(kind) = kind.filter(|kind| first.is("CREATE") && kind.is_any(&["TABLE", "VIEW"]))
+        else {
+            let words = Vec::from_iter(
+                [first]
+                    .into_iter()
+                    .chain(kind)
+                    .map(|it| it.text().to_ascii_uppercase()),
+            );
+            let refusal = first.refuse(format!("{} is not supported", words.join(" ")));
+            return Err(refusal.suggest(
+                "a script has CREATE TABLE, CREATE VIEW and SET, and then SELECT or INSERT INTO",
+            ));
+        };
+        cursor.at += 1;
+        cursor.take("IF NOT EXISTS");
+        match kind.is("TABLE") {
+            true => self.table(cursor),
+            false => self.view(cursor),
+        }
+    }
+
+    fn table(&mut self, cursor: &mut Cursor<'t>) -> Result<(), Refusal> {
+        let table = TableDefinition::read(cursor, &self.definitions)?;
+        self.settings.warnings.extend(table.warnings());
+        if cursor.take("AS") {
+            self.add_query(cursor, Some(table.clone()), Vec::new())?;
+        }
+        self.definitions
+            .push((table.name.text.clone(), Named::Table(Box::new(table))));
+        Ok(())
+    }
+
+    fn view(&mut self, cursor: &mut Cursor<'t>) -> Result<(), Refusal> {
+        let (name, columns) = (table::name(cursor)?, cursor.names()?);
+        if cursor.take("COMMENT") {
+            cursor.next("a comment")?;
+        }
+        cursor.expect("AS")?;
+        cursor
+            .peek()
+            .ok_or_else(|| cursor.refuse_end("expected SELECT"))?;
+        self.definitions.push((
+            name.text,
+            Named::View {
+                query: cursor.rest(),
+                columns,
+            },
+        ));
+        Ok(())
+    }
+
+    /// A target that the script does not declare is the topic of its name.
+    fn insert(&mut self, cursor: &mut Cursor<'t>) -> Result<(), Refusal> {
+        let name = table::name(cursor)?;
+        let mut target = match self
+            .definitions
+            .iter()
+            .rfind(|(known, _)| *known == name.text)
+        {
+            Some((_, Named::Table(table))) => (**table).clone(),
+            Some(_) => {
+                return Err(Refusal::at(
+                    &name,
+                    format!("'{}' is a view, and no table", name.text),
+                ));
+            }
+            None => TableDefinition::default(),
+        };
+        let is_query = cursor.is_at_any(&["( SELECT", "( WITH", "( ("]);
+        let mut columns = if is_query {
+            Vec::new()
+        } else {
+            cursor.names()?
+        };
+        target.name = name;
+        target.check_columns(&columns, &target.name)?;
+        if columns.is_empty() {
+            columns.extend(target.physical().map(|(name, _)| name.clone()));
+        }
+        if let Some(values) = cursor.peek().filter(|term| term.is("VALUES")) {
+            let refusal = values.refuse("INSERT INTO … VALUES is not supported");
+            return Err(
+                refusal.suggest("send the records with streamgauge produce, or any Kafka client")
+            );
+        }
+        self.add_query(cursor, Some(target), columns)
+    }
+
+    fn add_query(
+        &mut self,
+        cursor: &mut Cursor<'t>,
+        target: Option<TableDefinition>,
+        columns: Vec<String>,
+    ) -> Result<(), Refusal> {
+        cursor
+            .peek()
+            .ok_or_else(|| cursor.refuse_end("expected SELECT"))?;
+        self.queries.push(Query {
+            terms: cursor.rest(),
+            known: self.definitions.len(),
+            target,
+            columns,
+        });
+        Ok(())
+    }
+
+    fn set(&mut self, (name, value): (Text, Text)) -> Result<(), Refusal> {
+        match name.text.as_str() {
+            "table.exec.state.ttl" => self.settings.time_to_live = Some(value),
+            "table.exec.source.idle-timeout" => self.settings.idle_timeout = Some(value),
+            "table.local-time-zone" | "sql.local-time-zone" if value.text == "UTC" => {}
+            "table.local-time-zone" | "sql.local-time-zone" => {
+                let refusal = Refusal::at(&value, "times in SQL are in UTC");
+                return Err(refusal.suggest("use CONVERT_TZ, or time.time_zone in the declaration"));
+            }
+            other => self
+                .settings
+                .warnings
+                .push(Refusal::at(&name, format!("'{other}' has no effect"))),
+        }
+        Ok(())
+    }
+
+    /// The terms of the script, if it is one SELECT without WITH and UNION.
+    pub(super) fn only_select(&self) -> Option<&'t [Term]> {
+        let query = self
+            .queries
+            .first()
+            .filter(|query| self.statements == 1 && query.target.is_none())?;
+        let is_single = query.terms[0].is("SELECT")
+            && split_at(query.terms, |term| term.is("UNION")).len() == 1;
+        is_single.then_some(query.terms)
+    }
+
+    /// See [`super::targets`].
+    pub(super) fn targets(&self) -> Result<Vec<String>, Refusal> {
+        let mut topics = Vec::new();
+        for target in self
+            .queries
+            .iter()
+            .filter_map(|query| query.target.as_ref())
+        {
+            match target.topics().as_slice() {
+                [topic] if topics.contains(topic) => {}
+                [topic] => topics.push(topic.clone()),
+                _ => {
+                    return Err(Refusal::at(
+                        &target.name,
+                        "the target of INSERT INTO must be a single topic",
+                    ));
+                }
+            }
+        }
+        Ok(topics)
+    }
+
+    /// The plan of all queries that write this topic. `None` stands for the only one.
+    pub(super) fn plan(&self, topic: Option<&str>) -> Result<(LogicalPlan, Settings), Refusal> {
+        let (targets, mut settings) = (self.targets()?, self.settings.clone());
+        let topic = topic.or(targets
+            .first()
+            .map(String::as_str)
+            .filter(|_| targets.len() == 1));
+        let writes = |query: &&Query<'_>| {
+            query
+                .target
+                .as_ref()
+                .is_none_or(|target| topic.is_some_and(|topic| target.topics() == [topic]))
+        };
+        let queries = Vec::from_iter(self.queries.iter().filter(writes));
+        let Some(first) = queries.first() else {
+            let reason = format!("the script writes to '{}'", targets.join("' and '"));
+            let advice = "a declaration is one job: set 'topic' to its target, or apply the script as a .sql file";
+            return Err(self.queries[0].terms[0].refuse(reason).suggest(advice));
+        };
+        let sink = first
+            .target
+            .as_ref()
+            .map(TableDefinition::sink)
+            .transpose()?;
+        let mut plan = LogicalPlan {
+            root: self.lower(&queries, true)?,
+            key: Vec::new(),
+            has_raw_key: false,
+        };
+        if let Some((sink, target)) = sink.zip(first.target.as_ref()) {
+            settings.topic = topic.map(|topic| target.name.with_text(topic.to_owned()));
+            settings.format = Some(sink.format);
+            if !sink.key.is_empty() && !has_key(&plan.root, &sink) {
+                plan.root = self.lower(&queries, false)?;
+                if !sink.takes_upserts {
+                    plan.root
+                        .require_append(&target.name, "a table with 'key.fields'")?;
+                }
+                (plan.key, plan.has_raw_key) = (sink.key, sink.has_raw_key);
+            }
+        }
+        Ok((plan, settings))
+    }
+
+    fn lower(&self, queries: &[&Query<'_>], takes_results: bool) -> Result<Relation, Refusal> {
+        let (mut lowering, place) = (Lowering::default(), queries[0].terms[0].place());
+        let parts = queries.iter().map(|query| {
+            let target = Target {
+                takes_results: takes_results && queries.len() == 1,
+                names: &query.columns,
+            };
+            lowering.query(query.terms, &self.definitions[..query.known], target)
+        });
+        let mut root = unite(parts.collect::<Result<_, _>>()?, &place)?;
+        if let Operator::Union = root.operator {
+            let all = root.star(None, &place).unwrap_or_default();
+            root = root.then(Operator::Project(all), &place);
+        }
+        root.settle()?;
+        match root.all().len() <= OPERATORS_MAX {
+            true => Ok(root),
+            false => Err(too_large(&place)),
+        }
+    }
+}
+
+/// True if the results of an aggregation have the key of the table anyway.
+fn has_key(root: &Relation, sink: &Sink) -> bool {
+    let Operator::Aggregate(aggregate) = &root.operator else {
+        return false;
+    };
+    let is_bound =
+        |name: &&String| aggregate.window.is_some() && WINDOW_COLUMNS[..2].contains(&name.as_str());
+    let (bounds, groups): (Vec<_>, Vec<_>) = sink.key.iter().partition(is_bound);
+    sink.takes_upserts
+        && !sink.has_raw_key
+        && bounds.is_empty() == aggregate.window.is_none()
+        && groups.len() == aggregate.group_by.len()
+        && aggregate
+            .group_by
+            .iter()
+            .all(|column| groups.contains(&&column.name))
+}

@@ -1,0 +1,359 @@
+//! Lowers FROM and WHERE: tables, views, table functions, UNNEST, joins and MATCH_RECOGNIZE.
+
+use sqlparser::tokenizer::Token;
+
+use super::block::filtered;
+use super::clauses::Clauses;
+use super::condition::{conjunction, conjuncts, cut, time_range};
+use super::from::{FromClause, JoinClause, Table};
+use super::query::{Definition, Lowering, Named, Target, rename};
+use super::term::{Term, normalised, qualified, text_of};
+use super::window::{Kind, declared};
+use super::{Refusal, recognize, text_of_topic};
+use crate::formats::source::{Source, Start};
+use crate::query::declaration::JoinKind;
+use crate::query::logical::{Join, JoinBound, Operator, Relation, Role, Scan, TimeUse, Unnest};
+
+/// The column that `PROCTIME()` stands for in a query over a topic.
+const PROCTIME: &str = "$proctime";
+
+/// How the expressions of a SELECT are spelled: without the name of its table, if it has only one.
+pub(super) struct Spelling<'t>(Option<Vec<&'t str>>);
+
+impl<'t> Spelling<'t> {
+    pub(super) fn of(from: &'t FromClause<'t>) -> Spelling<'t> {
+        Spelling(from.joins.is_empty().then(|| match &from.recognize {
+            Some(recognize) => Vec::from_iter(recognize.alias.as_deref()),
+            None => from.table.names().to_vec(),
+        }))
+    }
+
+    pub(super) fn normal(&self, terms: &[Term]) -> Vec<Term> {
+        let mut terms = match &self.0 {
+            Some(names) => normalised(terms, names),
+            None => qualified(terms),
+        };
+        while let Some(at) = terms.windows(3).position(is_proctime) {
+            let column = terms[at].named(PROCTIME);
+            terms.splice(at..at + 3, [column]);
+        }
+        terms
+    }
+}
+
+fn is_proctime(terms: &[Term]) -> bool {
+    matches!(terms, [name, open, close] if name.is("PROCTIME") && open.token == Token::LParen && close.closes())
+}
+
+/// Makes a column the time of the windows over a relation.
+pub(super) fn go_by(relation: &mut Relation, time: &[Term]) -> Result<(), Refusal> {
+    Ok(relation.go_by(&text_of(time), TimeUse::Exact).map(drop)?)
+}
+
+impl Lowering {
+    /// `is_aggregated` says that the aggregation forms the windows of the table function.
+    pub(super) fn from(
+        &mut self,
+        clauses: &Clauses<'_>,
+        spelling: &Spelling<'_>,
+        is_aggregated: bool,
+        known: &[Definition<'_>],
+    ) -> Result<Relation, Refusal> {
+        let from = &clauses.from;
+        let mut first = self.table(&from.table, clauses.select, is_aggregated, known)?;
+        if let Some(recognize) = &from.recognize {
+            let (found, time) = recognize::pattern(recognize, &from.table)?;
+            go_by(&mut first, &time)?;
+            first = first.then(Operator::Match(Box::new(found)), &recognize.word.place());
+            first.name = recognize.alias.clone().unwrap_or_default();
+        }
+        let predicate = spelling.normal(clauses.predicate.unwrap_or_default());
+        let mut tables = Vec::new();
+        for join in &from.joins {
+            let is_table = join.table.unnest.is_none();
+            tables.push(
+                is_table
+                    .then(|| self.table(&join.table, join.word, false, known))
+                    .transpose()?,
+            );
+        }
+        if tables.is_empty() {
+            return Ok(filtered(first, &predicate));
+        }
+        joined(first, from, tables, &predicate, spelling)
+    }
+
+    fn table(
+        &mut self,
+        table: &Table<'_>,
+        before: &Term,
+        is_aggregated: bool,
+        known: &[Definition<'_>],
+    ) -> Result<Relation, Refusal> {
+        self.count(before)?;
+        if table.unnest.is_some() {
+            let refusal = before.refuse("UNNEST must follow the table with the array");
+            return Err(refusal.suggest("write FROM orders CROSS JOIN UNNEST(items) AS item"));
+        }
+        let mut relation = match (table.subquery, table.topic.as_slice()) {
+            (Some(query), _) => self.query(query, known, Target::default())?,
+            (None, query @ [open, ..]) if open.token == Token::LParen => {
+                self.query(query, known, Target::default())?
+            }
+            (None, name) => self.named(name, known)?,
+        };
+        relation.name.clone_from(&table.alias);
+        if let Some(function) = table
+            .function
+            .as_ref()
+            .filter(|_| table.subquery.is_none() && !is_aggregated)
+        {
+            if function.window.kind == Kind::Session {
+                let refusal = function
+                    .window
+                    .name
+                    .refuse("sessions can only be aggregated");
+                return Err(refusal.suggest("add GROUP BY window_start, window_end in this SELECT"));
+            }
+            go_by(
+                &mut relation,
+                &normalised(&function.window.time, &table.names()),
+            )?;
+            let windows = Operator::Windows(declared(&function.window, function.offset_ms)?);
+            relation = relation.then(windows, &function.window.name.place());
+        }
+        if !table.columns.is_empty() {
+            let place = relation.place.clone();
+            let all = relation.star(None, &place).unwrap_or_default();
+            relation = relation.then(Operator::Project(all), &place);
+            rename(&mut relation, &table.columns, "the list after its alias")?;
+        }
+        Ok(relation)
+    }
+
+    /// A table or a view of the script, or else a topic.
+    fn named(&mut self, name: &[Term], known: &[Definition<'_>]) -> Result<Relation, Refusal> {
+        let name = text_of_topic(name);
+        let scan = match known.iter().rposition(|(known, _)| *known == name.text) {
+            Some(at) => match &known[at].1 {
+                Named::Table(table) => table.scan()?,
+                Named::View { query, columns } => {
+                    return self.query(
+                        query,
+                        &known[..at],
+                        Target {
+                            names: columns,
+                            takes_results: false,
+                        },
+                    );
+                }
+            },
+            None => Scan {
+                sources: vec![Source {
+                    topic: name.text.clone(),
+                    ..Source::default()
+                }],
+                ..Scan::default()
+            },
+        };
+        Ok(Relation::scan(
+            scan.with_processing_column(PROCTIME),
+            &name.text,
+            &name,
+        ))
+    }
+}
+
+/// Joins the tables. Each part of WHERE goes as far down as it can without changing the result.
+fn joined(
+    first: Relation,
+    from: &FromClause<'_>,
+    tables: Vec<Option<Relation>>,
+    predicate: &[Term],
+    spelling: &Spelling<'_>,
+) -> Result<Relation, Refusal> {
+    let mut all = first.clone();
+    for (clause, table) in from.joins.iter().zip(&tables) {
+        let name = &clause.table.alias;
+        if !name.is_empty() && all.scope().iter().any(|input| input.name == *name) {
+            let refusal = clause
+                .word
+                .refuse(format!("two tables are called '{name}'"));
+            return Err(refusal.suggest("give each its own name with AS"));
+        }
+        all = match table.clone() {
+            Some(right) => pair(all, right, clause, JoinBound::None, &[]),
+            None => unnested(all, clause, spelling)?,
+        };
+    }
+    let with_inputs = |part| (part, all.inputs_of(&text_of(part)).unwrap_or_default());
+    let mut filters = Vec::from_iter(conjuncts(predicate).into_iter().map(with_inputs));
+    // An outer join that pads the rows before it would pad those that are left out early, too.
+    let mut take = |from_join: usize, is_wanted: &dyn Fn(&[usize]) -> bool| {
+        let is_safe = from.joins[from_join..]
+            .iter()
+            .all(|later| !later.kind.keeps_right());
+        let taken = filters.extract_if(.., |(_, inputs)| is_safe && is_wanted(inputs));
+        Vec::from_iter(taken.map(|(part, _)| part))
+    };
+    let mut relation = filtered(first, &conjunction(&take(0, &|inputs| inputs == [0])));
+    for (number, (clause, table)) in (1..).zip(from.joins.iter().zip(tables)) {
+        let Some(mut right) = table else {
+            relation = unnested(relation, clause, spelling)?;
+            continue;
+        };
+        let on = spelling.normal(clause.on);
+        let mut parts = conjuncts(&on);
+        if clause.kind == JoinKind::Inner {
+            if clause.table.as_of.is_none() {
+                right = filtered(
+                    right,
+                    &conjunction(&take(number, &|inputs| inputs == [number])),
+                );
+            }
+            parts.extend(take(number, &|inputs| inputs.last() == Some(&number)));
+        }
+        relation = match clause.table.as_of {
+            Some(time) => temporal(relation, right, clause, &spelling.normal(time), &parts)?,
+            None => bounded(
+                pair(relation, right, clause, JoinBound::None, &parts),
+                &parts,
+            ),
+        };
+    }
+    Ok(filtered(
+        relation,
+        &conjunction(&Vec::from_iter(filters.into_iter().map(|(part, _)| part))),
+    ))
+}
+
+fn pair(
+    left: Relation,
+    right: Relation,
+    clause: &JoinClause<'_>,
+    bound: JoinBound,
+    on: &[&[Term]],
+) -> Relation {
+    let on = match on {
+        [] => clause.word.replaced("true").place(),
+        parts => text_of(&conjunction(parts)),
+    };
+    let join = Join {
+        kind: clause.kind,
+        on,
+        bound,
+        time_of: None,
+    };
+    let mut relation = left.then(Operator::Join(join), &clause.word.place());
+    relation.inputs.push(right);
+    relation
+}
+
+/// Gives a join the bound that its condition has on the times of its rows, if it has one.
+fn bounded(mut relation: Relation, parts: &[&[Term]]) -> Relation {
+    let right = relation.inputs[0].scope().len();
+    let is_right = |column: &[Term]| relation.inputs_of(&text_of(column)) == Ok(vec![right]);
+    let is_window = |side: &Relation, column: &[Term]| side.is_per_window([text_of(column)].iter());
+    let is_same_window =
+        parts
+            .iter()
+            .filter_map(|part| cut(part, &["="]))
+            .any(|(one, _, other)| {
+                let (left, right) = if is_right(one) {
+                    (other, one)
+                } else {
+                    (one, other)
+                };
+                !is_right(left)
+                    && is_right(right)
+                    && is_window(&relation.inputs[0], left)
+                    && is_window(&relation.inputs[1], right)
+            });
+    let range = time_range(parts, is_right).ok().flatten();
+    let Operator::Join(join) = &mut relation.operator else {
+        return relation;
+    };
+    if is_same_window {
+        join.bound = JoinBound::Window;
+        return relation;
+    }
+    let mut timed = relation.inputs.clone();
+    if let Some(range) = range
+        && let Ok(left_ms) = timed[0].go_by(&text_of(range.left), TimeUse::Bound)
+        && let Ok(right_ms) = timed[1].go_by(&text_of(range.right), TimeUse::Bound)
+    {
+        join.bound = JoinBound::Interval {
+            before_ms: range.before_ms - left_ms + right_ms,
+            after_ms: range.after_ms + left_ms - right_ms,
+        };
+        join.on = match range.rest.as_slice() {
+            [] => join.on.with_text("true".to_owned()),
+            rest => text_of(rest),
+        };
+        relation.inputs = timed;
+    }
+    relation
+}
+
+fn temporal(
+    mut left: Relation,
+    mut right: Relation,
+    clause: &JoinClause<'_>,
+    time: &[Term],
+    on: &[&[Term]],
+) -> Result<Relation, Refusal> {
+    if clause.kind.keeps_right() {
+        return Err(clause
+            .word
+            .refuse("a table is only looked up: its join is inner or left"));
+    }
+    let is_processing =
+        |side: &Relation| side.role_of(&text_of(time)) == Some(Role::ProcessingTime);
+    let is_call = matches!(time, [name] if name.name() == Some(PROCTIME));
+    let bound = match is_call || is_processing(&left) || is_processing(&right) {
+        true => JoinBound::AsOfProcessingTime,
+        false => go_by(&mut left, time).map(|()| JoinBound::AsOfEventTime)?,
+    };
+    if let Operator::Scan(scan) = &mut right.operator {
+        scan.changelog = scan.changelog.as_table();
+        scan.sources
+            .iter_mut()
+            .for_each(|source| source.start = Start::Earliest);
+    }
+    Ok(pair(left, right, clause, bound, on))
+}
+
+fn unnested(
+    input: Relation,
+    clause: &JoinClause<'_>,
+    spelling: &Spelling<'_>,
+) -> Result<Relation, Refusal> {
+    let table = &clause.table;
+    let (list, has_ordinality) = table
+        .unnest
+        .as_ref()
+        .map_or((&[][..], false), |it| (it.list, it.has_ordinality));
+    if clause.kind.keeps_right() || clause.on.iter().any(|term| !term.is("TRUE")) {
+        let refusal = clause
+            .word
+            .refuse("UNNEST takes no condition but TRUE, and no right join");
+        return Err(refusal.suggest(
+            "write CROSS JOIN UNNEST(…), or LEFT JOIN UNNEST(…) ON TRUE, and then WHERE",
+        ));
+    }
+    let mut columns = table.columns.clone();
+    let ordinality =
+        has_ordinality.then(|| columns.pop().unwrap_or_else(|| "ordinality".to_owned()));
+    if columns.is_empty() {
+        columns.push(table.alias.clone());
+    }
+    let unnest = Unnest {
+        list: text_of(&spelling.normal(list)),
+        columns,
+        ordinality,
+        is_outer: clause.kind.keeps_left(),
+    };
+    let mut relation = input.then(Operator::Unnest(unnest), &clause.word.place());
+    relation.name.clone_from(&table.alias);
+    Ok(relation)
+}

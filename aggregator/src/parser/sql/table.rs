@@ -1,0 +1,320 @@
+//! Reads CREATE TABLE. `connector.rs` gives its options their meaning.
+
+use sqlparser::tokenizer::Token;
+
+use super::Refusal;
+use super::clauses::{Cursor, unsupported};
+use super::condition::cut;
+use super::interval::interval;
+use super::query::{Definition, Named};
+use super::select::is_path;
+use super::term::{Term, normalised, split, text_of};
+use super::text_of_topic;
+use crate::query::declaration::Text;
+use crate::query::logical::Scan;
+
+/// The most columns of a table.
+const COLUMNS_MAX: usize = 1_000;
+
+/// A table as its statement declares it.
+#[derive(Clone, Debug, Default)]
+pub(super) struct TableDefinition {
+    pub(super) name: Text,
+    pub(super) columns: Vec<TableColumn>,
+    pub(super) primary_key: Vec<String>,
+    /// The column, and its delay in milliseconds.
+    pub(super) watermark: Option<(Text, i64)>,
+    /// The names and the values after WITH. Each text is what stands between its quotes.
+    pub(super) options: Vec<(Text, Text)>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct TableColumn {
+    pub(super) name: String,
+    pub(super) content: Content,
+}
+
+#[derive(Clone, Debug)]
+pub(super) enum Content {
+    /// A field of the records, with the first word of its type in upper case.
+    Physical(String),
+    /// An expression over the record.
+    Computed(String),
+    ProcessingTime,
+}
+
+impl TableDefinition {
+    /// Reads from the table's name to the end of the statement, or to its AS.
+    pub(super) fn read(
+        cursor: &mut Cursor<'_>,
+        known: &[Definition<'_>],
+    ) -> Result<TableDefinition, Refusal> {
+        let mut table = TableDefinition {
+            name: name(cursor)?,
+            ..TableDefinition::default()
+        };
+        if cursor.is_at("(") {
+            for element in elements(cursor.parenthesised()?) {
+                table.add(&mut Cursor::new(element), known)?;
+            }
+        }
+        while let Some(term) = cursor.peek().filter(|term| !term.is("AS")) {
+            if cursor.take("WITH") {
+                table.options.extend(options(cursor.parenthesised()?)?);
+            } else if cursor.take("LIKE") {
+                table.inherit(cursor, known)?;
+            } else if cursor.take("COMMENT") {
+                cursor.next("a comment")?;
+            } else if cursor.take("PARTITIONED BY") {
+                cursor.parenthesised()?;
+            } else if cursor.take("DISTRIBUTED") {
+                cursor.until("DISTRIBUTED", &["WITH", "LIKE", "AS"])?;
+            } else {
+                return Err(unsupported(term));
+            }
+        }
+        table.check()?;
+        Ok(table)
+    }
+
+    fn add(&mut self, cursor: &mut Cursor<'_>, known: &[Definition<'_>]) -> Result<(), Refusal> {
+        if cursor.take("CONSTRAINT") {
+            cursor.next("the name of the constraint")?;
+        }
+        if cursor.take("PRIMARY KEY") {
+            self.primary_key = cursor.names()?;
+        } else if cursor.take("WATERMARK FOR") {
+            self.watermark = Some(watermark(cursor)?);
+        } else if cursor.take("LIKE") {
+            self.inherit(cursor, known)?;
+        } else {
+            self.add_column(cursor)?;
+        }
+        Ok(())
+    }
+
+    fn add_column(&mut self, cursor: &mut Cursor<'_>) -> Result<(), Refusal> {
+        let first = cursor.next("a column")?;
+        let name = first.name().ok_or_else(|| unsupported(first))?.to_owned();
+        if self.columns.iter().any(|column| column.name == name) {
+            return Err(first.refuse(format!("the column '{name}' is named twice")));
+        }
+        let content = if cursor.take("AS") {
+            computed(cursor.until("the computed column", &["COMMENT"])?)
+        } else {
+            let kind = cursor
+                .peek()
+                .ok_or_else(|| first.refuse(format!("the column '{name}' has no type")))?;
+            cursor.until("the type", &["METADATA", "PRIMARY KEY"])?;
+            if cursor.take("PRIMARY KEY") {
+                self.primary_key = vec![name.clone()];
+            }
+            match cursor.take("METADATA") {
+                true => metadata(
+                    if cursor.take("FROM") {
+                        cursor.next("a name")?
+                    } else {
+                        first
+                    },
+                    kind,
+                )?,
+                false => Content::Physical(kind.text().to_ascii_uppercase()),
+            }
+        };
+        self.columns.push(TableColumn { name, content });
+        Ok(())
+    }
+
+    /// Reads what follows LIKE. The table's own parts win over those that it inherits.
+    fn inherit(
+        &mut self,
+        cursor: &mut Cursor<'_>,
+        known: &[Definition<'_>],
+    ) -> Result<(), Refusal> {
+        let name = name(cursor)?;
+        let Some((_, Named::Table(other))) = known.iter().rfind(|(known, _)| *known == name.text)
+        else {
+            return Err(Refusal::at(
+                &name,
+                format!("no table '{}' is declared before", name.text),
+            ));
+        };
+        let choices = if cursor.is_at("(") {
+            cursor.parenthesised()?
+        } else {
+            &[]
+        };
+        let takes = |part: &str| {
+            let choice = choices
+                .chunks_exact(2)
+                .rfind(|pair| pair[1].is_any(&[part, "ALL"]));
+            choice.is_none_or(|pair| !pair[0].is("EXCLUDING"))
+        };
+        let inherited = other.columns.iter().filter(|column| {
+            (takes("GENERATED") || matches!(column.content, Content::Physical(_)))
+                && self.columns.iter().all(|own| own.name != column.name)
+        });
+        self.columns = inherited.chain(&self.columns).cloned().collect();
+        if takes("CONSTRAINTS") && self.primary_key.is_empty() {
+            self.primary_key.clone_from(&other.primary_key);
+        }
+        if takes("WATERMARKS") && self.watermark.is_none() {
+            self.watermark.clone_from(&other.watermark);
+        }
+        if takes("OPTIONS") {
+            self.options.splice(0..0, other.options.iter().cloned());
+        }
+        Ok(())
+    }
+
+    fn check(&self) -> Result<(), Refusal> {
+        if self.columns.len() > COLUMNS_MAX {
+            return Err(Refusal::at(
+                &self.name,
+                format!("the table has more than {COLUMNS_MAX} columns"),
+            ));
+        }
+        self.check_columns(&self.primary_key, &self.name)?;
+        if let Some((column, _)) = &self.watermark {
+            self.check_columns(std::slice::from_ref(&column.text), column)?;
+        }
+        self.check_options()
+    }
+
+    pub(super) fn check_columns(&self, names: &[String], place: &Text) -> Result<(), Refusal> {
+        let known = Vec::from_iter(self.columns.iter().map(|column| column.name.as_str()));
+        match names
+            .iter()
+            .find(|name| !known.contains(&name.as_str()) && !known.is_empty())
+        {
+            Some(name) => {
+                let refusal = Refusal::at(
+                    place,
+                    format!("the table '{}' has no column '{name}'", self.name.text),
+                );
+                Err(refusal.suggest(format!("it has {}", known.join(", "))))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// The columns that the records have, each with its type.
+    pub(super) fn physical(&self) -> impl Iterator<Item = (&String, &str)> {
+        self.columns
+            .iter()
+            .filter_map(|column| match &column.content {
+                Content::Physical(kind) => Some((&column.name, kind.as_str())),
+                _ => None,
+            })
+    }
+}
+
+/// Reads the name of a table or a view.
+pub(super) fn name(cursor: &mut Cursor<'_>) -> Result<Text, Refusal> {
+    let first = cursor
+        .peek()
+        .ok_or_else(|| cursor.refuse_end("expected a name"))?;
+    let terms = cursor.path();
+    if let Some(minus) = cursor.peek().filter(|term| term.token == Token::Minus) {
+        return Err(minus
+            .refuse("a name with '-' needs quotes")
+            .suggest("such as `shop-orders`"));
+    }
+    is_path(terms)
+        .then(|| text_of_topic(terms))
+        .ok_or_else(|| unsupported(first))
+}
+
+/// Divides the list of columns. A type such as `MAP<STRING, INT>` has commas of its own.
+fn elements(terms: &[Term]) -> Vec<&[Term]> {
+    let (mut elements, mut start, mut end, mut depth) = (Vec::new(), 0, 0, 0_i32);
+    for part in split(terms) {
+        end += part.len();
+        let is_computed = depth == 0 && part.get(1).is_some_and(|term| term.is("AS"));
+        let angles = part
+            .iter()
+            .filter(|_| !is_computed)
+            .map(|term| match term.token {
+                Token::Lt => 1,
+                Token::Gt => -1,
+                Token::ShiftRight => -2,
+                _ => 0,
+            });
+        depth += angles.sum::<i32>();
+        if depth <= 0 || end == terms.len() {
+            elements.extend(Some(&terms[start..end]).filter(|element| !element.is_empty()));
+            (start, depth) = (end + 1, 0);
+        }
+        end += 1;
+    }
+    elements
+}
+
+/// The times of a record's arrival all have the value of its timestamp, so that a replay gives the
+/// same results.
+fn computed(terms: &[Term]) -> Content {
+    const CLOCKS: [&str; 4] = ["PROCTIME()", "CURRENT_TIMESTAMP", "NOW()", "LOCALTIMESTAMP"];
+    let text = text_of(&normalised(terms, &[])).text;
+    match CLOCKS
+        .iter()
+        .position(|clock| text.replace(' ', "").eq_ignore_ascii_case(clock))
+    {
+        Some(0) => Content::ProcessingTime,
+        Some(_) => Content::Computed(Scan::RECORD_TIME.to_owned()),
+        None => Content::Computed(text),
+    }
+}
+
+fn metadata(key: &Term, kind: &Term) -> Result<Content, Refusal> {
+    let text = match key.string().or(key.name()).unwrap_or_default() {
+        "timestamp" if kind.is("BIGINT") => "_timestamp",
+        "timestamp" => Scan::RECORD_TIME,
+        "partition" => "_partition",
+        "offset" => "_offset",
+        "topic" => "_topic",
+        other => {
+            let refusal = key.refuse(format!("the metadata '{other}' is not supported"));
+            return Err(refusal.suggest(
+                "known are timestamp, partition, offset and topic; a header is read by header('name')",
+            ));
+        }
+    };
+    Ok(Content::Computed(text.to_owned()))
+}
+
+/// Reads `t AS t - INTERVAL '5' SECOND`.
+fn watermark(cursor: &mut Cursor<'_>) -> Result<(Text, i64), Refusal> {
+    let column = cursor.next("the time column")?;
+    cursor.expect("AS")?;
+    let terms = cursor.until("WATERMARK", &["COMMENT"])?;
+    let is_column = |terms: &[Term]| matches!(terms, [only] if only.name() == column.name());
+    let delay_ms = match cut(terms, &["-"]) {
+        Some((time, sign, delay)) if is_column(time) => interval(delay, sign)?.max(0),
+        None if is_column(terms) || terms[0].is("SOURCE_WATERMARK") => 0,
+        _ => {
+            let name = column.text();
+            let refusal = terms[0].refuse("a watermark is its column, less an interval");
+            return Err(refusal.suggest(format!(
+                "write WATERMARK FOR {name} AS {name} - INTERVAL '5' SECOND"
+            )));
+        }
+    };
+    Ok((text_of_topic(std::slice::from_ref(column)), delay_ms))
+}
+
+/// Reads `'name' = 'value', …`.
+pub(super) fn options(terms: &[Term]) -> Result<Vec<(Text, Text)>, Refusal> {
+    let text = |term: &Term| Some(term.place().with_text(term.string()?.to_owned()));
+    let option = |terms: &[Term]| {
+        let found = match terms {
+            [name, sign, value] if sign.token == Token::Eq => text(name).zip(text(value)),
+            _ => None,
+        };
+        found.ok_or_else(|| terms[0].refuse("an option is written 'name' = 'value'"))
+    };
+    split(terms)
+        .into_iter()
+        .filter(|terms| !terms.is_empty())
+        .map(option)
+        .collect()
+}

@@ -1,0 +1,200 @@
+//! Changelog modes in a plan: which relations take rows back, and what is done about it where an
+//! operator cannot take that.
+
+use super::columns::Source;
+use super::{
+    ChangelogMode, ColumnRef, Distinct, Firing, JoinBound, Operator, Over, OverCall, PlanError,
+    RANK_MAX, Rank, RankFunction, Relation, Role, SortKey, TimeUse,
+};
+use crate::query::declaration::{JoinKind, Text, WindowKind};
+
+impl Relation {
+    /// True if rows can be retracted.
+    pub fn updates(&self) -> bool {
+        let below = || self.inputs.iter().any(Relation::updates);
+        match &self.operator {
+            Operator::Scan(scan) => scan.changelog != ChangelogMode::Append,
+            Operator::Aggregate(aggregate) => aggregate.firing != Firing::Final,
+            Operator::Rank(rank) => rank.firing != Firing::Final,
+            Operator::Join(join) if join.bound.is_temporal() => self.inputs[0].updates(),
+            Operator::Join(join) => {
+                below() || join.bound == JoinBound::None && join.kind != JoinKind::Inner
+            }
+            _ => below(),
+        }
+    }
+
+    /// Ranks the rows. Without a limit, the outer query is to give one.
+    pub fn ranked(self, mut rank: Rank, place: &Text) -> Relation {
+        if self.is_per_window(rank.partition_by.iter().map(|column| &column.expression)) {
+            rank.firing = Firing::PerWindow;
+        }
+        self.then(Operator::Rank(rank), place)
+    }
+
+    /// If the expression is a rank, keeps only the rows up to this one.
+    pub fn limit_rank(&mut self, expression: &Text, limit: usize) {
+        let column = self.resolve(expression);
+        self.limit(&column, limit);
+    }
+
+    fn limit(&mut self, column: &ColumnRef, limit: usize) {
+        let source = self.source_of(column);
+        match (&mut self.operator, source) {
+            (Operator::Rank(rank), Source::Here) => {
+                rank.limit = Some(rank.limit.map_or(limit, |known| known.min(limit)));
+            }
+            (Operator::Filter(_) | Operator::Project(_), Source::Input(input, below)) => {
+                self.inputs[input].limit(&below, limit);
+            }
+            _ => {}
+        }
+    }
+
+    /// Puts the rows in the order of a time column, for an operator that takes no retractions.
+    pub fn in_order_of(mut self, time: &Text, user: &str) -> Result<Relation, PlanError> {
+        self.settle()?;
+        self.require_append(time, user)?;
+        if self.role_of(time) == Some(Role::ProcessingTime) {
+            return Ok(self);
+        }
+        self.go_by(time, TimeUse::Order)?;
+        Ok(self.then(Operator::Sort(Vec::new()), time))
+    }
+
+    /// Makes this relation wait until its rows are final. `user` is the operator that needs that.
+    pub fn require_append(&mut self, place: &Text, user: &str) -> Result<(), PlanError> {
+        if !self.updates() {
+            return Ok(());
+        }
+        let cause = match &mut self.operator {
+            Operator::Aggregate(aggregate) if aggregate.firing == Firing::PerWindow => {
+                aggregate.firing = Firing::Final;
+                return Ok(());
+            }
+            Operator::Rank(rank) if rank.firing == Firing::PerWindow => {
+                rank.firing = Firing::Final;
+                return Ok(());
+            }
+            Operator::Rank(rank) => match rank.first_by() {
+                Some(time) => return self.keep_first_seen(&time, user),
+                None => "a top-N query",
+            },
+            Operator::Aggregate(_) => "GROUP BY without a window",
+            Operator::Scan(_) => "a source that changes",
+            Operator::Join(join) if join.bound.is_temporal() => {
+                return self.inputs[0].require_append(place, user);
+            }
+            Operator::Join(join)
+                if join.bound == JoinBound::None && join.kind != JoinKind::Inner =>
+            {
+                "an outer join without a bound on time"
+            }
+            _ => {
+                let mut inputs = self.inputs.iter_mut();
+                return inputs.try_for_each(|input| input.require_append(place, user));
+            }
+        };
+        let reason = format!(
+            "{user} cannot take rows back, but {cause} in line {} revises its rows",
+            self.place.line
+        );
+        let remedy = "apply it to the records themselves, or to the results of windows";
+        Err(PlanError::new(place, reason, remedy))
+    }
+
+    /// Turns a rank that keeps the earliest row of each key into an operator that never revises.
+    fn keep_first_seen(&mut self, time: &Text, user: &str) -> Result<(), PlanError> {
+        let Operator::Rank(rank) = &self.operator else {
+            return Ok(());
+        };
+        self.operator = Operator::FirstSeen(Distinct {
+            by: rank.partition_by.clone(),
+            within_ms: None,
+            column: Some(rank.column.clone()),
+        });
+        let input = self.inputs.remove(0).in_order_of(time, user)?;
+        self.inputs.push(input);
+        Ok(())
+    }
+
+    /// Makes the choices that depend on the outer queries. Call this when they are complete.
+    pub fn settle(&mut self) -> Result<(), PlanError> {
+        self.inputs.iter_mut().try_for_each(Relation::settle)?;
+        let place = self.place.clone();
+        match &self.operator {
+            Operator::Rank(rank) => match (rank.limit, rank.first_by()) {
+                (None, _) => self.number_rows(rank.clone()),
+                (Some(limit), _) if limit > RANK_MAX => Err(PlanError::new(
+                    &place,
+                    format!("at most {RANK_MAX} rows can be ranked"),
+                    "lower the limit",
+                )),
+                (_, Some(time))
+                    if rank.firing == Firing::Continuous
+                        && !self.inputs[0].updates()
+                        && self.inputs[0].role_of(&time) == Some(Role::ProcessingTime) =>
+                {
+                    self.keep_first_seen(&time, "deduplication")
+                }
+                _ => Ok(()),
+            },
+            Operator::Aggregate(aggregate)
+                if aggregate
+                    .window
+                    .as_ref()
+                    .is_some_and(|window| matches!(window.kind, WindowKind::Session { .. })) =>
+            {
+                self.inputs[0].require_append(&place, "a session window")
+            }
+            Operator::Match(_) => self.inputs[0].require_append(&place, "MATCH_RECOGNIZE"),
+            Operator::FirstSeen(_) => self.inputs[0].require_append(&place, "distinct"),
+            Operator::Join(join) if join.bound == JoinBound::AsOfProcessingTime => {
+                self.inputs[0].require_append(&place, "a join by processing time")
+            }
+            Operator::Join(join) if join.bound == JoinBound::AsOfEventTime => {
+                if !matches!(self.inputs[0].operator, Operator::Sort(_)) {
+                    self.insert_below(0, Operator::Sort(Vec::new()));
+                }
+                Ok(())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// A rank without a limit can only count the rows as they come.
+    fn number_rows(&mut self, rank: Rank) -> Result<(), PlanError> {
+        let [
+            SortKey {
+                expression,
+                is_descending: false,
+                ..
+            },
+        ] = rank.order_by.as_slice()
+        else {
+            return Err(PlanError::new(
+                &self.place,
+                "a rank needs a limit, unless it is ordered by time alone",
+                "select it in a subquery AS place, and add WHERE place <= 10 to the outer query",
+            ));
+        };
+        let input = self.inputs.remove(0).in_order_of(expression, "OVER")?;
+        self.inputs.push(input);
+        self.operator = Operator::Over(Over {
+            partition_by: rank.partition_by,
+            calls: vec![(rank.column, OverCall::Number(rank.function))],
+        });
+        Ok(())
+    }
+}
+
+impl Rank {
+    /// The column by which it keeps only the first row of each key, if that is what it does.
+    fn first_by(&self) -> Option<Text> {
+        let is_single = self.limit == Some(1) && self.function == RankFunction::RowNumber;
+        match self.order_by.as_slice() {
+            [key] if is_single && !key.is_descending => Some(key.expression.clone()),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,316 @@
+//! The columns of a relation, and where each comes from.
+
+use super::{Firing, JoinBound, Operator, Project, Relation, WINDOW_COLUMNS};
+use crate::formats::decode::naming::{FlowColumn, InputName, Metadata, Naming, Origin, Schema};
+use crate::formats::decode::{PathStep, Projection};
+use crate::query::declaration::{Column, Text};
+use crate::query::expression::{CompileError, compile, is_bare_name};
+
+/// A column of a relation, or an expression over its columns.
+#[derive(Clone, Debug)]
+pub(crate) enum ColumnRef {
+    /// Of the input with this number in [`Relation::scope`].
+    Of(usize, Origin),
+    Expression(Text),
+}
+
+/// What operators can rely on in a column.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    WindowStart,
+    WindowEnd,
+    WindowTime,
+    ProcessingTime,
+}
+
+/// The operator that makes a column.
+pub(super) enum Source {
+    Here,
+    Input(usize, ColumnRef),
+    /// All inputs of a union.
+    Inputs,
+}
+
+impl ColumnRef {
+    /// The name, if this is a whole column.
+    pub fn name(&self) -> Option<&str> {
+        match self {
+            ColumnRef::Of(_, Origin::Path(path)) => match path.as_slice() {
+                [PathStep::Field(name)] => Some(name),
+                _ => None,
+            },
+            _ => None,
+        }
+    }
+}
+
+impl Relation {
+    /// The named inputs that expressions over this relation see. Only joins have several.
+    pub fn scope(&self) -> Vec<InputName> {
+        let below = || Vec::from_iter(self.inputs.iter().flat_map(Relation::scope));
+        let named = |schema| InputName {
+            name: self.name.clone(),
+            is_table: false,
+            schema,
+        };
+        let of = |names: Vec<String>, is_closed| {
+            vec![named(Schema {
+                columns: names,
+                is_closed,
+                ..Schema::default()
+            })]
+        };
+        let names = |columns: &[Column]| Vec::from_iter(columns.iter().map(|it| it.name.clone()));
+        let adding = |added: Vec<String>| {
+            let mut scope = below();
+            if let Some(first) = scope.first_mut() {
+                first.schema.columns.retain(|name| !added.contains(name));
+                first.schema.columns.extend(added);
+            }
+            scope
+        };
+        let of_window = || Vec::from(WINDOW_COLUMNS.map(str::to_owned));
+        match &self.operator {
+            Operator::Scan(scan) => vec![named(scan.schema.clone())],
+            Operator::Project(project) => of(names(&project.columns), project.rest.is_empty()),
+            Operator::Match(found) => of(names(&found.columns), true),
+            Operator::Aggregate(aggregate) => {
+                let bounds = aggregate.window.iter().flat_map(|_| of_window());
+                let own = [names(&aggregate.group_by), names(&aggregate.columns)].concat();
+                let mut scope = of(bounds.chain(own).collect(), true);
+                scope[0].schema.is_aggregated = true;
+                scope
+            }
+            Operator::Union => {
+                let first = below().into_iter().take(1);
+                first.map(|input| named(input.schema)).collect()
+            }
+            Operator::Windows(_) => {
+                let scope = adding(of_window()).into_iter();
+                scope.map(|input| named(input.schema)).collect()
+            }
+            Operator::Unnest(unnest) => {
+                let element = Schema {
+                    columns: Vec::from_iter(
+                        unnest.columns.iter().chain(&unnest.ordinality).cloned(),
+                    ),
+                    is_closed: !unnest.columns.is_empty() && unnest.columns != [self.name.clone()],
+                    needs_name: true,
+                    ..Schema::default()
+                };
+                below().into_iter().chain([named(element)]).collect()
+            }
+            Operator::Rank(rank) => adding(vec![rank.column.clone()]),
+            Operator::Over(over) => adding(over.calls.iter().map(|it| it.0.clone()).collect()),
+            Operator::Join(join) => {
+                let mut scope = below();
+                if let Some(right) = scope.last_mut() {
+                    right.is_table = join.bound.is_temporal();
+                }
+                scope
+            }
+            Operator::FirstSeen(distinct) => adding(Vec::from_iter(distinct.column.clone())),
+            Operator::Filter(_) | Operator::Sort(_) => below(),
+        }
+    }
+
+    /// The meaning of names in expressions over this relation.
+    pub fn naming(&self) -> Naming {
+        Naming::of_scope(self.scope())
+    }
+
+    /// Finds out whether an expression is a column. Computed columns of tables count as columns.
+    pub fn resolve(&self, expression: &Text) -> ColumnRef {
+        let mut projection = self.plain_projection();
+        let compiled = compile(&expression.text, &mut projection).ok();
+        let slot = compiled.and_then(|compiled| compiled.field_slot());
+        match slot.and_then(|slot| projection.naming.columns.as_ref()?.get(slot)) {
+            Some(FlowColumn::Of(input, origin)) => ColumnRef::Of(*input, origin.clone()),
+            _ => ColumnRef::Expression(expression.clone()),
+        }
+    }
+
+    /// The numbers of the inputs that an expression reads, in order.
+    pub fn inputs_of(&self, expression: &Text) -> Result<Vec<usize>, CompileError> {
+        let mut projection = self.plain_projection();
+        compile(&expression.text, &mut projection)?;
+        Ok(Vec::from_iter(projection.naming.used_inputs))
+    }
+
+    fn plain_projection(&self) -> Projection {
+        let mut scope = self.scope();
+        for input in &mut scope {
+            input.schema.computed.clear();
+        }
+        Projection::with_naming(Naming::of_scope(scope))
+    }
+
+    /// The projection for `*`, or for `name.*`. `None` if no input has that name. Columns whose
+    /// names begin with `$` are the plan's own, and are left out.
+    pub fn star(&self, name: Option<&str>, place: &Text) -> Option<Project> {
+        let (scope, mut project) = (self.scope(), Project::default());
+        let is_meant = |input: &InputName| name.is_none_or(|name| name == input.name);
+        for (number, input) in scope.iter().enumerate().filter(|it| is_meant(it.1)) {
+            let is_element = input.schema.needs_name && !input.schema.columns.is_empty();
+            if !input.schema.is_closed && !is_element {
+                project.rest.push(number);
+            }
+            for name in input
+                .schema
+                .columns
+                .iter()
+                .filter(|name| !name.starts_with('$'))
+            {
+                let text = match scope.len() {
+                    1 => quoted(name),
+                    _ => format!("{}.{}", quoted(&input.name), quoted(name)),
+                };
+                project.columns.push(Column {
+                    name: name.clone(),
+                    expression: place.with_text(text),
+                });
+            }
+        }
+        scope.iter().any(is_meant).then_some(project)
+    }
+
+    pub fn role_of(&self, expression: &Text) -> Option<Role> {
+        self.role(&self.resolve(expression))
+    }
+
+    pub(super) fn role(&self, column: &ColumnRef) -> Option<Role> {
+        let role = match self.source_of(column) {
+            Source::Here => return self.own_role(column.name()?),
+            Source::Input(input, column) => self.inputs.get(input)?.role(&column)?,
+            Source::Inputs => {
+                let mut roles = self.inputs.iter().map(|input| input.role(column));
+                let first = roles.next()??;
+                roles.all(|role| role == Some(first)).then_some(first)?
+            }
+        };
+        // The bounds of a window count only while a row has the time of that window.
+        let is_kept = match &self.operator {
+            other if role == Role::ProcessingTime => !matches!(other, Operator::Aggregate(_)),
+            Operator::Aggregate(aggregate) => {
+                aggregate.window.is_none() && aggregate.firing != Firing::Continuous
+            }
+            Operator::Rank(rank) => rank.firing != Firing::Continuous,
+            Operator::Join(join) if join.bound.is_temporal() => {
+                matches!(self.source_of(column), Source::Input(0, _))
+            }
+            Operator::Join(join) => join.bound == JoinBound::Window,
+            Operator::Windows(_) => false,
+            _ => true,
+        };
+        is_kept.then_some(role)
+    }
+
+    fn own_role(&self, name: &str) -> Option<Role> {
+        let name = match &self.operator {
+            Operator::Scan(scan) => {
+                let is_processing = scan.processing_columns.iter().any(|column| column == name);
+                return is_processing.then_some(Role::ProcessingTime);
+            }
+            Operator::Aggregate(aggregate) if aggregate.window.is_some() => {
+                let own = aggregate.columns.iter().find(|column| column.name == name);
+                own.map_or(name, |column| &column.expression.text)
+            }
+            Operator::Windows(_) => name,
+            _ => return None,
+        };
+        let at = WINDOW_COLUMNS.iter().position(|known| *known == name)?;
+        Some([Role::WindowStart, Role::WindowEnd, Role::WindowTime][at])
+    }
+
+    /// Follows a column one step down.
+    pub(super) fn source_of(&self, column: &ColumnRef) -> Source {
+        let below = || Source::Input(0, column.clone());
+        let unless_own = |is_own: bool| if is_own { Source::Here } else { below() };
+        let name = column.name();
+        let width = || self.inputs.first().map_or(0, |left| left.scope().len());
+        match (&self.operator, column) {
+            (Operator::Scan(_) | Operator::Match(_), _) => Source::Here,
+            (Operator::Filter(_) | Operator::Sort(_), _) => below(),
+            (Operator::FirstSeen(distinct), _) => {
+                unless_own(name.is_some() && name == distinct.column.as_deref())
+            }
+            (Operator::Union, _) => Source::Inputs,
+            (Operator::Rank(rank), _) => unless_own(name == Some(&rank.column)),
+            (Operator::Over(over), _) => {
+                unless_own(over.calls.iter().any(|(own, _)| name == Some(own)))
+            }
+            (Operator::Windows(_), _) => {
+                unless_own(name.is_some_and(|name| WINDOW_COLUMNS.contains(&name)))
+            }
+            (_, ColumnRef::Expression(_)) => Source::Here,
+            (Operator::Unnest(_), ColumnRef::Of(input, _)) => unless_own(*input == width()),
+            (Operator::Join(_), ColumnRef::Of(input, origin)) => match input.checked_sub(width()) {
+                Some(right) => Source::Input(1, ColumnRef::Of(right, origin.clone())),
+                None => below(),
+            },
+            (Operator::Project(project), ColumnRef::Of(_, origin)) => {
+                self.source_in(&project.columns, project.rest.first(), origin)
+            }
+            (Operator::Aggregate(aggregate), ColumnRef::Of(_, origin)) => match origin {
+                Origin::Path(_) => self.source_in(&aggregate.group_by, None, origin),
+                _ => Source::Here,
+            },
+        }
+    }
+
+    /// `rest` is the input that has all other columns.
+    fn source_in(&self, columns: &[Column], rest: Option<&usize>, origin: &Origin) -> Source {
+        let (Origin::Path(path), Some(input)) = (origin, self.inputs.first()) else {
+            return Source::Input(0, ColumnRef::Of(0, origin.clone()));
+        };
+        let is_named = |column: &&Column| matches!(path.first(), Some(PathStep::Field(name)) if *name == column.name);
+        let below = match (columns.iter().find(is_named), rest) {
+            (Some(column), _) => match input.resolve(&column.expression) {
+                ColumnRef::Of(number, Origin::Path(base)) => {
+                    ColumnRef::Of(number, Origin::Path([&base, &path[1..]].concat()))
+                }
+                whole if path.len() == 1 => whole,
+                _ => return Source::Here,
+            },
+            (None, Some(rest)) => ColumnRef::Of(*rest, origin.clone()),
+            (None, None) => return Source::Here,
+        };
+        Source::Input(0, below)
+    }
+}
+
+impl JoinBound {
+    pub fn is_temporal(self) -> bool {
+        matches!(
+            self,
+            JoinBound::AsOfEventTime | JoinBound::AsOfProcessingTime
+        )
+    }
+}
+
+impl Origin {
+    /// The expression that reads this of a record; `None` if there is none.
+    pub(super) fn text(&self) -> Option<String> {
+        let Origin::Path(path) = self else {
+            return (*self == Origin::Own(Metadata::Timestamp)).then(|| "_timestamp".to_owned());
+        };
+        let steps = path.iter().enumerate().map(|(at, step)| match step {
+            PathStep::Field(name) if at == 0 => quoted(name),
+            PathStep::Field(name) => format!(".{}", quoted(name)),
+            PathStep::Element(index) => format!("[{index}]"),
+        });
+        Some(steps.collect())
+    }
+}
+
+/// A name as an expression has it: in quotes if it needs them.
+pub(crate) fn quoted(name: &str) -> String {
+    let is_plain = name.starts_with(|letter: char| letter.is_ascii_alphabetic())
+        && name
+            .chars()
+            .all(|letter| letter.is_ascii_alphanumeric() || letter == '_');
+    match is_plain && is_bare_name(name) {
+        true => name.to_owned(),
+        false => format!("\"{}\"", name.replace('"', "\"\"")),
+    }
+}

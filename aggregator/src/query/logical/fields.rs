@@ -1,0 +1,315 @@
+//! Lowers the fields of a declaration to a plan:
+//!
+//! ```text
+//! from -> join … -> where -> distinct -> pattern | aggregate | select -> top
+//! ```
+
+use std::sync::Arc;
+
+use super::{
+    Aggregate, ChangelogMode, Firing, Join, JoinBound, LogicalPlan, Match, Operator, PlanError,
+    Project, Rank, RankFunction, Relation, Scan, ScanTime, SortKey,
+};
+use crate::formats::decode::naming::Schema;
+use crate::formats::source::Source;
+use crate::query::declaration::{Column, Declaration, Text, Within};
+
+/// The column that `top` adds.
+const RANK: &str = "rank";
+
+/// The fields that only a tree of operators can run.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Additions {
+    /// The topics of `from.topic` after the first.
+    pub topics: Vec<String>,
+    /// Each with the number of its input. That of `from` is 0.
+    pub changelogs: Vec<(usize, ChangelogMode)>,
+    /// The numbers of the inputs whose joins have `within: unbounded`.
+    pub unbounded_joins: Vec<usize>,
+    pub distinct: Option<Distinct>,
+    pub top: Option<Top>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Distinct {
+    pub by: Vec<Column>,
+    /// For how long a key is remembered. The job's `forget_after` is the default.
+    pub within_ms: Option<i64>,
+    /// The name of a column that is always 1, if the query has asked for the row number.
+    pub column: Option<String>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Top {
+    pub place: Text,
+    pub limit: usize,
+    pub by: Vec<SortKey>,
+    pub per: Vec<Column>,
+}
+
+impl Additions {
+    pub fn is_empty(&self) -> bool {
+        self.topics.is_empty()
+            && self
+                .changelogs
+                .iter()
+                .all(|(_, mode)| *mode == ChangelogMode::Append)
+            && self.unbounded_joins.is_empty()
+            && self.distinct.is_none()
+            && self.top.is_none()
+    }
+}
+
+impl LogicalPlan {
+    pub fn of_fields(job: &Declaration, additions: &Additions) -> Result<LogicalPlan, PlanError> {
+        let top = Text::at_top();
+        let mut relation = joined(job, additions)?.filtered(job.predicate.clone());
+        if let Some(distinct) = &additions.distinct {
+            relation = relation.then(Operator::FirstSeen(distinct.clone()), &top);
+        }
+        let mut key = Vec::new();
+        relation = match (&job.pattern, &job.select) {
+            (Some(pattern), select) => {
+                let given = select.clone().filter(|columns| !columns.is_empty());
+                let found = Match {
+                    pattern: pattern.clone(),
+                    columns: given.unwrap_or_else(|| pattern.default_columns()),
+                };
+                key.extend(pattern.by.iter().map(|column| column.name.clone()));
+                key.retain(|name| found.columns.iter().any(|column| column.name == *name));
+                relation.then(Operator::Match(Box::new(found)), &pattern.place)
+            }
+            (None, Some(columns)) => {
+                let project = selection(&relation, columns);
+                relation.then(Operator::Project(project), &top)
+            }
+            (None, None) => relation.then(Operator::Aggregate(Aggregate::of_fields(job)), &top),
+        };
+        if let Some(top) = &additions.top {
+            relation = ranked(relation, top, job.window.is_some());
+        }
+        if !matches!(
+            relation.operator,
+            Operator::Aggregate(_) | Operator::Project(_)
+        ) {
+            let mut project = relation.star(None, &top).unwrap_or_default();
+            project
+                .columns
+                .retain(|column| job.window.is_none() || column.name != "window_time");
+            relation = relation.then(Operator::Project(project), &top);
+        }
+        relation.settle()?;
+        let plan = LogicalPlan {
+            root: relation,
+            key,
+            has_raw_key: false,
+        };
+        plan.with_key(&job.key_columns)
+    }
+
+    /// Applies the field `key`.
+    pub fn with_key(mut self, columns: &[Column]) -> Result<LogicalPlan, PlanError> {
+        if !columns.is_empty() {
+            self.key = columns.iter().map(key_name).collect::<Result<_, _>>()?;
+            self.has_raw_key = false;
+        }
+        Ok(self)
+    }
+}
+
+impl Declaration {
+    /// Makes a plan the query of this declaration. If it is a projection or an aggregation of one
+    /// topic, the fields take all of it, so that the job runs in each partition and on columns.
+    pub(crate) fn take_plan(&mut self, plan: LogicalPlan) {
+        (self.join, self.pattern, self.predicate) = (Vec::new(), None, None);
+        let root = match &plan.root.operator {
+            Operator::Aggregate(root) => Some(root.clone()),
+            _ => None,
+        };
+        self.select = root.is_none().then(Vec::new);
+        let root = root.unwrap_or_default();
+        (self.group_by, self.window) = (root.group_by, root.window);
+        (self.aggregate, self.having) = (root.columns, root.having);
+        self.from = plan.root.sources().next().cloned().unwrap_or_default();
+        self.needs_level_31 = true;
+        if self.take_chain(&plan).is_none() {
+            self.tree = Some(Arc::new(plan));
+        }
+    }
+
+    /// `None`, and no change, unless the fields can take the plan.
+    fn take_chain(&mut self, plan: &LogicalPlan) -> Option<()> {
+        let (predicate, below) = match plan.root.inputs.first()? {
+            Relation {
+                operator: Operator::Filter(condition),
+                inputs,
+                ..
+            } => (Some(condition), inputs.first()?),
+            other => (None, other),
+        };
+        let Operator::Scan(scan) = &below.operator else {
+            return None;
+        };
+        // Only events have the fields of a key.
+        let reads_key_fields = scan
+            .schema
+            .computed
+            .iter()
+            .any(|(_, text)| text.contains("_key."));
+        let forgets = self.is_table() && self.forget_after_ms.is_some();
+        if scan.sources.len() != 1
+            || scan.changelog != ChangelogMode::Append
+            || reads_key_fields
+            || forgets
+        {
+            return None;
+        }
+        match &plan.root.operator {
+            Operator::Project(project) if project.rest.is_empty() && !plan.has_raw_key => {
+                let column =
+                    |name: &String| project.columns.iter().find(|it| it.name == *name).cloned();
+                self.key_columns = plan.key.iter().map(column).collect::<Option<_>>()?;
+                self.select = Some(project.columns.clone());
+            }
+            Operator::Aggregate(_) => {}
+            _ => return None,
+        }
+        (self.predicate, self.schema) = (predicate.cloned(), scan.schema.clone());
+        match &scan.time {
+            Some(ScanTime::Event(time)) if time.field.is_some() && !self.is_table() => {
+                (self.time.field, self.time.clock) = (time.field.clone(), None);
+            }
+            _ => {}
+        }
+        Some(())
+    }
+}
+
+impl Aggregate {
+    pub fn of_fields(job: &Declaration) -> Aggregate {
+        Aggregate {
+            group_by: job.group_by.clone(),
+            window: job.window.clone(),
+            columns: job.aggregate.clone(),
+            having: job.having.clone(),
+            firing: job
+                .window
+                .as_ref()
+                .map_or(Firing::Continuous, |_| Firing::PerWindow),
+        }
+    }
+}
+
+fn key_name(column: &Column) -> Result<String, PlanError> {
+    match column.name == column.expression.text {
+        true => Ok(column.name.clone()),
+        false => Err(PlanError::new(
+            &column.expression,
+            "the key of this job takes only columns of its results",
+            "select the expression, and give its name here",
+        )),
+    }
+}
+
+fn joined(job: &Declaration, additions: &Additions) -> Result<Relation, PlanError> {
+    let scan = |input: usize, source: &Source| Scan {
+        sources: vec![source.clone()],
+        changelog: additions
+            .changelogs
+            .iter()
+            .find(|it| it.0 == input)
+            .map_or(ChangelogMode::Append, |it| it.1),
+        ..Scan::default()
+    };
+    let name = |source: &Source| source.alias.clone().unwrap_or_else(|| source.topic.clone());
+    let mut first = scan(0, &job.from);
+    first.schema = job.schema.clone();
+    first
+        .sources
+        .extend(additions.topics.iter().map(|topic| Source {
+            topic: topic.clone(),
+            ..job.from.clone()
+        }));
+    let mut relation = Relation::scan(first, &name(&job.from), &Text::at_top());
+    for (at, join) in job.join.iter().enumerate() {
+        let mut right = Scan {
+            time: join.time.clone().map(ScanTime::Event),
+            schema: Schema {
+                needs_name: job.from.alias.is_none(),
+                ..Schema::default()
+            },
+            ..scan(at + 1, &join.source)
+        };
+        let bound = match join.within {
+            _ if additions.unbounded_joins.contains(&(at + 1)) => JoinBound::None,
+            Within::Interval {
+                before_ms,
+                after_ms,
+            } => JoinBound::Interval {
+                before_ms,
+                after_ms,
+            },
+            Within::Table => {
+                right.changelog = right.changelog.as_table();
+                JoinBound::AsOfEventTime
+            }
+            Within::SameWindow => {
+                return Err(PlanError::new(
+                    &join.on,
+                    "'same window' cannot be combined with distinct, top, several topics or a \
+                     changelog in YAML",
+                    "write the job in SQL, where a window join can be a subquery",
+                ));
+            }
+        };
+        let operator = Operator::Join(Join {
+            kind: join.kind,
+            on: join.on.clone(),
+            bound,
+            time_of: None,
+        });
+        relation = relation.then(operator, &join.on);
+        relation
+            .inputs
+            .push(Relation::scan(right, &name(&join.source), &join.on));
+    }
+    Ok(relation)
+}
+
+/// Without `select`, a record is passed on, and joined records are members by their names.
+fn selection(input: &Relation, columns: &[Column]) -> Project {
+    match columns {
+        [] => input.star(None, &Text::at_top()).unwrap_or_default(),
+        columns => Project {
+            columns: columns.to_vec(),
+            rest: Vec::new(),
+        },
+    }
+}
+
+fn ranked(input: Relation, top: &Top, has_windows: bool) -> Relation {
+    let bounds = ["window_start", "window_end"].map(|name| Column {
+        name: name.to_owned(),
+        expression: top.place.with_text(name.to_owned()),
+    });
+    let bounds = bounds.into_iter().filter(|_| has_windows);
+    let rank = Rank {
+        partition_by: top.per.iter().cloned().chain(bounds).collect(),
+        order_by: top.by.clone(),
+        function: RankFunction::RowNumber,
+        limit: Some(top.limit),
+        column: RANK.to_owned(),
+        firing: Firing::Continuous,
+    };
+    input.ranked(rank, &top.place)
+}
+
+impl ChangelogMode {
+    /// The mode in which a temporal join reads a topic.
+    pub fn as_table(self) -> ChangelogMode {
+        match self {
+            ChangelogMode::Append => ChangelogMode::Upsert,
+            other => other,
+        }
+    }
+}

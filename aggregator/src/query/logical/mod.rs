@@ -1,0 +1,335 @@
+//! The logical plan: a query as a tree of relational operators, whose expressions are SQL texts.
+//!
+//! SQL and YAML both lower to it. `compiled/tree` turns it into operators. A query that is a single
+//! chain of joins, a filter and a window or a pattern needs no tree: the fields of its
+//! [`Declaration`](super::declaration::Declaration) are its plan.
+
+mod changelog;
+mod columns;
+mod display;
+mod fields;
+mod time;
+
+pub(crate) use columns::{ColumnRef, Role, quoted};
+pub(crate) use fields::{Additions, Distinct, Top};
+pub(crate) use time::TimeUse;
+
+use super::declaration::{Column, JoinKind, JoinTime, Pattern, Text, Window};
+use crate::formats::decode::naming::Schema;
+use crate::formats::source::Source;
+
+/// The most operators of one plan. Views are inlined, so a short script could have very many.
+pub(crate) const OPERATORS_MAX: usize = 90;
+/// The most topics that one job reads. A topic that it reads twice counts twice.
+pub const INPUTS_MAX: usize = 64;
+/// The highest rank that a top-N query can keep.
+pub const RANK_MAX: usize = 10_000;
+
+/// The columns that windows add.
+pub(crate) const WINDOW_COLUMNS: [&str; 3] = ["window_start", "window_end", "window_time"];
+
+/// A query, and what is done with its rows.
+#[derive(Clone, Debug)]
+pub(crate) struct LogicalPlan {
+    pub root: Relation,
+    /// The columns that form the key of the results. Empty for the query's own key.
+    pub key: Vec<String>,
+    /// True if the key is the value of its only column, and no JSON object.
+    pub has_raw_key: bool,
+}
+
+/// An operator with its inputs.
+#[derive(Clone, Debug)]
+pub(crate) struct Relation {
+    pub operator: Operator,
+    pub inputs: Vec<Relation>,
+    /// The name before its columns in the expressions above it.
+    pub name: String,
+    /// Where errors about the operator as a whole point.
+    pub place: Text,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Operator {
+    Scan(Box<Scan>),
+    Filter(Text),
+    Project(Project),
+    Unnest(Unnest),
+    /// A window table function: each row once for each of its windows.
+    Windows(Window),
+    /// Its inputs are projections with the same column names.
+    Union,
+    Join(Join),
+    Aggregate(Aggregate),
+    Match(Box<Match>),
+    Rank(Rank),
+    /// Keeps the first row to arrive of each key.
+    FirstSeen(Distinct),
+    Over(Over),
+    /// Releases rows in the order of their times, and then of these keys.
+    Sort(Vec<SortKey>),
+}
+
+/// One or several topics with the same kind of records.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Scan {
+    pub sources: Vec<Source>,
+    pub schema: Schema,
+    pub changelog: ChangelogMode,
+    /// The columns of PRIMARY KEY.
+    pub primary_key: Vec<String>,
+    /// `None` until the script or an operator names it. The job's `time` is the default.
+    pub time: Option<ScanTime>,
+    /// The delay of WATERMARK.
+    pub out_of_orderness_ms: i64,
+    /// The columns that are `PROCTIME()`.
+    pub processing_columns: Vec<String>,
+    /// The column of WATERMARK.
+    pub watermark_column: Option<String>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum ScanTime {
+    Event(JoinTime),
+    Processing,
+}
+
+/// What a record of a source means.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum ChangelogMode {
+    /// A new row.
+    #[default]
+    Append,
+    /// The new row of its key. A tombstone deletes the row.
+    Upsert,
+    /// A change event with `before`, `after` and `op`.
+    Debezium,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Project {
+    pub columns: Vec<Column>,
+    /// The inputs without a schema whose fields `*` passes on.
+    pub rest: Vec<usize>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Unnest {
+    pub list: Text,
+    /// Empty if the fields of each element are the columns.
+    pub columns: Vec<String>,
+    /// The column with the element's position, from 1.
+    pub ordinality: Option<String>,
+    /// True for LEFT JOIN: a row without elements is kept.
+    pub is_outer: bool,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Join {
+    pub kind: JoinKind,
+    pub on: Text,
+    pub bound: JoinBound,
+    /// The input whose time a joined row has. By default it has the later one.
+    pub time_of: Option<usize>,
+}
+
+/// The rows of the right input that a left row can meet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum JoinBound {
+    None,
+    /// At most so long before or after it.
+    Interval {
+        before_ms: i64,
+        after_ms: i64,
+    },
+    /// Those of its window.
+    Window,
+    /// The versions that were valid at its time.
+    AsOfEventTime,
+    /// The current versions.
+    AsOfProcessingTime,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Aggregate {
+    pub group_by: Vec<Column>,
+    pub window: Option<Window>,
+    /// Aggregates, and expressions over them.
+    pub columns: Vec<Column>,
+    pub having: Option<Text>,
+    pub firing: Firing,
+}
+
+/// When a stateful operator emits its rows.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Firing {
+    /// After each batch. Its state does not end.
+    #[default]
+    Continuous,
+    /// At the end of each window, by the watermark or by the clock, and again for late rows.
+    PerWindow,
+    /// Once for each window, when nothing can revise it.
+    Final,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Match {
+    pub pattern: Pattern,
+    pub columns: Vec<Column>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Rank {
+    pub partition_by: Vec<Column>,
+    pub order_by: Vec<SortKey>,
+    pub function: RankFunction,
+    /// The highest rank that is kept. `None` until the outer query gives it.
+    pub limit: Option<usize>,
+    /// The name of the column with the rank.
+    pub column: String,
+    pub firing: Firing,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RankFunction {
+    RowNumber,
+    Rank,
+    DenseRank,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct SortKey {
+    pub expression: Text,
+    pub is_descending: bool,
+    pub nulls_first: bool,
+}
+
+/// Calls over the earlier rows of a partition. The rows come in order.
+#[derive(Clone, Debug)]
+pub(crate) struct Over {
+    pub partition_by: Vec<Column>,
+    /// Each with the name of its column.
+    pub calls: Vec<(String, OverCall)>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum OverCall {
+    Aggregate {
+        call: Text,
+        frame: Frame,
+    },
+    Lag {
+        value: Text,
+        offset: usize,
+        default: Option<Text>,
+    },
+    Number(RankFunction),
+}
+
+/// The rows before the current one that an aggregate takes; `None` for all of them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Frame {
+    Rows(Option<usize>),
+    /// In milliseconds. Rows of the same time share their result.
+    Range(Option<i64>),
+}
+
+/// Why a plan cannot run.
+#[derive(Clone, Debug)]
+pub(crate) struct PlanError {
+    pub place: Text,
+    pub reason: String,
+    pub suggestion: Option<String>,
+}
+
+impl PlanError {
+    pub fn new(place: &Text, reason: impl Into<String>, suggestion: impl Into<String>) -> Self {
+        PlanError {
+            place: place.clone(),
+            reason: reason.into(),
+            suggestion: Some(suggestion.into()),
+        }
+    }
+}
+
+impl Relation {
+    pub fn scan(scan: Scan, name: &str, place: &Text) -> Relation {
+        Relation {
+            operator: Operator::Scan(Box::new(scan)),
+            inputs: Vec::new(),
+            name: name.to_owned(),
+            place: place.clone(),
+        }
+    }
+
+    /// Makes this relation the only input of an operator.
+    pub fn then(self, operator: Operator, place: &Text) -> Relation {
+        Relation {
+            operator,
+            name: self.name.clone(),
+            inputs: vec![self],
+            place: place.clone(),
+        }
+    }
+
+    pub fn filtered(self, condition: Option<Text>) -> Relation {
+        match condition {
+            Some(condition) => self.then(Operator::Filter(condition.clone()), &condition),
+            None => self,
+        }
+    }
+
+    /// Puts an operator between this one and its input with this number.
+    fn insert_below(&mut self, input: usize, operator: Operator) {
+        let below = self.inputs.remove(input).then(operator, &self.place);
+        self.inputs.insert(input, below);
+    }
+
+    /// This relation and all below it, each before its inputs.
+    pub fn all(&self) -> Vec<&Relation> {
+        let below = self.inputs.iter().flat_map(Relation::all);
+        std::iter::once(self).chain(below).collect()
+    }
+
+    /// In the order of the job's inputs.
+    pub fn scans(&self) -> impl Iterator<Item = &Scan> {
+        let all = self.all().into_iter();
+        all.filter_map(|relation| match &relation.operator {
+            Operator::Scan(scan) => Some(&**scan),
+            _ => None,
+        })
+    }
+
+    /// Like [`Relation::scans`], with the name of each.
+    pub fn visit_scans(&mut self, visit: &mut impl FnMut(&mut Scan, &str)) {
+        if let Operator::Scan(scan) = &mut self.operator {
+            visit(scan, &self.name);
+        }
+        for input in &mut self.inputs {
+            input.visit_scans(visit);
+        }
+    }
+
+    pub fn patterns(&mut self) -> Vec<&mut Pattern> {
+        let mut all = Vec::from_iter(self.inputs.iter_mut().flat_map(Relation::patterns));
+        if let Operator::Match(found) = &mut self.operator {
+            all.push(&mut found.pattern);
+        }
+        all
+    }
+
+    pub fn sources(&self) -> impl Iterator<Item = &Source> {
+        self.scans().flat_map(|scan| &scan.sources)
+    }
+}
+
+impl SortKey {
+    /// As in Flink, NULL is less than every value.
+    pub fn new(expression: Text, is_descending: bool) -> SortKey {
+        SortKey {
+            expression,
+            is_descending,
+            nulls_first: !is_descending,
+        }
+    }
+}

@@ -1,0 +1,229 @@
+//! Event time in a plan. Each row has one time. An operator that goes by a column asks its input
+//! to make that column the time, and the request travels down to the scans.
+
+use super::columns::Source;
+use super::{ColumnRef, Firing, JoinBound, Operator, PlanError, Relation, Role, Scan, ScanTime};
+use crate::formats::decode::naming::{Metadata, Origin};
+use crate::query::declaration::{JoinTime, Text, WindowKind};
+use crate::query::expression::CompileError;
+use crate::windowing::window::Length;
+
+/// What an operator needs of a time column.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TimeUse {
+    /// The column is the time of the rows.
+    Exact,
+    /// The column is in the order of that time, as the bounds of a window are.
+    Order,
+    /// The column is at a fixed distance from that time. In a declared table it must be a time
+    /// attribute, since a join can do without.
+    Bound,
+}
+
+impl Relation {
+    /// Makes a column the time of this relation's rows. Returns how many milliseconds the column is
+    /// ahead of that time.
+    pub fn go_by(&mut self, column: &Text, usage: TimeUse) -> Result<i64, PlanError> {
+        if let Err(CompileError {
+            reason, suggestion, ..
+        }) = self.inputs_of(column)
+        {
+            return Err(PlanError {
+                place: column.clone(),
+                reason,
+                suggestion,
+            });
+        }
+        let resolved = self.resolve(column);
+        self.request_time(&resolved, usage, column)
+    }
+
+    fn request_time(
+        &mut self,
+        column: &ColumnRef,
+        usage: TimeUse,
+        place: &Text,
+    ) -> Result<i64, PlanError> {
+        let refuse = |why: &str, remedy: &str| {
+            let reason = format!("'{}' is no time column: {why}", place.text);
+            Err(PlanError::new(place, reason, remedy))
+        };
+        if matches!(column, ColumnRef::Of(_, Origin::EventTime)) {
+            return Ok(0);
+        }
+        let (source, role) = (self.source_of(column), self.role(column));
+        match (&mut self.operator, source) {
+            (Operator::Scan(scan), _) => scan.go_by(column, usage, place).map(|()| 0),
+            (Operator::Aggregate(aggregate), _) if aggregate.firing == Firing::Continuous => {
+                refuse(
+                    "the results of GROUP BY without a window have no event time",
+                    "form the windows first, and aggregate their results",
+                )
+            }
+            (Operator::Aggregate(_) | Operator::Windows(_), source) => {
+                let size_ms = self.window_size_ms(&source);
+                match (role, usage, size_ms) {
+                    (Some(Role::WindowTime), ..) | (Some(_), TimeUse::Order, _) => Ok(0),
+                    (Some(Role::WindowEnd), TimeUse::Bound, _) => Ok(1),
+                    (Some(Role::WindowStart), TimeUse::Bound, Some(size_ms)) => Ok(1 - size_ms),
+                    _ => refuse(
+                        "after a window, rows have the time of that window",
+                        "select window_time, or TUMBLE_ROWTIME(…), and go by that",
+                    ),
+                }
+            }
+            (Operator::Match(found), _) => {
+                let mut columns = found.columns.iter();
+                let own = columns.find(|own| column.name() == Some(&own.name));
+                let text = own.map(|own| own.expression.text.to_ascii_lowercase());
+                match text.as_deref() {
+                    Some("match_rowtime()" | "match_end") => Ok(0),
+                    _ => refuse(
+                        "a match has the time of its last event",
+                        "add MATCH_ROWTIME() AS matched_at to MEASURES, and go by that",
+                    ),
+                }
+            }
+            (Operator::Join(join), Source::Input(side, below)) => {
+                let is_possible = match join.bound {
+                    JoinBound::None => false,
+                    JoinBound::Window => true,
+                    JoinBound::Interval { .. } => *join.time_of.get_or_insert(side) == side,
+                    JoinBound::AsOfEventTime | JoinBound::AsOfProcessingTime => side == 0,
+                };
+                match is_possible {
+                    true => self.inputs[side].request_time(&below, usage, place),
+                    false => refuse(
+                        "the joined rows do not come in its order",
+                        "bound the join by an interval, or join FOR SYSTEM_TIME AS OF that column",
+                    ),
+                }
+            }
+            (_, Source::Input(input, below)) => {
+                self.inputs[input].request_time(&below, usage, place)
+            }
+            (_, Source::Inputs) => {
+                let inputs = self.inputs.iter_mut();
+                let offsets = inputs.map(|input| input.request_time(column, usage, place));
+                match offsets.collect::<Result<Vec<_>, _>>()?.as_slice() {
+                    [first, rest @ ..] if rest.iter().all(|other| other == first) => Ok(*first),
+                    _ => refuse(
+                        "it means different things in the parts of UNION ALL",
+                        "select a time column in each part",
+                    ),
+                }
+            }
+            (_, Source::Here) => refuse(
+                "the query computes it, or does not select it",
+                "select the time column of the topic as it is",
+            ),
+        }
+    }
+
+    /// The length of the windows, if this operator makes them and all have the same.
+    fn window_size_ms(&self, source: &Source) -> Option<i64> {
+        let window = match (&self.operator, source) {
+            (Operator::Windows(window), Source::Here) => window,
+            (Operator::Aggregate(aggregate), Source::Here) => aggregate.window.as_ref()?,
+            _ => return None,
+        };
+        match window.kind {
+            WindowKind::Tumbling {
+                size: Length::Time(size_ms),
+            }
+            | WindowKind::Hopping {
+                size: Length::Time(size_ms),
+                ..
+            } => Some(size_ms),
+            _ => None,
+        }
+    }
+
+    /// True if these columns include the window of the rows.
+    pub fn is_per_window<'t>(&self, columns: impl Iterator<Item = &'t Text>) -> bool {
+        let mut roles = columns.filter_map(|column| self.role_of(column));
+        roles.any(|role| matches!(role, Role::WindowEnd | Role::WindowTime))
+    }
+}
+
+impl Scan {
+    /// The time that a column of this topic gives; `None` if it gives none.
+    pub fn time_of(&self, column: &ColumnRef, place: &Text) -> Option<ScanTime> {
+        let name = column.name();
+        if self.processing_columns.iter().any(|own| name == Some(own)) {
+            return Some(ScanTime::Processing);
+        }
+        let computed = self
+            .schema
+            .computed
+            .iter()
+            .find(|(own, _)| name == Some(own));
+        let text = match (computed, column) {
+            (Some((_, expression)), _) => expression.clone(),
+            (None, ColumnRef::Expression(expression)) => expression.text.clone(),
+            (None, ColumnRef::Of(_, origin)) => origin.text()?,
+        };
+        let is_timestamp = text == "_timestamp"
+            || text == Scan::RECORD_TIME
+            || matches!(column, ColumnRef::Of(_, Origin::Own(Metadata::Timestamp)));
+        Some(ScanTime::Event(JoinTime {
+            field: (!is_timestamp).then(|| place.with_text(text)),
+            ..JoinTime::default()
+        }))
+    }
+
+    /// Adds a column with the processing time, which `*` leaves out since its name begins with `$`.
+    pub fn with_processing_column(mut self, name: &str) -> Scan {
+        self.processing_columns.push(name.to_owned());
+        self.schema
+            .computed
+            .push((name.to_owned(), Scan::RECORD_TIME.to_owned()));
+        self.schema.columns.push(name.to_owned());
+        self
+    }
+
+    /// The value of a column that has the timestamp of the record.
+    pub const RECORD_TIME: &str = "to_timestamp_ltz(_timestamp, 3)";
+
+    pub fn go_by(
+        &mut self,
+        column: &ColumnRef,
+        usage: TimeUse,
+        place: &Text,
+    ) -> Result<(), PlanError> {
+        if column.name().is_some() && column.name() == self.watermark_column.as_deref() {
+            return Ok(());
+        }
+        let time = self.time_of(column, place);
+        let is_attribute = !self.schema.is_closed || matches!(time, Some(ScanTime::Processing));
+        let (Some(time), true) = (time, usage != TimeUse::Bound || is_attribute) else {
+            let reason = format!("'{}' is no time column", place.text);
+            return Err(PlanError::new(place, reason, "declare a WATERMARK for it"));
+        };
+        match (&self.time, &time) {
+            (None, _) => self.time = Some(time),
+            // The watermark of a table does not matter to a query by processing time.
+            (Some(_), ScanTime::Processing) if self.watermark_column.is_some() => {
+                (self.time, self.watermark_column) = (Some(time), None);
+            }
+            (Some(known), _) if known.text() == time.text() => {}
+            (Some(known), _) => {
+                let reason = format!(
+                    "a topic has one event time, and this one goes by '{}' already",
+                    self.watermark_column.as_deref().unwrap_or(known.text())
+                );
+                return Err(PlanError::new(place, reason, "go by that column here too"));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl ScanTime {
+    pub fn text(&self) -> &str {
+        match self {
+            ScanTime::Event(time) => time.field.as_ref().map_or("record", |field| &field.text),
+            ScanTime::Processing => "processing",
+        }
+    }
+}
