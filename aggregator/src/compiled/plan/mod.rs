@@ -476,11 +476,7 @@ fn state_text(
         format!("from.key_format {:?}", from.key_format),
         format!("from.bad_values {:?}", from.bad_values),
     ]);
-    let computed = declaration
-        .schema
-        .computed
-        .iter()
-        .filter(|(name, _)| !name.starts_with('$'));
+    let computed = declaration.schema.computed.iter();
     lines.extend(computed.map(|(name, text)| format!("sql {name} = {text}")));
     if declaration.reports_empty {
         let forget_after_ms = declaration.forget_after_ms.unwrap_or(FORGET_AFTER_MS);

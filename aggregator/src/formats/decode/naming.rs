@@ -9,6 +9,11 @@ use std::sync::Arc;
 use super::PathStep;
 use crate::types::timestamp::TimeReading;
 
+/// The name that stands for `PROCTIME()` in any expression.
+pub(crate) const PROCTIME: &str = "$proctime";
+/// Its value, and that of any column with the timestamp of a record.
+pub(crate) const RECORD_TIME: &str = "to_timestamp_ltz(_timestamp, 3)";
+
 /// See the top of this file. By default, all names are fields of one record.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Naming {
@@ -23,6 +28,8 @@ pub(crate) struct Naming {
     /// The slots of the columns into which functions look. The inputs must keep their JSON.
     pub nested: BTreeSet<usize>,
     pub time_fields: Vec<TimeField>,
+    /// True if a computed column is taken for a column, and its expression is not compiled.
+    pub keeps_computed: bool,
     /// The computed columns whose expressions are being compiled, each with its input.
     pub expanding: Vec<(usize, String)>,
     /// The steps of a pattern, while its expressions are compiled.

@@ -263,6 +263,8 @@ impl<'t> Cursor<'t> {
             } else if term.is("SELECT") && !is_member {
                 let refusal = term.refuse("a subquery can stand only in FROM");
                 return Err(refusal.suggest("join it there, or name it with WITH"));
+            } else if term.hint().is_some() {
+                return Err(term.refuse("hints are not supported here"));
             } else if term.is("WITHIN") && next.is_some_and(|next| next.is("GROUP")) {
                 return Err(term.refuse("WITHIN GROUP is not supported"));
             } else if depth == 0 && !is_member {
@@ -312,9 +314,7 @@ pub(super) fn unsupported(term: &Term) -> Refusal {
         "MATCH_RECOGNIZE" => term
             .refuse("MATCH_RECOGNIZE must follow the first table in FROM")
             .suggest("write the join in a subquery, or in a view"),
-        "LATERAL" => term
-            .refuse("LATERAL is not supported")
-            .suggest("rank with ROW_NUMBER() OVER (PARTITION BY …) and join the result"),
+        "LATERAL" => term.refuse("LATERAL takes only a subquery or UNNEST"),
         "WHERE" | "ORDER" | "FROM" | "GROUP" | "HAVING" | "BY" | "JOIN" | "ON" => {
             term.refuse(format!("{name} stands in the wrong place"))
         }

@@ -5,7 +5,7 @@
 use super::Refusal;
 use super::table::{Content, TableDefinition};
 use crate::formats::decode::PathStep;
-use crate::formats::decode::naming::{Origin, Schema};
+use crate::formats::decode::naming::{Origin, RECORD_TIME, Schema};
 use crate::formats::format::{Csv, CsvType, Format, Plain, ResultFormat};
 use crate::formats::source::{Source, Start};
 use crate::query::declaration::Text;
@@ -167,8 +167,10 @@ impl TableDefinition {
             let name = column.name.clone();
             match &column.content {
                 Content::ProcessingTime => {
-                    scan = scan.with_processing_column(&name);
-                    continue;
+                    scan.processing_columns.push(name.clone());
+                    scan.schema
+                        .computed
+                        .push((name.clone(), RECORD_TIME.to_owned()));
                 }
                 Content::Computed(text) => scan.schema.computed.push((name.clone(), text.clone())),
                 Content::Physical(_) => {}

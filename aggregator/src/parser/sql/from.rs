@@ -34,6 +34,9 @@ pub(super) struct Table<'t> {
     /// The terms between the parentheses.
     pub(super) subquery: Option<&'t [Term]>,
     pub(super) unnest: Option<Unnest<'t>>,
+    /// True if the subquery may read the tables before it.
+    pub(super) is_lateral: bool,
+    pub(super) hint: Option<&'t Term>,
     /// The names that follow the alias.
     pub(super) columns: Vec<String>,
 }
@@ -95,6 +98,8 @@ impl<'t> FromClause<'t> {
         let is_topic = |table: &Table<'_>| {
             is_path(&table.topic)
                 && table.columns.is_empty()
+                && table.hint.is_none()
+                && !table.is_lateral
                 && (table.filter.is_none() || self.recognize.is_some())
         };
         self.tables().all(is_topic) && (self.recognize.is_none() || self.joins.is_empty())
@@ -156,8 +161,17 @@ impl<'t> Cursor<'t> {
         let mut table = match self.peek() {
             Some(open) if open.token == Token::LParen => self.subquery(open)?,
             Some(_) if self.is_at("UNNEST (") || self.is_at("LATERAL UNNEST (") => self.unnest()?,
+            Some(word) if self.is_at("LATERAL (") => {
+                self.at += 1;
+                Table {
+                    is_lateral: true,
+                    ..self.subquery(word)?
+                }
+            }
             _ => self.topic(before)?,
         };
+        table.hint = self.peek().filter(|term| term.hint().is_some());
+        self.at += usize::from(table.hint.is_some());
         if self.take("FOR SYSTEM_TIME AS OF") {
             let start = self.at;
             if !self.take("PROCTIME ( )") {

@@ -23,6 +23,7 @@ mod from;
 mod grouping;
 mod interval;
 mod joins;
+mod lateral;
 mod over;
 mod query;
 mod recognize;

@@ -78,6 +78,12 @@ impl<'t> Script<'t> {
             return table::options(cursor.rest())
                 .and_then(|all| all.into_iter().try_for_each(|it| self.set(it)));
         }
+        if cursor.take("ALTER TABLE") {
+            let table = TableDefinition::altered(cursor, &self.definitions)?;
+            self.definitions
+                .push((table.name.text.clone(), Named::Table(Box::new(table))));
+            return Ok(());
+        }
         if cursor.take("INSERT INTO") {
             return self.insert(cursor);
         }

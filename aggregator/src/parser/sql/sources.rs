@@ -7,15 +7,14 @@ use super::clauses::Clauses;
 use super::condition::{conjunction, conjuncts, cut, time_range};
 use super::from::{FromClause, JoinClause, Table};
 use super::query::{Definition, Lowering, Named, Target, rename};
+use super::table::TableDefinition;
 use super::term::{Term, normalised, qualified, text_of};
 use super::window::{Kind, declared};
 use super::{Refusal, recognize, text_of_topic};
-use crate::formats::source::{Source, Start};
+use crate::formats::decode::naming::PROCTIME;
+use crate::formats::source::Start;
 use crate::query::declaration::JoinKind;
-use crate::query::logical::{Join, JoinBound, Operator, Relation, Role, Scan, TimeUse, Unnest};
-
-/// The column that `PROCTIME()` stands for in a query over a topic.
-const PROCTIME: &str = "$proctime";
+use crate::query::logical::{Join, JoinBound, Operator, Relation, Role, TimeUse, Unnest};
 
 /// How the expressions of a SELECT are spelled: without the name of its table, if it has only one.
 pub(super) struct Spelling<'t>(Option<Vec<&'t str>>);
@@ -69,13 +68,18 @@ impl Lowering {
         }
         let predicate = spelling.normal(clauses.predicate.unwrap_or_default());
         let mut tables = Vec::new();
-        for join in &from.joins {
-            let is_table = join.table.unnest.is_none();
-            tables.push(
-                is_table
-                    .then(|| self.table(&join.table, join.word, false, known))
-                    .transpose()?,
-            );
+        let names = Vec::from_iter(from.tables().map(|table| table.alias.as_str()));
+        for (number, JoinClause { table, word, .. }) in (1..).zip(&from.joins) {
+            tables.push(match table.subquery.filter(|_| table.is_lateral) {
+                _ if table.unnest.is_some() => None,
+                Some(terms) => {
+                    let (mut relation, on) =
+                        self.lateral(terms, &names[..number], number, known)?;
+                    relation.name.clone_from(&table.alias);
+                    Some((relation, on))
+                }
+                None => Some((self.table(table, word, false, known)?, Vec::new())),
+            });
         }
         if tables.is_empty() {
             return Ok(filtered(first, &predicate));
@@ -100,7 +104,7 @@ impl Lowering {
             (None, query @ [open, ..]) if open.token == Token::LParen => {
                 self.query(query, known, Target::default())?
             }
-            (None, name) => self.named(name, known)?,
+            (None, name) => self.named(name, table.hint, known)?,
         };
         relation.name.clone_from(&table.alias);
         if let Some(function) = table
@@ -132,43 +136,46 @@ impl Lowering {
     }
 
     /// A table or a view of the script, or else a topic.
-    fn named(&mut self, name: &[Term], known: &[Definition<'_>]) -> Result<Relation, Refusal> {
+    fn named(
+        &mut self,
+        name: &[Term],
+        hint: Option<&Term>,
+        known: &[Definition<'_>],
+    ) -> Result<Relation, Refusal> {
         let name = text_of_topic(name);
-        let scan = match known.iter().rposition(|(known, _)| *known == name.text) {
-            Some(at) => match &known[at].1 {
-                Named::Table(table) => table.scan()?,
-                Named::View { query, columns } => {
-                    return self.query(
-                        query,
-                        &known[..at],
-                        Target {
-                            names: columns,
-                            takes_results: false,
-                        },
-                    );
-                }
-            },
-            None => Scan {
-                sources: vec![Source {
-                    topic: name.text.clone(),
-                    ..Source::default()
-                }],
-                ..Scan::default()
-            },
+        let found = known.iter().rposition(|(known, _)| *known == name.text);
+        let undeclared = TableDefinition {
+            name: name.clone(),
+            ..TableDefinition::default()
         };
-        Ok(Relation::scan(
-            scan.with_processing_column(PROCTIME),
-            &name.text,
-            &name,
-        ))
+        let table = match (found.map(|at| (at, &known[at].1)), hint) {
+            (Some((_, Named::Table(table))), _) => table,
+            (Some((at, Named::View { query, columns })), None) => {
+                return self.query(
+                    query,
+                    &known[..at],
+                    Target {
+                        names: columns,
+                        takes_results: false,
+                    },
+                );
+            }
+            (Some(_), Some(hint)) => return Err(hint.refuse("a view has no options")),
+            (None, _) => &undeclared,
+        };
+        let scan = hint.map_or_else(|| table.scan(), |hint| table.with_hint(hint)?.scan())?;
+        Ok(Relation::scan(scan, &name.text, &name))
     }
 }
+
+/// A table after JOIN, and the parts that a LATERAL subquery adds to the condition.
+type Joined = (Relation, Vec<Vec<Term>>);
 
 /// Joins the tables. Each part of WHERE goes as far down as it can without changing the result.
 fn joined(
     first: Relation,
     from: &FromClause<'_>,
-    tables: Vec<Option<Relation>>,
+    tables: Vec<Option<Joined>>,
     predicate: &[Term],
     spelling: &Spelling<'_>,
 ) -> Result<Relation, Refusal> {
@@ -182,7 +189,7 @@ fn joined(
             return Err(refusal.suggest("give each its own name with AS"));
         }
         all = match table.clone() {
-            Some(right) => pair(all, right, clause, JoinBound::None, &[]),
+            Some((right, _)) => pair(all, right, clause, JoinBound::None, &[]),
             None => unnested(all, clause, spelling)?,
         };
     }
@@ -198,12 +205,13 @@ fn joined(
     };
     let mut relation = filtered(first, &conjunction(&take(0, &|inputs| inputs == [0])));
     for (number, (clause, table)) in (1..).zip(from.joins.iter().zip(tables)) {
-        let Some(mut right) = table else {
+        let Some((mut right, correlation)) = table else {
             relation = unnested(relation, clause, spelling)?;
             continue;
         };
         let on = spelling.normal(clause.on);
         let mut parts = conjuncts(&on);
+        parts.extend(correlation.iter().map(Vec::as_slice));
         if clause.kind == JoinKind::Inner {
             if clause.table.as_of.is_none() {
                 right = filtered(

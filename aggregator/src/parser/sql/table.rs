@@ -8,10 +8,10 @@ use super::condition::cut;
 use super::interval::interval;
 use super::query::{Definition, Named};
 use super::select::is_path;
-use super::term::{Term, normalised, split, text_of};
+use super::term::{self, Term, arguments, normalised, split, text_of};
 use super::text_of_topic;
+use crate::formats::decode::naming::RECORD_TIME;
 use crate::query::declaration::Text;
-use crate::query::logical::Scan;
 
 /// The most columns of a table.
 const COLUMNS_MAX: usize = 1_000;
@@ -77,6 +77,48 @@ impl TableDefinition {
         Ok(table)
     }
 
+    /// Reads what follows ALTER TABLE. The statements before it see the table as it was.
+    pub(super) fn altered(
+        cursor: &mut Cursor<'_>,
+        known: &[Definition<'_>],
+    ) -> Result<TableDefinition, Refusal> {
+        let mut table = declared(&name(cursor)?, known)?.clone();
+        let word = cursor.next("ADD or SET")?;
+        if word.is("SET") {
+            table.options.extend(options(cursor.parenthesised()?)?);
+        } else if word.is("ADD") || word.is("MODIFY") && cursor.is_at("WATERMARK") {
+            let added = if cursor.is_at("(") {
+                cursor.parenthesised()?
+            } else {
+                cursor.rest()
+            };
+            for element in elements(added) {
+                table.add(&mut Cursor::new(element), known)?;
+            }
+        } else {
+            let refusal = word.refuse(format!("ALTER TABLE … {} is not supported", word.text()));
+            return Err(refusal.suggest("known are ADD, SET and MODIFY WATERMARK"));
+        }
+        table.check()?;
+        cursor
+            .peek()
+            .map_or(Ok(table), |term| Err(unsupported(term)))
+    }
+
+    /// The table with the options of a hint.
+    pub(super) fn with_hint(&self, hint: &Term) -> Result<TableDefinition, Refusal> {
+        let terms = term::read(
+            &hint
+                .place()
+                .with_text(hint.hint().unwrap_or_default().to_owned()),
+        )?;
+        let mut table = self.clone();
+        let given = arguments(&terms)
+            .ok_or_else(|| hint.refuse("a hint is written /*+ OPTIONS('name' = 'value') */"))?;
+        table.options.extend(options(given)?);
+        table.check().map(|()| table)
+    }
+
     fn add(&mut self, cursor: &mut Cursor<'_>, known: &[Definition<'_>]) -> Result<(), Refusal> {
         if cursor.take("CONSTRAINT") {
             cursor.next("the name of the constraint")?;
@@ -131,14 +173,7 @@ impl TableDefinition {
         cursor: &mut Cursor<'_>,
         known: &[Definition<'_>],
     ) -> Result<(), Refusal> {
-        let name = name(cursor)?;
-        let Some((_, Named::Table(other))) = known.iter().rfind(|(known, _)| *known == name.text)
-        else {
-            return Err(Refusal::at(
-                &name,
-                format!("no table '{}' is declared before", name.text),
-            ));
-        };
+        let other = declared(&name(cursor)?, known)?;
         let choices = if cursor.is_at("(") {
             cursor.parenthesised()?
         } else {
@@ -209,6 +244,16 @@ impl TableDefinition {
     }
 }
 
+fn declared<'k>(name: &Text, known: &'k [Definition<'_>]) -> Result<&'k TableDefinition, Refusal> {
+    match known.iter().rfind(|(known, _)| *known == name.text) {
+        Some((_, Named::Table(table))) => Ok(table),
+        _ => Err(Refusal::at(
+            name,
+            format!("no table '{}' is declared before", name.text),
+        )),
+    }
+}
+
 /// Reads the name of a table or a view.
 pub(super) fn name(cursor: &mut Cursor<'_>) -> Result<Text, Refusal> {
     let first = cursor
@@ -260,7 +305,7 @@ fn computed(terms: &[Term]) -> Content {
         .position(|clock| text.replace(' ', "").eq_ignore_ascii_case(clock))
     {
         Some(0) => Content::ProcessingTime,
-        Some(_) => Content::Computed(Scan::RECORD_TIME.to_owned()),
+        Some(_) => Content::Computed(RECORD_TIME.to_owned()),
         None => Content::Computed(text),
     }
 }
@@ -268,7 +313,7 @@ fn computed(terms: &[Term]) -> Content {
 fn metadata(key: &Term, kind: &Term) -> Result<Content, Refusal> {
     let text = match key.string().or(key.name()).unwrap_or_default() {
         "timestamp" if kind.is("BIGINT") => "_timestamp",
-        "timestamp" => Scan::RECORD_TIME,
+        "timestamp" => RECORD_TIME,
         "partition" => "_partition",
         "offset" => "_offset",
         "topic" => "_topic",

@@ -102,6 +102,14 @@ impl Term {
         }
     }
 
+    /// The text of a hint, between `/*+` and `*/`.
+    pub(super) fn hint(&self) -> Option<&str> {
+        match &self.token {
+            Token::Whitespace(Whitespace::MultiLineComment(comment)) => comment.strip_prefix('+'),
+            _ => None,
+        }
+    }
+
     pub(super) fn place(&self) -> Text {
         text_of(std::slice::from_ref(self))
     }
@@ -146,8 +154,14 @@ pub(super) fn read(statement: &Text) -> Result<Vec<Term>, Refusal> {
             Token::Whitespace(Whitespace::MultiLineComment(comment))
                 if comment.starts_with('+') =>
             {
-                let refusal = refuse(position, "hints are not supported".to_string());
-                return Err(refusal.suggest("write options after WITH in CREATE TABLE"));
+                if !comment[1..]
+                    .trim_start()
+                    .to_ascii_uppercase()
+                    .starts_with("OPTIONS")
+                {
+                    let refusal = refuse(position, "hints are not supported".to_string());
+                    return Err(refusal.suggest("only OPTIONS can follow the name of a table"));
+                }
             }
             Token::Whitespace(_) => {
                 is_spaced = true;

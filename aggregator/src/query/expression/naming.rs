@@ -2,7 +2,7 @@
 
 use super::{Node, StaticType};
 use crate::formats::decode::naming::{
-    FlowColumn, InputName, Metadata, Naming, Origin, Schema, TimeField,
+    FlowColumn, InputName, Metadata, Naming, Origin, PROCTIME, RECORD_TIME, Schema, TimeField,
 };
 use crate::formats::decode::{PathStep, path_text};
 use crate::query::declaration::Declaration;
@@ -24,7 +24,7 @@ impl Naming {
 
     /// For the records of a table that a script declares.
     pub fn of_table(alias: Option<&str>, schema: &Schema) -> Naming {
-        let mut naming = Naming::of_one(alias.or((!schema.columns.is_empty()).then_some("")));
+        let mut naming = Naming::of_one(alias.or(schema.is_closed.then_some("")));
         for input in &mut naming.inputs {
             input.schema = schema.clone();
         }
@@ -56,6 +56,12 @@ impl Naming {
         path: &[PathStep],
         is_bare: bool,
     ) -> Result<(FlowColumn, StaticType), String> {
+        if is_proctime(path) {
+            return Ok((
+                FlowColumn::Of(0, Origin::Path(path.to_vec())),
+                StaticType::Unknown,
+            ));
+        }
         let (step, path) = qualifier(self.steps.iter(), path);
         self.used_steps.insert(step);
         let (input, path) = qualifier(self.inputs.iter().map(|input| &input.name), path);
@@ -150,9 +156,13 @@ impl Naming {
     /// The expression of a computed column, unless that is being compiled: there, the name stands
     /// for the record's field.
     pub fn computed(&self, column: &FlowColumn) -> Option<(usize, String, String)> {
-        let FlowColumn::Of(input, Origin::Path(path)) = column else {
+        let (FlowColumn::Of(input, Origin::Path(path)), false) = (column, self.keeps_computed)
+        else {
             return None;
         };
+        if is_proctime(path) {
+            return Some((*input, PROCTIME.to_owned(), RECORD_TIME.to_owned()));
+        }
         let mut computed = self.inputs.get(*input)?.schema.computed.iter();
         let is_first = |name: &str| matches!(path.first(), Some(PathStep::Field(it)) if it == name);
         let (name, text) = computed.find(|(name, _)| is_first(name))?;
@@ -178,6 +188,10 @@ impl Naming {
                 columns.len() - 1
             })
     }
+}
+
+fn is_proctime(path: &[PathStep]) -> bool {
+    matches!(path, [PathStep::Field(name)] if name == PROCTIME)
 }
 
 impl InputName {

@@ -1,7 +1,9 @@
 //! The columns of a relation, and where each comes from.
 
 use super::{Firing, JoinBound, Operator, Project, Relation, WINDOW_COLUMNS};
-use crate::formats::decode::naming::{FlowColumn, InputName, Metadata, Naming, Origin, Schema};
+use crate::formats::decode::naming::{
+    FlowColumn, InputName, Metadata, Naming, Origin, PROCTIME, Schema,
+};
 use crate::formats::decode::{PathStep, Projection};
 use crate::query::declaration::{Column, Text};
 use crate::query::expression::{CompileError, compile, is_bare_name};
@@ -138,11 +140,9 @@ impl Relation {
     }
 
     fn plain_projection(&self) -> Projection {
-        let mut scope = self.scope();
-        for input in &mut scope {
-            input.schema.computed.clear();
-        }
-        Projection::with_naming(Naming::of_scope(scope))
+        let mut naming = self.naming();
+        naming.keeps_computed = true;
+        Projection::with_naming(naming)
     }
 
     /// The projection for `*`, or for `name.*`. `None` if no input has that name. Columns whose
@@ -208,8 +208,7 @@ impl Relation {
     fn own_role(&self, name: &str) -> Option<Role> {
         let name = match &self.operator {
             Operator::Scan(scan) => {
-                let is_processing = scan.processing_columns.iter().any(|column| column == name);
-                return is_processing.then_some(Role::ProcessingTime);
+                return scan.is_processing(name).then_some(Role::ProcessingTime);
             }
             Operator::Aggregate(aggregate) if aggregate.window.is_some() => {
                 let own = aggregate.columns.iter().find(|column| column.name == name);
@@ -235,6 +234,7 @@ impl Relation {
                 unless_own(name.is_some() && name == distinct.column.as_deref())
             }
             (Operator::Union, _) => Source::Inputs,
+            (Operator::Project(_), _) if name == Some(PROCTIME) => below(),
             (Operator::Rank(rank), _) => unless_own(name == Some(&rank.column)),
             (Operator::Over(over), _) => {
                 unless_own(over.calls.iter().any(|(own, _)| name == Some(own)))

@@ -3,7 +3,7 @@
 
 use super::columns::Source;
 use super::{ColumnRef, Firing, JoinBound, Operator, PlanError, Relation, Role, Scan, ScanTime};
-use crate::formats::decode::naming::{Metadata, Origin};
+use crate::formats::decode::naming::{Metadata, Origin, PROCTIME, RECORD_TIME};
 use crate::query::declaration::{JoinTime, Text, WindowKind};
 use crate::query::expression::CompileError;
 use crate::windowing::window::Length;
@@ -150,7 +150,7 @@ impl Scan {
     /// The time that a column of this topic gives; `None` if it gives none.
     pub fn time_of(&self, column: &ColumnRef, place: &Text) -> Option<ScanTime> {
         let name = column.name();
-        if self.processing_columns.iter().any(|own| name == Some(own)) {
+        if name.is_some_and(|name| self.is_processing(name)) {
             return Some(ScanTime::Processing);
         }
         let computed = self
@@ -164,7 +164,7 @@ impl Scan {
             (None, ColumnRef::Of(_, origin)) => origin.text()?,
         };
         let is_timestamp = text == "_timestamp"
-            || text == Scan::RECORD_TIME
+            || text == RECORD_TIME
             || matches!(column, ColumnRef::Of(_, Origin::Own(Metadata::Timestamp)));
         Some(ScanTime::Event(JoinTime {
             field: (!is_timestamp).then(|| place.with_text(text)),
@@ -172,18 +172,9 @@ impl Scan {
         }))
     }
 
-    /// Adds a column with the processing time, which `*` leaves out since its name begins with `$`.
-    pub fn with_processing_column(mut self, name: &str) -> Scan {
-        self.processing_columns.push(name.to_owned());
-        self.schema
-            .computed
-            .push((name.to_owned(), Scan::RECORD_TIME.to_owned()));
-        self.schema.columns.push(name.to_owned());
-        self
+    pub(super) fn is_processing(&self, column: &str) -> bool {
+        column == PROCTIME || self.processing_columns.iter().any(|own| own == column)
     }
-
-    /// The value of a column that has the timestamp of the record.
-    pub const RECORD_TIME: &str = "to_timestamp_ltz(_timestamp, 3)";
 
     pub fn go_by(
         &mut self,
