@@ -24,7 +24,9 @@ const TABLES: [(&str, &str); 3] = [
 ];
 
 /// The queries whose declared statement Flink gets as it is.
-const SAME_TEXT: [&str; 9] = ["q0", "q1", "q2", "q8", "q10", "q11", "q21", "q22", "rising"];
+const SAME_TEXT: [&str; 11] = [
+    "q0", "q1", "q2", "q3", "q8", "q10", "q11", "q20", "q21", "q22", "rising",
+];
 
 /// The query for Flink; `None` if it runs in the broker alone.
 pub fn select(query: &str) -> Option<String> {

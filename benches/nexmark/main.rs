@@ -7,7 +7,8 @@ use streamgauge_benches::flink::{Flink, MEASURABLE_SECONDS_MIN};
 use streamgauge_benches::nexmark::{events, jobs, rows};
 use streamgauge_benches::server::{Peer, Server};
 
-const QUERIES: &str = "q1,q2,q3,q5,q7,q8,q11,q17,q20,rising";
+const QUERIES: &str =
+    "q1,q2,q3-bounded,q5-chained,q7-chained,q8,q11,q17-bounded,q20-bounded,rising";
 const EVENTS: usize = 1_000_000;
 const PER_SECOND: usize = 10_000;
 
@@ -34,16 +35,14 @@ async fn main() {
         let ours = (server.cpu_seconds() - before) / millions;
         let found = rows::read(&server, query, written).await;
         jobs::delete(&server, query).await;
-        let results = found
-            .iter()
-            .filter(|record| record.timestamp < events::END_MS)
-            .count();
+        let found = rows::of_events(query, &found);
+        let results = found.len();
         let Some((flink, select)) = flink.as_mut().zip(flink::select(query)) else {
             println!("| {query} | {results} | {ours:.2} | - | - |");
             continue;
         };
         let mut run = async |name: &str, until_ms| {
-            let topic = format!("{query}_{name}");
+            let topic = format!("{}_{name}", query.replace('-', "_"));
             events::create_topic(&server, &topic).await;
             flink::declare_tables(flink, &server, until_ms);
             flink.run(&server, &select, &topic)
@@ -52,10 +51,8 @@ async fn main() {
         let whole = run("flink", events::END_MS).await;
         let start = run("start", events::START_MS + 1).await;
         let theirs = (whole - start) / millions;
-        let wanted = rows::read(&server, &format!("{query}_flink"), 0).await;
-        if let Err(difference) =
-            rows::compare(rows::of_events(&found), wanted.iter().map(rows::value))
-        {
+        let wanted = rows::read(&server, &format!("{}_flink", query.replace('-', "_")), 0).await;
+        if let Err(difference) = rows::compare(found.into_iter(), wanted.iter().map(rows::value)) {
             panic!("{query} differs from Flink: {difference}");
         }
         if whole - start < MEASURABLE_SECONDS_MIN {

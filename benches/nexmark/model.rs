@@ -41,7 +41,8 @@ impl Model {
         let each = |row: &dyn Fn(&Bid) -> Option<Value>| self.bids.iter().filter_map(row).collect();
         let by_auction = || groups(&self.bids, |bid| bid.auction);
         let by_bidder = || groups(&self.bids, |bid| bid.bidder);
-        match query {
+        // The variants of a query have its results.
+        match query.split('-').next().unwrap_or(query) {
             "q0" => each(&|bid| Some(pick(bid, PLAIN))),
             "q1" => each(&|bid| Some(with(pick(bid, PLAIN), json!({ "price": euros(bid) })))),
             "q2" => each(&|bid| (bid.auction % 123 == 0).then(|| pick(bid, "auction price"))),
@@ -75,7 +76,7 @@ impl Model {
             "q18" => groups(&self.bids, |bid| (bid.bidder, bid.auction))
                 .map(|bids| json!(bids.last()))
                 .collect(),
-            "q19" => by_auction().map(top_ten).collect(),
+            "q19" => by_auction().flat_map(top_ten).collect(),
             "q20" => each(&|bid| self.with_auction(bid)),
             "q21" => each(&channel_id),
             "q22" => each(&|bid| {
@@ -277,14 +278,10 @@ fn auction_statistics(bids: Vec<&Bid>) -> Value {
     with(own, bid_counts(&bids))
 }
 
-fn top_ten(mut bids: Vec<&Bid>) -> Value {
+fn top_ten(mut bids: Vec<&Bid>) -> impl Iterator<Item = Value> {
     bids.sort_by_key(|bid| Reverse(bid.price));
-    let top: Vec<Value> = bids.iter().take(10).map(|bid| json!(bid)).collect();
-    let mut row = pick(bids[0], "auction");
-    for column in ["bidder", "price", "channel", "url", "date_time", "extra"] {
-        row[column] = top.iter().map(|bid| bid[column].clone()).collect();
-    }
-    row
+    let ranked = (1..=10).zip(bids);
+    ranked.map(|(place, bid)| with(json!(bid), json!({ "place": place })))
 }
 
 fn channel_id(bid: &Bid) -> Option<Value> {

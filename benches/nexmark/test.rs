@@ -13,6 +13,14 @@ use model::Model;
 const EVENTS: usize = 6_000;
 /// The events span 30 seconds, and no two have the same time.
 const PER_SECOND: usize = 200;
+const OTHERS: [&str; 6] = [
+    "q3-bounded",
+    "q5-chained",
+    "q7-chained",
+    "q17-bounded",
+    "q20-bounded",
+    "rising",
+];
 
 #[tokio::test]
 async fn every_query_gives_the_results_of_a_plain_computation() {
@@ -23,7 +31,7 @@ async fn every_query_gives_the_results_of_a_plain_computation() {
     let queries = || {
         (0..=22)
             .map(|number| format!("q{number}"))
-            .chain(["rising".to_owned()])
+            .chain(OTHERS.map(String::from))
     };
     queries().for_each(|query| jobs::start(&server, &query));
     let model = Model::new(stream());
@@ -43,15 +51,7 @@ async fn every_query_gives_the_results_of_a_plain_computation() {
 
 async fn results(server: &Server, query: &str) -> Vec<Value> {
     let count = jobs::finish(server, query).await;
-    let mut records = rows::read(server, query, count).await;
-    if query == "q18" {
-        // Compaction leaves these, but may not have run yet.
-        let keyed = records
-            .into_iter()
-            .map(|record| (record.key.clone(), record));
-        records = BTreeMap::from_iter(keyed).into_values().collect();
-    }
-    rows::of_events(&records).collect()
+    rows::of_events(query, &rows::read(server, query, count).await)
 }
 
 /// The windows of q12 depend on the clock, but their sums do not.

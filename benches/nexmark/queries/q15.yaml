@@ -1,19 +1,18 @@
 # The bids, bidders and auctions of each day, in three ranges of prices.
 topic: q15
-from: { topic: bid }
-time: record
-window: { tumbling: 1d }
-aggregate:
-  day: date_format(window_start, 'yyyy-MM-dd')
-  total_bids: count(*)
-  rank1_bids: count(*) filter (where price < 10000)
-  rank2_bids: count(*) filter (where price >= 10000 and price < 1000000)
-  rank3_bids: count(*) filter (where price >= 1000000)
-  total_bidders: count(distinct bidder)
-  rank1_bidders: count(distinct bidder) filter (where price < 10000)
-  rank2_bidders: count(distinct bidder) filter (where price >= 10000 and price < 1000000)
-  rank3_bidders: count(distinct bidder) filter (where price >= 1000000)
-  total_auctions: count(distinct auction)
-  rank1_auctions: count(distinct auction) filter (where price < 10000)
-  rank2_auctions: count(distinct auction) filter (where price >= 10000 and price < 1000000)
-  rank3_auctions: count(distinct auction) filter (where price >= 1000000)
+sql: |
+  SELECT DATE_FORMAT(date_time, 'yyyy-MM-dd') AS `day`,
+    COUNT(*) AS total_bids,
+    COUNT(*) FILTER (WHERE price < 10000) AS rank1_bids,
+    COUNT(*) FILTER (WHERE price >= 10000 AND price < 1000000) AS rank2_bids,
+    COUNT(*) FILTER (WHERE price >= 1000000) AS rank3_bids,
+    COUNT(DISTINCT bidder) AS total_bidders,
+    COUNT(DISTINCT bidder) FILTER (WHERE price < 10000) AS rank1_bidders,
+    COUNT(DISTINCT bidder) FILTER (WHERE price >= 10000 AND price < 1000000) AS rank2_bidders,
+    COUNT(DISTINCT bidder) FILTER (WHERE price >= 1000000) AS rank3_bidders,
+    COUNT(DISTINCT auction) AS total_auctions,
+    COUNT(DISTINCT auction) FILTER (WHERE price < 10000) AS rank1_auctions,
+    COUNT(DISTINCT auction) FILTER (WHERE price >= 10000 AND price < 1000000) AS rank2_auctions,
+    COUNT(DISTINCT auction) FILTER (WHERE price >= 1000000) AS rank3_auctions
+  FROM bid
+  GROUP BY DATE_FORMAT(date_time, 'yyyy-MM-dd')

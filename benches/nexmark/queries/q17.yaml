@@ -1,16 +1,15 @@
 # The bids and prices of each auction and day.
 topic: q17
-from: { topic: bid }
-time: record
-window: { tumbling: 1d }
-group_by: [auction]
-aggregate:
-  day: date_format(window_start, 'yyyy-MM-dd')
-  total_bids: count(*)
-  rank1_bids: count(*) filter (where price < 10000)
-  rank2_bids: count(*) filter (where price >= 10000 and price < 1000000)
-  rank3_bids: count(*) filter (where price >= 1000000)
-  min_price: min(price)
-  max_price: max(price)
-  avg_price: avg(price)
-  sum_price: sum(price)
+sql: |
+  SELECT auction,
+    DATE_FORMAT(date_time, 'yyyy-MM-dd') AS `day`,
+    COUNT(*) AS total_bids,
+    COUNT(*) FILTER (WHERE price < 10000) AS rank1_bids,
+    COUNT(*) FILTER (WHERE price >= 10000 AND price < 1000000) AS rank2_bids,
+    COUNT(*) FILTER (WHERE price >= 1000000) AS rank3_bids,
+    MIN(price) AS min_price,
+    MAX(price) AS max_price,
+    AVG(price) AS avg_price,
+    SUM(price) AS sum_price
+  FROM bid
+  GROUP BY auction, DATE_FORMAT(date_time, 'yyyy-MM-dd')

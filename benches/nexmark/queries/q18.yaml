@@ -1,6 +1,7 @@
 # The last bid of each bidder on each auction.
 topic: q18
 sql: |
-  SELECT * FROM bid
-key: [bidder, auction]
-configs: { cleanup.policy: compact }
+  SELECT * FROM (
+    SELECT *, ROW_NUMBER() OVER (PARTITION BY bidder, auction ORDER BY date_time DESC) AS place
+    FROM bid
+  ) WHERE place = 1

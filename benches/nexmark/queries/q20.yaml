@@ -5,6 +5,4 @@ sql: |
          a.item_name, a.description, a.initial_bid, a.reserve, a.date_time AS auction_date_time,
          a.expires, a.seller, a.category, a.extra AS auction_extra
   FROM bid b JOIN auction a ON b.auction = a.id
-    AND a.date_time BETWEEN b.date_time - INTERVAL '1' MINUTE AND b.date_time + INTERVAL '1' MINUTE
   WHERE a.category = 10
-time: { unit: ms }

@@ -1,6 +1,6 @@
 # The sellers of one category in three states.
 topic: q3
-from: { topic: auction, as: a }
-join: { topic: person, as: p, on: a.seller = p.id, within: 1m }
-where: a.category = 10 and p.state in ('or', 'id', 'ca')
-select: { name: p.name, city: p.city, state: p.state, id: a.id }
+sql: |
+  SELECT p.name, p.city, p.state, a.id
+  FROM auction a JOIN person p ON a.seller = p.id
+  WHERE a.category = 10 AND p.state IN ('or', 'id', 'ca')

@@ -1,18 +1,13 @@
 # The auctions with the most bids in the last ten seconds.
-topic: q5-counts
-from: { topic: bid }
-time: record
-window: { hopping: 10s, every: 2s }
-group_by: [auction]
-aggregate: { num: count(*) }
----
-topic: q5-most
-from: { topic: q5-counts }
-time: record
-window: { tumbling: 2s }
-aggregate: { most: max(num) }
----
 topic: q5
-from: { topic: q5-counts, as: c }
-join: { topic: q5-most, as: m, on: c.num = m.most, within: 0s }
-select: { auction: c.auction, num: c.num }
+sql: |
+  WITH counts AS (
+    SELECT window_start, window_end, auction, COUNT(*) AS num
+    FROM TABLE(HOP(TABLE bid, DESCRIPTOR(`$rowtime`), INTERVAL '2' SECOND, INTERVAL '10' SECOND))
+    GROUP BY window_start, window_end, auction
+  ), most AS (
+    SELECT window_start, window_end, MAX(num) AS num FROM counts GROUP BY window_start, window_end
+  )
+  SELECT c.auction, c.num
+  FROM counts c JOIN most m
+    ON c.window_start = m.window_start AND c.window_end = m.window_end AND c.num >= m.num

@@ -1,17 +1,11 @@
 # The highest bids of every ten seconds.
-topic: q7-highest
-from: { topic: bid }
-time: record
-window: { tumbling: 10s }
-aggregate: { price: max(price) }
----
 topic: q7
-from: { topic: bid, as: b }
-# A result has the time of its window's last millisecond. Nexmark counts the end in, too.
-join: { topic: q7-highest, as: h, on: b.price = h.price, within: { before: 1ms, after: 9999ms } }
-select:
-  auction: b.auction
-  price: b.price
-  bidder: b.bidder
-  date_time: b.date_time
-  extra: b.extra
+sql: |
+  WITH highest AS (
+    SELECT window_end, MAX(price) AS price
+    FROM TABLE(TUMBLE(TABLE bid, DESCRIPTOR(`$rowtime`), INTERVAL '10' SECOND))
+    GROUP BY window_start, window_end
+  )
+  SELECT b.auction, b.price, b.bidder, b.date_time, b.extra
+  FROM bid b JOIN highest h ON b.price = h.price
+  WHERE b.`$rowtime` BETWEEN h.window_end - INTERVAL '10' SECOND AND h.window_end

@@ -5,9 +5,11 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use streamgauge::client::{ConsumedRecord, Consumer, ConsumerOptions, StartOffset};
+use streamgauge_aggregator::plan::Plan;
 
 use super::connect;
 use super::events::END_MS;
+use super::jobs::declarations;
 use crate::server::Server;
 
 const TIME_MAX: Duration = Duration::from_secs(180);
@@ -39,12 +41,17 @@ pub async fn read(server: &Server, topic: &str, count_min: i64) -> Vec<ConsumedR
     records
 }
 
-/// The values of a job's results, without those of the closing records.
-pub fn of_events(records: &[ConsumedRecord]) -> impl Iterator<Item = Value> {
-    records
-        .iter()
-        .filter(|record| record.timestamp < END_MS)
-        .map(value)
+/// The rows that a query leaves, without those of the closing records. Of upserts, these are the
+/// last values of the keys.
+pub fn of_events(query: &str, records: &[ConsumedRecord]) -> Vec<Value> {
+    let job = declarations(query).pop().expect("a job");
+    let mut records = Vec::from_iter(records);
+    if Plan::compile(&job).expect("no mistakes").writes_upserts() {
+        let last = records.into_iter().map(|record| (&record.key, record));
+        records = HashMap::<_, _>::from_iter(last).into_values().collect();
+    }
+    records.retain(|record| record.timestamp < END_MS && record.value.is_some());
+    records.into_iter().map(value).collect()
 }
 
 pub fn value(record: &ConsumedRecord) -> Value {
