@@ -25,11 +25,15 @@ const CONDITIONS: [&str; 14] = [
 ];
 
 /// Aggregates that are written alike, and the types of their results.
-const ALIKE: [(&str, &str); 23] = [
+const ALIKE: [(&str, &str); 27] = [
     ("count(quantity)", "BIGINT"),
     ("count(distinct status)", "BIGINT"),
     ("count(distinct amount)", "BIGINT"),
     ("sum(quantity)", "BIGINT"),
+    ("sum(distinct quantity)", "BIGINT"),
+    ("sum(distinct amount)", "DECIMAL(38, 4)"),
+    ("max(CAST(status AS VARCHAR(3)))", "STRING"),
+    ("min(CAST(shop AS CHAR(9)))", "STRING"),
     ("min(amount)", "DECIMAL(20, 4)"),
     ("max(amount)", "DECIMAL(20, 4)"),
     ("min(shop)", "STRING"),

@@ -75,13 +75,17 @@ fn mistake(declaration: &Declaration, field: &str, reason: String) -> Vec<Diagno
 impl ColumnType {
     pub fn of_expression(expression: &Expression) -> ColumnType {
         match expression.node {
-            Node::Cast(_, CastTarget::BigInt, _) => ColumnType::Long,
+            Node::Cast(_, CastTarget::BigInt | CastTarget::SmallInt | CastTarget::TinyInt, _) => {
+                ColumnType::Long
+            }
             Node::Cast(_, CastTarget::Double, _) => ColumnType::Double,
             Node::Cast(_, CastTarget::Decimal(Some(scale)), _) => ColumnType::Decimal { scale },
             Node::Cast(_, CastTarget::Decimal(None), _) | Node::Arithmetic(..) => {
                 ColumnType::Number
             }
-            Node::Cast(_, CastTarget::String, _) => ColumnType::String,
+            Node::Cast(_, CastTarget::String | CastTarget::Varchar(_) | CastTarget::Char(_), _) => {
+                ColumnType::String
+            }
             Node::Cast(_, CastTarget::Boolean, _)
             | Node::Compare(..)
             | Node::And(_)

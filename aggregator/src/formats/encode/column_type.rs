@@ -7,6 +7,7 @@ use serde_json::{Value as Json, json};
 
 use crate::types::decimal::DECIMAL_DIGITS_MAX;
 use crate::windowing::accumulator::AggregateFunction;
+use crate::windowing::accumulator::combined::Combination;
 
 /// All but the first two may be null.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,12 +49,12 @@ impl ColumnType {
         use AggregateFunction::*;
         match function {
             Count | CountDistinct | ApproxCountDistinct => ColumnType::Long,
-            Sum => ColumnType::Number,
-            Avg | VarPop | VarSamp | StddevPop | StddevSamp | Percentile(_)
-            | ApproxPercentile(_) => ColumnType::Double,
+            Sum | SumDistinct | Increase => ColumnType::Number,
+            Avg | AvgDistinct | Rate | VarPop | VarSamp | StddevPop | StddevSamp
+            | Percentile(_) | ApproxPercentile(_) => ColumnType::Double,
             Min | Max | FirstValue | LastValue | MinBy | MaxBy | Collect => ColumnType::Any,
+            ArrayAgg { .. } | ListBy { .. } | Combined(Combination::Array) => ColumnType::List,
             Combined(_) => ColumnType::String,
-            ArrayAgg { .. } | ListBy { .. } => ColumnType::List,
             TopK { .. } | ApproxTopK { .. } => ColumnType::Ranking,
         }
     }

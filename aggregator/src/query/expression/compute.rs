@@ -82,6 +82,11 @@ fn exact(value: &Value<'_>) -> Option<Decimal> {
     }
 }
 
+/// The whole number that stands for a value in a cast. This cuts towards zero, as in Flink.
+fn truncated(value: &Value<'_>) -> Option<i64> {
+    exact(value)?.truncate(0).to_i64()
+}
+
 pub(super) fn cast(value: Value<'_>, target: CastTarget) -> Result<Value<'_>, EvaluationError> {
     let fail = |value: &Value<'_>, name: &str| {
         // Without the value itself, so that reasons can be counted.
@@ -109,9 +114,22 @@ pub(super) fn cast(value: Value<'_>, target: CastTarget) -> Result<Value<'_>, Ev
                 .to_f64(),
         ),
         (CastTarget::BigInt, value) => {
-            // This cuts towards zero, as in Flink.
-            let whole = exact(&value).and_then(|decimal| decimal.truncate(0).to_i64());
-            Value::Int(whole.ok_or_else(|| fail(&value, "a BIGINT"))?)
+            Value::Int(truncated(&value).ok_or_else(|| fail(&value, "a BIGINT"))?)
+        }
+        (CastTarget::SmallInt, value) => {
+            let whole = truncated(&value).filter(|whole| i16::try_from(*whole).is_ok());
+            Value::Int(whole.ok_or_else(|| fail(&value, "a SMALLINT"))?)
+        }
+        (CastTarget::TinyInt, value) => {
+            let whole = truncated(&value).filter(|whole| i8::try_from(*whole).is_ok());
+            Value::Int(whole.ok_or_else(|| fail(&value, "a TINYINT"))?)
+        }
+        (CastTarget::Varchar(length) | CastTarget::Char(length), value) => {
+            let text = cast(value, CastTarget::String)?;
+            let padding = matches!(target, CastTarget::Char(_)).then_some(' ');
+            let text = text.to_text();
+            let letters = text.chars().chain(padding.into_iter().cycle());
+            Value::String(letters.take(length as usize).collect())
         }
         (CastTarget::Decimal(scale), value) => {
             let decimal = exact(&value).ok_or_else(|| fail(&value, "a DECIMAL"))?;

@@ -236,6 +236,12 @@ pub(crate) enum CastTarget {
     Double,
     String,
     Boolean,
+    SmallInt,
+    TinyInt,
+    /// A text that is cut to this many characters.
+    Varchar(u32),
+    /// A text that is cut, or padded with spaces, to this many characters.
+    Char(u32),
 }
 
 #[derive(Clone, Debug, PartialEq)]

@@ -1,7 +1,8 @@
-//! `listagg`, `json_arrayagg` and `json_objectagg`: all values of a group, combined into one text.
+//! `listagg`, `json_arrayagg`, `json_objectagg` and `array_agg(x)`: all values of a group,
+//! combined into one value.
 //!
 //! The values are kept in a [`List`], with its bounds and its encoding. If they do not all fit, the
-//! result is NULL: unlike `array_agg`, these calls name no limit, so a part would pass for all.
+//! result is NULL: these calls name no limit, so a part would pass for all.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -20,6 +21,8 @@ pub enum Combination {
     JsonArray,
     /// `json_objectagg`. The second value of each record is its key, as text.
     JsonObject,
+    /// `array_agg` without a limit.
+    Array,
 }
 
 #[derive(Debug, Clone)]
@@ -67,6 +70,10 @@ impl Combined {
                 text = text.get(separator_bytes.into()..).unwrap_or("").to_owned();
             }
             Combination::JsonArray => self.list.write_json(&mut text),
+            Combination::Array => {
+                self.list.write_json(&mut text);
+                return Value::List(text.into());
+            }
             Combination::JsonObject => {
                 // The values of a key are in the order of their records, and the last one counts.
                 let members = entries.filter_map(|(key, value)| Some((key?.to_text(), value)));

@@ -52,8 +52,12 @@ pub enum AggregateFunction {
         k: u32,
     },
     Collect,
-    /// `listagg`, `json_arrayagg` and `json_objectagg`
+    /// `listagg`, `json_arrayagg`, `json_objectagg`, and `array_agg` without a limit
     Combined(Combination),
+    Increase,
+    Rate,
+    SumDistinct,
+    AvgDistinct,
 }
 
 impl AggregateFunction {
@@ -69,6 +73,10 @@ impl AggregateFunction {
                 | StddevSamp
                 | Percentile(_)
                 | ApproxPercentile(_)
+                | Increase
+                | Rate
+                | SumDistinct
+                | AvgDistinct
         )
     }
 
@@ -77,7 +85,15 @@ impl AggregateFunction {
         use AggregateFunction::*;
         matches!(
             self,
-            FirstValue | LastValue | MinBy | MaxBy | ArrayAgg { .. } | ListBy { .. } | Combined(_)
+            FirstValue
+                | LastValue
+                | MinBy
+                | MaxBy
+                | ArrayAgg { .. }
+                | ListBy { .. }
+                | Combined(_)
+                | Increase
+                | Rate
         )
     }
 
@@ -96,6 +112,10 @@ impl AggregateFunction {
                 | ApproxCountDistinct
                 | Collect
                 | Combined(_)
+                | Increase
+                | Rate
+                | SumDistinct
+                | AvgDistinct
         )
     }
 
@@ -163,6 +183,11 @@ impl AggregateFunction {
             AggregateFunction::Combined(Combination::Text { .. }) => 23,
             AggregateFunction::Combined(Combination::JsonArray) => 24,
             AggregateFunction::Combined(Combination::JsonObject) => 25,
+            AggregateFunction::Combined(Combination::Array) => 26,
+            AggregateFunction::Increase => 27,
+            AggregateFunction::Rate => 28,
+            AggregateFunction::SumDistinct => 29,
+            AggregateFunction::AvgDistinct => 30,
         }
     }
 }

@@ -11,6 +11,7 @@ pub mod aggregates;
 pub mod average;
 pub mod combined;
 pub mod count;
+pub mod counter;
 pub mod distinct_sketch;
 pub mod exact;
 pub mod extreme;
@@ -35,6 +36,7 @@ use crate::types::value::Value;
 use average::Average;
 use combined::Combined;
 use count::Count;
+use counter::Counter;
 use distinct_sketch::DistinctSketch;
 use extreme::{Maximum, Minimum};
 use list::List;
@@ -60,6 +62,7 @@ pub enum Accumulator {
     Pick(Box<Pick>),
     List(Box<List>),
     Combined(Box<Combined>),
+    Counter(Box<Counter>),
 }
 
 impl Accumulator {
@@ -75,6 +78,8 @@ impl Accumulator {
                 Accumulator::Spread(Box::new(Spread::new(function)))
             }
             CountDistinct
+            | SumDistinct
+            | AvgDistinct
             | Collect
             | Percentile(_)
             | ApproxPercentile(_)
@@ -85,6 +90,7 @@ impl Accumulator {
                 Accumulator::Pick(Box::new(Pick::new(function)))
             }
             Combined(how) => Accumulator::Combined(Box::new(combined::Combined::new(how))),
+            Increase | Rate => Accumulator::Counter(Box::new(Counter::new(function))),
             ArrayAgg { limit } => Accumulator::List(Box::new(List::new(limit, None))),
             ListBy { limit, order } => Accumulator::List(Box::new(List::new(limit, Some(order)))),
         }
@@ -103,6 +109,7 @@ impl Accumulator {
             Accumulator::Pick(pick) => pick.function(),
             Accumulator::List(list) => list.function(),
             Accumulator::Combined(combined) => combined.function(),
+            Accumulator::Counter(counter) => counter.function(),
         }
     }
 
@@ -121,7 +128,10 @@ impl Accumulator {
             Accumulator::Spread(spread) => spread.add(value),
             Accumulator::Tally(tally) => tally.add(value),
             Accumulator::DistinctSketch(sketch) => sketch.add(value),
-            Accumulator::Pick(_) | Accumulator::List(_) | Accumulator::Combined(_) => {
+            Accumulator::Pick(_)
+            | Accumulator::List(_)
+            | Accumulator::Combined(_)
+            | Accumulator::Counter(_) => {
                 debug_assert!(false, "{:?} needs a position", self.function());
             }
         }
@@ -134,6 +144,7 @@ impl Accumulator {
             Accumulator::Pick(pick) => pick.add(value, by, position),
             Accumulator::List(list) => list.add(value, by, position),
             Accumulator::Combined(combined) => combined.add(value, by, position),
+            Accumulator::Counter(counter) => counter.add(value, position),
             other => other.add(value),
         }
     }
@@ -159,6 +170,7 @@ impl Accumulator {
             (Accumulator::Pick(left), Accumulator::Pick(right)) => left.merge(*right),
             (Accumulator::List(left), Accumulator::List(right)) => left.merge(*right),
             (Accumulator::Combined(left), Accumulator::Combined(right)) => left.merge(*right),
+            (Accumulator::Counter(left), Accumulator::Counter(right)) => left.merge(*right),
             _ => return false,
         }
         true
@@ -191,6 +203,7 @@ impl Accumulator {
             Accumulator::Pick(pick) => pick.result(),
             Accumulator::List(_) => Value::Null,
             Accumulator::Combined(combined) => combined.result(),
+            Accumulator::Counter(counter) => counter.result(),
         }
     }
 
@@ -221,6 +234,7 @@ impl Accumulator {
             Accumulator::Pick(pick) => pick.heap_bytes(),
             Accumulator::List(list) => list.heap_bytes(),
             Accumulator::Combined(combined) => combined.heap_bytes(),
+            Accumulator::Counter(counter) => counter.heap_bytes(),
         }
     }
 
@@ -238,6 +252,7 @@ impl Accumulator {
             Accumulator::Pick(pick) => pick.encode(out),
             Accumulator::List(list) => list.encode(out),
             Accumulator::Combined(combined) => combined.encode(out),
+            Accumulator::Counter(counter) => counter.encode(out),
         }
     }
 
@@ -258,6 +273,8 @@ impl Accumulator {
                 Accumulator::Spread(Box::new(Spread::decode(function, reader)?))
             }
             CountDistinct
+            | SumDistinct
+            | AvgDistinct
             | Collect
             | Percentile(_)
             | ApproxPercentile(_)
@@ -272,6 +289,7 @@ impl Accumulator {
             Combined(how) => {
                 Accumulator::Combined(Box::new(combined::Combined::decode(how, reader)?))
             }
+            Increase | Rate => Accumulator::Counter(Box::new(Counter::decode(function, reader)?)),
             ArrayAgg { limit } => Accumulator::List(Box::new(List::decode(limit, None, reader)?)),
             ListBy { limit, order } => {
                 Accumulator::List(Box::new(List::decode(limit, Some(order), reader)?))

@@ -1,7 +1,7 @@
 //! The distinct values of a group, each with the number of times it came. Several functions are
 //! answered from this:
 //!
-//! - `count(DISTINCT x)`.
+//! - `count(DISTINCT x)`, `sum(DISTINCT x)` and `avg(DISTINCT x)`.
 //! - `percentile(x, p)` interpolates between the two values next to the rank `p * (n - 1)`, like
 //!   SQL's `PERCENTILE_CONT` and Flink's `PERCENTILE`. `median(x)` is `percentile(x, 0.5)`.
 //! - `approx_percentile(x, p)` does the same over values of which only the first eight binary
@@ -27,6 +27,7 @@ use foldhash::fast::RandomState;
 use hashbrown::HashTable;
 
 use super::AggregateFunction;
+use super::average::Average;
 use super::combined::write_object;
 use super::function::{LIST_BYTES_MAX, Share};
 use crate::types::codec::{CodecError, Reader, put_bytes, put_unsigned};
@@ -127,8 +128,18 @@ impl Tally {
             }
             AggregateFunction::TopK { .. } | AggregateFunction::ApproxTopK { .. } => Value::Null,
             AggregateFunction::Collect => self.multiset(),
+            AggregateFunction::SumDistinct => self.each_once().sum().result(),
+            AggregateFunction::AvgDistinct => self.each_once().result(),
             _ => Value::Int(self.entries.len() as i64),
         }
+    }
+
+    fn each_once(&self) -> Average {
+        let mut average = Average::default();
+        for (value, _) in self.values() {
+            average.add(&value);
+        }
+        average
     }
 
     /// The count of each value, by its text. NULL if that takes more than [`LIST_BYTES_MAX`].

@@ -45,6 +45,11 @@ fn all() -> Vec<AggregateFunction> {
         Combined(combined::Combination::Text { separator_bytes: 0 }),
         Combined(combined::Combination::JsonArray),
         Combined(combined::Combination::JsonObject),
+        Combined(combined::Combination::Array),
+        Increase,
+        Rate,
+        SumDistinct,
+        AvgDistinct,
     ]);
     all
 }
@@ -227,7 +232,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_decode_or_fail_cleanly(code in 1u8..20, mut bytes in prop::collection::vec(any::<u8>(), 0..60)) {
+    fn any_bytes_decode_or_fail_cleanly(code in 1u8..31, mut bytes in prop::collection::vec(any::<u8>(), 0..60)) {
         bytes.insert(0, code);
         for function in all() {
             if let Ok(accumulator) = Accumulator::decode(function, &mut Reader::new("test", &bytes)) {

@@ -8,7 +8,7 @@ use super::call::plain_arguments;
 use super::names::bare_name;
 use super::{CompileError, Compiler, Scope, parse, refuse, string_literal, want};
 use crate::formats::decode::Projection;
-use crate::query::expression::function::{Function, Parameter, Signature};
+use crate::query::expression::function::{ARGUMENTS_MAX, Call, Function, Parameter, Signature};
 use crate::query::expression::{Expression, Node, StaticType};
 use crate::types::decimal::Decimal;
 use crate::types::diagnostic::did_you_mean;
@@ -30,6 +30,7 @@ const AGGREGATES: &[(&str, Arguments)] = &[
     ("variance", Arguments::One(AggregateFunction::VarSamp)),
     ("stddev_pop", Arguments::One(AggregateFunction::StddevPop)),
     ("stddev_samp", Arguments::One(AggregateFunction::StddevSamp)),
+    ("stddev", Arguments::One(AggregateFunction::StddevSamp)),
     ("first_value", Arguments::One(AggregateFunction::FirstValue)),
     ("last_value", Arguments::One(AggregateFunction::LastValue)),
     (
@@ -40,12 +41,7 @@ const AGGREGATES: &[(&str, Arguments)] = &[
         "max_by",
         Arguments::Two(AggregateFunction::MaxBy, Order::Greatest),
     ),
-    (
-        "array_agg",
-        Arguments::Limited("limit", LIST_MAX, |limit| AggregateFunction::ArrayAgg {
-            limit,
-        }),
-    ),
+    ("array_agg", Arguments::Array),
     (
         "median",
         Arguments::One(AggregateFunction::Percentile(Share::HALF)),
@@ -74,10 +70,15 @@ const AGGREGATES: &[(&str, Arguments)] = &[
     ("listagg", Arguments::Separated),
     ("json_arrayagg", Arguments::Element),
     ("json_objectagg", Arguments::Member),
+    ("increase", Arguments::One(AggregateFunction::Increase)),
+    ("rate", Arguments::One(AggregateFunction::Rate)),
 ];
 
 /// The aggregates that brokers below metadata.version 31 refuse.
-const OF_LEVEL_31: [&str; 6] = [
+const OF_LEVEL_31: [&str; 9] = [
+    "stddev",
+    "increase",
+    "rate",
     "count_if",
     "variance",
     "collect",
@@ -99,6 +100,8 @@ enum Arguments {
     Limited(&'static str, u32, fn(u32) -> AggregateFunction),
     /// `f(x, p)`, with `p` from 0 to 1.
     Share(fn(Share) -> AggregateFunction),
+    /// `array_agg(x)` or `array_agg(x, limit)`
+    Array,
     /// `listagg(x)` or `listagg(x, 'separator')`
     Separated,
     /// `json_arrayagg(x)`
@@ -111,7 +114,7 @@ impl Arguments {
     fn count(self) -> RangeInclusive<usize> {
         match self {
             Arguments::One(_) | Arguments::Condition | Arguments::Element => 1..=1,
-            Arguments::Separated => 1..=2,
+            Arguments::Separated | Arguments::Array => 1..=2,
             Arguments::Two(..) => 2..=3,
             Arguments::Limited(..) | Arguments::Share(_) | Arguments::Member => 2..=2,
         }
@@ -120,10 +123,11 @@ impl Arguments {
     fn usage(self, name: &str) -> String {
         match self {
             Arguments::One(AggregateFunction::Count) => {
-                "count(*), count(x) or count(DISTINCT x)".to_string()
+                "count(*), count(x) or count(DISTINCT x, …)".to_string()
             }
             Arguments::One(_) | Arguments::Element => format!("{name}(x)"),
             Arguments::Separated => format!("{name}(x) or {name}(x, 'separator')"),
+            Arguments::Array => format!("{name}(x) or {name}(x, limit)"),
             Arguments::Member => format!("{name}(key VALUE x)"),
             Arguments::Condition => format!("{name}(condition)"),
             Arguments::Two(..) => format!("{name}(x, y) or {name}(x, y, limit)"),
@@ -157,7 +161,7 @@ pub fn result_type(
         Min | Max | FirstValue | LastValue | MinBy | MaxBy => {
             Some(argument.map_or(StaticType::Unknown, Expression::static_type))
         }
-        Collect => Some(StaticType::Unknown),
+        Collect | Combined(Combination::Array) => Some(StaticType::Unknown),
         Combined(_) => Some(StaticType::String),
         _ => Some(StaticType::Number),
     }
@@ -229,7 +233,7 @@ pub(super) fn compile_call(
     if OF_LEVEL_31.contains(canonical_name) {
         compiler.require_level_31();
     }
-    let (mut counted, mut separator) = (None, ",");
+    let (mut counted, mut separator, mut tuple) = (None, ",", Vec::new());
     let (function, argument, by) = match (signature, arguments.as_slice()) {
         (Arguments::Condition, [FunctionArgExpr::Expr(condition)]) => {
             counted = Some(compiler.typed(condition, StaticType::Boolean, canonical_name, 1)?);
@@ -240,6 +244,27 @@ pub(super) fn compile_call(
         }
         (Arguments::One(AggregateFunction::Count), [FunctionArgExpr::Wildcard]) => {
             (AggregateFunction::Count, None, None)
+        }
+        (Arguments::One(AggregateFunction::Count), [FunctionArgExpr::Expr(first), _, ..])
+            if is_distinct(call)
+                && arguments.len() <= ARGUMENTS_MAX
+                && expressions(&arguments).count() == arguments.len() =>
+        {
+            compiler.require_level_31();
+            tuple.extend(expressions(&arguments));
+            (AggregateFunction::Count, Some(first), None)
+        }
+        (Arguments::Array, [FunctionArgExpr::Expr(element)]) => {
+            compiler.require_level_31();
+            (
+                AggregateFunction::Combined(Combination::Array),
+                Some(element),
+                None,
+            )
+        }
+        (Arguments::Array, [FunctionArgExpr::Expr(element), FunctionArgExpr::Expr(limit)]) => {
+            let limit = read_limit(limit, "limit", LIST_MAX)?;
+            (AggregateFunction::ArrayAgg { limit }, Some(element), None)
         }
         (
             Arguments::Two(function, _),
@@ -320,11 +345,14 @@ pub(super) fn compile_call(
     let function = match (function, is_distinct(call)) {
         (function, false) => function,
         (AggregateFunction::Count, true) if argument.is_some() => AggregateFunction::CountDistinct,
-        _ => {
-            return Err(refuse(
-                parsed,
-                "DISTINCT is supported only in count(DISTINCT x)",
-            ));
+        (function, true) => {
+            compiler.require_level_31();
+            of_distinct_values(function).ok_or_else(|| {
+                refuse(
+                    parsed,
+                    "DISTINCT is supported only in count, sum, avg, min and max of values",
+                )
+            })?
         }
     };
     let mut filter = None;
@@ -345,6 +373,17 @@ pub(super) fn compile_call(
                 let prefix = Node::Literal(Value::String(prefix.to_owned().into()));
                 let parts = vec![prefix, compiler.node(argument, 1)?.0];
                 (Node::Concat(parts), StaticType::String)
+            }
+            AggregateFunction::CountDistinct if !tuple.is_empty() => {
+                let parts = tuple.iter().map(|part| Ok(compiler.node(part, 1)?.0));
+                (
+                    Call::tuple(parts.collect::<Result<_, CompileError>>()?),
+                    StaticType::Unknown,
+                )
+            }
+            AggregateFunction::Combined(Combination::Array) => {
+                let node = compiler.operand(argument, Parameter::Element, canonical_name, 1)?;
+                (node, StaticType::Unknown)
             }
             AggregateFunction::Combined(_) => {
                 let node = compiler.operand(argument, Parameter::Serialized, canonical_name, 1)?;
@@ -380,6 +419,22 @@ pub(super) fn compile_call(
         by,
         text,
     })
+}
+
+fn expressions(arguments: &[FunctionArgExpr]) -> impl Iterator<Item = &Expr> {
+    arguments.iter().filter_map(|argument| match argument {
+        FunctionArgExpr::Expr(expr) => Some(expr),
+        _ => None,
+    })
+}
+
+fn of_distinct_values(function: AggregateFunction) -> Option<AggregateFunction> {
+    match function {
+        AggregateFunction::Sum => Some(AggregateFunction::SumDistinct),
+        AggregateFunction::Avg => Some(AggregateFunction::AvgDistinct),
+        AggregateFunction::Min | AggregateFunction::Max => Some(function),
+        _ => None,
+    }
 }
 
 fn read_limit(limit: &Expr, parameter: &str, most: u32) -> Result<u32, CompileError> {

@@ -262,6 +262,9 @@ enum Scope<'p, 'i> {
 
 type Typed = (Node, StaticType);
 
+/// The most characters to which a cast pads a text.
+const CHAR_LENGTH_MAX: u32 = 65_536;
+
 const NULL: Node = Node::Literal(Value::Null);
 
 impl<'p, 'i> Compiler<'p, 'i> {
@@ -453,6 +456,12 @@ impl<'p, 'i> Compiler<'p, 'i> {
                 ..
             } => {
                 let (target, static_type) = cast_target(expr, data_type)?;
+                use CastTarget::{Char, SmallInt, TinyInt, Varchar};
+                if matches!(target, SmallInt | TinyInt | Varchar(_) | Char(_))
+                    || *data_type == DataType::Real
+                {
+                    self.require_level_31();
+                }
                 let lenient = matches!(kind, CastKind::TryCast | CastKind::SafeCast);
                 (
                     Node::Cast(Box::new(self.node(inner, depth)?.0), target, lenient),
@@ -716,21 +725,38 @@ fn cast_target(
             };
             (CastTarget::Decimal(scale), StaticType::Number)
         }
-        DataType::Double(_) | DataType::DoublePrecision | DataType::Float(_) => {
+        DataType::Double(_) | DataType::DoublePrecision | DataType::Float(_) | DataType::Real => {
             (CastTarget::Double, StaticType::Number)
         }
         DataType::Varchar(None) | DataType::String(None) | DataType::Text => {
             (CastTarget::String, StaticType::String)
+        }
+        DataType::SmallInt(None) => (CastTarget::SmallInt, StaticType::Number),
+        DataType::TinyInt(None) => (CastTarget::TinyInt, StaticType::Number),
+        DataType::Varchar(Some(length)) => {
+            let length = read_length(expr, length, i32::MAX.unsigned_abs())?;
+            (CastTarget::Varchar(length), StaticType::String)
+        }
+        DataType::Char(None) => (CastTarget::Char(1), StaticType::String),
+        DataType::Char(Some(length)) => {
+            let length = read_length(expr, length, CHAR_LENGTH_MAX)?;
+            (CastTarget::Char(length), StaticType::String)
         }
         DataType::Boolean | DataType::Bool => (CastTarget::Boolean, StaticType::Boolean),
         other => {
             return Err(refuse(
                 expr,
                 format!(
-                    "cannot cast to {other}; known are BIGINT, DECIMAL(p, s), DOUBLE, VARCHAR, \
-                     BOOLEAN, TIMESTAMP and DATE"
+                    "cannot cast to {other}; known are BIGINT, SMALLINT, TINYINT, DECIMAL(p, s), \
+                     DOUBLE, VARCHAR(n), CHAR(n), BOOLEAN, TIMESTAMP and DATE"
                 ),
             ));
         }
     })
+}
+
+fn read_length(expr: &Expr, length: &ast::CharacterLength, most: u32) -> Result<u32, CompileError> {
+    let length = length.to_string().parse().ok();
+    let length = length.filter(|length| (1..=most).contains(length));
+    length.ok_or_else(|| refuse(expr, format!("the length must be 1 to {most}")))
 }

@@ -3,7 +3,33 @@
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 pub(super) fn respelled(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
-    with_member_as_two_arguments(with_known_clauses(tokens))
+    with_member_as_two_arguments(with_known_clauses(with_maps_as_calls(tokens)))
+}
+
+/// Turns `MAP[k, v]` into `MAP(k, v)`. Without a comma, it is an access to a field named `map`.
+fn with_maps_as_calls(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
+    // For each open bracket: its token if it follows the word MAP, and whether it has a comma.
+    let mut open: Vec<(Option<&mut Token>, bool)> = Vec::new();
+    let mut follows_map = false;
+    for TokenWithSpan { token, .. } in &mut tokens {
+        if matches!(token, Token::Whitespace(_)) {
+            continue;
+        }
+        let is_map = std::mem::replace(&mut follows_map, is_any(token, &["MAP"]));
+        match token {
+            Token::LBracket if is_map => open.push((Some(token), false)),
+            Token::LBracket | Token::LParen => open.push((None, false)),
+            Token::Comma => open.last_mut().into_iter().for_each(|last| last.1 = true),
+            Token::RParen => _ = open.pop(),
+            Token::RBracket => {
+                if let Some((Some(opening), true)) = open.pop() {
+                    (*opening, *token) = (Token::LParen, Token::RParen);
+                }
+            }
+            _ => {}
+        }
+    }
+    tokens
 }
 
 /// Turns `json_objectagg(KEY k VALUE x)` into `json_objectagg(k, x)`. Fields may be named `key` and

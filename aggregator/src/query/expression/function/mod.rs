@@ -23,6 +23,7 @@ mod time_format;
 use std::ops::RangeInclusive;
 
 use super::Node;
+use crate::types::value::Value;
 pub(super) use arguments::{Arguments, append_text};
 pub(super) use constant::Constant;
 pub(crate) use constant::SharedRegexBudget;
@@ -39,6 +40,30 @@ pub(crate) struct Call {
     pub arguments: Vec<Node>,
     /// The arguments that were read when the call was compiled, such as patterns.
     pub(super) constants: Vec<Constant>,
+}
+
+impl Call {
+    /// One value for the arguments of `count(DISTINCT a, b)`. It is NULL if any of them is.
+    pub(super) fn tuple(arguments: Vec<Node>) -> Node {
+        static TUPLE: Function = Function::new(
+            "count(a, b, …)",
+            &[Parameter::Alike],
+            Returns::Bytes,
+            |call| {
+                let mut bytes = Vec::new();
+                call.values
+                    .iter()
+                    .for_each(|value| value.encode(&mut bytes));
+                call.check_growth(bytes.len())?;
+                Ok(Value::Bytes(bytes.into()))
+            },
+        );
+        Node::Call(Box::new(Call {
+            function: &TUPLE,
+            arguments,
+            constants: Vec::new(),
+        }))
+    }
 }
 
 /// The name of a scalar or aggregate function, and the number of arguments that it accepts.

@@ -193,6 +193,9 @@ fn written_call(expr: &Expr, call: &ast::Function) -> Result<Invocation, Compile
         };
         arguments.extend(key.into_iter().chain([value.clone()]));
     }
+    if is("map") && arguments.len() % 2 == 1 {
+        return Err(refuse(expr, "each key needs a value: MAP['a', 1, 'b', 2]"));
+    }
     let mut invocation = by_name(expr, &name, arguments)?;
     match (invocation.function.returns, returning) {
         (Returns::JsonText, Some(DataType::Array(_))) => invocation.function = &table::JSON_LIST,
@@ -372,7 +375,7 @@ fn read_interval(interval: &ast::Interval, has_factor: bool) -> Option<(&'static
 fn subscript(root: &Expr, chain: &[AccessExpr]) -> Found {
     let is_call = match root {
         Expr::Function(call) => bare_name(call).is_none(),
-        root => matches!(root, Expr::Array(_)),
+        root => matches!(root, Expr::Array(_) | Expr::Nested(_)),
     };
     let Some((last, before)) = chain.split_last().filter(|_| is_call) else {
         return Ok(None);

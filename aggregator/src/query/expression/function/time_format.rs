@@ -16,6 +16,9 @@ enum Piece {
     /// A number with at least so many digits.
     Number(TimePart, usize),
     YearOfCentury,
+    /// The year to which the week belongs, with so many digits. See [`week`].
+    WeekYear(usize),
+    Week(usize),
     /// A field that is written by this directive of strftime.
     Directive(&'static str),
 }
@@ -43,7 +46,13 @@ impl TimeFormat {
 
     pub(super) fn needs_level_31(&self) -> bool {
         let mut pieces = self.0.iter();
-        pieces.any(|piece| matches!(piece, Piece::Directive(_)))
+        pieces.any(|piece| {
+            use Piece::*;
+            matches!(
+                piece,
+                Directive(_) | WeekYear(_) | Week(_) | Number(TimePart::Quarter, _)
+            )
+        })
     }
 
     pub(super) fn write(&self, time: DateTime) -> String {
@@ -54,10 +63,23 @@ impl TimeFormat {
                 Piece::Letter(letter) => text.write_char(*letter),
                 Piece::Number(part, digits) => write!(text, "{:0digits$}", part.of(time)),
                 Piece::YearOfCentury => write!(text, "{:02}", time.year().rem_euclid(100)),
+                Piece::WeekYear(2) => write!(text, "{:02}", week(time).0.rem_euclid(100)),
+                Piece::WeekYear(digits) => write!(text, "{:0digits$}", week(time).0),
+                Piece::Week(digits) => write!(text, "{:0digits$}", week(time).1),
                 Piece::Directive(directive) => write!(text, "{}", time.strftime(directive)),
             };
         }
         text
+    }
+}
+
+/// The year and number of a week, as Java counts in English: weeks begin on Sunday, and the first
+/// contains 1 January.
+fn week(time: DateTime) -> (i16, i16) {
+    let saturday = time.day_of_year() + 6 - i16::from(time.weekday().to_sunday_zero_offset());
+    match saturday > time.days_in_year() {
+        true => (time.year() + 1, 1),
+        false => (time.year(), (saturday + 6) / 7),
     }
 }
 
@@ -72,6 +94,9 @@ impl Piece {
             ('h', 1) => return Ok(Piece::Directive("%-I")),
             ('h', 2) => return Ok(Piece::Directive("%I")),
             ('a', 1) => return Ok(Piece::Directive("%p")),
+            ('Y', ..=4) => return Ok(Piece::WeekYear(count)),
+            ('w', ..=2) => return Ok(Piece::Week(count)),
+            ('Q', ..=2) => TimePart::Quarter,
             ('y', ..=4) => TimePart::Year,
             ('M', ..=2) => TimePart::Month,
             ('d', ..=2) => TimePart::DayOfMonth,
@@ -83,7 +108,8 @@ impl Piece {
             _ => {
                 return Err(format!(
                     "'{}' is not supported in a format; known are yyyy, yy, MM, MMM, MMMM, dd, \
-                     DDD, EEE, EEEE, HH, hh, a, mm, ss and SSS, and other letters stand in quotes",
+                     DDD, EEE, EEEE, HH, hh, a, mm, ss, SSS, Q, YYYY and ww, and other letters \
+                     stand in quotes",
                     letter.to_string().repeat(count)
                 ));
             }

@@ -6,6 +6,30 @@ use super::regexp::matches;
 
 pub(super) const FUNCTIONS: &[Function] = &[
     Function::new(
+        "MAP[key, value, …]",
+        &[AsText, Element],
+        Returns::Map,
+        from_pairs,
+    )
+    // `respell` turns the brackets into those of a call.
+    .syntax("MAP")
+    .aliases(&["map"])
+    .repeated(2)
+    .accepts_null_from(0)
+    .flink(Flink::Joined("MAP[", &[", "], "]"))
+    .doc("The map of these pairs; the keys become strings, and the last value of a key counts")
+    .example("MAP['a', 'x', 'b', 'y']", r#"{"a":"x","b":"y"}"#),
+    Function::new("row(a, b, …)", &[Element], Returns::Map, |call| {
+        let fields = call.values.iter().enumerate();
+        let fields = fields.map(|(at, value)| (format!("EXPR${at}").into(), value.reborrow()));
+        call.object(&fields.collect())
+    })
+    .repeated(1)
+    .accepts_null_from(0)
+    .flink(Flink::Unsupported)
+    .doc("An object of the arguments, with the field names that Flink gives them")
+    .example("ROW('a', 1)", r#"{"EXPR$0":"a","EXPR$1":1}"#),
+    Function::new(
         "str_to_map(s[, 'between_pairs'[, 'within_pair']])",
         &[Text, Pattern, Pattern],
         Returns::Map,
@@ -77,6 +101,15 @@ fn from_text<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
         (key, parts.next().map_or(Value::Null, Value::String))
     });
     call.object(&entries.collect())
+}
+
+fn from_pairs<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
+    let entries = call.values.chunks(2).map(|pair| match pair {
+        [Value::Null, _] => Err(call.error("a key is NULL")),
+        [key, value] => Ok((key.to_text(), value.reborrow())),
+        _ => Err(call.error("each key needs a value")),
+    });
+    call.object(&entries.collect::<Fallible<_>>()?)
 }
 
 fn from_arrays<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
