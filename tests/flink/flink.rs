@@ -32,10 +32,13 @@ impl Flink {
             .arg(&jars)
             .arg("-d")
             .arg(scratch);
-        javac.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("flink/Queries.java"));
+        let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
+        let format = tests.join("../examples/flink-protobuf");
+        javac.arg(tests.join("flink/Queries.java"));
+        javac.arg(format.join("ConfluentProtobuf.java"));
         run(javac, JOBS_TIME_MAX).expect_success("javac");
-        java.arg("-cp")
-            .arg(std::env::join_paths([&*jars, scratch.as_os_str()]).expect("a class path"));
+        let class_path = std::env::join_paths([&*jars, scratch.as_os_str(), format.as_os_str()]);
+        java.arg("-cp").arg(class_path.expect("a class path"));
         // Flink compiles code for each job, which stays.
         java.arg("-XX:ReservedCodeCacheSize=512m")
             .arg("Queries")

@@ -12,12 +12,14 @@ mod bursts;
 mod column;
 mod flink;
 mod flows;
+mod formats;
 mod job;
 mod results;
 mod sql;
 mod stream;
 mod window;
 
+use std::ffi::OsStr;
 use std::fmt::Write as _;
 use std::time::Duration;
 
@@ -65,6 +67,15 @@ fn exported_jobs_give_the_same_results_in_apache_flink() {
     });
 }
 
+#[test]
+fn exported_jobs_read_csv_avro_and_protobuf_in_apache_flink() {
+    let Some((broker, mut flink)) = start("flink-formats") else {
+        return;
+    };
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    assert!(runtime.block_on(formats::compare(&broker, &mut flink)));
+}
+
 /// The origin of the SQL that Flink runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Sql {
@@ -73,11 +84,11 @@ enum Sql {
 }
 
 /// The statements of `export flink`, one a line, with sources that end.
-fn export(declaration: &str, types: &[&str], bootstrap: &str) -> Vec<String> {
+fn export(declaration: &str, arguments: &[impl AsRef<OsStr>], bootstrap: &str) -> Vec<String> {
     let mut export = streamgauge();
     export
         .args(["export", "flink", "-f", "-", "-b", bootstrap])
-        .args(types.iter().flat_map(|given| ["--type", given]));
+        .args(arguments);
     let script =
         run_with_input(export, declaration.as_bytes(), APPLY_TIME_MAX).expect_success(declaration);
     let (_notes, script) = script
@@ -98,12 +109,10 @@ fn export(declaration: &str, types: &[&str], bootstrap: &str) -> Vec<String> {
         .collect()
 }
 
-fn beside_flink(
-    name: &str,
-    compare: impl AsyncFn(std::ops::Range<u64>, &str, &mut Flink) -> Vec<u64>,
-) {
+/// `None` if the test is skipped.
+fn start(name: &str) -> Option<(Broker, Flink)> {
     if only_streamgauge("derived topics") {
-        return;
+        return None;
     }
     // The records are older than the default retention, and Flink's last matches have the last of
     // all timestamps.
@@ -112,7 +121,15 @@ fn beside_flink(
         &format!("log.message.timestamp.after.max.ms={}", i64::MAX),
     ];
     let broker = Broker::start_with(name, &settings);
-    let Some(mut flink) = Flink::start(broker.scratch_dir()) else {
+    let flink = Flink::start(broker.scratch_dir())?;
+    Some((broker, flink))
+}
+
+fn beside_flink(
+    name: &str,
+    compare: impl AsyncFn(std::ops::Range<u64>, &str, &mut Flink) -> Vec<u64>,
+) {
+    let Some((broker, mut flink)) = start(name) else {
         return;
     };
     let (first, seeds) = match setting("FLINK_SEED") {
@@ -180,7 +197,11 @@ async fn compare(
                 .replace("timeout: 1s", "timeout: 1h");
             export(
                 &declaration,
-                &["shop=STRING", "status=STRING", "quantity=BIGINT"],
+                &[
+                    "--type=shop=STRING",
+                    "--type=status=STRING",
+                    "--type=quantity=BIGINT",
+                ],
                 bootstrap,
             )
         }

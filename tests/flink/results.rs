@@ -76,6 +76,33 @@ pub async fn of_flink(job: &Job, bootstrap: &str) -> Results {
     results
 }
 
+/// Waits for the first records of a topic, and returns their values.
+pub async fn first_records(topic: &str, count: usize, bootstrap: &str) -> Vec<Value> {
+    let mut consumer = consumer(topic, bootstrap).await;
+    let (mut values, deadline) = (Vec::new(), Instant::now() + TIME_MAX);
+    while values.len() < count {
+        assert!(Instant::now() < deadline, "{topic} has only {values:?}");
+        for record in consumer.poll(POLL_WAIT_MAX).await.expect("results") {
+            values.push(Value::Object(parse(&record.value.expect("a result"))));
+        }
+    }
+    values.truncate(count);
+    values
+}
+
+/// True if two results are equal but for the spelling of their numbers.
+pub fn same_values(ours: &Value, theirs: &Value) -> bool {
+    match (ours, theirs) {
+        (Value::Array(ours), Value::Array(theirs)) => {
+            ours.len() == theirs.len() && ours.iter().zip(theirs).all(|(a, b)| same_values(a, b))
+        }
+        (Value::Object(ours), Value::Object(_)) => {
+            (ours.iter()).all(|(name, value)| same_values(value, &theirs[name]))
+        }
+        _ => equal(Equality::Exact, ours, theirs),
+    }
+}
+
 pub async fn consumer(topic: &str, bootstrap: &str) -> Consumer {
     let client = Client::connect(ClientOptions::new(bootstrap)).await;
     let mut consumer = Consumer::new(client.expect("a connection"), ConsumerOptions::default());

@@ -1,9 +1,9 @@
 //! `export flink`: prints declarations as Apache Flink's SQL. Needs no broker.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
-use streamgauge_aggregator::export::{ExportOptions, to_flink};
+use streamgauge_aggregator::export::{ExportOptions, SchemaFile, to_flink};
 
 use super::apply::read_documents;
 use super::error::CommandError;
@@ -19,6 +19,13 @@ pub(super) enum ExportCommand {
         /// The Flink type of a field, such as customer.id=BIGINT. Can be repeated.
         #[arg(long = "type", value_name = "FIELD=TYPE", value_parser = field_type)]
         types: Vec<(String, String)>,
+        /// The schema of a source in Avro or Protobuf, such as orders=order.avsc. For another
+        /// Protobuf message than the first, write orders=shop.proto#Order. Can be repeated.
+        #[arg(long = "schema", value_name = "TOPIC=FILE", value_parser = schema_file)]
+        schemas: Vec<(String, SchemaFile)>,
+        /// The schema registry from which Flink gets the schemas of Avro records.
+        #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:9644")]
+        schema_registry_url: String,
         /// The bootstrap brokers that Flink connects to.
         #[arg(
             short,
@@ -35,15 +42,34 @@ fn field_type(text: &str) -> Result<(String, String), &'static str> {
     Ok((field.to_owned(), name.to_owned()))
 }
 
+fn schema_file(text: &str) -> Result<(String, SchemaFile), String> {
+    let (topic, file) = text.split_once('=').ok_or("must be TOPIC=FILE")?;
+    let (path, message) = match file.rsplit_once('#') {
+        Some((path, message)) => (Path::new(path), Some(message.to_owned())),
+        None => (Path::new(file), None),
+    };
+    let text = std::fs::read_to_string(path);
+    let file = SchemaFile {
+        name: path.file_name().unwrap_or_default().display().to_string(),
+        text: text.map_err(|error| format!("cannot read {}: {error}", path.display()))?,
+        message,
+    };
+    Ok((topic.to_owned(), file))
+}
+
 pub(super) fn run(command: ExportCommand) -> Result<(), CommandError> {
     let ExportCommand::Flink {
         files,
         types,
+        schemas,
+        schema_registry_url,
         bootstrap_server,
     } = command;
     let options = ExportOptions {
         bootstrap_servers: bootstrap_server,
         types: types.into_iter().collect(),
+        schemas: schemas.into_iter().collect(),
+        schema_registry_url,
     };
     let declarations = read_documents(&files)?.declarations;
     let mut scripts = Vec::new();

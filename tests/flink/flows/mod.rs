@@ -83,7 +83,7 @@ pub async fn compare(seeds: Range<u64>, bootstrap: &str, flink: &mut Flink, sql:
             Sql::Written => case.statements(seed, &events, bootstrap),
             Sql::Exported => crate::export(
                 &declaration(&format!("flink_{seed}"), &case.yaml),
-                &["id=BIGINT", "v=BIGINT"],
+                &["--type=id=BIGINT", "--type=v=BIGINT"],
                 bootstrap,
             ),
         });

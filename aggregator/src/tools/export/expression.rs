@@ -9,7 +9,10 @@ use sqlparser::ast::{
 };
 
 use super::call::are_computed_times;
+use super::fields::KEY;
+use super::input::Input;
 use super::{ExportOptions, literal, quoted};
+use crate::compiled::flow;
 use crate::formats::decode::PathStep;
 use crate::formats::decode::naming::{FlowColumn, Metadata, Naming, Origin};
 use crate::query::declaration::{Declaration, Text};
@@ -49,6 +52,7 @@ pub(super) type FieldName = (usize, Vec<String>);
 pub(super) struct Translator<'d> {
     pub job: &'d Declaration,
     pub options: &'d ExportOptions,
+    pub inputs: Vec<Input<'d>>,
     pub naming: Naming,
     pub scope: Scope,
     pub fields: BTreeMap<FieldName, Type>,
@@ -58,7 +62,21 @@ pub(super) struct Translator<'d> {
     pub viewed: IndexSet<String>,
 }
 
-impl Translator<'_> {
+impl<'d> Translator<'d> {
+    pub fn new(job: &'d Declaration, options: &'d ExportOptions) -> Result<Self, String> {
+        let naming = flow::naming(job);
+        Ok(Translator {
+            job,
+            options,
+            inputs: Input::all(job, &naming, options)?,
+            naming,
+            scope: Scope::Record,
+            fields: BTreeMap::new(),
+            guessed: BTreeSet::new(),
+            viewed: IndexSet::new(),
+        })
+    }
+
     pub fn text(&mut self, text: &Text, scope: Scope, wanted: Type) -> Result<Typed, String> {
         self.in_scope(
             &parse(&text.text).map_err(|error| error.reason)?,
@@ -401,6 +419,17 @@ impl Translator<'_> {
             .first()
             .map(|first| self.in_scope(first, scope, wanted));
         let (mut value, found) = argument.unwrap_or(Ok(("1".to_owned(), Type::Whole)))?;
+        if name == "COUNT" && arguments.len() > 1 {
+            // Quoting keeps the parts apart, and a NULL part makes the whole NULL.
+            let parts = arguments.iter().map(|part| {
+                let (part, _) = self.in_scope(part, scope, wanted)?;
+                Ok(format!("JSON_QUOTE(CAST({part} AS STRING))"))
+            });
+            value = format!(
+                "CONCAT({})",
+                parts.collect::<Result<Vec<_>, String>>()?.join(", ")
+            );
+        }
         if name == "COUNT_IF" {
             value = format!("CASE WHEN {value} THEN 1 END");
         }
@@ -413,15 +442,19 @@ impl Translator<'_> {
         if scope == Scope::Record && value != "1" {
             value = self.view(value);
         }
+        let distinct = if is_distinct { "DISTINCT " } else { "" };
         Ok(match name {
             "COUNT" | "COUNT_IF" if !is_distinct => (format!("COUNT({value})"), Type::Whole),
             "COUNT" | "APPROX_COUNT_DISTINCT" if scope == Scope::Record => {
                 (format!("COUNT(DISTINCT {value})"), Type::Whole)
             }
-            "SUM" | "MIN" | "MAX" => (format!("{name}({value})"), found),
-            "AVG" | "VAR_POP" | "VAR_SAMP" | "VARIANCE" | "STDDEV_POP" | "STDDEV_SAMP" => {
-                (format!("{name}(CAST({value} AS DOUBLE))"), Type::Double)
-            }
+            "SUM" => (format!("SUM({distinct}{value})"), found),
+            "MIN" | "MAX" => (format!("{name}({value})"), found),
+            "AVG" | "VAR_POP" | "VAR_SAMP" | "VARIANCE" | "STDDEV_POP" | "STDDEV_SAMP"
+            | "STDDEV" => (
+                format!("{name}({distinct}CAST({value} AS DOUBLE))"),
+                Type::Double,
+            ),
             "MEDIAN" | "PERCENTILE" | "APPROX_PERCENTILE" if scope == Scope::Record => {
                 let share = arguments
                     .get(1)
@@ -459,10 +492,10 @@ impl Translator<'_> {
         let is_bare = names.last().is_some_and(|name| name.quote_style.is_none());
         let (sql, found) = match self.naming.resolve(&path, is_bare)?.0 {
             FlowColumn::Of(input, Origin::Path(path)) => {
-                self.field(input, &written[written.len() - path.len()..], wanted)
+                self.field(input, &written[written.len() - path.len()..], wanted)?
             }
             FlowColumn::Of(input, Origin::Own(Metadata::Key)) => {
-                self.field(input, &["$key"], Type::Text)
+                self.field(input, &[KEY], Type::Text)?
             }
             FlowColumn::WindowStart => self.time_text(&self.joined_bound("window_start")),
             FlowColumn::WindowEnd => self.time_text(&self.joined_bound("window_end")),
@@ -539,6 +572,10 @@ pub(super) fn cast_target(data_type: &DataType) -> (String, Type) {
             ExactNumberInfo::None => Type::Decimal,
             _ => return (format!("DECIMAL{info}"), Type::Decimal),
         },
+        DataType::Varchar(Some(_)) | DataType::Char(_) => {
+            return (data_type.to_string(), Type::Text);
+        }
+        DataType::Real => Type::Double,
         other => Type::named(&other.to_string()),
     };
     (target.of_results().to_owned(), target)

@@ -5,6 +5,9 @@
 
 mod call;
 mod expression;
+mod fields;
+mod input;
+mod layout;
 mod query;
 mod regex;
 mod tables;
@@ -14,7 +17,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::fmt;
 
-use crate::formats::format::{Format, ResultFormat};
+use crate::formats::format::ResultFormat;
 use crate::query::declaration::{Clock, Declaration, Within};
 use crate::windowing::emission::Emission;
 
@@ -26,6 +29,20 @@ pub struct ExportOptions {
     pub bootstrap_servers: String,
     /// Flink's types of fields, by their paths.
     pub types: BTreeMap<String, String>,
+    /// The schemas of the sources in Avro and Protobuf, by their topics.
+    pub schemas: BTreeMap<String, SchemaFile>,
+    /// Where Flink looks up the schemas with which Avro records were written.
+    pub schema_registry_url: String,
+}
+
+/// The schema of a source's values.
+#[derive(Clone, Debug, Default)]
+pub struct SchemaFile {
+    /// The name of the file without its directory, from which protoc derives a class name.
+    pub name: String,
+    pub text: String,
+    /// The name of a Protobuf message. Default: the first in the file.
+    pub message: Option<String>,
 }
 
 /// A job in Flink's SQL. It is displayed as a script for Flink's SQL client.
@@ -40,7 +57,7 @@ pub struct Export {
 /// Exports a valid declaration. The error names the part that cannot be exported.
 pub fn to_flink(declaration: &Declaration, options: &ExportOptions) -> Result<Export, String> {
     refuse_fields(declaration)?;
-    let mut translator = Translator::new(declaration, options);
+    let mut translator = Translator::new(declaration, options)?;
     let query = loop {
         let known = translator.fields.clone();
         let query = translator.query()?;
@@ -108,10 +125,6 @@ fn refuse_fields(job: &Declaration) -> Result<(), String> {
         (
             job.format != ResultFormat::Json,
             "format: only JSON is exported",
-        ),
-        (
-            job.sources().any(|source| source.format != Format::Json),
-            "from.format: only JSON is exported",
         ),
         (
             job.sources().any(|source| !source.unnest.is_empty()),

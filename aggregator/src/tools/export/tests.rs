@@ -204,3 +204,108 @@ fn what_flink_sql_cannot_say_is_refused_by_name() {
         assert!(reason.starts_with(name), "{reason}");
     }
 }
+
+fn export_from(format: &str, file: (&str, &str), fields: &str) -> Result<String, String> {
+    let text = format!("topic: t\nfrom: {{ topic: s, format: {format} }}\n{fields}");
+    let job = Declaration::parse_all(&text, "f").unwrap().remove(0);
+    let schema = SchemaFile {
+        name: file.0.to_owned(),
+        text: file.1.to_owned(),
+        message: None,
+    };
+    let options = ExportOptions {
+        schemas: BTreeMap::from_iter((!file.0.is_empty()).then(|| ("s".to_owned(), schema))),
+        ..ExportOptions::default()
+    };
+    to_flink(&job, &options).map(|export| export.to_string())
+}
+
+const AVRO: (&str, &str) = (
+    "s.avsc",
+    r#"{"type":"record","name":"S","fields":[{"name":"n","type":["null","int"]},
+        {"name":"either","type":["int","string"]}]}"#,
+);
+
+#[test]
+fn formats_give_the_types_of_fields() {
+    let proto = "syntax = 'proto3'; package a.b; message ShopV2X { repeated int32 n = 1; }";
+    let several = format!("{proto} option java_multiple_files = true; option java_package = 'c';");
+    for (format, file, part) in [
+        ("avro", AVRO, "`n` INT,"),
+        (
+            "avro",
+            AVRO,
+            r#"{"name":"n","type":["null",{"type":"int"}]"#,
+        ),
+        ("protobuf", ("my-shop.proto", proto), "`n` ARRAY<INT>,"),
+        ("protobuf", ("my-shop.proto", proto), "'a.b.MyShop$ShopV2X'"),
+        ("protobuf", ("shop_v2x.proto", proto), "ShopV2XOuterClass$"),
+        ("protobuf", ("shop.proto", &several), "'c.ShopV2X'"),
+        (
+            "{ csv: [z, n: number] }",
+            ("", ""),
+            "`z` STRING,\n  `n` STRING",
+        ),
+        (
+            "{ csv: [z, n: number] }",
+            ("", ""),
+            "types: n DECIMAL(19, 6).",
+        ),
+    ] {
+        let sql = export_from(format, file, "time: record\nselect: [n]").unwrap();
+        assert!(sql.contains(part), "{part} in {sql}");
+    }
+    let sql = export_from("long", ("", ""), "time: record\nselect: [value]").unwrap();
+    assert!(
+        sql.contains("`value` BIGINT") && sql.contains("'raw'"),
+        "{sql}"
+    );
+}
+
+#[test]
+fn a_schema_that_does_not_fit_is_refused_with_the_cause() {
+    let select = |field: &str| format!("time: record\nselect: [{field}]");
+    for (format, file, fields, part) in [
+        ("avro", ("", ""), select("n"), "--schema s=FILE"),
+        (
+            "avro",
+            ("s.avsc", "{"),
+            select("n"),
+            "from.format: s.avsc: ",
+        ),
+        (
+            "avro",
+            ("s.avsc", r#""int""#),
+            select("n"),
+            "only Avro records",
+        ),
+        (
+            "avro",
+            AVRO,
+            select("m"),
+            "'m' of 's': there is no such field",
+        ),
+        (
+            "avro",
+            AVRO,
+            select("either"),
+            "its Avro type is not exported",
+        ),
+        (
+            "avro",
+            AVRO,
+            "time: { field: n }\nselect: [n]".into(),
+            "time.unit",
+        ),
+        (
+            "protobuf",
+            ("s.proto", "syntax = 'proto3';"),
+            select("n"),
+            "no message",
+        ),
+        ("logfmt", ("", ""), select("n"), "line-based formats"),
+    ] {
+        let reason = export_from(format, file, &fields).unwrap_err();
+        assert!(reason.contains(part), "{reason}");
+    }
+}

@@ -1,0 +1,145 @@
+//! The fields that a query uses, and their types in Flink.
+
+use std::collections::BTreeSet;
+
+use super::expression::{Translator, Type, Typed};
+use super::input::path_sql;
+use super::layout::Layout;
+
+/// The path that stands for the key of a record.
+pub(super) const KEY: &str = "$key";
+
+/// The type of numbers in records. The product of two of them is still exact in Flink.
+pub(super) const NUMBER: &str = "DECIMAL(19, 6)";
+
+impl Type {
+    pub fn named(name: &str) -> Type {
+        let name = name.to_uppercase();
+        let has = |parts: &[&str]| parts.iter().any(|part| name.contains(part));
+        match () {
+            () if has(&["ARRAY"]) => Type::List,
+            () if has(&["MAP"]) => Type::Map,
+            () if has(&["BYTES", "BINARY"]) => Type::Bytes,
+            () if has(&["INT"]) => Type::Whole,
+            () if has(&["DEC", "NUMERIC"]) => Type::Decimal,
+            () if has(&["DOUBLE", "FLOAT"]) => Type::Double,
+            () if has(&["BOOL"]) => Type::Boolean,
+            () => Type::Text,
+        }
+    }
+
+    pub fn of_results(self) -> &'static str {
+        match self {
+            Type::Unknown | Type::Ordered | Type::Text => "STRING",
+            Type::Boolean => "BOOLEAN",
+            Type::Bytes => "BYTES",
+            Type::List => "ARRAY<STRING>",
+            Type::Map => "MAP<STRING, STRING>",
+            Type::Whole => "BIGINT",
+            Type::Decimal => "DECIMAL(38, 12)",
+            Type::Double => "DOUBLE",
+        }
+    }
+
+    pub fn of_fields(self) -> &'static str {
+        if self == Type::Decimal {
+            NUMBER
+        } else {
+            self.of_results()
+        }
+    }
+}
+
+impl Translator<'_> {
+    /// Notes the use of a field, and returns its value in a query.
+    pub fn field(&mut self, at: usize, path: &[&str], wanted: Type) -> Result<Typed, String> {
+        let input = &mut self.inputs[at];
+        let path = input.layout.path(path);
+        let sql = format!("{}.{}", input.alias(), path_sql(&path));
+        let given = self.options.types.get(&path.join("."));
+        if let Some(stored) = input.stored(&path, self.options)? {
+            if matches!(input.layout, Layout::Csv(_)) && stored.found == Some(Type::Decimal) {
+                self.fields.insert((at, path.clone()), Type::Decimal);
+            }
+            let sql = stored.converted(&sql);
+            input.declared.insert(path, stored.declared);
+            return Ok(match stored.found {
+                Some(found) => (sql, found),
+                None => self.time_text(&sql),
+            });
+        }
+        match &input.time_field {
+            Some((time, Some(_))) if *time == path => return Ok((sql, Type::Whole)),
+            Some((time, None)) if *time == path => return Ok(self.time_text(&sql)),
+            _ => {}
+        }
+        let given = given.map_or(Type::Unknown, |given| Type::named(given));
+        let known = self.fields.entry((at, path)).or_insert(given);
+        if *known <= Type::Ordered {
+            *known = if wanted >= Type::Whole {
+                Type::Decimal
+            } else {
+                wanted.max(*known)
+            };
+        }
+        Ok((sql, *known))
+    }
+
+    /// The time attribute of an input, if `sql` is what [`Translator::field`] gives for its time
+    /// field.
+    pub fn event_time_of(&mut self, sql: &str) -> Option<String> {
+        (0..self.inputs.len()).find_map(|input| {
+            let (path, _) = self.inputs[input].time_field.clone()?;
+            let path: Vec<&str> = path.iter().map(String::as_str).collect();
+            let is_time_field = self.field(input, &path, Type::Unknown).ok()?.0 == sql;
+            is_time_field.then(|| format!("{}.`$time`", self.alias(input)))
+        })
+    }
+
+    /// Gives a type to the fields that have none: first to those that are probably numbers. Returns
+    /// false if there were none.
+    pub fn guess_types(&mut self) -> bool {
+        [(Type::Ordered, Type::Decimal), (Type::Unknown, Type::Text)]
+            .into_iter()
+            .any(|(open, guess)| {
+                let before = self.guessed.len();
+                for (name, known) in self.fields.iter_mut().filter(|(_, known)| **known == open) {
+                    *known = guess;
+                    self.guessed.insert(name.clone());
+                }
+                self.guessed.len() > before
+            })
+    }
+
+    pub fn type_notes(&self) -> Vec<String> {
+        let is_assumed = |(name, known): &(&(usize, Vec<String>), &Type)| {
+            self.guessed.contains(name)
+                || **known == Type::Decimal && !self.options.types.contains_key(&name.1.join("."))
+        };
+        let assumed = self.fields.iter().filter(is_assumed);
+        let assumed: BTreeSet<String> = assumed
+            .map(|((_, path), known)| format!("{} {}", path.join("."), known.of_fields()))
+            .collect();
+        let assumed = Vec::from_iter(assumed).join(", ");
+        let mut notes = Vec::new();
+        notes.extend(
+            (!assumed.is_empty())
+                .then(|| format!("Assumed types: {assumed}. To change one: --type FIELD=TYPE.")),
+        );
+        if self
+            .fields
+            .values()
+            .any(|known| matches!(known, Type::List | Type::Map))
+        {
+            notes.push("Flink reads the elements of arrays and maps as strings.".to_owned());
+        }
+        if (self.inputs.iter()).any(|input| input.has_text_times(self.options)) {
+            notes.push(
+                "Flink reads event times only in the form 2026-01-01T12:00:00.000Z.".to_owned(),
+            );
+        }
+        let of_formats = self.inputs.iter().filter_map(|input| input.layout.note());
+        notes.extend(BTreeSet::from_iter(of_formats));
+        notes
+    }
+}
