@@ -17,6 +17,7 @@ mod job;
 mod results;
 mod sql;
 mod stream;
+mod trees;
 mod window;
 
 use std::ffi::OsStr;
@@ -53,6 +54,11 @@ fn random_joins_and_patterns_give_the_results_of_apache_flink() {
     beside_flink("flink-flows", async |seeds, bootstrap, flink| {
         flows::compare(seeds, bootstrap, flink, Sql::Written).await
     });
+}
+
+#[test]
+fn random_nested_queries_and_their_exports_give_the_results_of_apache_flink() {
+    beside_flink("flink-trees", trees::compare);
 }
 
 #[test]

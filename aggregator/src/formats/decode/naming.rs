@@ -59,6 +59,8 @@ pub(crate) struct Schema {
     pub needs_name: bool,
     /// The columns of a table that are expressions over its records, with those expressions.
     pub computed: Vec<(String, String)>,
+    /// The first word of the type that a script gives each field. Only exports use it.
+    pub types: Vec<(String, String)>,
 }
 
 /// A value that expressions of a flow use.

@@ -161,6 +161,7 @@ impl TableDefinition {
                 ..Schema::default()
             },
             primary_key: self.primary_key.clone(),
+            key_format: self.option("key.format").map(|format| format.text.clone()),
             ..Scan::default()
         };
         for column in &self.columns {
@@ -173,7 +174,7 @@ impl TableDefinition {
                         .push((name.clone(), RECORD_TIME.to_owned()));
                 }
                 Content::Computed(text) => scan.schema.computed.push((name.clone(), text.clone())),
-                Content::Physical(_) => {}
+                Content::Physical(kind) => scan.schema.types.push((name.clone(), kind.clone())),
             }
             scan.schema.columns.push(name);
         }

@@ -26,7 +26,7 @@ pub(crate) enum Role {
 }
 
 /// The operator that makes a column.
-pub(super) enum Source {
+pub(crate) enum Source {
     Here,
     Input(usize, ColumnRef),
     /// All inputs of a union.
@@ -222,7 +222,7 @@ impl Relation {
     }
 
     /// Follows a column one step down.
-    pub(super) fn source_of(&self, column: &ColumnRef) -> Source {
+    pub fn source_of(&self, column: &ColumnRef) -> Source {
         let below = || Source::Input(0, column.clone());
         let unless_own = |is_own: bool| if is_own { Source::Here } else { below() };
         let name = column.name();

@@ -10,7 +10,7 @@ mod display;
 mod fields;
 mod time;
 
-pub(crate) use columns::{ColumnRef, Role, quoted};
+pub(crate) use columns::{ColumnRef, Role, Source as ColumnSource, quoted};
 pub(crate) use fields::{Additions, Distinct, Top};
 pub(crate) use time::TimeUse;
 
@@ -78,6 +78,8 @@ pub(crate) struct Scan {
     pub changelog: ChangelogMode,
     /// The columns of PRIMARY KEY.
     pub primary_key: Vec<String>,
+    /// The option `key.format` of a script, for exports.
+    pub key_format: Option<String>,
     /// `None` until the script or an operator names it. The job's `time` is the default.
     pub time: Option<ScanTime>,
     /// The delay of WATERMARK.

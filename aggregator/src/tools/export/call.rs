@@ -6,6 +6,7 @@
 use sqlparser::ast::Expr;
 
 use super::expression::{Scope, Translator, Type, Typed, cast_target, text_of};
+use super::input::EventTime;
 use super::{literal, regex};
 use crate::query::expression::{Flink, Invocation, Parameter, Returns, time_literal};
 use crate::types::timestamp::{Unit, timestamp_text};
@@ -162,8 +163,10 @@ impl Translator<'_> {
         if let Some(event_time) = self.event_time_of(&sql) {
             return Ok(cast(&event_time));
         }
-        let joined = self.job.join.iter().filter_map(|join| join.time.as_ref());
-        let mut units = joined.map(|time| time.unit).chain([self.job.time.unit]);
+        let mut units = self.inputs.iter().map(|input| match input.time {
+            EventTime::Field(_, unit) => unit,
+            _ => self.job.time.unit,
+        });
         let is_name = matches!(expr, Expr::Identifier(_) | Expr::CompoundIdentifier(_));
         // The job may read such a field in the unit of its time field.
         if is_name
@@ -187,7 +190,7 @@ impl Translator<'_> {
 
     /// Flink's functions over times use the time zone of the session, which is that of the window.
     fn require_utc(&self) -> Result<(), String> {
-        match self.time_zone() {
+        match self.time_zone {
             "UTC" => Ok(()),
             _ => Err("date and time functions are not exported with window.time_zone".to_owned()),
         }

@@ -9,14 +9,16 @@ use sqlparser::ast::{
 };
 
 use super::call::are_computed_times;
-use super::fields::KEY;
 use super::input::Input;
+use super::record::Expansion;
+use super::tree::Node;
 use super::{ExportOptions, literal, quoted};
 use crate::compiled::flow;
 use crate::formats::decode::PathStep;
-use crate::formats::decode::naming::{FlowColumn, Metadata, Naming, Origin};
-use crate::query::declaration::{Declaration, Text};
+use crate::formats::decode::naming::{FlowColumn, Naming};
+use crate::query::declaration::{Column, Declaration, Text};
 use crate::query::expression::{CONCAT, Invocation, MOD, is_aggregate, parse, time_literal};
+use crate::query::logical::{LogicalPlan, Operator};
 use crate::types::timestamp::timestamp_text;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,7 +54,14 @@ pub(super) type FieldName = (usize, Vec<String>);
 pub(super) struct Translator<'d> {
     pub job: &'d Declaration,
     pub options: &'d ExportOptions,
+    /// The zone of Flink's session, which is that of the windows.
+    pub time_zone: &'d str,
     pub inputs: Vec<Input<'d>>,
+    /// The operators of a logical plan, each before its inputs.
+    pub nodes: Vec<Node<'d>>,
+    /// The one whose expressions are being translated.
+    pub site: Option<usize>,
+    pub expansions: Vec<Expansion>,
     pub naming: Naming,
     pub scope: Scope,
     pub fields: BTreeMap<FieldName, Type>,
@@ -63,12 +72,25 @@ pub(super) struct Translator<'d> {
 }
 
 impl<'d> Translator<'d> {
-    pub fn new(job: &'d Declaration, options: &'d ExportOptions) -> Result<Self, String> {
-        let naming = flow::naming(job);
+    pub fn new(
+        job: &'d Declaration,
+        plan: Option<&'d LogicalPlan>,
+        options: &'d ExportOptions,
+    ) -> Result<Self, String> {
+        let (naming, mut inputs) = (flow::naming(job), Vec::new());
+        match plan {
+            Some(plan) => Input::of_scans(job, &plan.root, false, options, &mut inputs)?,
+            None => inputs = Input::of_fields(job, &naming, options)?,
+        }
+        let zone = super::windows(job, plan).find_map(|window| window.time_zone.as_deref());
         Ok(Translator {
             job,
             options,
-            inputs: Input::all(job, &naming, options)?,
+            time_zone: zone.unwrap_or("UTC"),
+            inputs,
+            nodes: Vec::new(),
+            site: None,
+            expansions: Vec::new(),
             naming,
             scope: Scope::Record,
             fields: BTreeMap::new(),
@@ -94,7 +116,10 @@ impl<'d> Translator<'d> {
 
     /// Makes an expression over records a column of the view, and returns the column.
     pub fn view(&mut self, sql: String) -> String {
-        format!("`${}`", self.viewed.insert_full(sql).0)
+        match self.operator() {
+            Some(Operator::Over(_)) => sql,
+            _ => format!("`${}`", self.viewed.insert_full(sql).0),
+        }
     }
 
     pub fn sql(&mut self, expr: &Expr, wanted: Type) -> Result<String, String> {
@@ -372,7 +397,8 @@ impl<'d> Translator<'d> {
                 let offset = String::from_iter(offset.iter().map(|offset| format!(", {offset}")));
                 return Ok(Some((format!("{name}({value}{offset})"), found)));
             }
-            ("PREV" | "NEXT" | "MATCH_ROWTIME", _) => {
+            ("MATCH_ROWTIME", _) => return Ok(Some(self.time_text("LAST(`$time`)"))),
+            ("PREV" | "NEXT", _) => {
                 return Err(format!(
                     "the function {} is not exported",
                     name.to_lowercase()
@@ -490,16 +516,17 @@ impl<'d> Translator<'d> {
             .collect();
         self.naming.used_steps.clear();
         let is_bare = names.last().is_some_and(|name| name.quote_style.is_none());
-        let (sql, found) = match self.naming.resolve(&path, is_bare)?.0 {
-            FlowColumn::Of(input, Origin::Path(path)) => {
-                self.field(input, &written[written.len() - path.len()..], wanted)?
+        let column = self.naming.resolve(&path, is_bare)?.0;
+        let (sql, found) = match (column, self.expansions.last(), self.site) {
+            (FlowColumn::Of(_, origin), Some(it), _) => {
+                self.of_record(it.input, &origin, wanted)?
             }
-            FlowColumn::Of(input, Origin::Own(Metadata::Key)) => {
-                self.field(input, &[KEY], Type::Text)?
+            (FlowColumn::Of(input, origin), _, Some(at)) => {
+                self.operand(at, input, origin, wanted)?
             }
-            FlowColumn::WindowStart => self.time_text(&self.joined_bound("window_start")),
-            FlowColumn::WindowEnd => self.time_text(&self.joined_bound("window_end")),
-            FlowColumn::Of(..) => return Err(format!("'{}' is not exported", written.join("."))),
+            (FlowColumn::Of(input, origin), ..) => self.of_record(input, &origin, wanted)?,
+            (FlowColumn::WindowStart, ..) => self.time_text(&self.joined_bound("window_start")),
+            (FlowColumn::WindowEnd, ..) => self.time_text(&self.joined_bound("window_end")),
         };
         let Scope::Match(defining) = self.scope else {
             return Ok((sql, found));
@@ -515,18 +542,21 @@ impl<'d> Translator<'d> {
         Ok((step + &self.view(sql), found))
     }
 
-    fn result_column(&mut self, name: &str, wanted: Type) -> Result<Typed, String> {
-        let job = self.job;
-        if let Some(column) = job.aggregate.iter().find(|column| column.name == name) {
+    pub fn result_column(&mut self, name: &str, wanted: Type) -> Result<Typed, String> {
+        let (groups, aggregates) = match self.operator() {
+            Some(Operator::Aggregate(aggregate)) => (&aggregate.group_by, &aggregate.columns),
+            _ => (&self.job.group_by, &self.job.aggregate),
+        };
+        let is_named = |column: &&Column| column.name == name;
+        if let Some(column) = aggregates.iter().find(is_named) {
             return self.text(&column.expression, Scope::Result, wanted);
         }
-        let Some(column) = job.group_by.iter().find(|column| column.name == name) else {
-            return Ok(self.time_text(match name {
-                "window_time" => "window_end - INTERVAL '0.001' SECOND",
-                bound => bound,
-            }));
+        let Some(column) = groups.iter().find(is_named) else {
+            return Ok(self.bound_text(name));
         };
-        let (sql, found) = self.text(&column.expression, Scope::Record, wanted)?;
+        // The use teaches the type, but the operand must be the one of GROUP BY.
+        self.text(&column.expression, Scope::Record, wanted)?;
+        let (sql, found) = self.text(&column.expression, Scope::Record, Type::Unknown)?;
         Ok((self.view(sql), found))
     }
 }
@@ -575,7 +605,6 @@ pub(super) fn cast_target(data_type: &DataType) -> (String, Type) {
         DataType::Varchar(Some(_)) | DataType::Char(_) => {
             return (data_type.to_string(), Type::Text);
         }
-        DataType::Real => Type::Double,
         other => Type::named(&other.to_string()),
     };
     (target.of_results().to_owned(), target)

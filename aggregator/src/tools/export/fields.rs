@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::expression::{Translator, Type, Typed};
-use super::input::path_sql;
+use super::expression::{FieldName, Translator, Type, Typed};
+use super::input::{EventTime, path_sql};
 use super::layout::Layout;
 
 /// The path that stands for the key of a record.
@@ -22,7 +22,7 @@ impl Type {
             () if has(&["BYTES", "BINARY"]) => Type::Bytes,
             () if has(&["INT"]) => Type::Whole,
             () if has(&["DEC", "NUMERIC"]) => Type::Decimal,
-            () if has(&["DOUBLE", "FLOAT"]) => Type::Double,
+            () if has(&["DOUBLE", "FLOAT", "REAL"]) => Type::Double,
             () if has(&["BOOL"]) => Type::Boolean,
             () => Type::Text,
         }
@@ -53,10 +53,9 @@ impl Type {
 impl Translator<'_> {
     /// Notes the use of a field, and returns its value in a query.
     pub fn field(&mut self, at: usize, path: &[&str], wanted: Type) -> Result<Typed, String> {
+        let path = self.inputs[at].layout.path(path);
+        let sql = self.qualified(at, &path_sql(&path));
         let input = &mut self.inputs[at];
-        let path = input.layout.path(path);
-        let sql = format!("{}.{}", input.alias(), path_sql(&path));
-        let given = self.options.types.get(&path.join("."));
         if let Some(stored) = input.stored(&path, self.options)? {
             if matches!(input.layout, Layout::Csv(_)) && stored.found == Some(Type::Decimal) {
                 self.fields.insert((at, path.clone()), Type::Decimal);
@@ -68,13 +67,19 @@ impl Translator<'_> {
                 None => self.time_text(&sql),
             });
         }
-        match &input.time_field {
-            Some((time, Some(_))) if *time == path => return Ok((sql, Type::Whole)),
-            Some((time, None)) if *time == path => return Ok(self.time_text(&sql)),
+        match &input.time {
+            EventTime::Field(time, Some(_)) if *time == path => return Ok((sql, Type::Whole)),
+            EventTime::Field(time, None) if *time == path => return Ok(self.time_text(&sql)),
             _ => {}
         }
-        let given = given.map_or(Type::Unknown, |given| Type::named(given));
-        let known = self.fields.entry((at, path)).or_insert(given);
+        let given = input.given_type(&path, self.options);
+        Ok((sql, self.learn((at, path), given, wanted)))
+    }
+
+    /// The type of a field that may have any. The first use that needs one decides.
+    pub fn learn(&mut self, name: FieldName, given: Option<&str>, wanted: Type) -> Type {
+        let given = given.map_or(Type::Unknown, Type::named);
+        let known = self.fields.entry(name).or_insert(given);
         if *known <= Type::Ordered {
             *known = if wanted >= Type::Whole {
                 Type::Decimal
@@ -82,14 +87,17 @@ impl Translator<'_> {
                 wanted.max(*known)
             };
         }
-        Ok((sql, *known))
+        *known
     }
 
     /// The time attribute of an input, if `sql` is what [`Translator::field`] gives for its time
     /// field.
     pub fn event_time_of(&mut self, sql: &str) -> Option<String> {
         (0..self.inputs.len()).find_map(|input| {
-            let (path, _) = self.inputs[input].time_field.clone()?;
+            let EventTime::Field(path, _) = &self.inputs[input].time else {
+                return None;
+            };
+            let path = path.clone();
             let path: Vec<&str> = path.iter().map(String::as_str).collect();
             let is_time_field = self.field(input, &path, Type::Unknown).ok()?.0 == sql;
             is_time_field.then(|| format!("{}.`$time`", self.alias(input)))

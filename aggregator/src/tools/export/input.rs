@@ -1,59 +1,184 @@
 //! A source topic of an export, and how Flink gets the event times of its records.
 
+use std::collections::BTreeSet;
+
 use super::expression::Type;
 use super::fields::{KEY, NUMBER};
 use super::layout::{Declared, Layout, Stored};
-use super::{ExportOptions, quoted};
-use crate::formats::decode::naming::Naming;
+use super::{ExportOptions, PROCESSING_TIME, quoted};
+use crate::formats::decode::naming::{Naming, Schema};
 use crate::formats::decode::{PathStep, Projection};
 use crate::formats::source::Source;
-use crate::query::declaration::{Declaration, Text};
+use crate::query::declaration::{Clock, Declaration, JoinTime, Text};
 use crate::query::expression::compile;
+use crate::query::logical::{ChangelogMode, Operator, Relation, Scan, ScanTime};
 use crate::types::timestamp::Unit;
 
 pub(super) struct Input<'d> {
     /// The name in expressions.
     pub name: String,
     pub source: &'d Source,
+    /// `None` unless the job has a logical plan.
+    pub scan: Option<&'d Scan>,
+    pub schema: Schema,
     pub layout: Layout<'d>,
+    /// True on the right side of a temporal join.
     pub is_table: bool,
-    /// The path of the event time with its unit; `None` for the record's timestamp.
-    pub time_field: Option<TimeField>,
+    pub time: EventTime<'d>,
     /// The used fields whose types the format prescribes.
     pub declared: Declared,
+    /// The definitions of the used metadata columns.
+    pub metadata: BTreeSet<String>,
 }
 
-type TimeField = (Vec<String>, Option<Unit>);
+pub(super) enum EventTime<'d> {
+    Record,
+    /// Only what does not go by this time can be exported.
+    Processing,
+    Field(Vec<String>, Option<Unit>),
+    /// An expression, and its translation once there is one.
+    Computed {
+        text: &'d str,
+        sql: String,
+    },
+}
 
 impl<'d> Input<'d> {
-    /// The inputs of a job: `from`, then those of its joins.
-    pub fn all(
+    /// The inputs of a job without a logical plan: `from`, then those of its joins.
+    pub fn of_fields(
         job: &'d Declaration,
         naming: &Naming,
         options: &ExportOptions,
     ) -> Result<Vec<Input<'d>>, String> {
+        if job.time.clock == Some(Clock::Processing) {
+            return Err(PROCESSING_TIME.to_owned());
+        }
         let own_times = job.join.iter().map(|join| join.time.as_ref());
         let sources = job.sources().zip([None].into_iter().chain(own_times));
         let inputs = sources.enumerate().map(|(at, (source, own_time))| {
             let named = naming.inputs.get(at);
-            let is_table = named.is_some_and(|input| input.is_table);
-            let layout = Layout::of(source, options)?;
-            let (field, unit, of) = match own_time {
-                Some(own) => (&own.field, own.unit.or(job.time.unit), source),
-                None if is_table => (&None, None, source),
-                None => (&job.time.field, job.time.unit, &job.from),
-            };
-            let path = field.as_ref().map(|field| time_path(field, of, &layout));
-            Ok(Input {
-                name: named.map_or(&source.topic, |input| &input.name).clone(),
-                source,
-                is_table,
-                time_field: path.transpose()?.map(|path| (path, unit)),
-                layout,
-                declared: Declared::new(),
-            })
+            let name = named
+                .map(|input| &input.name)
+                .filter(|name| !name.is_empty());
+            let name = name.unwrap_or(&source.topic).clone();
+            let mut input = Input::new(name, source, ChangelogMode::Append, options)?;
+            input.is_table = named.is_some_and(|input| input.is_table);
+            input.schema = named.map(|input| input.schema.clone()).unwrap_or_default();
+            input.time = input.time_in(job, own_time)?;
+            Ok(input)
         });
         inputs.collect()
+    }
+
+    /// Adds an input for each scan of a relation.
+    pub fn of_scans(
+        job: &'d Declaration,
+        relation: &'d Relation,
+        is_table: bool,
+        options: &ExportOptions,
+        inputs: &mut Vec<Input<'d>>,
+    ) -> Result<(), String> {
+        let Operator::Scan(scan) = &relation.operator else {
+            let is_temporal =
+                matches!(&relation.operator, Operator::Join(it) if it.bound.is_temporal());
+            return relation
+                .inputs
+                .iter()
+                .enumerate()
+                .try_for_each(|(side, below)| {
+                    Input::of_scans(
+                        job,
+                        below,
+                        is_table || is_temporal && side == 1,
+                        options,
+                        inputs,
+                    )
+                });
+        };
+        let source = scan.sources.first().ok_or("a table has no topic")?;
+        let name = match inputs.iter().any(|input| input.name == relation.name) {
+            true => format!("{} {}", relation.name, inputs.len()),
+            false => relation.name.clone(),
+        };
+        let mut input = Input::new(name, source, scan.changelog, options)?;
+        (input.scan, input.schema, input.is_table) = (Some(&**scan), scan.schema.clone(), is_table);
+        input.time = match &scan.time {
+            Some(ScanTime::Processing) => EventTime::Processing,
+            Some(ScanTime::Event(own)) => input.time_in(job, Some(own))?,
+            None if job.time.clock == Some(Clock::Processing) => EventTime::Processing,
+            None => input.time_in(job, None)?,
+        };
+        inputs.push(input);
+        Ok(())
+    }
+
+    fn new(
+        name: String,
+        source: &'d Source,
+        changelog: ChangelogMode,
+        options: &ExportOptions,
+    ) -> Result<Input<'d>, String> {
+        Ok(Input {
+            name,
+            source,
+            scan: None,
+            schema: Schema::default(),
+            layout: Layout::of(source, changelog, options)?,
+            is_table: false,
+            time: EventTime::Record,
+            declared: Declared::new(),
+            metadata: BTreeSet::new(),
+        })
+    }
+
+    fn time_in(
+        &self,
+        job: &'d Declaration,
+        own: Option<&'d JoinTime>,
+    ) -> Result<EventTime<'d>, String> {
+        let (field, unit, of) = match own {
+            Some(own) if own.format.is_some() || own.time_zone.is_some() => {
+                return Err(super::TIME_FORMAT.to_owned());
+            }
+            Some(own) => (&own.field, own.unit.or(job.time.unit), self.source),
+            None if self.is_table => return Ok(EventTime::Record),
+            None => (&job.time.field, job.time.unit, &job.from),
+        };
+        let Some(field) = field else {
+            return Ok(EventTime::Record);
+        };
+        // The timestamps of a script may have either spelling, which Flink's formats cannot read.
+        let is_plain = |path: &Vec<String>| {
+            unit.is_some()
+                || path
+                    .first()
+                    .is_none_or(|name| !self.schema.columns.contains(name))
+        };
+        match (time_path(field, of, &self.layout).filter(is_plain), unit) {
+            (Some(path), _) => Ok(EventTime::Field(path, unit)),
+            (None, None | Some(Unit::Ms)) => Ok(EventTime::Computed {
+                text: &field.text,
+                sql: String::new(),
+            }),
+            (None, _) => Err("time.field: an expression is exported only with unit ms".to_owned()),
+        }
+    }
+
+    /// The type that the user has given a field, in the options or in a script.
+    pub fn given_type<'o>(&self, path: &[String], options: &'o ExportOptions) -> Option<&'o str> {
+        if let Some(given) = options.types.get(&path.join(".")) {
+            return Some(given);
+        }
+        let (_, kind) = self
+            .schema
+            .types
+            .iter()
+            .find(|(name, _)| path == [name.clone()])?;
+        match (kind.as_str(), Type::named(kind)) {
+            ("ROW", _) => None,
+            (_, Type::Decimal) => Some(NUMBER),
+            (_, found) => Some(found.of_results()),
+        }
     }
 
     pub fn alias(&self) -> String {
@@ -70,13 +195,13 @@ impl<'d> Input<'d> {
             return Ok(None);
         }
         let name = path.join(".");
-        let number = options.types.get(&name).map_or(NUMBER, String::as_str);
+        let number = self.given_type(path, options).unwrap_or(NUMBER);
         let stored = self.layout.field(path, number);
         stored.map_err(|reason| format!("'{name}' of '{}': {reason}", self.source.topic))
     }
 
     pub fn has_text_times(&self, options: &ExportOptions) -> bool {
-        let Some((path, None)) = &self.time_field else {
+        let EventTime::Field(path, None) = &self.time else {
             return false;
         };
         (self.stored(path, options))
@@ -89,8 +214,14 @@ impl<'d> Input<'d> {
         fields: &mut Declared,
         options: &ExportOptions,
     ) -> Result<String, String> {
-        let Some((path, unit)) = &self.time_field else {
-            return Ok("TIMESTAMP_LTZ(3) METADATA FROM 'timestamp' VIRTUAL".to_owned());
+        let (path, unit) = match &self.time {
+            EventTime::Record | EventTime::Processing => {
+                return Ok("TIMESTAMP_LTZ(3) METADATA FROM 'timestamp' VIRTUAL".to_owned());
+            }
+            EventTime::Computed { sql, .. } => {
+                return Ok(format!("AS CAST({sql} AS TIMESTAMP_LTZ(3))"));
+            }
+            EventTime::Field(path, unit) => (path, unit),
         };
         let stored = self.stored(path, options);
         let stored = stored.map_err(|reason| format!("time.field: {reason}"))?;
@@ -125,7 +256,7 @@ impl<'d> Input<'d> {
     }
 }
 
-fn time_path(field: &Text, source: &Source, layout: &Layout) -> Result<Vec<String>, String> {
+fn time_path(field: &Text, source: &Source, layout: &Layout) -> Option<Vec<String>> {
     let mut projection = Projection::with_naming(Naming::of_one(source.alias.as_deref()));
     let slot = compile(&field.text, &mut projection)
         .ok()
@@ -137,7 +268,7 @@ fn time_path(field: &Text, source: &Source, layout: &Layout) -> Result<Vec<Strin
         });
         names.collect::<Option<Vec<&str>>>()
     });
-    Ok(layout.path(&path.ok_or("time.field: only a plain field is exported")?))
+    Some(layout.path(&path?))
 }
 
 pub(super) fn path_sql(path: &[String]) -> String {

@@ -9,19 +9,26 @@ mod fields;
 mod input;
 mod layout;
 mod query;
+mod record;
 mod regex;
 mod tables;
 #[cfg(test)]
 mod tests;
+mod tree;
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::formats::format::ResultFormat;
-use crate::query::declaration::{Clock, Declaration, Within};
+use crate::query::declaration::{Declaration, Window};
+use crate::query::logical::{Additions, LogicalPlan, Operator};
 use crate::windowing::emission::Emission;
 
 use expression::Translator;
+use query::{Query, RecordKey};
+
+const PROCESSING_TIME: &str = "time: another reader has other processing times";
+const TIME_FORMAT: &str = "time: format and time_zone are not exported";
 
 /// The things that an export needs beside the declaration.
 #[derive(Clone, Debug, Default)]
@@ -56,54 +63,95 @@ pub struct Export {
 
 /// Exports a valid declaration. The error names the part that cannot be exported.
 pub fn to_flink(declaration: &Declaration, options: &ExportOptions) -> Result<Export, String> {
-    refuse_fields(declaration)?;
-    let mut translator = Translator::new(declaration, options)?;
+    let lowered = (declaration.tree.is_none() && declaration.is_table())
+        .then(|| LogicalPlan::of_fields(declaration, &Additions::default()));
+    let lowered = lowered.transpose().map_err(|error| error.reason)?;
+    let plan = declaration.tree.as_deref().or(lowered.as_ref());
+    refuse_fields(declaration, plan)?;
+    let mut translator = Translator::new(declaration, plan, options)?;
     let query = loop {
         let known = translator.fields.clone();
-        let query = translator.query()?;
+        let query = match plan {
+            Some(plan) => translator.tree_query(plan)?,
+            None => translator.query()?,
+        };
+        translator.compute_event_times()?;
         // Types only ever become known, so this ends.
         if translator.fields == known && !translator.guess_types() {
             break query;
         }
     };
-    let mut statements = translator.source_tables()?;
+    let mut notes = translator.type_notes();
+    notes.extend(differences(&translator, &query));
+    let mut statements = Vec::new();
+    if let Some(ttl_ms) = plan.and_then(|plan| state_ttl_ms(declaration, plan)) {
+        statements.push(format!("SET 'table.exec.state.ttl' = '{ttl_ms} ms'"));
+        notes.push(
+            "Flink expires all state after one time to live, by its clock and not by event time."
+                .to_owned(),
+        );
+    }
+    statements.extend(translator.source_tables()?);
     statements.push(translator.result_table(&query));
     statements.extend(query.statements);
-    let mut notes = translator.type_notes();
-    for (field, side) in [
-        ("late", &declaration.late),
-        ("dead_letter", &declaration.dead_letter),
-    ] {
-        notes.extend(side.as_ref().map(|side| {
-            format!(
-                "{field}: Flink drops these records; topic '{}' gets none.",
-                side.topic
-            )
-        }));
-    }
-    if declaration
-        .join
-        .iter()
-        .any(|join| join.within == Within::Table)
-    {
-        notes.push("join: versions go by their timestamps, and Flink dates a deletion back to the last one.".to_owned());
-    }
-    if query.key.is_empty() && declaration.select.is_some() {
-        notes.push("key: the results have none, unless 'key' names selected columns.".to_owned());
-    }
     Ok(Export {
         notes,
-        time_zone: translator.time_zone().to_owned(),
+        time_zone: translator.time_zone.to_owned(),
         statements,
     })
 }
 
-fn refuse_fields(job: &Declaration) -> Result<(), String> {
-    let of_joins = job.join.iter().filter_map(|join| join.time.as_ref());
-    let reads_times_its_own_way = of_joins
-        .flat_map(|time| [&time.format, &time.time_zone])
-        .chain([&job.time.format, &job.time.time_zone])
-        .any(Option::is_some);
+fn differences(translator: &Translator, query: &Query) -> Vec<String> {
+    let job = translator.job;
+    let sides = [("late", &job.late), ("dead_letter", &job.dead_letter)];
+    let mut notes = Vec::from_iter(sides.into_iter().filter_map(|(field, side)| {
+        let topic = &side.as_ref()?.topic;
+        Some(format!(
+            "{field}: Flink drops these records; topic '{topic}' gets none."
+        ))
+    }));
+    if translator.inputs.iter().any(|input| input.is_table) {
+        notes.push("join: versions go by their timestamps, and Flink dates a deletion back to the last one.".to_owned());
+    }
+    notes.extend(match &query.key {
+        RecordKey::Columns(names) if names.is_empty() && job.select.is_some() => {
+            Some("key: the results have none, unless 'key' names selected columns.".to_owned())
+        }
+        RecordKey::Columns(_) => None,
+        RecordKey::Computed | RecordKey::Upsert => {
+            Some("key: Flink may spell it otherwise, so write to a new topic.".to_owned())
+        }
+    });
+    notes
+}
+
+/// The longest time for which the job remembers a key.
+fn state_ttl_ms(job: &Declaration, plan: &LogicalPlan) -> Option<i64> {
+    let within = plan
+        .root
+        .all()
+        .into_iter()
+        .filter_map(|relation| match &relation.operator {
+            Operator::FirstSeen(distinct) => distinct.within_ms,
+            _ => None,
+        });
+    within.chain(job.forget_after_ms).max()
+}
+
+fn windows<'d>(
+    job: &'d Declaration,
+    plan: Option<&'d LogicalPlan>,
+) -> impl Iterator<Item = &'d Window> {
+    let relations = plan.into_iter().flat_map(|plan| plan.root.all());
+    let of_plan = relations.filter_map(|relation| match &relation.operator {
+        Operator::Windows(window) => Some(window),
+        Operator::Aggregate(aggregate) => aggregate.window.as_ref(),
+        _ => None,
+    });
+    job.window.iter().chain(of_plan)
+}
+
+fn refuse_fields(job: &Declaration, plan: Option<&LogicalPlan>) -> Result<(), String> {
     let refusals = [
         (!job.rules.is_empty(), "rules: Flink SQL has no alerts"),
         (
@@ -111,16 +159,12 @@ fn refuse_fields(job: &Declaration) -> Result<(), String> {
             "allowed_lateness: Flink SQL does not refine results",
         ),
         (
-            job.emit != Emission::OnClose,
+            job.emit != Emission::OnClose && windows(job, plan).next().is_some(),
             "emit: Flink SQL reports a window only at its end",
         ),
         (
             job.reports_empty,
             "empty: Flink SQL has no results for windows without records",
-        ),
-        (
-            job.time.clock == Some(Clock::Processing),
-            "time: another reader has other processing times",
         ),
         (
             job.format != ResultFormat::Json,
@@ -135,11 +179,11 @@ fn refuse_fields(job: &Declaration) -> Result<(), String> {
             "key_format: is not exported",
         ),
         (
-            reads_times_its_own_way,
-            "time: format and time_zone are not exported",
+            job.time.format.is_some() || job.time.time_zone.is_some(),
+            TIME_FORMAT,
         ),
         (
-            job.select.as_ref().is_some_and(Vec::is_empty),
+            plan.is_none() && job.select.as_ref().is_some_and(Vec::is_empty),
             "select: is missing, and Flink SQL needs columns",
         ),
     ];

@@ -1,27 +1,60 @@
-//! The query of an export. Windows and patterns read a view that has the joined and filtered
-//! records.
+//! The query of a job without a logical plan. Windows and patterns read a view that has the joined
+//! and filtered records.
 
 use super::expression::{Scope, Translator, Type, Typed};
 use super::{interval, literal, quoted};
 use crate::query::declaration::{
-    AfterMatch, Column, JoinKind, Pattern, Quantifier, ResultKey, WindowKind, Within,
+    AfterMatch, Column, JoinKind, Pattern, Quantifier, ResultKey, Window, WindowKind, Within,
 };
 use crate::windowing::window::Length;
 
 const BOUNDS: [&str; 2] = ["window_start", "window_end"];
-const NO_TIME: &str = "join: Flink SQL cannot go on by the later of two times; that takes an inner \
+pub(super) const NO_TIME: &str = "join: Flink SQL cannot go on by the later of two times; that takes an inner \
                        join whose interval looks only one way";
 
 pub(super) struct Query {
     pub statements: Vec<String>,
     pub columns: Vec<(String, Type)>,
-    /// The columns of the results' key.
-    pub key: Vec<String>,
+    pub key: RecordKey,
 }
 
-type Named = Vec<(String, Typed)>;
+/// The key of the results.
+#[derive(PartialEq, Eq)]
+pub(super) enum RecordKey {
+    /// A JSON object of these columns, unless there are none.
+    Columns(Vec<String>),
+    /// The last column, which the value lacks. Flink allows no NULL in a primary key, so this is one
+    /// text for all columns of the key.
+    Computed,
+    /// The same, for results that Flink revises.
+    Upsert,
+}
 
-impl Translator<'_> {
+pub(super) type Named = Vec<(String, Typed)>;
+
+impl Query {
+    pub fn new(statements: Vec<String>, columns: Named, key: RecordKey) -> Query {
+        let columns = columns.into_iter().map(|(name, (_, found))| (name, found));
+        Query {
+            statements,
+            columns: columns.collect(),
+            key,
+        }
+    }
+}
+
+pub(super) fn insertion(topic: &str, columns: &Named, from: &str) -> String {
+    let selected = columns
+        .iter()
+        .map(|(name, (sql, _))| format!("{sql} AS {}", quoted(name)));
+    let selected = Vec::from_iter(selected).join(",\n  ");
+    format!(
+        "INSERT INTO {} SELECT\n  {selected}\nFROM {from}",
+        quoted(topic)
+    )
+}
+
+impl<'d> Translator<'d> {
     pub fn query(&mut self) -> Result<Query, String> {
         let job = self.job;
         self.viewed.clear();
@@ -66,24 +99,9 @@ impl Translator<'_> {
                 viewed.join(",\n  ")
             ));
         }
-        let selected: Vec<String> = columns
-            .iter()
-            .map(|(name, (sql, _))| format!("{sql} AS {}", quoted(name)))
-            .collect();
-        statements.push(format!(
-            "INSERT INTO {} SELECT\n  {}\nFROM {from}",
-            quoted(&job.topic),
-            selected.join(",\n  ")
-        ));
-        let key = self.key(&columns)?;
-        Ok(Query {
-            statements,
-            key,
-            columns: columns
-                .into_iter()
-                .map(|(name, (_, found))| (name, found))
-                .collect(),
-        })
+        statements.push(insertion(&job.topic, &columns, &from));
+        let key = RecordKey::Columns(self.key(&columns)?);
+        Ok(Query::new(statements, columns, key))
     }
 
     fn key(&self, columns: &Named) -> Result<Vec<String>, String> {
@@ -180,7 +198,7 @@ impl Translator<'_> {
 
     fn stream(&self, input: usize) -> Result<String, String> {
         let from = match self.naming.has_window {
-            true => self.windows(&self.table(input), &[])?,
+            true => self.windows(self.window()?, &self.table(input), "`$time`", &[])?,
             false => self.table(input) + " WHERE `$time` IS NOT NULL",
         };
         Ok(format!("(SELECT * FROM {from}) AS {}", self.alias(input)))
@@ -206,7 +224,7 @@ impl Translator<'_> {
                 );
             }
             true => view.to_owned(),
-            false => self.windows(view, &groups)?,
+            false => self.windows(self.window()?, view, "`$time`", &groups)?,
         };
         from += "\nGROUP BY window_start, window_end";
         from.extend(groups.iter().map(|group| format!(", {group}")));
@@ -219,8 +237,20 @@ impl Translator<'_> {
         Ok((columns, from))
     }
 
-    fn windows(&self, table: &str, groups: &[String]) -> Result<String, String> {
-        let window = self.job.window.as_ref().ok_or("window: is missing")?;
+    fn window(&self) -> Result<&'d Window, &'static str> {
+        self.job.window.as_ref().ok_or("window: is missing")
+    }
+
+    pub fn windows(
+        &self,
+        window: &Window,
+        table: &str,
+        time: &str,
+        groups: &[String],
+    ) -> Result<String, String> {
+        if window.time_zone.as_deref().unwrap_or("UTC") != self.time_zone {
+            return Err("window.time_zone: in Flink, all windows have the same".to_owned());
+        }
         let (function, lengths) = match window.kind {
             WindowKind::Tumbling { size } => ("TUMBLE", vec![size]),
             WindowKind::Hopping { size, every } => ("HOP", vec![every, size]),
@@ -239,7 +269,7 @@ impl Translator<'_> {
                 Length::Weeks(_) | Length::Months(_) => {
                     Err("window: Flink SQL has no calendar weeks or months")
                 }
-                Length::Time(_) if self.time_zone() != "UTC" => {
+                Length::Time(_) if self.time_zone != "UTC" => {
                     Err("window.time_zone: only whole days are the same in Flink")
                 }
                 _ if length.about_ms() % lengths[0].about_ms() != 0 => {
@@ -254,12 +284,12 @@ impl Translator<'_> {
             false => String::new(),
         };
         Ok(format!(
-            "TABLE({function}(TABLE {table}{partitions}, DESCRIPTOR(`$time`), {}))",
+            "TABLE({function}(TABLE {table}{partitions}, DESCRIPTOR({time}), {}))",
             arguments.join(", ")
         ))
     }
 
-    fn matches(
+    pub fn matches(
         &mut self,
         pattern: &Pattern,
         select: &[Column],
@@ -294,6 +324,9 @@ impl Translator<'_> {
                 quoted(name)
             )
         });
+        let time = self
+            .site
+            .map(|_| "MATCH_ROWTIME() AS `$matched`".to_owned());
         let skip = match &pattern.after_match {
             AfterMatch::PastLast => "PAST LAST ROW".to_owned(),
             AfterMatch::ToNext => "TO NEXT ROW".to_owned(),
@@ -304,7 +337,7 @@ impl Translator<'_> {
             (!by.is_empty()).then(|| format!("PARTITION BY {}", by.join(", "))),
             Some(format!(
                 "ORDER BY `$time`\n  MEASURES {}",
-                measures.collect::<Vec<_>>().join(", ")
+                measures.chain(time).collect::<Vec<_>>().join(", ")
             )),
             Some(format!(
                 "AFTER MATCH SKIP {skip}\n  PATTERN ({})",
@@ -331,17 +364,17 @@ impl Translator<'_> {
         )
     }
 
-    pub fn time_zone(&self) -> &str {
-        self.job
-            .window
-            .as_ref()
-            .and_then(|window| window.time_zone.as_deref())
-            .unwrap_or("UTC")
+    /// `window_start`, `window_end` or `window_time` as the text that results have.
+    pub fn bound_text(&self, name: &str) -> Typed {
+        self.time_text(match name {
+            "window_time" => "window_end - INTERVAL '0.001' SECOND",
+            bound => bound,
+        })
     }
 
     /// A time of Flink as the text that results have.
     pub fn time_text(&self, time: &str) -> Typed {
-        let sql = match self.time_zone() {
+        let sql = match self.time_zone {
             "UTC" => format!("DATE_FORMAT({time}, 'yyyy-MM-dd''T''HH:mm:ss.SSS''Z''')"),
             zone => format!(
                 "(REPLACE(CONVERT_TZ(DATE_FORMAT({time}, 'yyyy-MM-dd HH:mm:ss'), {}, 'UTC'), ' ', 'T') \

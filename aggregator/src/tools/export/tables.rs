@@ -2,10 +2,21 @@
 
 use super::expression::Translator;
 use super::fields::KEY;
-use super::input::Input;
-use super::query::Query;
+use super::input::{EventTime, Input};
+use super::layout::{Declared, Layout};
+use super::query::{Query, RecordKey};
 use super::{interval, literal, quoted};
 use crate::formats::source::Start;
+use crate::query::logical::ChangelogMode;
+
+/// How a source's table reads the keys of records.
+#[derive(Default)]
+struct SourceKey {
+    primary: Vec<String>,
+    /// True if the table has the column [`KEY`].
+    is_raw: bool,
+    format: Option<&'static str>,
+}
 
 impl Translator<'_> {
     pub fn alias(&self, input: usize) -> String {
@@ -27,24 +38,43 @@ impl Translator<'_> {
             .collect()
     }
 
+    /// What follows FROM for an input. A record without an event time is unreadable.
+    pub fn scanned(&self, at: usize) -> String {
+        let input = &self.inputs[at];
+        let is_stream = !input.is_table && changelog(input) == ChangelogMode::Append;
+        let has_own_time = matches!(
+            input.time,
+            EventTime::Field(..) | EventTime::Computed { .. }
+        );
+        let filter = if is_stream && has_own_time {
+            "\nWHERE `$time` IS NOT NULL"
+        } else {
+            ""
+        };
+        format!("{} AS {}{filter}", self.table(at), input.alias())
+    }
+
     fn source_table(&self, at: usize, input: &Input) -> Result<String, String> {
         let mut fields = input.declared.clone();
         for ((_, path), known) in self.fields.iter().filter(|((of, _), _)| *of == at) {
-            let given = self.options.types.get(&path.join("."));
-            let declared = given.map_or(known.of_fields(), String::as_str);
+            let declared = input
+                .given_type(path, self.options)
+                .unwrap_or(known.of_fields());
             fields.entry(path.clone()).or_insert(declared.to_owned());
         }
         let time = input.event_time(&mut fields, self.options)?;
-        let key = fields.remove(&[KEY.to_owned()][..]);
-        let has_key = key.is_some();
-        let mut columns = Vec::from_iter(key.map(|key| format!("{} {key}", quoted(KEY))));
+        let uses_key = fields.remove(&[KEY.to_owned()][..]).is_some();
+        let key = self.source_key(input, uses_key, &mut fields)?;
+        let mut columns = Vec::from_iter(key.is_raw.then(|| format!("{} STRING", quoted(KEY))));
         columns.extend(input.layout.columns(&fields)?);
+        columns.extend(input.metadata.iter().cloned());
         // Flink's SQL allows for a millisecond less than it says.
         let bound = interval(self.job.time.max_out_of_orderness_ms + 1);
         columns.extend([
             format!("`$time` {time}"),
             format!("WATERMARK FOR `$time` AS `$time` - {bound}"),
         ]);
+        columns.extend(primary_key(&key.primary));
         let idle_timeout = format!("{}ms", self.job.time.idle_timeout_ms);
         let mut options = vec![
             ("properties.isolation.level", "read_committed"),
@@ -53,79 +83,133 @@ impl Translator<'_> {
         ];
         let of_format = input.layout.options(&fields, self.options);
         options.extend(of_format.iter().map(|(name, value)| (&**name, &**value)));
-        if has_key {
-            options.extend([
-                ("key.format", "raw"),
-                ("value.fields-include", "EXCEPT_KEY"),
-            ]);
+        options.extend(key.format.map(|format| ("key.format", format)));
+        options.extend(key.is_raw.then_some(("value.fields-include", "EXCEPT_KEY")));
+        let has_upserts = changelog(input) == ChangelogMode::Upsert;
+        if !has_upserts {
+            options.extend(key.is_raw.then_some(("key.fields", KEY)));
+            options.push(match input.source.start {
+                Start::Latest => ("scan.startup.mode", "latest-offset"),
+                Start::Earliest => ("scan.startup.mode", "earliest-offset"),
+            });
         }
-        let connector = match (input.is_table, has_key) {
-            (true, false) => {
+        let sources = input
+            .scan
+            .map_or(std::slice::from_ref(input.source), |scan| &scan.sources);
+        let topics = Vec::from_iter(sources.iter().map(|source| &*source.topic)).join(";");
+        Ok(self.create(&self.table(at), &columns, has_upserts, &topics, &options))
+    }
+
+    /// A changelog has the PRIMARY KEY of its script if Flink can read that, or else the bytes of
+    /// the record's key. Adds the fields of the key.
+    fn source_key(
+        &self,
+        input: &Input,
+        uses_key: bool,
+        fields: &mut Declared,
+    ) -> Result<SourceKey, String> {
+        let raw = |primary: Vec<String>| SourceKey {
+            primary,
+            is_raw: true,
+            format: Some("raw"),
+        };
+        let names = input
+            .scan
+            .map(|scan| scan.primary_key.clone())
+            .unwrap_or_default();
+        let typed = names.iter().map(|name| {
+            let path = vec![name.clone()];
+            let is_field = input.schema.computed.iter().all(|(own, _)| own != name);
+            Some((
+                path.clone(),
+                input
+                    .given_type(&path, self.options)
+                    .filter(|_| is_field)?
+                    .to_owned(),
+            ))
+        });
+        let typed = typed
+            .collect::<Option<Declared>>()
+            .filter(|typed| !typed.is_empty());
+        let is_text = |typed: &Declared| Vec::from_iter(typed.values()) == ["STRING"];
+        let is_json = matches!(input.layout, Layout::Json) && !uses_key;
+        let of_script = input.scan.and_then(|scan| scan.key_format.as_deref());
+        let (typed, format) = match (changelog(input), typed, of_script) {
+            (ChangelogMode::Debezium, Some(typed), _) if !uses_key => (typed, None),
+            (ChangelogMode::Upsert, Some(typed), Some("json")) if is_json => (typed, Some("json")),
+            (ChangelogMode::Upsert, Some(typed), Some("raw")) if is_json && is_text(&typed) => {
+                (typed, Some("raw"))
+            }
+            _ if input.is_table && !uses_key => {
                 return Err("join.on: Flink SQL joins a table only on its key".to_owned());
             }
-            (true, true) => {
-                columns.push("PRIMARY KEY (`$key`) NOT ENFORCED".to_owned());
-                "upsert-kafka"
+            (ChangelogMode::Upsert, ..) => return Ok(raw(vec![KEY.to_owned()])),
+            _ if uses_key => {
+                return Ok(raw(Vec::from_iter(input.is_table.then(|| KEY.to_owned()))));
             }
-            (false, _) => {
-                options.extend(has_key.then_some(("key.fields", KEY)));
-                options.push((
-                    "scan.startup.mode",
-                    if input.source.start == Start::Latest {
-                        "latest-offset"
-                    } else {
-                        "earliest-offset"
-                    },
-                ));
-                "kafka"
-            }
+            _ => return Ok(SourceKey::default()),
         };
-        Ok(self.create(
-            &self.table(at),
-            &columns,
-            connector,
-            &input.source.topic,
-            &options,
-        ))
+        fields.extend(typed);
+        Ok(SourceKey {
+            primary: names,
+            is_raw: false,
+            format,
+        })
     }
 
     pub fn result_table(&self, query: &Query) -> String {
-        let columns = query
-            .columns
-            .iter()
-            .map(|(name, found)| format!("{} {}", quoted(name), found.of_results()));
-        let key = query.key.join(";");
+        let columns = query.columns.iter();
+        let columns =
+            columns.map(|(name, found)| format!("{} {}", quoted(name), found.of_results()));
+        let mut columns = Vec::from_iter(columns);
         let mut options = vec![
             ("value.format", "json"),
             ("value.json.encode.decimal-as-plain-number", "true"),
         ];
-        if !key.is_empty() {
-            options.extend([
-                ("key.format", "json"),
-                ("key.fields", &key),
-                ("key.json.encode.decimal-as-plain-number", "true"),
-            ]);
+        let of_raw_key = [
+            ("key.format", "raw"),
+            ("value.fields-include", "EXCEPT_KEY"),
+        ];
+        let fields;
+        match &query.key {
+            RecordKey::Columns(names) if names.is_empty() => {}
+            RecordKey::Columns(names) => {
+                fields = names.join(";");
+                options.extend([
+                    ("key.format", "json"),
+                    ("key.fields", &fields),
+                    ("key.json.encode.decimal-as-plain-number", "true"),
+                ]);
+            }
+            RecordKey::Computed => {
+                options.extend(of_raw_key.into_iter().chain([("key.fields", KEY)]))
+            }
+            RecordKey::Upsert => {
+                columns.extend(primary_key(&[KEY.to_owned()]));
+                options.extend(of_raw_key);
+                // The buffer turns a deletion and the insertion after it into one record.
+                options.push(("sink.buffer-flush.max-rows", "1000"));
+                options.push(("sink.buffer-flush.interval", "1s"));
+            }
         }
-        self.create(
-            &quoted(&self.job.topic),
-            &columns.collect::<Vec<_>>(),
-            "kafka",
-            &self.job.topic,
-            &options,
-        )
+        let (topic, has_upserts) = (&self.job.topic, query.key == RecordKey::Upsert);
+        self.create(&quoted(topic), &columns, has_upserts, topic, &options)
     }
 
     fn create(
         &self,
         name: &str,
         columns: &[String],
-        connector: &str,
+        has_upserts: bool,
         topic: &str,
         options: &[(&str, &str)],
     ) -> String {
         let servers = &*self.options.bootstrap_servers;
         let common = [
-            ("connector", connector),
+            (
+                "connector",
+                if has_upserts { "upsert-kafka" } else { "kafka" },
+            ),
             ("topic", topic),
             ("properties.bootstrap.servers", servers),
         ];
@@ -140,4 +224,18 @@ impl Translator<'_> {
             options.join(",\n  ")
         )
     }
+}
+
+fn changelog(input: &Input) -> ChangelogMode {
+    let mode = input.scan.map(|scan| scan.changelog).unwrap_or_default();
+    if input.is_table {
+        mode.as_table()
+    } else {
+        mode
+    }
+}
+
+fn primary_key(names: &[String]) -> Option<String> {
+    let columns = Vec::from_iter(names.iter().map(|name| quoted(name))).join(", ");
+    (!names.is_empty()).then(|| format!("PRIMARY KEY ({columns}) NOT ENFORCED"))
 }

@@ -15,9 +15,12 @@ use super::{ExportOptions, quoted};
 use crate::formats::format::{Csv, CsvType, Format, Plain};
 use crate::formats::schema::avro::Schema;
 use crate::formats::source::Source;
+use crate::query::logical::ChangelogMode;
 
 pub(super) enum Layout<'d> {
     Json,
+    /// Change events in JSON.
+    Debezium,
     Csv(&'d Csv),
     Plain(Plain),
     Avro(Schema),
@@ -40,13 +43,20 @@ pub(super) struct Stored {
 pub(super) type Declared = BTreeMap<Vec<String>, String>;
 
 impl<'d> Layout<'d> {
-    pub fn of(source: &'d Source, options: &ExportOptions) -> Result<Layout<'d>, String> {
+    pub fn of(
+        source: &'d Source,
+        changelog: ChangelogMode,
+        options: &ExportOptions,
+    ) -> Result<Layout<'d>, String> {
         let topic = &source.topic;
         let schema = || {
             let missing = "Flink needs the types of the fields; give a schema with --schema";
             (options.schemas.get(topic)).ok_or_else(|| format!("{missing} {topic}=FILE"))
         };
+        let is_debezium = changelog == ChangelogMode::Debezium;
         let layout = || match &source.format {
+            Format::Json | Format::ConnectJson if is_debezium => Ok(Layout::Debezium),
+            _ if is_debezium => Err("Debezium's events are exported only in JSON".to_owned()),
             Format::Json => Ok(Layout::Json),
             Format::Csv(csv) => Ok(Layout::Csv(csv)),
             Format::Plain(plain) => Ok(Layout::Plain(*plain)),
@@ -70,7 +80,7 @@ impl<'d> Layout<'d> {
     /// `None` if any type will do. `number` is the type for numbers that are stored as text.
     pub fn field(&self, path: &[String], number: &str) -> Result<Option<Stored>, String> {
         let stored = match self {
-            Layout::Json => return Ok(None),
+            Layout::Json | Layout::Debezium => return Ok(None),
             Layout::Csv(csv) => {
                 let column = csv.columns.iter().find(|(name, _)| path == [name.clone()]);
                 column.map(|(_, kind)| of_cell(*kind, number))
@@ -108,11 +118,10 @@ impl<'d> Layout<'d> {
     /// The options of a table with these fields.
     pub fn options(&self, fields: &Declared, options: &ExportOptions) -> Vec<(String, String)> {
         let lenient = ("ignore-parse-errors", "true".to_owned());
+        let times = ("timestamp-format.standard", "ISO-8601".to_owned());
         let (format, own) = match self {
-            Layout::Json => {
-                let times = ("timestamp-format.standard", "ISO-8601".to_owned());
-                ("json", vec![lenient, times])
-            }
+            Layout::Json => ("json", vec![lenient, times]),
+            Layout::Debezium => ("debezium-json", vec![lenient, times]),
             Layout::Csv(csv) => {
                 let delimiter = ("field-delimiter", char::from(csv.delimiter).to_string());
                 ("csv", vec![delimiter, lenient])
@@ -138,6 +147,11 @@ impl<'d> Layout<'d> {
     pub fn note(&self) -> Option<String> {
         match self {
             Layout::Json | Layout::Plain(_) => None,
+            Layout::Debezium => Some(
+                "Flink needs 'before' in Debezium's events. If they have Kafka Connect's envelope, \
+                 set 'value.debezium-json.schema-include' = 'true'."
+                    .to_owned(),
+            ),
             Layout::Csv(_) => Some("Flink reads the header line of CSV as a record.".to_owned()),
             Layout::Avro(_) => Some("An unreadable Avro record fails the job in Flink.".to_owned()),
             Layout::Protobuf(_, class) => Some(format!(

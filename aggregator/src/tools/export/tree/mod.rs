@@ -1,0 +1,192 @@
+//! The query of a logical plan: a view for each operator.
+//!
+//! Columns are made on demand. An operator translates its expressions, and each name in them asks
+//! the input's view for a column (`columns.rs`). So the type that a use needs travels down to the
+//! field. Then `views.rs` writes the views, with the columns that were asked for.
+
+mod columns;
+mod keys;
+#[cfg(test)]
+mod tests;
+mod unnest;
+mod views;
+
+use indexmap::{IndexMap, IndexSet};
+
+use super::expression::{Scope, Translator, Type, Typed};
+use super::fields::KEY;
+use super::query::{Named, Query, RecordKey, insertion};
+use super::{literal, quoted};
+use crate::formats::decode::PathStep;
+use crate::formats::decode::naming::{Naming, Origin};
+use crate::query::declaration::{JoinKind, Text};
+use crate::query::logical::{ChangelogMode, Firing, JoinBound, LogicalPlan, Operator, Relation};
+
+/// An operator, and what is known of its view so far.
+pub(super) struct Node<'d> {
+    relation: &'d Relation,
+    inputs: Vec<usize>,
+    /// For a scan, its number among the export's inputs.
+    scan: usize,
+    /// The name of each column, by its expression. A union has an expression for each part.
+    selected: IndexMap<Vec<String>, String>,
+    /// See [`Translator::viewed`].
+    viewed: IndexSet<String>,
+    /// The operands that GROUP BY needs beside the declared columns.
+    grouped: IndexSet<String>,
+}
+
+/// What an operator asks of its input.
+#[derive(Clone)]
+enum Want {
+    /// A column of the named input with this number in the relation's scope.
+    Column(usize, Origin),
+    /// This and the next two are as Flink made them, so that its planner recognizes them.
+    Time,
+    WindowStart,
+    WindowEnd,
+}
+
+impl Want {
+    fn named(name: &str) -> Want {
+        Want::of(0, name)
+    }
+
+    fn of(input: usize, name: &str) -> Want {
+        Want::Column(input, Origin::Path(vec![PathStep::Field(name.to_owned())]))
+    }
+}
+
+impl<'d> Translator<'d> {
+    pub fn tree_query(&mut self, plan: &'d LogicalPlan) -> Result<Query, String> {
+        self.nodes.clear();
+        self.add_node(&plan.root, &mut 0);
+        let mut columns = Named::new();
+        for name in result_columns(&plan.root)? {
+            let column = self.provide(0, &Want::named(&name), Type::Unknown);
+            let column = column.map_err(|reason| format!("{name}: {reason}"))?;
+            columns.push((name, column));
+        }
+        let is_keyed = plan.root.updates() || matches!(plan.root.operator, Operator::Aggregate(_));
+        let members = match plan.key.as_slice() {
+            [] if is_keyed => Some(self.row_key(0)?),
+            [] => None,
+            names => Some(self.named_key(names)?),
+        };
+        let mut key = RecordKey::Columns(Vec::new());
+        if let Some(members) = members {
+            columns.push((KEY.to_owned(), (json_object(&members), Type::Text)));
+            key = if changes(&plan.root) {
+                RecordKey::Upsert
+            } else {
+                RecordKey::Computed
+            };
+        }
+        // Each operator comes before its inputs, so their columns are complete in their turn.
+        let views = (0..self.nodes.len()).map(|at| self.views(at));
+        let views = views.collect::<Result<Vec<_>, _>>()?;
+        let mut statements = Vec::from_iter(views.into_iter().rev().flatten());
+        statements.push(insertion(&self.job.topic, &columns, &self.view_name(0)));
+        Ok(Query::new(statements, columns, key))
+    }
+
+    fn add_node(&mut self, relation: &'d Relation, scans: &mut usize) -> usize {
+        let at = self.nodes.len();
+        self.nodes.push(Node {
+            relation,
+            inputs: Vec::new(),
+            scan: *scans,
+            selected: IndexMap::new(),
+            viewed: IndexSet::new(),
+            grouped: IndexSet::new(),
+        });
+        *scans += usize::from(matches!(relation.operator, Operator::Scan(_)));
+        for input in &relation.inputs {
+            let input = self.add_node(input, scans);
+            self.nodes[at].inputs.push(input);
+        }
+        at
+    }
+
+    /// The operator whose expressions are being translated.
+    pub fn operator(&self) -> Option<&'d Operator> {
+        Some(&self.nodes[self.site?].relation.operator)
+    }
+
+    /// Runs `translate` with the names that an operator's expressions see.
+    fn within<T>(&mut self, at: usize, translate: impl FnOnce(&mut Self) -> T) -> T {
+        let relation = self.nodes[at].relation;
+        let naming: Naming = match relation.inputs.as_slice() {
+            [only] => only.naming(),
+            _ => relation.naming(),
+        };
+        let naming = std::mem::replace(&mut self.naming, naming);
+        let site = self.site.replace(at);
+        std::mem::swap(&mut self.viewed, &mut self.nodes[at].viewed);
+        let translated = translate(self);
+        std::mem::swap(&mut self.viewed, &mut self.nodes[at].viewed);
+        (self.naming, self.site) = (naming, site);
+        translated
+    }
+
+    /// Translates an expression over the input of an operator.
+    fn over_input(&mut self, at: usize, text: &Text, wanted: Type) -> Result<Typed, String> {
+        self.within(at, |this| this.text(text, Scope::Record, wanted))
+    }
+
+    fn view_name(&self, at: usize) -> String {
+        let kind = match self.nodes[at].relation.operator {
+            Operator::Scan(_) => "scan",
+            Operator::Filter(_) => "filter",
+            Operator::Project(_) => "project",
+            Operator::Unnest(_) => "unnest",
+            Operator::Windows(_) => "windows",
+            Operator::Union => "union",
+            Operator::Join(_) => "join",
+            Operator::Aggregate(_) => "aggregate",
+            Operator::Match(_) => "match",
+            Operator::Rank(_) => "rank",
+            Operator::FirstSeen(_) => "distinct",
+            Operator::Over(_) => "over",
+            Operator::Sort(_) => "sort",
+        };
+        quoted(&format!("{} {kind} {at}", self.job.topic))
+    }
+}
+
+fn json_object(members: &[(String, String)]) -> String {
+    let members = members.iter();
+    let members = members.map(|(name, sql)| format!("{} VALUE {sql}", literal(name)));
+    format!("JSON_OBJECT({})", Vec::from_iter(members).join(", "))
+}
+
+fn result_columns(root: &Relation) -> Result<Vec<String>, String> {
+    let schema = root.scope().into_iter().next().map(|input| input.schema);
+    let schema = schema.filter(|schema| schema.is_closed);
+    let mut names = schema
+        .ok_or("select: Flink SQL needs columns; name them in place of *")?
+        .columns;
+    if matches!(&root.operator, Operator::Aggregate(it) if it.window.is_some())
+        && let Some(at) = names.iter().position(|name| name == "window_time")
+    {
+        names.remove(at);
+    }
+    Ok(names)
+}
+
+/// True if Flink revises the rows. Unlike here, it never revises those of a window.
+fn changes(relation: &Relation) -> bool {
+    let below = || relation.inputs.iter().any(changes);
+    match &relation.operator {
+        Operator::Scan(scan) => scan.changelog != ChangelogMode::Append,
+        Operator::Aggregate(aggregate) => aggregate.firing == Firing::Continuous,
+        Operator::Rank(rank) => rank.firing == Firing::Continuous,
+        Operator::Join(join) if join.bound.is_temporal() => {
+            relation.inputs.first().is_some_and(changes)
+        }
+        Operator::Join(join) => {
+            below() || join.bound == JoinBound::None && join.kind != JoinKind::Inner
+        }
+        _ => below(),
+    }
+}

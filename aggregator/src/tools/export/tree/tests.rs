@@ -1,0 +1,101 @@
+//! What the views say, and refusals. `tests/flink/trees` runs such exports in Apache Flink.
+
+use crate::query::declaration::Declaration;
+use crate::tools::export::{ExportOptions, to_flink};
+
+const TABLES: &str = "CREATE TABLE s (k STRING, n INT, m MAP<STRING, STRING>, at TIMESTAMP(3), \
+    twice AS n * 2, arrival AS PROCTIME(), WATERMARK FOR at AS at - INTERVAL '1' SECOND); \
+    CREATE TABLE u (k STRING, price DOUBLE, PRIMARY KEY (k) NOT ENFORCED) \
+    WITH ('connector' = 'upsert-kafka', 'key.format' = 'json');";
+
+fn export(fields: &str) -> Result<String, String> {
+    let job = Declaration::parse_all(&format!("topic: t\n{fields}"), "f");
+    let job = job.unwrap_or_else(|mistakes| panic!("{fields}: {mistakes:?}"));
+    to_flink(&job[0], &ExportOptions::default()).map(|export| export.to_string())
+}
+
+fn script(select: &str) -> String {
+    format!("sql: |\n  {TABLES}\n  {select}")
+}
+
+fn first_of(order: &str, function: &str) -> String {
+    script(&format!(
+        "SELECT n FROM (SELECT *, {function}() OVER (PARTITION BY k ORDER BY {order}) AS r FROM s) \
+         WHERE r = 1"
+    ))
+}
+
+#[test]
+fn each_shape_gets_its_tables_and_views() {
+    let totals = "from: { topic: [a, b] }\naggregate: { n: count(*) }\ngroup_by: [k]";
+    let distinct =
+        "from: { topic: a }\ntime: record\ndistinct: { by: [k], within: 1h }\nselect: [k]";
+    let upserts = "from: { topic: a, changelog: upsert }\naggregate: { n: sum(x) }";
+    let temporal = script("SELECT price FROM s JOIN u FOR SYSTEM_TIME AS OF s.at ON s.k = u.k");
+    for (fields, parts) in [
+        (
+            totals,
+            &["'topic' = 'a;b'", "upsert-kafka", "JSON_OBJECT('k' VALUE"][..],
+        ),
+        (
+            distinct,
+            &["'table.exec.state.ttl' = '3600000 ms'", "PROCTIME()"],
+        ),
+        (upserts, &["`$key` STRING", "`x` DECIMAL", "JSON_OBJECT()"]),
+        (
+            &script("SELECT SUM(twice) AS x FROM s"),
+            &["`n` BIGINT", "(`s`.`n` * 2)"],
+        ),
+        (
+            &first_of("at DESC", "ROW_NUMBER"),
+            &["`at` STRING", "ORDER BY `time$"],
+        ),
+        (
+            &first_of("arrival DESC", "ROW_NUMBER"),
+            &["ORDER BY `$arrival` DESC"],
+        ),
+        (
+            &temporal,
+            &[
+                "PRIMARY KEY (`k`)",
+                "`price` DOUBLE",
+                "FOR SYSTEM_TIME AS OF",
+            ],
+        ),
+    ] {
+        let sql = export(fields).unwrap_or_else(|reason| panic!("{fields}: {reason}"));
+        for part in parts {
+            assert!(sql.contains(part), "{part} in {sql}");
+        }
+    }
+}
+
+#[test]
+fn what_flink_cannot_run_is_refused_by_name() {
+    for (fields, part) in [
+        (first_of("n", "RANK"), "no top-N by RANK"),
+        (
+            script("SELECT price FROM s JOIN u FOR SYSTEM_TIME AS OF s.arrival ON s.k = u.k"),
+            "as of processing time",
+        ),
+        (
+            script("SELECT COUNT(*) AS c FROM s GROUP BY TUMBLE(arrival, INTERVAL '1' MINUTE)"),
+            "other processing times",
+        ),
+        (
+            script("SELECT k, increase(n) AS i FROM s GROUP BY k"),
+            "increase",
+        ),
+        (
+            script("SELECT e FROM s CROSS JOIN UNNEST(m) AS x (e)"),
+            "the key and the value",
+        ),
+        (
+            "from: { topic: [a, b] }\ntime: record\nwhere: n > 1".to_owned(),
+            "in place of *",
+        ),
+    ] {
+        let reason = export(&fields).unwrap_err();
+        assert!(reason.contains(part), "{reason}");
+    }
+}

@@ -1,0 +1,363 @@
+//! The CREATE VIEW statements of each operator.
+
+use super::{Want, changes};
+use crate::formats::decode::naming::Origin;
+use crate::query::declaration::{Column, Text};
+use crate::query::logical::{
+    Aggregate, ColumnRef, ColumnSource, Firing, Frame, Join, JoinBound, Match, Operator, Over,
+    OverCall, Rank, RankFunction, Relation, Role, SortKey,
+};
+use crate::tools::export::expression::{Scope, Translator, Type, Typed};
+use crate::tools::export::query::Named;
+use crate::tools::export::{interval, quoted};
+
+const ARRIVAL: &str = "`$arrival`";
+
+impl Translator<'_> {
+    /// Call this when the operators above have asked for all their columns.
+    pub(super) fn views(&mut self, at: usize) -> Result<Vec<String>, String> {
+        let relation = self.nodes[at].relation;
+        let line = relation.place.line;
+        let froms = self.froms(at).map_err(|reason| match line {
+            ..=1 => reason,
+            _ => format!("line {line}: {reason}"),
+        })?;
+        let mut statements = Vec::new();
+        if matches!(
+            relation.operator,
+            Operator::Aggregate(_) | Operator::Match(_)
+        ) {
+            statements.push(self.operands_view(at)?);
+        }
+        let parts = froms.iter().enumerate().map(|(part, from)| {
+            let selected = self.nodes[at].selected.iter();
+            let columns = selected.map(|(parts, name)| match &parts[part] {
+                sql if sql == name => name.clone(),
+                sql => format!("{sql} AS {name}"),
+            });
+            select(columns.collect(), from, at)
+        });
+        let query = Vec::from_iter(parts).join("\nUNION ALL ");
+        statements.push(format!("CREATE VIEW {} AS {query}", self.view_name(at)));
+        Ok(statements)
+    }
+
+    /// What follows FROM; for a union, in each part.
+    fn froms(&mut self, at: usize) -> Result<Vec<String>, String> {
+        let node = &self.nodes[at];
+        let inputs = Vec::from_iter(node.inputs.iter().map(|input| self.view_name(*input)));
+        let input = inputs.first().cloned().unwrap_or_default();
+        Ok(vec![match &node.relation.operator {
+            Operator::Union => return Ok(inputs),
+            Operator::Scan(_) => self.scanned(node.scan),
+            Operator::Filter(condition) => {
+                format!(
+                    "{input}\nWHERE {}",
+                    self.over_input(at, condition, Type::Boolean)?.0
+                )
+            }
+            Operator::Unnest(unnest) => format!("{input}\n{}", self.unnest_join(at, unnest)?),
+            Operator::Windows(window) => {
+                let time = self.of_input(at, 0, &Want::Time)?;
+                self.windows(window, &input, &time, &[])?
+            }
+            Operator::Join(join) => self.join(at, join, &inputs)?,
+            Operator::Aggregate(aggregate) => self.grouping(at, aggregate)?,
+            Operator::Match(found) => self.match_recognize(at, found)?.1,
+            Operator::Rank(rank) => self.top(at, rank)?,
+            Operator::FirstSeen(distinct) => {
+                let partition = partition_by(self.keys(at, &distinct.by)?);
+                let (from, order) = self.in_order(at)?;
+                first_rows(&from, &partition, &order, 1)
+            }
+            Operator::Over(over) => self.frames(at, over)?,
+            Operator::Sort(keys) if !keys.is_empty() => {
+                return Err("ORDER BY with further keys after the time is not exported".to_owned());
+            }
+            Operator::Sort(_) if !self.sorts_by_itself_above(at) => {
+                format!("{input}\nORDER BY {}", self.of_input(at, 0, &Want::Time)?)
+            }
+            Operator::Project(_) | Operator::Sort(_) => input,
+        }])
+    }
+
+    fn sorts_by_itself_above(&self, at: usize) -> bool {
+        use Operator::{FirstSeen, Join, Match, Over};
+        let mut parents = self.nodes.iter().filter(|node| node.inputs.contains(&at));
+        parents.any(|it| {
+            matches!(
+                it.relation.operator,
+                FirstSeen(_) | Join(_) | Match(_) | Over(_)
+            )
+        })
+    }
+
+    fn operands_name(&self, at: usize) -> String {
+        quoted(&format!("{} operands {at}", self.job.topic))
+    }
+
+    /// Windows and patterns take a table of plain columns.
+    fn operands_view(&mut self, at: usize) -> Result<String, String> {
+        let mut columns = Vec::new();
+        if !matches!(&self.nodes[at].relation.operator, Operator::Aggregate(it) if it.window.is_none())
+        {
+            columns.push(format!("{} AS `$time`", self.of_input(at, 0, &Want::Time)?));
+        }
+        let viewed = self.nodes[at].viewed.iter().enumerate();
+        columns.extend(viewed.map(|(number, sql)| format!("{sql} AS `${number}`")));
+        let query = select(columns, &self.view_name(self.nodes[at].inputs[0]), at);
+        Ok(format!("CREATE VIEW {} AS {query}", self.operands_name(at)))
+    }
+
+    fn join(&mut self, at: usize, join: &Join, views: &[String]) -> Result<String, String> {
+        let (mut on, _) = self.over_input(at, &join.on, Type::Boolean)?;
+        let mut right = views[1].clone();
+        let is_bounded = matches!(join.bound, JoinBound::Interval { .. } | JoinBound::Window);
+        if is_bounded && changes(self.nodes[at].relation) {
+            return Err("Flink SQL has no interval or window joins of revised rows".to_owned());
+        }
+        let mut both =
+            |want| Ok::<_, String>((self.of_input(at, 0, &want)?, self.of_input(at, 1, &want)?));
+        match join.bound {
+            JoinBound::None => {}
+            JoinBound::Interval {
+                before_ms,
+                after_ms,
+            } => {
+                let (left, right) = both(Want::Time)?;
+                let (before, after) = (interval(before_ms), interval(after_ms));
+                on += &format!("\n  AND {right} BETWEEN {left} - {before} AND {left} + {after}");
+            }
+            JoinBound::Window => {
+                for (left, right) in [both(Want::WindowStart)?, both(Want::WindowEnd)?] {
+                    on += &format!("\n  AND {left} = {right}");
+                }
+            }
+            JoinBound::AsOfEventTime => {
+                right += &format!(" FOR SYSTEM_TIME AS OF {} AS `$table`", both(Want::Time)?.0);
+            }
+            JoinBound::AsOfProcessingTime => {
+                return Err("Flink SQL cannot join a topic as of processing time".to_owned());
+            }
+        }
+        let kind = format!("{:?}", join.kind).to_uppercase();
+        Ok(format!("{}\n{kind} JOIN {right} ON {on}", views[0]))
+    }
+
+    fn grouping(&mut self, at: usize, aggregate: &Aggregate) -> Result<String, String> {
+        let keys = self.keys(at, &aggregate.group_by)?.into_iter();
+        let groups: Vec<String> = self.within(at, |this| keys.map(|it| this.view(it)).collect());
+        let mut from = self.operands_name(at);
+        let mut all = indexmap::IndexSet::new();
+        if let Some(window) = &aggregate.window {
+            from = self.windows(window, &from, "`$time`", &groups)?;
+            all.extend(["window_start", "window_end"].map(str::to_owned));
+        } else if aggregate.firing != Firing::Continuous {
+            all.insert(self.group_by_input(at, &Want::WindowStart)?);
+            all.insert(self.group_by_input(at, &Want::WindowEnd)?);
+        }
+        all.extend(self.nodes[at].grouped.iter().cloned().chain(groups));
+        if !all.is_empty() {
+            from += &format!("\nGROUP BY {}", Vec::from_iter(all).join(", "));
+        }
+        if let Some(having) = &aggregate.having {
+            let having = self.within(at, |this| this.text(having, Scope::Result, Type::Boolean))?;
+            from += &format!("\nHAVING {}", having.0);
+        }
+        Ok(from)
+    }
+
+    /// The measures, and what follows FROM.
+    pub(super) fn match_recognize(
+        &mut self,
+        at: usize,
+        found: &Match,
+    ) -> Result<(Named, String), String> {
+        let view = self.operands_name(at);
+        self.within(at, |this| {
+            this.matches(&found.pattern, &found.columns, &view)
+        })
+    }
+
+    fn top(&mut self, at: usize, rank: &Rank) -> Result<String, String> {
+        if rank.function != RankFunction::RowNumber {
+            let name = rank.function.name();
+            return Err(format!("Flink SQL has no top-N by {name}; use ROW_NUMBER"));
+        }
+        let (input, limit) = (&self.nodes[at].relation.inputs[0], rank.limit.unwrap_or(0));
+        let mut keys = Vec::new();
+        if rank.firing != Firing::Continuous {
+            if changes(input) {
+                return Err("Flink SQL has no top-N per window of revised rows".to_owned());
+            }
+            keys.push(self.of_input(at, 0, &Want::WindowStart)?);
+            keys.push(self.of_input(at, 0, &Want::WindowEnd)?);
+        }
+        keys.extend(self.keys(at, &rank.partition_by)?);
+        let (mut from, mut order) = (self.view_name(self.nodes[at].inputs[0]), Vec::new());
+        // Flink deduplicates by a time attribute. Then of equal times, DESC prefers the later row.
+        let deduplicates = limit == 1 && rank.order_by.len() == 1 && !changes(input);
+        for key in &rank.order_by {
+            let text = &key.expression;
+            let sql = if input.role_of(text) == Some(Role::ProcessingTime) {
+                from = with_arrival(&from);
+                ARRIVAL.to_owned()
+            } else if deduplicates && self.is_event_time(input, &input.resolve(text), text) {
+                self.of_input(at, 0, &Want::Time)?
+            } else {
+                self.over_input(at, text, Type::Ordered)?.0
+            };
+            order.push(sql + direction(key));
+        }
+        Ok(first_rows(
+            &from,
+            &partition_by(keys),
+            &order.join(", "),
+            limit,
+        ))
+    }
+
+    fn is_event_time(&self, relation: &Relation, column: &ColumnRef, place: &Text) -> bool {
+        let mut inputs = relation.inputs.iter();
+        match (&relation.operator, relation.source_of(column)) {
+            _ if matches!(column, ColumnRef::Of(_, Origin::EventTime)) => true,
+            (Operator::Scan(scan), _) => {
+                let of_job = self
+                    .job
+                    .time
+                    .field
+                    .as_ref()
+                    .map_or("record", |field| &field.text);
+                let time = scan.time.as_ref().map_or(of_job, |time| time.text());
+                column.name().is_some() && column.name() == scan.watermark_column.as_deref()
+                    || scan
+                        .time_of(column, place)
+                        .is_some_and(|own| own.text() == time)
+            }
+            (Operator::Aggregate(_) | Operator::Join(_) | Operator::Windows(_), _) => false,
+            (_, ColumnSource::Here) => false,
+            (_, ColumnSource::Input(_, below)) => {
+                inputs.all(|it| self.is_event_time(it, &below, place))
+            }
+            (_, ColumnSource::Inputs) => inputs.all(|it| self.is_event_time(it, column, place)),
+        }
+    }
+
+    /// Flink allows one frame in a SELECT, so each call has its own.
+    fn frames(&mut self, at: usize, over: &Over) -> Result<String, String> {
+        let partition = partition_by(self.keys(at, &over.partition_by)?);
+        let (mut from, order) = self.in_order(at)?;
+        for (number, (_, call)) in over.calls.iter().enumerate() {
+            let frame = match call {
+                OverCall::Aggregate { frame, .. } => frame_sql(*frame),
+                OverCall::Lag { .. } | OverCall::Number(_) => String::new(),
+            };
+            let (call, _) = self.over_call(at, call, Type::Unknown)?;
+            from = format!(
+                "(SELECT *, {call} OVER ({partition}ORDER BY {order}{frame}) AS `$over{number}`\n  \
+                 FROM {from})"
+            );
+        }
+        Ok(from)
+    }
+
+    /// A call without its OVER. Its type does not follow `wanted`, which only teaches the fields.
+    pub(super) fn over_call(
+        &mut self,
+        at: usize,
+        call: &OverCall,
+        wanted: Type,
+    ) -> Result<Typed, String> {
+        if wanted != Type::Unknown {
+            self.call_as(at, call, wanted)?;
+        }
+        self.call_as(at, call, Type::Unknown)
+    }
+
+    fn call_as(&mut self, at: usize, call: &OverCall, wanted: Type) -> Result<Typed, String> {
+        match call {
+            OverCall::Aggregate { call, .. } => {
+                self.within(at, |this| this.text(call, Scope::Result, wanted))
+            }
+            OverCall::Number(function) => Ok((format!("{}()", function.name()), Type::Whole)),
+            OverCall::Lag {
+                value,
+                offset,
+                default,
+            } => {
+                let default = default.as_ref().map(|it| self.over_input(at, it, wanted));
+                let default = default.transpose()?.filter(|(sql, _)| sql != "NULL");
+                let wanted = default
+                    .as_ref()
+                    .map_or(wanted, |(_, found)| wanted.max(*found));
+                let (value, found) = self.over_input(at, value, wanted)?;
+                // Flink takes only a default of the very type of the value.
+                let cast = |sql: &str| format!("CAST({sql} AS {})", found.of_results());
+                let arguments = match default {
+                    Some((default, _)) => format!("{}, {offset}, {}", cast(&value), cast(&default)),
+                    None => format!("{value}, {offset}"),
+                };
+                Ok((format!("LAG({arguments})"), found))
+            }
+        }
+    }
+
+    /// The input of an operator that takes rows in order, and the column of that order.
+    fn in_order(&mut self, at: usize) -> Result<(String, String), String> {
+        let input = self.nodes[at].inputs[0];
+        Ok(match self.nodes[input].relation.operator {
+            Operator::Sort(_) => (self.view_name(input), self.of_input(at, 0, &Want::Time)?),
+            _ => (with_arrival(&self.view_name(input)), ARRIVAL.to_owned()),
+        })
+    }
+
+    fn keys(&mut self, at: usize, columns: &[Column]) -> Result<Vec<String>, String> {
+        let keys = columns.iter();
+        keys.map(|key| Ok(self.over_input(at, &key.expression, Type::Unknown)?.0))
+            .collect()
+    }
+}
+
+fn select(mut columns: Vec<String>, from: &str, at: usize) -> String {
+    if columns.is_empty() {
+        columns.push(format!("TRUE AS `nothing${at}`"));
+    }
+    format!("SELECT\n  {}\nFROM {from}", columns.join(",\n  "))
+}
+
+fn with_arrival(view: &str) -> String {
+    format!("(SELECT *, PROCTIME() AS {ARRIVAL} FROM {view})")
+}
+
+fn first_rows(from: &str, partition: &str, order: &str, limit: usize) -> String {
+    let comparison = if limit == 1 { "=" } else { "<=" };
+    format!(
+        "(SELECT *, ROW_NUMBER() OVER ({partition}ORDER BY {order}) AS `$rank`\n  FROM {from})\n\
+         WHERE `$rank` {comparison} {limit}"
+    )
+}
+
+fn partition_by(keys: Vec<String>) -> String {
+    match keys.is_empty() {
+        true => String::new(),
+        false => format!("PARTITION BY {} ", keys.join(", ")),
+    }
+}
+
+fn direction(key: &SortKey) -> &'static str {
+    match (key.is_descending, key.nulls_first) {
+        (false, true) => "",
+        (false, false) => " NULLS LAST",
+        (true, false) => " DESC",
+        (true, true) => " DESC NULLS FIRST",
+    }
+}
+
+fn frame_sql(frame: Frame) -> String {
+    let (unit, reach) = match frame {
+        Frame::Rows(rows) => ("ROWS", rows.map(|rows| rows.to_string())),
+        Frame::Range(range_ms) => ("RANGE", range_ms.map(interval)),
+    };
+    let reach = reach.unwrap_or("UNBOUNDED".to_owned());
+    format!(" {unit} BETWEEN {reach} PRECEDING AND CURRENT ROW")
+}

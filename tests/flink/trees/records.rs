@@ -1,0 +1,120 @@
+//! The topics of a seed: two streams, and the changes of one table in two formats.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+use streamgauge::client::admin::NewTopic;
+use streamgauge::client::{Producer, ProducerOptions, ProducerRecord};
+use streamgauge_tests::random::Random;
+
+/// The most by which a record of `l` is out of order. None is late.
+pub const DISORDER_S: i64 = 3;
+const BASE_MS: i64 = 1_700_000_000_000;
+/// The time of the record that ends each stream. Its id is negative.
+const CLOSING_MS: i64 = BASE_MS + 86_400_000;
+
+struct Record {
+    topic: &'static str,
+    time_ms: i64,
+    key: Option<String>,
+    value: Option<Value>,
+}
+
+/// Each topic has one partition: with more, the order of equal times would depend on timing.
+pub async fn write(seed: u64, random: &mut Random, bootstrap: &str) {
+    let mut client = crate::connect(bootstrap).await;
+    for name in ["l", "r", "upserts", "events", "flink", "exported"] {
+        let topic = NewTopic {
+            name: format!("{name}_{seed}"),
+            partitions: Some(1),
+            ..NewTopic::default()
+        };
+        client.create_topic(&topic, false).await.expect("a topic");
+    }
+    let mut records = stream("l", 200, random, |id, random| {
+        id - random.below(DISORDER_S as u64 + 1) as i64
+    });
+    records.extend(stream("r", 50, random, |id, _| id * 4));
+    records.extend(changes(random));
+    let mut producer = Producer::new(client, ProducerOptions::default());
+    for Record {
+        topic,
+        time_ms,
+        key,
+        value,
+    } in records
+    {
+        let value = value.map(|value| value.to_string());
+        let record = ProducerRecord {
+            topic: &format!("{topic}_{seed}"),
+            timestamp: time_ms,
+            key: key.as_deref().map(str::as_bytes),
+            value: value.as_deref().map(str::as_bytes),
+            ..ProducerRecord::default()
+        };
+        producer.send(&record).await.expect("a record is taken");
+        // Many batches make for many revisions.
+        if random.one_in(25) {
+            producer.flush().await.expect("a batch is written");
+        }
+    }
+    producer.flush().await.expect("all records are written");
+}
+
+fn stream(
+    topic: &'static str,
+    count: i64,
+    random: &mut Random,
+    second_of: fn(i64, &mut Random) -> i64,
+) -> Vec<Record> {
+    let record = |time_ms, value| Record {
+        topic,
+        time_ms,
+        key: None,
+        value: Some(value),
+    };
+    let mut records = Vec::from_iter((1..=count).map(|id| {
+        let numbers = Vec::from_iter((0..random.below(4)).map(|_| random.below(5)));
+        let items = Vec::from_iter(
+            numbers
+                .iter()
+                .map(|n| json!({ "size": random.below(3), "n": n })),
+        );
+        let value = json!({
+            "id": id,
+            "k": Some(random.below(4).to_string()).filter(|_| !random.one_in(15)),
+            "v": Some(random.below(10)).filter(|_| !random.one_in(20)),
+            "numbers": Some(numbers).filter(|_| !random.one_in(10)),
+            "items": items,
+        });
+        record(BASE_MS + second_of(id, random) * 1_000, value)
+    }));
+    records.push(record(CLOSING_MS, json!({ "id": -1 })));
+    records
+}
+
+fn changes(random: &mut Random) -> Vec<Record> {
+    let (mut rows, mut records) = (BTreeMap::new(), Vec::new());
+    for id in 1..=120 {
+        let key = random.below(12).to_string();
+        let after =
+            (!random.one_in(4)).then(|| json!({ "id": id, "k": key, "v": random.below(10) }));
+        let before = rows.insert(key.clone(), after.clone()).flatten();
+        let operation = match (&before, &after) {
+            (None, None) => None,
+            (None, Some(_)) => Some("c"),
+            (Some(_), Some(_)) => Some("u"),
+            (Some(_), None) => Some("d"),
+        };
+        let record = |topic, value| Record {
+            topic,
+            time_ms: BASE_MS + id * 1_000,
+            key: Some(key.clone()),
+            value,
+        };
+        let event = operation.map(|op| json!({ "op": op, "before": before, "after": after }));
+        records.extend(event.map(|event| record("events", Some(event))));
+        records.push(record("upserts", after));
+    }
+    records
+}
