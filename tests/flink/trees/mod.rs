@@ -17,7 +17,7 @@ use crate::results::consumer;
 use crate::sql::connector;
 use queries::Query;
 
-const TIME_MAX: Duration = Duration::from_secs(30);
+const TIME_MAX: Duration = Duration::from_secs(10);
 const POLL_WAIT_MAX: Duration = Duration::from_millis(50);
 const TABLES: [&str; 5] = ["l", "r", "both", "upserts", "events"];
 
@@ -96,7 +96,7 @@ fn only(own: &[Row], other: &[Row]) -> Value {
 }
 
 fn declaration(topic: &str, fields: &str) -> String {
-    format!("topic: {topic}\nlimits: {{ state_per_partition: 64MiB }}\n{fields}\n")
+    format!("topic: {topic}\npartitions: 1\nlimits: {{ state_per_partition: 64MiB }}\n{fields}\n")
 }
 
 /// Gives the tables in a text the names that they have for a seed.
@@ -108,39 +108,35 @@ fn named(text: &str, seed: u64) -> String {
 
 /// The CREATE TABLE statements that a query needs.
 fn tables(query: &Query, seed: u64, bootstrap: &str) -> Vec<String> {
-    let stream = format!(
-        "numbers ARRAY<BIGINT>, items ARRAY<ROW<n BIGINT, size BIGINT>>, \
-         t TIMESTAMP_LTZ(3) METADATA FROM 'timestamp' VIRTUAL, \
+    let time = format!(
+        "t TIMESTAMP_LTZ(3) METADATA FROM 'timestamp' VIRTUAL, \
          WATERMARK FOR t AS t - INTERVAL '{}' SECOND",
         records::DISORDER_S + 1
     );
+    let of_stream = "numbers ARRAY<BIGINT>, items ARRAY<ROW<n BIGINT, size BIGINT>>, \
+                     arrival AS PROCTIME()";
+    let of_table = "PRIMARY KEY (k) NOT ENFORCED";
     let table = |name: &str| {
-        let kafka = |topic: &str| {
-            let start = "'scan.startup.mode' = 'earliest-offset'";
-            format!("{}, {start}", connector(&named(topic, seed), bootstrap))
+        let options = match name {
+            "both" => connector(&named("{l};{r}", seed), bootstrap),
+            _ => connector(&format!("{name}_{seed}"), bootstrap),
         };
+        let kafka = format!("{options}, 'scan.startup.mode' = 'earliest-offset'");
         let (columns, options) = match name {
-            "both" => (&*stream, kafka("{l};{r}")),
-            "events" => (
-                "PRIMARY KEY (k) NOT ENFORCED",
-                kafka("{events}").replace("'json'", "'debezium-json'"),
-            ),
-            "upserts" => (
-                "PRIMARY KEY (k) NOT ENFORCED",
-                connector(&format!("upserts_{seed}"), bootstrap)
-                    .replace("'kafka'", "'upsert-kafka'")
-                    .replace("'format'", "'key.format' = 'raw', 'value.format'"),
-            ),
-            _ => (&*stream, kafka(&format!("{{{name}}}"))),
+            "events" => (of_table, kafka.replace("'json'", "'debezium-json'")),
+            "upserts" => {
+                let options = options.replace("'format'", "'key.format' = 'raw', 'value.format'");
+                (of_table, options.replace("'kafka'", "'upsert-kafka'"))
+            }
+            _ => (of_stream, kafka),
         };
         format!(
-            "CREATE TABLE {name}_{seed} (k STRING, id BIGINT, v BIGINT, {columns}) WITH ({options})"
+            "CREATE TABLE {name}_{seed} (k STRING, id BIGINT, v BIGINT, {time}, {columns}) \
+             WITH ({options})"
         )
     };
-    let used = TABLES
-        .into_iter()
-        .filter(|name| query.sql.contains(&format!("{{{name}}}")));
-    used.map(table).collect()
+    let is_used = |name: &&str| query.sql.contains(&format!("{{{name}}}"));
+    TABLES.into_iter().filter(is_used).map(table).collect()
 }
 
 /// Makes a source end, so that Flink's job does.

@@ -25,11 +25,11 @@ pub struct Query {
 }
 
 pub fn random(seed: u64, random: &mut Random) -> Query {
-    let shapes = [
-        totals,
-        totals_of_totals,
-        top_records,
-        top_totals,
+    let shapes: [fn(&mut Random) -> Query; 12] = [
+        *random.one_of(&[totals, totals_of_totals]),
+        *random.one_of(&[top_records, top_totals]),
+        bounded_join,
+        pattern,
         top_per_window,
         deduplication,
         frames,
@@ -131,7 +131,7 @@ fn top_per_window(random: &mut Random) -> Query {
 }
 
 fn deduplication(random: &mut Random) -> Query {
-    let order = random.one_of(&["t", "t DESC"]);
+    let order = random.one_of(&["t", "t DESC", "arrival", "arrival DESC"]);
     let rows = top(L, "PARTITION BY k, v", order, 1);
     match random.one_in(2) {
         true => select(&["id", "v"], &format!("FROM {rows}")),
@@ -177,6 +177,9 @@ fn union(random: &mut Random) -> Query {
 fn unnest(random: &mut Random) -> Query {
     let from = random.one_of(&[
         "(SELECT k, id, n + 0 AS v FROM {l} CROSS JOIN UNNEST(numbers) AS e (n) WHERE id > 0)",
+        "(SELECT k, id, n + 0 AS v FROM {l} LEFT JOIN UNNEST(numbers) AS e (n) ON TRUE WHERE id > 0)",
+        "(SELECT k, id, n * place AS v FROM {l} \
+         CROSS JOIN UNNEST(numbers) WITH ORDINALITY AS e (n, place) WHERE id > 0)",
         "(SELECT k, id, n * size AS v FROM {l} CROSS JOIN UNNEST(items) AS e (n, size) WHERE id > 0)",
     ]);
     match random.one_in(2) {
@@ -218,6 +221,44 @@ fn unbounded_join(random: &mut Random) -> Query {
             &format!("{from} GROUP BY l.v"),
         ),
     }
+}
+
+fn bounded_join(random: &mut Random) -> Query {
+    let kind = random.one_of(&["INNER", "LEFT"]);
+    let totals = |table: &str| {
+        format!(
+            "(SELECT window_start, window_end, k, SUM(v) AS v, MAX(id) AS id FROM \
+             TABLE(TUMBLE(TABLE {table}, DESCRIPTOR(t), INTERVAL '20' SECOND)) WHERE id > 0 \
+             GROUP BY window_start, window_end, k)"
+        )
+    };
+    let joined = match random.below(3) {
+        0 => format!(
+            "{L} AS l {kind} JOIN {R} AS r ON l.k = r.k \
+             AND r.t BETWEEN l.t - INTERVAL '9' SECOND AND l.t + INTERVAL '4' SECOND"
+        ),
+        1 => format!(
+            "{} AS l {kind} JOIN {} AS r ON l.k = r.k \
+             AND l.window_start = r.window_start AND l.window_end = r.window_end",
+            totals("{l}"),
+            totals("{r}")
+        ),
+        _ => format!("{L} AS l {kind} JOIN {{events}} FOR SYSTEM_TIME AS OF l.t AS r ON l.k = r.k"),
+    };
+    match random.one_in(2) {
+        true => select(&["l.id", "r.id"], &format!("FROM {joined}")),
+        false => grouped(&format!("(SELECT l.k, l.v, l.id + r.id AS id FROM {joined})"), random),
+    }
+}
+
+fn pattern(random: &mut Random) -> Query {
+    let matches = format!(
+        "(SELECT * FROM {L} MATCH_RECOGNIZE (PARTITION BY k ORDER BY t \
+         MEASURES a.id AS id, b.v AS v AFTER MATCH SKIP {} PATTERN (a b) \
+         DEFINE a AS a.v < 5, b AS b.v > a.v))",
+        random.one_of(&["PAST LAST ROW", "TO NEXT ROW"])
+    );
+    grouped(&matches, random)
 }
 
 fn windows_of_windows(random: &mut Random) -> Query {
