@@ -111,22 +111,28 @@ async fn test(
     let Some(rules) = &plan.rules else {
         return Err(CommandError::Refused("there are no rules".to_owned()));
     };
-    // What came before has an influence on what is said at the beginning.
+    // What came before has an influence on what is said at the beginning. For a table, that is all
+    // of its log.
     let read_from = from.saturating_sub(rules.memory_ms()).max(0);
-    let results = read(client, source, read_from, to).await?;
+    let results = read(client, source, rules, read_from, to).await?;
     let past = results.iter().map(|result| PastResult {
         timestamp: result.timestamp,
         key: result.key.as_deref(),
         value: result.value.as_deref(),
     });
-    let until = to.min(reported_to(args, source).await?);
+    let until = match rules.are_over_table() {
+        true => to,
+        false => to.min(reported_to(args, source).await?),
+    };
     let said = backtest(&plan, past, until);
     let changes = said.iter().filter_map(|said| {
         // We have written the records ourselves.
         let change = Change::read(Some(&said.key), Some(&said.value));
         change.ok().flatten()
     });
-    let judged = results.iter().filter(|result| result.timestamp >= from);
+    // A row that has not changed since before the period still counts in it.
+    let is_judged = |result: &&ReadResult| result.timestamp >= from || rules.are_over_table();
+    let judged = results.iter().filter(is_judged);
     let judged = judged.filter_map(|result| plan.decoder.to_json(result.value.as_deref()?).ok());
     let mut report = Report {
         warnings: health::of_results(&plan, judged),
@@ -134,10 +140,8 @@ async fn test(
         source: source.clone(),
         from,
         to,
-        results: results
-            .iter()
-            .filter(|result| result.timestamp >= from)
-            .count(),
+        results: results.iter().filter(is_judged).count(),
+        is_table: rules.are_over_table(),
         rules: Vec::new(),
     };
     let begun = results.iter().map(|result| result.timestamp).min();
@@ -193,6 +197,7 @@ struct ReadResult {
 async fn read(
     client: Client,
     topic: &str,
+    rules: &Rules,
     from: i64,
     to: i64,
 ) -> Result<Vec<ReadResult>, CommandError> {
@@ -219,10 +224,13 @@ async fn read(
             let length = |part: &Option<Bytes>| part.as_ref().map_or(0, Bytes::len);
             bytes += length(&record.key) + length(&record.value);
             if bytes > RESULT_BYTES_MAX {
+                let excess = match rules.are_over_table() {
+                    true => "rows and changes; compact it, or set an earlier --to".to_owned(),
+                    false => format!("results since {}; test a shorter time", time_text(from)),
+                };
                 return Err(CommandError::Refused(format!(
-                    "topic '{topic}' has more than {} GB of results since {}; test a shorter time",
-                    RESULT_BYTES_MAX >> 30,
-                    time_text(from)
+                    "topic '{topic}' has more than {} GB of {excess}",
+                    RESULT_BYTES_MAX >> 30
                 )));
             }
             results.push(ReadResult {
@@ -366,6 +374,8 @@ struct Report {
     to: i64,
     /// How many results were judged.
     results: usize,
+    #[serde(skip)]
+    is_table: bool,
     rules: Vec<Tested>,
     /// The rules that could not be evaluated on some results.
     warnings: Vec<Warning>,
@@ -416,6 +426,12 @@ impl Report {
         let mut notes = vec![format!(
             "judged {results} results of '{source}' from {from} to {to}"
         )];
+        if self.is_table {
+            notes.push(format!(
+                "'{source}' is a table: each row counts from its event time, and values that \
+                 compaction has removed are missing"
+            ));
+        }
         for rule in &self.rules {
             if let Some(until) = rule.learning_until {
                 notes.push(format!(

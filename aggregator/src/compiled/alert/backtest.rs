@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use super::judge::{Judge, Said};
+use super::{RowAlerts, Rules};
 use crate::compiled::plan::Plan;
 use crate::windowing::window::Window;
 
@@ -23,6 +24,9 @@ pub struct PastResult<'r> {
 ///
 /// Revised results count as if they had been there at once. So an alert that was taken back later
 /// does not appear.
+///
+/// A row of a table counts from its timestamp on, or from that of the row before it if that is
+/// later.
 pub fn backtest<'r>(
     plan: &Plan,
     results: impl IntoIterator<Item = PastResult<'r>>,
@@ -43,10 +47,19 @@ pub fn backtest<'r>(
         let json = result
             .value
             .and_then(|value| plan.decoder.to_json(value).ok());
-        groups.entry(group).or_default().insert(pane.span, json);
+        let of_group = groups.entry(group).or_default();
+        let window = match of_group.keys().next_back() {
+            Some(last) if rules.are_over_table() => pane.span.max(*last),
+            _ => pane.span,
+        };
+        of_group.insert(window, json);
     }
     let mut said = Vec::new();
     for (group, mut results) in groups {
+        if rules.are_over_table() {
+            evaluate_row(rules, &group, results, end_ms, &mut said);
+            continue;
+        }
         let mut judge = Judge::default();
         loop {
             let silent = judge.next_silent(rules);
@@ -70,6 +83,29 @@ pub fn backtest<'r>(
     }
     said.sort_by(|left, right| (left.window, &left.key).cmp(&(right.window, &right.key)));
     said
+}
+
+/// Evaluates the rules on the changes of one row, and on the timers between them.
+fn evaluate_row(
+    rules: &Rules,
+    group: &[u8],
+    mut changes: BTreeMap<Window, Option<Cow<'_, str>>>,
+    end_ms: i64,
+    said: &mut Vec<Said>,
+) {
+    let mut alerts = RowAlerts::default();
+    loop {
+        let timer = alerts.timer().filter(|tick| tick.end() <= end_ms);
+        let change = changes.keys().next().copied();
+        let Some(tick) = timer.into_iter().chain(change).min() else {
+            return;
+        };
+        if let Some(row) = changes.remove(&tick) {
+            alerts.set_row(row.as_deref());
+        }
+        let same_to_ms = changes.keys().next().map_or(end_ms, Window::start);
+        alerts.evaluate(rules, group, tick, same_to_ms, said);
+    }
 }
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ pub(super) struct Columns {
 
 #[derive(Debug, Clone)]
 struct Column {
-    /// Empty if a column of the result hides this one.
+    /// Empty if a column of the result hides this one, and for the window of a table.
     name: String,
     /// `None` for a list.
     static_type: Option<StaticType>,
@@ -65,8 +65,14 @@ impl Columns {
             columns[WINDOW_TIME].name.clear();
         }
         let mut projection = Projection::default();
-        for column in &columns {
-            projection.slot(&[PathStep::Field(column.name.clone())]);
+        for (slot, column) in columns.iter_mut().enumerate() {
+            let mut field = column.name.clone();
+            if source.writes_table() && slot <= WINDOW_TIME {
+                // The slot stays NULL, and the table may have a column of this name.
+                column.name.clear();
+                field = format!("\0{slot}");
+            }
+            projection.slot(&[PathStep::Field(field)]);
         }
         Columns {
             columns,

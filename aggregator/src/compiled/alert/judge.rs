@@ -56,10 +56,10 @@ pub struct Judge {
 }
 
 #[derive(Debug, Clone, Default)]
-struct Alert {
+pub(super) struct Alert {
     /// Before the first window of the history.
     settled: AlertState,
-    now: AlertState,
+    pub now: AlertState,
     /// As it was last said.
     told: AlertState,
     told_at_ms: i64,
@@ -420,16 +420,7 @@ impl Judge {
         }
         self.history.save(out);
         put_unsigned(out, self.alerts.len() as u64);
-        for alert in &self.alerts {
-            for state in [&alert.settled, &alert.now, &alert.told] {
-                state.save(out);
-            }
-            put_signed(out, alert.told_at_ms);
-            put_bool(out, alert.baseline.is_some());
-            if let Some(baseline) = &alert.baseline {
-                baseline.save(out);
-            }
-        }
+        self.alerts.iter().for_each(|alert| alert.save(out));
     }
 
     pub fn restore(reader: &mut Reader<'_>) -> Result<Judge, CodecError> {
@@ -449,16 +440,7 @@ impl Judge {
         let history = History::restore(reader)?;
         let mut alerts = Vec::new();
         for _ in 0..reader.count()? {
-            alerts.push(Alert {
-                settled: AlertState::restore(reader)?,
-                now: AlertState::restore(reader)?,
-                told: AlertState::restore(reader)?,
-                told_at_ms: reader.signed()?,
-                baseline: match reader.bool()? {
-                    true => Some(Box::new(Baseline::restore(reader)?)),
-                    false => None,
-                },
-            });
+            alerts.push(Alert::restore(reader)?);
         }
         Ok(Judge {
             judged_to,
@@ -473,7 +455,7 @@ impl Judge {
 }
 
 /// Looks at a group's result in a window, and at what the rules say of it.
-fn look<T>(
+pub(super) fn look<T>(
     rules: &Rules,
     group: &[u8],
     window: Window,
@@ -510,7 +492,7 @@ fn look<T>(
 
 impl Alert {
     /// Says what has changed since this was last called.
-    fn tell(&mut self, sight: &Sight<'_>, rule: &Rule, said: &mut Vec<Said>) {
+    pub fn tell(&mut self, sight: &Sight<'_>, rule: &Rule, said: &mut Vec<Said>) {
         let (told, now) = (self.told.phase, self.now.phase);
         if told == now {
             return;
@@ -547,7 +529,7 @@ impl Alert {
         }
     }
 
-    fn remind(&mut self, sight: &Sight<'_>, rule: &Rule, said: &mut Vec<Said>) {
+    pub fn remind(&mut self, sight: &Sight<'_>, rule: &Rule, said: &mut Vec<Said>) {
         let told_for_ms = sight.window.end().saturating_sub(self.told_at_ms);
         if self.told.phase.is_up() && told_for_ms >= REMIND_AFTER_MS {
             self.say(sight, rule, self.now, said);
@@ -567,7 +549,7 @@ impl Alert {
     }
 
     /// Says that the alert has ended, if anything was said of it.
-    fn end(
+    pub fn end(
         &mut self,
         sight: &Sight<'_>,
         rule: &Rule,
@@ -588,6 +570,31 @@ impl Alert {
             reason,
         };
         said.push(sight.record(rule, change));
+    }
+
+    /// See [`Judge::save`].
+    pub fn save(&self, out: &mut Vec<u8>) {
+        for state in [&self.settled, &self.now, &self.told] {
+            state.save(out);
+        }
+        put_signed(out, self.told_at_ms);
+        put_bool(out, self.baseline.is_some());
+        if let Some(baseline) = &self.baseline {
+            baseline.save(out);
+        }
+    }
+
+    pub fn restore(reader: &mut Reader<'_>) -> Result<Alert, CodecError> {
+        Ok(Alert {
+            settled: AlertState::restore(reader)?,
+            now: AlertState::restore(reader)?,
+            told: AlertState::restore(reader)?,
+            told_at_ms: reader.signed()?,
+            baseline: match reader.bool()? {
+                true => Some(Box::new(Baseline::restore(reader)?)),
+                false => None,
+            },
+        })
     }
 }
 

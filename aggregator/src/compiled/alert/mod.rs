@@ -11,6 +11,8 @@
 //!
 //! A judge depends on the windows and results that it is given, and on the rules. So after a crash
 //! it says the same again, and merge's sequence numbers keep it from being written twice.
+//!
+//! Rules over a table are evaluated on its current rows instead, by the job's clock (`table`).
 
 mod backtest;
 mod baseline;
@@ -23,6 +25,7 @@ mod judge;
 mod record;
 mod rule;
 mod state;
+mod table;
 mod template;
 
 use super::job::Job;
@@ -44,9 +47,13 @@ pub use baseline::{Band, Usual};
 pub use judge::{Judge, Said};
 pub use rule::{Limit, Rule};
 pub use state::{AlertState, Patience, Phase, Verdict};
+pub(crate) use table::RowAlerts;
 
 /// For how many windows a silent group is judged, unless the declaration says for how long.
 const FORGET_WINDOWS: i64 = 10;
+
+/// The rows of a table are not forgotten. Sums of this and a time do not overflow.
+const NEVER_MS: i64 = i64::MAX / 4;
 
 /// The rules of an alert topic, compiled for the results that they are judged on.
 #[derive(Debug, Clone)]
@@ -83,11 +90,13 @@ impl Rules {
         }
         let columns = Columns::of(source);
         let silence = match (&source.window, &source.results.having) {
+            _ if source.writes_table() => Silence::Unchanged,
             (WindowAssigner::Session(_), _) => Silence::NoWindow,
             (_, Some(_)) => Silence::Unknown,
             (_, None) => Silence::NoRecords,
         };
-        let windows = source.window.steps();
+        let ticks = WindowAssigner::tumbling(table::TICK_MS, 0).filter(|_| source.writes_table());
+        let windows = ticks.unwrap_or_else(|| source.window.steps());
         let length_ms = match silence {
             // Sessions of a group end this far apart, or further.
             Silence::NoWindow => source.window.reach_ms(),
@@ -102,16 +111,17 @@ impl Rules {
         for (position, rule) in rules.iter_mut().enumerate() {
             rule.position = position;
         }
+        let forget_after_ms = match source.writes_table() {
+            true => {
+                refuse_forget_after(&source.topic, &mut mistakes);
+                NEVER_MS
+            }
+            false => (declaration.forget_after_ms)
+                .unwrap_or_else(|| default_forget_after_ms(&rules, length_ms)),
+        };
         if !mistakes.found.is_empty() {
             return Err(mistakes.found);
         }
-        // With a group, a rule forgets what is usual for it. A shop may be closed at weekends.
-        let seasons = rules.iter().filter_map(Rule::season);
-        let season_ms = seasons.map(|(season, _)| season.length_ms()).max();
-        let forget_after_ms = declaration.forget_after_ms.unwrap_or_else(|| {
-            let windows_ms = length_ms.saturating_mul(FORGET_WINDOWS);
-            FORGET_AFTER_MS.max(windows_ms).max(season_ms.unwrap_or(0))
-        });
         let mut source = source.clone();
         source.results.having = None;
         Ok(Rules {
@@ -119,13 +129,19 @@ impl Rules {
             columns,
             windows,
             forget_after_ms,
-            empty: (silence != Silence::NoWindow).then(|| empty_row(source.functions())),
+            empty: matches!(silence, Silence::NoRecords | Silence::Unknown)
+                .then(|| empty_row(source.functions())),
             source,
         })
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &Rule> {
         self.rules.iter()
+    }
+
+    /// True if the rules are evaluated on the current rows of a table, not on windows.
+    pub fn are_over_table(&self) -> bool {
+        self.source.writes_table()
     }
 
     /// The rules that cannot be evaluated on a result, which is JSON, each with the cause.
@@ -202,6 +218,28 @@ impl Rules {
     }
 }
 
+fn default_forget_after_ms(rules: &[Rule], window_ms: i64) -> i64 {
+    // With a group, a rule forgets what is usual for it. A shop may be closed at weekends.
+    let seasons = rules.iter().filter_map(Rule::season);
+    let season_ms = seasons.map(|(season, _)| season.length_ms()).max();
+    let windows_ms = window_ms.saturating_mul(FORGET_WINDOWS);
+    FORGET_AFTER_MS.max(windows_ms).max(season_ms.unwrap_or(0))
+}
+
+fn refuse_forget_after(table: &str, mistakes: &mut Mistakes<'_>) {
+    let declaration = mistakes.declaration;
+    if let Some(rule) = declaration.rules.first()
+        && declaration.forget_after_ms.is_some()
+    {
+        let reason = format!(
+            "has no meaning for rules on a table, whose alerts last as long as their rows; set it \
+             in the declaration of '{table}'"
+        );
+        let mistake = declaration.diagnostic(&rule.alert, "forget_after", reason);
+        mistakes.found.push(mistake);
+    }
+}
+
 /// Why no rules can be judged on a plan's results.
 fn why_not(source: &Plan) -> Option<String> {
     let topic = &source.topic;
@@ -210,10 +248,10 @@ fn why_not(source: &Plan) -> Option<String> {
             "'{topic}' has alerts itself; rules are judged on the results of an aggregation"
         ));
     }
-    if source.writes_records() {
+    if source.writes_records() && !source.writes_table() {
         return Some(format!(
-            "'{topic}' has single records; rules are judged on the results of windows, so count its \
-             records in another job"
+            "'{topic}' has single records; rules are judged on the results of an aggregation, so \
+             count its records in another job"
         ));
     }
     let mut groups = source.group_by.iter();

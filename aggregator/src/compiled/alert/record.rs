@@ -133,8 +133,12 @@ impl<'s> Sight<'s> {
         groups.chain(own).collect()
     }
 
-    /// The window of the source's job, as text.
+    /// The window of the source's job, as text. For a table, both are the time of the evaluation.
     fn bounds(&self) -> (String, String) {
+        if self.rules.are_over_table() {
+            let time = timestamp_text(self.window.end());
+            return (time.clone(), time);
+        }
         let text = |slot: usize| match self.row?.field(slot) {
             Field::Value(Value::String(text)) => Some(text.to_string()),
             _ => None,

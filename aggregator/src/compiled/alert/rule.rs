@@ -139,6 +139,8 @@ pub(super) enum Silence {
     Unknown,
     /// There was no session.
     NoWindow,
+    /// The row of a table has not changed.
+    Unchanged,
 }
 
 /// Checks the type of an expression.
@@ -208,6 +210,12 @@ impl Rule {
                     })
                 })
             }
+            (None, Some(anomaly)) if silence == Silence::Unchanged => {
+                let reason = "anomaly needs the results of windows, and the source is a table; \
+                              use expr, or give its aggregation a window";
+                mistakes.add(declared, "anomaly", &anomaly.of, CompileError::new(reason));
+                None
+            }
             (None, Some(anomaly)) => {
                 let of = expression("anomaly.of", &anomaly.of, Expression::must_be_number);
                 let season = Season::new(anomaly.season_ms, window_ms);
@@ -255,8 +263,15 @@ impl Rule {
                 mistakes.add(declared, "no_data", &declared.alert, error);
                 NoData::Ok
             }
+            (Some(NoData::Zero), Silence::Unchanged) => {
+                let reason = "no_data: zero has no meaning on a table: a row keeps its values \
+                              until it is replaced or deleted";
+                let error = CompileError::new(reason);
+                mistakes.add(declared, "no_data", &declared.alert, error);
+                NoData::Ok
+            }
             (Some(no_data), _) => no_data,
-            (None, Silence::NoWindow | Silence::Unknown) => NoData::Ok,
+            (None, Silence::NoWindow | Silence::Unknown | Silence::Unchanged) => NoData::Ok,
             (None, Silence::NoRecords) => NoData::Zero,
         };
         let is_of_sessions = silence == Silence::NoWindow;

@@ -8,8 +8,9 @@
 //!         does not hold
 //! ```
 //!
-//! All times are event times. A window counts from the end of the window before it to its own end,
-//! so a condition that has held in three windows of a minute has held for three minutes.
+//! A window counts from the end of the window before it to its own end, in event time. So a
+//! condition that has held in three windows of a minute has held for three minutes. The row of a
+//! table counts from the instant at which it is evaluated.
 
 use super::change::State;
 use crate::types::codec::{CodecError, Reader, put_signed};
@@ -85,7 +86,26 @@ impl AlertState {
     /// The state after one more window.
     #[must_use]
     pub fn after(self, patience: Patience, window: Window, verdict: Verdict) -> AlertState {
-        let end_ms = window.end();
+        self.between(patience, window.start(), window.end(), verdict)
+    }
+
+    /// The state after a row of a table is evaluated. The previous verdict has held until now;
+    /// `was_over` says that it was [`Verdict::Over`].
+    #[must_use]
+    pub(super) fn at(
+        mut self,
+        patience: Patience,
+        now_ms: i64,
+        was_over: bool,
+        verdict: Verdict,
+    ) -> AlertState {
+        if self.phase.is_up() && !was_over {
+            self.kept_to_ms = now_ms;
+        }
+        self.between(patience, now_ms, now_ms, verdict)
+    }
+
+    fn between(self, patience: Patience, start_ms: i64, end_ms: i64, verdict: Verdict) -> Self {
         let kept = |phase| AlertState {
             phase,
             kept_to_ms: end_ms,
@@ -95,7 +115,7 @@ impl AlertState {
             (_, Verdict::Unknown) => self,
             (Phase::Inactive | Phase::Pending, Verdict::Holds) => {
                 let since_ms = match self.phase {
-                    Phase::Inactive => window.start(),
+                    Phase::Inactive => start_ms,
                     _ => self.since_ms,
                 };
                 let has_lasted = end_ms.saturating_sub(since_ms) >= patience.for_ms;

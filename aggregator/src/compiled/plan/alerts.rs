@@ -44,6 +44,7 @@ impl Plan {
             by: Some(compile("_offset", &mut projection).map_err(mistake)?),
         };
         let aggregates = vec![latest];
+        let is_table = source.writes_table();
         Ok(Plan {
             topic: declaration.topic.clone(),
             partitions: declaration.partitions,
@@ -63,9 +64,14 @@ impl Plan {
             aggregates,
             results: ResultColumns::default(),
             window: rules.windows.clone(),
-            event_time: EventTime::Record,
+            // The timestamps of a table's rows are not ordered, and stand still on a quiet stream.
+            event_time: match is_table {
+                true => EventTime::Processing,
+                false => EventTime::Record,
+            },
             // The results of windows that are over come in order. Early ones come before these.
             max_out_of_orderness_ms: match source.emission {
+                _ if is_table => 0,
                 Emission::OnClose => 0,
                 Emission::Every(_) | Emission::OnChange => {
                     let disorder_ms = source.max_out_of_orderness_ms.max(source_disorder_ms);
@@ -75,7 +81,10 @@ impl Plan {
             idle_timeout_ms: 0,
             // Whatever the job has reported counts. An early result may lie in the future.
             max_ahead_ms: i64::MAX,
-            allowed_lateness_ms: source.result_disorder_ms(source_disorder_ms),
+            allowed_lateness_ms: match is_table {
+                true => 0,
+                false => source.result_disorder_ms(source_disorder_ms),
+            },
             emission: Emission::OnClose,
             forget_after_ms: Some(rules.forget_after_ms),
             key: ResultKey::Group,
@@ -86,6 +95,11 @@ impl Plan {
             is_legacy: false,
             rules: Some(Arc::new(rules)),
         })
+    }
+
+    /// True for an alert topic whose source is a table.
+    pub fn has_rules_over_table(&self) -> bool {
+        self.rules.as_deref().is_some_and(Rules::are_over_table)
     }
 
     /// The name of a group, as merge has it, given its columns as a JSON object.

@@ -60,6 +60,7 @@ mod slots;
 mod state;
 mod steps;
 mod store;
+mod table_alerts;
 mod timeline;
 mod tree;
 mod unsaved;
@@ -96,6 +97,7 @@ use operator::{Due, Operator, StateSize};
 use panes::{PaneRules, PanesOfGroup};
 use sessions::SessionsOfGroup;
 use steps::{Row, Step, Steps};
+use table_alerts::AlertsOfRow;
 use timeline::Timeline;
 use tree::TreeOperator;
 use windows::Windows;
@@ -308,6 +310,9 @@ impl<J: Job> Merger<J> {
         let layout = RowLayout::new(job.functions(), &job.places());
         let operator: Box<dyn Operator> = match (job.tree(), job.rules()) {
             (Some(tree), _) => Box::new(TreeOperator::new(tree, &*job)),
+            (None, Some(rules)) if rules.are_over_table() => {
+                Box::new(Windows::<AlertsOfRow>::new(Arc::clone(rules), layout))
+            }
             (None, Some(rules)) => {
                 Box::new(Windows::<AlertsOfGroup>::new(Arc::clone(rules), layout))
             }

@@ -17,6 +17,7 @@ use crate::tests::flows::Rig;
 use crate::tests::trees::{Sent, final_rows};
 use crate::tools::explain::explain;
 use crate::tools::trial::Trial;
+use crate::validation::check::{SourceTopic, compile_over};
 
 /// 2026-01-01T12:00:00Z.
 const NOON_MS: i64 = 1_767_268_800_000;
@@ -31,11 +32,13 @@ const NOON_MS: i64 = 1_767_268_800_000;
 /// | `job YAML` | Starts a job. Line 1 of its declaration is `topic: t`, and the YAML follows. |
 /// | `sql STATEMENT [--- YAML]` | The same with `sql:`. The statement begins at line 2, column 3. |
 /// | `same STATEMENT [--- YAML]` | Fails unless this compiles to the same plan as the job. |
+/// | `rules YAML` | Starts alert rules over the job, or changes them. `send t` sends a result. |
 /// | `run VALUES` | Gives each input these records, one a line, at noon. Prints sorted results. |
 /// | `feed VALUES` | Sends these records at 1000 ms, closes all windows, and prints the output. |
 /// | `send TOPIC MS [key=KEY] [VALUE]` | Sends a record for each line. No value: a tombstone. |
 /// | `advance MS` | Moves all watermarks, and prints the new output. |
 /// | `wait MS` | Moves the clock, and prints the new output. |
+/// | `clock MS` | Moves the clock and the watermarks of processing time, and prints the output. |
 /// | `table` | Prints what all records so far amount to in the end. See [`final_rows`]. |
 /// | `explain` | Prints the plan. |
 /// | `warnings` | Prints the warnings about the declaration. |
@@ -79,6 +82,12 @@ impl Session {
                 let job = &self.rig().plan;
                 assert_eq!(other.state_text(), job.state_text(), "another job");
                 assert_eq!(other.source.topic, job.source.topic, "another job");
+            }
+            "rules" => output = self.apply_rules(&argument),
+            "clock" => {
+                self.rig().move_clock(millis(&argument));
+                self.rig().move_watermarks(millis(&argument) - 1);
+                output = Ok(self.flush());
             }
             "run" => output = Ok(self.run(&argument)),
             "feed" => {
@@ -132,6 +141,17 @@ impl Session {
         self.declaration = declaration;
         self.rig = Some(Rig::of(plan(&self.declaration)?));
         Ok(String::new())
+    }
+
+    fn apply_rules(&mut self, fields: &str) -> Result<String, String> {
+        let rules = format!("topic: a\nfrom: {{ topic: t }}\n{fields}\n");
+        let find = |_: &str| SourceTopic::of(Some(&self.declaration));
+        let plan = compile_over("a", &rules, find).map_err(|failure| failure.to_string())?;
+        match self.rig().plan.rules {
+            Some(_) => self.rig().change_rules(plan),
+            None => self.rig = Some(Rig::of(plan)),
+        }
+        Ok(self.flush())
     }
 
     fn rig(&mut self) -> &mut Rig {

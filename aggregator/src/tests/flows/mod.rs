@@ -130,6 +130,16 @@ impl Rig {
         }
     }
 
+    pub fn change_rules(&mut self, plan: Plan) {
+        self.flush();
+        self.plan = Arc::new(plan);
+        let outputs = self.merger.change_rules(Arc::clone(&self.plan));
+        gather(&mut self.outputs, outputs);
+        while !self.merger.is_done() {
+            gather(&mut self.outputs, self.merger.go_on().unwrap());
+        }
+    }
+
     /// The new results, each as its timestamp and its value without quotes.
     fn results(&mut self) -> Vec<String> {
         self.flush();

@@ -149,6 +149,7 @@ fn continued(spec: &JobSpec, plan: &Plan, mark: &StartMark) -> Result<StartMark,
     if !mark.is_of_derived(spec.derived.topic_id) {
         return Err(JobError::Stale);
     }
+    check_kind_of_source(spec, plan, mark)?;
     check_declaration(spec, plan, mark)?;
     for (number, (name, input)) in plan.source_topics().iter().zip(&spec.inputs).enumerate() {
         if !mark.is_of_source(number, input.topic.topic_id) {
@@ -177,6 +178,23 @@ fn begin_anew(spec: &JobSpec, plan: &Plan) -> String {
         (None, _) => "earliest",
     };
     format!("to begin anew: streamgauge job reset {name} --from {from}")
+}
+
+/// Rules over windows and rules over a table have different state and different clocks.
+fn check_kind_of_source(spec: &JobSpec, plan: &Plan, mark: &StartMark) -> Result<(), JobError> {
+    let (Some(rules), Some(source)) = (&plan.rules, &mark.source_declaration) else {
+        return Ok(());
+    };
+    let topic = &plan.source.topic;
+    match compile_over(topic, source, |_| SourceTopic::Missing) {
+        Ok(earlier) if earlier.writes_table() != rules.are_over_table() => {
+            Err(JobError::Permanent(format!(
+                "source topic '{topic}' has changed between windows and a table; {}",
+                begin_anew(spec, plan)
+            )))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Checks that the state of an earlier declaration means the same under the present one. This
