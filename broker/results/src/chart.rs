@@ -4,6 +4,8 @@
 //! it if there would be more steps than points. Each value belongs to the step in which its window
 //! ends. If a step has several windows of a group, their values are merged in the way that suits
 //! the aggregate ([`Merge`]).
+//!
+//! A step of a table has the value that the group's row had at the end of the step.
 
 use indexmap::IndexMap;
 use serde::{Serialize, Serializer};
@@ -13,7 +15,7 @@ use super::table::Group;
 use super::topic::{Merge, ResultTopic};
 use super::watched::{Contents, Progress};
 
-/// Steps of sessions, whose windows end at any time.
+/// Steps of sessions and tables, whose results come at any time.
 const SESSION_STEPS_MS: [i64; 16] = [
     1_000, 2_000, 5_000, 10_000, 15_000, 30_000, 60_000, 120_000, 300_000, 600_000, 900_000,
     1_800_000, 3_600_000, 7_200_000, 21_600_000, 86_400_000,
@@ -39,7 +41,7 @@ pub struct ChartQuestion {
 /// See the file's head. Times are milliseconds since the epoch.
 #[derive(Debug, Serialize)]
 pub struct Chart {
-    /// The length of a window; null for sessions.
+    /// The length of a window; null for sessions and tables.
     pub window: Option<i64>,
     /// The width of a step.
     pub step: i64,
@@ -58,6 +60,9 @@ pub struct Chart {
     pub groups: Vec<ChartGroup>,
     /// The number of groups that are not shown.
     pub more: usize,
+    /// True if some groups did not fit into memory, and are neither shown nor counted.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_groups: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -103,7 +108,10 @@ impl ChartQuestion {
         let length_ms = self.to.saturating_sub(self.from).max(1);
         let points_max = self.points_max.max(1);
         let Some(distance_ms) = topic.step_ms(self.from) else {
-            let wanted = length_ms / points_max.min(SESSION_POINTS_MAX);
+            let wanted = match topic.is_table() {
+                true => (length_ms - 1) / points_max + 1,
+                false => length_ms / points_max.min(SESSION_POINTS_MAX),
+            };
             let mut known = SESSION_STEPS_MS.into_iter();
             return (known.find(|step| *step >= wanted).unwrap_or(wanted), true);
         };
@@ -129,7 +137,10 @@ pub fn chart(topic: &ResultTopic, contents: &Contents, question: &ChartQuestion)
         .groups()
         .filter(|(_, group)| question.filter.takes(&group.labels))
         .filter_map(|(name, group)| {
-            let size = steps.size(topic, question.column, group)?;
+            let size = match topic.is_table() {
+                true => steps.size_of_row(question.column, group)?,
+                false => steps.size(topic, question.column, group)?,
+            };
             Some((size, name, group))
         })
         .collect();
@@ -142,6 +153,7 @@ pub fn chart(topic: &ResultTopic, contents: &Contents, question: &ChartQuestion)
     groups.truncate(question.groups_max);
 
     let is_zero_without_records = topic.plan.results.having.is_none()
+        && !topic.is_table()
         && topic
             .columns
             .get(question.column)
@@ -153,6 +165,9 @@ pub fn chart(topic: &ResultTopic, contents: &Contents, question: &ChartQuestion)
     let mut values: Vec<Vec<f64>> = groups
         .iter()
         .map(|(_, _, group)| {
+            if topic.is_table() {
+                return steps.sample(question.column, group).collect();
+            }
             let weights = topic.records_column;
             steps.merge(group, merge, question.column, weights)
         })
@@ -172,13 +187,15 @@ pub fn chart(topic: &ResultTopic, contents: &Contents, question: &ChartQuestion)
         open: Vec::new(),
         groups: Vec::new(),
         more,
+        lacks_groups: contents.lacks_groups,
     };
     let has_values = |at: usize| values.iter().any(|values| !values[at].is_nan());
     let mut shown = Vec::new();
     for (at, end) in steps.ends.iter().enumerate() {
         let start = steps.starts[at];
         let is_closed = *end - 1 <= closed_until;
-        let is_known = !contents.is_cut || start >= contents.complete_after;
+        let known_from = if topic.is_table() { *end } else { start };
+        let is_known = !contents.is_cut || known_from >= contents.complete_after;
         if is_closed && is_known {
             chart.starts.push(start);
             shown.push((at, true));
@@ -223,6 +240,7 @@ pub(super) fn closed_until(
     let last = last_end.map_or(i64::MIN, |end| end - 1);
     let reported = progress.map(|progress| progress.reported);
     match topic.has_early_results() {
+        _ if topic.is_table() => i64::MAX,
         // Each result says that its window is over.
         false => reported.unwrap_or(i64::MIN).max(last),
         true => reported.unwrap_or(last.min(now_ms.saturating_sub(1))),
@@ -343,6 +361,20 @@ impl Steps {
             }
         }
         merged
+    }
+
+    /// For a table: the value at the end of each step; NaN if there is no row.
+    fn sample(&self, column: usize, group: &Group) -> impl Iterator<Item = f64> {
+        let value = move |end: &i64| group.value_at(*end, column).unwrap_or(f64::NAN);
+        self.ends.iter().map(value)
+    }
+
+    /// For a table: the last value. Rows that were deleted come after all others. `None` if the
+    /// group has no value in these steps.
+    fn size_of_row(&self, column: usize, group: &Group) -> Option<f64> {
+        let last = group.value_at(*self.ends.last()?, column);
+        let has_any = || self.sample(column, group).any(|value| !value.is_nan());
+        last.or_else(|| has_any().then_some(f64::NEG_INFINITY))
     }
 
     /// How large a group is beside the others: by the column if that adds up, otherwise by another

@@ -1,6 +1,6 @@
 //! Which groups somebody wants to see.
 
-use streamgauge_aggregator::plan::{StoredResult, group_text};
+use streamgauge_aggregator::plan::StoredResult;
 
 /// Conditions on the group columns, as text. All of them must hold.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -28,8 +28,7 @@ impl GroupFilter {
         if self.values.is_empty() && self.part.is_none() {
             return true;
         }
-        let labels = result.group().map(|value| group_text(value).into());
-        self.takes(&labels.collect::<Vec<_>>())
+        self.takes(&result.labels())
     }
 }
 

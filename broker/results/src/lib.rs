@@ -7,10 +7,15 @@
 //! Charts ask for the same topics again and again. So what they show is kept in memory for a while
 //! ([`watched`]), and only what is new is read. Everything else reads the log ([`list`],
 //! [`follow`]).
+//!
+//! A table has no windows, and its timestamps are not ordered. Its whole log is replayed into
+//! memory, where its current [`rows`] are listed as well.
 
 pub mod promql;
 
 pub mod chart;
+
+pub mod rows;
 
 pub mod follow;
 pub mod list;
@@ -47,6 +52,8 @@ const TABLES_MIN: usize = 8;
 const TABLES_MAX: usize = 1_000;
 /// A table is dropped after this time without a question.
 const FORGET_AFTER: Duration = Duration::from_secs(60);
+/// The same for a topic whose whole log has to be replayed.
+const FORGET_REPLAYED_AFTER: Duration = Duration::from_secs(600);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(20);
 /// So many pages are read from logs at a time; others wait.
 const LISTINGS_MAX: usize = 4;
@@ -64,6 +71,10 @@ pub enum ResultsError {
     HasRecords(String),
     #[error("the declaration of topic {topic} has mistakes: {mistakes}")]
     Declaration { topic: String, mistakes: String },
+    #[error("the rows of topic {0} are still being read; try again")]
+    Loading(String),
+    #[error("topic {0} has too many rows for this request; read it with a Kafka consumer")]
+    TooLarge(String),
     #[error("partition {partition} of topic {topic} cannot be read: {error}")]
     Unreadable {
         topic: String,
@@ -79,6 +90,8 @@ pub struct Results {
     topics: Mutex<HashMap<String, Compiled>>,
     tables: Arc<Mutex<Tables>>,
     listings: Semaphore,
+    /// [`BYTES_MAX`], except in tests.
+    bytes_max: usize,
 }
 
 /// What a declaration means. A mistake in it is remembered too, because listings ask every time.
@@ -113,6 +126,7 @@ impl Results {
             topics: Mutex::default(),
             tables: Arc::default(),
             listings: Semaphore::new(LISTINGS_MAX),
+            bytes_max: BYTES_MAX,
         }
     }
 
@@ -153,7 +167,8 @@ impl Results {
     }
 
     /// Passes on the results of windows that end after `after_ms`, and at or before `until_ms`. The
-    /// table may hold others as well.
+    /// table may hold others as well. For a topic without windows, these are the changes in that
+    /// time, and the last one before it of each row.
     pub async fn read<T>(
         &self,
         topic: &Arc<ResultTopic>,
@@ -163,7 +178,7 @@ impl Results {
         take: impl FnOnce(&Contents) -> T,
     ) -> Result<T, ResultsError> {
         let (watched, after_ms) = self.table(topic, after_ms, until_ms, now_ms);
-        let bytes_max = BYTES_MAX / lock(&self.tables).known.len().max(TABLES_MIN);
+        let bytes_max = self.bytes_max / lock(&self.tables).known.len().max(TABLES_MIN);
         watched
             .read(&*self.cluster, after_ms, now_ms, bytes_max, take)
             .await
@@ -238,9 +253,13 @@ async fn sweep(tables: Arc<Mutex<Tables>>) {
     loop {
         tokio::time::sleep(SWEEP_INTERVAL).await;
         let mut tables = lock(&tables);
-        tables
-            .known
-            .retain(|_, (_, asked_at)| asked_at.elapsed() < FORGET_AFTER);
+        tables.known.retain(|key, (watched, asked_at)| {
+            let kept_for = match watched.is_table() && key.past.is_none() {
+                true => FORGET_REPLAYED_AFTER,
+                false => FORGET_AFTER,
+            };
+            asked_at.elapsed() < kept_for
+        });
         if tables.known.is_empty() {
             tables.is_swept = false;
             return;

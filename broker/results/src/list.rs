@@ -18,7 +18,7 @@ use streamgauge_jobs::log::LogError;
 use streamgauge_jobs::reader::PartitionReader;
 
 /// The most bytes of results on a page.
-const PAGE_BYTES_MAX: usize = 8 << 20;
+pub(super) const PAGE_BYTES_MAX: usize = 8 << 20;
 /// A page ends when about so many results of the log have been read for it.
 const RECORDS_MAX: i64 = 500_000;
 /// Backwards, the log is read in pieces of about this many results at most.
@@ -51,6 +51,7 @@ pub struct List {
 }
 
 impl Results {
+    /// Lists the results of windows. For a table, there is [`Results::list_rows`].
     pub async fn list(
         &self,
         topic: &ResultTopic,

@@ -1,5 +1,8 @@
 //! Results in memory: for each group its windows in the order of their ends, and the values of all
 //! columns as numbers.
+//!
+//! Without windows, a group has the changes of its row in their place, each as an empty span, and
+//! the JSON of its current row. A change holds until the next one. A deletion has only NaN.
 
 use std::collections::HashMap;
 
@@ -9,6 +12,10 @@ pub struct Table {
     columns: usize,
     groups: HashMap<Box<str>, Group>,
     rows: usize,
+    /// True if the entries are changes of rows, not windows.
+    has_changes: bool,
+    /// True if the JSON of each current row is kept.
+    has_texts: bool,
     /// The memory that groups take besides their rows.
     group_bytes: usize,
 }
@@ -22,6 +29,8 @@ pub struct Group {
     /// The columns of the first window, then those of the second, and so on. NaN stands for what is
     /// no number.
     values: Vec<f64>,
+    /// Without windows: the current row, unless it is deleted. Empty if texts are not kept.
+    current: Option<Box<[u8]>>,
 }
 
 /// The time of a window, in milliseconds since the epoch.
@@ -35,11 +44,97 @@ pub struct Span {
 /// About what a group takes in the hash table and on the heap, without its text.
 const GROUP_BYTES: usize = 160;
 
+/// Of a row's changes within such a time, only the last one is kept.
+const CHANGE_RESOLUTION_MS: i64 = 1_000;
+
 impl Table {
     pub fn new(columns: usize) -> Table {
         Table {
             columns,
             ..Table::default()
+        }
+    }
+
+    /// For a topic without windows.
+    pub(super) fn of_changes(columns: usize) -> Table {
+        Table {
+            has_changes: true,
+            has_texts: true,
+            ..Table::new(columns)
+        }
+    }
+
+    /// Replaces or deletes a group's row. The change counts no earlier than the one before it. Of
+    /// the changes up to `history_after`, only the last one is kept.
+    pub(super) fn change(
+        &mut self,
+        group: &str,
+        labels: impl FnOnce() -> Box<[Box<str>]>,
+        time_ms: i64,
+        history_after: i64,
+        row: Option<(&[u8], impl IntoIterator<Item = f64>)>,
+    ) {
+        let last = self
+            .groups
+            .get(group)
+            .and_then(|found| found.windows.last());
+        let last_ms = last.map(|last| last.end);
+        let time_ms = last_ms.map_or(time_ms, |last_ms| last_ms.max(time_ms));
+        if row.is_none() && (last_ms.is_none() || time_ms <= history_after) {
+            return self.remove_group(group);
+        }
+        let period = |time_ms: i64| time_ms.saturating_sub(1).div_euclid(CHANGE_RESOLUTION_MS);
+        if let Some(last_ms) = last_ms
+            && (time_ms <= history_after || period(last_ms) == period(time_ms))
+        {
+            self.remove(group, last_ms);
+        }
+        let (json, values) = row.unzip();
+        let json = json.map(|json| if self.has_texts { json } else { &[] });
+        let span = Span {
+            start: time_ms,
+            end: time_ms,
+        };
+        self.put(group, labels, span, values.into_iter().flatten());
+        if let Some(found) = self.groups.get_mut(group) {
+            self.group_bytes -= found.current().map_or(0, <[u8]>::len);
+            self.group_bytes += json.map_or(0, <[u8]>::len);
+            found.current = json.map(Box::from);
+        }
+    }
+
+    pub(super) fn has_texts(&self) -> bool {
+        self.has_texts
+    }
+
+    /// Keeps only the numbers of rows from now on.
+    pub(super) fn forget_texts(&mut self) {
+        self.has_texts = false;
+        for json in self
+            .groups
+            .values_mut()
+            .flat_map(|group| &mut group.current)
+        {
+            self.group_bytes -= std::mem::take(json).len();
+        }
+    }
+
+    /// Removes arbitrary groups until the rest takes at most this memory.
+    pub(super) fn forget_groups(&mut self, bytes_max: usize) {
+        let names = Vec::from_iter(self.groups.keys().cloned());
+        for name in names {
+            if self.bytes() <= bytes_max {
+                break;
+            }
+            self.remove_group(&name);
+        }
+    }
+
+    fn remove_group(&mut self, group: &str) {
+        if let Some(found) = self.groups.remove(group) {
+            self.rows -= found.windows.len();
+            self.group_bytes -= group_bytes(group, &found.labels);
+            self.group_bytes -= found.current().map_or(0, <[u8]>::len);
         }
     }
 
@@ -58,6 +153,7 @@ impl Table {
                 labels,
                 windows: Vec::new(),
                 values: Vec::new(),
+                current: None,
             };
             self.groups.insert(group.into(), new);
         }
@@ -94,12 +190,17 @@ impl Table {
         }
     }
 
-    /// Removes the windows that end at or before a time, and the groups that then have none.
+    /// Removes the windows that end at or before a time, and the groups that then have none. A
+    /// change that still holds at that time stays.
     pub fn forget_until(&mut self, time_ms: i64) {
         let (columns, rows, group_bytes_all) =
             (self.columns, &mut self.rows, &mut self.group_bytes);
+        let has_changes = self.has_changes;
         self.groups.retain(|name, group| {
-            let old = group.windows.partition_point(|span| span.end <= time_ms);
+            let mut old = group.windows.partition_point(|span| span.end <= time_ms);
+            if has_changes && (old < group.windows.len() || group.current.is_some()) {
+                old = old.saturating_sub(1);
+            }
             group.remove(0..old, columns);
             *rows -= old;
             if group.windows.is_empty() {
@@ -157,6 +258,27 @@ impl Group {
     fn remove(&mut self, rows: std::ops::Range<usize>, columns: usize) {
         self.values.drain(rows.start * columns..rows.end * columns);
         self.windows.drain(rows);
+    }
+
+    /// Without windows: the JSON of the current row; `None` if it is deleted.
+    pub(super) fn current(&self) -> Option<&[u8]> {
+        self.current.as_deref()
+    }
+
+    /// The end of the last window, or the time of the last change.
+    pub(super) fn last_ms(&self) -> Option<i64> {
+        self.windows.last().map(|span| span.end)
+    }
+
+    /// Without windows: a column's value at a time. `None` if there is no row then, or no number.
+    pub(super) fn value_at(&self, time_ms: i64, column: usize) -> Option<f64> {
+        let columns = self.values.len() / self.windows.len().max(1);
+        let changes = self.windows.partition_point(|span| span.end <= time_ms);
+        let values = self
+            .values
+            .chunks(columns.max(1))
+            .nth(changes.checked_sub(1)?)?;
+        values.get(column).copied().filter(|value| !value.is_nan())
     }
 
     /// The windows that end after `after` and at or before `until`, each with its values.

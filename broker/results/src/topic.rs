@@ -66,7 +66,7 @@ impl ResultTopic {
                 mistakes,
             },
         })?;
-        if plan.writes_records() {
+        if plan.writes_records() && !plan.writes_rows() {
             return Err(ResultsError::HasRecords(derived.name));
         }
         let function = |source: &ResultSource| match source {
@@ -84,7 +84,10 @@ impl ResultTopic {
             );
             Column {
                 name: column.name.clone(),
-                merge: merge_of(function, overlaps),
+                merge: match plan.writes_table() {
+                    true => Merge::Last,
+                    false => merge_of(function, overlaps),
+                },
                 adds_up,
                 is_number: !function.is_some_and(AggregateFunction::is_never_number),
             }
@@ -107,29 +110,43 @@ impl ResultTopic {
         &self.derived.name
     }
 
+    /// True if the topic has no windows, and the last result of each key is a current row.
+    pub fn is_table(&self) -> bool {
+        self.plan.writes_rows()
+    }
+
+    /// False for upserts that are single records, which can only be listed.
+    pub fn has_series(&self) -> bool {
+        self.plan.writes_table() || !self.plan.writes_records()
+    }
+
     pub fn group_columns(&self) -> impl Iterator<Item = &str> {
         self.plan.group_by.iter().map(|column| &*column.name)
     }
 
     /// The time from the end of one window to the end of the next, near this time. `None` for
-    /// sessions, which have no regular times.
+    /// sessions and tables, which have no regular times.
     pub fn step_ms(&self, near_ms: i64) -> Option<i64> {
-        let windows = &self.plan.window;
+        let windows = self.windows()?;
         let first = windows.next_ending_after(near_ms)?.end();
         let next = windows.next_ending_after(first)?.end();
         Some((next - first).max(1))
     }
 
-    /// The length of a window that ends near this time; `None` for sessions. Cumulative windows
-    /// have the length to which they grow.
+    /// The length of a window that ends near this time; `None` for sessions and tables.
+    /// Cumulative windows have the length to which they grow.
     pub fn window_ms(&self, near_ms: i64) -> Option<i64> {
-        let windows = &self.plan.window;
+        let windows = self.windows()?;
         let next = windows.next_ending_after(near_ms)?;
         let grown = windows.pane_at(next.start()).map(|pane| pane.last);
         let window = grown
             .filter(|grown| grown.start() == next.start())
             .unwrap_or(next);
         Some(window.end() - window.start())
+    }
+
+    fn windows(&self) -> Option<&WindowAssigner> {
+        (!self.is_table()).then_some(&self.plan.window)
     }
 
     /// True if windows have results before they are over.

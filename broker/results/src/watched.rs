@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use streamgauge_aggregator::plan::{ResultReader, StoredResult, group_text};
+use streamgauge_aggregator::plan::{ResultReader, StoredResult};
 use streamgauge_jobs::cluster::JobCluster;
 use streamgauge_jobs::log::LogError;
 use streamgauge_jobs::reader::PartitionReader;
@@ -22,6 +22,9 @@ use super::topic::ResultTopic;
 
 /// The most results that are read for one table. Of a longer stretch, the last ones are read.
 const RECORDS_MAX: i64 = 2_000_000;
+/// A topic without windows is read from its start. A request gives up after so many of its records,
+/// and the next one continues.
+pub(super) const REPLAYED_MAX: usize = 5_000_000;
 const READ_BYTES_MAX: usize = 256 * 1024;
 /// News are looked for at most this often.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(250);
@@ -47,6 +50,9 @@ struct State {
     /// By partition. Empty before the first question.
     places: Vec<Place>,
     refreshed_at: Option<Instant>,
+    /// The time of the request that reads, and how many records it has read.
+    now_ms: i64,
+    records_read: usize,
     wishes: Wishes,
 }
 
@@ -122,6 +128,8 @@ impl Watched {
                 contents: Contents::new(&topic, i64::MAX),
                 places: Vec::new(),
                 refreshed_at: None,
+                now_ms: 0,
+                records_read: 0,
                 wishes: Wishes {
                     since: Instant::now(),
                     now_ms: 0,
@@ -138,6 +146,10 @@ impl Watched {
 
     pub(super) fn is_of(&self, topic: &Arc<ResultTopic>) -> bool {
         Arc::ptr_eq(&self.topic, topic)
+    }
+
+    pub(super) fn is_table(&self) -> bool {
+        self.topic.is_table()
     }
 
     /// True if everything that ends after this time is there.
@@ -169,7 +181,7 @@ impl Watched {
         if refreshed_at.is_none_or(|at| at.elapsed() >= REFRESH_INTERVAL) {
             // The progress comes first: the results of which it speaks are then certainly read.
             let progress = progress(&self.topic, cluster).await;
-            self.read_on(bytes_max).await?;
+            self.read_on(bytes_max, now_ms).await?;
             let mut state = self.lock();
             state.contents.progress = progress;
             state.refreshed_at = Some(Instant::now());
@@ -187,7 +199,7 @@ impl Watched {
         let places = self.logs.iter().map(|log| self.place(log, after_ms));
         let mut places = self.of_all(join_all(places).await)?;
         let total: i64 = places.iter().map(|(place, _)| place.records()).sum();
-        let is_cut = total > RECORDS_MAX;
+        let is_cut = total > RECORDS_MAX && !self.is_table();
         for (place, log_end) in &mut places {
             if is_cut {
                 // The same share of each partition goes back to about the same time.
@@ -213,12 +225,14 @@ impl Watched {
 
     /// Where the wanted results of a partition are, and the end of its log.
     async fn place(&self, log: &PartitionReader, after_ms: i64) -> Result<(Place, i64), LogError> {
-        // The timestamp of a result is the last millisecond of its window.
-        let next_offset = log.offset_at(after_ms).await?;
+        // The timestamp of a result is the last millisecond of its window. A current row may be
+        // anywhere.
+        let from_ms = if self.is_table() { i64::MIN } else { after_ms };
+        let next_offset = log.offset_at(from_ms).await?;
         let log_end = log.offset_at(i64::MAX).await?;
         let end_offset = match self.until {
-            None => log_end,
-            Some(until) => self.topic.end_with_revisions(log, until).await?,
+            Some(until) if !self.is_table() => self.topic.end_with_revisions(log, until).await?,
+            _ => log_end,
         };
         let place = Place {
             next_offset,
@@ -228,23 +242,37 @@ impl Watched {
         Ok((place, log_end))
     }
 
-    async fn read_on(&self, bytes_max: usize) -> Result<(), ResultsError> {
+    async fn read_on(&self, bytes_max: usize, now_ms: i64) -> Result<(), ResultsError> {
+        self.lock().begin_request(now_ms);
         let partitions = (0..self.logs.len()).map(|at| self.read_partition(at, bytes_max));
         self.of_all(join_all(partitions).await)?;
-        Ok(())
+        match self.has_read_enough() {
+            true => Err(ResultsError::Loading(self.topic.name().to_owned())),
+            false => Ok(()),
+        }
+    }
+
+    fn has_read_enough(&self) -> bool {
+        self.is_table() && self.lock().records_read > REPLAYED_MAX
     }
 
     async fn read_partition(&self, at: usize, bytes_max: usize) -> Result<(), LogError> {
         let place = || self.lock().places.get(at).copied();
         while let (Some(log), Some(place)) = (self.logs.get(at), place())
             && place.records() > 0
+            && !self.has_read_enough()
         {
             let read = log.read(place.next_offset, READ_BYTES_MAX).await;
             let next_offset = match read {
                 Ok(chunk) => {
                     let mut state = self.lock();
-                    state.take(at, &chunk.slices, self.until)?;
-                    state.contents.fit(bytes_max);
+                    if self.is_table() {
+                        let offset = place.next_offset;
+                        state.take_changes(&chunk.slices, offset, self.until, bytes_max)?;
+                    } else {
+                        state.take(at, &chunk.slices, self.until)?;
+                        state.contents.fit(bytes_max);
+                    }
                     chunk.next_offset
                 }
                 // The oldest results were removed meanwhile.
@@ -272,6 +300,32 @@ impl Watched {
 }
 
 impl State {
+    fn begin_request(&mut self, now_ms: i64) {
+        (self.now_ms, self.records_read) = (now_ms, 0);
+    }
+
+    /// Applies the records of a topic without windows, from an offset on.
+    fn take_changes(
+        &mut self,
+        slices: &[bytes::Bytes],
+        offset: i64,
+        until: Option<i64>,
+        bytes_max: usize,
+    ) -> Result<(), LogError> {
+        let mut group = String::new();
+        read_results(&mut self.reader, slices, |result| {
+            self.records_read += 1;
+            // A row whose event time is ahead of the clock is current all the same.
+            let time_ms = result.timestamp().min(self.now_ms);
+            if result.offset >= offset && until.is_none_or(|until| time_ms <= until) {
+                self.contents.take_change(result, time_ms, &mut group);
+                if self.contents.table.bytes() > bytes_max {
+                    self.contents.shrink_changes(bytes_max);
+                }
+            }
+        })
+    }
+
     fn take(
         &mut self,
         at: usize,
@@ -309,7 +363,10 @@ impl State {
 impl Contents {
     fn new(topic: &ResultTopic, complete_after: i64) -> Contents {
         Contents {
-            table: Table::new(topic.columns.len()),
+            table: match topic.is_table() {
+                true => Table::of_changes(topic.columns.len()),
+                false => Table::new(topic.columns.len()),
+            },
             complete_after,
             is_cut: false,
             lacks_groups: false,
@@ -330,17 +387,45 @@ impl Contents {
         if self.lacks_groups && !self.table.has_group(group) {
             return;
         }
-        let labels = || {
-            result
-                .group()
-                .map(|value| group_text(value).into())
-                .collect()
-        };
+        let labels = || result.labels();
         let window = Span {
             start: result.window_start.unwrap_or(result.window_end),
             end: result.window_end,
         };
         self.table.put(group, labels, window, result.numbers());
+    }
+
+    fn take_change(&mut self, result: &StoredResult<'_>, time_ms: i64, group: &mut String) {
+        group.clear();
+        result.write_group(group);
+        if !self.lacks_groups || self.table.has_group(group) {
+            let row = result.value.map(|json| (json, result.numbers()));
+            let labels = || result.labels();
+            self.table
+                .change(group, labels, time_ms, self.complete_after, row);
+        }
+    }
+
+    /// Frees at least an eighth of the memory, by giving up the oldest changes, then the texts of
+    /// rows, then rows.
+    fn shrink_changes(&mut self, bytes_max: usize) {
+        let wanted_bytes = bytes_max / 8 * 7;
+        while self.table.bytes() > wanted_bytes
+            && let Some((first, last)) = self.table.extent()
+            && last > self.complete_after
+        {
+            let first = first.max(self.complete_after);
+            self.is_cut = true;
+            let quarter_ms = last.saturating_sub(first) / 4 + 1;
+            self.forget_until(first.saturating_add(quarter_ms).min(last));
+        }
+        if self.table.bytes() > wanted_bytes {
+            self.table.forget_texts();
+        }
+        if self.table.bytes() > wanted_bytes {
+            self.lacks_groups = true;
+            self.table.forget_groups(wanted_bytes);
+        }
     }
 
     fn forget_until(&mut self, time_ms: i64) {

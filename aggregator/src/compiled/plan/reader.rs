@@ -16,6 +16,7 @@ use crate::types::value::Value;
 pub struct ResultReader {
     projection: Projection,
     avro: Option<Arc<AvroResults>>,
+    layout: Layout,
     window_start: usize,
     window_end: usize,
     groups: Vec<usize>,
@@ -24,19 +25,38 @@ pub struct ResultReader {
     row: Row<'static>,
 }
 
+/// What identifies a result.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Layout {
+    GroupAndWindow,
+    /// The row of a table.
+    Group,
+    /// An upsert without group columns, such as a row of a top-N query.
+    Key,
+}
+
 /// A record of a derived topic.
 #[derive(Debug)]
 pub struct StoredResult<'r> {
     pub offset: i64,
     /// `None` if the record does not say.
     pub window_start: Option<i64>,
+    /// Without windows, the millisecond after the record's timestamp.
     pub window_end: i64,
     pub key: Option<&'r [u8]>,
     /// The JSON text; `None` if the record takes an earlier result back.
     pub value: Option<&'r [u8]>,
+    layout: Layout,
     groups: &'r [usize],
     columns: &'r [usize],
     row: &'r Row<'r>,
+}
+
+impl Plan {
+    /// True if the results have no windows, and the last one of each key is a current row.
+    pub fn writes_rows(&self) -> bool {
+        self.writes_table() || self.writes_records() && self.writes_upserts()
+    }
 }
 
 impl ResultReader {
@@ -52,6 +72,13 @@ impl ResultReader {
         ResultReader {
             projection,
             avro: plan.avro.clone(),
+            layout: if plan.writes_table() {
+                Layout::Group
+            } else if plan.writes_records() {
+                Layout::Key
+            } else {
+                Layout::GroupAndWindow
+            },
             window_start,
             window_end,
             groups,
@@ -100,16 +127,20 @@ impl ResultReader {
             value: record.value.or(record.key),
             ..RecordInput::default()
         };
-        self.projection.decode(input, row).ok()?;
+        let is_key_alone = self.layout == Layout::Key && record.value.is_none();
+        if self.projection.decode(input, row).is_err() && !is_key_alone {
+            return None;
+        }
         row.approximate_numbers();
         let row: &'r Row<'a> = row;
         let time = |slot| match row.field(slot) {
+            _ if self.layout != Layout::GroupAndWindow => None,
             Field::Value(Value::String(text)) => read_timestamp(text),
             _ => None,
         };
         let window_end = match record.value {
-            Some(_) => time(self.window_end)?,
-            None => time(self.window_end).unwrap_or(record.timestamp.saturating_add(1)),
+            Some(_) if self.layout == Layout::GroupAndWindow => time(self.window_end)?,
+            _ => time(self.window_end).unwrap_or(record.timestamp.saturating_add(1)),
         };
         Some(StoredResult {
             offset: record.offset,
@@ -117,6 +148,7 @@ impl ResultReader {
             window_end,
             key: record.key,
             value: record.value,
+            layout: self.layout,
             groups: &self.groups,
             columns: &self.columns,
             row,
@@ -134,14 +166,35 @@ impl StoredResult<'_> {
     }
 
     /// Appends the group columns as JSON values with commas between them. Equal groups have equal
-    /// texts.
+    /// texts. For upserts without group columns, appends the key.
     pub fn write_group(&self, out: &mut String) {
+        if self.layout == Layout::Key {
+            return out.push_str(&self.key_text());
+        }
         for (at, value) in self.group().enumerate() {
             if at > 0 {
                 out.push(',');
             }
             value.write_json(out);
         }
+    }
+
+    /// The group columns as text. For upserts without group columns, the key.
+    pub fn labels(&self) -> Box<[Box<str>]> {
+        match self.layout {
+            Layout::Key => Box::from([self.key_text().into()]),
+            _ => self.group().map(|value| group_text(value).into()).collect(),
+        }
+    }
+
+    fn key_text(&self) -> Cow<'_, str> {
+        let key = self.key.unwrap_or_default();
+        std::str::from_utf8(key).map_or_else(|_| key.escape_ascii().to_string().into(), Cow::from)
+    }
+
+    /// The last millisecond of the window. Without windows, the record's timestamp.
+    pub fn timestamp(&self) -> i64 {
+        self.window_end.saturating_sub(1)
     }
 
     /// The columns as numbers, in the declared order. NaN stands for whatever is no number. A text

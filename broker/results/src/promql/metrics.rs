@@ -58,7 +58,7 @@ impl Times {
 /// All metrics, in the order of their names.
 pub fn metrics(topics: &[Arc<ResultTopic>]) -> Vec<Metric> {
     let mut metrics = Vec::new();
-    for topic in topics {
+    for topic in topics.iter().filter(|topic| topic.has_series()) {
         let labels = distinct_names(topic.group_columns());
         let numbers = || {
             topic
@@ -140,8 +140,12 @@ impl Metric {
         let topic = &self.topic;
         let column = topic.columns.get(self.column);
         let column = column.map_or("", |column| &column.name);
+        let each = match topic.is_table() {
+            true => "over all records of",
+            false => "for each window of",
+        };
         format!(
-            "{column} of topic {}, for each window of {}",
+            "{column} of topic {}, {each} {}",
             topic.name(),
             topic.plan.source.topic
         )
@@ -155,7 +159,8 @@ impl Metric {
         labels
     }
 
-    /// How long a value holds from the end of its window on.
+    /// How long a value holds from the end of its window on. The row of a table holds until it
+    /// changes, and is read whatever its age.
     fn holds_ms(&self, near_ms: i64) -> i64 {
         match self.topic.step_ms(near_ms) {
             Some(step_ms) => {
@@ -164,6 +169,17 @@ impl Metric {
             }
             None => SESSION_HOLDS_MS,
         }
+    }
+
+    /// True if the group has a value at some time between these two.
+    fn has_values(&self, group: &Group, from_ms: i64, to_ms: i64) -> bool {
+        if !self.topic.is_table() {
+            let after_ms = from_ms.saturating_sub(self.holds_ms(from_ms));
+            return group.rows(after_ms, to_ms).next().is_some();
+        }
+        let changes = group.rows(from_ms, to_ms).map(|(change, _)| change.end);
+        let mut times = std::iter::once(from_ms).chain(changes);
+        times.any(|time| group.value_at(time, self.column).is_some())
     }
 
     /// The series that a selector takes. Those without any value are left out. `None` if there are
@@ -191,6 +207,12 @@ impl Metric {
             let mut rows = rows.peekable();
             let mut last = None;
             for time in times.iter() {
+                if self.topic.is_table() {
+                    // Of an earlier time, only some rows are known.
+                    let is_known = time >= contents.complete_after;
+                    values.push(group.value_at(time, self.column).filter(|_| is_known));
+                    continue;
+                }
                 while let Some((window, columns)) = rows.next_if(|(window, _)| window.end <= time) {
                     let value = columns.get(self.column).copied();
                     last = Some((window.end, value.unwrap_or(f64::NAN)));
@@ -256,7 +278,7 @@ impl Results {
                 for (_, group) in contents.table.groups() {
                     let labels = metric.labels_of(group);
                     let is_wanted = selectors.iter().any(|selector| selector.takes(&labels));
-                    if is_wanted && group.rows(after_ms, to_ms).next().is_some() {
+                    if is_wanted && metric.has_values(group, from_ms, to_ms) {
                         found.insert(labels);
                     }
                 }
@@ -285,11 +307,14 @@ impl Results {
                 .start_ms
                 .saturating_sub(metric.holds_ms(times.start_ms));
             let series_max = *values_left / times.count.max(1);
-            let take =
-                |contents: &Contents| metric.select(contents, selector, times, now_ms, series_max);
+            let take = |contents: &Contents| match contents.lacks_groups && metric.topic.is_table()
+            {
+                true => Err(ResultsError::TooLarge(metric.topic.name().to_owned())),
+                false => Ok(metric.select(contents, selector, times, now_ms, series_max)),
+            };
             let until_ms = times.last_ms();
             let read = self.read(&metric.topic, after_ms, until_ms, now_ms, take);
-            let series = read.await?.ok_or_else(|| {
+            let series = read.await??.ok_or_else(|| {
                 PromqlError::Failed(format!(
                     "the expression needs more than {VALUES_MAX} values: choose fewer groups, a \
                      shorter time or longer steps"

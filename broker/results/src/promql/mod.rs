@@ -4,7 +4,7 @@
 //! The column `revenue` of the topic `orders-per-minute` is the metric `orders_per_minute_revenue`,
 //! and the group columns are its labels. A value belongs to the time at which its window ends. It
 //! holds until the next window should have its result, so that daily results do not vanish after
-//! five minutes.
+//! five minutes. The value of a table's row holds until the row changes or is deleted.
 
 mod evaluate;
 pub mod metrics;

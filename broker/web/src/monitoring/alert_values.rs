@@ -40,6 +40,14 @@ async fn newest(broker: &Broker, shown: &Shown, now_ms: i64) -> Option<Value> {
         values: labels.collect::<Option<_>>()?,
         part: None,
     };
+    let value_in = |result: &[u8]| {
+        let value = rules.value_in(&change.alert, std::str::from_utf8(result).ok()?)?;
+        serde_json::from_str(&value.to_json()).ok()
+    };
+    if topic.is_table() {
+        let row = broker.results.cached_row(&topic, &filter, now_ms).await;
+        return value_in(&row.ok()??);
+    }
     let topic = &*topic;
     let newest_after = |after_ms, filter| async move {
         let question = ListQuestion {
@@ -65,6 +73,5 @@ async fn newest(broker: &Broker, shown: &Shown, now_ms: i64) -> Option<Value> {
     // A group without a result in the last two windows is silent, and is not searched for.
     let recent_ms = end_ms.saturating_sub(topic.step_ms(end_ms)?.saturating_mul(2));
     let result = newest_after(changed_ms.max(recent_ms), filter).await?;
-    let value = rules.value_in(&change.alert, std::str::from_utf8(&result).ok()?)?;
-    serde_json::from_str(&value.to_json()).ok()
+    value_in(&result)
 }

@@ -22,6 +22,9 @@ pub(super) struct DerivedTopic<'a> {
     columns: Vec<&'a str>,
     /// The column to draw if nobody has chosen one: that which alerts go by.
     column: Option<&'a str>,
+    /// True if the results are the rows of a table, and have no windows.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_table: bool,
 }
 
 /// `GET /api/derived?filter=&limit=`: the derived topics, in the order of their names.
@@ -75,6 +78,7 @@ pub(super) fn describe<'a>(derived: &'a Derived, alerts: &[Arc<Derived>]) -> Der
         group_by: plan.group_by.iter().map(|column| &*column.name).collect(),
         columns,
         column: watched,
+        is_table: plan.writes_table(),
     }
 }
 

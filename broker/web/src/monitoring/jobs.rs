@@ -76,6 +76,9 @@ struct Schedule {
     max_out_of_orderness_ms: i64,
     /// True if the job has no results of windows.
     writes_records: bool,
+    /// True if the job keeps the rows of a table, or evaluates rules on them.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_table: bool,
     /// How much longer windows stay open, because outer joins wait for partners.
     join_delay_ms: i64,
     /// Start and end of the window that is reported next. `None` for sessions, and before the first
@@ -166,10 +169,12 @@ fn expressions(plan: &Plan) -> BTreeMap<String, String> {
 
 fn schedule(plan: &Plan, watermark_ms: i64, now_ms: i64) -> Schedule {
     let max_out_of_orderness_ms = plan.max_out_of_orderness_ms;
-    if plan.writes_records() {
+    let is_table = plan.writes_table() || plan.has_rules_over_table();
+    if plan.writes_records() || is_table {
         return Schedule {
             max_out_of_orderness_ms,
-            writes_records: true,
+            writes_records: !is_table,
+            is_table,
             ..Schedule::default()
         };
     }
@@ -195,6 +200,7 @@ fn schedule(plan: &Plan, watermark_ms: i64, now_ms: i64) -> Schedule {
     Schedule {
         max_out_of_orderness_ms,
         writes_records: false,
+        is_table: false,
         join_delay_ms,
         next_window_ms: next.map(|window| (window.start(), window.end())),
         window_ends_ms: ends.take(WINDOWS_MAX).map(|window| window.end()).collect(),

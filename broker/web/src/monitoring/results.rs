@@ -37,7 +37,10 @@ impl From<ResultsError> for Problem {
             | ResultsError::HasAlerts(_)
             | ResultsError::HasRecords(_) => StatusCode::NOT_FOUND,
             ResultsError::Declaration { .. } => StatusCode::INTERNAL_SERVER_ERROR,
-            ResultsError::Unreadable { .. } => StatusCode::SERVICE_UNAVAILABLE,
+            ResultsError::Unreadable { .. } | ResultsError::Loading(_) => {
+                StatusCode::SERVICE_UNAVAILABLE
+            }
+            ResultsError::TooLarge(_) => StatusCode::UNPROCESSABLE_ENTITY,
         };
         Problem {
             status,
@@ -46,17 +49,25 @@ impl From<ResultsError> for Problem {
     }
 }
 
-/// `GET /api/topics/TOPIC/results`: results as they are in the topic, with the address of the next
-/// page.
+/// `GET /api/topics/TOPIC/results`: results as they are in the topic, or the current rows of a
+/// table, with the address of the next page.
 pub(super) async fn list(
     broker: &Arc<Broker>,
     topic: &str,
     question: &Question,
 ) -> Result<Answer, Problem> {
     const PARAMETERS: [&str; 5] = ["from", "to", "order", "limit", "cursor"];
+    const OF_TABLES: [&str; 5] = ["from", "to", "match", "limit", "cursor"];
     let topic = broker.results.topic(topic)?;
     let now_ms = clock::now_ms();
-    let order = match question.parameter("order") {
+    let filter = match topic.is_table() {
+        true => GroupFilter {
+            part: question.parameter("match").map(str::to_owned),
+            ..filter(&topic, question, &OF_TABLES)?
+        },
+        false => filter(&topic, question, &PARAMETERS)?,
+    };
+    let order = match question.parameter("order").filter(|_| !topic.is_table()) {
         None | Some("" | "newest") => Order::NewestFirst,
         Some("oldest") => Order::OldestFirst,
         Some(other) => {
@@ -70,11 +81,19 @@ pub(super) async fn list(
         order,
         results_max: amount(question, "limit", RESULTS_DEFAULT, RESULTS_MAX)?,
         place: cursor(question, order)?,
-        filter: filter(&topic, question, &PARAMETERS)?,
+        filter,
     };
     let times = [("from", wanted.after_ms), ("to", wanted.until_ms)];
-    let List { results, next } = broker.results.list(&topic, wanted).await?;
-    let mut body = Vec::from(b"{\"results\":[");
+    let mut body = Vec::from(b"{");
+    let List { results, next } = if topic.is_table() {
+        let rows = broker.results.list_rows(&topic, wanted, now_ms).await?;
+        let total = serde_json::Value::from(rows.total);
+        body.extend_from_slice(format!("\"total\":{total},").as_bytes());
+        rows.list
+    } else {
+        broker.results.list(&topic, wanted).await?
+    };
+    body.extend_from_slice(b"\"results\":[");
     for (at, result) in results.iter().enumerate() {
         if at > 0 {
             body.push(b',');
@@ -163,6 +182,9 @@ pub(super) async fn chart(
 ) -> Result<Answer, Problem> {
     const PARAMETERS: [&str; 6] = ["column", "from", "to", "top", "match", "points"];
     let topic = broker.results.topic(topic)?;
+    if !topic.has_series() {
+        return Err(ResultsError::HasRecords(topic.name().to_owned()).into());
+    }
     let now_ms = clock::now_ms();
     let to = question.time("to", now_ms)?.unwrap_or(now_ms);
     let from = question.time("from", now_ms)?;

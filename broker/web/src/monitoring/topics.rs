@@ -44,6 +44,9 @@ struct TopicLine {
     /// The topic that a derived one is made from.
     source: Option<String>,
     description: Option<String>,
+    /// True if the last result of each key is a current row, which `results` lists.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    has_rows: bool,
 }
 
 /// `GET /api/topics?filter=&limit=`: the topics with the most records a second first. Internal
@@ -116,6 +119,7 @@ fn line(broker: &Broker, topic: &TopicHandle, led: &HashMap<String, Led>) -> Top
         source: derived
             .as_ref()
             .map(|derived| derived.plan.source.topic.clone()),
+        has_rows: derived.as_ref().is_some_and(|it| it.plan.writes_rows()),
         description: derived.and_then(|derived| derived.description.clone()),
     }
 }

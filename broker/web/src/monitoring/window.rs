@@ -59,6 +59,11 @@ pub(super) async fn find(
     let derived = derived.filter(|derived| !derived.has_alerts());
     let derived =
         derived.ok_or_else(|| Problem::not_found(format!("no aggregation makes topic {topic}")))?;
+    if derived.plan.writes_table() {
+        return Err(Problem::bad_request(format!(
+            "topic {topic} is a table, and has no windows; streamgauge topic rows lists its rows"
+        )));
+    }
     if let EventTime::Processing = derived.plan.event_time {
         return Err(Problem::bad_request(
             "this aggregation goes by the time at which it read each record, which is not kept",
