@@ -16,4 +16,5 @@ mod results;
 mod rollups;
 mod seed_case;
 mod sql;
+mod table_readers;
 mod timing;

@@ -27,6 +27,7 @@ mod notes;
 mod produce;
 mod record_line;
 mod recover;
+mod rows;
 mod sample;
 mod schema;
 mod serve;

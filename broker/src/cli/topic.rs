@@ -1,4 +1,4 @@
-//! `topic list|create|describe|alter|delete`. `topic window` is in a file of its own.
+//! `topic list|create|describe|alter|delete`. `topic rows` and `topic window` have their own files.
 
 use std::fmt::Write;
 
@@ -7,7 +7,7 @@ use streamgauge_client::admin::NewTopic;
 
 use super::error::CommandError;
 use super::terminal::{print, table};
-use super::{ConnectArgs, notes, window};
+use super::{ConnectArgs, notes, rows, window};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum TopicCommand {
@@ -21,6 +21,8 @@ pub(super) enum TopicCommand {
     Alter(AlterArgs),
     /// Delete a topic and all its records.
     Delete(DeleteArgs),
+    /// Print the current rows of a table, such as running totals or a top-N list.
+    Rows(rows::RowsArgs),
     /// Print the source records from which a result was computed.
     Window(window::WindowArgs),
 }
@@ -99,6 +101,7 @@ pub(super) async fn run(command: TopicCommand) -> Result<(), CommandError> {
         TopicCommand::Describe(args) => describe(&args).await,
         TopicCommand::Alter(args) => alter(args).await,
         TopicCommand::Delete(args) => delete(&args).await,
+        TopicCommand::Rows(args) => rows::run(&args).await,
         TopicCommand::Window(args) => window::run(&args).await,
     }
 }

@@ -1,5 +1,6 @@
 //! `job test` and `job explain`: show what a declaration would do, and change nothing.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -104,8 +105,7 @@ pub(super) async fn test(args: &TestArgs) -> Result<(), CommandError> {
         let plan = sources.plan(job)?;
         let records = sample::read(&args.connect, &plan, bounds).await?.records;
         let outcome = sample::run(&plan, records).map_err(CommandError::Refused)?;
-        let results = outcome.outputs.results.iter();
-        for value in results.filter_map(|result| result.value.as_deref()) {
+        for value in printed_results(&plan, &outcome) {
             print(&format!("{}\n", String::from_utf8_lossy(value)))?;
         }
         sum_up(&plan, &outcome);
@@ -113,6 +113,18 @@ pub(super) async fn test(args: &TestArgs) -> Result<(), CommandError> {
         sources.note_results(&job.topic, &outcome);
     }
     Ok(())
+}
+
+/// The values of all results. Of a table, only the rows that remain at the end, by their keys.
+fn printed_results<'o>(plan: &Plan, outcome: &'o Outcome) -> Vec<&'o [u8]> {
+    let results = outcome.outputs.results.iter();
+    let results = results.map(|result| (result.key.as_deref(), result.value.as_deref()));
+    if !plan.writes_rows() {
+        return results.filter_map(|(_, value)| value).collect();
+    }
+    let mut rows = BTreeMap::new();
+    rows.extend(results);
+    rows.into_values().flatten().collect()
 }
 
 /// Says on stderr what became of the records.
@@ -126,10 +138,13 @@ fn sum_up(plan: &Plan, outcome: &Outcome) {
         0 => String::new(),
         count => format!("; {} left out by having", count_text(count, "result")),
     };
+    let results = match plan.writes_rows() {
+        true => count_text(printed_results(plan, outcome).len() as u64, "row"),
+        false => format!("{} results", outcome.outputs.results.len()),
+    };
     eprintln!(
-        "{}: {} results of {} records; {} left out by where, {} late, {} unreadable{skipped}{having}",
+        "{}: {results} of {} records; {} left out by where, {} late, {} unreadable{skipped}{having}",
         plan.topic,
-        outcome.outputs.results.len(),
         outcome.counters.records_in,
         outcome.counters.left_out_by_where(),
         outcome.outputs.late.len(),
