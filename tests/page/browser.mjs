@@ -120,6 +120,36 @@ const checks = {
     await shoot(page, 'warning');
   },
 
+  async table() {
+    const page = await open([1440, 900]);
+    await until(page, says, ['.panel .beside', /^current rowsbolt40<b>nut<\/b>2/]);
+    await until(page, isFiring, 'true');
+    await shoot(page, 'table-overview');
+    await page.locator('.legend button').first().click();
+    await until(page, says, ['.rows', /2 rows\..*itemstock<b>nut<\/b>2bolt40/]);
+    await looksWell(page, 'a table');
+    await shoot(page, 'table');
+
+    const body = JSON.stringify({ item: '<b>nut</b>', n: -2 });
+    const sent = await fetch(`${address}topics/moves`, { method: 'POST', headers: { 'content-type': 'application/x-ndjson' }, body });
+    check(sent.ok, `a record was refused: ${await sent.text()}`);
+    await until(page, says, ['.rows', /1 row\..*itemstockbolt40/]);
+    await page.getByLabel('Filter rows').fill('screw');
+    await until(page, says, ['.rows', /No key has this text/]);
+    await page.goto(`${address}#/alerts`);
+    await until(page, says, ['.changes [data-state=resolved]', /LowStock/]);
+    await shoot(page, 'table-alerts');
+    for (const job of ['stock-levels', 'stock-alerts']) {
+      await page.goto(`${address}#/jobs/${job}`);
+      await until(page, says, ['.detail', new RegExp(`${job}From.*The job is up to date`)]);
+      await shoot(page, `table-job-${job}`);
+    }
+    const phone = await open([390, 844], {}, '#/topics/stock-levels');
+    await until(phone, says, ['.rows', /1 row\./]);
+    await looksWell(phone, 'a table on a phone');
+    await shoot(phone, 'table-phone');
+  },
+
   async many() {
     const page = await open([1440, 900], {}, '#/topics');
     // Each must be there within seconds, also on a slow machine.

@@ -128,6 +128,40 @@ fn jobs_that_see_nothing_do_not_look_healthy() {
     visit("blind", &page, &browser, &modules);
 }
 
+const STOCK: &str = "\
+topic: stock-levels
+from: { topic: moves }
+group_by: [item]
+aggregate: { stock: sum(n) }
+having: stock <> 0
+---
+topic: stock-alerts
+from: { topic: stock-levels }
+rules: [{ alert: LowStock, expr: stock < 3 }]
+";
+
+#[test]
+fn a_table_has_a_chart_its_current_rows_and_alerts() {
+    if only_streamgauge("the page") {
+        return;
+    }
+    let (Some(browser), Some(modules)) = (chromium(), node_modules()) else {
+        return;
+    };
+    let broker = Broker::start("page-table");
+    let moves = "{\"item\":\"<b>nut</b>\",\"n\":2}\n{\"item\":\"bolt\",\"n\":40}\n";
+    for (arguments, input) in [
+        (&["produce", "moves"][..], moves),
+        (&["apply", "-f", "-"], STOCK),
+    ] {
+        let mut command = streamgauge();
+        command.args(arguments).args(["-b", &broker.bootstrap()]);
+        run_with_input(command, input.as_bytes(), TIME_MAX).expect_success(arguments[0]);
+    }
+    let page = format!("http://{}/", broker.http_address());
+    visit("table", &page, &browser, &modules);
+}
+
 fn text(value: String) -> StrBytes {
     StrBytes::from_string(value)
 }

@@ -54,6 +54,7 @@ static ASSETS: &[Asset] = assets![
     "views/overview.js",
     "views/panel.js",
     "views/records.js",
+    "views/rows.js",
     "views/topics.js",
     "views/window.js",
 ];

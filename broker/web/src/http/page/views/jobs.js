@@ -153,11 +153,13 @@ function explain(job) {
   const held = partitions.find((p) => holdsBack(p, partitions));
   const unled = partitions.find((p) => !p.has_leader);
   const open = next ? `${window} is still open.` : 'Sessions are still open.';
-  const which = h('b', {}, job.writes_records ? `The job has come to ${second(job.watermark)}.` : open);
+  const hasNoWindows = job.writes_records || job.is_table;
+  const which = h('b', {}, hasNoWindows ? `The job has come to ${second(job.watermark)}.` : open);
   if (unled) return [which, ` Partition ${unled.partition} of ${unled.of} cannot be read: it has no leader.`];
   const blocked = partitions.find((p) => p.awaits_transaction);
   if (blocked)
     return [which, ` A transaction in partition ${blocked.partition} of ${blocked.of} has to end before the job reads on.`];
+  if (job.is_table) return ofTable(job);
   if (job.isQuiet) {
     if (job.writes_records || job.delay) return [which, ' No records come, so the job goes by the clock.'];
     if (!job.openWindows) return [h('b', {}, job.results ? 'All results are there.' : 'There is no result.'), ` ${source} has been quiet since ${second(Math.max(...partitions.map((p) => p.newest ?? 0)))}.`];
@@ -179,6 +181,17 @@ function explain(job) {
       ? ` It closes at ${second(next[1] + bound)}, in ${duration(Math.max(1000, wait))}: its end${bound ? `, and ${duration(bound)} more for records that are late` : ''}.`
       : ' It closes with the next record.',
   ];
+}
+
+/**
+ * A table waits for no window, so only unread records keep it from being current.
+ * @param {{ source: string, partitions: { lag: ?number }[] }} job
+ * @returns {(HTMLElement | string)[]}
+ */
+function ofTable({ source, partitions }) {
+  const lag = partitions.reduce((sum, p) => sum + (p.lag ?? 0), 0);
+  if (lag) return [h('b', {}, `The job has ${plural(lag, 'record')} to read.`), ' It waits for no window.'];
+  return [h('b', {}, 'The job is up to date.'), ` It has read all of ${source}, and waits for no window.`];
 }
 
 /** Whether a partition, and not the clock, is what everyone waits for. */

@@ -76,7 +76,9 @@ export function topicPanel(topic, { on, onLeave }, { isAlone = false } = {}) {
       class: 'plot',
       tabindex: 0,
       role: 'group',
-      'aria-label': `Chart of ${topic.topic}. Arrow keys move by windows, Enter shows the records.`,
+      'aria-label': topic.is_table
+        ? `Chart of ${topic.topic}. Arrow keys move through time, Enter shows the rows.`
+        : `Chart of ${topic.topic}. Arrow keys move by windows, Enter shows the records.`,
       onkeydown: keys,
     });
     const when = h('p', { class: 'when' });
@@ -97,7 +99,8 @@ export function topicPanel(topic, { on, onLeave }, { isAlone = false } = {}) {
     };
     const open = (group, start) => {
       const at = start ?? last.starts.at(-1);
-      if (at != null) openWindow(topic, group, ...bounds(at));
+      if (topic.is_table) location.hash = link('topics', topic.topic);
+      else if (at != null) openWindow(topic, group, ...bounds(at));
     };
 
     function keys(e) {
@@ -124,10 +127,11 @@ export function topicPanel(topic, { on, onLeave }, { isAlone = false } = {}) {
       const start = starts()[at];
       const words = () => {
         const [from, to] = bounds(start);
+        if (topic.is_table) return found < 0 && !range().fixed ? 'current rows' : `rows at ${second(to)}`;
         return at >= last.starts.length ? `${second(from)}, so far` : `${second(from)} – ${second(to)}`;
       };
       // Sessions end at any time, so few groups have one in the newest step.
-      const isOfSessions = last.window == null && found < 0;
+      const isOfSessions = last.window == null && !topic.is_table && found < 0;
       const placeOf = (g) => (isOfSessions ? [...g.values, ...g.open].findLastIndex((value) => value != null) : at);
       text(when, start == null ? 'no result in this time' : isOfSessions ? 'latest session of each' : words());
       keyed(
@@ -140,7 +144,10 @@ export function topicPanel(topic, { on, onLeave }, { isAlone = false } = {}) {
             { onpointerenter: () => chart.focus(row.group.i), onpointerleave: () => chart.focus(null) },
             h(
               'button',
-              { title: 'The records behind this value', onclick: () => open(row.group, hovered ?? row.group.start) },
+              {
+                title: topic.is_table ? 'All rows' : 'The records behind this value',
+                onclick: () => open(row.group, hovered ?? row.group.start),
+              },
               h('i', { class: 'swatch', style: { background: `var(--${seriesToken(g.slot)})` } }),
               h('span', { class: 'name', title: g.name }, g.name || 'all'),
               h('span', { class: 'value' }),
@@ -156,9 +163,10 @@ export function topicPanel(topic, { on, onLeave }, { isAlone = false } = {}) {
           });
         },
       );
-      more.hidden = !last.more;
+      more.hidden = !last.more && !last.lacks_groups;
       more.href = link('topics', topic.topic);
-      text(more, `${number(last.more)} smaller${isAlone ? ' groups' : ''}`);
+      const smaller = `${number(last.more)} smaller${isAlone ? ' groups' : ''}`;
+      text(more, last.lacks_groups ? 'too many groups: larger ones may be missing' : smaller);
     }
 
     return (data) => {

@@ -59,7 +59,7 @@ function keyText(key) {
   const parsed = parse(key);
   if (!parsed) return key;
   const columns = Object.entries(parsed).filter(([name]) => !/^window_(start|end)$/.test(name));
-  return columns.map(([, value]) => value).join(' · ');
+  return columns.map(([, value]) => value).join(' · ') || h('small', {}, 'all');
 }
 
 /** A JSON object, or nothing. Numbers stay as they are written: an id may be longer than a number can be here. */

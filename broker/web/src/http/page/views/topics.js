@@ -8,6 +8,7 @@ import { link } from '../state.js';
 import { listAndDetail } from './list.js';
 import { topicPanel } from './panel.js';
 import { recordTable } from './records.js';
+import { currentRows } from './rows.js';
 
 export function topics(main, context) {
   listAndDetail(main, context, {
@@ -24,9 +25,11 @@ export function topics(main, context) {
         oninput: (e) => ((filter = e.target.value), refresh()),
       });
       const chart = h('div', {});
+      const rows = h('div', {});
       content.append(
-        part(context.on, api(['topics', name]), (node) => head(node, chart, context), { rows: 2 }),
+        part(context.on, api(['topics', name]), (node) => head(node, chart, rows, context), { rows: 2 }),
         chart,
+        rows,
         h('div', { class: 'tail-head' }, h('h2', {}, 'Newest records'), search),
         part(context.on, () => api(['topics', name, 'tail'], { filter }), (node) => tail(node, () => filter), {
           rows: 8,
@@ -37,7 +40,7 @@ export function topics(main, context) {
   });
 }
 
-function head(node, chart, context) {
+function head(node, chart, rows, context) {
   const title = h('h1', {});
   const description = h('p', { class: 'quiet' });
   const figures = h('dl', { class: 'figures' });
@@ -57,6 +60,7 @@ function head(node, chart, context) {
       ...Object.entries(values).map(([key, value]) => figure(key, String(value))),
       ...(t.source ? [figure('derived from', h('a', { href: link('topics', t.source) }, t.source))] : []),
     );
+    if (t.has_rows && !rows.firstChild) rows.append(currentRows(t.name, context));
     if (t.source && !hasAsked) {
       hasAsked = true;
       get(api(['derived'], { filter: t.name }))
