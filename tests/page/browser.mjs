@@ -137,7 +137,7 @@ const checks = {
     await page.getByLabel('Filter rows').fill('screw');
     await until(page, says, ['.rows', /No key has this text/]);
     await page.goto(`${address}#/alerts`);
-    await until(page, says, ['.changes [data-state=resolved]', /LowStock/]);
+    await until(page, says, ['.changes [data-state=resolved]', /LowStock.*the row was deleted/]);
     await shoot(page, 'table-alerts');
     for (const job of ['stock-levels', 'stock-alerts']) {
       await page.goto(`${address}#/jobs/${job}`);

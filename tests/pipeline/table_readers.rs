@@ -79,7 +79,10 @@ impl Store {
             ];
             Vec::from_iter(parts.into_iter().filter_map(Value::as_str)).join(" ")
         });
-        changes.collect()
+        let mut changes: Vec<String> = changes.collect();
+        // Only the changes of one alert are in order.
+        changes.sort_by_key(|change| change.starts_with("bolt"));
+        changes
     }
 }
 

@@ -8,6 +8,7 @@ use super::check::{CHAIN_JOBS_MAX, SourceTopic, parse};
 use crate::compiled::plan::Plan;
 use crate::query::declaration::{Declaration, ResultKey, Within};
 use crate::query::event_time::EventTime;
+use crate::query::logical::Operator;
 use crate::windowing::emission::Emission;
 use crate::windowing::window::WindowAssigner;
 
@@ -23,6 +24,7 @@ pub struct Changelog {
     key: UpsertKey,
     /// The longest window; `None` for sessions.
     window_ms: Option<i64>,
+    is_table: bool,
 }
 
 impl Changelog {
@@ -60,6 +62,7 @@ impl Changelog {
                 false => UpsertKey::KeyAndTimestamp,
             },
             window_ms: (!has_sessions).then(|| plan.window.reach_ms()),
+            is_table: plan.writes_table(),
         }
     }
 
@@ -94,6 +97,19 @@ impl Changelog {
     }
 }
 
+/// True if a row of the job's results stays current however old it is, so that retention must not
+/// delete it. Upserts whose keys have windows would pile up without retention.
+pub fn needs_compaction(declaration: &Declaration) -> bool {
+    let mut relations = declaration.tree.iter().flat_map(|tree| tree.root.all());
+    let has_windows = relations.any(|relation| match &relation.operator {
+        Operator::Windows(_) => true,
+        Operator::Aggregate(aggregate) => aggregate.window.is_some(),
+        _ => false,
+    });
+    Plan::compile(declaration)
+        .is_ok_and(|plan| plan.writes_table() || plan.writes_upserts() && !has_windows)
+}
+
 /// How a job is to read its source; `None` if it appends.
 pub fn upserts_of(plan: &Plan, find: &impl Fn(&str) -> SourceTopic) -> Option<Upserts> {
     Changelog::of(&plan.source.topic, find)?.upserts_for(plan)
@@ -116,6 +132,7 @@ pub fn source_warnings(
         let topic = &source.topic;
         let warning = match Changelog::of(topic, &find) {
             Some(_) if !plan.can_take_upserts() => revisions_are_appended(declaration, topic),
+            Some(changelog) if changelog.is_table => continue,
             Some(changelog) if changelog.is_keyed_by_group && is_compacted(topic) => format!(
                 "topic '{topic}' is compacted and has key: group, so it keeps only the last window \
                  of each group: a backlog or a reset of this job misses the others; declare it \

@@ -248,6 +248,12 @@ fn why_not(source: &Plan) -> Option<String> {
             "'{topic}' has alerts itself; rules are judged on the results of an aggregation"
         ));
     }
+    if source.writes_rows() && !source.writes_table() {
+        return Some(format!(
+            "the outermost query of '{topic}' is no aggregation, so its rows have no groups to \
+             alert on; put the rules on a job that ends with GROUP BY"
+        ));
+    }
     if source.writes_records() && !source.writes_table() {
         return Some(format!(
             "'{topic}' has single records; rules are judged on the results of an aggregation, so \

@@ -1,17 +1,19 @@
 //! The current rows of a table, or of another topic of upserts, page by page.
 //!
 //! Rows are in the order of their keys, so a row that changes between two pages keeps its place.
-//! They come from memory ([`super::watched`]). If they do not fit there, each page scans the log.
+//! Keys that have a window, as in a top-N of each window, are ordered by that first.
+//!
+//! Rows come from memory ([`super::watched`]). If they do not fit there, each page scans the log.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use streamgauge_aggregator::plan::{ResultReader, StoredResult};
+use streamgauge_aggregator::plan::{ResultReader, StoredResult, read_timestamp};
 
 use super::batches::read_results;
 use super::filter::GroupFilter;
 use super::list::{List, ListQuestion, PAGE_BYTES_MAX};
-use super::page::{Page, Place};
+use super::page::Page;
 use super::topic::ResultTopic;
 use super::watched::{Contents, REPLAYED_MAX};
 use super::{Results, ResultsError};
@@ -37,11 +39,15 @@ impl Results {
         now_ms: i64,
     ) -> Result<Rows, ResultsError> {
         let _turn = self.listings.acquire().await;
-        let from = request.place.as_ref();
-        let from = from.map(|place| Place::new(request.order, 0, place.group()));
+        let from = request.place.clone();
         let mut page = Page::new(request.order, from, request.results_max, PAGE_BYTES_MAX);
         let is_in_range = |time_ms: i64| time_ms > request.after_ms && time_ms <= request.until_ms;
         let mut sort_key = String::new();
+        let mut offer = |name: &str, offset: i64, row: Option<&[u8]>| {
+            let window_end = window_end_in(name).filter(|_| !topic.plan.writes_table());
+            let sort_key = natural_order(name, &mut sort_key);
+            page.offer(window_end.unwrap_or(0), sort_key, offset, row);
+        };
         let total = self.read_rows(topic, now_ms, |contents| {
             if !contents.table.has_texts() {
                 return None;
@@ -52,7 +58,7 @@ impl Results {
                     && group.last_ms().is_some_and(is_in_range)
                     && request.filter.takes(&group.labels)
                 {
-                    page.offer(0, natural_order(name, &mut sort_key), 0, group.current());
+                    offer(name, 0, group.current());
                     total += 1;
                 }
             }
@@ -61,13 +67,13 @@ impl Results {
         let total = total.await?;
         if total.is_none() {
             let mut name = String::new();
-            let scan = self.scan(topic, |result| {
+            let scan = self.scan(topic, request.after_ms, |result| {
                 if request.filter.takes_result(result) {
                     name.clear();
                     result.write_group(&mut name);
                     let row = result.value;
                     let row = row.filter(|_| is_in_range(result.timestamp().min(now_ms)));
-                    page.offer(0, natural_order(&name, &mut sort_key), result.offset, row);
+                    offer(&name, result.offset, row);
                 }
             });
             scan.await?;
@@ -104,17 +110,18 @@ impl Results {
         self.read(topic, after_ms, now_ms, now_ms, take).await
     }
 
-    /// Passes on all records of a topic.
+    /// Passes on the records of each partition, from the first one with this timestamp or later.
     async fn scan(
         &self,
         topic: &ResultTopic,
+        from_ms: i64,
         mut take: impl FnMut(&StoredResult<'_>),
     ) -> Result<(), ResultsError> {
         let mut reader = ResultReader::new(&topic.plan);
         let mut records = 0;
         for (partition, log) in (0..).zip(topic.logs(&*self.cluster)) {
             let unreadable = |error| topic.unreadable(partition, error);
-            let mut offset = log.offset_at(i64::MIN).await.map_err(unreadable)?;
+            let mut offset = log.offset_at(from_ms).await.map_err(unreadable)?;
             let end = log.offset_at(i64::MAX).await.map_err(unreadable)?;
             while offset < end {
                 if records > REPLAYED_MAX {
@@ -135,6 +142,12 @@ impl Results {
         }
         Ok(())
     }
+}
+
+/// The member `window_end` of a key. Within a JSON string, its quotes would be escaped.
+fn window_end_in(key: &str) -> Option<i64> {
+    let (_, rest) = key.split_once("\"window_end\":\"")?;
+    read_timestamp(rest.split_once('"')?.0)
 }
 
 /// A key that puts rank 2 before rank 10: each run of digits follows its length.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::Value as Json;
+use streamgauge_aggregator::plan::timestamp_text;
 use streamgauge_jobs::test_util::Random;
 use streamgauge_jobs::test_util::memory::MemoryCluster;
 use streamgauge_protocol::batch::BatchBuilder;
@@ -35,9 +36,13 @@ struct World {
 impl World {
     /// The table may take about `bytes_max` bytes of memory.
     fn new(partitions: usize, bytes_max: usize) -> World {
+        World::of(DECLARATION, partitions, bytes_max)
+    }
+
+    fn of(declaration: &str, partitions: usize, bytes_max: usize) -> World {
         let cluster = MemoryCluster::new();
         cluster.create("moves", 1, None);
-        cluster.create("totals", partitions, Some(DECLARATION));
+        cluster.create("totals", partitions, Some(declaration));
         let mut results = Results::new(cluster.clone());
         results.bytes_max = bytes_max * crate::TABLES_MIN;
         World {
@@ -231,6 +236,35 @@ async fn history_is_given_up_before_rows_and_missing_rows_are_reported() {
     let bytes = |contents: &Contents| contents.table.bytes();
     let bytes = world.results.read_rows(&world.topic, NOW, bytes).await;
     assert!(bytes.unwrap() <= 8_000);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_newest_window_of_a_top_n_comes_first() {
+    for bytes_max in [1 << 20, 1_000] {
+        let top = "time: record\nwindow: { tumbling: 1m }\ntop: { n: 10, by: stock }\n";
+        let world = World::of(&format!("{DECLARATION}{top}"), 1, bytes_max);
+        let mut batch = BatchBuilder::new();
+        for (minute, rank) in [(1, 1), (1, 2), (2, 10), (2, 1), (2, 2), (3, 1)] {
+            let end_ms = T0 + minute * MINUTE;
+            let end = timestamp_text(end_ms);
+            let key = format!("{{\"window_end\":\"{end}\",\"rank\":{rank}}}");
+            let value = format!("{{\"item\":{minute},\"stock\":{rank}}}");
+            let value = Some(value.as_bytes());
+            batch.push(end_ms - 1, Some(key.as_bytes()), value, &[]);
+        }
+        let log = world.cluster.partition("totals", 0);
+        log.append_committed(batch.build().unwrap());
+        let newest = [(3, 1), (2, 1), (2, 2), (2, 10), (1, 1), (1, 2)];
+        assert_eq!(world.list(all(2)).await.0, newest);
+        let oldest = ListQuestion {
+            after_ms: T0 + MINUTE,
+            order: Order::OldestFirst,
+            ..all(2)
+        };
+        let (rows, total) = world.list(oldest).await;
+        assert_eq!(rows, [(2, 1), (2, 2), (2, 10), (3, 1)]);
+        assert_eq!(total.is_some(), bytes_max > 1_000);
+    }
 }
 
 #[test]

@@ -141,6 +141,9 @@ impl History {
                 let mut entry = described(change, &found.topic);
                 entry.insert("t".to_owned(), json!(at));
                 entry.insert("state".to_owned(), json!(state));
+                if let Some(reason) = &change.reason {
+                    entry.insert("reason".to_owned(), json!(reason));
+                }
                 changes.push((at, Value::Object(entry)));
             };
             note(found.from, Phase::Firing.name(), &found.first);

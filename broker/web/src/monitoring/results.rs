@@ -57,17 +57,23 @@ pub(super) async fn list(
     question: &Question,
 ) -> Result<Answer, Problem> {
     const PARAMETERS: [&str; 5] = ["from", "to", "order", "limit", "cursor"];
-    const OF_TABLES: [&str; 5] = ["from", "to", "match", "limit", "cursor"];
+    const OF_ROWS: [&str; 6] = ["from", "to", "order", "match", "limit", "cursor"];
     let topic = broker.results.topic(topic)?;
     let now_ms = clock::now_ms();
     let filter = match topic.is_table() {
         true => GroupFilter {
             part: question.parameter("match").map(str::to_owned),
-            ..filter(&topic, question, &OF_TABLES)?
+            ..filter(&topic, question, &OF_ROWS)?
         },
         false => filter(&topic, question, &PARAMETERS)?,
     };
-    let order = match question.parameter("order").filter(|_| !topic.is_table()) {
+    let order = match question.parameter("order") {
+        Some(_) if topic.plan.writes_table() => {
+            return Err(Problem::bad_request(format!(
+                "order has no meaning for topic {}: the rows of a table are listed by key",
+                topic.name()
+            )));
+        }
         None | Some("" | "newest") => Order::NewestFirst,
         Some("oldest") => Order::OldestFirst,
         Some(other) => {
@@ -183,7 +189,10 @@ pub(super) async fn chart(
     const PARAMETERS: [&str; 6] = ["column", "from", "to", "top", "match", "points"];
     let topic = broker.results.topic(topic)?;
     if !topic.has_series() {
-        return Err(ResultsError::HasRecords(topic.name().to_owned()).into());
+        return Err(Problem::not_found(format!(
+            "topic {} has no chart: its outermost query is no aggregation; results lists its rows",
+            topic.name()
+        )));
     }
     let now_ms = clock::now_ms();
     let to = question.time("to", now_ms)?.unwrap_or(now_ms);

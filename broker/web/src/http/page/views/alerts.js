@@ -19,6 +19,7 @@ const labelsOf = (labels) =>
 function limitOf(a) {
   const past = ['resolved', 'recovering'].includes(a.state) && !a.anomaly ? 'no longer ' : '';
   if (a.is_blind) return past ? 'no longer blind' : 'unreadable or late';
+  if (a.reason && a.value == null) return a.reason;
   if (a.limit == null) return past + a.expr;
   const limit = formatFor(a.aggregate)(a.limit);
   const side = { '>': 'above', '<': 'below' }[a.op?.[0]] ?? 'limit';
