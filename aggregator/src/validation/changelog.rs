@@ -2,13 +2,15 @@
 //!
 //! Any window can be reported again: by the clock on a quiet stream, for late records, or with
 //! `emit`. So the results of every aggregation are upserts, and so are those of a filter over them.
-//! A job that reads such a topic begins with the step [`crate::compiled::plan::Latest`].
+//! A rollup or a filter that reads such a topic begins with the step
+//! [`crate::compiled::plan::Latest`]. Other jobs, and all readers of tables, get a
+//! [binding](super::binding) that makes their scans take upserts.
 
 use super::check::{CHAIN_JOBS_MAX, SourceTopic, parse};
 use crate::compiled::plan::Plan;
-use crate::query::declaration::{Declaration, ResultKey, Within};
+use crate::query::declaration::{Declaration, ResultKey};
 use crate::query::event_time::EventTime;
-use crate::query::logical::Operator;
+use crate::query::logical::WINDOW_COLUMNS;
 use crate::windowing::emission::Emission;
 use crate::windowing::window::WindowAssigner;
 
@@ -24,11 +26,10 @@ pub struct Changelog {
     key: UpsertKey,
     /// The longest window; `None` for sessions.
     window_ms: Option<i64>,
-    is_table: bool,
 }
 
 impl Changelog {
-    /// `None` if the records of the topic are appended.
+    /// `None` if the records of the topic are appended, or are the rows of a table.
     pub fn of(topic: &str, find: &impl Fn(&str) -> SourceTopic) -> Option<Changelog> {
         let mut filters = Vec::new();
         let mut topic = topic.to_owned();
@@ -36,12 +37,16 @@ impl Changelog {
             let SourceTopic::Derived(text) = find(&topic) else {
                 return None;
             };
-            let plan = Plan::compile(&parse(&text).ok()?).ok()?;
+            let job = parse(&text).ok()?;
+            let plan = Plan::compile(&job).ok()?;
+            if makes_table(&job, &plan) {
+                return None;
+            }
             // Without reports by the clock, nothing revises these results.
             if plan.is_legacy() && plan.emission == Emission::OnClose {
                 return None;
             }
-            if !plan.writes_records() {
+            if !plan.writes_records() || plan.writes_upserts() {
                 let origin = Changelog::of_aggregation(&plan);
                 return filters.iter().rev().try_fold(origin, Changelog::after);
             }
@@ -51,9 +56,14 @@ impl Changelog {
         None
     }
 
+    /// True if each key names one result, whose timestamp is the end of its window.
+    pub(super) fn is_keyed_by_window(&self) -> bool {
+        self.key == UpsertKey::KeyAndTimestamp && !self.is_keyed_by_group
+    }
+
     fn of_aggregation(plan: &Plan) -> Changelog {
         let has_sessions = matches!(plan.window, WindowAssigner::Session(_));
-        let is_keyed_by_group = plan.key == ResultKey::Group;
+        let is_keyed_by_group = plan.key == ResultKey::Group && !plan.writes_upserts();
         Changelog {
             chain: vec![plan.topic.clone()],
             is_keyed_by_group,
@@ -61,8 +71,7 @@ impl Changelog {
                 true => UpsertKey::Session,
                 false => UpsertKey::KeyAndTimestamp,
             },
-            window_ms: (!has_sessions).then(|| plan.window.reach_ms()),
-            is_table: plan.writes_table(),
+            window_ms: (!has_sessions && !plan.writes_upserts()).then(|| plan.window.reach_ms()),
         }
     }
 
@@ -97,17 +106,21 @@ impl Changelog {
     }
 }
 
-/// True if a row of the job's results stays current however old it is, so that retention must not
-/// delete it. Upserts whose keys have windows would pile up without retention.
-pub fn needs_compaction(declaration: &Declaration) -> bool {
-    let mut relations = declaration.tree.iter().flat_map(|tree| tree.root.all());
-    let has_windows = relations.any(|relation| match &relation.operator {
-        Operator::Windows(_) => true,
-        Operator::Aggregate(aggregate) => aggregate.window.is_some(),
-        _ => false,
-    });
-    Plan::compile(declaration)
-        .is_ok_and(|plan| plan.writes_table() || plan.writes_upserts() && !has_windows)
+/// True if a job makes the topic, and each record replaces the row of its key for good.
+pub(super) fn is_table(topic: &str, find: &impl Fn(&str) -> SourceTopic) -> bool {
+    let SourceTopic::Derived(text) = find(topic) else {
+        return false;
+    };
+    parse(&text).is_ok_and(|job| Plan::compile(&job).is_ok_and(|plan| makes_table(&job, &plan)))
+}
+
+/// Under a declared key, the rows of one window may replace those of another.
+fn makes_table(job: &Declaration, plan: &Plan) -> bool {
+    let key = job.tree.as_ref().map_or(&[][..], |tree| &tree.key);
+    let has_window = key
+        .iter()
+        .any(|name| WINDOW_COLUMNS.contains(&name.as_str()));
+    plan.maintains_table() || plan.writes_upserts() && !key.is_empty() && !has_window
 }
 
 /// How a job is to read its source; `None` if it appends.
@@ -124,15 +137,15 @@ pub fn source_warnings(
     let Ok(plan) = Plan::compile(declaration) else {
         return Vec::new();
     };
-    let joined = declaration.join.iter();
-    let joined = joined.filter(|join| join.within != Within::Table);
-    let streams = std::iter::once(&declaration.from).chain(joined.map(|join| &join.source));
+    let streams = plan.inputs().into_iter().filter(|(_, time)| time.is_some());
     let mut warnings = Vec::new();
-    for source in streams {
+    for (source, _) in streams {
         let topic = &source.topic;
         let warning = match Changelog::of(topic, &find) {
+            _ if plan.reads_as_changelog(topic) => continue,
+            // The job asks for that; see `binding::appended_table`.
+            None if is_table(topic, &find) => continue,
             Some(_) if !plan.can_take_upserts() => revisions_are_appended(declaration, topic),
-            Some(changelog) if changelog.is_table => continue,
             Some(changelog) if changelog.is_keyed_by_group && is_compacted(topic) => format!(
                 "topic '{topic}' is compacted and has key: group, so it keeps only the last window \
                  of each group: a backlog or a reset of this job misses the others; declare it \
@@ -149,7 +162,8 @@ pub fn source_warnings(
             None if is_compacted(topic) && !plan.writes_records() => format!(
                 "topic '{topic}' is compacted, but this job aggregates it as a stream: each \
                  version of a key counts, a tombstone takes nothing back, and a reset may give \
-                 other results; to look up its rows, join it as a table"
+                 other results; to aggregate the last row of each key, write changelog: upsert, \
+                 and to look up its rows, join it as a table"
             ),
             _ => continue,
         };
@@ -168,7 +182,12 @@ fn counts_at_window_end(plan: &Plan) -> bool {
 }
 
 fn revisions_are_appended(declaration: &Declaration, topic: &str) -> String {
-    let (step, remedy) = if !declaration.join.is_empty() {
+    let (step, remedy) = if declaration.tree.is_some() || declaration.is_table() {
+        (
+            "this query",
+            "apply it to the source records, or write changelog: upsert",
+        )
+    } else if !declaration.join.is_empty() {
         (
             "a join",
             "join the source records before they are aggregated",

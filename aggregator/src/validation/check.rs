@@ -8,7 +8,7 @@ use super::changelog::upserts_of;
 use crate::compiled::plan::Plan;
 pub use crate::compiled::plan::alerts::compile_rules;
 use crate::compiled::plan::alerts::compile_rules_over;
-use crate::query::declaration::{Declaration, legacy};
+use crate::query::declaration::{Declaration, bindings, legacy};
 use crate::types::diagnostic::Diagnostic;
 
 /// Stands for the file name in the mistakes of a declaration:
@@ -77,7 +77,7 @@ pub fn check_aggregation(
             )),
         };
     };
-    if old.as_deref().map(legacy::unmarked) == Some(legacy::unmarked(&new)) {
+    if old.as_deref().map(as_written) == Some(as_written(&new)) {
         return Ok(());
     }
     let has_rules = |text: &str| parse(text).ok().map(|declared| !declared.rules.is_empty());
@@ -142,9 +142,38 @@ pub fn parts_for_new_version(topic: &str, old: &str, new: &str, partitions: i32)
     parts
 }
 
+/// A stored declaration without the comments that the cluster has added.
+pub fn as_written(text: &str) -> &str {
+    legacy::unmarked(bindings::unbound(text))
+}
+
+/// Fails unless a new version can take over from `old` without reading earlier records.
+pub fn check_handover(topic: &str, old: &str, new: &str) -> Result<(), String> {
+    let (old, new) = (compile(topic, old), compile(topic, new));
+    let cause = if old.is_ok_and(|old| old.maintains_table()) {
+        "the rows of this table depend on all earlier records"
+    } else if new.is_ok_and(|new| new.has_unbounded_state()) {
+        "the new query keeps state that no window ends"
+    } else {
+        return Ok(());
+    };
+    Err(format!(
+        "{cause}, so a new version cannot take over where the job stands; to compute the results \
+         anew from the records that the sources retain, use apply --from earliest, and to begin \
+         without state, --from latest"
+    ))
+}
+
+/// True if a reset to the declaration `new` must first delete the rows in the topic.
+pub fn reset_clears<'t>(topic: &str, earlier: impl Iterator<Item = &'t str>, new: &'t str) -> bool {
+    let mut all = earlier.chain([new]);
+    all.any(|text| compile(topic, text).is_ok_and(|plan| plan.maintains_table()))
+}
+
 /// The text to store when `new` replaces the declaration `old`. A job keeps its [`legacy`]
 /// semantics as long as it keeps its state. No other job gets them.
 pub fn text_to_store(topic: &str, old: Option<&str>, new: &str, partitions: i32) -> String {
+    let new = bindings::unbound(new);
     let marked = legacy::marked(new);
     let keeps_state = |old: &str| {
         old == marked || parts_for_new_version(topic, old, &marked, partitions).is_empty()

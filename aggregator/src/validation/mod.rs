@@ -1,5 +1,6 @@
 //! Validates a declaration against its source topics and against the job that it replaces.
 
+pub mod binding;
 pub mod change;
 pub mod changelog;
 pub mod check;

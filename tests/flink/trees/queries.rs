@@ -247,7 +247,10 @@ fn bounded_join(random: &mut Random) -> Query {
     };
     match random.one_in(2) {
         true => select(&["l.id", "r.id"], &format!("FROM {joined}")),
-        false => grouped(&format!("(SELECT l.k, l.v, l.id + r.id AS id FROM {joined})"), random),
+        false => grouped(
+            &format!("(SELECT l.k, l.v, l.id + r.id AS id FROM {joined})"),
+            random,
+        ),
     }
 }
 

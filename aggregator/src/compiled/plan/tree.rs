@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{Plan, formats};
-use crate::compiled::tree::Tree;
+use crate::compiled::tree::{Scan, Tree};
 use crate::formats::decode::Schemas;
 use crate::formats::format::ResultFormat;
 use crate::query::declaration::{Declaration, ResultKey, Time};
@@ -56,6 +56,38 @@ impl Plan {
         (plan.schemas, plan.flow, plan.tree) = (schemas, None, Some(Arc::new(tree)));
         Ok(plan)
     }
+
+    /// True if a result can depend on a record of any age. No other version can then take over
+    /// from a point in time.
+    pub fn has_unbounded_state(&self) -> bool {
+        self.tree
+            .as_ref()
+            .is_some_and(|tree| tree.has_unbounded_state())
+    }
+
+    /// True if the results are upserts that no window ends, so that the job answers for every row
+    /// of its topic.
+    pub fn maintains_table(&self) -> bool {
+        self.writes_upserts() && self.has_unbounded_state()
+    }
+
+    /// True if a record of this source replaces the row of its key, however old that is.
+    pub fn reads_as_table(&self, topic: &str) -> bool {
+        self.scans_of(topic)
+            .all(|scan| scan.is_changelog() && !scan.ends_with_window)
+            && self.scans_of(topic).next().is_some()
+    }
+
+    /// True if the job's tree takes the revisions and tombstones of this source.
+    pub fn reads_as_changelog(&self, topic: &str) -> bool {
+        self.scans_of(topic).any(Scan::is_changelog)
+    }
+
+    fn scans_of(&self, topic: &str) -> impl Iterator<Item = &Scan> {
+        let trees = self.tree.iter();
+        let all = trees.flat_map(|tree| tree.inputs.iter().zip(&tree.scans));
+        all.filter_map(move |(input, scan)| (input.source.topic == topic).then_some(scan))
+    }
 }
 
 /// The declaration's settings, with a query that cannot have mistakes.
@@ -106,7 +138,8 @@ fn state_text(declaration: &Declaration, logical: &LogicalPlan, tree: &Tree) -> 
     for relation in logical.root.all() {
         query.push(match &relation.operator {
             Operator::Scan(scan) => {
-                format!("{} {:?} {:?}", relation.name, scan.schema, scan.primary_key)
+                let changes = (scan.changelog, scan.has_results, &scan.primary_key);
+                format!("{} {:?} {changes:?}", relation.name, scan.schema)
             }
             Operator::Join(join) => format!("{:?}", join.time_of),
             Operator::Windows(window) => format!("{} {window:?}", relation.name),

@@ -193,6 +193,10 @@ impl<'c> Compiler<'c> {
             };
             let event_time = EventTime::compile(&time, &mut projection);
             let event_time = self.take(&time.field.unwrap_or_default(), "time.field", event_time);
+            // The job that makes the results holds the watermark back until they are final.
+            let ends_with_window = scan.has_results
+                && !need.is_table
+                && event_time.as_ref().is_some_and(EventTime::is_end_of_result);
             let (changes, format) = self.changes(scan, source);
             let origins = slots.wanted().into_iter().map(|(_, origin)| origin);
             let mut input = Input::of_columns(
@@ -220,18 +224,17 @@ impl<'c> Compiler<'c> {
                 filter,
                 changes,
                 adds_key,
-                waits: need.waits && is_waited_for,
-                lateness: need.lateness.clone().filter(|_| is_waited_for),
+                ends_with_window,
+                waits: ends_with_window || need.waits && is_waited_for,
+                lateness: match ends_with_window {
+                    // The result that such a record revises may be forgotten.
+                    true => Some(Lateness::After(0)),
+                    false => need.lateness.clone().filter(|_| is_waited_for),
+                },
                 parent: Edge::default(),
             });
             if is_changelog {
-                rows = self.add(
-                    Kind::Latest {
-                        ends_with_window: false,
-                    },
-                    Vec::new(),
-                    rows,
-                );
+                rows = self.add(Kind::Latest { ends_with_window }, Vec::new(), rows);
             }
             all.extend(rows);
         }
@@ -245,7 +248,11 @@ impl<'c> Compiler<'c> {
             ChangelogMode::Upsert => (Changes::Upserts, source.format.clone()),
             ChangelogMode::Debezium => {
                 let changes = Changes::Debezium {
-                    envelope: Decoder::new(&source.format, Projection::default(), self.schemas),
+                    envelope: Box::new(Decoder::new(
+                        &source.format,
+                        Projection::default(),
+                        self.schemas,
+                    )),
                     primary_key: scan.primary_key.clone(),
                 };
                 (changes, Format::Json)

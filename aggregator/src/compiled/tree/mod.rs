@@ -15,6 +15,7 @@ mod compile;
 mod output;
 mod row;
 mod scan;
+mod span;
 mod stateful;
 
 use std::sync::Arc;

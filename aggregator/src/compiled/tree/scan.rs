@@ -32,6 +32,8 @@ pub(crate) struct Scan {
     pub(super) changes: Changes,
     /// True if the rows of a changelog end with their key.
     pub(super) adds_key: bool,
+    /// True for upserts that are final, and forgotten, once the watermark has passed them.
+    pub ends_with_window: bool,
     /// See [`Tree::waits`].
     pub(super) waits: bool,
     pub lateness: Option<Lateness>,
@@ -44,7 +46,7 @@ pub(super) enum Changes {
     Upserts,
     /// The input's own decoder reads the JSON of `before` and `after`.
     Debezium {
-        envelope: Decoder,
+        envelope: Box<Decoder>,
         primary_key: Vec<String>,
     },
 }
@@ -157,7 +159,8 @@ impl Reader<'_> {
         put_bool(out, false);
         put_written(out, |out| put_bytes(out, key));
         // A deletion has no time field, and must not move the watermark of those that do.
-        match self.input.is_table || matches!(self.input.event_time, EventTime::Record) {
+        let has_own_time = self.input.is_table || self.scan.ends_with_window;
+        match has_own_time || matches!(self.input.event_time, EventTime::Record) {
             true => record.timestamp,
             false => self.earliest_ms.saturating_sub(1).max(0),
         }

@@ -236,6 +236,9 @@ impl<J: Job> Reporter for Results<'_, J> {
     }
 
     fn write_tombstone(&mut self, key: &[u8], timestamp: i64) {
+        if !self.scope.times.contains(&timestamp) {
+            return;
+        }
         let (target, sequence) = self.number(Some(key));
         self.outputs.bytes += key.len();
         self.outputs.results.push(ResultRecord {
@@ -258,6 +261,18 @@ impl<J: Job> Reporter for Results<'_, J> {
     }
 
     fn late(&mut self, record: SourceRecord, window: Window) {
+        let SourceRecord {
+            timestamp,
+            source_partition,
+            offset,
+            ..
+        } = record;
+        if !self
+            .scope
+            .answers_for_late(timestamp, source_partition, offset)
+        {
+            return;
+        }
         self.outputs.bytes += record.value.as_ref().map_or(0, Bytes::len);
         self.outputs.late.push(LateRecord {
             event_time: record.timestamp,

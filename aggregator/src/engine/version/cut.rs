@@ -79,11 +79,26 @@ pub fn is_cut_by_time(old: &Plan, new: &Plan) -> bool {
 
 /// True if each result depends only on the records of a stretch of time that is known beforehand.
 pub(super) fn has_spans(plan: &Plan) -> bool {
+    let tree = plan.tree.as_ref();
     match plan.writes_records() {
-        _ if plan.tree.is_some() => false,
+        _ if tree.is_some_and(|tree| tree.has_unbounded_state() || tree.has_open_ends()) => false,
+        // Windows without state only add columns.
+        _ if plan.is_stateless() => false,
         true => flow_reach_ms(plan) > 0,
         false => plan.rules.is_none() && !matches!(plan.window, WindowAssigner::Session(_)),
     }
+}
+
+/// True if a reset from a time begins with the first window that holds it.
+pub(super) fn resets_at_windows(plan: &Plan) -> bool {
+    let has_windows = !plan.writes_records() && !plan.writes_table() && plan.tree.is_some();
+    has_spans(plan) || has_windows && !matches!(plan.window, WindowAssigner::Session(_))
+}
+
+/// The windows between which the work is divided.
+pub(super) fn windows_of(plan: &Plan) -> &WindowAssigner {
+    let of_tree = plan.tree.as_ref().and_then(|tree| tree.outermost_windows());
+    of_tree.unwrap_or(&plan.window)
 }
 
 /// Finds the first cut at which the old version has written nothing of the new one's, and the new
@@ -109,6 +124,8 @@ pub fn cut(old: &Plan, new: &Plan, standing: Standing, now_ms: i64) -> Cut {
     if !is_cut_by_time(old, new) || !has_seen_times && standing.from_ms == i64::MIN {
         let holds_results = has_seen_times && old.rules.is_none() && !old.is_stateless();
         let reach_ms = old.window.reach_ms() + flow_reach_ms(old) + old.result_delay_ms();
+        // Some operators of a tree emit a window only when nothing can revise it.
+        let reach_ms = reach_ms + old.tree.as_ref().map_or(0, |_| old.allowed_lateness_ms);
         cut.close_ms = holds_results.then(|| standing.latest_ms.saturating_add(reach_ms));
         return cut;
     }
@@ -126,18 +143,20 @@ pub fn cut(old: &Plan, new: &Plan, standing: Standing, now_ms: i64) -> Cut {
         .saturating_add(1)
         .max(standing.from_ms);
     let time_ms =
-        match earliest == standing.from_ms && next_start(&new.window, earliest) == earliest {
+        match earliest == standing.from_ms && next_start(windows_of(new), earliest) == earliest {
             true => earliest,
-            false => common_start(&old.window, &new.window, earliest),
+            false => common_start(windows_of(old), windows_of(new), earliest),
         };
     cut.time_ms = Some(time_ms);
     cut.first_result_ms = first_end_from(&new.window, time_ms).saturating_sub(1);
     cut
 }
 
-/// How far apart the records of one result of a flow, and the result's own time, may be.
+/// How far apart the records of one result of a flow or a tree, and the result's own time,
+/// may be.
 pub fn flow_reach_ms(plan: &Plan) -> i64 {
-    plan.flow.as_ref().map_or(0, |flow| flow.span_ms())
+    let of_flow = plan.flow.as_ref().map_or(0, |flow| flow.span_ms());
+    plan.tree.as_ref().map_or(of_flow, |tree| tree.span_ms())
 }
 
 /// The first time from `earliest` on at which windows of both kinds begin. If there is none soon,

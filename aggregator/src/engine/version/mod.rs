@@ -14,6 +14,9 @@
 //! stays behind the old one, so its result is the last for each key. Once it has caught up, the old
 //! one ends.
 //!
+//! **A reset of a table.** Both versions would write the same keys, and neither could have the last
+//! word. So the old one ends first. The new one deletes its rows, and only then begins to read.
+//!
 //! **Epochs.** A version's epoch rises whenever its duty or scope changes. Its internal log says
 //! from where each epoch counts, and merge skips partials of earlier ones. So a broker that has not
 //! heard of a step can do no harm.
@@ -80,6 +83,9 @@ pub struct Version {
     /// Set if the version takes the revisions of its source.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revisions: Option<Revisions>,
+    /// True for a reset that waits for the end of the earlier versions, and deletes their rows.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub clears_topic: bool,
     /// The version has no windows that begin before this time.
     from_ms: Option<i64>,
     stage: Stage,
@@ -191,6 +197,8 @@ pub enum Step {
         revisions: Revisions,
         from: Option<Position>,
     },
+    /// A source was created after the job, which has not begun. The controller binds it anew.
+    Rebind,
 }
 
 impl Version {
@@ -210,6 +218,7 @@ impl Version {
             latest: None,
             end: None,
             revisions: None,
+            clears_topic: false,
             from_ms: None,
             stage: Stage::Running,
             earlier: Vec::new(),
@@ -294,6 +303,11 @@ impl Versions {
         self.list.iter().find(|version| version.number == number)
     }
 
+    /// True if no other version has work left, and none has handed over to this one.
+    pub fn is_only(&self, number: u32) -> bool {
+        matches!(&self.list[..], [only] if only.number == number && !matches!(only.begin, Begin::Cut(_)))
+    }
+
     pub fn newest_mut(&mut self) -> Option<&mut Version> {
         self.list.last_mut()
     }
@@ -363,6 +377,7 @@ impl Versions {
             (Duty::Close, ..) => format!("takes the last records for what begins before {until}"),
             (duty, ..) if duty == Duty::End || version.end.is_some() => "ends".to_owned(),
             (_, _, Gate::Open) => return None,
+            (_, Begin::Reset(from), _) if version.clears_topic => format!("deletes all rows once the version before has ended, and computes them anew from {from}"),
             (_, Begin::Reset(from), _) => format!("computes anew from {from}, and takes over once it has caught up"),
             (_, _, Gate::Before(_)) => format!("takes over with what begins at {}", timestamp_text(version.times().start)),
             _ => "waits until the version before hands over; if that one cannot, replace it with job reset".to_owned(),
@@ -391,11 +406,18 @@ impl Versions {
                 }
             }
         }
+        let running = self
+            .list
+            .iter_mut()
+            .filter(|old| old.stage != Stage::Ending);
+        for old in running.filter(|_| new.clears_topic) {
+            old.enter(Stage::Ending);
+        }
         if let Begin::Reset(Position::Time(time_ms)) = new.begin
-            && let Some(plan) = plan.filter(|plan| cut::has_spans(plan))
+            && let Some(plan) = plan.filter(|plan| cut::resets_at_windows(plan))
         {
             new.from_ms = Some(
-                plan.window
+                cut::windows_of(plan)
                     .pane_at(time_ms)
                     .map_or(time_ms, |pane| pane.first.start()),
             );

@@ -35,8 +35,10 @@ impl Reader<'_> {
         let on = self.text(&mapping, "on", true);
         let kind = self.choice(&mapping, "type", &KINDS).unwrap_or_default();
         let time = self.join_time(&mapping);
-        let changelog = self.changelog(&mapping).unwrap_or_default();
-        self.additions.changelogs.push((input, changelog));
+        let changelog = self.changelog(&mapping);
+        self.additions
+            .changelogs
+            .extend(changelog.map(|mode| (input, mode)));
         let (topic, within) = if self.find(&mapping, "table").is_some() {
             let reason = "has no effect beside 'table', which is always read from its beginning";
             self.refuse_fields(&mapping, &["topic", "within", "start"], reason);

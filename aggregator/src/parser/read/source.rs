@@ -4,6 +4,7 @@ use super::{Kind, Mapping, Node, Reader};
 use crate::formats::source::{BadValues, Source, Start};
 use crate::query::declaration::path::{UNNEST_STEPS_MAX, unnest_names};
 use crate::query::declaration::{Text, is_column_name};
+use crate::query::logical::Scan;
 
 /// The fields of `from`, which each join has too.
 pub(super) const SOURCE_FIELDS: &[&str] = &[
@@ -20,10 +21,21 @@ pub(super) const SOURCE_FIELDS: &[&str] = &[
 impl Reader<'_> {
     /// `read_by_sql` is the topic that an SQL statement reads.
     pub(super) fn source(&mut self, node: &Node, read_by_sql: Option<&Text>) -> Option<Source> {
-        let mapping = self.mapping(node, "from", SOURCE_FIELDS)?;
-        let changelog = self.changelog(&mapping).unwrap_or_default();
-        self.additions.changelogs.push((0, changelog));
+        let of_yaml: &[&str] = read_by_sql.map_or(&["topic_pattern"], |_| &[]);
+        let mapping = self.mapping(node, "from", &[SOURCE_FIELDS, of_yaml].concat())?;
+        self.note_fields_of_level_31(&mapping, of_yaml);
+        self.additions.topic_pattern = self.text(&mapping, "topic_pattern", false);
+        let changelog = self.changelog(&mapping);
+        self.additions
+            .changelogs
+            .extend(changelog.map(|mode| (0, mode)));
+        let pattern = self.additions.topic_pattern.as_ref();
+        let placeholder = pattern.map(|pattern| Scan::placeholder(&pattern.text));
         let topic = match self.find(&mapping, "topic") {
+            _ if placeholder.is_some() => {
+                self.refuse_fields(&mapping, &["topic"], "cannot stand beside 'topic_pattern'");
+                placeholder
+            }
             Some(
                 list @ Node {
                     kind: Kind::List(_),

@@ -157,9 +157,11 @@ impl Reader<'_> {
                     "must name a join of the statement by 'topic' or 'as', and each only once";
                 self.mistake(&node.place, "join", reason, None);
             }
-            let changelog = self.changelog(&mapping).unwrap_or_default();
+            let changelog = self.changelog(&mapping);
             for (input, join) in meant {
-                self.additions.changelogs.push((input, changelog));
+                self.additions
+                    .changelogs
+                    .extend(changelog.map(|mode| (input, mode)));
                 let Source { topic, alias, .. } = std::mem::take(&mut join.source);
                 join.source = Source {
                     topic,

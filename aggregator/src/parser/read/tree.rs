@@ -3,11 +3,15 @@
 use super::{Kind, Mapping, Node, Query, Reader, SOURCE_FIELDS};
 use crate::formats::source::Source;
 use crate::parser::sql::Settings;
-use crate::query::declaration::{Clock, Declaration, INPUTS_MAX, Limits, RANK_MAX, Text, Time};
+use crate::query::declaration::bindings::Bindings;
+use crate::query::declaration::{
+    Clock, Declaration, INPUTS_MAX, Limits, RANK_MAX, Text, Time, Within,
+};
 use crate::query::logical::{
     ChangelogMode, Distinct, Firing, JoinBound, LogicalPlan, Operator, PlanError, Relation,
     ScanTime, SortKey, Top,
 };
+use crate::types::regexp::RegexBudget;
 
 const CHANGELOGS: [(&str, ChangelogMode); 3] = [
     ("append", ChangelogMode::Append),
@@ -182,6 +186,7 @@ impl Reader<'_> {
             }
             is_used = true;
             scan.changelog = changelog.unwrap_or(scan.changelog);
+            scan.is_changelog_declared |= changelog.is_some();
             scan.time = time.clone().map(ScanTime::Event).or(scan.time.take());
             for source in &mut scan.sources {
                 let own = std::mem::take(source);
@@ -277,7 +282,16 @@ impl Reader<'_> {
         job: &mut Declaration,
         query: Query,
     ) -> bool {
+        let bindings = Bindings::of(&job.text);
+        let is_bound = |input: usize, source: &Source| {
+            let is_declared = query.additions.changelogs.iter().any(|it| it.0 == input);
+            let topic = &source.topic;
+            !is_declared && (bindings.tables.contains(topic) || bindings.results.contains(topic))
+        };
+        let mut joins = (1..).zip(&job.join);
         let needs_plan = !query.additions.is_empty()
+            || is_bound(0, &job.from)
+            || joins.any(|(at, join)| join.within != Within::Table && is_bound(at, &join.source))
             || job.is_table() && (!job.join.is_empty() || job.forget_after_ms.is_some());
         let plan = match query.plan {
             Some(plan) => plan.with_key(&job.key_columns),
@@ -287,10 +301,9 @@ impl Reader<'_> {
             None => return true,
         };
         let checked = plan.and_then(|mut plan| {
-            plan.root
-                .settle()
-                .and_then(|()| check_inputs(&plan))
-                .map(|()| plan)
+            plan.root.bind(&bindings)?;
+            plan.root.settle()?;
+            check_inputs(&plan).map(|()| plan)
         });
         match checked {
             Ok(plan) => {
@@ -371,6 +384,15 @@ fn keeps_keys_for_ever(relation: &Relation) -> bool {
 }
 
 fn check_inputs(plan: &LogicalPlan) -> Result<(), PlanError> {
+    let scans = plan.root.scans();
+    for pattern in scans.filter_map(|scan| scan.topic_pattern.as_ref()) {
+        let compiled = match pattern.text.is_empty() {
+            true => Err("the pattern of topics is empty".to_owned()),
+            false => RegexBudget::for_declaration().compile(&pattern.text),
+        };
+        let remedy = "write a regular expression such as orders-.*";
+        compiled.map_err(|reason| PlanError::new(pattern, reason, remedy))?;
+    }
     match plan
         .root
         .scans()

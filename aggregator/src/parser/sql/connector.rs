@@ -152,9 +152,17 @@ impl TableDefinition {
 
     /// The table as a source.
     pub(super) fn scan(&self) -> Result<Scan, Refusal> {
-        if let Some(pattern) = self.option("topic-pattern") {
-            return Err(Refusal::at(pattern, "'topic-pattern' is not supported"));
-        }
+        let topic_pattern = self.option("topic-pattern").cloned();
+        let topics = match (&topic_pattern, self.option("topic")) {
+            (None, _) => self.topics(),
+            (Some(pattern), None) => vec![Scan::placeholder(&pattern.text)],
+            (Some(pattern), Some(_)) => {
+                return Err(Refusal::at(
+                    pattern,
+                    "give either 'topic' or 'topic-pattern'",
+                ));
+            }
+        };
         let mut scan = Scan {
             schema: Schema {
                 is_closed: !self.columns.is_empty(),
@@ -162,6 +170,8 @@ impl TableDefinition {
             },
             primary_key: self.primary_key.clone(),
             key_format: self.option("key.format").map(|format| format.text.clone()),
+            topic_pattern,
+            is_changelog_declared: self.option_is("changelog.mode", "append"),
             ..Scan::default()
         };
         for column in &self.columns {
@@ -184,7 +194,7 @@ impl TableDefinition {
             start: self.start()?,
             ..Source::default()
         };
-        scan.sources = Vec::from_iter(self.topics().into_iter().map(|topic| Source {
+        scan.sources = Vec::from_iter(topics.into_iter().map(|topic| Source {
             topic,
             ..source.clone()
         }));

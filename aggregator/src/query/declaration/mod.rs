@@ -17,6 +17,7 @@
 //! The structs here define the format. The JSON Schema for editors is generated from them,
 //! including the doc comments.
 
+pub mod bindings;
 pub(crate) mod dashboard;
 mod join;
 pub mod legacy;
@@ -330,6 +331,14 @@ impl Declaration {
         let own = std::iter::once(&self.from).chain(joined);
         let of_tree = self.tree.iter().flat_map(|tree| tree.root.sources());
         own.filter(|_| self.tree.is_none()).chain(of_tree)
+    }
+
+    /// The patterns of source topics. Until they are [bound](bindings), each stands among the
+    /// [`Declaration::sources`] as one topic that need not exist.
+    pub fn topic_patterns(&self) -> Vec<&str> {
+        let scans = self.tree.iter().flat_map(|tree| tree.root.scans());
+        let patterns = scans.filter_map(|scan| scan.topic_pattern.as_ref());
+        patterns.map(|pattern| pattern.text.as_str()).collect()
     }
 
     /// True for an aggregation without a window, whose results are the rows of a table.

@@ -22,7 +22,8 @@ const RANK: &str = "rank";
 pub(crate) struct Additions {
     /// The topics of `from.topic` after the first.
     pub topics: Vec<String>,
-    /// Each with the number of its input. That of `from` is 0.
+    pub topic_pattern: Option<Text>,
+    /// The declared ones, each with the number of its input. That of `from` is 0.
     pub changelogs: Vec<(usize, ChangelogMode)>,
     /// The numbers of the inputs whose joins have `within: unbounded`.
     pub unbounded_joins: Vec<usize>,
@@ -50,6 +51,7 @@ pub(crate) struct Top {
 impl Additions {
     pub fn is_empty(&self) -> bool {
         self.topics.is_empty()
+            && self.topic_pattern.is_none()
             && self
                 .changelogs
                 .iter()
@@ -158,6 +160,7 @@ impl Declaration {
             .any(|(_, text)| text.contains("_key."));
         let forgets = self.is_table() && self.forget_after_ms.is_some();
         if scan.sources.len() != 1
+            || scan.topic_pattern.is_some()
             || scan.changelog != ChangelogMode::Append
             || reads_key_fields
             || forgets
@@ -219,11 +222,13 @@ fn joined(job: &Declaration, additions: &Additions) -> Result<Relation, PlanErro
             .iter()
             .find(|it| it.0 == input)
             .map_or(ChangelogMode::Append, |it| it.1),
+        is_changelog_declared: additions.changelogs.iter().any(|it| it.0 == input),
         ..Scan::default()
     };
     let name = |source: &Source| source.alias.clone().unwrap_or_else(|| source.topic.clone());
     let mut first = scan(0, &job.from);
     first.schema = job.schema.clone();
+    first.topic_pattern.clone_from(&additions.topic_pattern);
     first
         .sources
         .extend(additions.topics.iter().map(|topic| Source {

@@ -4,6 +4,7 @@
 //! chain of joins, a filter and a window or a pattern needs no tree: the fields of its
 //! [`Declaration`](super::declaration::Declaration) are its plan.
 
+mod binding;
 mod changelog;
 mod columns;
 mod display;
@@ -75,7 +76,13 @@ pub(crate) enum Operator {
 pub(crate) struct Scan {
     pub sources: Vec<Source>,
     pub schema: Schema,
+    /// The regular expression that chooses `sources`.
+    pub topic_pattern: Option<Text>,
     pub changelog: ChangelogMode,
+    /// True if the declaration gives `changelog`, so that no binding changes it.
+    pub is_changelog_declared: bool,
+    /// True if the upserts are the results of another job's windows.
+    pub has_results: bool,
     /// The columns of PRIMARY KEY.
     pub primary_key: Vec<String>,
     /// The option `key.format` of a script, for exports.

@@ -1,15 +1,21 @@
 //! Decides what a change of a derived topic's configs means for the versions of its job.
 
+use std::collections::BTreeMap;
+
+use streamgauge_aggregator::binding::{bind, with_bindings_of};
 use streamgauge_aggregator::changelog::Changelog;
-use streamgauge_aggregator::check::{compile, parse, parts_for_new_version, text_to_store};
-use streamgauge_aggregator::declaration::{Clock, Declaration};
+use streamgauge_aggregator::check::{
+    check_handover, compile, parse, parts_for_new_version, reset_clears, text_to_store,
+};
+use streamgauge_aggregator::declaration::{Clock, Declaration, legacy};
 use streamgauge_aggregator::version::{Begin, Position, Revisions, Version, Versions};
 use streamgauge_config::{AGGREGATION, AGGREGATION_RESET};
 use streamgauge_process::clock;
 
-use super::create_topics::declaration_of;
+use super::create_topics::{check_job_cycles, declaration_of};
 use crate::controller::decide::{Placement, create_partitions};
 use crate::controller::image::{Image, Topic};
+use crate::controller::job_steps::default_cleanup_policy;
 pub use crate::controller::job_steps::{OUTPUT_KINDS, producer_ids};
 use crate::controller::levels::{Format, METADATA_VERSION};
 use crate::controller::record::MetadataRecord;
@@ -69,8 +75,10 @@ pub fn with_versions(
     let old = topic
         .and_then(|topic| topic.configs.get(AGGREGATION))
         .filter(|text| !text.trim().is_empty());
-    *new = text_to_store(name, old.map(String::as_str), new, partitions);
-    let new = &*new;
+    let text = text_for(image, name, new, partitions, reset.is_some())?;
+    new.clone_from(&text);
+    default_cleanup_policy(name, configs);
+    let new = &text;
     let old = old.unwrap_or(new);
     let stored = image.versions_of(topic_id);
     let mut versions = stored.map_or_else(
@@ -111,6 +119,12 @@ pub fn with_versions(
             "a reset from {from} is under way; wait until it has caught up, or add --from"
         ));
     }
+    let has_run = stored.is_some() || topic.is_some_and(|it| it.aggregation_producer_id.is_some());
+    if reset.is_none() && has_run {
+        check_handover(name, old, new)?;
+    }
+    let earlier = versions.all().iter().map(|old| old.declaration.as_str());
+    let clears_topic = reset.is_some() && has_run && reset_clears(name, earlier, new);
     let changed = parts_for_new_version(name, old, new, partitions);
     let changes_keys = changed
         .iter()
@@ -118,7 +132,8 @@ pub fn with_versions(
     if let Some(position) = &reset {
         check_position(image, &declared, position)?;
         if !is_forced && topic.is_some() && *position != Position::Latest {
-            check_readers(image, name, changes_keys || versions.has_changed_keys)?;
+            let has_other_keys = !clears_topic && (changes_keys || versions.has_changed_keys);
+            check_readers(image, name, has_other_keys)?;
         }
     }
     let wanted = declared.partitions.unwrap_or(partitions);
@@ -139,13 +154,13 @@ pub fn with_versions(
         Some(*next_producer_id),
         reset.map_or(Begin::Pending, Begin::Reset),
     );
-    version.revisions = revisions;
+    (version.revisions, version.clears_topic) = (revisions, clears_topic);
     versions.add(version, compile(name, new).ok().as_ref())?;
     if image.may_write(Format::Upserts) {
         versions.note_reset();
-        versions.has_changed_keys |= changes_keys;
+        versions.has_changed_keys = !clears_topic && (versions.has_changed_keys || changes_keys);
     }
-    if stored.is_none() && topic.is_none_or(|topic| topic.aggregation_producer_id.is_none()) {
+    if !has_run {
         versions.forget_earlier();
     }
     *next_producer_id = next_producer_id.saturating_add(producer_ids(wanted));
@@ -158,6 +173,49 @@ pub fn with_versions(
         MetadataRecord::JobVersions { topic_id, versions },
     ];
     Ok(first.into_iter().chain(growth).chain([record]).collect())
+}
+
+/// The declaration that a topic gets if `new` is applied now. A job keeps its bindings as long as
+/// it keeps its state.
+pub fn text_for(
+    image: &Image,
+    name: &str,
+    new: &str,
+    partitions: i32,
+    is_reset: bool,
+) -> Result<String, String> {
+    let old = image
+        .topic(name)
+        .and_then(|topic| topic.configs.get(AGGREGATION));
+    let old = old
+        .map(String::as_str)
+        .filter(|text| !text.trim().is_empty());
+    let text = text_to_store(name, old, new, partitions);
+    if !image.may_write(Format::Upserts) || legacy::is_marked(&text) {
+        return Ok(text);
+    }
+    let kept = old.filter(|_| !is_reset);
+    if let Some(kept) = kept.and_then(|old| with_bindings_of(name, old, &text, partitions)) {
+        return Ok(kept);
+    }
+    let topics = Vec::from_iter(image.topics().map(|topic| topic.name.as_str()));
+    let bound = bind(&text, topics.into_iter(), &|source| {
+        declaration_of(image, source)
+    })?;
+    if bound != text {
+        check_job_cycles(image, &BTreeMap::new(), &bound)?;
+    }
+    Ok(bound)
+}
+
+/// [`text_for`] with the partitions that the topic has. The controller refuses a text that cannot
+/// be bound, so such a one is returned as it is.
+pub fn text_as_bound(image: &Image, name: &str, new: &str, is_reset: bool) -> String {
+    let partitions = image
+        .topic(name)
+        .map_or(usize::MAX, |topic| topic.partitions.len());
+    let partitions = i32::try_from(partitions).unwrap_or(i32::MAX);
+    text_for(image, name, new, partitions, is_reset).unwrap_or_else(|_| new.to_owned())
 }
 
 fn check_position(
@@ -228,7 +286,9 @@ fn check_readers(image: &Image, topic: &str, has_other_keys: bool) -> Result<(),
             }
             // By a clock, a recomputed result falls into another window than the one before it.
             let takes_revisions = revisions_of(image, &job.topic, &job.text).is_some()
-                && (job.select.is_some() || job.time.clock.is_none());
+                && (job.select.is_some() || job.time.clock.is_none())
+                || compile(&job.topic, &job.text)
+                    .is_ok_and(|plan| plan.maintains_table() && plan.reads_as_table(&source));
             if has_other_keys || !takes_revisions {
                 let why = match has_other_keys {
                     true => ", since those of earlier groups or windows stay",

@@ -1,8 +1,9 @@
 //! Decides about the steps that the versions of a job report.
 
-use streamgauge_aggregator::check::compile;
+use streamgauge_aggregator::binding;
+use streamgauge_aggregator::check::{SourceTopic, compile};
 use streamgauge_aggregator::version::{Begin, Position, Revisions, Step, Version, Versions};
-use streamgauge_config::AGGREGATION;
+use streamgauge_config::{AGGREGATION, ConfigMap};
 use streamgauge_replica::topics::aggregation_topic;
 use uuid::Uuid;
 
@@ -13,9 +14,25 @@ use super::record::MetadataRecord;
 /// The number of kinds of output: results, late records and dead letters.
 pub const OUTPUT_KINDS: usize = 3;
 
+const CLEANUP_POLICY: &str = "cleanup.policy";
+
 /// How many producer ids a version of a job needs.
 pub fn producer_ids(internal_partitions: i32) -> i64 {
     i64::from(internal_partitions) * OUTPUT_KINDS as i64
+}
+
+/// Makes a topic of upserts compacted, unless its configs have a policy. Retention would delete the
+/// rows of a table that have not changed for a while. It may delete those of past windows.
+pub fn default_cleanup_policy(topic: &str, configs: &mut ConfigMap) {
+    let text = configs
+        .get(AGGREGATION)
+        .filter(|_| !configs.contains_key(CLEANUP_POLICY));
+    let policy = match text.map(|text| compile(topic, text)) {
+        Some(Ok(plan)) if plan.maintains_table() => "compact",
+        Some(Ok(plan)) if plan.writes_upserts() => "compact,delete",
+        _ => return,
+    };
+    configs.insert(CLEANUP_POLICY.to_owned(), policy.to_owned());
 }
 
 /// The records for a step of the version with this number and epoch; none if it is outdated.
@@ -28,6 +45,9 @@ pub(super) fn take_step(
     if let Step::Replan { revisions, from } = step {
         return replan(image, topic_id, (number, epoch), revisions, from);
     }
+    if step == Step::Rebind {
+        return rebind(image, topic_id, number);
+    }
     let record = image.versions_of(topic_id).and_then(|versions| {
         let mut versions = Versions::clone(versions);
         versions
@@ -35,6 +55,42 @@ pub(super) fn take_step(
             .then_some(MetadataRecord::JobVersions { topic_id, versions })
     });
     Ok(record.into_iter().collect())
+}
+
+fn rebind(image: &Image, topic_id: Uuid, number: u32) -> Result<Vec<MetadataRecord>, String> {
+    let topic = image.topic_by_id(topic_id).ok_or("the topic was deleted")?;
+    let old = topic
+        .configs
+        .get(AGGREGATION)
+        .ok_or("no job makes the topic")?;
+    let stored = image.versions_of(topic_id);
+    let is_only = stored
+        .as_ref()
+        .is_none_or(|versions| versions.is_only(number));
+    let has_begun = image
+        .topic(&aggregation_topic(&topic.name, number))
+        .is_some();
+    if !is_only || has_begun || !image.may_write(Format::Upserts) {
+        return Ok(Vec::new());
+    }
+    let new = binding::rebind(old, &|source| {
+        image.topic(source).map_or(SourceTopic::Missing, |source| {
+            SourceTopic::of(source.configs.get(AGGREGATION).map(String::as_str))
+        })
+    })?;
+    if new == *old {
+        return Ok(Vec::new());
+    }
+    let amended = stored.map(|stored| {
+        let mut versions = Versions::clone(stored);
+        versions.amend(new.clone());
+        MetadataRecord::JobVersions { topic_id, versions }
+    });
+    let mut configs = topic.configs.clone();
+    configs.insert(AGGREGATION.to_owned(), new);
+    default_cleanup_policy(&topic.name, &mut configs);
+    let record = MetadataRecord::TopicConfigs { topic_id, configs };
+    Ok(amended.into_iter().chain([record]).collect())
 }
 
 fn replan(

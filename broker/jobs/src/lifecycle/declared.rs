@@ -6,7 +6,6 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use streamgauge_aggregator::changelog::needs_compaction;
 use streamgauge_aggregator::check::compile_rules;
 use streamgauge_aggregator::cycle::check_cycles;
 use streamgauge_aggregator::declaration::{
@@ -144,18 +143,13 @@ impl Declared {
     }
 }
 
-/// The configs of a derived topic: the declaration, word for word, and those that it lists. A table
-/// is compacted by default.
+/// The configs of a derived topic: the declaration, word for word, and those that it lists.
 pub fn configs_of(declaration: &Declaration) -> BTreeMap<String, String> {
     let listed = declaration.configs.iter();
     let mut configs: BTreeMap<String, String> = listed
         .map(|(name, value)| (name.clone(), value.clone()))
         .collect();
     configs.insert(AGGREGATION.to_owned(), declaration.text.clone());
-    if needs_compaction(declaration) {
-        let policy = configs.entry("cleanup.policy".to_owned());
-        policy.or_insert_with(|| "compact".to_owned());
-    }
     configs
 }
 
@@ -308,25 +302,6 @@ mod tests {
         }
         let latin1 = text_of(b"topic: a\n# K\xf6ln\n").unwrap_err();
         assert_eq!(latin1, "line 2 is not UTF-8; save the file as UTF-8");
-    }
-
-    #[test]
-    fn a_table_is_compacted_unless_it_has_windows_or_declares_a_policy() {
-        let policy = |fields: &str| {
-            let text = format!(
-                "topic: t\nfrom: {{ topic: s }}\ntime: record\ngroup_by: [k]\n\
-                 aggregate: {{ n: count(*) }}\n{fields}"
-            );
-            let declaration = Declaration::parse_all(&text, "f").unwrap().remove(0);
-            configs_of(&declaration).remove("cleanup.policy")
-        };
-        let (top, window) = ("top: { n: 3, by: n }\n", "window: { tumbling: 1m }\n");
-        assert_eq!(policy("").unwrap(), "compact");
-        assert_eq!(policy(top).unwrap(), "compact");
-        let declared = policy("configs: { cleanup.policy: delete }");
-        assert_eq!(declared.unwrap(), "delete");
-        assert_eq!(policy(window), None);
-        assert_eq!(policy(&format!("{window}{top}")), None);
     }
 
     #[test]

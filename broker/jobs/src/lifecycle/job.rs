@@ -12,6 +12,7 @@ use streamgauge_process::logging;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
+use super::clear::clear;
 use super::start_mark::start_mark;
 use super::steward::Steward;
 use crate::combine_task::CombineTask;
@@ -145,6 +146,12 @@ async fn start(
         .ok_or_else(|| JobError::Permanent("the internal topic has no partitions".to_owned()))?;
     first_internal.catch_up().await?;
     let found = scan(first_internal).await?;
+    // The start mark says that this is done.
+    if spec.version.clears_topic && found.end_offset == 0 {
+        for log in opening.logs(&spec.name, spec.derived).await? {
+            clear(&log, spec.first_producer_id).await?;
+        }
+    }
     let mark = start_mark(&spec, plan, first_internal, &found, &sources, &config.clock).await?;
     let result_schema = register_results(&*config.registry, plan, status).await;
     let topic_ids = spec.input_ids();

@@ -1,5 +1,6 @@
 //! Starts, stops and changes the jobs that this broker leads.
 
+pub mod clear;
 pub mod declared;
 pub mod job;
 pub mod prepare;

@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use streamgauge_aggregator::binding::{appended_table, rebind};
 use streamgauge_aggregator::changelog::Changelog;
 use streamgauge_aggregator::check::{
     CompileFailure, SourceTopic, compile_over, parse, parts_for_new_version,
@@ -36,26 +37,48 @@ pub struct Compiled {
     pub source_declaration: Option<String>,
     /// The upserts in the job's source, if it has any.
     pub changelog: Option<Changelog>,
-    /// The topics that the job's rules or `changelog` depend on, as they were when it was compiled.
+    /// Set if the job would get other bindings now; an error says why it cannot get any.
+    pub rebinding: Option<Result<(), String>>,
+    /// See [`appended_table`].
+    pub appended_table: Option<String>,
+    /// The topics that the job's rules or the fields above depend on, as they were then.
     judged: Vec<(String, [SourceTopic; 2])>,
 }
 
 impl Compiled {
     pub fn new(cluster: &dyn JobCluster, topic: &str, version: &Version) -> Compiled {
         let mut compiled = Compiled::of_text(cluster, topic, &version.declaration);
-        if let Ok(plan) = &mut compiled.plan
-            && plan.can_take_upserts()
-        {
+        let Some(plan) = compiled
+            .plan
+            .as_mut()
+            .ok()
+            .filter(|plan| plan.rules.is_none())
+        else {
+            return compiled;
+        };
+        let judged = RefCell::new(BTreeMap::new());
+        let find = |source: &str| {
+            let mut judged = judged.borrow_mut();
+            let found = judged.entry(source.to_owned());
+            let [_, next] = found.or_insert_with(|| present_and_next(cluster, source));
+            next.clone()
+        };
+        if plan.can_take_upserts() {
             *plan = Arc::new(Plan::clone(plan).with_upserts(version.upserts()));
-            let judged = RefCell::new(Vec::new());
-            compiled.changelog = Changelog::of(&plan.source.topic, &|source| {
-                let found = present_and_next(cluster, source);
-                judged.borrow_mut().push((source.to_owned(), found.clone()));
-                let [_, next] = found;
-                next
-            });
-            compiled.judged = judged.into_inner();
+            compiled.changelog = Changelog::of(&plan.source.topic, &find);
         }
+        let text = &version.declaration;
+        let mut sources = plan.source_topics().into_iter();
+        if sources.any(|source| matches!(find(source), SourceTopic::Derived(_)))
+            && !plan.is_legacy()
+        {
+            compiled.appended_table = appended_table(plan, text, &find);
+            compiled.rebinding = match rebind(text, &find) {
+                Ok(bound) => (bound != *text).then_some(Ok(())),
+                Err(reason) => Some(Err(reason)),
+            };
+        }
+        compiled.judged = Vec::from_iter(judged.into_inner());
         compiled
     }
 
@@ -78,6 +101,8 @@ impl Compiled {
                     _ => None,
                 }),
                 changelog: None,
+                rebinding: None,
+                appended_table: None,
                 judged,
             }
         };
@@ -150,6 +175,11 @@ pub async fn prepare(
     if version.begin == Begin::Pending || version.partitions > topic.partitions {
         return Err(NotYet::Waiting(
             "the version before has not handed over yet".to_owned(),
+        ));
+    }
+    if version.clears_topic && topic.versions.all().first() != Some(version) {
+        return Err(NotYet::Waiting(
+            "the version before has not ended yet".to_owned(),
         ));
     }
     let partitions = if plan.is_partitioned() {

@@ -194,6 +194,8 @@ impl Supervisor {
     }
 
     async fn reconcile_job(&mut self, key: &JobKey, topic: &DerivedTopic, version: &Version) {
+        // A source may have been created while the jobs before this one were prepared.
+        self.compile(key, version);
         let Some(job) = self.jobs.get_mut(key) else {
             return;
         };
@@ -209,6 +211,9 @@ impl Supervisor {
         if !job.runs_here {
             self.hold(key, NotYet::Elsewhere, &status);
             return;
+        }
+        if let Err(reason) = self.check_bindings(key, topic, version).await {
+            return self.hold(key, reason, &status);
         }
         if self.asks_for_replan(key, topic, version).await {
             return;
@@ -252,6 +257,43 @@ impl Supervisor {
             Ok(_) if is_outdated() => {}
             Ok((spec, plan)) => self.start_or_replace(key, spec, plan, status),
             Err(reason) => self.hold(key, reason, &status),
+        }
+    }
+
+    /// A job that has not begun is bound to the sources that it has now. One that has begun must
+    /// not add up the records of a source that has become a table.
+    async fn check_bindings(
+        &mut self,
+        key: &JobKey,
+        topic: &DerivedTopic,
+        version: &Version,
+    ) -> Result<(), NotYet> {
+        let is_newest = topic.versions.all().last() == Some(version);
+        let Some(job) = self.jobs.get(key).filter(|_| is_newest) else {
+            return Ok(());
+        };
+        let name = &topic.name;
+        let may_rebind = topic.versions.is_only(version.number)
+            && self.cluster.may_write_upserts()
+            && self
+                .cluster
+                .topic(&aggregation_topic(name, version.number))
+                .is_none();
+        match (job.compiled.rebinding.clone(), &job.compiled.appended_table) {
+            (Some(possible), _) if may_rebind => {
+                possible.map_err(NotYet::Waiting)?;
+                let taking = self.cluster.step(topic.topic_id, version, Step::Rebind);
+                taking.await.map_err(NotYet::Retry)?;
+                self.sweep_at = Some(Instant::now() + SWEEP_INTERVAL);
+                Err(NotYet::Waiting(
+                    "the job is planned anew for its sources".to_owned(),
+                ))
+            }
+            (_, Some(table)) => Err(NotYet::Waiting(format!(
+                "source topic '{table}' has become a table, whose records replace each other; to \
+                 read it as one: streamgauge job reset {name} --from earliest"
+            ))),
+            _ => Ok(()),
         }
     }
 
@@ -412,6 +454,9 @@ impl Supervisor {
                 internal,
                 disorder_ms: match lag_ms {
                     Some(_) if !plan.writes_records() && self.is_unordered(source) => UNORDERED,
+                    None if plan.reads_as_changelog(source) && self.is_unordered(source) => {
+                        UNORDERED
+                    }
                     _ => disorder_ms.saturating_add(lag_ms.unwrap_or(0)),
                 },
             },

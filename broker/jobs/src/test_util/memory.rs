@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use streamgauge_aggregator::check::compile;
+use streamgauge_aggregator::check::{compile, reset_clears};
 use streamgauge_aggregator::version::{Begin, Step, Version, Versions};
 use streamgauge_protocol::batch::validate::with_timestamps;
 use streamgauge_protocol::batch::{BatchHeader, BatchRecords, RecordView, TimestampType};
@@ -503,12 +503,16 @@ impl MemoryCluster {
             topic.logs.len() + more_partitions,
         );
         let producer_id = self.next_id.fetch_add(100, Ordering::SeqCst);
-        let version = Version::new(
+        let earlier = versions.all().iter().map(|old| old.declaration.as_str());
+        let clears_topic =
+            matches!(begin, Begin::Reset(_)) && reset_clears(name, earlier, declaration);
+        let mut version = Version::new(
             declaration.to_owned(),
             partitions as i32,
             Some(producer_id),
             begin,
         );
+        version.clears_topic = clears_topic;
         if versions
             .add(version, compile(name, declaration).ok().as_ref())
             .is_err()

@@ -9,7 +9,9 @@ use streamgauge_cluster::cluster::append_times::check_source_times;
 use streamgauge_cluster::cluster::create_topics::{check_job_cycles, declaration_of};
 use streamgauge_cluster::cluster::job_level::check_job_level;
 use streamgauge_cluster::cluster::job_start::{latest_sources, with_latest};
-use streamgauge_cluster::cluster::job_versions::{FORCE, added_partitions, with_versions};
+use streamgauge_cluster::cluster::job_versions::{
+    FORCE, added_partitions, text_as_bound, with_versions,
+};
 use streamgauge_cluster::cluster::node::Node;
 use streamgauge_cluster::controller::decide::Refusal;
 use streamgauge_cluster::controller::image::Image;
@@ -196,13 +198,22 @@ fn altered_sources<'a>(
     let present = reset.and_then(|_| {
         controller.read(|image| image.topic(topic)?.configs.get(AGGREGATION).cloned())
     });
-    sources_from_latest(declaration.or(present.as_deref()), reset)
+    sources_from_latest(context, topic, declaration.or(present.as_deref()), reset)
 }
 
 /// The topics that a job reads from their ends, given the values of its two configs.
-pub(super) fn sources_from_latest(declaration: Option<&str>, reset: Option<&str>) -> Vec<String> {
+pub(super) fn sources_from_latest(
+    context: &Context,
+    topic: &str,
+    declaration: Option<&str>,
+    reset: Option<&str>,
+) -> Vec<String> {
     let reset = reset.and_then(|text| text.trim_start_matches(FORCE).parse().ok());
-    declaration.map_or_else(Vec::new, |text| latest_sources(text, reset.as_ref()))
+    let controller = &context.broker.node.controller;
+    let bound = |text| controller.read(|image| text_as_bound(image, topic, text, reset.is_some()));
+    declaration.map_or_else(Vec::new, |text| {
+        latest_sources(&bound(text), reset.as_ref())
+    })
 }
 
 type CheckTopic<'a> = &'a dyn Fn(&str, &ConfigMap, &ConfigMap) -> Result<(), String>;

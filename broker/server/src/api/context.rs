@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use streamgauge_aggregator::declaration::Declaration;
 use streamgauge_aggregator::version::Offsets;
+use streamgauge_cluster::cluster::job_versions::text_as_bound;
 use streamgauge_cluster::controller::decide::Refusal;
 use streamgauge_cluster::controller::image::Image;
 use streamgauge_cluster::controller::record::MetadataRecord;
@@ -131,14 +132,24 @@ impl Context {
             _ => return Ok(()),
         };
         // The controller refuses a declaration with mistakes.
-        for declared in Declaration::parse_all(text, name).unwrap_or_default() {
+        let is_reset = name == AGGREGATION_RESET;
+        let text = node
+            .controller
+            .read(|image| text_as_bound(image, topic, text, is_reset));
+        for declared in Declaration::parse_all(&text, name).unwrap_or_default() {
             let side_topics = declared.late.iter().chain(&declared.dead_letter);
             let written: Vec<&str> = [topic]
                 .into_iter()
                 .chain(side_topics.map(|side| &*side.topic))
                 .collect();
             let read: Vec<&str> = declared.sources().map(|source| &*source.topic).collect();
-            let checked = node.check_job(&self.rights, &read, &written);
+            let mut checked = node.check_job(&self.rights, &read, &written);
+            if checked.is_err() && !declared.topic_patterns().is_empty() {
+                // The client may not be allowed to know that the topic exists.
+                let principal = &self.rights.caller().principal;
+                let lack = format!("{principal} may not read all source topics");
+                checked = node.check_job(&self.rights, &[], &written).and(Err(lack));
+            }
             checked.map_err(|lack| {
                 Refusal::new(
                     ErrorCode::TopicAuthorizationFailed,

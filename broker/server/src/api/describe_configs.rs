@@ -7,7 +7,7 @@
 
 use std::collections::HashSet;
 
-use streamgauge_aggregator::declaration::legacy;
+use streamgauge_aggregator::check::as_written;
 use streamgauge_config::client_metrics::CLIENT_METRICS_DEFINITIONS;
 use streamgauge_config::{
     AGGREGATION, BROKER_DEFINITIONS, BrokerConfig, BrokerLayers, ConfigImage, ConfigMap,
@@ -184,7 +184,7 @@ impl Describer<'_> {
             .get(definition.name)
             .map(|text| match definition.name {
                 // Tools compare the value with the one that they have set.
-                AGGREGATION => legacy::unmarked(text),
+                AGGREGATION => as_written(text),
                 _ => text.as_str(),
             });
         if let Some(text) = text {

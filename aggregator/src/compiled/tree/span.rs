@@ -1,0 +1,72 @@
+//! Which records the results of a tree depend on. That decides how a job can be changed.
+
+use super::{Kind, Node, Tree};
+use crate::query::logical::{Firing, JoinBound};
+use crate::windowing::window::WindowAssigner;
+
+impl Tree {
+    /// True if a result can depend on a record of any age.
+    pub(crate) fn has_unbounded_state(&self) -> bool {
+        self.stream_kinds().any(|kind| match kind {
+            Kind::Latest { ends_with_window } => !ends_with_window,
+            Kind::Aggregate(aggregate) => aggregate.firing == Firing::Continuous,
+            Kind::Rank(rank) => rank.firing == Firing::Continuous,
+            Kind::Join(join) => join.bound == JoinBound::None,
+            Kind::FirstSeen(_) | Kind::Over(_) => true,
+            _ => false,
+        })
+    }
+
+    /// True if the records decide where a result ends, as in a session.
+    pub(crate) fn has_open_ends(&self) -> bool {
+        self.stream_kinds().any(|kind| match kind {
+            Kind::Match(found) => found.flow.span_ms() == 0,
+            other => matches!(windows_of(other), Some(WindowAssigner::Session(_))),
+        })
+    }
+
+    /// How far apart the records of one result, and the result's own time, may be. The windows of
+    /// an aggregation at the root do not count.
+    pub(crate) fn span_ms(&self) -> i64 {
+        let spans = self.stream_kinds().map(|kind| match kind {
+            Kind::Aggregate(aggregate) if aggregate.is_root => 0,
+            Kind::Match(found) => found.flow.span_ms(),
+            Kind::Join(join) => match join.bound {
+                JoinBound::Interval {
+                    before_ms,
+                    after_ms,
+                } => before_ms.abs().max(after_ms.abs()),
+                _ => 0,
+            },
+            other => windows_of(other).map_or(0, WindowAssigner::reach_ms),
+        });
+        spans.fold(0, i64::saturating_add)
+    }
+
+    /// The windows that are closest to the results.
+    pub(crate) fn outermost_windows(&self) -> Option<&WindowAssigner> {
+        self.stream_kinds().filter_map(windows_of).last()
+    }
+
+    /// Leaves out the tables of temporal joins, which every version reads from their start.
+    fn stream_kinds(&self) -> impl Iterator<Item = &Kind> {
+        let nodes = self.nodes.iter().filter(|node| !self.is_in_table(node));
+        nodes.map(|node| &node.kind)
+    }
+
+    fn is_in_table(&self, node: &Node) -> bool {
+        let mut edges = std::iter::successors(node.parent, |edge| self.nodes[edge.node].parent);
+        edges.any(|edge| {
+            let above = &self.nodes[edge.node].kind;
+            edge.side == 1 && matches!(above, Kind::Join(join) if join.bound.is_temporal())
+        })
+    }
+}
+
+fn windows_of(kind: &Kind) -> Option<&WindowAssigner> {
+    match kind {
+        Kind::Windows(windows) => Some(&windows.assigner),
+        Kind::Aggregate(aggregate) => aggregate.windows.as_ref(),
+        _ => None,
+    }
+}

@@ -1,0 +1,62 @@
+//! What the cluster has resolved for a version of a job: the topics that its patterns match, and
+//! the derived topics whose records replace each other.
+//!
+//! The metadata stores this as a comment at the end of the declaration, as it does for
+//! [`super::legacy`]. So every broker compiles the same plan from the text alone, also for a replay
+//! and whatever has become of those topics. `validation/binding.rs` chooses the bindings.
+//!
+//! ```text
+//! # streamgauge: bindings {"patterns":{"orders-.*":["orders-eu"]},"tables":["totals"]}
+//! ```
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+/// Stored in metadata and checkpoints, so it must not change.
+const MARK: &str = "\n# streamgauge: bindings ";
+
+/// See the top of this file.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Bindings {
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub patterns: BTreeMap<String, Vec<String>>,
+    /// A record of these topics replaces the row of its key, however old that is.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub tables: BTreeSet<String>,
+    /// These topics have the results of windows, which are final once the watermark passes them.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub results: BTreeSet<String>,
+}
+
+impl Bindings {
+    /// Empty for a text without any.
+    pub fn of(text: &str) -> Bindings {
+        split(text)
+            .map(|(_, bindings)| bindings)
+            .unwrap_or_default()
+    }
+
+    /// The declaration with these bindings in place of its own.
+    pub fn apply_to(&self, text: &str) -> String {
+        let written = unbound(text);
+        match *self == Bindings::default() {
+            true => written.to_owned(),
+            false => format!("{written}{MARK}{}\n", serde_json::json!(self)),
+        }
+    }
+}
+
+/// The declaration as its author wrote it.
+pub fn unbound(mut text: &str) -> &str {
+    while let Some((written, _)) = split(text) {
+        text = written;
+    }
+    text
+}
+
+fn split(text: &str) -> Option<(&str, Bindings)> {
+    let (written, json) = text.rsplit_once(MARK)?;
+    Some((written, serde_json::from_str(json).ok()?))
+}

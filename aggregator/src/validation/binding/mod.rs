@@ -1,0 +1,137 @@
+//! Chooses the [bindings](crate::query::declaration::bindings) of a declaration from the topics of
+//! a cluster.
+
+use super::changelog::{Changelog, is_table};
+use super::check::{SourceTopic, compile, parse, parts_for_new_version};
+use crate::compiled::plan::Plan;
+use crate::query::declaration::bindings::{Bindings, unbound};
+use crate::query::declaration::{Declaration, INPUTS_MAX};
+use crate::types::regexp::RegexBudget;
+
+/// The text for a new version of a job. `topics` are all that exist. A text with mistakes is
+/// returned without bindings.
+pub fn bind<'t>(
+    text: &str,
+    topics: impl Iterator<Item = &'t str> + Clone,
+    find: &impl Fn(&str) -> SourceTopic,
+) -> Result<String, String> {
+    let written = unbound(text);
+    let Ok(job) = parse(written) else {
+        return Ok(written.to_owned());
+    };
+    let mut bindings = Bindings::default();
+    for pattern in job.topic_patterns() {
+        let matched = matches(&job, pattern, topics.clone())?;
+        bindings.patterns.insert(pattern.to_owned(), matched);
+    }
+    rebind(&bindings.apply_to(written), find)
+}
+
+/// `new` with the bindings of `old`, if the job then continues with its state.
+pub fn with_bindings_of(topic: &str, old: &str, new: &str, partitions: i32) -> Option<String> {
+    let bound = Bindings::of(old).apply_to(new);
+    let keeps_state =
+        old == bound || parts_for_new_version(topic, old, &bound, partitions).is_empty();
+    // A pattern that is written differently has no binding yet.
+    let patterns = |text| parse(text).ok().map(|job| job.topic_patterns().join("\n"));
+    (keeps_state && patterns(old) == patterns(new)).then_some(bound)
+}
+
+/// Decides anew which sources have upserts. Patterns keep their topics.
+pub fn rebind(text: &str, find: &impl Fn(&str) -> SourceTopic) -> Result<String, String> {
+    let patterns = Bindings::of(text).patterns;
+    let mut bindings = Bindings {
+        patterns,
+        ..Bindings::default()
+    };
+    let appending = bindings.apply_to(text);
+    let job = parse(&appending).map_err(|mistakes| mistakes.to_string())?;
+    let Ok(before) = Plan::compile(&job) else {
+        return Ok(appending);
+    };
+    let sources = || job.sources().map(|source| source.topic.clone());
+    bindings.tables = sources().filter(|topic| is_table(topic, find)).collect();
+    let with_tables = bindings.apply_to(text);
+    let (chosen, plan) = match bindings.tables.first() {
+        None => (appending.clone(), before.clone()),
+        Some(table) => {
+            let plan = compile(&job.topic, &with_tables).map_err(|mistakes| {
+                format!(
+                    "topic '{table}' is a table, whose records replace each other: {mistakes}; to \
+                     take each of its records as a new row, write changelog: append"
+                )
+            })?;
+            (with_tables, plan)
+        }
+    };
+    // Rollups and filters have a step of their own for results; see `Plan::with_upserts`.
+    if plan.tree.is_some() || !job.join.is_empty() {
+        let has_results = |topic: &String| {
+            Changelog::of(topic, find).is_some_and(|changelog| changelog.is_keyed_by_window())
+        };
+        bindings.results = sources().filter(has_results).collect();
+    }
+    if !bindings.results.is_empty() {
+        // A query that cannot take revisions appends them, with a warning. So does a join that
+        // could never forget a result.
+        let with_results = bindings.apply_to(text);
+        if let Ok(revising) = compile(&job.topic, &with_results)
+            && revising.state_text() != plan.state_text()
+            && (plan.tree.is_some() || !revising.has_unbounded_state())
+        {
+            return Ok(with_results);
+        }
+    }
+    Ok(match plan.state_text() == before.state_text() {
+        true => appending,
+        false => chosen,
+    })
+}
+
+/// A source that is a table, but whose records the job adds up because it was bound earlier.
+pub fn appended_table(
+    plan: &Plan,
+    text: &str,
+    find: &impl Fn(&str) -> SourceTopic,
+) -> Option<String> {
+    let mut bindings = Bindings::of(text);
+    let sources = plan.source_topics().into_iter();
+    let unbound =
+        sources.filter(|topic| !bindings.tables.contains(*topic) && is_table(topic, find));
+    let unbound = Vec::from_iter(unbound.map(str::to_owned));
+    let first = unbound.first()?.clone();
+    bindings.results.retain(|topic| !unbound.contains(topic));
+    bindings.tables.extend(unbound);
+    let bound = compile(&plan.topic, &bindings.apply_to(text));
+    let is_same = bound.is_ok_and(|bound| bound.state_text() == plan.state_text());
+    (!is_same).then_some(first)
+}
+
+/// The topics whose whole names match, in the order of their names.
+fn matches<'t>(
+    job: &Declaration,
+    pattern: &str,
+    topics: impl Iterator<Item = &'t str>,
+) -> Result<Vec<String>, String> {
+    let regex = RegexBudget::for_declaration().compile(&format!("^(?:{pattern})$"))?;
+    let sides = || job.late.iter().chain(&job.dead_letter);
+    let is_own = |topic: &str| topic == job.topic || sides().any(|side| side.topic == topic);
+    let is_internal = |topic: &str| topic.starts_with("__") || topic == "_schemas";
+    let matched = topics.filter(|it| !is_internal(it) && !is_own(it) && regex.is_match(it));
+    let mut matched = Vec::from_iter(matched.map(str::to_owned));
+    matched.sort();
+    match matched.len() {
+        0 => Err(format!(
+            "the pattern '{pattern}' matches no topic; it must match a whole name, and the topics \
+             must exist before the job"
+        )),
+        1..=INPUTS_MAX => Ok(matched),
+        count => Err(format!(
+            "the pattern '{pattern}' matches {count} topics, and a job reads at most {INPUTS_MAX}; \
+             narrow it"
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,125 @@
+use super::*;
+
+const MINUTES: &str = "topic: minutes\nfrom: { topic: sales }\ntime: record\ngroup_by: [shop]\n\
+                       window: { tumbling: 1m }\naggregate: { n: count(*) }\n";
+const TOTALS: &str =
+    "topic: totals\nfrom: { topic: sales }\ngroup_by: [shop]\naggregate: { n: count(*) }\n";
+const TOPICS: [&str; 7] = [
+    "sales-us", "sales-eu", "sales", "minutes", "totals", "__audit", "out",
+];
+
+fn find(topic: &str) -> SourceTopic {
+    match topic {
+        "minutes" => SourceTopic::of(Some(MINUTES)),
+        "totals" => SourceTopic::of(Some(TOTALS)),
+        _ => SourceTopic::Plain,
+    }
+}
+
+fn bound(fields: &str) -> Result<String, String> {
+    bind(&format!("topic: out\n{fields}"), TOPICS.into_iter(), &find)
+}
+
+#[test]
+fn a_source_is_bound_if_its_records_replace_each_other_and_the_job_can_take_that() {
+    let join = "join: [{ topic: minutes, on: sales.shop = minutes.shop, within: 1m }]";
+    let hours = "time: record\nwindow: { tumbling: 1h }\naggregate: { n: sum(n) }";
+    let (none, table, results) = (
+        "{}",
+        r#"{"tables":["totals"]}"#,
+        r#"{"results":["minutes"]}"#,
+    );
+    for (fields, expected) in [
+        ("from: { topic: totals }\naggregate: { n: sum(n) }", table),
+        ("from: { topic: totals }\nwhere: n > 1", table),
+        (
+            "sql: SELECT n, COUNT(*) AS shops FROM totals GROUP BY n",
+            table,
+        ),
+        (
+            "from: { topic: totals, changelog: append }\nwhere: n > 1",
+            none,
+        ),
+        (
+            "from: { topic: totals, changelog: upsert }\nwhere: n > 1",
+            none,
+        ),
+        (
+            "from: { topic: sales }\njoin: [{ table: totals, on: sales.shop = totals.shop }]",
+            none,
+        ),
+        (
+            "from: { topic: minutes }\naggregate: { n: sum(n) }",
+            results,
+        ),
+        (
+            &format!("from: {{ topic: sales }}\ntime: record\n{join}"),
+            results,
+        ),
+        (&format!("from: {{ topic: minutes }}\n{hours}"), none),
+        ("from: { topic: minutes }\ndistinct: { by: [shop] }", none),
+    ] {
+        let text = bound(fields).unwrap();
+        assert!(parse(&text).is_ok(), "{text}");
+        let bindings = serde_json::json!(Bindings::of(&text)).to_string();
+        assert_eq!(bindings, expected, "{fields}");
+        assert_eq!(unbound(&text), format!("topic: out\n{fields}"));
+    }
+}
+
+#[test]
+fn a_query_that_cannot_take_the_rows_of_a_table_back_is_refused() {
+    for fields in [
+        "from: { topic: totals }\ndistinct: { by: [shop] }",
+        "from: { topic: [totals, sales] }\nwhere: n > 1",
+        "sql: SELECT LAG(n) OVER (PARTITION BY shop ORDER BY t) AS m FROM totals",
+    ] {
+        let error = bound(fields).unwrap_err();
+        assert!(error.contains("write changelog: append"), "{error}");
+    }
+}
+
+#[test]
+fn a_pattern_matches_whole_names_but_no_internal_topic_and_no_output() {
+    let topics = |fields: &str| {
+        let job = parse(&bound(fields)?).unwrap();
+        Ok::<_, String>(Vec::from_iter(job.sources().map(|it| it.topic.clone())).join(" "))
+    };
+    let of = |pattern: &str| {
+        topics(&format!(
+            "from: {{ topic_pattern: '{pattern}' }}\nwhere: a = 1"
+        ))
+    };
+    assert_eq!(of("sales-.*").unwrap(), "sales-eu sales-us");
+    assert_eq!(of("sales|.*audit|out").unwrap(), "sales");
+    assert!(of("ales").unwrap_err().contains("matches no topic"));
+    let script = "sql: |\n  CREATE TABLE s (a INT) WITH ('connector' = 'kafka', \
+                  'topic-pattern' = 'sales-.*');\n  SELECT a FROM s";
+    assert_eq!(topics(script).unwrap(), "sales-eu sales-us");
+    let invalid = parse("topic: out\nfrom: { topic_pattern: 'a)|(b' }\nwhere: a = 1");
+    assert!(invalid.unwrap_err().to_string().contains("2:"));
+}
+
+#[test]
+fn a_job_keeps_its_bindings_as_long_as_its_state() {
+    let fields = "from: { topic_pattern: 'sales-.*' }\nwhere: a = 1\n";
+    let old = bound(fields).unwrap();
+    let kept = |new: &str| with_bindings_of("out", &old, &format!("topic: out\n{new}"), 1);
+    let described = kept(&format!("{fields}description: d")).unwrap();
+    assert_eq!(Bindings::of(&described), Bindings::of(&old));
+    assert_eq!(kept(&fields.replace("= 1", "= 2")), None);
+    assert_eq!(kept(&fields.replace(".*", ".+")), None);
+}
+
+#[test]
+fn a_job_that_adds_up_the_records_of_a_table_is_found() {
+    let appended = |text: &str| appended_table(&compile("out", text).unwrap(), text, &find);
+    let fields = "from: { topic: totals }\nwhere: n > 1";
+    assert_eq!(
+        appended(&format!("topic: out\n{fields}")).unwrap(),
+        "totals"
+    );
+    assert_eq!(appended(&bound(fields).unwrap()), None);
+    let declared = "topic: out\nfrom: { topic: totals, changelog: append }\nwhere: n > 1";
+    assert_eq!(appended(declared), None);
+}

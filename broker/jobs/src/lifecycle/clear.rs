@@ -1,0 +1,133 @@
+//! Deletes the rows that earlier versions have left in a table, before a reset computes it anew.
+//!
+//! Each key whose last record is a row of an earlier version gets a tombstone. Those versions have
+//! ended, so these keys and their order are fixed, and the tombstones are the records of one
+//! idempotent producer. A broker that is deposed while it clears can therefore only repeat what its
+//! successor has written, and never deletes a row of the new version.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use streamgauge_protocol::batch::{BatchBuilder, BatchIter, BatchRecords};
+
+use crate::error::JobError;
+use crate::merge::output::producer_id;
+use crate::partitions::log::JobLog;
+
+/// The memory for the keys of one pass over a partition. More keys take more passes.
+const KEYS_BYTES_MAX: usize = if cfg!(test) { 200 } else { 32 << 20 };
+const KEY_OVERHEAD_BYTES: usize = 80;
+const BATCH_BYTES_MAX: usize = 256 << 10;
+const READ_BYTES_MAX: usize = 1 << 20;
+const DECOMPRESSED_BYTES_MAX: usize = 128 << 20;
+
+/// The kind of output whose producer id writes the tombstones. Late records go to another topic.
+const LATE: usize = 1;
+
+/// Clears one partition of a derived topic for the version with this first producer id.
+pub async fn clear(log: &Arc<dyn JobLog>, first_producer_id: i64) -> Result<(), JobError> {
+    let producer_id = producer_id(first_producer_id, 0, LATE);
+    let mut from = Bytes::new();
+    loop {
+        // The sequence comes first. If another broker appends after it, the log refuses ours.
+        let last = log.last_sequence(producer_id).await?;
+        log.catch_up().await?;
+        let rows = Rows::read(log, first_producer_id, from).await?;
+        if log.last_sequence(producer_id).await? != last {
+            let reason = "another broker deletes the rows of the earlier version";
+            return Err(JobError::Retry(reason.to_owned()));
+        }
+        let mut sequence = last.map_or(0, next_sequence);
+        let mut keys = rows.timestamps.iter().peekable();
+        while keys.peek().is_some() {
+            let mut batch = BatchBuilder::new().producer(producer_id, 0, sequence);
+            while batch.size_in_bytes() < BATCH_BYTES_MAX
+                && let Some((key, timestamp)) = keys.next()
+            {
+                batch.push(*timestamp, Some(key), None, &[]);
+                sequence = next_sequence(sequence);
+            }
+            let batch = batch.build();
+            let batch = batch.map_err(|error| JobError::retry("rows cannot be deleted", error))?;
+            log.append(batch).await?;
+        }
+        match rows.until {
+            Some(until) => from = until,
+            None => return Ok(()),
+        }
+    }
+}
+
+fn next_sequence(sequence: i32) -> i32 {
+    sequence.wrapping_add(1) & i32::MAX
+}
+
+/// The rows of earlier versions in a range of keys.
+#[derive(Default)]
+struct Rows {
+    /// By key. A tombstone gets the timestamp of its row, which names the window for a rollup.
+    timestamps: BTreeMap<Bytes, i64>,
+    bytes: usize,
+    /// The first key that did not fit.
+    until: Option<Bytes>,
+}
+
+impl Rows {
+    async fn read(
+        log: &Arc<dyn JobLog>,
+        first_producer_id: i64,
+        from: Bytes,
+    ) -> Result<Rows, JobError> {
+        let mut rows = Rows::default();
+        let (mut offset, end) = (log.start_offset(), log.stable_offset());
+        while offset < end {
+            let chunk = log.read(offset, READ_BYTES_MAX).await?;
+            for batch in chunk.slices.iter().cloned().flat_map(BatchIter::new) {
+                let (header, batch) = batch.map_err(unreadable)?;
+                if header.is_internal() || header.is_control() {
+                    continue;
+                }
+                // The cluster gives out producer ids in ascending order.
+                let is_earlier = header.producer_id < first_producer_id;
+                let records = BatchRecords::open(&batch, DECOMPRESSED_BYTES_MAX);
+                for record in records.map_err(unreadable)?.iter() {
+                    let record = record.map_err(unreadable)?;
+                    if let Some(key) = record.key.filter(|key| **key >= *from) {
+                        let is_row = is_earlier && record.value.is_some();
+                        rows.set(key, is_row.then_some(record.timestamp));
+                    }
+                }
+            }
+            offset = match chunk.read_to(offset) {
+                next if next > offset => next,
+                _ => return Err(unreadable("the partition's leader has changed")),
+            };
+            tokio::task::yield_now().await;
+        }
+        Ok(rows)
+    }
+
+    fn set(&mut self, key: &[u8], timestamp: Option<i64>) {
+        if self.timestamps.remove(key).is_some() {
+            self.bytes -= key.len() + KEY_OVERHEAD_BYTES;
+        }
+        let is_in_range = self.until.as_deref().is_none_or(|until| key < until);
+        if let Some(timestamp) = timestamp.filter(|_| is_in_range) {
+            self.timestamps
+                .insert(Bytes::copy_from_slice(key), timestamp);
+            self.bytes += key.len() + KEY_OVERHEAD_BYTES;
+        }
+        while self.bytes > KEYS_BYTES_MAX
+            && self.timestamps.len() > 1
+            && let Some((last, _)) = self.timestamps.pop_last()
+        {
+            self.bytes -= last.len() + KEY_OVERHEAD_BYTES;
+            self.until = Some(last);
+        }
+    }
+}
+
+fn unreadable(error: impl std::fmt::Display) -> JobError {
+    JobError::retry("the rows of the earlier version cannot be read", error)
+}
