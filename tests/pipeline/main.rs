@@ -17,4 +17,5 @@ mod rollups;
 mod seed_case;
 mod sql;
 mod table_readers;
+mod tables;
 mod timing;

@@ -24,39 +24,39 @@ from: { topic: stock-levels }
 rules: [{ alert: LowStock, expr: stock < 3, for: 2s }]
 ";
 
-struct Store(Broker);
+pub struct Store(pub Broker);
 
 impl Store {
-    fn open(name: &str, declarations: &str) -> Store {
+    pub fn open(name: &str, declarations: &str) -> Store {
         let store = Store(Broker::start(name));
         store.succeed("topic create moves --partitions 1", "");
         store.succeed("apply -f -", declarations);
         store
     }
 
-    fn run(&self, line: &str, input: &str) -> Finished {
+    pub fn run(&self, line: &str, input: &str) -> Finished {
         let mut command = streamgauge();
         command.args(line.split(' '));
         command.args(["-b", &self.0.bootstrap()]);
         run_with_input(command, input.as_bytes(), TIME_MAX)
     }
 
-    fn succeed(&self, line: &str, input: &str) -> String {
+    pub fn succeed(&self, line: &str, input: &str) -> String {
         self.run(line, input).expect_success(line)
     }
 
-    fn record(&self, moves: &[(&str, i64)]) {
+    pub fn record(&self, moves: &[(&str, i64)]) {
         let lines = moves.iter();
         let lines = lines.map(|(item, n)| format!("{}\n", json!({ "item": item, "n": n })));
         self.succeed("produce moves", &lines.collect::<String>());
     }
 
-    fn get(&self, path: &str) -> (u16, Value) {
+    pub fn get(&self, path: &str) -> (u16, Value) {
         let (status, answer) = send(self.0.http_address(), "GET", path, &[], b"");
         (status, serde_json::from_str(&answer.body).expect("JSON"))
     }
 
-    fn wait_for<T: PartialEq<E> + Debug, E: Debug>(&self, expected: E, look: impl Fn() -> T) {
+    pub fn wait_for<T: PartialEq<E> + Debug, E: Debug>(&self, expected: E, look: impl Fn() -> T) {
         let found = poll(TIME_MAX, || (look() == expected).then_some(()));
         let log = || self.0.log_tail();
         assert!(

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use serde_json::{Value, json};
-use streamgauge_aggregator::check::{compile, parse, parts_for_new_version};
+use streamgauge_aggregator::check::{compile, parse, parts_for_new_version, reset_clears};
 use streamgauge_aggregator::declaration::{Clock, Dashboard, Declaration, Documents};
 use streamgauge_aggregator::version::{Position, is_cut_by_time};
 use streamgauge_client::admin::NewTopic;
@@ -25,7 +25,7 @@ use super::{ConnectArgs, ask, diagnosis, life, notes};
 
 #[derive(Debug, Args)]
 pub(super) struct ApplyArgs {
-    /// A declaration file, a directory of *.yaml files, or - for stdin. Can be repeated.
+    /// A YAML or SQL file, a directory of *.yaml files, or - for stdin. Can be repeated.
     #[arg(
         short,
         long = "file",
@@ -240,7 +240,8 @@ pub(super) async fn apply(
 /// Says what will happen to a running job.
 fn consequence(old: &str, new: &Declaration, parts: &[String], from: Option<&Position>) -> String {
     if let Some(from) = from {
-        return life::reset_text(from);
+        let clears_topic = reset_clears(&new.topic, [old].into_iter(), &new.text);
+        return life::reset_text(from, clears_topic);
     }
     if parts.is_empty() {
         let has_other_start = parse(old).is_ok_and(|old| old.from.start != new.from.start);

@@ -1,9 +1,10 @@
 //! The warnings of `apply` and `job test` about declarations that are valid, and probably wrong for
 //! their records. They go to stderr, and never make a command fail.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use streamgauge_aggregator::binding::{bind, rebind};
 use streamgauge_aggregator::check::{
     CHAIN_JOBS_MAX, SourceTopic, compile_over, parse, plan_over, source_warnings,
 };
@@ -38,6 +39,8 @@ const CLEANUP_POLICY: &str = "cleanup.policy";
 #[derive(Debug, Default)]
 pub(super) struct Sources {
     topics: BTreeMap<String, Source>,
+    /// The names of all topics, if a declaration has a topic pattern and there is a broker.
+    listed: Option<Vec<String>>,
     /// The values that the trials so far have given, by topic.
     results: BTreeMap<String, Vec<Vec<u8>>>,
 }
@@ -53,28 +56,31 @@ struct Source {
 impl Sources {
     /// A topic whose settings the user may not see counts as a plain one.
     pub async fn look_up(client: &mut Client, declarations: &[Declaration]) -> Sources {
-        let sources_of = |job: &Declaration| -> Vec<String> {
-            job.sources().map(|source| source.topic.clone()).collect()
-        };
-        let mut topics = BTreeMap::new();
-        let mut wanted: Vec<String> = declarations.iter().flat_map(sources_of).collect();
+        let mut sources = Sources::default();
+        let mut jobs = declarations.to_vec();
         for _ in 0..CHAIN_JOBS_MAX {
-            for topic in std::mem::take(&mut wanted) {
-                if topics.contains_key(&topic) {
-                    continue;
+            for job in std::mem::take(&mut jobs) {
+                if sources.listed.is_none() && !job.topic_patterns().is_empty() {
+                    let listed = client.list_topics().await.unwrap_or_default().into_iter();
+                    let declared = declarations.iter().map(|job| job.topic.clone());
+                    let names = BTreeSet::from_iter(listed.map(|it| it.name).chain(declared));
+                    sources.listed = Some(Vec::from_iter(names));
                 }
-                let declared = declarations.iter().find(|job| job.topic == topic);
-                let source = Source::look_up(client, &topic, declared).await;
-                if let (SourceTopic::Derived(text), None) = (&source.made_by, declared) {
-                    wanted.extend(parse(text).iter().flat_map(sources_of));
+                let job = sources.bound(&job).unwrap_or(job);
+                for topic in job.sources().map(|source| &source.topic) {
+                    if sources.topics.contains_key(topic) {
+                        continue;
+                    }
+                    let declared = declarations.iter().find(|job| job.topic == *topic);
+                    let source = Source::look_up(client, topic, declared).await;
+                    if let (SourceTopic::Derived(text), None) = (&source.made_by, declared) {
+                        jobs.extend(parse(text));
+                    }
+                    sources.topics.insert(topic.clone(), source);
                 }
-                topics.insert(topic, source);
             }
         }
-        Sources {
-            topics,
-            results: BTreeMap::new(),
-        }
+        sources.with_bindings()
     }
 
     /// What the declarations tell of each other, without a broker.
@@ -87,9 +93,50 @@ impl Sources {
             };
             (job.topic.clone(), source)
         });
-        Sources {
+        let sources = Sources {
             topics: topics.collect(),
-            results: BTreeMap::new(),
+            ..Sources::default()
+        };
+        sources.with_bindings()
+    }
+
+    /// Binds the jobs that make the sources. A filter over a table, for one, makes a table too.
+    fn with_bindings(mut self) -> Sources {
+        for _ in 0..CHAIN_JOBS_MAX {
+            let changed = self.topics.iter().filter_map(|(topic, source)| {
+                let SourceTopic::Derived(text) = &source.made_by else {
+                    return None;
+                };
+                let bound = self.bound_text(text).ok().filter(|bound| bound != text)?;
+                Some((topic.clone(), SourceTopic::Derived(bound)))
+            });
+            let changed = Vec::from_iter(changed);
+            if changed.is_empty() {
+                break;
+            }
+            for (topic, made_by) in changed {
+                self.topics
+                    .entry(topic)
+                    .and_modify(|it| it.made_by = made_by);
+            }
+        }
+        self
+    }
+
+    fn bound_text(&self, text: &str) -> Result<String, String> {
+        let find = |topic: &str| self.find(topic);
+        match &self.listed {
+            Some(topics) => bind(text, topics.iter().map(String::as_str), &find),
+            None => rebind(text, &find),
+        }
+    }
+
+    /// The declaration as a broker would bind it now.
+    pub fn bound(&self, job: &Declaration) -> Result<Declaration, CommandError> {
+        let refused = |reason| CommandError::Refused(format!("{}: {reason}", job.topic));
+        match self.bound_text(&job.text).map_err(refused)? {
+            text if text == job.text => Ok(job.clone()),
+            text => parse(&text).map_err(|mistakes| refused(mistakes.to_string())),
         }
     }
 
@@ -99,19 +146,20 @@ impl Sources {
     }
 
     fn exist_for(&self, job: &Declaration) -> bool {
+        let job = self.bound(job).unwrap_or_else(|_| job.clone());
         let mut sources = job.sources().map(|source| self.topics.get(&source.topic));
         sources.all(|source| source.is_some_and(|source| source.exists))
     }
 
     /// The plan for a trial of an aggregation or a flow.
     pub fn plan(&self, job: &Declaration) -> Result<Plan, CommandError> {
-        let mut job = job.clone();
+        let mut job = self.bound(job)?;
         // A job would have read each record at about the time of its timestamp.
         job.time.clock = job.time.clock.and(Some(Clock::Append));
         self.plan_as_declared(&job)
     }
 
-    /// The plan that a broker would run for an aggregation or a flow.
+    /// The plan that a broker would run for an aggregation or a flow that is [bound](Self::bound).
     pub fn plan_as_declared(&self, job: &Declaration) -> Result<Plan, CommandError> {
         plan_over(job, |topic| self.find(topic)).map_err(|mistakes| {
             let lines: Vec<String> = mistakes.iter().map(ToString::to_string).collect();
@@ -123,7 +171,12 @@ impl Sources {
     pub fn warnings(&self, job: &Declaration) -> Vec<Warning> {
         let is_compacted = |topic: &str| self.topics.get(topic).is_some_and(|it| it.is_compacted);
         let own = job.warnings.iter().map(ToString::to_string);
-        let all = own.chain(source_warnings(job, |topic| self.find(topic), is_compacted));
+        let bound = self.bound(job).unwrap_or_else(|_| job.clone());
+        let all = own.chain(source_warnings(
+            &bound,
+            |topic| self.find(topic),
+            is_compacted,
+        ));
         all.map(Warning::of_declaration).collect()
     }
 

@@ -3,9 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
+use streamgauge_aggregator::binding::has_tables;
 use streamgauge_aggregator::export::{ExportOptions, SchemaFile, to_flink};
 
 use super::apply::read_documents;
+use super::diagnosis::Sources;
 use super::error::CommandError;
 use super::terminal::print;
 
@@ -73,8 +75,11 @@ pub(super) fn run(command: ExportCommand) -> Result<(), CommandError> {
     };
     let declarations = read_documents(&files)?.declarations;
     let mut scripts = Vec::new();
+    let sources = Sources::declared_in(&declarations);
     for declaration in &declarations {
-        match to_flink(declaration, &options) {
+        // Flink reports each window once, so only the rows of tables replace each other there.
+        let bound = Some(sources.bound(declaration)?).filter(|job| has_tables(&job.text));
+        match to_flink(bound.as_ref().unwrap_or(declaration), &options) {
             Ok(export) => scripts.push(export.to_string()),
             Err(reason) => eprintln!("{}: {reason}", declaration.topic),
         }

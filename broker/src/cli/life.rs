@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use serde_json::Value;
+use streamgauge_aggregator::check::reset_clears;
 use streamgauge_aggregator::declaration::{Dashboard, Declaration};
 use streamgauge_aggregator::version::Position;
 use streamgauge_client::Client;
@@ -107,7 +108,13 @@ pub(super) fn reset_value(from: &Position, is_forced: bool) -> String {
 }
 
 /// Says what a reset does.
-pub(super) fn reset_text(from: &Position) -> String {
+pub(super) fn reset_text(from: &Position, clears_topic: bool) -> String {
+    if clears_topic {
+        return format!(
+            "the job stops, and a new version deletes all rows and computes them anew from {from}. \
+             Records before that place, or deleted ones, are in none of its rows"
+        );
+    }
     format!(
         "a new version computes from {from} and writes all results again, with the same keys; live \
          results go on until it has caught up. Records before that place, or deleted ones, are in \
@@ -125,10 +132,14 @@ pub(super) async fn reset(args: &ResetArgs) -> Result<(), CommandError> {
         .alter_topic_configs(&args.job.topic, &[change], args.dry_run)
         .await?;
     let dry = if args.dry_run { " (dry run)" } else { "" };
+    // The user need not be allowed to read the declaration.
+    let text = declaration_of(&mut client, &args.job.topic).await;
+    let text = text.unwrap_or_default();
+    let clears_topic = reset_clears(&args.job.topic, std::iter::empty(), &text);
     print(&format!(
         "{}: {}{dry}\n",
         args.job.topic,
-        reset_text(&args.from)
+        reset_text(&args.from, clears_topic)
     ))
 }
 

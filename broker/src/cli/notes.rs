@@ -54,6 +54,7 @@ pub(super) async fn tell_of_source(
 ) -> Result<(), ClientError> {
     let found = match client.describe_topic(source).await {
         Ok(found) => found,
+        Err(_) if declaration.is_topic_pattern(source) => return Ok(()),
         Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
             eprintln!(
                 "{topic}: waits for topic '{source}', which does not exist; \

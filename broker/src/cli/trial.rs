@@ -22,7 +22,7 @@ const SAMPLE_BYTES_MAX: usize = 512 << 20;
 
 #[derive(Debug, Args)]
 pub(super) struct TestArgs {
-    /// A declaration file, a directory of *.yaml files, or - for stdin. Can be repeated.
+    /// A YAML or SQL file, a directory of *.yaml files, or - for stdin. Can be repeated.
     #[arg(short, long = "file", required = true, num_args = 1.., value_name = "FILE|DIR")]
     files: Vec<PathBuf>,
     /// The number of most recent records to read from each source topic. Tables are read in full.
@@ -68,7 +68,10 @@ pub(super) async fn explain(args: &ExplainArgs) -> Result<(), CommandError> {
     let mut plans = Vec::new();
     for job in &declarations {
         plans.push(match job.rules.len() {
-            0 => streamgauge_aggregator::explain::explain(job, &sources.plan_as_declared(job)?),
+            0 => {
+                let job = sources.bound(job)?;
+                streamgauge_aggregator::explain::explain(&job, &sources.plan_as_declared(&job)?)
+            }
             rules => format!(
                 "judge {rules} rules on each result in {}\nwrite {}\n",
                 job.from.topic, job.topic

@@ -154,11 +154,8 @@ pub(super) fn read(statement: &Text) -> Result<Vec<Term>, Refusal> {
             Token::Whitespace(Whitespace::MultiLineComment(comment))
                 if comment.starts_with('+') =>
             {
-                if !comment[1..]
-                    .trim_start()
-                    .to_ascii_uppercase()
-                    .starts_with("OPTIONS")
-                {
+                let hint = comment[1..].trim_start().to_ascii_uppercase();
+                if !hint.starts_with("OPTIONS") {
                     let refusal = refuse(position, "hints are not supported".to_string());
                     return Err(refusal.suggest("only OPTIONS can follow the name of a table"));
                 }

@@ -341,6 +341,12 @@ impl Declaration {
         patterns.map(|pattern| pattern.text.as_str()).collect()
     }
 
+    /// True if this source stands for one of the [`Declaration::topic_patterns`].
+    pub fn is_topic_pattern(&self, source: &str) -> bool {
+        let mut patterns = self.topic_patterns().into_iter();
+        patterns.any(|pattern| super::logical::Scan::placeholder(pattern) == source)
+    }
+
     /// True for an aggregation without a window, whose results are the rows of a table.
     pub fn is_table(&self) -> bool {
         self.window.is_none() && self.select.is_none() && self.rules.is_empty()

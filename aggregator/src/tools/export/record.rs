@@ -6,9 +6,9 @@ use super::fields::KEY;
 use super::input::EventTime;
 use super::quoted;
 use crate::formats::decode::naming::{Metadata, Naming, Origin};
+use crate::formats::decode::naming::{PROCTIME, RECORD_TIME};
 use crate::formats::decode::{PathStep, path_text};
 use crate::query::expression::parse;
-use crate::query::logical::Scan;
 
 /// An expression that is being translated over the fields of one record.
 pub(super) struct Expansion {
@@ -49,10 +49,12 @@ impl Translator<'_> {
         let is_expanding = (self.expansions.iter())
             .any(|it| it.input == at && it.column.as_deref() == Some(first));
         let mut computed = self.inputs[at].schema.computed.iter();
-        let Some((_, text)) = computed.find(|(name, _)| name == first && !is_expanding) else {
-            return self.field(at, &names, wanted);
+        let text = match computed.find(|(name, _)| name == first && !is_expanding) {
+            Some((_, text)) => text.as_str(),
+            None if first == PROCTIME => RECORD_TIME,
+            None => return self.field(at, &names, wanted),
         };
-        if text == Scan::RECORD_TIME {
+        if text == RECORD_TIME {
             let time = self.record_time(at);
             return Ok(self.time_text(&time));
         }

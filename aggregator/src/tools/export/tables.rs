@@ -97,7 +97,11 @@ impl Translator<'_> {
             .scan
             .map_or(std::slice::from_ref(input.source), |scan| &scan.sources);
         let topics = Vec::from_iter(sources.iter().map(|source| &*source.topic)).join(";");
-        Ok(self.create(&self.table(at), &columns, has_upserts, &topics, &options))
+        let topics = match input.scan.and_then(|scan| scan.topic_pattern.as_ref()) {
+            Some(pattern) => ("topic-pattern", &*pattern.text),
+            None => ("topic", &*topics),
+        };
+        Ok(self.create(&self.table(at), &columns, has_upserts, topics, &options))
     }
 
     /// A changelog has the PRIMARY KEY of its script if Flink can read that, or else the bytes of
@@ -193,7 +197,13 @@ impl Translator<'_> {
             }
         }
         let (topic, has_upserts) = (&self.job.topic, query.key == RecordKey::Upsert);
-        self.create(&quoted(topic), &columns, has_upserts, topic, &options)
+        self.create(
+            &quoted(topic),
+            &columns,
+            has_upserts,
+            ("topic", topic),
+            &options,
+        )
     }
 
     fn create(
@@ -201,7 +211,7 @@ impl Translator<'_> {
         name: &str,
         columns: &[String],
         has_upserts: bool,
-        topic: &str,
+        topics: (&str, &str),
         options: &[(&str, &str)],
     ) -> String {
         let servers = &*self.options.bootstrap_servers;
@@ -210,7 +220,7 @@ impl Translator<'_> {
                 "connector",
                 if has_upserts { "upsert-kafka" } else { "kafka" },
             ),
-            ("topic", topic),
+            topics,
             ("properties.bootstrap.servers", servers),
         ];
         let options: Vec<String> = common

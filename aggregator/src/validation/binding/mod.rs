@@ -4,6 +4,7 @@
 use super::changelog::{Changelog, is_table};
 use super::check::{SourceTopic, compile, parse, parts_for_new_version};
 use crate::compiled::plan::Plan;
+use crate::engine::health::count_text;
 use crate::query::declaration::bindings::{Bindings, unbound};
 use crate::query::declaration::{Declaration, INPUTS_MAX};
 use crate::types::regexp::RegexBudget;
@@ -21,7 +22,7 @@ pub fn bind<'t>(
     };
     let mut bindings = Bindings::default();
     for pattern in job.topic_patterns() {
-        let matched = matches(&job, pattern, topics.clone())?;
+        let matched = within_limits(pattern, matching(&job, pattern, topics.clone())?)?;
         bindings.patterns.insert(pattern.to_owned(), matched);
     }
     rebind(&bindings.apply_to(written), find)
@@ -107,8 +108,35 @@ pub fn appended_table(
     (!is_same).then_some(first)
 }
 
+/// True if the text reads a derived topic as a table.
+pub fn has_tables(text: &str) -> bool {
+    !Bindings::of(text).tables.is_empty()
+}
+
+/// A warning for each pattern that matches topics which the job was not bound to. It names none of
+/// them, since its reader may not be allowed to see them.
+pub fn pattern_warnings<'t>(
+    job: &Declaration,
+    topics: impl Iterator<Item = &'t str> + Clone,
+) -> Vec<String> {
+    let patterns = Bindings::of(&job.text).patterns.into_iter();
+    let warnings = patterns.filter_map(|(pattern, bound)| {
+        let matched = matching(job, &pattern, topics.clone()).ok()?;
+        let count = matched.iter().filter(|it| !bound.contains(it)).count();
+        (count > 0).then(|| {
+            format!(
+                "the pattern '{pattern}' now also matches {} that the job does not read; to \
+                 include new topics: streamgauge job reset {} --from earliest",
+                count_text(count as u64, "topic"),
+                job.topic
+            )
+        })
+    });
+    warnings.collect()
+}
+
 /// The topics whose whole names match, in the order of their names.
-fn matches<'t>(
+fn matching<'t>(
     job: &Declaration,
     pattern: &str,
     topics: impl Iterator<Item = &'t str>,
@@ -120,6 +148,10 @@ fn matches<'t>(
     let matched = topics.filter(|it| !is_internal(it) && !is_own(it) && regex.is_match(it));
     let mut matched = Vec::from_iter(matched.map(str::to_owned));
     matched.sort();
+    Ok(matched)
+}
+
+fn within_limits(pattern: &str, matched: Vec<String>) -> Result<Vec<String>, String> {
     match matched.len() {
         0 => Err(format!(
             "the pattern '{pattern}' matches no topic; it must match a whole name, and the topics \

@@ -10,6 +10,7 @@ mod schemas;
 mod state;
 mod status;
 mod times;
+mod trees;
 mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};

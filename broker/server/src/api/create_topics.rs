@@ -47,7 +47,12 @@ pub async fn handle(context: Context, request: CreateTopicsRequest) -> CreateTop
     let declared = wanted.iter().filter(|_| !request.validate_only);
     let sources = declared.flat_map(|new| {
         let config = |name| new.configs.get(name).map(String::as_str);
-        sources_from_latest(config(AGGREGATION), config(AGGREGATION_RESET))
+        sources_from_latest(
+            &context,
+            &new.name,
+            config(AGGREGATION),
+            config(AGGREGATION_RESET),
+        )
     });
     let sources = sources.collect();
     let ends = context.source_ends(sources).await;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::Serialize;
+use streamgauge_aggregator::binding::pattern_warnings;
 use streamgauge_aggregator::check::{SourceTopic, source_warnings};
 use streamgauge_aggregator::expression::Expression;
 use streamgauge_aggregator::health::Warning;
@@ -133,7 +134,9 @@ fn declaration_warnings(broker: &Broker, topic: &str) -> Vec<Warning> {
         |source: &str| config(source).is_some_and(|config| config.cleanup_policy.compact);
     let own = declaration.warnings.iter().map(ToString::to_string);
     let all = own.chain(source_warnings(&declaration, find, is_compacted));
-    all.map(Warning::of_declaration).collect()
+    let topics = broker.node.topics.all();
+    let unread = pattern_warnings(&declaration, topics.iter().map(|topic| &*topic.name));
+    all.chain(unread).map(Warning::of_declaration).collect()
 }
 
 async fn late_record(broker: &Broker, status: &JobStatus) -> Option<ShownRecord> {

@@ -28,7 +28,8 @@ impl Translator<'_> {
         let own = |name: &str, column| (name.to_owned(), Want::Column(0, Origin::Own(column)));
         let (mut members, added) = match &relation.operator {
             Operator::Scan(scan) if scan.changelog == ChangelogMode::Append => {
-                let topic = (scan.sources.len() > 1).then(|| own("topic", Metadata::Topic));
+                let has_several = scan.sources.len() > 1 || scan.topic_pattern.is_some();
+                let topic = has_several.then(|| own("topic", Metadata::Topic));
                 let place = [
                     own("partition", Metadata::Partition),
                     own("offset", Metadata::Offset),

@@ -41,6 +41,10 @@ fn each_shape_gets_its_tables_and_views() {
             distinct,
             &["'table.exec.state.ttl' = '3600000 ms'", "PROCTIME()"],
         ),
+        (
+            "from: { topic_pattern: 'a-.*' }\naggregate: { n: count(*) }",
+            &["'topic-pattern' = 'a-.*'"],
+        ),
         (upserts, &["`$key` STRING", "`x` DECIMAL", "JSON_OBJECT()"]),
         (
             &script("SELECT SUM(twice) AS x FROM s"),

@@ -1,0 +1,240 @@
+//! Tests tables, ranks, OVER and joins of changing rows through faults on three brokers.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use streamgauge_aggregator::version::{Begin, Position};
+use streamgauge_protocol::batch::BatchBuilder;
+
+use super::brokers::{Lives, runtime, seeds};
+use super::memory_brokers::{BROKERS, MemoryBrokers};
+use super::{BASE_MS, World};
+use crate::partitions::cluster::JobCluster;
+use crate::test_util::Random;
+use crate::test_util::memory::MemoryCluster;
+
+const TABLES: &str = "\
+CREATE TABLE events (k INT, v INT, ms BIGINT, t AS TO_TIMESTAMP_LTZ(ms, 3), \
+WATERMARK FOR t AS t - INTERVAL '1' SECOND) \
+WITH ('connector' = 'kafka', 'scan.startup.mode' = 'earliest-offset'); \
+CREATE TABLE prices (k INT, v INT, PRIMARY KEY (k) NOT ENFORCED) \
+WITH ('connector' = 'upsert-kafka'); \
+CREATE VIEW e AS SELECT * FROM events WHERE k < 9;";
+const KEYS: u64 = 4;
+
+/// What was sent: the events in the order of their times, and the current prices.
+#[derive(Default)]
+struct Sent {
+    events: Vec<Event>,
+    prices: BTreeMap<u64, u64>,
+}
+
+#[derive(Clone, Copy)]
+struct Event {
+    ms: i64,
+    k: u64,
+    v: u64,
+}
+
+/// A query with the columns `a` and `b`, and the rows that it must have.
+struct Query {
+    sql: &'static str,
+    is_append_only: bool,
+    rows: fn(&Sent) -> Vec<Value>,
+}
+
+const QUERIES: [Query; 7] = [
+    Query {
+        sql: "SELECT k AS a, SUM(v) AS b FROM events WHERE k < 9 GROUP BY k HAVING SUM(v) % 3 > 0",
+        is_append_only: false,
+        rows: |sent| {
+            let sums = sent.sums().into_iter().filter(|(_, sum)| sum % 3 > 0);
+            sums.map(|row| json!(row)).collect()
+        },
+    },
+    Query {
+        sql: "SELECT s % 2 AS a, SUM(s) AS b FROM (SELECT SUM(v) AS s FROM e GROUP BY k) \
+              GROUP BY s % 2",
+        is_append_only: false,
+        rows: |sent| {
+            let sums = sums_of(sent.sums().into_values().map(|sum| (sum % 2, sum)));
+            sums.into_iter().map(|row| json!(row)).collect()
+        },
+    },
+    Query {
+        sql: "SELECT a, b FROM (SELECT s AS b, ROW_NUMBER() OVER (ORDER BY s) AS a FROM \
+              (SELECT SUM(v) AS s FROM e GROUP BY k)) WHERE a <= 2",
+        is_append_only: false,
+        rows: |sent| {
+            let mut sums = Vec::from_iter(sent.sums().into_values());
+            sums.sort();
+            (1..=2).zip(sums).map(|row| json!(row)).collect()
+        },
+    },
+    Query {
+        sql: "SELECT v AS a, ms AS b FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY v ORDER BY t) \
+              AS n FROM e) WHERE n = 1",
+        is_append_only: true,
+        rows: |sent| {
+            let first = BTreeMap::from_iter(sent.events.iter().rev().map(|it| (it.v, it.ms)));
+            first.into_iter().map(|row| json!(row)).collect()
+        },
+    },
+    Query {
+        sql: "SELECT ms AS a, LAG(v) OVER (PARTITION BY k ORDER BY t) AS b FROM e",
+        is_append_only: true,
+        rows: |sent| {
+            let mut last = BTreeMap::new();
+            let events = sent.events.iter();
+            Vec::from_iter(events.map(|it| json!([it.ms, last.insert(it.k, it.v)])))
+        },
+    },
+    Query {
+        sql: "SELECT e.k AS a, SUM(e.v * p.v) AS b FROM e JOIN prices AS p ON e.k = p.k \
+              GROUP BY e.k",
+        is_append_only: false,
+        rows: |sent| {
+            let sums = sent.sums().into_iter();
+            let priced = sums.filter_map(|(k, sum)| Some(json!([k, sum * sent.prices.get(&k)?])));
+            priced.collect()
+        },
+    },
+    Query {
+        sql: "SELECT MAX(s) AS a, SUM(s) AS b FROM (SELECT window_start, window_end, SUM(v) AS s \
+              FROM TABLE(TUMBLE(TABLE e, DESCRIPTOR(t), INTERVAL '1' SECOND)) \
+              GROUP BY window_start, window_end)",
+        is_append_only: false,
+        rows: |sent| {
+            let sums = sums_of(sent.events.iter().map(|it| (it.ms as u64 / 1000, it.v)));
+            vec![json!([sums.values().max(), sums.values().sum::<u64>()])]
+        },
+    },
+];
+
+fn sums_of(pairs: impl Iterator<Item = (u64, u64)>) -> BTreeMap<u64, u64> {
+    let mut sums = BTreeMap::new();
+    pairs.for_each(|(key, value)| *sums.entry(key).or_default() += value);
+    sums
+}
+
+impl Sent {
+    fn sums(&self) -> BTreeMap<u64, u64> {
+        sums_of(self.events.iter().map(|it| (it.k, it.v)))
+    }
+
+    /// Sends a few events, and sets or deletes a price.
+    fn round(&mut self, cluster: &MemoryCluster, round: i64, random: &mut Random) {
+        for number in 0..random.below(8) {
+            // No two events have the same time.
+            let ms = BASE_MS + round * 400 + (random.below(50) * 8 + number) as i64;
+            let (k, v) = (random.below(KEYS), random.below(30));
+            send(cluster, "events", random.below(2), ms, k, Some(v));
+            self.events.push(Event { ms, k, v });
+        }
+        self.events.sort_by_key(|event| event.ms);
+        let (k, price) = (random.below(KEYS), Some(random.below(5)).filter(|v| *v > 0));
+        send(cluster, "prices", k % 2, BASE_MS + round * 400, k, price);
+        self.prices.remove(&k);
+        self.prices.extend(price.map(|price| (k, price)));
+    }
+}
+
+fn send(cluster: &MemoryCluster, topic: &str, partition: u64, ms: i64, k: u64, v: Option<u64>) {
+    let value = v.map(|v| json!({ "k": k, "v": v, "ms": ms }).to_string());
+    let (key, value) = (k.to_string(), value.as_deref().map(str::as_bytes));
+    let batch = BatchBuilder::new().record(ms, Some(key.as_bytes()), value);
+    let log = cluster.partition(topic, partition as usize);
+    log.append_committed(batch.build().unwrap());
+}
+
+impl Query {
+    fn declaration(&self) -> String {
+        let sql = json!(format!("{TABLES} {}", self.sql));
+        format!("topic: out\ntime: {{ idle_timeout: 1h }}\nsql: {sql}\n")
+    }
+
+    /// The rows in the topic, after all upserts. Each tombstone must delete a row.
+    fn results(&self, cluster: &MemoryCluster) -> Vec<String> {
+        let mut rows = BTreeMap::new();
+        let logs = cluster.partitions("out");
+        for (number, record) in logs.iter().flat_map(|log| log.records()).enumerate() {
+            let key = (self.is_append_only.then_some(number), record.key);
+            match record.value {
+                Some(value) => {
+                    let value: Value = serde_json::from_slice(&value).unwrap();
+                    rows.insert(key, json!([value["a"], value["b"]]));
+                }
+                None => assert!(rows.remove(&key).is_some(), "{key:?} has no row"),
+            }
+        }
+        sorted(rows.into_values())
+    }
+}
+
+fn sorted(rows: impl IntoIterator<Item = Value>) -> Vec<String> {
+    let mut rows = Vec::from_iter(rows.into_iter().map(|row| row.to_string()));
+    rows.sort();
+    rows
+}
+
+/// Runs `query`. After each round, `reset` may name one that replaces it.
+fn history(
+    seed: u64,
+    mut query: &'static Query,
+    reset: impl Fn(&mut Random) -> Option<&'static Query>,
+) {
+    println!("seed {seed}");
+    let mut world = World::new(seed, 2, 1);
+    let cluster = Arc::clone(&world.cluster);
+    cluster.delete("sums");
+    cluster.create("prices", 2, None);
+    cluster.create("out", 1 + seed as usize % 3, Some(&query.declaration()));
+    runtime().block_on(async {
+        let brokers = MemoryBrokers::new(Arc::clone(&cluster), 1 + (seed / 3 % 3) as i32, seed);
+        let mut lives = Lives::start_all(&brokers, &world);
+        let (random, mut sent) = (&mut world.random, Sent::default());
+        for round in 0..30 {
+            sent.round(&cluster, round, random);
+            let earliest = Begin::Reset(Position::Earliest);
+            if let Some(next) = reset(random)
+                && cluster.add_version("out", &next.declaration(), 0, earliest)
+            {
+                query = next;
+            }
+            lives.have_trouble(random).await;
+        }
+        brokers.heal();
+        (1..=BROKERS).for_each(|id| lives.start(id));
+        (0..2).for_each(|at| send(&cluster, "events", at, BASE_MS + 600_000, 9, Some(0)));
+        let expected = sorted((query.rows)(&sent));
+        let versions = || cluster.derived_topic("out").unwrap().versions.all().len();
+        for _ in 0..60 {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            if versions() == 1 && query.results(&cluster) == expected {
+                break;
+            }
+        }
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        assert_eq!(query.results(&cluster), expected, "{}", query.sql);
+        assert_eq!(versions(), 1);
+    });
+}
+
+#[test]
+fn trees_are_exact_through_changes_of_leaders_and_lost_answers() {
+    seeds().for_each(|seed| history(seed, &QUERIES[seed as usize % QUERIES.len()], |_| None));
+}
+
+#[test]
+fn a_reset_of_a_table_leaves_only_the_rows_of_the_last_query() {
+    let table = |number: u64| {
+        let tables = QUERIES.iter().filter(|query| !query.is_append_only);
+        tables.cycle().nth(number as usize).unwrap()
+    };
+    for seed in seeds() {
+        let reset = |random: &mut Random| (random.below(8) == 0).then(|| table(random.below(5)));
+        history(seed, table(seed % 5), reset);
+    }
+}

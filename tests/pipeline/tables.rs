@@ -1,0 +1,179 @@
+//! Tables, scripts and topic patterns in a real broker: kills, changes and jobs over tables.
+
+use streamgauge_tests::broker::only_streamgauge;
+
+use crate::table_readers::Store;
+
+const STOCK: &str = "\
+topic: stock
+partitions: 2
+from: { topic: moves }
+group_by: [item]
+aggregate: { n: sum(n) }
+having: n <> 0
+";
+
+impl Store {
+    /// Waits for the rows of a table, given without the header and with single spaces.
+    fn expect_rows(&self, topic: &str, expected: &str) {
+        self.wait_for(expected, || {
+            let text = self.run(&format!("topic rows {topic}"), "").stdout;
+            let rows = text.lines().skip(1);
+            let rows = rows.map(|row| Vec::from_iter(row.split_whitespace()).join(" "));
+            Vec::from_iter(rows).join(", ")
+        });
+    }
+
+    fn refusal(&self, line: &str, input: &str) -> String {
+        let finished = self.run(line, input);
+        assert!(!finished.status.success(), "{}", finished.stdout);
+        finished.stderr
+    }
+}
+
+#[test]
+fn jobs_over_a_table_take_its_rows_back_also_after_a_kill_and_a_reset() {
+    if only_streamgauge("tables") {
+        return;
+    }
+    // The readers come before their sources.
+    let readers = "topic: all-low\nsql: SELECT COUNT(*) AS items, SUM(n) AS n FROM low\n---\n\
+                   topic: low\nfrom: { topic: stock }\nwhere: n < 10\nselect: [item, n]\n";
+    let mut store = Store::open("table-chain", &format!("{readers}---\n{STOCK}"));
+    store.record(&[("nut", 5), ("bolt", 40), ("pin", 1)]);
+    store.expect_rows("all-low", "2 6");
+    store.record(&[("nut", 2), ("bolt", -38), ("pin", -1)]);
+    store.0.kill_and_restart();
+    store.expect_rows("stock", "bolt 2, nut 7");
+    store.expect_rows("all-low", "2 9");
+    let tried = store.run("job test -f -", readers);
+    assert!(!tried.stderr.contains("warning"), "{}", tried.stderr);
+    assert!(
+        tried.stdout.starts_with("{\"items\":2,\"n\":9}\n"),
+        "{}",
+        tried.stdout
+    );
+    let described = store.succeed("topic describe stock", "");
+    assert!(described.contains("compact"), "{described}");
+    assert_eq!(store.succeed("apply -f -", STOCK), "stock: unchanged\n");
+
+    let changed = format!("{STOCK}where: item <> 'nut'\n");
+    let refusal = store.refusal("apply -f -", &changed);
+    assert!(refusal.contains("apply --from earliest"), "{refusal}");
+    let applied = store.run("apply -f - --from earliest", &changed);
+    assert!(
+        applied.stderr.contains("deletes all rows"),
+        "{}",
+        applied.stderr
+    );
+    store.0.kill_and_restart();
+    store.record(&[("pin", 3)]);
+    store.expect_rows("stock", "bolt 2, pin 3");
+    store.expect_rows("all-low", "2 5");
+}
+
+#[test]
+fn a_script_is_applied_from_its_file_and_keeps_its_state_through_a_kill() {
+    if only_streamgauge("scripts") {
+        return;
+    }
+    let mut store = Store::open("script", STOCK);
+    let script = "\u{feff}-- The two largest stocks\r\n\
+        CREATE TABLE m (item STRING, n INT) WITH ('connector' = 'kafka', 'topic' = 'moves',\r\n\
+          'properties.bootstrap.servers' = 'kafka.invalid:9092', 'format' = 'json',\r\n\
+          'scan.startup.mode' = 'earliest-offset');\r\n\
+        CREATE VIEW totals AS SELECT item, SUM(n) AS n FROM m GROUP BY item;\r\n\
+        SELECT place, item, n FROM (\r\n\
+          SELECT *, ROW_NUMBER() OVER (ORDER BY n DESC) AS place FROM totals\r\n\
+        ) WHERE place <= 2;\r\n";
+    let path = store.0.scratch_dir().join("largest.sql");
+    std::fs::write(&path, script).unwrap();
+    let with_file = |command: &str| format!("{command} -f {}", path.display());
+    store.record(&[("nut", 5), ("bolt", 40), ("pin", 3)]);
+    assert_eq!(store.succeed(&with_file("apply"), ""), "largest: created\n");
+    store.expect_rows("largest", "1 bolt 40, 2 nut 5");
+    store.record(&[("bolt", -39)]);
+    store.0.kill_and_restart();
+    store.record(&[("pin", 1)]);
+    store.expect_rows("largest", "1 nut 5, 2 pin 4");
+
+    assert_eq!(
+        store.succeed(&with_file("apply"), ""),
+        "largest: unchanged\n"
+    );
+    let explained = store.succeed("job explain largest", "");
+    assert_eq!(explained, store.succeed(&with_file("job explain"), ""));
+    assert_eq!(store.succeed(&with_file("job test"), "").lines().count(), 2);
+
+    std::fs::write(&path, script.replace("'kafka',", "'jdbc',")).unwrap();
+    let refusal = store.refusal(&with_file("apply"), "");
+    assert!(
+        refusal.contains("largest.sql:2:") && refusal.contains("jdbc"),
+        "{refusal}"
+    );
+}
+
+#[test]
+fn a_pattern_reads_the_topics_that_match_and_warns_of_later_ones() {
+    if only_streamgauge("topic patterns") {
+        return;
+    }
+    let store = Store::open("topic-pattern", STOCK);
+    let total = "topic: total\nfrom: { topic_pattern: 'shop-.*' }\naggregate: { n: sum(n) }\n";
+    let refusal = store.refusal("apply -f -", total);
+    assert!(refusal.contains("matches no topic"), "{refusal}");
+    let open = |shop: &str, n: i64| {
+        store.succeed(&format!("topic create {shop}"), "");
+        store.succeed(&format!("produce {shop}"), &format!("{{\"n\":{n}}}\n"));
+    };
+    open("shop-eu", 1);
+    open("shop-us", 2);
+    open("my-shop-x", 100);
+    assert_eq!(store.succeed("job test -f -", total), "{\"n\":3}\n");
+    assert_eq!(store.run("apply -f -", total).stderr, "");
+    store.expect_rows("total", "3");
+
+    open("shop-jp", 4);
+    let is_warned = || {
+        store
+            .succeed("job describe total", "")
+            .contains("also matches 1 topic")
+    };
+    assert!(is_warned());
+    store.succeed("job reset total --from earliest", "");
+    store.expect_rows("total", "7");
+    assert!(!is_warned());
+}
+
+#[test]
+fn a_join_takes_back_the_pairs_of_a_revised_result() {
+    if only_streamgauge("tables") {
+        return;
+    }
+    let jobs = "\
+topic: minutes
+from: { topic: moves }
+time: { field: t, unit: s, idle_timeout: 1h }
+group_by: [item]
+window: { tumbling: 1m }
+aggregate: { n: sum(n) }
+allowed_lateness: 1h
+---
+topic: sum
+sql: SELECT SUM(a.n * b.n) AS n FROM minutes AS a JOIN minutes AS b ON a.item = b.item
+";
+    let store = Store::open("revised-join", jobs);
+    let send = |t: i64, item: &str, n: i64| {
+        let record = format!(
+            "{{\"t\":{},\"item\":\"{item}\",\"n\":{n}}}\n",
+            1_800_000 + t
+        );
+        store.succeed("produce moves", &record);
+    };
+    send(0, "nut", 2);
+    send(70, "pin", 1);
+    store.expect_rows("sum", "4");
+    send(10, "nut", 1);
+    send(71, "pin", 1);
+    store.expect_rows("sum", "9");
+}
