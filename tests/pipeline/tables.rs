@@ -53,6 +53,8 @@ fn jobs_over_a_table_take_its_rows_back_also_after_a_kill_and_a_reset() {
         "{}",
         tried.stdout
     );
+    let expiring = store.succeed("job test -f -", &format!("{STOCK}forget_after: 1h\n"));
+    assert_eq!(expiring.lines().count(), 2, "{expiring}");
     let described = store.succeed("topic describe stock", "");
     assert!(described.contains("compact"), "{described}");
     assert_eq!(store.succeed("apply -f -", STOCK), "stock: unchanged\n");
@@ -105,6 +107,14 @@ fn a_script_is_applied_from_its_file_and_keeps_its_state_through_a_kill() {
     assert_eq!(explained, store.succeed(&with_file("job explain"), ""));
     assert_eq!(store.succeed(&with_file("job test"), "").lines().count(), 2);
 
+    // A directory stands for its YAML files, and a script in it is not pruned.
+    let directory = store.0.scratch_dir().display().to_string();
+    std::fs::write(path.with_file_name("stock.yaml"), STOCK).unwrap();
+    let refusal = store.refusal(&format!("apply --prune -f {directory}"), "");
+    assert!(refusal.contains("largest.sql"), "{refusal}");
+    store.succeed(&with_file(&format!("apply --prune -f {directory}")), "");
+    store.expect_rows("largest", "1 nut 5, 2 pin 4");
+
     std::fs::write(&path, script.replace("'kafka',", "'jdbc',")).unwrap();
     let refusal = store.refusal(&with_file("apply"), "");
     assert!(
@@ -137,7 +147,7 @@ fn a_pattern_reads_the_topics_that_match_and_warns_of_later_ones() {
     let is_warned = || {
         store
             .succeed("job describe total", "")
-            .contains("also matches 1 topic")
+            .contains("does not read (1)")
     };
     assert!(is_warned());
     store.succeed("job reset total --from earliest", "");
@@ -166,7 +176,7 @@ sql: SELECT SUM(a.n * b.n) AS n FROM minutes AS a JOIN minutes AS b ON a.item = 
     let send = |t: i64, item: &str, n: i64| {
         let record = format!(
             "{{\"t\":{},\"item\":\"{item}\",\"n\":{n}}}\n",
-            1_800_000 + t
+            1_700_000_040 + t
         );
         store.succeed("produce moves", &record);
     };

@@ -3,7 +3,8 @@
 # nothing, that proves something only if it would have found these bugs.
 #
 #   planted-bugs.sh [bug…]     plants the patches of planted/ with these names, or all of them; bugs in
-#                              brokers/ are for the simulation of whole brokers
+#                              brokers/ are for the simulation of whole brokers, those in jobs/ for that
+#                              of the job runtime
 #
 # The simulator tries SEEDS (default 300) seeds for each bug, for at most SECONDS_MAX (default 240).
 # The script works on a copy of the tree with its uncommitted changes, and builds in PLANTED_TARGET_DIR
@@ -16,7 +17,7 @@ export CARGO_TARGET_DIR=${PLANTED_TARGET_DIR:-$root/target/planted}
 
 bugs=("$@")
 if [ $# = 0 ]; then
-  while read -r patch; do bugs+=("${patch%.patch}"); done < <(cd "$patches" && ls *.patch brokers/*.patch)
+  while read -r patch; do bugs+=("${patch%.patch}"); done < <(cd "$patches" && ls *.patch brokers/*.patch jobs/*.patch)
 fi
 
 copy=$(mktemp -d)
@@ -31,19 +32,22 @@ printf '%-42s %9s  %s\n' bug seeds 'what the simulator said'
 for bug in "${bugs[@]}"; do
   git checkout --quiet .
   git apply "$patches/$bug.patch"
-  target=simulation
-  [ "${bug#brokers/}" = "$bug" ] || target=simulation-brokers
-  if ! cargo test --quiet -p streamgauge-tests --test "$target" --no-run >"$copy/build" 2>&1; then
+  case $bug in
+    jobs/*) target=(-p streamgauge-jobs --lib) filter=tests::trees ;;
+    brokers/*) target=(-p streamgauge-tests --test simulation-brokers) filter=whatever_fails ;;
+    *) target=(-p streamgauge-tests --test simulation) filter=whatever_fails ;;
+  esac
+  if ! cargo test --quiet "${target[@]}" --no-run >"$copy/build" 2>&1; then
     cat "$copy/build" >&2
     exit 2
   fi
   unset SIMULATION_PAIRS
   [ "${bug#witness-}" = "$bug" ] || export SIMULATION_PAIRS=1
   code=0
-  RUST_BACKTRACE=0 SIMULATION_SEEDS=$seeds timeout "${SECONDS_MAX:-240}" \
-    cargo test --quiet -p streamgauge-tests --test "$target" -- --nocapture whatever_fails \
+  RUST_BACKTRACE=0 SIMULATION_SEEDS=$seeds JOBS_SEEDS=$seeds timeout "${SECONDS_MAX:-240}" \
+    cargo test --quiet "${target[@]}" -- --nocapture "$filter" \
     >"$copy/run" 2>&1 || code=$?
-  if seed=$(grep -o -m1 'SIMULATION_SEED=[0-9]*' "$copy/run"); then
+  if seed=$(grep -Eo -m1 '(SIMULATION|JOBS)_SEED=[0-9]*' "$copy/run"); then
     found=$((${seed#*=} + 1))
     said=$(grep -A3 -m1 'panicked at' "$copy/run" | sed -e 1d -e '/^note/d' -e '/simulation failed/d' |
       tr -s '\n ' ' ' | cut -c1-110)

@@ -6,7 +6,7 @@ use super::format::Format;
 
 /// The source topic.
 #[derive(Clone, Debug, Default, JsonSchema)]
-#[schemars(deny_unknown_fields, transform = add_changelog)]
+#[schemars(deny_unknown_fields, transform = add_fields_of_plan)]
 pub struct Source {
     /// The name of the topic. In `from`, it can be a list of topics with the same kind of records.
     #[schemars(schema_with = "topic_schema")]
@@ -59,8 +59,16 @@ fn topic_schema(_: &mut SchemaGenerator) -> Schema {
     json_schema!({ "type": ["string", "array"], "items": { "type": "string" } })
 }
 
-/// This field becomes a part of the logical plan.
-fn add_changelog(schema: &mut Schema) {
+/// These fields become a part of the logical plan.
+fn add_fields_of_plan(schema: &mut Schema) {
+    let topic_pattern = serde_json::json!({
+        "type": "string",
+        "description": "In place of `topic`: a regular expression. The job reads the topics whose \
+                        whole names match it when the job is created or reset.",
+    });
+    let either = ["topic", "topic_pattern"].map(|field| serde_json::json!({ "required": [field] }));
+    schema.insert("required".to_owned(), serde_json::json!([]));
+    schema.insert("oneOf".to_owned(), serde_json::json!(either));
     let changelog = serde_json::json!({
         "enum": ["append", "upsert", "debezium"],
         "description": "What a record means: a new row (`append`, default), the new row of its key, \
@@ -71,5 +79,6 @@ fn add_changelog(schema: &mut Schema) {
         .and_then(|it| it.as_object_mut())
     {
         properties.insert("changelog".to_owned(), changelog);
+        properties.insert("topic_pattern".to_owned(), topic_pattern);
     }
 }

@@ -10,10 +10,8 @@ use crate::engine::combine::{Combiner, CombinerConfig, CombinerCounters};
 use crate::engine::health::{self, Counts, Fates, Warning};
 use crate::engine::merge::{MergeObserved, Merger, MergerConfig, Outputs};
 use crate::formats::decode::DecodeError;
+use crate::windowing::watermark::END_OF_TIME;
 use crate::windowing::watermark::UNORDERED;
-
-/// Later than all windows and intervals.
-const END_OF_TIME: i64 = i64::MAX / 2;
 
 /// A combiner and a merger without a log between them.
 #[derive(Debug)]

@@ -183,10 +183,7 @@ fn counts_at_window_end(plan: &Plan) -> bool {
 
 fn revisions_are_appended(declaration: &Declaration, topic: &str) -> String {
     let (step, remedy) = if declaration.tree.is_some() || declaration.is_table() {
-        (
-            "this query",
-            "apply it to the source records, or write changelog: upsert",
-        )
+        ("this query", "apply it to the source records")
     } else if !declaration.join.is_empty() {
         (
             "a join",

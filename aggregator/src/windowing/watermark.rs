@@ -16,6 +16,9 @@ use serde::{Deserialize, Serialize};
 /// The watermark before any record: lower than every event time.
 pub const WATERMARK_MIN: i64 = i64::MIN;
 
+/// The watermark at the end of a bounded input: later than all windows and intervals.
+pub(crate) const END_OF_TIME: i64 = i64::MAX / 2;
+
 /// The bound on out-of-orderness of records whose times say nothing about those to come.
 pub const UNORDERED: i64 = i64::MAX;
 

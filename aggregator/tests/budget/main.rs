@@ -87,6 +87,42 @@ fn a_join_in_very_many_windows_stops_at_the_limit() {
 }
 
 #[test]
+fn each_operator_of_a_tree_stops_at_the_limit() {
+    let first = |number: &str, limit: u32| {
+        format!(
+            "SELECT s FROM (SELECT s, ROW_NUMBER() OVER ({number}) r FROM s) WHERE r <= {limit}"
+        )
+    };
+    let frame = "OVER (ORDER BY _timestamp ROWS 100000 PRECEDING)";
+    for sql in [
+        "SELECT s, COUNT(*) AS n FROM s GROUP BY s",
+        "SELECT MAX(m) AS m FROM (SELECT MAX(s) AS m FROM s GROUP BY n)",
+        "SELECT DISTINCT s FROM s",
+        &first("ORDER BY n DESC", 10_000),
+        &first("PARTITION BY s ORDER BY _timestamp", 1),
+        &first("PARTITION BY n ORDER BY _timestamp DESC", 1),
+        &format!("SELECT COUNT(DISTINCT s) {frame} AS m FROM s"),
+        "SELECT LAG(s, 100000) OVER (ORDER BY _timestamp) AS m FROM s",
+        "SELECT a.s FROM s a JOIN s b ON a.s = b.n",
+        "SELECT COUNT(DISTINCT a.s || b.s) AS m FROM s a JOIN s b ON a.k = b.k",
+    ] {
+        let records = if sql.contains("||") { 300 } else { 8_000 };
+        println!("{sql}");
+        assert_waits(&run(&format!("sql: {sql}"), texts(records, 1_000)));
+    }
+    let upserts = "from: { topic: s, changelog: upsert }\naggregate: { m: max(s) }";
+    assert_waits(&run(upserts, texts(8_000, 1_000)));
+}
+
+#[test]
+fn the_pairs_of_an_unbounded_join_are_written_in_portions() {
+    let sql = "sql: SELECT a.s, b.s AS t FROM s a JOIN s b ON a.k = b.k";
+    let outcome = run(sql, texts(300, 1_000));
+    assert_eq!((outcome.results, outcome.is_at_limit), (90_000, false));
+    assert!(outcome.peak_bytes <= PEAK_BYTES_MAX, "{outcome:?}");
+}
+
+#[test]
 fn a_pattern_stops_at_the_limit() {
     let declaration = "from: { topic: s }\n\
         pattern: { sequence: [a+: true, z: k = 9], within: 1h, max_partial_matches: 10000 }\n\

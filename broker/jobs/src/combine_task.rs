@@ -72,6 +72,8 @@ pub struct CombineTask {
     pub times: SourceTimes,
     /// For flows: the time that each merge task waits for.
     pub awaited: watch::Receiver<Vec<Option<i64>>>,
+    /// For trees: the watermark that merge needs next. It is looked at with every tick.
+    pub next_final: watch::Receiver<Option<i64>>,
     /// Jobs that read this one's results ask here for a time that its watermark is to reach.
     pub derived_times: Arc<DerivedTimes>,
     pub pauses: Arc<Pauses>,
@@ -314,6 +316,7 @@ impl<'a> Running<'a> {
         let of_window = self.combiner.first_end().map(|end| end.saturating_sub(1));
         let mut targets = Vec::from_iter(of_window);
         targets.extend(wanted_ms);
+        targets.extend(*self.task.next_final.borrow());
         targets.retain(|target| *target > reached_ms);
         if targets.is_empty() {
             return Ok(());

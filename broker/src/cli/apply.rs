@@ -15,7 +15,7 @@ use streamgauge_aggregator::version::{Position, is_cut_by_time};
 use streamgauge_client::admin::NewTopic;
 use streamgauge_client::{Client, ClientError};
 use streamgauge_config::{AGGREGATION, AGGREGATION_RESET};
-use streamgauge_jobs::declared::{Declared, changes_to, configs_of};
+use streamgauge_jobs::declared::{Declared, changes_to, configs_of, scripts_in_directories};
 use streamgauge_protocol::error::ErrorCode;
 
 use super::error::CommandError;
@@ -136,8 +136,20 @@ pub(super) async fn run(args: &ApplyArgs) -> Result<(), CommandError> {
     if refused {
         return Err(CommandError::Told);
     }
+    let mut skipped = scripts_in_directories(&args.files);
+    skipped.retain(|(_, topic)| !declared.contains(topic.as_str()));
+    for (file, topic) in &skipped {
+        eprintln!("{topic}: not applied: a directory stands for its YAML files; add -f {file}");
+    }
     if args.prune {
-        life::prune(&mut client, &declarations, &dashboards, args.dry_run).await?;
+        life::prune(
+            &mut client,
+            &declarations,
+            &skipped,
+            &dashboards,
+            args.dry_run,
+        )
+        .await?;
     }
     Ok(())
 }

@@ -195,6 +195,7 @@ pub(super) async fn declaration_of(
 pub(super) async fn prune(
     client: &mut Client,
     jobs: &[Declaration],
+    skipped_scripts: &[(String, String)],
     dashboards: &[Dashboard],
     dry_run: bool,
 ) -> Result<(), CommandError> {
@@ -202,6 +203,10 @@ pub(super) async fn prune(
     topics.retain(|topic| jobs.iter().all(|job| job.topic != *topic));
     let mut names = names(client, "/api/dashboards", "name").await?;
     names.retain(|name| dashboards.iter().all(|dashboard| dashboard.name != *name));
+    if let Some((file, topic)) = skipped_scripts.iter().find(|it| topics.contains(&it.1)) {
+        let reason = format!("nothing is pruned: {file} declares '{topic}'; add it with -f");
+        return Err(CommandError::Refused(reason));
+    }
     for job in jobs {
         if let Some(source) = job.sources().find(|source| topics.contains(&source.topic)) {
             let reason = format!(

@@ -130,7 +130,7 @@ mod tests {
         let good = "SELECT COUNT(*) AS n\nFROM orders\nGROUP BY TUMBLE(t, INTERVAL '1' MINUTE)";
         let found = told(arguments(&format!("{good} ORDER BY n")));
         assert!(
-            found.starts_with("-e:3:41: ORDER BY is not supported"),
+            found.starts_with("-e:3:50: a stream can be sorted only by its time"),
             "{found}"
         );
         let found = told(StatementArgs {

@@ -126,10 +126,11 @@ impl Aggregation {
     }
 
     /// Adds a last aggregate that no result shows: the latest timestamp of a group's records.
-    pub fn add_latest_timestamp(&mut self, projection: &mut Projection) {
-        let Ok(call) = compile_aggregate("max(_timestamp)", projection) else {
-            unreachable!("every record has a timestamp")
-        };
+    pub fn add_latest_timestamp(
+        &mut self,
+        projection: &mut Projection,
+    ) -> Result<(), CompileError> {
+        let call = compile_aggregate("max(_timestamp)", projection)?;
         self.aggregate_texts.push(call.text.clone());
         self.aggregates.push(Aggregate {
             name: call.text,
@@ -138,6 +139,7 @@ impl Aggregation {
             by: None,
         });
         self.arrange();
+        Ok(())
     }
 
     fn arrange(&mut self) {

@@ -153,8 +153,12 @@ impl Plan {
         let mut aggregation =
             Aggregation::compile(declaration, &declared, &mut projection, &mut mistakes);
         let is_table = declaration.is_table();
-        if is_table {
-            aggregation.add_latest_timestamp(&mut projection);
+        // A table over a flow has a tree, unless the declaration has another mistake.
+        if is_table
+            && !is_flow
+            && let Err(error) = aggregation.add_latest_timestamp(&mut projection)
+        {
+            mistakes.push(declaration.mistake(&Text::default(), "aggregate", error));
         }
         let tree = is_table.then(|| Arc::new(Tree::of_table(declaration, aggregation.clone())));
         let Aggregation {

@@ -536,6 +536,12 @@ impl<J: Job> Merger<J> {
         self.operator.next_due()
     }
 
+    /// The watermark at which a tree next emits final results or drops state.
+    pub fn next_final(&self) -> Option<i64> {
+        let late_at = self.operator.next_final()?;
+        Some(late_at.saturating_add(self.job.allowed_lateness_ms()))
+    }
+
     /// The number of results so far, by target.
     pub fn sequences(&self) -> &[u64] {
         &self.sequences

@@ -53,6 +53,12 @@ pub trait Operator: Debug + Send {
     /// The first time at which there may be something to report.
     fn next_due(&self) -> Option<i64>;
 
+    /// The first `late_at` at which there is something to emit or to drop that
+    /// [`Operator::next_due`] does not name, because the broker's clock cannot make it due.
+    fn next_final(&self) -> Option<i64> {
+        None
+    }
+
     /// The panes that hold rows and have windows left to report, in their order.
     fn open_panes(&self) -> Vec<Window>;
 

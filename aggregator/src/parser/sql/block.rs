@@ -323,11 +323,14 @@ fn ordered(
             };
             Ok(relation.ranked(rank, &limit.place()))
         }
-        (None, Some(first)) if first.is_descending => Err(Refusal::at(
-            &first.expression,
-            "a stream can be sorted only by its time, ascending",
-        )
-        .suggest("add LIMIT 10 for the first ten rows at any time")),
+        (None, Some(first))
+            if first.is_descending
+                || relation.updates() && relation.role_of(&first.expression).is_none() =>
+        {
+            let reason = "a stream can be sorted only by its time, ascending";
+            let refusal = Refusal::at(&first.expression, reason);
+            Err(refusal.suggest("add LIMIT 10 for the first ten rows at any time"))
+        }
         (None, Some(_)) => {
             let mut sorted = relation.in_order_of(&keys.remove(0).expression, "ORDER BY")?;
             if let Operator::Sort(then) = &mut sorted.operator {

@@ -118,7 +118,8 @@ impl TableDefinition {
                 _ if is_secret => {
                     "is not used, and whoever can describe the topic sees it; remove it"
                 }
-                _ => return None,
+                known if OPTIONS.contains(&known) => return None,
+                other => &format!("has no effect; {}", did_you_mean(other, OPTIONS)?),
             };
             Some(Refusal::at(name, format!("'{}' {reason}", name.text)))
         };

@@ -10,7 +10,9 @@ use super::table::{self, TableDefinition};
 use super::term::{Term, split_at};
 use crate::formats::format::ResultFormat;
 use crate::query::declaration::Text;
-use crate::query::logical::{LogicalPlan, OPERATORS_MAX, Operator, Relation, WINDOW_COLUMNS};
+use crate::query::logical::{
+    Firing, LogicalPlan, OPERATORS_MAX, Operator, Relation, WINDOW_COLUMNS,
+};
 
 /// See the top of this file.
 #[derive(Default)]
@@ -292,6 +294,10 @@ impl<'t> Script<'t> {
                         .require_append(&target.name, "a table with 'key.fields'")?;
                 }
                 (plan.key, plan.has_raw_key) = (sink.key, sink.has_raw_key);
+            } else if !sink.takes_upserts {
+                settings
+                    .warnings
+                    .extend(prefer_append(&mut plan.root, &target.name));
             }
         }
         Ok((plan, settings))
@@ -317,6 +323,25 @@ impl<'t> Script<'t> {
             false => Err(too_large(&place)),
         }
     }
+}
+
+/// For a target without a key: deduplication waits for the watermark, so that it revises nothing.
+/// Returns a warning if the rows are revised all the same.
+fn prefer_append(root: &mut Relation, target: &Text) -> Option<Refusal> {
+    let mut appending = root.clone();
+    if appending.require_append(target, "").is_err() {
+        let reason = format!(
+            "'{}' has no PRIMARY KEY, but gets upserts and tombstones, since the query revises \
+             its rows",
+            target.text
+        );
+        return Some(Refusal::at(target, reason));
+    }
+    let is_continuous = |relation: &&Relation| matches!(&relation.operator, Operator::Rank(rank) if rank.firing == Firing::Continuous);
+    if root.all().iter().any(is_continuous) {
+        *root = appending;
+    }
+    None
 }
 
 /// True if the results of an aggregation have the key of the table anyway.

@@ -40,7 +40,7 @@ fn the_two_forms_on_the_page_for_users_are_one_job() {
             .map(|line| line.strip_prefix("    "))
             .collect();
         let text = lines?.join("\n");
-        text.starts_with("topic: ").then(|| plan(&text))
+        text.starts_with("topic: revenue").then(|| plan(&text))
     });
     let (Some(by_sql), Some(by_fields), None) = (forms.next(), forms.next(), forms.next()) else {
         panic!("two declarations are expected");

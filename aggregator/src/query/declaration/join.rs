@@ -99,7 +99,10 @@ pub(super) fn schema(generator: &mut SchemaGenerator) -> Schema {
     let source = <Source as schemars::JsonSchema>::json_schema(generator);
     let properties = source.get("properties").into_iter().chain([&own]);
     let properties = properties.filter_map(|properties| properties.as_object().cloned());
-    let mut join = object(serde_json::Value::Object(properties.flatten().collect()));
+    let properties = properties
+        .flatten()
+        .filter(|(name, _)| name != "topic_pattern");
+    let mut join = object(serde_json::Value::Object(properties.collect()));
     join["oneOf"] = json!([
         { "required": ["topic", "on", "within"] },
         { "required": ["table", "on"] },

@@ -422,7 +422,11 @@ mod schema {
             .get_mut("properties")
             .and_then(|it| it.as_object_mut())
         {
-            properties.extend(steps());
+            let mut columns = properties.get("group_by").cloned().unwrap_or_default();
+            columns
+                .as_object_mut()
+                .and_then(|it| it.remove("description"));
+            properties.extend(steps(&columns));
         }
         let fields = json!({ "required": ["from", "aggregate"] });
         let statement = json!({ "required": ["sql"] });
@@ -436,8 +440,8 @@ mod schema {
     }
 
     /// The fields that become a part of the logical plan, and of no struct.
-    fn steps() -> [(String, serde_json::Value); 2] {
-        let columns = |description: &str| json!({ "type": ["array", "string", "object"], "description": description });
+    fn steps(columns: &serde_json::Value) -> [(String, serde_json::Value); 2] {
+        let columns = |description: &str| json!({ "anyOf": [{ "type": "string" }, columns], "description": description });
         let distinct = json!({
             "type": "object",
             "description": "Deduplicates the records that pass `where`: the first one of each key counts.",
@@ -464,7 +468,8 @@ mod schema {
                     "description": "The number of results to keep.",
                 },
                 "by": {
-                    "type": ["array", "string"],
+                    "type": ["string", "array"],
+                    "items": { "type": "string" },
                     "description": "An SQL expression over the result columns, or a list of them. \
                                     The greatest value is first, unless `asc` follows.",
                 },

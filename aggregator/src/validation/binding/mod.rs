@@ -4,7 +4,6 @@
 use super::changelog::{Changelog, is_table};
 use super::check::{SourceTopic, compile, parse, parts_for_new_version};
 use crate::compiled::plan::Plan;
-use crate::engine::health::count_text;
 use crate::query::declaration::bindings::{Bindings, unbound};
 use crate::query::declaration::{Declaration, INPUTS_MAX};
 use crate::types::regexp::RegexBudget;
@@ -66,7 +65,8 @@ pub fn rebind(text: &str, find: &impl Fn(&str) -> SourceTopic) -> Result<String,
         }
     };
     // Rollups and filters have a step of their own for results; see `Plan::with_upserts`.
-    if plan.tree.is_some() || !job.join.is_empty() {
+    // The declared key of a join need not be unique, so it could not name the pair to retract.
+    if plan.tree.is_some() || !job.join.is_empty() && job.key_columns.is_empty() {
         let has_results = |topic: &String| {
             Changelog::of(topic, find).is_some_and(|changelog| changelog.is_keyed_by_window())
         };
@@ -125,9 +125,8 @@ pub fn pattern_warnings<'t>(
         let count = matched.iter().filter(|it| !bound.contains(it)).count();
         (count > 0).then(|| {
             format!(
-                "the pattern '{pattern}' now also matches {} that the job does not read; to \
-                 include new topics: streamgauge job reset {} --from earliest",
-                count_text(count as u64, "topic"),
+                "the pattern '{pattern}' now also matches topics that the job does not read \
+                 ({count}); to include new topics: streamgauge job reset {} --from earliest",
                 job.topic
             )
         })

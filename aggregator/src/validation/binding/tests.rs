@@ -58,6 +58,12 @@ fn a_source_is_bound_if_its_records_replace_each_other_and_the_job_can_take_that
         ),
         (&format!("from: {{ topic: minutes }}\n{hours}"), none),
         ("from: { topic: minutes }\ndistinct: { by: [shop] }", none),
+        (
+            &format!(
+                "from: {{ topic: sales }}\ntime: record\n{join}\nselect: [n: minutes.n]\nkey: [n]"
+            ),
+            none,
+        ),
     ] {
         let text = bound(fields).unwrap();
         assert!(parse(&text).is_ok(), "{text}");

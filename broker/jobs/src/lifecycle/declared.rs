@@ -84,10 +84,7 @@ impl Declared {
             Ok(text) => text,
             Err(error) => return self.mistakes.push(format!("{name}: {error}")),
         };
-        let parsed = match file
-            .extension()
-            .is_some_and(|it| it.eq_ignore_ascii_case("sql"))
-        {
+        let parsed = match is_script(file) {
             true => {
                 let topic = file.file_stem().unwrap_or_default().to_string_lossy();
                 Documents::parse_script(&text, &name, &topic)
@@ -161,6 +158,23 @@ pub fn changes_to(
     let mut configs = configs_of(declaration);
     configs.retain(|name, value| in_force.get(name) != Some(value));
     configs
+}
+
+/// The topics of the SQL scripts that lie in the directories among `paths`, each with its file.
+/// [`Declared::read`] leaves these out, since a directory may hold SQL for other programs.
+pub fn scripts_in_directories(paths: &[PathBuf]) -> Vec<(String, String)> {
+    let entries = paths.iter().filter_map(|path| fs::read_dir(path).ok());
+    let files = entries
+        .flatten()
+        .filter_map(|entry| Some(entry.ok()?.path()));
+    let scripts = files.filter(|file| is_script(file) && file.is_file());
+    let declared = scripts.flat_map(|file| Declared::read(&[file]).declarations);
+    declared.map(|(file, job)| (file, job.topic)).collect()
+}
+
+fn is_script(file: &Path) -> bool {
+    file.extension()
+        .is_some_and(|it| it.eq_ignore_ascii_case("sql"))
 }
 
 fn files_of(path: &Path) -> io::Result<Vec<PathBuf>> {

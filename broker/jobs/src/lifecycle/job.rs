@@ -214,6 +214,7 @@ async fn start(
             start: Arc::clone(&steward.start),
             times: SourceTimes::new(times),
             awaited: links.awaited.subscribe(),
+            next_final: links.next_final.subscribe(),
             derived_times: links.derived_times,
             sources,
             internals: logs.internals,

@@ -279,6 +279,21 @@ impl Supervisor {
                 .cluster
                 .topic(&aggregation_topic(name, version.number))
                 .is_none();
+        // Until such a job begins, it may be bound anew and become a table.
+        let is_unsettled = |source: &&str| {
+            self.plan(source)
+                .is_some_and(|plan| plan.writes_records() && plan.rules.is_none())
+                && self.internal_of(source).is_none()
+        };
+        let sources = job
+            .compiled
+            .plan
+            .iter()
+            .flat_map(|plan| plan.source_topics());
+        if let Some(source) = sources.filter(|_| may_rebind).find(is_unsettled) {
+            let reason = format!("the job that makes topic '{source}' has not begun");
+            return Err(NotYet::Waiting(reason));
+        }
         match (job.compiled.rebinding.clone(), &job.compiled.appended_table) {
             (Some(possible), _) if may_rebind => {
                 possible.map_err(NotYet::Waiting)?;

@@ -51,6 +51,9 @@ pub struct MergeLinks {
     pub applied: Arc<AtomicI64>,
     /// Tells combine which time the merger of a flow waits for, by internal partition.
     pub awaited: watch::Sender<Vec<Option<i64>>>,
+    /// Tells combine the watermark at which a tree emits final results or drops state. A tree that
+    /// takes events has one internal partition.
+    pub next_final: watch::Sender<Option<i64>>,
     /// Says how far the results are complete.
     pub derived_times: Arc<DerivedTimes>,
     /// Rises when a batch in the live part of the log is refused, so that combine starts anew.
@@ -153,6 +156,7 @@ impl MergeLinks {
             status,
             applied: Arc::default(),
             awaited: watch::channel(vec![None; spec.internal.partitions.unsigned_abs() as usize]).0,
+            next_final: watch::channel(None).0,
             derived_times,
             refusals: watch::channel(0).0,
             published: Arc::default(),

@@ -715,6 +715,10 @@ impl Running {
             self.task
                 .links
                 .set_awaited(*internal_partition, self.merger.next_due());
+            self.task
+                .links
+                .next_final
+                .send_replace(self.merger.next_final());
         }
         let time_max = self
             .fence

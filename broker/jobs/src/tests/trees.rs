@@ -10,7 +10,7 @@ use streamgauge_protocol::batch::BatchBuilder;
 
 use super::brokers::{Lives, runtime, seeds};
 use super::memory_brokers::{BROKERS, MemoryBrokers};
-use super::{BASE_MS, World};
+use super::{BASE_MS, World, times};
 use crate::partitions::cluster::JobCluster;
 use crate::test_util::Random;
 use crate::test_util::memory::MemoryCluster;
@@ -74,8 +74,9 @@ const QUERIES: [Query; 7] = [
         },
     },
     Query {
-        sql: "SELECT v AS a, ms AS b FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY v ORDER BY t) \
-              AS n FROM e) WHERE n = 1",
+        sql: "CREATE TABLE out (a INT, b BIGINT) WITH ('connector' = 'kafka'); \
+              INSERT INTO out SELECT v, ms FROM \
+              (SELECT *, ROW_NUMBER() OVER (PARTITION BY v ORDER BY t) AS n FROM e) WHERE n = 1",
         is_append_only: true,
         rows: |sent| {
             let first = BTreeMap::from_iter(sent.events.iter().rev().map(|it| (it.v, it.ms)));
@@ -217,7 +218,8 @@ fn history(
             }
         }
         tokio::time::sleep(Duration::from_secs(3)).await;
-        assert_eq!(query.results(&cluster), expected, "{}", query.sql);
+        let found = query.results(&cluster);
+        assert_eq!(found, expected, "JOBS_SEED={seed}: {}", query.sql);
         assert_eq!(versions(), 1);
     });
 }
@@ -236,5 +238,25 @@ fn a_reset_of_a_table_leaves_only_the_rows_of_the_last_query() {
     for seed in seeds() {
         let reset = |random: &mut Random| (random.below(8) == 0).then(|| table(random.below(5)));
         history(seed, table(seed % 5), reset);
+    }
+}
+
+#[test]
+fn the_state_of_a_quiet_stream_expires_if_its_time_is_known() {
+    for time in ["append", "processing"] {
+        let mut world = times::World::new();
+        world.cluster.create("events", 2, None);
+        let table = format!(
+            "topic: out\nfrom: {{ topic: events }}\ntime: {time}\ngroup_by: [a: k]\n\
+             aggregate: {{ b: sum(v) }}\nforget_after: 30s\n"
+        );
+        world.cluster.create("out", 1, Some(&table));
+        world.live(|cluster, _| async move {
+            send(&cluster, "events", 0, BASE_MS, 1, Some(5));
+            tokio::time::sleep(Duration::from_secs(29)).await;
+            assert_eq!(QUERIES[0].results(&cluster), ["[1,5]"], "{time}");
+            tokio::time::sleep(Duration::from_secs(3)).await;
+            assert_eq!(QUERIES[0].results(&cluster), [""; 0], "{time}");
+        });
     }
 }

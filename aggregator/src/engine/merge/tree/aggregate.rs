@@ -16,6 +16,7 @@ use crate::types::value::Value;
 use crate::windowing::accumulator::retractable::{Operands, Retractable};
 use crate::windowing::accumulator::{Accumulator, decode_all, encode_all};
 use crate::windowing::partial::RowBytes;
+use crate::windowing::watermark::END_OF_TIME;
 use crate::windowing::window::Window;
 
 /// The deadline of a group that has expired. It is due whatever the job's `emit` is.
@@ -252,7 +253,8 @@ impl Stage for AggregateStage {
 
     fn fire(&mut self, context: &mut Context<'_>) -> bool {
         let (clock, firing) = (context.clock, self.aggregate.firing);
-        if firing == Firing::Continuous {
+        // At the end of a bounded input, the rows are the result.
+        if firing == Firing::Continuous && clock.late_at < END_OF_TIME / 2 {
             self.groups.expire(clock.late_at, |_, group| group.expire());
         }
         let waits = firing == Firing::Continuous && clock.is_paced && !clock.and_open;

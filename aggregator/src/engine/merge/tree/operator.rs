@@ -126,6 +126,23 @@ impl Operator for TreeOperator {
         times.min()
     }
 
+    fn next_final(&self) -> Option<i64> {
+        let all = self.tree.nodes.iter().zip(&self.stages);
+        let times = all.filter_map(|(node, stage)| {
+            let is_final = stage.firing() == Firing::Final;
+            let time = match stage.state() {
+                State::None => None,
+                State::Store(store) => {
+                    let deadline = store.deadline().filter(|_| is_final);
+                    deadline.into_iter().chain(store.expiry()).min()
+                }
+                State::Operator(operator) => operator.next_due().filter(|_| is_final),
+            };
+            Some(time?.saturating_add(node.delay_ms))
+        });
+        times.min()
+    }
+
     fn open_panes(&self) -> Vec<Window> {
         // Combine goes by `next_due` instead.
         Vec::new()
