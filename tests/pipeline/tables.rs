@@ -72,6 +72,11 @@ fn jobs_over_a_table_take_its_rows_back_also_after_a_kill_and_a_reset() {
     store.record(&[("pin", 3)]);
     store.expect_rows("stock", "bolt 2, pin 3");
     store.expect_rows("all-low", "2 5");
+
+    let stream = "topic: all-low\nfrom: { topic: moves }\nwhere: n > 0\n";
+    store.succeed("apply -f - --from earliest", stream);
+    let described = store.succeed("topic describe all-low", "");
+    assert!(!described.contains("compact"), "{described}");
 }
 
 #[test]

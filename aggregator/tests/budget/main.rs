@@ -123,6 +123,57 @@ fn the_pairs_of_an_unbounded_join_are_written_in_portions() {
 }
 
 #[test]
+fn the_pairs_of_one_large_row_are_emitted_in_portions() {
+    for table in ["r", "r FOR SYSTEM_TIME AS OF PROCTIME()"] {
+        let sql =
+            format!("SELECT MAX(CHAR_LENGTH(l.s) + r.n) AS m FROM l JOIN {table} ON l.k = r.k");
+        let case = Case {
+            declaration: format!("time: record\n{LIMITS}\nsql: {sql}"),
+            inputs: vec![texts(1, 100_000).collect(), texts(2_000, 0).collect()],
+            portions_max: 5_000,
+        };
+        let outcome = case.run();
+        assert!(!outcome.is_at_limit && outcome.results > 0, "{outcome:?}");
+        assert!(outcome.peak_bytes <= PEAK_BYTES_MAX, "{outcome:?}");
+    }
+}
+
+#[test]
+fn short_statements_that_would_expand_without_bound_are_refused() {
+    let table = |count, column: &dyn Fn(usize) -> String| {
+        let columns = repeated(count, |at| format!("c{} AS {}", at + 1, column(at)));
+        format!("CREATE TABLE o (c0 INT, {columns}); SELECT c{count} FROM o")
+    };
+    let ranks = repeated(1_200, |at| format!("RANK() OVER (ORDER BY a{at})"));
+    let many = |name: &str| repeated(2_000, |_| name.to_owned());
+    for (sql, reason) in [
+        (
+            table(30, &|at| format!("c{at} + c{at}")),
+            "compute them in a view",
+        ),
+        (table(900, &|at| format!("c{at}")), "nested more than"),
+        (
+            format!("SELECT a FROM o QUALIFY COALESCE({ranks}) = 1"),
+            "at most 64 window functions",
+        ),
+        (
+            format!(
+                "SELECT COALESCE({}) AS z FROM o ORDER BY {} LIMIT 1",
+                many("a"),
+                many("z")
+            ),
+            "too long",
+        ),
+    ] {
+        let text = format!("topic: t\nsql: {sql}");
+        let (compiled, peak_bytes) = allocator::peak_of(|| compile("t", &text));
+        let error = compiled.err().unwrap().to_string();
+        assert!(error.contains(reason), "{error:.300}");
+        assert!(peak_bytes <= PEAK_BYTES_MAX, "{reason}: {peak_bytes}");
+    }
+}
+
+#[test]
 fn a_pattern_stops_at_the_limit() {
     let declaration = "from: { topic: s }\n\
         pattern: { sequence: [a+: true, z: k = 9], within: 1h, max_partial_matches: 10000 }\n\

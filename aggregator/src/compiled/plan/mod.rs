@@ -453,6 +453,12 @@ impl Plan {
     }
 }
 
+/// The internal log does not say whether a tree's aggregates wait for `emit.every`, so a replay
+/// under the other setting would give other results.
+fn pacing_line(declaration: &Declaration) -> Option<String> {
+    matches!(declaration.emit, Emission::Every(_)).then(|| "emit every".to_owned())
+}
+
 /// Has one line for each part, such as `group_by name = canonical SQL`. The first word of a line
 /// names the declaration's field.
 fn state_text(
@@ -500,6 +506,7 @@ fn state_text(
             .zip(aggregate_texts)
             .map(|(aggregate, text)| format!("aggregate {} = {text}", aggregate.name)),
     );
+    lines.extend(pacing_line(declaration).filter(|_| declaration.is_table()));
     lines.join("\n")
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Plan, formats};
+use super::{Plan, formats, pacing_line};
 use crate::compiled::tree::{Scan, Tree};
 use crate::formats::decode::Schemas;
 use crate::formats::format::ResultFormat;
@@ -123,6 +123,7 @@ fn state_text(declaration: &Declaration, logical: &LogicalPlan, tree: &Tree) -> 
             declaration.key, logical.key, logical.has_raw_key
         ),
     ];
+    lines.extend(pacing_line(declaration));
     for input in &tree.inputs {
         let source = &input.source;
         lines.extend([
@@ -142,6 +143,7 @@ fn state_text(declaration: &Declaration, logical: &LogicalPlan, tree: &Tree) -> 
                 format!("{} {:?} {changes:?}", relation.name, scan.schema)
             }
             Operator::Join(join) => format!("{:?}", join.time_of),
+            Operator::Project(project) => format!("{} {:?}", relation.name, project.rest),
             Operator::Windows(window) => format!("{} {window:?}", relation.name),
             Operator::Aggregate(aggregate) => format!("{:?}", aggregate.window),
             _ => relation.name.clone(),

@@ -5,11 +5,12 @@
 
 use std::sync::Arc;
 
+use super::OVERLAP_MAX;
 use super::scan::Changes;
 use super::{Calc, Edge, Kind, Lateness, Node, Output, Scan, Tree, Unnest, Windows};
 use crate::compiled::flow::{Conditions, Input};
 use crate::compiled::plan::Aggregation;
-use crate::formats::decode::naming::{FlowColumn, Naming, Origin, TimeField};
+use crate::formats::decode::naming::{FlowColumn, Metadata, Naming, Origin, TimeField};
 use crate::formats::decode::{Decoder, PathStep, Projection, Schemas, path_text};
 use crate::formats::encode::ColumnType;
 use crate::formats::format::Format;
@@ -24,9 +25,6 @@ use crate::query::logical::{
 use crate::types::diagnostic::Diagnostic;
 use crate::types::value::Value;
 use crate::windowing::window::WindowAssigner;
-
-/// How many windows may hold the same row if it is copied into each.
-pub(super) const OVERLAP_MAX: i64 = 1_000;
 
 /// A column that an operator asks of its input: the number of a named input there, and the place.
 pub(super) type Wanted = (usize, Origin);
@@ -173,12 +171,24 @@ impl<'c> Compiler<'c> {
         let outputs = wanted.iter().map(|column| match column.1 {
             Origin::RowKey if is_changelog => Output::Added(0),
             Origin::RowKey => {
-                Output::object([("partition", Output::Partition), ("offset", Output::Offset)])
+                let mut own = |column| slots.column((0, Origin::Own(column)));
+                let topic = (scan.sources.len() > 1).then(|| ("topic", own(Metadata::Topic)));
+                let place = [
+                    ("partition", own(Metadata::Partition)),
+                    ("offset", Output::Offset),
+                ];
+                Output::object(Vec::from_iter(topic.into_iter().chain(place)))
             }
             _ => slots.column(column.clone()),
         });
         let outputs: Vec<Output> = outputs.collect();
-        let adds_key = is_changelog && wanted.iter().any(|column| column.1 == Origin::RowKey);
+        let needs_key = wanted.iter().any(|column| column.1 == Origin::RowKey);
+        if needs_key && scan.sources.iter().any(|source| !source.unnest.is_empty()) {
+            let reason = "the query revises single rows, but the rows of from.unnest share the key \
+                          of their record; write CROSS JOIN UNNEST(…) in SQL instead";
+            self.refuse(&relation.place, "from.unnest", reason);
+        }
+        let adds_key = is_changelog && needs_key;
         let mut all = Stream::default();
         for source in &scan.sources {
             let mut projection = Projection::with_naming(Naming {

@@ -33,6 +33,9 @@ pub(crate) use output::Output;
 pub(crate) use row::Loaded;
 pub(crate) use scan::Scan;
 
+/// How many windows may hold the same row if it is copied into each.
+pub(crate) const OVERLAP_MAX: i64 = 1_000;
+
 /// See the top of this file.
 #[derive(Debug)]
 pub struct Tree {

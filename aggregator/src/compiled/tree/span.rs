@@ -1,6 +1,6 @@
 //! Which records the results of a tree depend on. That decides how a job can be changed.
 
-use super::{Kind, Node, Tree};
+use super::{Edge, Kind, Node, Tree};
 use crate::query::logical::{Firing, JoinBound};
 use crate::windowing::window::WindowAssigner;
 
@@ -48,14 +48,19 @@ impl Tree {
         self.stream_kinds().filter_map(windows_of).last()
     }
 
-    /// Leaves out the tables of temporal joins, which every version reads from their start.
+    /// Leaves out the tables of temporal joins, if every version reads them from their start. It
+    /// does not read the streams below an aggregation or a join in such a table that way.
     fn stream_kinds(&self) -> impl Iterator<Item = &Kind> {
-        let nodes = self.nodes.iter().filter(|node| !self.is_in_table(node));
+        let mut scans = self.scans.iter().zip(&self.inputs);
+        let are_whole =
+            scans.all(|(scan, input)| input.is_table || !self.is_in_table(Some(scan.parent)));
+        let is_left_out = move |node: &&Node| are_whole && self.is_in_table(node.parent);
+        let nodes = self.nodes.iter().filter(move |node| !is_left_out(node));
         nodes.map(|node| &node.kind)
     }
 
-    fn is_in_table(&self, node: &Node) -> bool {
-        let mut edges = std::iter::successors(node.parent, |edge| self.nodes[edge.node].parent);
+    fn is_in_table(&self, edge: Option<Edge>) -> bool {
+        let mut edges = std::iter::successors(edge, |edge| self.nodes[edge.node].parent);
         edges.any(|edge| {
             let above = &self.nodes[edge.node].kind;
             edge.side == 1 && matches!(above, Kind::Join(join) if join.bound.is_temporal())

@@ -26,6 +26,7 @@ use super::Documents;
 use super::yaml::{Kind, Node, documents};
 use crate::compiled::plan::Plan;
 use crate::compiled::plan::alerts::compile_rules;
+use crate::query::declaration::bindings::Bindings;
 use crate::query::declaration::{
     COLUMNS_MAX, Column, DECLARATION_BYTES_MAX, Dashboard, Declaration, SideTopic, Text,
     WindowKind, is_column_name, legacy, path,
@@ -131,6 +132,11 @@ pub(super) fn parse(written: &str, file: &str) -> Result<Documents, Vec<Diagnost
             }
             continue;
         }
+        // After a last `---`, the comment with the bindings is outside of the document.
+        let own_text = match Bindings::of(text) {
+            bindings if bindings == Bindings::default() => own_text,
+            bindings => bindings.apply_to(&own_text),
+        };
         let _budget = SharedRegexBudget::begin();
         reader.needs_level_31 = written.len() != text.len();
         reader.is_legacy = legacy::is_marked(&own_text);

@@ -59,11 +59,11 @@ impl Lowering {
         let mut expressions = Expressions {
             items: items.iter().map(|item| item.terms.to_vec()).collect(),
             windows: normal(clauses.windows),
-            qualify: with_aliases(&normal(clauses.qualify), &items),
+            qualify: with_aliases(&normal(clauses.qualify), &items)?,
             order_by: with_aliases(
                 &normal(clauses.order_by.filter(|_| !clauses.is_distinct)),
                 &items,
-            ),
+            )?,
         };
         if clauses.grouping.is_some() || has_aggregate(clauses.selected) {
             let word = clauses
@@ -100,7 +100,7 @@ impl Lowering {
                     other => return Ok(relation.then(other?, &word.place())),
                 }
             }
-            let having = with_aliases_unless_grouped(&having, &items, &by);
+            let having = with_aliases_unless_grouped(&having, &items, &by)?;
             relation = aggregated(
                 relation,
                 grouped,
@@ -343,7 +343,24 @@ fn ordered(
 
 /// Applies a condition. Where it bounds a rank, the rank keeps no other rows.
 pub(super) fn filtered(mut relation: Relation, condition: &[Term]) -> Relation {
-    for part in conjuncts(condition) {
+    limit_ranks(&mut relation, &conjuncts(condition));
+    relation.filtered((!condition.is_empty()).then(|| text_of(condition)))
+}
+
+/// Gives ranks the limits that follow from these conditions.
+pub(super) fn limit_ranks(relation: &mut Relation, conditions: &[&[Term]]) {
+    for part in conditions {
+        if let Some((column, _, [_, list @ .., _])) = cut(part, &["IN"]) {
+            let numbers = split(list)
+                .into_iter()
+                .map(|it| text_of(it).text.parse::<usize>().ok());
+            if let Some(limit) = numbers
+                .collect::<Option<Vec<_>>>()
+                .and_then(|it| it.into_iter().max())
+            {
+                relation.limit_rank(&text_of(column), limit);
+            }
+        }
         let Some((left, operator, right)) = cut(part, &["<", "<=", "=", ">", ">=", "BETWEEN"])
         else {
             continue;
@@ -368,37 +385,59 @@ pub(super) fn filtered(mut relation: Relation, condition: &[Term]) -> Relation {
             relation.limit_rank(&text_of(column), limit.saturating_sub(less));
         }
     }
-    relation.filtered((!condition.is_empty()).then(|| text_of(condition)))
 }
 
-/// Replaces the aliases of SELECT by their expressions, outside of any call.
-fn with_aliases(terms: &[Term], items: &[Item<'_>]) -> Vec<Term> {
-    let (mut written, mut at) = (Vec::new(), 0);
+/// Replaces the aliases of SELECT by their expressions. Within a call, a name that SELECT reads is a
+/// column, and so is any name within an aggregate.
+fn with_aliases(terms: &[Term], items: &[Item<'_>]) -> Result<Vec<Term>, Refusal> {
+    const TERMS_MAX: usize = 20_000;
+    let (mut written, mut at, mut in_call_until) = (Vec::new(), 0, 0);
     while let Some(term) = terms.get(at) {
         let is_dot = |at: Option<usize>| {
             at.and_then(|at| terms.get(at))
                 .is_some_and(|it| it.token == Token::Period)
         };
+        let is_read = || {
+            let mut read = items.iter().flat_map(|item| item.terms);
+            read.any(|it| it.name() == term.name())
+        };
         let is_alone = !is_dot(at.checked_sub(1)) && !is_dot(Some(at + 1));
         let item = items
             .iter()
-            .find(|item| item.alias.is_some_and(|it| it.name() == term.name()));
+            .find(|item| item.alias.is_some_and(|it| it.name() == term.name()))
+            .filter(|_| is_alone && (at >= in_call_until || !is_read()));
         let call_end = select::call_end(terms, at).filter(|_| !term.is_any(&["AND", "OR", "NOT"]));
-        match (item.filter(|_| is_alone), call_end) {
+        let mut next = at + 1;
+        match (item, call_end) {
             (Some(item), None) => {
                 written.push(term.sign(Token::LParen));
                 written.extend_from_slice(item.terms);
                 written.push(term.sign(Token::RParen));
             }
-            (_, end) => written.extend_from_slice(&terms[at..end.unwrap_or(at + 1)]),
+            (_, Some(end)) if at >= in_call_until && has_aggregate(&terms[at..end]) => {
+                written.extend_from_slice(&terms[at..end]);
+                next = end;
+            }
+            (_, end) => {
+                written.push(term.clone());
+                in_call_until = in_call_until.max(end.unwrap_or(0));
+            }
         }
-        at = call_end.unwrap_or(at + 1);
+        if written.len() > TERMS_MAX {
+            let refusal = term.refuse("the clause is too long once its aliases are written out");
+            return Err(refusal.suggest("compute them in a subquery"));
+        }
+        at = next;
     }
-    written
+    Ok(written)
 }
 
 /// In HAVING, a name of GROUP BY hides an alias.
-fn with_aliases_unless_grouped(having: &[Term], items: &[Item<'_>], by: &[Term]) -> Vec<Term> {
+fn with_aliases_unless_grouped(
+    having: &[Term],
+    items: &[Item<'_>],
+    by: &[Term],
+) -> Result<Vec<Term>, Refusal> {
     let is_free = |item: &&Item<'_>| {
         by.iter()
             .all(|term| item.alias.and_then(Term::name) != term.name())

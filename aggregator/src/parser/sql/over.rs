@@ -24,6 +24,9 @@ pub(super) struct Windowed {
     calls: Vec<(String, Vec<Term>, Specification)>,
 }
 
+/// The most different window functions of one SELECT.
+const CALLS_MAX: usize = 64;
+
 /// What stands between the parentheses after OVER.
 #[derive(Clone)]
 struct Specification {
@@ -86,6 +89,12 @@ impl Windowed {
                 ));
                 self.calls.len() - 1
             });
+            if at >= CALLS_MAX {
+                let reason = format!("a SELECT has at most {CALLS_MAX} window functions");
+                return Err(term
+                    .refuse(reason)
+                    .suggest("divide the query into several jobs"));
+            }
             written.push(term.named(&self.calls[at].0));
         }
         Ok(written)

@@ -2,7 +2,7 @@
 
 use sqlparser::tokenizer::Token;
 
-use super::block::filtered;
+use super::block::{filtered, limit_ranks};
 use super::clauses::Clauses;
 use super::condition::{conjunction, conjuncts, cut, time_range};
 use super::from::{FromClause, JoinClause, Table};
@@ -212,6 +212,13 @@ fn joined(
         let on = spelling.normal(clause.on);
         let mut parts = conjuncts(&on);
         parts.extend(correlation.iter().map(Vec::as_slice));
+        if !clause.kind.keeps_right() {
+            let is_of_right = |part: &&[Term]| all.inputs_of(&text_of(part)) == Ok(vec![number]);
+            limit_ranks(
+                &mut right,
+                &Vec::from_iter(parts.iter().copied().filter(is_of_right)),
+            );
+        }
         if clause.kind == JoinKind::Inner {
             if clause.table.as_of.is_none() {
                 right = filtered(
@@ -322,13 +329,24 @@ fn temporal(
         true => JoinBound::AsOfProcessingTime,
         false => go_by(&mut left, time).map(|()| JoinBound::AsOfEventTime)?,
     };
-    if let Operator::Scan(scan) = &mut right.operator {
-        scan.changelog = scan.changelog.as_table();
-        scan.sources
-            .iter_mut()
-            .for_each(|source| source.start = Start::Earliest);
-    }
+    read_as_table(&mut right);
     Ok(pair(left, right, clause, bound, on))
+}
+
+/// Makes a topic, also one below a view that only filters and maps, a table of its keys.
+fn read_as_table(relation: &mut Relation) {
+    match &mut relation.operator {
+        Operator::Scan(scan) => {
+            scan.changelog = scan.changelog.as_table();
+            scan.sources
+                .iter_mut()
+                .for_each(|source| source.start = Start::Earliest);
+        }
+        Operator::Filter(_) | Operator::Project(_) | Operator::Union => {
+            relation.inputs.iter_mut().for_each(read_as_table);
+        }
+        _ => {}
+    }
 }
 
 fn unnested(

@@ -1,6 +1,8 @@
 //! Chooses the [bindings](crate::query::declaration::bindings) of a declaration from the topics of
 //! a cluster.
 
+use std::collections::BTreeSet;
+
 use super::changelog::{Changelog, is_table};
 use super::check::{SourceTopic, compile, parse, parts_for_new_version};
 use crate::compiled::plan::Plan;
@@ -21,7 +23,7 @@ pub fn bind<'t>(
     };
     let mut bindings = Bindings::default();
     for pattern in job.topic_patterns() {
-        let matched = within_limits(pattern, matching(&job, pattern, topics.clone())?)?;
+        let matched = within_limits(pattern, matching(&job, pattern, topics.clone(), find)?)?;
         bindings.patterns.insert(pattern.to_owned(), matched);
     }
     rebind(&bindings.apply_to(written), find)
@@ -118,10 +120,11 @@ pub fn has_tables(text: &str) -> bool {
 pub fn pattern_warnings<'t>(
     job: &Declaration,
     topics: impl Iterator<Item = &'t str> + Clone,
+    find: &impl Fn(&str) -> SourceTopic,
 ) -> Vec<String> {
     let patterns = Bindings::of(&job.text).patterns.into_iter();
     let warnings = patterns.filter_map(|(pattern, bound)| {
-        let matched = matching(job, &pattern, topics.clone()).ok()?;
+        let matched = matching(job, &pattern, topics.clone(), find).ok()?;
         let count = matched.iter().filter(|it| !bound.contains(it)).count();
         (count > 0).then(|| {
             format!(
@@ -134,20 +137,44 @@ pub fn pattern_warnings<'t>(
     warnings.collect()
 }
 
-/// The topics whose whole names match, in the order of their names.
+/// The topics whose whole names match, in the order of their names, except those that would make
+/// a cycle.
 fn matching<'t>(
     job: &Declaration,
     pattern: &str,
     topics: impl Iterator<Item = &'t str>,
+    find: &impl Fn(&str) -> SourceTopic,
 ) -> Result<Vec<String>, String> {
     let regex = RegexBudget::for_declaration().compile(&format!("^(?:{pattern})$"))?;
     let sides = || job.late.iter().chain(&job.dead_letter);
     let is_own = |topic: &str| topic == job.topic || sides().any(|side| side.topic == topic);
     let is_internal = |topic: &str| topic.starts_with("__") || topic == "_schemas";
     let matched = topics.filter(|it| !is_internal(it) && !is_own(it) && regex.is_match(it));
+    let matched = matched.filter(|topic| !is_made_from(topic, &is_own, find));
     let mut matched = Vec::from_iter(matched.map(str::to_owned));
     matched.sort();
     Ok(matched)
+}
+
+/// True if a chain of jobs leads from one of the `outputs` to the topic.
+fn is_made_from(
+    topic: &str,
+    outputs: &impl Fn(&str) -> bool,
+    find: &impl Fn(&str) -> SourceTopic,
+) -> bool {
+    let (mut open, mut seen) = (vec![topic.to_owned()], BTreeSet::new());
+    while let Some(topic) = open.pop() {
+        if outputs(&topic) {
+            return true;
+        }
+        if let SourceTopic::Derived(text) = find(&topic)
+            && seen.insert(topic)
+            && let Ok(job) = parse(&text)
+        {
+            open.extend(job.sources().map(|source| source.topic.clone()));
+        }
+    }
+    false
 }
 
 fn within_limits(pattern: &str, matched: Vec<String>) -> Result<Vec<String>, String> {

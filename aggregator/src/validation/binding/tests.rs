@@ -4,14 +4,24 @@ const MINUTES: &str = "topic: minutes\nfrom: { topic: sales }\ntime: record\ngro
                        window: { tumbling: 1m }\naggregate: { n: count(*) }\n";
 const TOTALS: &str =
     "topic: totals\nfrom: { topic: sales }\ngroup_by: [shop]\naggregate: { n: count(*) }\n";
-const TOPICS: [&str; 7] = [
-    "sales-us", "sales-eu", "sales", "minutes", "totals", "__audit", "out",
+const TOPICS: [&str; 8] = [
+    "sales-top",
+    "sales-us",
+    "sales-eu",
+    "sales",
+    "minutes",
+    "totals",
+    "__audit",
+    "out",
 ];
 
 fn find(topic: &str) -> SourceTopic {
     match topic {
         "minutes" => SourceTopic::of(Some(MINUTES)),
         "totals" => SourceTopic::of(Some(TOTALS)),
+        "sales-top" => {
+            SourceTopic::of(Some("topic: sales-top\nfrom: { topic: out }\nwhere: a = 1"))
+        }
         _ => SourceTopic::Plain,
     }
 }
@@ -128,4 +138,38 @@ fn a_job_that_adds_up_the_records_of_a_table_is_found() {
     assert_eq!(appended(&bound(fields).unwrap()), None);
     let declared = "topic: out\nfrom: { topic: totals, changelog: append }\nwhere: n > 1";
     assert_eq!(appended(declared), None);
+}
+
+#[test]
+fn bindings_count_after_the_end_of_the_document() {
+    let text = bound("from: { topic: totals }\naggregate: { n: count(*) }\n---\n").unwrap();
+    assert!(compile("out", &text).unwrap().reads_as_table("totals"));
+}
+
+#[test]
+fn changes_that_the_state_or_a_replay_would_not_survive_need_a_new_version() {
+    let join = "topic: out\nsql: SELECT a.* FROM l a JOIN r b ON a.k = b.k\n";
+    let table = "topic: out\nfrom: { topic: l }\naggregate: { n: count(*) }\n";
+    let of_two = table.replace(": l", ": [l, r]");
+    for (old, new) in [
+        (join, join.replace("a.*", "b.*")),
+        (table, format!("{table}emit: {{ every: 1s }}")),
+        (&of_two, format!("{of_two}emit: {{ every: 1s }}")),
+    ] {
+        assert!(
+            !parts_for_new_version("out", old, &new, 1).is_empty(),
+            "{new}"
+        );
+    }
+    let looks_up = |table: &str| {
+        let sql = format!(
+            "SELECT e.id FROM e JOIN {table} FOR SYSTEM_TIME AS OF PROCTIME() AS v ON e.k = v.k"
+        );
+        let text = format!(
+            "topic: out\nsql: WITH sums AS (SELECT k, SUM(x) AS s FROM p GROUP BY k), \
+            last AS (SELECT k FROM p) {sql}"
+        );
+        compile("out", &text).unwrap().has_unbounded_state()
+    };
+    assert_eq!([looks_up("sums"), looks_up("last")], [true, false]);
 }

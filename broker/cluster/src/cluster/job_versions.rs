@@ -77,7 +77,8 @@ pub fn with_versions(
         .filter(|text| !text.trim().is_empty());
     let text = text_for(image, name, new, partitions, reset.is_some())?;
     new.clone_from(&text);
-    default_cleanup_policy(name, configs);
+    let stored_configs = topic.map(|topic| &topic.configs);
+    default_cleanup_policy(stored_configs, configs);
     let new = &text;
     let old = old.unwrap_or(new);
     let stored = image.versions_of(topic_id);

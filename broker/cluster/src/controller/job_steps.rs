@@ -1,7 +1,8 @@
 //! Decides about the steps that the versions of a job report.
 
 use streamgauge_aggregator::binding;
-use streamgauge_aggregator::check::{SourceTopic, compile};
+use streamgauge_aggregator::check::{SourceTopic, compile, parse};
+use streamgauge_aggregator::plan::Plan;
 use streamgauge_aggregator::version::{Begin, Position, Revisions, Step, Version, Versions};
 use streamgauge_config::{AGGREGATION, ConfigMap};
 use streamgauge_replica::topics::aggregation_topic;
@@ -23,16 +24,28 @@ pub fn producer_ids(internal_partitions: i32) -> i64 {
 
 /// Makes a topic of upserts compacted, unless its configs have a policy. Retention would delete the
 /// rows of a table that have not changed for a while. It may delete those of past windows.
-pub fn default_cleanup_policy(topic: &str, configs: &mut ConfigMap) {
-    let text = configs
-        .get(AGGREGATION)
-        .filter(|_| !configs.contains_key(CLEANUP_POLICY));
-    let policy = match text.map(|text| compile(topic, text)) {
-        Some(Ok(plan)) if plan.maintains_table() => "compact",
-        Some(Ok(plan)) if plan.writes_upserts() => "compact,delete",
-        _ => return,
+/// The policy that a job has got in this way, by its configs `before`, goes with its query.
+pub fn default_cleanup_policy(before: Option<&ConfigMap>, configs: &mut ConfigMap) {
+    let implied = |configs: &ConfigMap| {
+        let job = parse(configs.get(AGGREGATION)?).ok()?;
+        match Plan::compile(&job).ok()? {
+            _ if job.configs.contains_key(CLEANUP_POLICY) => None,
+            plan if plan.maintains_table() => Some("compact".to_owned()),
+            plan => plan.writes_upserts().then(|| "compact,delete".to_owned()),
+        }
     };
-    configs.insert(CLEANUP_POLICY.to_owned(), policy.to_owned());
+    let is_declared =
+        |text: &String| parse(text).is_ok_and(|it| it.configs.contains_key(CLEANUP_POLICY));
+    let was_implied = before.is_some_and(|before| {
+        let policy = before.get(CLEANUP_POLICY);
+        policy == configs.get(CLEANUP_POLICY) && policy == implied(before).as_ref()
+    });
+    if was_implied && !configs.get(AGGREGATION).is_some_and(is_declared) {
+        configs.remove(CLEANUP_POLICY);
+    }
+    if let Some(policy) = implied(configs) {
+        configs.entry(CLEANUP_POLICY.to_owned()).or_insert(policy);
+    }
 }
 
 /// The records for a step of the version with this number and epoch; none if it is outdated.
@@ -88,7 +101,7 @@ fn rebind(image: &Image, topic_id: Uuid, number: u32) -> Result<Vec<MetadataReco
     });
     let mut configs = topic.configs.clone();
     configs.insert(AGGREGATION.to_owned(), new);
-    default_cleanup_policy(&topic.name, &mut configs);
+    default_cleanup_policy(Some(&topic.configs), &mut configs);
     let record = MetadataRecord::TopicConfigs { topic_id, configs };
     Ok(amended.into_iter().chain([record]).collect())
 }

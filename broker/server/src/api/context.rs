@@ -144,11 +144,12 @@ impl Context {
                 .collect();
             let read: Vec<&str> = declared.sources().map(|source| &*source.topic).collect();
             let mut checked = node.check_job(&self.rights, &read, &written);
-            if checked.is_err() && !declared.topic_patterns().is_empty() {
-                // The client may not be allowed to know that the topic exists.
+            // A pattern is matched against all topics, so the answer would reveal their names.
+            if !declared.topic_patterns().is_empty()
+                && !self.rights.allow(Operation::Describe, Resource::Cluster)
+            {
                 let principal = &self.rights.caller().principal;
-                let lack = format!("{principal} may not read all source topics");
-                checked = node.check_job(&self.rights, &[], &written).and(Err(lack));
+                checked = Err(format!("{principal} lacks Describe on the cluster"));
             }
             checked.map_err(|lack| {
                 Refusal::new(

@@ -135,7 +135,7 @@ fn declaration_warnings(broker: &Broker, topic: &str) -> Vec<Warning> {
     let own = declaration.warnings.iter().map(ToString::to_string);
     let all = own.chain(source_warnings(&declaration, find, is_compacted));
     let topics = broker.node.topics.all();
-    let unread = pattern_warnings(&declaration, topics.iter().map(|topic| &*topic.name));
+    let unread = pattern_warnings(&declaration, topics.iter().map(|topic| &*topic.name), &find);
     all.chain(unread).map(Warning::of_declaration).collect()
 }
 

@@ -46,7 +46,7 @@ struct Group {
     retractables: Vec<Retractable>,
     /// The latest event time of a change.
     latest: i64,
-    /// Rows up to this time may have expired, so that their retractions do not count.
+    /// Rows up to this time may have expired, so neither they nor their retractions count.
     since: i64,
     reported: Reported,
     timers: Timers,
@@ -64,8 +64,14 @@ impl AggregateStage {
         }
     }
 
-    /// Applies a row to the group in `self.key`.
-    fn change(&mut self, head: Head, row: &Loaded<'_>, window: Option<Window>, closed_at: i64) {
+    /// Applies a row to the group in `self.key`. Returns false if it is older than the TTL allows.
+    fn change(
+        &mut self,
+        head: Head,
+        row: &Loaded<'_>,
+        window: Option<Window>,
+        closed_at: i64,
+    ) -> bool {
         let (aggregate, computed) = (&*self.aggregate, &self.computed);
         let (functions, arguments) = (
             &aggregate.aggregation.functions,
@@ -80,19 +86,16 @@ impl AggregateStage {
         {
             self.key.extend_from_slice(&bound.to_le_bytes());
         }
-        self.groups.update(&self.key, |group| {
+        let is_taken = self.groups.update(&self.key, |group| {
             if group.timers().is_none() {
                 group.latest = i64::MIN;
                 group.since = time_to_live_ms.map_or(i64::MIN, |ttl| closed_at.saturating_sub(ttl));
             }
-            // The watermark may not have come between the two rows.
-            if time_to_live_ms.is_some_and(|ttl| time > group.latest.saturating_add(ttl))
-                && group.rows > 0
-            {
-                group.expire();
+            if aggregate.takes_retractions && head.time() <= group.since {
+                return false;
             }
-            if head.is_retraction() && (group.rows == 0 || head.time() <= group.since) {
-                return;
+            if head.is_retraction() && group.rows == 0 {
+                return true;
             }
             if aggregate.takes_retractions {
                 group
@@ -124,8 +127,10 @@ impl AggregateStage {
                 deadline: end.or(Some(CHANGED)),
                 expiry: end.or(time_to_live_ms.map(|ttl| group.latest.saturating_add(ttl))),
             };
+            true
         });
         self.key.truncate(length);
+        is_taken
     }
 
     /// Reports the group that is due first.
@@ -202,10 +207,17 @@ impl Stage for AggregateStage {
             .arguments
             .read(&row.row, &mut self.computed)?;
         match (&aggregate.windows, aggregate.firing) {
-            (None, Firing::Continuous) => self.change(head, row, None, closed_at),
+            (None, Firing::Continuous) => {
+                if let (false, Some(span)) = (
+                    self.change(head, row, None, closed_at),
+                    instant(head.time()),
+                ) {
+                    context.late(head, row, span);
+                }
+            }
             // The groups include the window whose time the row has.
             (None, _) if context.is_late(head, row) => {}
-            (None, _) => self.change(head, row, instant(head.time()), closed_at),
+            (None, _) => _ = self.change(head, row, instant(head.time()), closed_at),
             (Some(windows), _) => {
                 let Some(pane) = windows.pane_at(head.time()) else {
                     return Ok(());

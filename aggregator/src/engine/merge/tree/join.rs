@@ -20,6 +20,15 @@ pub(super) struct JoinStage {
     join: Arc<Join>,
     partners: Store<Partners>,
     key: Vec<u8>,
+    progress: Progress,
+}
+
+/// How far the pairs of a row have been emitted.
+#[derive(Debug, Default)]
+pub(super) struct Progress {
+    /// The rows of the other side that have been tried.
+    pub tried: usize,
+    pub pairs: u64,
 }
 
 /// The rows of one key.
@@ -46,6 +55,7 @@ impl JoinStage {
             join: Arc::clone(join),
             partners: Store::default(),
             key: Vec::new(),
+            progress: Progress::default(),
         }
     }
 }
@@ -128,7 +138,10 @@ impl Stage for JoinStage {
             return Ok(());
         }
         self.partners.update(&self.key, |partners| {
-            let outcome = partners.change(join, head, row.bytes, context);
+            let outcome = partners.change(join, head, row.bytes, &mut self.progress, context);
+            if !context.is_row_unfinished {
+                self.progress = Progress::default();
+            }
             partners.measure(join);
             outcome
         })
@@ -176,16 +189,20 @@ impl Partners {
         join: &Join,
         head: Head,
         row: &[u8],
+        progress: &mut Progress,
         context: &mut Context<'_>,
     ) -> Result<(), String> {
         let (side, position) = (head.side, head.position);
         let at = self.sides[side].partition_point(|entry| entry.position <= position);
         if !head.is_retraction() {
-            let (partners, outcome) = self.pair(join, head, row, context);
+            let outcome = self.pair(join, head, row, progress, context);
+            if context.is_row_unfinished {
+                return outcome;
+            }
             let entry = Entry {
                 position,
                 row: row.into(),
-                partners,
+                partners: progress.pairs,
                 is_padded: false,
             };
             self.bytes += entry.bytes();
@@ -195,6 +212,9 @@ impl Partners {
             }
             self.sides[side].insert(at, entry);
             return outcome;
+        }
+        if progress.tried > 0 {
+            return self.pair(join, head, row, progress, context);
         }
         let mut same = self.sides[side]
             .range(..at)
@@ -209,17 +229,18 @@ impl Partners {
         if entry.is_padded {
             pad(context.node, side, head, row, context.out);
         }
-        self.pair(join, head, row, context).1
+        self.pair(join, head, row, progress, context)
     }
 
-    /// Emits the pairs of a row, or takes them back. Returns their number.
+    /// Emits the pairs of a row, or takes them back, until the next inbox is full.
     fn pair(
         &mut self,
         join: &Join,
         head: Head,
         row: &[u8],
+        progress: &mut Progress,
         context: &mut Context<'_>,
-    ) -> (u64, Result<(), String>) {
+    ) -> Result<(), String> {
         let (node, side, other_side) = (context.node, head.side, 1 - head.side);
         let (earliest, latest) = join.partner_times(side, head.time());
         let others = &mut self.sides[other_side];
@@ -227,11 +248,16 @@ impl Partners {
         let mut pair = (!join.residual.is_empty()).then(|| context.loaded());
         pair.iter_mut()
             .for_each(|pair| pair.load(&node.slots[side], row));
-        let (mut count, mut outcome) = (0, Ok(()));
+        let (begun_at, mut outcome) = (progress.tried, Ok(()));
         for other in others
-            .range_mut(from..)
+            .range_mut(from + begun_at..)
             .take_while(|it| it.position.event_time <= latest)
         {
+            if progress.tried > begun_at && context.is_full() {
+                context.is_row_unfinished = true;
+                break;
+            }
+            progress.tried += 1;
             let Entry {
                 position,
                 row: other_row,
@@ -248,7 +274,7 @@ impl Partners {
                     continue;
                 }
             }
-            count += 1;
+            progress.pairs += 1;
             *partners = partners.saturating_add_signed(if head.is_retraction() { -1 } else { 1 });
             if join.updates && *partners > 0 && std::mem::take(is_padded) {
                 pad(
@@ -275,7 +301,7 @@ impl Partners {
             };
             context.out.push(head.at(of_pair), &parts);
         }
-        (count, outcome)
+        outcome
     }
 
     fn pad_due(&mut self, join: &Join, context: &mut Context<'_>) {

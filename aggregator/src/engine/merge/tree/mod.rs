@@ -135,6 +135,8 @@ struct Context<'c> {
     out: &'c mut Changes,
     reporter: &'c mut dyn Reporter,
     nulls_bad_values: bool,
+    /// Set by a node whose next inbox has filled up in the middle of a row. It gets the row again.
+    is_row_unfinished: bool,
 }
 
 impl TreeOperator {
@@ -199,6 +201,7 @@ impl TreeOperator {
             out,
             reporter,
             nulls_bad_values: tree.nulls_bad_values,
+            is_row_unfinished: false,
         };
         if !inbox.is_empty() {
             context.feed(inbox, |head, row, context| stage.take(head, row, context));
@@ -211,7 +214,7 @@ impl TreeOperator {
             }
             // Only the root writes results, and no node follows it.
             let is_root_full = node.parent.is_none() && context.reporter.is_full(0);
-            if context.out.bytes() >= INBOX_BYTES || is_root_full {
+            if context.is_full() || is_root_full {
                 break;
             }
         }
@@ -249,12 +252,12 @@ impl Context<'_> {
         let (mut row, mut taken) = (self.loaded(), 0);
         for (head, bytes) in inbox.iter().take(STEP_ROWS) {
             row.load(&self.node.slots[head.side], bytes);
-            taken += 1;
             // A retraction fails as its insert did, which has been reported.
             if let (Err(reason), false) = (take(head, &row, self), head.is_retraction()) {
                 self.reporter.unreadable(reason, self.record(head, &row));
             }
-            if self.out.bytes() >= INBOX_BYTES {
+            taken += usize::from(!std::mem::take(&mut self.is_row_unfinished));
+            if self.is_full() {
                 break;
             }
         }
@@ -262,6 +265,10 @@ impl Context<'_> {
             observed.bad_values += row.row.bad_values.take();
         }
         inbox.discard(taken);
+    }
+
+    fn is_full(&self) -> bool {
+        self.out.bytes() >= INBOX_BYTES
     }
 
     /// An empty row with the slots of the node.

@@ -64,15 +64,6 @@ impl Stage for RankStage {
             .filter(|_| is_continuous && !rank.takes_retractions);
         let time = head.retracted_at.unwrap_or(i64::MIN).max(head.time());
         self.partitions.update(&self.key, |partition| {
-            // The watermark may not have come between the two rows.
-            if partition
-                .timers
-                .expiry
-                .is_some_and(|expiry| is_continuous && time > expiry)
-            {
-                partition.emit(rank, context.out);
-                partition.expire(rank, context.out);
-            }
             if partition.timers().is_none() {
                 partition.latest = time;
             }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::changes::Head;
 use super::{Context, Stage};
-use crate::compiled::tree::{Calc, Loaded, Unnest, Windows};
+use crate::compiled::tree::{Calc, Loaded, OVERLAP_MAX, Unnest, Windows};
 use crate::formats::decode::children;
 use crate::query::expression::{unescaped, value_of};
 use crate::types::bounds::{ELEMENTS_MAX, SPLIT_BYTES_MAX, check_row};
@@ -137,6 +137,12 @@ impl Stage for Arc<Windows> {
         let Some(pane) = self.assigner.pane_at(head.time()) else {
             return Ok(());
         };
+        let ends = |after: &i64| Some(self.assigner.first_ending_after(&pane, *after)?.end());
+        let copies = || std::iter::successors(Some(i64::MIN + 1), ends).count() - 1;
+        let bytes = row.bytes.len();
+        if bytes > SPLIT_BYTES_MAX / OVERLAP_MAX as usize && copies() * bytes > SPLIT_BYTES_MAX {
+            return Err("the copies of the row in its windows take more than 32 MiB".to_owned());
+        }
         let closed_at = if self.skips_closed {
             context.clock.closed_at
         } else {

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use super::changes::{Changes, Head};
-use super::join::pad;
+use super::join::{Progress, pad};
 use super::{Context, Functions, Stage, state_in};
 use crate::compiled::tree::{Join, Loaded};
 use crate::engine::merge::store::{Cell, Store, Timers};
@@ -23,6 +23,7 @@ pub(super) struct TemporalStage {
     /// The left rows of this report. They wait until the right side has given all its changes.
     waiting: Changes,
     key: Vec<u8>,
+    progress: Progress,
 }
 
 /// The versions with one join key, in the order of their ids and then of their times.
@@ -51,6 +52,7 @@ impl TemporalStage {
             tables: Store::default(),
             waiting: Changes::default(),
             key: Vec::new(),
+            progress: Progress::default(),
         }
     }
 
@@ -61,15 +63,21 @@ impl TemporalStage {
         context: &mut Context<'_>,
     ) -> Result<(), String> {
         let (join, node) = (&*self.join, context.node);
-        let (mut is_found, mut is_alone) = (false, join.kind.keeps_left());
+        let mut progress = std::mem::take(&mut self.progress);
+        let begun_at = progress.tried;
         self.key.clear();
         let has_key = join.keys[0].encode(&row.row, &mut self.key)?;
         let versions = self.tables.get(&self.key).filter(|_| has_key);
         for right in versions
             .into_iter()
             .flat_map(|versions| versions.valid_at(head.time()))
+            .skip(begun_at)
         {
-            is_found = true;
+            if progress.tried > begun_at && context.is_full() {
+                (self.progress, context.is_row_unfinished) = (progress, true);
+                return Ok(());
+            }
+            progress.tried += 1;
             if !join.residual.is_empty() {
                 let mut pair = context.loaded();
                 pair.load(&node.slots[0], row.bytes);
@@ -78,15 +86,15 @@ impl TemporalStage {
                     continue;
                 }
             }
-            is_alone = false;
+            progress.pairs += 1;
             context.out.push(head, &[row.bytes, right]);
         }
-        if is_alone {
+        if progress.pairs == 0 && join.kind.keeps_left() {
             pad(node, 0, head, row.bytes, context.out);
         }
         if let Some(observed) = context.reporter.observed().filter(|_| has_key) {
             observed.lookups += 1;
-            observed.lookup_misses += u64::from(!is_found);
+            observed.lookup_misses += u64::from(progress.tried == 0);
         }
         Ok(())
     }
@@ -141,20 +149,28 @@ impl Versions {
     fn add(&mut self, version: Version) {
         // A revision begins with a retraction of the same time. A deletion has no time field, and
         // its timestamp may be later than the time of what follows it.
-        self.versions.retain(|other| {
-            let is_outdated =
-                other.time == version.time || other.row.is_none() && other.time > version.time;
-            other.id != version.id || !is_outdated
-        });
-        let at = self
-            .versions
-            .partition_point(|it| (&it.id, it.time) < (&version.id, version.time));
-        self.versions.insert(at, version);
-        self.measure();
+        let versions = &mut self.versions;
+        let first = versions.partition_point(|it| it.id < version.id);
+        let at = versions.partition_point(|it| (&it.id, it.time) < (&version.id, version.time));
+        let end = versions.partition_point(|it| it.id <= version.id);
+        let is_outdated = |other: &mut Version| other.time == version.time || other.row.is_none();
+        let (mut end_after, outdated) = (end + 1, versions.extract_if(at..end, is_outdated));
+        for other in outdated {
+            (self.bytes, end_after) = (self.bytes - other.bytes(), end_after - 1);
+        }
+        self.bytes += version.bytes();
+        versions.insert(at, version);
+        // An expiry that is too early does no harm.
+        let own = needless_from(&versions[first..end_after]);
+        self.expiry = self.expiry.into_iter().chain(own).min();
     }
 
     fn by_row(&self) -> impl Iterator<Item = &[Version]> {
-        self.versions.chunk_by(|one, other| one.id == other.id)
+        let mut rest = &self.versions[..];
+        std::iter::from_fn(move || {
+            let id = &rest.first()?.id;
+            rest.split_off(..rest.partition_point(|it| it.id == *id))
+        })
     }
 
     fn valid_at(&self, time: i64) -> impl Iterator<Item = &[u8]> {
@@ -184,22 +200,23 @@ impl Versions {
     }
 
     fn measure(&mut self) {
-        let needless_from = self.by_row().filter_map(|versions| match versions {
-            [
-                Version {
-                    row: None, time, ..
-                },
-                ..,
-            ]
-            | [_, Version { time, .. }, ..] => Some(*time),
-            _ => None,
-        });
-        self.expiry = needless_from.min();
-        let bytes = self
-            .versions
-            .iter()
-            .map(|it| it.id.len() + it.row.as_ref().map_or(0, |row| row.len()));
-        self.bytes = bytes.sum::<usize>() + 2 * size_of_val(&*self.versions);
+        self.expiry = self.by_row().filter_map(needless_from).min();
+        self.bytes = self.versions.iter().map(Version::bytes).sum();
+    }
+}
+
+/// From when on the first of a row's versions can be dropped.
+fn needless_from(versions: &[Version]) -> Option<i64> {
+    match versions {
+        [first, ..] if first.row.is_none() => Some(first.time),
+        [_, next, ..] => Some(next.time),
+        _ => None,
+    }
+}
+
+impl Version {
+    fn bytes(&self) -> usize {
+        2 * size_of::<Version>() + self.id.len() + self.row.as_ref().map_or(0, |row| row.len())
     }
 }
 

@@ -241,6 +241,11 @@ struct Compiler<'p, 'i> {
     scope: Scope<'p, 'i>,
     /// See [`Expression::needs_level_31`].
     needs_level_31: bool,
+    /// Of the node that is being compiled.
+    depth: usize,
+    /// The nodes so far, and how many of them stand for computed columns.
+    nodes: usize,
+    expanded_nodes: usize,
 }
 
 /// The meaning of names.
@@ -272,6 +277,9 @@ impl<'p, 'i> Compiler<'p, 'i> {
         Compiler {
             scope,
             needs_level_31: false,
+            depth: 0,
+            nodes: 0,
+            expanded_nodes: 0,
         }
     }
 
@@ -312,6 +320,7 @@ impl<'p, 'i> Compiler<'p, 'i> {
             return Ok(reference);
         }
         let depth = depth + 1;
+        (self.depth, self.nodes) = (depth, self.nodes + 1);
         if let Some(invocation) = Invocation::of(expr)? {
             return self.call(expr, &invocation, depth);
         }

@@ -47,6 +47,9 @@ fn refuse_clock(expr: &Expr, names: &[ast::Ident]) -> Result<(), CompileError> {
     Err(error)
 }
 
+/// A computed column is compiled wherever it is named, so a few of them could double one another.
+const EXPANDED_NODES_MAX: usize = 500;
+
 impl Compiler<'_, '_> {
     pub(super) fn column(
         &mut self,
@@ -205,7 +208,15 @@ impl Compiler<'_, '_> {
             return Err(refuse(expr, reason));
         }
         projection.naming.expanding.push((input, name.clone()));
-        let expanded = super::parse(&text).and_then(|parsed| self.node(&parsed, 1));
+        let (nodes, expanded_nodes) = (self.nodes, self.expanded_nodes);
+        let expanded = match expanded_nodes > EXPANDED_NODES_MAX {
+            true => Err(CompileError::new(format!(
+                "the computed columns of one expression have more than {EXPANDED_NODES_MAX} parts; \
+                 compute them in a view"
+            ))),
+            false => super::parse(&text).and_then(|parsed| self.node(&parsed, self.depth)),
+        };
+        self.expanded_nodes = expanded_nodes + (self.nodes - nodes);
         if let Scope::Record(projection) = &mut self.scope {
             projection.naming.expanding.pop();
         }
