@@ -39,7 +39,8 @@ fn jobs_over_a_table_take_its_rows_back_also_after_a_kill_and_a_reset() {
     // The readers come before their sources.
     let readers = "topic: all-low\nsql: SELECT COUNT(*) AS items, SUM(n) AS n FROM low\n---\n\
                    topic: low\nfrom: { topic: stock }\nwhere: n < 10\nselect: [item, n]\n";
-    let mut store = Store::open("table-chain", &format!("{readers}---\n{STOCK}"));
+    let all = format!("{readers}---\n{STOCK}");
+    let mut store = Store::open("table-chain", &all);
     store.record(&[("nut", 5), ("bolt", 40), ("pin", 1)]);
     store.expect_rows("all-low", "2 6");
     store.record(&[("nut", 2), ("bolt", -38), ("pin", -1)]);
@@ -53,11 +54,16 @@ fn jobs_over_a_table_take_its_rows_back_also_after_a_kill_and_a_reset() {
         "{}",
         tried.stdout
     );
-    let expiring = store.succeed("job test -f -", &format!("{STOCK}forget_after: 1h\n"));
-    assert_eq!(expiring.lines().count(), 2, "{expiring}");
+    for top in ["", "top: { n: 2, by: n }"] {
+        let expiring = store.succeed("job test -f -", &format!("{STOCK}forget_after: 1h\n{top}"));
+        assert_eq!(expiring.lines().count(), 2, "{expiring}");
+    }
+    let latest = "topic: t\nfrom: { topic: moves }\ntop: { n: 2, by: n }\nforget_after: 1h";
+    assert_eq!(store.succeed("job test -f -", latest).lines().count(), 2);
     let described = store.succeed("topic describe stock", "");
     assert!(described.contains("compact"), "{described}");
-    assert_eq!(store.succeed("apply -f -", STOCK), "stock: unchanged\n");
+    let again = store.succeed("apply -f -", &all);
+    assert_eq!(again.matches("unchanged").count(), 3, "{again}");
 
     let changed = format!("{STOCK}where: item <> 'nut'\n");
     let refusal = store.refusal("apply -f -", &changed);

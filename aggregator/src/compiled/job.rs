@@ -56,6 +56,12 @@ pub trait Job {
     /// record is read.
     fn max_ahead_ms(&self) -> i64;
 
+    /// True if the job's watermark advances only when combine flushes, and not with each record.
+    /// Flink's does so by default, and scripts that were written for it rely on that.
+    fn has_periodic_watermarks(&self) -> bool {
+        false
+    }
+
     /// How long after the end of a window, in event time, its records still count. The same for the
     /// whole life of a job, because merge must judge a replay as it did the first time.
     fn allowed_lateness_ms(&self) -> i64;

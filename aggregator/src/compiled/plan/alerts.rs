@@ -59,6 +59,7 @@ impl Plan {
             rows: Default::default(),
             flow: None,
             latest: None,
+            has_periodic_watermarks: false,
             tree: None,
             is_table: false,
             aggregates,

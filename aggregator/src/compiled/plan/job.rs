@@ -101,6 +101,10 @@ impl Job for Plan {
         self.max_ahead_ms
     }
 
+    fn has_periodic_watermarks(&self) -> bool {
+        self.has_periodic_watermarks
+    }
+
     fn emission(&self) -> Emission {
         self.emission
     }

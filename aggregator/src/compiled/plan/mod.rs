@@ -91,6 +91,7 @@ pub struct Plan {
     /// See [`super::job::Job::tree`].
     pub(crate) tree: Option<Arc<Tree>>,
     is_table: bool,
+    has_periodic_watermarks: bool,
     rows: Rows,
     functions: Vec<AggregateFunction>,
     arguments: Arguments,
@@ -255,6 +256,7 @@ impl Plan {
             flow,
             tree,
             is_table,
+            has_periodic_watermarks: declaration.has_periodic_watermarks,
             aggregates,
             results,
             window,

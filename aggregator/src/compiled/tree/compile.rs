@@ -118,7 +118,13 @@ impl<'c> Compiler<'c> {
             names => Output::object(names.iter().map(&mut member).collect::<Vec<_>>()),
         };
         let rows = self.relation(root, &slots.wanted(), Need::default());
-        let rows = self.calc(rows, &slots, 0, vec![value, key]);
+        let mut rows = self.calc(rows, &slots, 0, vec![value, key]);
+        // Rows that end with a window or a TTL are never retracted, so they would pile up.
+        let keeps_rows =
+            self.tree.has_unbounded_state() && self.declaration.forget_after_ms.is_none();
+        if updates && !plan.key.is_empty() && keeps_rows {
+            rows = self.materialize_upserts(rows);
+        }
         self.add(Kind::Sink { updates }, vec![String::new(); 2], rows);
         if let Operator::Project(project) = &root.operator
             && project.rest.is_empty()

@@ -147,6 +147,8 @@ pub(crate) struct Rank {
     pub shows_rank: bool,
     /// True if the order is the reverse of the records' own, so that the later row wins a tie.
     pub prefers_later: bool,
+    /// True if the first sort key is the processing time, and the rows are never retracted.
+    pub is_by_arrival: bool,
     /// True if a temporal join needs all versions, and not only the last one of a batch.
     pub emits_each_change: bool,
     pub time_to_live_ms: Option<i64>,

@@ -60,10 +60,10 @@ impl Tree {
     }
 
     fn is_in_table(&self, edge: Option<Edge>) -> bool {
-        let mut edges = std::iter::successors(edge, |edge| self.nodes[edge.node].parent);
+        let mut edges = std::iter::successors(edge, |edge| self.nodes.get(edge.node)?.parent);
         edges.any(|edge| {
-            let above = &self.nodes[edge.node].kind;
-            edge.side == 1 && matches!(above, Kind::Join(join) if join.bound.is_temporal())
+            let above = self.nodes.get(edge.node).map(|node| &node.kind);
+            edge.side == 1 && matches!(above, Some(Kind::Join(join)) if join.bound.is_temporal())
         })
     }
 }

@@ -200,12 +200,37 @@ impl Compiler<'_> {
             takes_retractions: input.updates(),
             shows_rank,
             prefers_later,
+            is_by_arrival: !input.updates()
+                && rank.order_by.first().is_some_and(|key| {
+                    input.role_of(&key.expression) == Some(Role::ProcessingTime)
+                }),
             emits_each_change: need.is_table,
             time_to_live_ms: self.time_to_live_ms(),
         };
         let rows = self.relation(input, &slots.wanted(), need.unless_per_window(rank.firing));
         let rows = self.add(Kind::Rank(Arc::new(compiled)), slots.names(), rows);
         self.calc(rows, &slots, 1, outputs)
+    }
+
+    /// Keeps all rows of each declared key, and lets the latest one through. So the retraction of
+    /// one row does not delete another that has its key. A row is its value and its key.
+    pub fn materialize_upserts(&mut self, rows: Stream) -> Stream {
+        let rank = Rank {
+            partition_by: vec![Output::Column(1)],
+            order_by: Vec::new(),
+            function: RankFunction::RowNumber,
+            limit: 1,
+            firing: Firing::Continuous,
+            takes_retractions: true,
+            shows_rank: false,
+            prefers_later: true,
+            is_by_arrival: false,
+            emits_each_change: false,
+            time_to_live_ms: None,
+        };
+        let rows = self.add(Kind::Rank(Arc::new(rank)), vec![String::new(); 2], rows);
+        let outputs = vec![Output::Column(0), Output::Column(1)];
+        self.calc_over(rows, vec![String::new(); 3], outputs)
     }
 
     pub fn first_seen(

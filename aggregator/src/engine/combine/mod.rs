@@ -560,6 +560,9 @@ impl<J: Job> Combiner<J> {
     /// appended as one record batch, in the order of the flushes.
     pub fn flush(&mut self, now_ms: i64) -> Vec<PartialBatch> {
         self.encode_rows();
+        if self.job.has_periodic_watermarks() {
+            self.advance_watermark_of_job();
+        }
         let indexes = 0..self.internals.len();
         indexes
             .filter_map(|index| self.flush_internal(index, now_ms))

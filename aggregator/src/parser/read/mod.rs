@@ -398,6 +398,7 @@ impl Reader<'_> {
             warnings: Vec::new(),
             needs_level_31: false,
             schema: Default::default(),
+            has_periodic_watermarks: false,
             tree: None,
         };
         let is_whole = query.is_complete;

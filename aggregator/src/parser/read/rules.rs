@@ -152,6 +152,7 @@ impl Reader<'_> {
             warnings: Vec::new(),
             needs_level_31: false,
             schema: Default::default(),
+            has_periodic_watermarks: false,
             tree: None,
         };
         if let Err(mistakes) = alert::check_alone(&declaration) {

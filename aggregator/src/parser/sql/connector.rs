@@ -15,7 +15,7 @@ use crate::types::diagnostic::did_you_mean;
 const CONNECTORS: [&str; 2] = ["kafka", "upsert-kafka"];
 
 /// The options that have an effect.
-const OPTIONS: [&str; 11] = [
+const OPTIONS: [&str; 12] = [
     "connector",
     "topic",
     "topic-pattern",
@@ -26,6 +26,7 @@ const OPTIONS: [&str; 11] = [
     "key.fields-prefix",
     "value.fields-include",
     "scan.startup.mode",
+    "scan.watermark.emit.strategy",
     "changelog.mode",
 ];
 
@@ -204,6 +205,8 @@ impl TableDefinition {
             scan.time = scan.time_of(&ColumnRef::Of(0, path), column);
             (scan.watermark_column, scan.out_of_orderness_ms) =
                 (Some(column.text.clone()), *delay_ms);
+            scan.has_periodic_watermarks =
+                !self.option_is("scan.watermark.emit.strategy", "on-event");
         }
         Ok(scan)
     }

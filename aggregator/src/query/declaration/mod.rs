@@ -186,6 +186,9 @@ pub struct Declaration {
     /// The columns of `from`, if a script declares them.
     #[schemars(skip)]
     pub(crate) schema: Schema,
+    /// See [`crate::compiled::job::Job::has_periodic_watermarks`].
+    #[schemars(skip)]
+    pub(crate) has_periodic_watermarks: bool,
     /// The whole query, if the fields above cannot hold it. They then describe only its first
     /// topic, and its outermost aggregation if it ends with one.
     #[schemars(skip)]

@@ -133,6 +133,7 @@ impl Declaration {
         (self.group_by, self.window) = (root.group_by, root.window);
         (self.aggregate, self.having) = (root.columns, root.having);
         self.from = plan.root.sources().next().cloned().unwrap_or_default();
+        self.has_periodic_watermarks = plan.root.scans().any(|scan| scan.has_periodic_watermarks);
         self.needs_level_31 = true;
         if self.take_chain(&plan).is_none() {
             self.tree = Some(Arc::new(plan));
@@ -179,7 +180,7 @@ impl Declaration {
         }
         (self.predicate, self.schema) = (predicate.cloned(), scan.schema.clone());
         match &scan.time {
-            Some(ScanTime::Event(time)) if time.field.is_some() && !self.is_table() => {
+            Some(ScanTime::Event(time)) if time.field.is_some() => {
                 (self.time.field, self.time.clock) = (time.field.clone(), None);
             }
             _ => {}

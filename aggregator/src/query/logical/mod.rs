@@ -91,6 +91,8 @@ pub(crate) struct Scan {
     pub time: Option<ScanTime>,
     /// The delay of WATERMARK.
     pub out_of_orderness_ms: i64,
+    /// True for a WATERMARK, unless the table asks for one after each record.
+    pub has_periodic_watermarks: bool,
     /// The columns that are `PROCTIME()`.
     pub processing_columns: Vec<String>,
     /// The column of WATERMARK.

@@ -23,7 +23,7 @@ use crate::formats::decode::reading::Reading;
 use crate::types::bounds::{HEADER_BYTES, ROW_BYTES_MAX};
 use crate::windowing::accumulator::{Accumulator, encode_all};
 use crate::windowing::partial::{RowTime, SourceRecord, encode_dead_letter, encode_late_candidate};
-use crate::windowing::watermark::SourceWatermark;
+use crate::windowing::watermark::{SourceWatermark, WATERMARK_MIN};
 use crate::windowing::window::{Pane, SessionWindows, WindowAssigner};
 
 /// Values that stay the same over the records of a batch, or that are kept in registers meanwhile.
@@ -86,7 +86,10 @@ impl<J: Job> Combiner<J> {
             .iter()
             .filter(|(partition, _)| **partition != source_partition)
             .map(|(_, source)| source.watermark_max());
-        let others = others.min().unwrap_or(i64::MAX);
+        let others = match self.job.has_periodic_watermarks() {
+            true => WATERMARK_MIN,
+            false => others.min().unwrap_or(i64::MAX),
+        };
         let sole = self.is_sole();
         let source = self.sources.get(&source_partition)?;
         self.missing_schema = None;

@@ -16,7 +16,6 @@ use crate::types::value::Value;
 use crate::windowing::accumulator::retractable::{Operands, Retractable};
 use crate::windowing::accumulator::{Accumulator, decode_all, encode_all};
 use crate::windowing::partial::RowBytes;
-use crate::windowing::watermark::END_OF_TIME;
 use crate::windowing::window::Window;
 
 /// The deadline of a group that has expired. It is due whatever the job's `emit` is.
@@ -265,17 +264,14 @@ impl Stage for AggregateStage {
 
     fn fire(&mut self, context: &mut Context<'_>) -> bool {
         let (clock, firing) = (context.clock, self.aggregate.firing);
-        // At the end of a bounded input, the rows are the result.
-        if firing == Firing::Continuous && clock.late_at < END_OF_TIME / 2 {
-            self.groups.expire(clock.late_at, |_, group| group.expire());
-        }
         let waits = firing == Firing::Continuous && clock.is_paced && !clock.and_open;
         let due_at = if waits { EXPIRED } else { clock.due_at(firing) };
-        if self
-            .groups
-            .deadline()
-            .is_some_and(|deadline| deadline <= due_at)
-        {
+        let has_due = |groups: &Store<Group>| groups.deadline().is_some_and(|time| time <= due_at);
+        // A group that expires at once is emitted first, so that its records do not vanish.
+        if firing == Firing::Continuous && !has_due(&self.groups) && !clock.has_ended() {
+            self.groups.expire(clock.late_at, |_, group| group.expire());
+        }
+        if has_due(&self.groups) {
             self.report_first(context);
             return true;
         }

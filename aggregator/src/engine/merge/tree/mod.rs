@@ -37,7 +37,7 @@ use crate::types::codec::{CodecError, Reader};
 use crate::windowing::accumulator::AggregateFunction;
 use crate::windowing::emission::Emission;
 use crate::windowing::partial::{RowBytes, SourceRecord};
-use crate::windowing::watermark::WATERMARK_MIN;
+use crate::windowing::watermark::{END_OF_TIME, WATERMARK_MIN};
 use crate::windowing::window::Window;
 use changes::{Changes, Head};
 
@@ -230,6 +230,11 @@ impl Clock {
             late_at: self.late_at.saturating_sub(delay_ms),
             ..self
         }
+    }
+
+    /// True at the end of a bounded input. The rows are then the result, and no TTL deletes them.
+    fn has_ended(self) -> bool {
+        self.late_at > END_OF_TIME / 2
     }
 
     /// The deadlines up to this time are due.

@@ -60,6 +60,17 @@ impl Ordered {
         })
     }
 
+    /// Replaces the first key by a number that is greater than that of the other rows.
+    pub fn arrive_after<'o>(&mut self, others: impl Iterator<Item = &'o Ordered>) {
+        let numbers = others.filter_map(|other| match other.keys.first()?.value {
+            Value::Int(number) => Some(number),
+            _ => None,
+        });
+        if let Some(key) = self.keys.first_mut() {
+            key.value = Value::Int(numbers.max().map_or(0, |last| last + 1));
+        }
+    }
+
     /// Approximate memory, with that of its place in a collection.
     pub fn bytes(&self) -> usize {
         let keys = self

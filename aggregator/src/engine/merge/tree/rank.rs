@@ -57,7 +57,7 @@ impl Stage for RankStage {
             return Ok(());
         }
         Output::encode_key(&rank.partition_by, row, head.position, &mut self.key)?;
-        let ordered = Ordered::new(&rank.order_by, rank.prefers_later, head.position, row)?;
+        let mut ordered = Ordered::new(&rank.order_by, rank.prefers_later, head.position, row)?;
         // Rows that can be retracted go when their input lets them go.
         let time_to_live_ms = rank
             .time_to_live_ms
@@ -66,6 +66,14 @@ impl Stage for RankStage {
         self.partitions.update(&self.key, |partition| {
             if partition.timers().is_none() {
                 partition.latest = time;
+            }
+            if rank.is_by_arrival {
+                let ends = partition
+                    .top
+                    .first()
+                    .into_iter()
+                    .chain(partition.top.last());
+                ordered.arrive_after(ends.map(|row| &**row));
             }
             match head.is_retraction() {
                 true => partition.remove(&ordered),
@@ -100,8 +108,10 @@ impl Stage for RankStage {
                 .fire(|_, partition| partition.emit(rank, context.out));
             return true;
         }
-        self.partitions
-            .expire(context.clock.late_at, |_, it| it.expire(rank, context.out));
+        if rank.firing != Firing::Continuous || !context.clock.has_ended() {
+            self.partitions
+                .expire(context.clock.late_at, |_, it| it.expire(rank, context.out));
+        }
         false
     }
 
