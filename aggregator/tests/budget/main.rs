@@ -148,7 +148,7 @@ fn short_statements_that_would_expand_without_bound_are_refused() {
     let many = |name: &str| repeated(2_000, |_| name.to_owned());
     for (sql, reason) in [
         (
-            table(30, &|at| format!("c{at} + c{at}")),
+            table(20, &|at| format!("c{at} + c{at}")),
             "compute them in a view",
         ),
         (table(900, &|at| format!("c{at}")), "nested more than"),
