@@ -7,6 +7,7 @@
 //!               | samples: count, each: source signed | key, value optional bytes
 //! ```
 
+use std::borrow::Cow;
 use std::fmt;
 use std::ops::Range;
 
@@ -97,7 +98,7 @@ impl Observed {
         let seen = self.seen.first().map_or(&[][..], Vec::as_slice);
         let slots = block.fields.iter().enumerate();
         for (_, cells) in slots.filter(|(slot, _)| seen.get(*slot) != Some(&true)) {
-            for (outcome, cell) in block.outcomes.iter_mut().zip(*cells) {
+            for (outcome, cell) in block.outcomes.iter_mut().zip(cells.iter()) {
                 if cell.is_null().is_none() {
                     *outcome = Outcome::Undecided;
                 }
@@ -106,7 +107,7 @@ impl Observed {
     }
 
     /// Notes the decoded records at these positions in the columns of the first input.
-    pub(crate) fn note_columns(&mut self, columns: &[&[Cell]], records: Range<usize>) {
+    pub(crate) fn note_columns(&mut self, columns: &[Cow<'_, [Cell]>], records: Range<usize>) {
         let seen = self.count(0, records.len() as u64, columns.len());
         for (seen, cells) in seen.iter_mut().zip(columns) {
             let has_value = |cell: &Cell| *cell != Cell::NULL;

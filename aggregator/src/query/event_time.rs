@@ -67,6 +67,11 @@ impl EventTime {
         {
             projection.note_time(slot);
         }
+        if let Some(slot) = expression.field_slot()
+            && reading != TimeReading::default()
+        {
+            projection.note_time_settings(slot);
+        }
         let window_end = (expression.text() == "window_time")
             .then(|| projection.slot(&[PathStep::Field("window_end".to_owned())]));
         Ok(EventTime::Field {

@@ -94,6 +94,31 @@ fn any_condition() -> impl Strategy<Value = String> {
         })
 }
 
+/// A windowed aggregation over a table with declared types.
+fn any_script() -> impl Strategy<Value = String> {
+    let types = || {
+        select(
+            &[
+                "INT",
+                "DECIMAL(6, 1)",
+                "DOUBLE",
+                "STRING",
+                "TIMESTAMP_LTZ(3)",
+            ][..],
+        )
+    };
+    let parts = (types(), types(), any::<bool>(), select(&CONDITIONS[..12]));
+    parts.prop_map(|(v, w, ignores_errors, condition)| {
+        format!(
+            "topic: t\ndead_letter: {{ topic: d }}\nsql: |\n  \
+             CREATE TABLE s (t BIGINT, k STRING, b BOOLEAN, v {v}, w {w}) \
+             WITH ('json.ignore-parse-errors' = '{ignores_errors}'); \
+             SELECT k, v, COUNT(w) AS n, MAX(w) AS hi, AVG(v / 2) AS mean FROM s \
+             WHERE {condition} GROUP BY k, v, TUMBLE(t, INTERVAL '1' SECOND)"
+        )
+    })
+}
+
 fn any_declaration() -> impl Strategy<Value = String> {
     let aggregate = (
         select(AGGREGATES),
@@ -312,7 +337,7 @@ proptest! {
 
     #[test]
     fn shared_columns_give_the_partials_that_the_batches_give(
-        declarations in prop::collection::vec(any_declaration(), 1..4),
+        declarations in prop::collection::vec(prop_oneof![4 => any_declaration(), 1 => any_script()], 1..4),
         pending_bytes_max in select(&[3_000, 1 << 20][..]),
         is_version in prop::bool::weighted(0.2),
         seed in any::<u64>().no_shrink(),
@@ -373,4 +398,22 @@ fn sound_records_are_not_read_twice() {
         let readings = plans[0].read_block(columns.block("s", 0, &places, 0..3));
         assert_eq!(readings.block.outcomes, [Outcome::Counts; 3], "{text}");
     }
+}
+
+#[test]
+fn declared_types_are_converted_in_columns() {
+    let typed = br#"{"t":"2026-01-01T00:00:00Z","k":"7","v":2.5,"w":2}"#;
+    let texts = br#"{"t":"2026-01-01T00:00:00Z","k":7,"v":"2.505","w":"2"}"#;
+    let batch = BatchBuilder::new()
+        .record(0, None, Some(typed))
+        .record(0, None, Some(texts));
+    let text = "topic: t\nsql: |\n  \
+        CREATE TABLE s (t TIMESTAMP_LTZ(3), k STRING, v DECIMAL(10, 2), w INT); \
+        SELECT k, SUM(v) AS s, AVG(w) AS a, MAX(t) AS hi FROM s \
+        GROUP BY k, TUMBLE(t, INTERVAL '1' SECOND)";
+    let plans = [Arc::new(compile("t", text).unwrap())];
+    let columns = decoder_for(&plans).decode(&[batch.build().unwrap()]);
+    let places = columns.wanted().columns_of(columns.wanted()).unwrap();
+    let readings = plans[0].read_block(columns.block("s", 0, &places, 0..2));
+    assert_eq!(readings.block.outcomes, [Outcome::Counts; 2]);
 }

@@ -3,6 +3,7 @@
 pub mod bounds;
 pub mod codec;
 pub mod decimal;
+pub(crate) mod declared;
 pub mod diagnostic;
 pub mod levels;
 pub mod regexp;

@@ -122,6 +122,24 @@ mod tests {
     }
 
     #[test]
+    fn another_column_type_needs_fresh_state() {
+        for query in [
+            "SELECT x FROM s",
+            "SELECT MAX(x) AS m FROM s",
+            "SELECT DISTINCT x FROM s",
+        ] {
+            let [old, new] = ["DECIMAL(10, 2)", "DECIMAL(10, 1)"].map(|kind| {
+                let text = format!("topic: t\nsql: CREATE TABLE s (x {kind}); {query}");
+                Plan::compile(&Declaration::parse_all(&text, "t.yaml").unwrap()[0]).unwrap()
+            });
+            assert!(
+                matches!(check_change(&old, &new), Change::NeedsFreshState(_)),
+                "{query}"
+            );
+        }
+    }
+
+    #[test]
     fn the_rule_table_holds() {
         let fresh = |part: &str| Change::NeedsFreshState(vec![part.to_string()]);
         assert_eq!(verdict("count(*)", "COUNT( * )"), Change::None);

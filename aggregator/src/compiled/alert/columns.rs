@@ -7,6 +7,7 @@ use crate::formats::decode::{Field, PathStep, Projection, RecordInput, Row};
 use crate::query::expression::{
     CompileError, Expression, ResultName, StaticType, compile_over_columns, result_type,
 };
+use crate::types::declared::DeclaredType;
 use crate::types::timestamp::{read_timestamp, timestamp_text};
 use crate::types::value::Value;
 
@@ -90,6 +91,7 @@ impl Columns {
             .map(|column| ResultName {
                 name: &column.name,
                 static_type: column.static_type,
+                declared: &DeclaredType::Unknown,
                 aggregate: None,
             })
             .collect();

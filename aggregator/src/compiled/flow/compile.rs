@@ -435,7 +435,11 @@ impl FlowCompiler<'_> {
         let is_table = join.is_some_and(|join| join.within == Within::Table);
         let own_time = join.and_then(|join| join.time.as_ref());
         let alias = &own_time.map_or(&declaration.from, |_| source).alias;
-        let mut projection = Projection::with_naming(Naming::of_one(alias.as_deref()));
+        let types = Schema {
+            types: declaration.schema.types.clone(),
+            ..Schema::default()
+        };
+        let mut projection = Projection::with_naming(Naming::of_table(alias.as_deref(), &types));
         let event_time = match own_time {
             None if is_table && !may_have_time(declaration, source, &projection) => None,
             // The plan reports the mistakes in the job's own time.
@@ -513,6 +517,7 @@ fn member(name: &str, slot: usize) -> (String, Expression) {
         Expression::of_node(Node::Field {
             slot,
             name: name.into(),
+            declared: Default::default(),
         }),
     )
 }

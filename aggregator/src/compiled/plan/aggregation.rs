@@ -4,7 +4,8 @@ use super::{Aggregate, Arguments, GroupColumn, ResultColumns, ResultSource};
 use crate::formats::decode::Projection;
 use crate::query::declaration::{COLUMNS_MAX, Declaration, Text};
 use crate::query::expression::{
-    CompileError, InnerAggregates, compile, compile_aggregate, is_aggregate_call,
+    CompileError, InnerAggregates, compile_aggregate, compile_group, is_aggregate_call,
+    is_integer_average,
 };
 use crate::query::logical;
 use crate::types::diagnostic::Diagnostic;
@@ -37,7 +38,7 @@ impl Aggregation {
         };
         let mut group_by = Vec::with_capacity(declared.group_by.len());
         for column in &declared.group_by {
-            match compile(&column.expression.text, projection) {
+            match compile_group(&column.expression.text, projection) {
                 Ok(expression) => group_by.push(GroupColumn {
                     name: column.name.clone(),
                     expression,
@@ -59,6 +60,10 @@ impl Aggregation {
                 Err(error) => Err(error),
             };
             match compiled {
+                // This becomes an expression over results, which truncates it.
+                Ok(call)
+                    if projection.naming.has_types()
+                        && is_integer_average(call.function, call.argument.as_ref()) => {}
                 Ok(call) => {
                     aggregate_texts.push(call.text);
                     aggregates.push(Aggregate {

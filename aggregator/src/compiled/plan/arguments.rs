@@ -332,7 +332,7 @@ impl Source {
         match self {
             Source::Always => vec![ONE; block.heads.len()].into(),
             Source::Never => vec![Cell::NULL; block.heads.len()].into(),
-            Source::Field(slot) => block.fields[slot].into(),
+            Source::Field(slot) => block.fields[slot].clone(),
             Source::Presence(slot) => {
                 let cells = block.fields[slot].iter();
                 cells

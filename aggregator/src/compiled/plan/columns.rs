@@ -39,6 +39,7 @@ impl Plan {
     }
 
     pub(crate) fn read_block<'c>(&self, mut block: Block<'c>) -> Readings<'c> {
+        self.decoder.convert_block(&mut block);
         let times = self.event_time.read_block(&mut block);
         if let Some(predicate) = &self.predicate {
             predicate.filter(&mut block);

@@ -490,6 +490,8 @@ fn state_text(
     ]);
     let computed = declaration.schema.computed.iter();
     lines.extend(computed.map(|(name, text)| format!("sql {name} = {text}")));
+    let types = declaration.schema.types.iter();
+    lines.extend(types.map(|(name, declared)| format!("sql {name} {declared:?}")));
     if declaration.reports_empty {
         let forget_after_ms = declaration.forget_after_ms.unwrap_or(FORGET_AFTER_MS);
         lines.push(format!("empty {forget_after_ms}"));

@@ -19,6 +19,7 @@ use crate::query::expression::{
     result_type,
 };
 use crate::query::logical;
+use crate::types::declared::DeclaredType;
 use crate::types::value::Value;
 use crate::windowing::accumulator::{Accumulator, LIST_BYTES_MAX};
 
@@ -76,7 +77,8 @@ impl ResultColumns {
                 error,
             )
         };
-        let mut names = names(declaration, group_by, aggregates);
+        let types = declared_types(group_by, aggregates);
+        let mut names = names(declaration, group_by, aggregates, &types);
         let first = names.len() - declared.len();
         let order = in_order_of_use(declared, aggregates, &names, inner).map_err(|errors| {
             let mistakes = errors.into_iter().map(|(at, error)| mistake(at, error));
@@ -236,15 +238,33 @@ impl ComputedColumns<'_> {
     }
 }
 
+/// The declared types of the groups and the aggregates, by name.
+fn declared_types<'c>(
+    group_by: &'c [GroupColumn],
+    aggregates: &[(&'c Aggregate, &String)],
+) -> BTreeMap<&'c str, DeclaredType> {
+    let groups = group_by.iter();
+    let groups = groups.map(|group| (&*group.name, group.expression.declared_type()));
+    let aggregates = aggregates.iter().map(|(it, _)| {
+        (
+            &*it.name,
+            DeclaredType::of_aggregate(it.function, it.argument.as_ref()),
+        )
+    });
+    groups.chain(aggregates).collect()
+}
+
 /// The names that expressions may use, in the order of a result's columns.
 fn names<'d>(
     declaration: &'d logical::Aggregate,
     group_by: &[GroupColumn],
     aggregates: &[(&Aggregate, &'d String)],
+    types: &'d BTreeMap<&str, DeclaredType>,
 ) -> Vec<ResultName<'d>> {
     let name = |name: &'d str, static_type, aggregate| ResultName {
         name,
         static_type,
+        declared: types.get(name).unwrap_or(&DeclaredType::Unknown),
         aggregate,
     };
     let text = Some(StaticType::String);

@@ -583,7 +583,7 @@ impl<'c> Compiler<'c> {
 
     /// Empty slots for the expressions over a relation.
     pub fn slots_over(&self, relation: &Relation) -> Slots {
-        let mut naming = relation.naming();
+        let mut naming = Naming::of_scope(relation.typed_scope());
         naming.time_fields = self.time_fields(relation, 0);
         Slots(Projection::with_naming(naming))
     }

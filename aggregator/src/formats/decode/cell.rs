@@ -21,14 +21,15 @@ const BOOL: u8 = 17;
 /// The payload is the mantissa, and the extra is the scale.
 const NUMBER: u8 = 18;
 const DOUBLE: u8 = 19;
+const TIMESTAMP: u8 = 20;
 /// The payload is a position in [`Heap::texts`]. The extra is twice the length, plus the heap.
-const LONG_TEXT: u8 = 20;
+const LONG_TEXT: u8 = 21;
 /// The payload is a position in [`Heap::values`]. The extra is the heap.
-const RARE: u8 = 21;
-const OBJECT: u8 = 22;
-const ARRAY: u8 = 23;
-const INSTANT: u8 = 24;
-const UNDECIDED: u8 = 25;
+const RARE: u8 = 22;
+const OBJECT: u8 = 23;
+const ARRAY: u8 = 24;
+const INSTANT: u8 = 25;
+const UNDECIDED: u8 = 26;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Cell([u8; 16]);
@@ -84,13 +85,18 @@ impl Cell {
     /// True if the value has no part in a heap. Equal cells of this kind have equal values.
     #[inline]
     pub fn is_whole(&self) -> bool {
-        self.kind() <= DOUBLE
+        self.kind() <= TIMESTAMP
     }
 
     /// Equal short texts have equal cells.
     #[inline]
     pub fn is_short_text(&self) -> bool {
         self.kind() < NULL
+    }
+
+    #[inline]
+    pub fn is_text(&self) -> bool {
+        self.is_short_text() || self.kind() == LONG_TEXT
     }
 
     /// `None` if the cell does not tell.
@@ -186,7 +192,7 @@ impl Heap {
                 Cell::UNDECIDED
             }
             Value::List(json) | Value::Object(json) => self.put_rare(value, json.len()),
-            Value::Timestamp(_) => self.put_rare(value, 0),
+            Value::Timestamp(time_ms) => Cell::new(TIMESTAMP, *time_ms as u64, 0),
         }
     }
 
@@ -233,6 +239,7 @@ impl Heap {
             NUMBER if cell.extra() == 0 => Value::Int(payload as i64),
             NUMBER => Value::Decimal(Decimal::new((payload as i64).into(), cell.extra())?),
             DOUBLE => Value::Double(f64::from_bits(payload)),
+            TIMESTAMP => Value::Timestamp(payload as i64),
             RARE => self.values.get(payload as usize)?.reborrow(),
             _ => Value::String(Cow::Borrowed(std::str::from_utf8(self.text(cell)?).ok()?)),
         })

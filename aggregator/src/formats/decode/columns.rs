@@ -4,6 +4,7 @@
 //! goes wrong in a job, is *undecided*: that job reads it again from its batch, with its own
 //! decoder. So the reasons of dead letters never depend on what other jobs read.
 
+use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -95,8 +96,8 @@ pub(crate) struct Block<'c> {
     pub topic: &'c str,
     pub partition: i32,
     pub heads: &'c [Head],
-    /// By the job's slots.
-    pub fields: Vec<&'c [Cell]>,
+    /// By the job's slots. A column is owned if the job has converted values to a declared type.
+    pub fields: Vec<Cow<'c, [Cell]>>,
     /// Empty unless the keys are wanted.
     pub keys: &'c [Cell],
     pub heaps: Heaps<'c>,
@@ -155,7 +156,7 @@ impl Columns {
             topic,
             partition,
             heads,
-            fields: columns.iter().copied().map(column).collect(),
+            fields: columns.iter().map(|at| column(*at).into()).collect(),
             keys: if self.wanted.has_key {
                 column(self.wanted.paths.len())
             } else {

@@ -4,7 +4,9 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use super::binary::{Slots, split_schema_id};
+use super::columns::Block;
 use super::schemas::{SCHEMAS_MAX, Schemas, WriterSchema};
+use super::typed::TypedSlots;
 use super::{
     DecodeError, Field, PLAIN_FIELD, Projection, ROOT, RecordInput, Row, avro, connect, csv, lines,
     protobuf, repaired,
@@ -21,6 +23,7 @@ const JSON_BYTES_MAX: usize = 16 << 20;
 pub struct Decoder {
     projection: Projection,
     method: Method,
+    typed: TypedSlots,
 }
 
 #[derive(Clone, Debug)]
@@ -49,7 +52,8 @@ enum Reader {
 
 impl Decoder {
     /// All expressions over the input must have been compiled into `projection`.
-    pub fn new(format: &Format, projection: Projection, schemas: &Schemas) -> Decoder {
+    pub fn new(format: &Format, mut projection: Projection, schemas: &Schemas) -> Decoder {
+        let typed = TypedSlots::new(&mut projection);
         let method = match format {
             Format::Json => Method::Json,
             Format::JsonSchema => Method::JsonAfterId,
@@ -60,7 +64,11 @@ impl Decoder {
             Format::Lines(format) => Method::Lines(lines::Reader::new(*format, &projection)),
             Format::Plain(plain) => Method::Plain(*plain),
         };
-        Decoder { projection, method }
+        Decoder {
+            projection,
+            method,
+            typed,
+        }
     }
 
     /// For alert rules, which need the group of a result and its JSON. Results in Avro have their
@@ -69,6 +77,7 @@ impl Decoder {
         Decoder {
             projection,
             method: avro.map_or(Method::Json, Method::Results),
+            typed: TypedSlots::default(),
         }
     }
 
@@ -130,13 +139,19 @@ impl Decoder {
         match self.method {
             Method::Json => {
                 let decoded = self.projection.decode(record, row);
-                decoded.map_err(|error| unless_blank(error, record.value))
+                decoded.map_err(|error| unless_blank(error, record.value))?;
             }
             _ => {
                 row.record = record;
-                self.decode_value(row)
+                self.decode_value(row)?;
             }
         }
+        self.typed.convert_row(&self.projection, row)
+    }
+
+    /// Gives shared columns the declared types, as [`Decoder::decode`] does for a row.
+    pub(crate) fn convert_block(&self, block: &mut Block<'_>) {
+        self.typed.convert_block(block);
     }
 
     #[inline(never)]

@@ -29,6 +29,7 @@ pub(crate) mod rows;
 mod scalar;
 mod schemas;
 mod search;
+mod typed;
 
 use std::borrow::Cow;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -329,6 +330,9 @@ pub enum DecodeError {
     /// The value is not of the declared format, for this reason.
     #[error("{0}")]
     Unfit(&'static str),
+    /// A field cannot be read as its declared type. The reason has no data of the record.
+    #[error("{0}")]
+    NotOfType(Box<str>),
 }
 
 impl DecodeError {
@@ -347,6 +351,7 @@ impl DecodeError {
             DecodeError::NotOfSchema => "the value does not fit its schema",
             DecodeError::NoData => "the value is a header line, a comment or a blank line",
             DecodeError::Unfit(reason) => reason,
+            DecodeError::NotOfType(_) => "a field does not have its declared type",
         }
     }
 }
@@ -377,6 +382,8 @@ struct Node {
     is_shared: bool,
     /// See [`Projection::note_time`].
     is_only_time: bool,
+    /// See [`Projection::note_time_settings`].
+    has_time_settings: bool,
     /// See [`Projection::keep_json`].
     keeps_json: bool,
 }

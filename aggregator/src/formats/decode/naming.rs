@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::PathStep;
+use crate::types::declared::DeclaredType;
 use crate::types::timestamp::TimeReading;
 
 /// The name that stands for `PROCTIME()` in any expression.
@@ -59,8 +60,38 @@ pub(crate) struct Schema {
     pub needs_name: bool,
     /// The columns of a table that are expressions over its records, with those expressions.
     pub computed: Vec<(String, String)>,
-    /// The first word of the type that a script gives each field. Only exports use it.
-    pub types: Vec<(String, String)>,
+    /// The types of the columns. Empty unless they come from a table that a script declares.
+    pub types: Vec<(String, DeclaredType)>,
+}
+
+impl Schema {
+    pub fn type_of(&self, column: &str) -> DeclaredType {
+        type_among(&self.types, column).cloned().unwrap_or_default()
+    }
+
+    /// The type of a column, or of a member or an element of one.
+    pub fn type_at(&self, path: &[PathStep]) -> DeclaredType {
+        let Some((PathStep::Field(column), below)) = path.split_first() else {
+            return DeclaredType::Unknown;
+        };
+        let mut found = type_among(&self.types, column);
+        for step in below {
+            found = match (found, step) {
+                (Some(DeclaredType::Row(fields)), PathStep::Field(name)) => {
+                    type_among(fields, name)
+                }
+                (Some(DeclaredType::Map(inner)), PathStep::Field(_))
+                | (Some(DeclaredType::Array(inner)), PathStep::Element(_)) => Some(inner),
+                _ => None,
+            };
+        }
+        found.cloned().unwrap_or_default()
+    }
+}
+
+fn type_among<'t>(types: &'t [(String, DeclaredType)], name: &str) -> Option<&'t DeclaredType> {
+    let found = types.iter().find(|(known, _)| known == name);
+    found.map(|(_, declared)| declared)
 }
 
 /// A value that expressions of a flow use.

@@ -201,6 +201,14 @@ impl Projection {
         }
     }
 
+    /// Notes that the job reads the time in this slot with a unit, a format or a zone, which take
+    /// precedence over a declared timestamp type.
+    pub(crate) fn note_time_settings(&mut self, slot: usize) {
+        if let Some(node) = self.nodes.iter_mut().find(|node| node.slot == Some(slot)) {
+            node.has_time_settings = true;
+        }
+    }
+
     /// The path of a slot, for messages.
     pub fn path(&self, slot: usize) -> &[PathStep] {
         self.paths.get(slot).map_or(&[], Vec::as_slice)

@@ -373,7 +373,7 @@ pub(super) fn check_columns(
         one.slot(path);
         let decoder = Decoder::new(format, one, schemas);
         let block = columns.block("", 0, &[slot], 0..values.len());
-        for ((head, cell), value) in block.heads.iter().zip(block.fields[0]).zip(values) {
+        for ((head, cell), value) in block.heads.iter().zip(&*block.fields[0]).zip(values) {
             if !head.is_decoded {
                 continue;
             }

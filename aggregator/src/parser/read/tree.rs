@@ -200,6 +200,11 @@ impl Reader<'_> {
                     },
                     key_format: given.key_format.clone().or(own.key_format),
                     start: if has("start") { given.start } else { own.start },
+                    bad_values: if has("bad_values") {
+                        given.bad_values
+                    } else {
+                        own.bad_values
+                    },
                     ..given.clone()
                 };
             }

@@ -7,9 +7,10 @@ use super::table::{Content, TableDefinition};
 use crate::formats::decode::PathStep;
 use crate::formats::decode::naming::{Origin, RECORD_TIME, Schema};
 use crate::formats::format::{Csv, CsvType, Format, Plain, ResultFormat};
-use crate::formats::source::{Source, Start};
+use crate::formats::source::{BadValues, Source, Start};
 use crate::query::declaration::Text;
 use crate::query::logical::{ChangelogMode, ColumnRef, Scan, quoted};
+use crate::types::declared::DeclaredType;
 use crate::types::diagnostic::did_you_mean;
 
 const CONNECTORS: [&str; 2] = ["kafka", "upsert-kafka"];
@@ -194,6 +195,7 @@ impl TableDefinition {
             format: self.value_format(&mut scan)?,
             key_format: self.key_format(&mut scan)?,
             start: self.start()?,
+            bad_values: self.bad_values(),
             ..Source::default()
         };
         scan.sources = Vec::from_iter(topics.into_iter().map(|topic| Source {
@@ -320,6 +322,15 @@ impl TableDefinition {
         }
     }
 
+    /// Reads the option `ignore-parse-errors` of the value's format.
+    fn bad_values(&self) -> BadValues {
+        let format = self.value_option("format").map_or("json", |it| &it.text);
+        match self.value_option(&format!("{format}.ignore-parse-errors")) {
+            Some(value) if value.text.eq_ignore_ascii_case("true") => BadValues::Null,
+            _ => BadValues::Reject,
+        }
+    }
+
     fn start(&self) -> Result<Start, Refusal> {
         match self
             .option("scan.startup.mode")
@@ -383,20 +394,21 @@ fn unknown_format(place: &Text, others: &str) -> Refusal {
 }
 
 /// The serializer of a column's type.
-fn plain(kind: &str) -> Plain {
+fn plain(kind: &DeclaredType) -> Plain {
     match kind {
-        "INT" | "INTEGER" => Plain::Integer,
-        "BIGINT" => Plain::Long,
-        "DOUBLE" => Plain::Double,
+        DeclaredType::Integer { bits: 32 } => Plain::Integer,
+        DeclaredType::Integer { bits: 64 } => Plain::Long,
+        DeclaredType::Double => Plain::Double,
         _ => Plain::Text,
     }
 }
 
-fn csv_type(kind: &str) -> CsvType {
+fn csv_type(kind: &DeclaredType) -> CsvType {
     match kind {
-        "TINYINT" | "SMALLINT" | "INT" | "INTEGER" | "BIGINT" | "FLOAT" | "REAL" | "DOUBLE"
-        | "DECIMAL" | "DEC" | "NUMERIC" => CsvType::Number,
-        "BOOLEAN" => CsvType::Boolean,
+        DeclaredType::Integer { .. } | DeclaredType::Decimal { .. } | DeclaredType::Double => {
+            CsvType::Number
+        }
+        DeclaredType::Boolean => CsvType::Boolean,
         _ => CsvType::Text,
     }
 }

@@ -16,6 +16,7 @@
 
 mod block;
 mod clauses;
+mod column_type;
 mod condition;
 mod connector;
 mod flat;

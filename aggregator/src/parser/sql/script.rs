@@ -318,6 +318,12 @@ impl<'t> Script<'t> {
             root = root.then(Operator::Project(all), &place);
         }
         root.settle()?;
+        let target = queries.first().and_then(|query| query.target.as_ref());
+        let types = target.into_iter().flat_map(TableDefinition::physical);
+        let types = Vec::from_iter(types.map(|(name, kind)| (name.clone(), kind.clone())));
+        if !types.is_empty() && !root.cast_to(&types) && takes_results {
+            return self.lower(queries, false);
+        }
         match root.all().len() <= OPERATORS_MAX {
             true => Ok(root),
             false => Err(too_large(&place)),

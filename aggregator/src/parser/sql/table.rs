@@ -4,6 +4,7 @@ use sqlparser::tokenizer::Token;
 
 use super::Refusal;
 use super::clauses::{Cursor, unsupported};
+use super::column_type;
 use super::condition::cut;
 use super::interval::interval;
 use super::query::{Definition, Named};
@@ -12,6 +13,7 @@ use super::term::{self, Term, arguments, normalised, split, text_of};
 use super::text_of_topic;
 use crate::formats::decode::naming::RECORD_TIME;
 use crate::query::declaration::Text;
+use crate::types::declared::DeclaredType;
 
 /// The most columns of a table.
 const COLUMNS_MAX: usize = 1_000;
@@ -36,8 +38,8 @@ pub(super) struct TableColumn {
 
 #[derive(Clone, Debug)]
 pub(super) enum Content {
-    /// A field of the records, with the first word of its type in upper case.
-    Physical(String),
+    /// A field of the records, with its type.
+    Physical(DeclaredType),
     /// An expression over the record.
     Computed(String),
     ProcessingTime,
@@ -147,7 +149,7 @@ impl TableDefinition {
             let kind = cursor
                 .peek()
                 .ok_or_else(|| first.refuse(format!("the column '{name}' has no type")))?;
-            cursor.until("the type", &["METADATA", "PRIMARY KEY"])?;
+            let written = cursor.until("the type", &["METADATA", "PRIMARY KEY"])?;
             if cursor.take("PRIMARY KEY") {
                 self.primary_key = vec![name.clone()];
             }
@@ -160,7 +162,7 @@ impl TableDefinition {
                     },
                     kind,
                 )?,
-                false => Content::Physical(kind.text().to_ascii_uppercase()),
+                false => Content::Physical(column_type::read(written)?),
             }
         };
         self.columns.push(TableColumn { name, content });
@@ -234,11 +236,11 @@ impl TableDefinition {
     }
 
     /// The columns that the records have, each with its type.
-    pub(super) fn physical(&self) -> impl Iterator<Item = (&String, &str)> {
+    pub(super) fn physical(&self) -> impl Iterator<Item = (&String, &DeclaredType)> {
         self.columns
             .iter()
             .filter_map(|column| match &column.content {
-                Content::Physical(kind) => Some((&column.name, kind.as_str())),
+                Content::Physical(kind) => Some((&column.name, kind)),
                 _ => None,
             })
     }

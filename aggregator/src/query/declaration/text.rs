@@ -43,6 +43,25 @@ impl Text {
         }
     }
 
+    /// This text between two others that the file does not have. Its parts keep their places.
+    pub(crate) fn enclosed(&self, before: &str, after: &str) -> Text {
+        let (line, column) = self.place_at(0);
+        let first = Part {
+            start: 0,
+            line,
+            column,
+        };
+        let parts = [first].into_iter().chain(self.parts.iter().copied());
+        let moved = parts.map(|part| Part {
+            start: part.start + before.chars().count(),
+            ..part
+        });
+        Text {
+            parts: moved.collect(),
+            ..self.with_text(format!("{before}{}{after}", self.text))
+        }
+    }
+
     /// The line and column in the file of a line and column in the text. All count from 1.
     pub(crate) fn place(&self, line: usize, column: usize) -> (usize, usize) {
         let before = self.text.split_inclusive('\n').take(line.saturating_sub(1));

@@ -115,7 +115,7 @@ impl Expression {
 /// `None` if the node needs rows.
 fn values<'c>(node: &Node, block: &mut Block<'c>) -> Option<Column<'c>> {
     Some(match node {
-        Node::Field { slot, .. } => Cow::Borrowed(*block.fields.get(*slot)?),
+        Node::Field { slot, .. } => block.fields.get(*slot)?.clone(),
         Node::Key => Cow::Borrowed(block.keys),
         Node::Literal(value) => {
             vec![block.heaps.computed.put_value(value); block.heads.len()].into()

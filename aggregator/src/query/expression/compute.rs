@@ -16,7 +16,7 @@ pub(super) fn arithmetic<'r>(
         Arithmetic::Add => "+",
         Arithmetic::Subtract => "-",
         Arithmetic::Multiply => "*",
-        Arithmetic::Divide => "/",
+        Arithmetic::Divide | Arithmetic::DivideIntegers => "/",
         Arithmetic::Modulo => "%",
     };
     if left.is_null() || right.is_null() {
@@ -27,6 +27,7 @@ pub(super) fn arithmetic<'r>(
             Arithmetic::Add => left.checked_add(*right),
             Arithmetic::Subtract => left.checked_sub(*right),
             Arithmetic::Multiply => left.checked_mul(*right),
+            Arithmetic::DivideIntegers => left.checked_div(*right),
             Arithmetic::Divide | Arithmetic::Modulo => None,
         };
         if let Some(result) = result {
@@ -45,6 +46,7 @@ pub(super) fn arithmetic<'r>(
             Arithmetic::Subtract => left - right,
             Arithmetic::Multiply => left * right,
             Arithmetic::Divide => left / right,
+            Arithmetic::DivideIntegers => (left / right).trunc(),
             Arithmetic::Modulo => left % right,
         }));
     }
@@ -54,10 +56,13 @@ pub(super) fn arithmetic<'r>(
         Arithmetic::Add => left.checked_add(right),
         Arithmetic::Subtract => left.checked_sub(right),
         Arithmetic::Multiply => left.checked_mul(right),
-        Arithmetic::Divide | Arithmetic::Modulo if right.is_zero() => {
+        Arithmetic::Divide | Arithmetic::DivideIntegers | Arithmetic::Modulo if right.is_zero() => {
             return Err(error(subject, "division by zero"));
         }
         Arithmetic::Divide => left.checked_div(right),
+        Arithmetic::DivideIntegers => (left.checked_rem(right))
+            .and_then(|remainder| left.checked_sub(remainder)?.checked_div(right))
+            .map(Decimal::normalized),
         Arithmetic::Modulo => left.checked_rem(right),
     };
     result

@@ -144,7 +144,7 @@ fn try_evaluate<'r>(node: &'r Node, row: &'r Row<'_>) -> Result<Value<'r>, Evalu
     let record = row.record();
     Ok(match node {
         Node::Literal(value) => value.reborrow(),
-        Node::Field { slot, name } => field_value(row.field(*slot), name)?,
+        Node::Field { slot, name, .. } => field_value(row.field(*slot), name)?,
         Node::Nested(inner) => match field_of(inner, row) {
             Some(Field::Nested(json)) => Value::of_nested(Cow::Borrowed(json)),
             _ => evaluate(inner, row)?,

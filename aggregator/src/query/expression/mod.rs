@@ -11,7 +11,8 @@
 //! `2.5`, because JSON does not distinguish `5` from `5.0`). A text that spells a number is that
 //! number wherever only a number makes sense, and texts that spell times are compared as instants.
 //! Any other value of the wrong type is an error that makes the record bad, unless
-//! `from.bad_values` makes it NULL.
+//! `from.bad_values` makes it NULL. Over the tables that a script declares, integers are a type of
+//! their own: see `declared.rs`.
 //!
 //! The same language serves for expressions over the columns of a result
 //! ([`compile_over_results`]).
@@ -19,6 +20,7 @@
 mod columns;
 mod compile;
 mod compute;
+mod declared;
 mod evaluate;
 mod function;
 mod naming;
@@ -33,9 +35,11 @@ pub use compile::{
     compile, compile_aggregate, compile_over_columns, compile_over_results, is_aggregate,
     is_aggregate_call, result_type,
 };
-pub(crate) use compile::{is_bare_name, needs_level_31, parse};
+pub(crate) use compile::{compile_group, is_bare_name, needs_level_31, parse};
+pub(crate) use declared::is_integer_average;
 
 use crate::formats::decode::naming::TimeField;
+use crate::types::declared::DeclaredType;
 use crate::types::value::Value;
 use function::Call;
 pub(crate) use function::nested::{unescaped, value_of};
@@ -225,6 +229,8 @@ pub(crate) enum Arithmetic {
     Subtract,
     Multiply,
     Divide,
+    /// Division that truncates towards zero.
+    DivideIntegers,
     Modulo,
 }
 
@@ -250,6 +256,7 @@ pub(crate) enum Node {
     Field {
         slot: usize,
         name: Box<str>,
+        declared: DeclaredType,
     },
     /// A field into which a function looks, so that an object or a list is a value.
     Nested(Box<Node>),

@@ -6,6 +6,7 @@ use crate::formats::decode::naming::{
 };
 use crate::formats::decode::{PathStep, path_text};
 use crate::query::declaration::Declaration;
+use crate::types::declared::DeclaredType;
 use crate::types::diagnostic::did_you_mean;
 
 impl Naming {
@@ -24,7 +25,8 @@ impl Naming {
 
     /// For the records of a table that a script declares.
     pub fn of_table(alias: Option<&str>, schema: &Schema) -> Naming {
-        let mut naming = Naming::of_one(alias.or(schema.is_closed.then_some("")));
+        let is_declared = schema.is_closed || !schema.types.is_empty();
+        let mut naming = Naming::of_one(alias.or(is_declared.then_some("")));
         for input in &mut naming.inputs {
             input.schema = schema.clone();
         }
@@ -107,6 +109,27 @@ impl Naming {
             }
         };
         Ok((FlowColumn::Of(input, origin), static_type))
+    }
+
+    /// True if the rows come from a table with declared types, so that integers are a type.
+    pub fn has_types(&self) -> bool {
+        self.inputs
+            .iter()
+            .any(|input| !input.schema.types.is_empty())
+    }
+
+    pub fn declared_type(&self, column: &FlowColumn) -> DeclaredType {
+        use Metadata::{Offset, Partition, Timestamp};
+        match column {
+            FlowColumn::Of(input, Origin::Path(path)) => {
+                let input = self.inputs.get(*input);
+                input.map(|it| it.schema.type_at(path)).unwrap_or_default()
+            }
+            FlowColumn::Of(_, Origin::EventTime | Origin::Own(Timestamp | Partition | Offset)) => {
+                DeclaredType::BIGINT
+            }
+            _ => DeclaredType::Unknown,
+        }
     }
 
     /// The input that is known to have a column.

@@ -10,6 +10,7 @@ mod columns;
 mod display;
 mod fields;
 mod time;
+mod types;
 
 pub(crate) use columns::{ColumnRef, Role, Source as ColumnSource, quoted};
 pub(crate) use fields::{Additions, Distinct, Top};

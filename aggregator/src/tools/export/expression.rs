@@ -361,6 +361,9 @@ impl<'d> Translator<'d> {
         };
         let (left, right) = (&both[0], &both[1]);
         Ok(match operator {
+            Divide if common == Type::Whole && self.has_types() => {
+                (format!("({left} / NULLIF({right}, 0))"), Type::Whole)
+            }
             // Flink would cut the quotient of whole numbers, and round that of wide decimals.
             Divide => (
                 format!("(CAST({left} AS DOUBLE) / NULLIF({right}, 0))"),
@@ -476,6 +479,9 @@ impl<'d> Translator<'d> {
             }
             "SUM" => (format!("SUM({distinct}{value})"), found),
             "MIN" | "MAX" => (format!("{name}({value})"), found),
+            "AVG" if found == Type::Whole && self.has_types() => {
+                (format!("AVG({distinct}{value})"), found)
+            }
             "AVG" | "VAR_POP" | "VAR_SAMP" | "VARIANCE" | "STDDEV_POP" | "STDDEV_SAMP"
             | "STDDEV" => (
                 format!("{name}({distinct}CAST({value} AS DOUBLE))"),

@@ -73,7 +73,14 @@ impl Translator<'_> {
             _ => {}
         }
         let given = input.given_type(&path, self.options);
-        Ok((sql, self.learn((at, path), given, wanted)))
+        Ok((sql, self.learn((at, path), given.as_deref(), wanted)))
+    }
+
+    /// True if the query reads a declared table, and so divides integers as Flink does.
+    pub fn has_types(&self) -> bool {
+        self.inputs
+            .iter()
+            .any(|input| !input.schema.types.is_empty())
     }
 
     /// The type of a field that may have any. The first use that needs one decides.
@@ -121,8 +128,8 @@ impl Translator<'_> {
 
     pub fn type_notes(&self) -> Vec<String> {
         let is_assumed = |(name, known): &(&(usize, Vec<String>), &Type)| {
-            self.guessed.contains(name)
-                || **known == Type::Decimal && !self.options.types.contains_key(&name.1.join("."))
+            let given = self.inputs[name.0].given_type(&name.1, self.options);
+            self.guessed.contains(name) || **known == Type::Decimal && given.is_none()
         };
         let assumed = self.fields.iter().filter(is_assumed);
         let assumed: BTreeSet<String> = assumed

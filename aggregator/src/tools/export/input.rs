@@ -12,6 +12,7 @@ use crate::formats::source::Source;
 use crate::query::declaration::{Clock, Declaration, JoinTime, Text};
 use crate::query::expression::compile;
 use crate::query::logical::{ChangelogMode, Operator, Relation, Scan, ScanTime};
+use crate::types::declared::DeclaredType;
 use crate::types::timestamp::Unit;
 
 pub(super) struct Input<'d> {
@@ -165,19 +166,16 @@ impl<'d> Input<'d> {
     }
 
     /// The type that the user has given a field, in the options or in a script.
-    pub fn given_type<'o>(&self, path: &[String], options: &'o ExportOptions) -> Option<&'o str> {
+    pub fn given_type(&self, path: &[String], options: &ExportOptions) -> Option<String> {
         if let Some(given) = options.types.get(&path.join(".")) {
-            return Some(given);
+            return Some(given.clone());
         }
-        let (_, kind) = self
-            .schema
-            .types
-            .iter()
-            .find(|(name, _)| path == [name.clone()])?;
-        match (kind.as_str(), Type::named(kind)) {
-            ("ROW", _) => None,
-            (_, Type::Decimal) => Some(NUMBER),
-            (_, found) => Some(found.of_results()),
+        let path = Vec::from_iter(path.iter().cloned().map(PathStep::Field));
+        match self.schema.type_at(&path) {
+            DeclaredType::Unknown | DeclaredType::Row(_) => None,
+            decimal @ DeclaredType::Decimal { .. } => Some(decimal.to_string()),
+            // All integers become BIGINT, so that their sums do not overflow in Flink either.
+            other => Some(Type::named(&other.to_string()).of_results().to_owned()),
         }
     }
 
@@ -195,8 +193,8 @@ impl<'d> Input<'d> {
             return Ok(None);
         }
         let name = path.join(".");
-        let number = self.given_type(path, options).unwrap_or(NUMBER);
-        let stored = self.layout.field(path, number);
+        let number = self.given_type(path, options);
+        let stored = self.layout.field(path, number.as_deref().unwrap_or(NUMBER));
         stored.map_err(|reason| format!("'{name}' of '{}': {reason}", self.source.topic))
     }
 

@@ -59,8 +59,8 @@ impl Translator<'_> {
         for ((_, path), known) in self.fields.iter().filter(|((of, _), _)| *of == at) {
             let declared = input
                 .given_type(path, self.options)
-                .unwrap_or(known.of_fields());
-            fields.entry(path.clone()).or_insert(declared.to_owned());
+                .unwrap_or_else(|| known.of_fields().to_owned());
+            fields.entry(path.clone()).or_insert(declared);
         }
         let time = input.event_time(&mut fields, self.options)?;
         let uses_key = fields.remove(&[KEY.to_owned()][..]).is_some();
@@ -126,10 +126,7 @@ impl Translator<'_> {
             let is_field = input.schema.computed.iter().all(|(own, _)| own != name);
             Some((
                 path.clone(),
-                input
-                    .given_type(&path, self.options)
-                    .filter(|_| is_field)?
-                    .to_owned(),
+                input.given_type(&path, self.options).filter(|_| is_field)?,
             ))
         });
         let typed = typed

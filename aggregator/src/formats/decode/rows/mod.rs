@@ -154,6 +154,7 @@ impl From<DecodeError> for Unread {
         match error {
             DecodeError::NeedsSchema { id } => Unread(Reading::NeedsSchema { id }),
             DecodeError::NoData => Unread(Reading::Skipped),
+            DecodeError::NotOfType(reason) => String::from(reason).into(),
             error => error.kind().into(),
         }
     }

@@ -389,8 +389,19 @@ pub(super) fn compile_call(
                 let node = compiler.operand(argument, Parameter::Serialized, canonical_name, 1)?;
                 (node, StaticType::Unknown)
             }
-            _ => compiler.node(argument, 1)?,
+            AggregateFunction::Count => compiler.node(argument, 1)?,
+            _ => {
+                let (node, static_type) = compiler.node(argument, 1)?;
+                (compiler.as_declared(node), static_type)
+            }
         };
+        let declared = node.declared_type();
+        let is_ordered =
+            is_by || matches!(function, AggregateFunction::Min | AggregateFunction::Max);
+        if declared.is_nested() && (function.needs_numbers() || is_ordered) {
+            let reason = format!("{canonical_name} cannot take '{argument}' of type {declared}");
+            return Err(refuse(argument, reason));
+        }
         if function.needs_numbers() {
             compiler.check(
                 argument,

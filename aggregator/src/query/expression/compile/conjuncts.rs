@@ -8,6 +8,7 @@ use super::{CompileError, Compiler, Scope, parse, want};
 use crate::formats::decode::Projection;
 use crate::query::expression::function::{Call, Returns, TO_TIMESTAMP};
 use crate::query::expression::{Expression, Node, StaticType};
+use crate::types::declared::DeclaredType;
 
 /// A part of a condition that AND connects with the others.
 #[derive(Debug)]
@@ -64,7 +65,8 @@ pub(crate) fn compile_conjuncts(
     Ok(conjuncts)
 }
 
-/// Keys are compared by their bytes, so what is equal to a computed timestamp must become one.
+/// Keys are compared by their bytes, so what is equal to a computed or declared timestamp must
+/// become one.
 fn sides(
     left: &Expr,
     right: &Expr,
@@ -72,20 +74,21 @@ fn sides(
 ) -> Result<(Operand, Operand), CompileError> {
     let (mut left, mut right) = (operand(left, projection)?, operand(right, projection)?);
     let is_timestamp = |side: &Operand| side.expression.node.returns() == Some(Returns::Timestamp);
-    let other = match (is_timestamp(&left), is_timestamp(&right)) {
-        (true, false) => &mut right.expression.node,
-        (false, true) => &mut left.expression.node,
-        _ => return Ok((left, right)),
-    };
-    let time = Compiler::new(Scope::Record(projection)).as_time(other.clone());
-    *other = Node::Call(
-        Call {
-            function: &TO_TIMESTAMP,
-            arguments: vec![time],
-            constants: Vec::new(),
+    let has_timestamp = [&left, &right].into_iter().any(|side| {
+        let declared = side.expression.declared_type();
+        is_timestamp(side) || matches!(declared, DeclaredType::Timestamp { .. })
+    });
+    for side in [&mut left, &mut right] {
+        if has_timestamp && !is_timestamp(side) {
+            let node = &mut side.expression.node;
+            let time = Compiler::new(Scope::Record(projection)).as_time(node.clone());
+            *node = Node::Call(Box::new(Call {
+                function: &TO_TIMESTAMP,
+                arguments: vec![time],
+                constants: Vec::new(),
+            }));
         }
-        .into(),
-    );
+    }
     Ok((left, right))
 }
 

@@ -8,9 +8,11 @@ use sqlparser::ast::{self, Expr, FunctionArgExpr};
 use super::aggregate::{compile_call, is_aggregate, result_type};
 use super::call::plain_arguments;
 use super::names::bare_name;
+use super::names::truncated_if;
 use super::{CompileError, Compiler, Scope, Typed, parse, refuse};
 use crate::formats::decode::Projection;
-use crate::query::expression::{Expression, Node, StaticType};
+use crate::query::expression::{Expression, Node, StaticType, is_integer_average};
+use crate::types::declared::DeclaredType;
 use crate::windowing::accumulator::AggregateFunction;
 
 /// The greatest `n` of `first(x, n)` and `last(x, n)`.
@@ -138,6 +140,17 @@ impl MatchScope<'_> {
                 format!("'{expr}' is a list; expressions take single values"),
             ));
         }
+        let argument = register.argument.as_ref();
+        let (declared, truncates) = match register.kind {
+            RegisterKind::Aggregate(function) => (
+                DeclaredType::of_aggregate(function, argument),
+                self.projection.naming.has_types() && is_integer_average(function, argument),
+            ),
+            _ => (
+                argument.map(Expression::declared_type).unwrap_or_default(),
+                false,
+            ),
+        };
         let known = self
             .registers
             .iter()
@@ -149,7 +162,14 @@ impl MatchScope<'_> {
         self.used.push(slot);
         let name = expr.to_string().into();
         Ok(Some((
-            Node::Field { slot, name },
+            truncated_if(
+                truncates,
+                Node::Field {
+                    slot,
+                    name,
+                    declared,
+                },
+            ),
             static_type.unwrap_or(StaticType::Unknown),
         )))
     }

@@ -26,6 +26,7 @@ use super::{
 };
 use crate::formats::decode::Projection;
 use crate::types::decimal::Decimal;
+use crate::types::declared::DeclaredType;
 use crate::types::value::{Value, nearest_double};
 
 pub(super) use call::check_clauses;
@@ -64,6 +65,7 @@ pub struct ResultName<'n> {
     pub name: &'n str,
     /// `None` for a list, which expressions cannot use.
     pub static_type: Option<StaticType>,
+    pub(crate) declared: &'n DeclaredType,
     /// The canonical text of the aggregate that the column is.
     pub aggregate: Option<&'n str>,
 }
@@ -94,6 +96,19 @@ pub fn compile(text: &str, projection: &mut Projection) -> Result<Expression, Co
     let parsed = parse(text)?;
     let mut compiler = Compiler::new(Scope::Record(projection));
     compiler.expression(&parsed)
+}
+
+/// Like [`compile`], for a column of GROUP BY, which may be a declared array, map or row.
+pub(crate) fn compile_group(
+    text: &str,
+    projection: &mut Projection,
+) -> Result<Expression, CompileError> {
+    let mut compiler = Compiler::new(Scope::Record(projection));
+    let expression = compiler.expression(&parse(text)?)?;
+    Ok(Expression {
+        node: compiler.as_declared(expression.node),
+        ..expression
+    })
 }
 
 /// Compiles an expression over the columns of a result. It is evaluated over a row whose fields are
@@ -295,6 +310,18 @@ impl<'p, 'i> Compiler<'p, 'i> {
         }
     }
 
+    /// See [`Naming::has_types`](crate::formats::decode::naming::Naming::has_types).
+    fn has_types(&self) -> bool {
+        match &self.scope {
+            Scope::Record(projection) => projection.naming.has_types(),
+            Scope::Match(scope) => scope.projection.naming.has_types(),
+            Scope::Result {
+                inner: Some(inner), ..
+            } => inner.projection.naming.has_types(),
+            Scope::Result { inner: None, .. } | Scope::AnyResult => false,
+        }
+    }
+
     fn expression(&mut self, parsed: &Expr) -> Result<Expression, CompileError> {
         let (node, static_type) = self.node(parsed, 0)?;
         Ok(Expression {
@@ -328,7 +355,15 @@ impl<'p, 'i> Compiler<'p, 'i> {
         Ok(match expr {
             Expr::Nested(inner) => self.node(inner, depth)?,
             Expr::Value(value) => {
-                let literal = literal(expr, &value.value)?;
+                let mut literal = literal(expr, &value.value)?;
+                // `2.0` is no integer.
+                if let (Node::Literal(Value::Int(whole)), _) = literal
+                    && self.has_types()
+                    && value.to_string().parse::<i64>().is_err()
+                    && let Some(decimal) = Decimal::new(i128::from(whole) * 10, 1)
+                {
+                    literal.0 = Node::Literal(Value::Decimal(decimal));
+                }
                 if let (Node::Literal(Value::Double(_)), _) = literal {
                     self.require_level_31();
                 }
@@ -589,12 +624,19 @@ impl<'p, 'i> Compiler<'p, 'i> {
             BinaryOperator::Modulo => Some(Arithmetic::Modulo),
             _ => None,
         };
-        if let Some(arithmetic) = arithmetic {
+        if let Some(mut arithmetic) = arithmetic {
             let user = operator.to_string();
             let left = self.typed(left, StaticType::Number, &user, depth)?;
             let mut right = self.typed(right, StaticType::Number, &user, depth)?;
             if matches!(arithmetic, Arithmetic::Divide | Arithmetic::Modulo) {
                 right = self.divisor(right);
+            }
+            if arithmetic == Arithmetic::Divide
+                && self.has_types()
+                && left.declared_type().is_integer()
+                && right.declared_type().is_integer()
+            {
+                arithmetic = Arithmetic::DivideIntegers;
             }
             return Ok((
                 Node::Arithmetic(arithmetic, Box::new(left), Box::new(right)),

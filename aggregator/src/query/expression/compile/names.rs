@@ -7,7 +7,8 @@ use super::aggregate::{compile_call, result_type};
 use super::{CompileError, Compiler, Scope, Typed, refuse, string_literal};
 use crate::formats::decode::naming::{FlowColumn, Metadata, Origin};
 use crate::formats::decode::{PathStep, Projection, path_text};
-use crate::query::expression::{Node, StaticType};
+use crate::query::expression::{CastTarget, Node, StaticType, is_integer_average};
+use crate::types::declared::DeclaredType;
 use crate::types::diagnostic::did_you_mean;
 
 /// The name of a function that is called without parentheses.
@@ -61,7 +62,15 @@ impl Compiler<'_, '_> {
             Scope::Result { .. } => return self.result_column(expr, names),
             Scope::AnyResult => {
                 let name = expr.to_string().into();
-                return Ok((Node::Field { slot: 0, name }, StaticType::Unknown));
+                let declared = DeclaredType::Unknown;
+                return Ok((
+                    Node::Field {
+                        slot: 0,
+                        name,
+                        declared,
+                    },
+                    StaticType::Unknown,
+                ));
             }
         }
         let path: Vec<PathStep> = names
@@ -106,8 +115,15 @@ impl Compiler<'_, '_> {
             return Err(refuse(expr, reason));
         };
         used.insert(slot);
-        let name = columns[slot].name.into();
-        Ok((Node::Field { slot, name }, static_type))
+        let (name, declared) = (columns[slot].name.into(), columns[slot].declared.clone());
+        Ok((
+            Node::Field {
+                slot,
+                name,
+                declared,
+            },
+            static_type,
+        ))
     }
 
     /// Compiles an aggregate that stands inside an expression over results.
@@ -137,12 +153,21 @@ impl Compiler<'_, '_> {
             return Err(refuse(expr, reason));
         };
         let name = call.text.as_str().into();
+        let (function, argument) = (call.function, call.argument.as_ref());
+        let declared = DeclaredType::of_aggregate(function, argument);
+        let truncates =
+            inner.projection.naming.has_types() && is_integer_average(function, argument);
         let known = columns
             .iter()
             .position(|column| column.aggregate == Some(&call.text));
         let slot = known.unwrap_or_else(|| columns.len() + inner.add(call));
         used.insert(slot);
-        Ok((Node::Field { slot, name }, static_type))
+        let node = Node::Field {
+            slot,
+            name,
+            declared,
+        };
+        Ok((truncated_if(truncates, node), static_type))
     }
 
     pub(super) fn path(
@@ -207,6 +232,13 @@ impl Compiler<'_, '_> {
             let reason = format!("the computed column '{name}' has no members or elements");
             return Err(refuse(expr, reason));
         }
+        // A column that is read from the key or from a raw value has a type, too.
+        let target = match projection.naming.declared_type(&column) {
+            DeclaredType::Integer { .. } => Some(CastTarget::BigInt),
+            DeclaredType::Decimal { scale, .. } => Some(CastTarget::Decimal(Some(scale))),
+            DeclaredType::String => Some(CastTarget::String),
+            _ => None,
+        };
         projection.naming.expanding.push((input, name.clone()));
         let (nodes, expanded_nodes) = (self.nodes, self.expanded_nodes);
         let expanded = match expanded_nodes > EXPANDED_NODES_MAX {
@@ -220,7 +252,12 @@ impl Compiler<'_, '_> {
         if let Scope::Record(projection) = &mut self.scope {
             projection.naming.expanding.pop();
         }
-        expanded.map_err(|error| refuse(expr, format!("in the computed column '{name}': {error}")))
+        let (node, static_type) = expanded
+            .map_err(|error| refuse(expr, format!("in the computed column '{name}': {error}")))?;
+        Ok(match target {
+            Some(target) => (Node::Cast(Box::new(node), target, false), static_type),
+            None => (node, static_type),
+        })
     }
 
     /// Compiles an aggregate, or a word that SQL calls without parentheses, such as USER. No such
@@ -252,8 +289,17 @@ impl Compiler<'_, '_> {
     }
 }
 
+/// See [`is_integer_average`].
+pub(super) fn truncated_if(truncates: bool, node: Node) -> Node {
+    match truncates {
+        true => Node::Cast(Box::new(node), CastTarget::BigInt, false),
+        false => node,
+    }
+}
+
 /// The node that reads a column: from the record itself, unless the job is a flow.
 fn node_of(column: FlowColumn, name: &str, projection: &mut Projection) -> Node {
+    let declared = projection.naming.declared_type(&column);
     let slot = match (column, projection.naming.columns.is_some()) {
         (FlowColumn::Of(_, Origin::Own(own)), false) => return own.into(),
         (FlowColumn::Of(_, Origin::Path(path)), false) => projection.slot(&path),
@@ -262,5 +308,6 @@ fn node_of(column: FlowColumn, name: &str, projection: &mut Projection) -> Node 
     Node::Field {
         slot,
         name: name.into(),
+        declared,
     }
 }

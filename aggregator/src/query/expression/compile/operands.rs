@@ -148,6 +148,15 @@ impl Compiler<'_, '_> {
         Node::Nested(Box::new(node))
     }
 
+    /// An operand that is a value even if it is an array, a map or a row, provided that it is
+    /// declared as one.
+    pub(super) fn as_declared(&mut self, node: Node) -> Node {
+        match node.declared_type().is_nested() {
+            true => self.as_nested(node),
+            false => node,
+        }
+    }
+
     fn time_field(&mut self, node: &Node) -> Option<TimeField> {
         let (projection, slot) = self.record_field(node)?;
         let (input, path) = match &projection.naming.columns {

@@ -26,6 +26,14 @@ fn first_of(order: &str, function: &str) -> String {
 }
 
 #[test]
+fn a_declared_decimal_keeps_its_type() {
+    let exported =
+        export("sql: CREATE TABLE o (x DECIMAL(10,2)); SELECT SUM(x) AS s FROM o").unwrap();
+    assert!(exported.contains("`x` DECIMAL(10, 2)"), "{exported}");
+    assert!(!exported.contains("Assumed"), "{exported}");
+}
+
+#[test]
 fn each_shape_gets_its_tables_and_views() {
     let totals = "from: { topic: [a, b] }\naggregate: { n: count(*) }\ngroup_by: [k]";
     let distinct =
@@ -49,6 +57,10 @@ fn each_shape_gets_its_tables_and_views() {
         (
             &script("SELECT SUM(twice) AS x FROM s"),
             &["`n` BIGINT", "(`s`.`n` * 2)"],
+        ),
+        (
+            &script("SELECT AVG(n) AS a, SUM(n) / 2 AS h FROM s"),
+            &["AVG(`", " / NULLIF(2, 0))", "`h` BIGINT"],
         ),
         (
             &first_of("at DESC", "ROW_NUMBER"),

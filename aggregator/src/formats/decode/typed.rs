@@ -1,0 +1,134 @@
+//! Reads the fields of a declared table as their declared types, right after decoding. Everything
+//! that follows sees only the converted values.
+
+use std::borrow::Cow;
+
+use super::cell::Cell;
+use super::columns::{Block, Outcome};
+use super::{DecodeError, Field, Projection, Row, path_text};
+use crate::types::declared::{Conversion, DeclaredType};
+use crate::types::value::{Value, nearest_double};
+
+/// The slots whose values are converted. Empty unless a script declares the table.
+#[derive(Clone, Debug, Default)]
+pub(super) struct TypedSlots(Vec<(usize, DeclaredType)>);
+
+impl TypedSlots {
+    pub fn new(projection: &mut Projection) -> TypedSlots {
+        let Some(input) = projection.naming.inputs.first() else {
+            return TypedSlots::default();
+        };
+        let typed = projection.nodes.iter().filter_map(|node| {
+            let slot = node.slot?;
+            let declared = input.schema.type_at(projection.path(slot));
+            let is_timestamp = matches!(declared, DeclaredType::Timestamp { .. });
+            // The event time checks its own field.
+            let is_left_to_time = node.is_only_time || node.has_time_settings && is_timestamp;
+            (declared.converts() && !is_left_to_time).then_some((slot, declared))
+        });
+        let typed = Vec::from_iter(typed);
+        // As in Flink, a STRING column takes an object or an array as its JSON text.
+        for (slot, _) in typed.iter().filter(|it| it.1 == DeclaredType::String) {
+            projection.keep_json(*slot);
+        }
+        TypedSlots(typed)
+    }
+
+    #[inline]
+    pub fn convert_row(
+        &self,
+        projection: &Projection,
+        row: &mut Row<'_>,
+    ) -> Result<(), DecodeError> {
+        for (slot, declared) in &self.0 {
+            let Some(field) = row.fields.get_mut(*slot) else {
+                continue;
+            };
+            let (conversion, found) = match &mut *field {
+                Field::Value(value) => match declared.convert(value) {
+                    Conversion::Unchanged => continue,
+                    conversion => (conversion, value.name_as_no_number()),
+                },
+                Field::Nested(json) if *declared == DeclaredType::String => {
+                    *field = Field::Value(Value::String(std::mem::take(json)));
+                    row.layouts.note_clearing();
+                    continue;
+                }
+                other => convert_field(declared, other),
+            };
+            let value = match conversion {
+                Conversion::Unchanged => continue,
+                Conversion::Converted(value) => value,
+                Conversion::Invalid if row.tolerate_bad_value() => Value::Null,
+                Conversion::Invalid => {
+                    let name = path_text(projection.path(*slot));
+                    let reason = format!("{name}: cannot read {found} as {declared}");
+                    return Err(DecodeError::NotOfType(reason.into()));
+                }
+            };
+            let Some(field) = row.fields.get_mut(*slot) else {
+                continue;
+            };
+            // A layout sets only the scalars anew for each record.
+            if !matches!(
+                std::mem::replace(field, Field::Value(value)),
+                Field::Value(_)
+            ) {
+                row.layouts.note_clearing();
+            }
+        }
+        Ok(())
+    }
+
+    /// A column is copied only if one of its values changes. Records with an invalid value, or
+    /// with one that a cell cannot hold by itself, become undecided.
+    pub fn convert_block(&self, block: &mut Block<'_>) {
+        for (slot, declared) in &self.0 {
+            let Some(cells) = block.fields.get_mut(*slot) else {
+                continue;
+            };
+            let is_string = *declared == DeclaredType::String;
+            let has_type = |cell: &Cell| match cell.number() {
+                Some((mantissa, scale)) => declared.holds_number(mantissa.into(), scale),
+                None => is_string && cell.is_text() || *cell == Cell::NULL,
+            };
+            if cells.iter().all(has_type) {
+                continue;
+            }
+            for (at, outcome) in block.outcomes.iter_mut().enumerate() {
+                let value = cells.get(at).and_then(|cell| block.heaps.value(cell));
+                let converted = match value.map(|value| declared.convert(&value)) {
+                    Some(Conversion::Unchanged) => continue,
+                    Some(Conversion::Converted(value)) => block.heaps.computed.put_value(&value),
+                    Some(Conversion::Invalid) | None => Cell::UNDECIDED,
+                };
+                match cells.to_mut().get_mut(at) {
+                    Some(cell) if converted.is_whole() => *cell = converted,
+                    _ => *outcome = Outcome::Undecided,
+                }
+            }
+        }
+    }
+}
+
+/// Converts a field that has no single value. Also returns what it has instead.
+#[cold]
+fn convert_field(declared: &DeclaredType, field: &Field<'_>) -> (Conversion, &'static str) {
+    match field {
+        Field::Object => (Conversion::Invalid, "an object"),
+        Field::Array => (Conversion::Invalid, "an array"),
+        Field::Nested(json) => {
+            let found = Value::of_nested(Cow::Borrowed(json)).type_name();
+            (Conversion::Invalid, found)
+        }
+        Field::NumberOutOfRange(text) => {
+            let conversion = match (declared, nearest_double(text)) {
+                (DeclaredType::Double, _) => Conversion::Unchanged,
+                (_, Some(double)) => declared.convert(&double),
+                (_, None) => Conversion::Invalid,
+            };
+            (conversion, "a number")
+        }
+        Field::Value(_) | Field::NoContainer(_) | Field::Instant(_) => (Conversion::Unchanged, ""),
+    }
+}

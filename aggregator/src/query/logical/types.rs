@@ -1,0 +1,182 @@
+//! Carries the declared types of tables up through the operators, and casts the results to the
+//! types of the target.
+
+use super::{Operator, OverCall, Relation, quoted};
+use crate::formats::decode::Projection;
+use crate::formats::decode::naming::{InputName, Naming};
+use crate::query::declaration::{Column, Text};
+use crate::query::expression::{
+    InnerAggregates, ResultName, StaticType, compile, compile_aggregate, compile_over_match,
+    compile_over_results, is_integer_average,
+};
+use crate::types::declared::DeclaredType;
+
+type Types = Vec<(String, DeclaredType)>;
+
+impl Relation {
+    /// Like [`Relation::scope`], with the types of the columns. It compiles all expressions below.
+    pub fn typed_scope(&self) -> Vec<InputName> {
+        let mut scope = self.scope();
+        if self.inputs.is_empty() || self.scans().all(|scan| scan.schema.types.is_empty()) {
+            return scope;
+        }
+        let below = Vec::from_iter(self.inputs.iter().flat_map(Relation::typed_scope));
+        let mut projection = Projection::with_naming(Naming::of_scope(below.clone()));
+        let makes_all_columns = matches!(
+            self.operator,
+            Operator::Project(_) | Operator::Aggregate(_) | Operator::Match(_) | Operator::Union
+        );
+        for (input, below) in scope.iter_mut().zip(&below).filter(|_| !makes_all_columns) {
+            input.schema.types.clone_from(&below.schema.types);
+            input.schema.computed.clone_from(&below.schema.computed);
+        }
+        let own = self.own_types(&below, &mut projection);
+        let owner = match self.operator {
+            Operator::Unnest(_) => scope.last_mut(),
+            _ => scope.first_mut(),
+        };
+        if let Some(InputName { schema, .. }) = owner {
+            schema.types.splice(0..0, own);
+            schema.computed.extend(self.truncations(&mut projection));
+        }
+        scope
+    }
+
+    /// The types of the columns that this operator makes.
+    fn own_types(&self, below: &[InputName], projection: &mut Projection) -> Types {
+        let integer = |name: &String| (name.clone(), DeclaredType::BIGINT);
+        match &self.operator {
+            Operator::Project(project) => column_types(&project.columns, projection),
+            Operator::Aggregate(aggregate) => {
+                let mut types = column_types(&aggregate.group_by, projection);
+                let groups = Vec::from_iter(types.iter().map(|(name, declared)| ResultName {
+                    name,
+                    static_type: Some(StaticType::Unknown),
+                    declared,
+                    aggregate: None,
+                }));
+                let mut inner = InnerAggregates {
+                    projection,
+                    calls: Vec::new(),
+                };
+                let own = Vec::from_iter(aggregate.columns.iter().map(|column| {
+                    let compiled =
+                        compile_over_results(&column.expression.text, &groups, &mut inner);
+                    let declared = compiled.map(|(it, _)| it.declared_type());
+                    (column.name.clone(), declared.unwrap_or_default())
+                }));
+                types.extend(own);
+                types
+            }
+            Operator::Match(found) => {
+                let steps = found.pattern.sequence.iter().map(|step| step.name.clone());
+                projection.naming.steps = steps.collect();
+                Vec::from_iter(found.columns.iter().map(|column| {
+                    let text = &column.expression.text;
+                    let compiled = compile_over_match(text, None, projection, &mut Vec::new());
+                    let declared = compiled.map(|it| it.expression.declared_type());
+                    (column.name.clone(), declared.unwrap_or_default())
+                }))
+            }
+            Operator::Union => {
+                let names = below.iter().take(1).flat_map(|part| &part.schema.columns);
+                Vec::from_iter(names.map(|name| {
+                    let types = below.iter().map(|part| part.schema.type_of(name));
+                    (name.clone(), DeclaredType::common(types))
+                }))
+            }
+            Operator::Unnest(unnest) => {
+                let names = unnest.columns.iter().cloned();
+                let mut types = match type_of(&unnest.list, projection) {
+                    DeclaredType::Array(element) => match &*element {
+                        DeclaredType::Row(fields) if names.len() > 1 => {
+                            names.zip(fields.iter().map(|it| it.1.clone())).collect()
+                        }
+                        DeclaredType::Row(fields) => {
+                            let whole = names.zip([(*element).clone()]);
+                            whole.chain(fields.iter().cloned()).collect()
+                        }
+                        _ => names.zip([(*element).clone()]).collect(),
+                    },
+                    DeclaredType::Map(value) => names.skip(1).zip([(*value).clone()]).collect(),
+                    _ => Types::new(),
+                };
+                types.extend(unnest.ordinality.iter().map(integer));
+                types
+            }
+            Operator::Over(over) => Vec::from_iter(over.calls.iter().map(|(name, call)| {
+                let declared = match call {
+                    OverCall::Aggregate { call, .. } => compile_aggregate(&call.text, projection)
+                        .map(|it| DeclaredType::of_aggregate(it.function, it.argument.as_ref()))
+                        .unwrap_or_default(),
+                    OverCall::Lag { value, default, .. } => {
+                        let values = default.iter().chain([value]);
+                        DeclaredType::common(values.map(|text| type_of(text, projection)))
+                    }
+                    OverCall::Number(_) => DeclaredType::BIGINT,
+                };
+                (name.clone(), declared)
+            })),
+            Operator::Rank(rank) => vec![integer(&rank.column)],
+            Operator::FirstSeen(distinct) => distinct.column.iter().map(integer).collect(),
+            _ => Types::new(),
+        }
+    }
+
+    /// Computed columns that truncate the integer averages of OVER.
+    fn truncations(&self, projection: &mut Projection) -> Vec<(String, String)> {
+        let Operator::Over(over) = &self.operator else {
+            return Vec::new();
+        };
+        let truncations = over.calls.iter().filter_map(|(name, call)| {
+            let OverCall::Aggregate { call, .. } = call else {
+                return None;
+            };
+            let call = compile_aggregate(&call.text, projection).ok()?;
+            is_integer_average(call.function, call.argument.as_ref())
+                .then(|| (name.clone(), format!("CAST({} AS BIGINT)", quoted(name))))
+        });
+        truncations.collect()
+    }
+
+    /// Casts the columns of the results to the integer and decimal types of a target, unless they
+    /// have no more fraction digits anyway. Returns false, and changes nothing, if a group of an
+    /// aggregation needs a cast: that takes a projection above it.
+    pub fn cast_to(&mut self, target: &[(String, DeclaredType)]) -> bool {
+        let scope = self.typed_scope();
+        let cast_of = |column: &Column| {
+            let (_, wanted) = target.iter().find(|(name, _)| *name == column.name)?;
+            let found = scope.first()?.schema.type_of(&column.name).scale();
+            let scale_max = wanted.scale()?;
+            found
+                .is_none_or(|scale| scale > scale_max)
+                .then_some(wanted)
+        };
+        let columns = match &mut self.operator {
+            Operator::Project(project) => &mut project.columns,
+            Operator::Aggregate(root) if root.group_by.iter().all(|it| cast_of(it).is_none()) => {
+                &mut root.columns
+            }
+            _ => return false,
+        };
+        for column in columns {
+            if let Some(wanted) = cast_of(column) {
+                column.expression = column
+                    .expression
+                    .enclosed("CAST(", &format!(" AS {wanted})"));
+            }
+        }
+        true
+    }
+}
+
+fn column_types(columns: &[Column], projection: &mut Projection) -> Types {
+    let typed = |column: &Column| (column.name.clone(), type_of(&column.expression, projection));
+    columns.iter().map(typed).collect()
+}
+
+/// The compiler reports the errors in an expression later.
+fn type_of(expression: &Text, projection: &mut Projection) -> DeclaredType {
+    let compiled = compile(&expression.text, projection);
+    compiled.map(|it| it.declared_type()).unwrap_or_default()
+}

@@ -1,0 +1,209 @@
+//! The column types of CREATE TABLE, and the conversion of values to them.
+//!
+//! The conversions are those of Flink's JSON format. A value that has its type already is left as
+//! it is.
+
+use std::fmt;
+use std::sync::Arc;
+
+use super::decimal::Decimal;
+use super::timestamp::TimeReading;
+use super::value::{Value, read_number};
+
+/// The type of a declared column, or of an expression over such columns.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) enum DeclaredType {
+    /// Each value has its own type.
+    #[default]
+    Unknown,
+    Boolean,
+    Integer {
+        bits: u32,
+    },
+    Decimal {
+        precision: u32,
+        scale: u32,
+    },
+    /// Any number. An exact one stays exact.
+    Double,
+    String,
+    Binary,
+    /// A timestamp with a precision of at most milliseconds.
+    Timestamp {
+        has_zone: bool,
+    },
+    /// A date, a time of day, or a timestamp that is too precise for [`Value::Timestamp`].
+    TimeText,
+    Array(Arc<DeclaredType>),
+    /// With the type of its values.
+    Map(Arc<DeclaredType>),
+    Row(Arc<[(String, DeclaredType)]>),
+}
+
+/// The outcome of reading a value as a type.
+#[derive(Debug)]
+pub(crate) enum Conversion {
+    Unchanged,
+    Converted(Value<'static>),
+    Invalid,
+}
+
+impl DeclaredType {
+    pub const BIGINT: DeclaredType = DeclaredType::Integer { bits: 64 };
+
+    pub fn is_integer(&self) -> bool {
+        matches!(self, DeclaredType::Integer { .. })
+    }
+
+    pub fn is_nested(&self) -> bool {
+        use DeclaredType::{Array, Map, Row};
+        matches!(self, Array(_) | Map(_) | Row(_))
+    }
+
+    /// False if [`DeclaredType::convert`] leaves all values unchanged.
+    pub fn converts(&self) -> bool {
+        use DeclaredType::{Binary, TimeText, Unknown};
+        !self.is_nested() && !matches!(self, Unknown | Binary | TimeText)
+    }
+
+    /// The number of fraction digits of an exact number.
+    pub fn scale(&self) -> Option<u32> {
+        match self {
+            DeclaredType::Integer { .. } => Some(0),
+            DeclaredType::Decimal { scale, .. } => Some(*scale),
+            _ => None,
+        }
+    }
+
+    /// True if the number `mantissa / 10^scale` has this type.
+    #[inline]
+    pub fn holds_number(&self, mantissa: i128, scale: u32) -> bool {
+        const POWERS: [u128; 39] = {
+            let (mut powers, mut at) = ([1; 39], 1);
+            while at < powers.len() {
+                powers[at] = powers[at - 1] * 10;
+                at += 1;
+            }
+            powers
+        };
+        match *self {
+            DeclaredType::Integer { bits } => {
+                scale == 0 && matches!(mantissa >> (bits - 1), -1 | 0)
+            }
+            DeclaredType::Decimal {
+                precision,
+                scale: scale_max,
+            } => {
+                let digits = (precision + scale).saturating_sub(scale_max);
+                let limit = POWERS.get(digits as usize);
+                scale <= scale_max && limit.is_none_or(|limit| mantissa.unsigned_abs() < *limit)
+            }
+            DeclaredType::Double => true,
+            _ => false,
+        }
+    }
+
+    #[inline]
+    pub fn convert(&self, value: &Value<'_>) -> Conversion {
+        let is_unchanged = match (self, value) {
+            (_, Value::Null)
+            | (DeclaredType::Boolean, Value::Bool(_))
+            | (DeclaredType::Double, Value::Double(_))
+            | (DeclaredType::String, Value::String(_) | Value::Bytes(_)) => true,
+            (_, Value::Int(number)) => self.holds_number((*number).into(), 0),
+            (_, Value::Decimal(number)) => self.holds_number(number.mantissa(), number.scale()),
+            _ => false,
+        };
+        match is_unchanged {
+            true => Conversion::Unchanged,
+            false => self.convert_other(value),
+        }
+    }
+
+    #[inline(never)]
+    fn convert_other(&self, value: &Value<'_>) -> Conversion {
+        let exact = |number: Decimal| {
+            let fits = self.holds_number(number.mantissa(), number.scale());
+            fits.then(|| Value::from_decimal(number))
+        };
+        let converted = match (self, value) {
+            (DeclaredType::Boolean, Value::String(text)) => [false, true]
+                .into_iter()
+                .zip(["false", "true"])
+                .find(|(_, word)| text.trim().eq_ignore_ascii_case(word))
+                .map(|(truth, _)| Value::Bool(truth)),
+            (DeclaredType::Boolean, _) => None,
+            (DeclaredType::Integer { .. }, Value::String(text)) => {
+                let whole = text.trim().parse::<i64>().ok();
+                whole.and_then(|whole| exact(whole.into()))
+            }
+            (DeclaredType::Integer { .. }, _) => {
+                decimal_of(value).and_then(|number| exact(number.truncate(0).normalized()))
+            }
+            (DeclaredType::Decimal { scale, .. }, _) => {
+                decimal_of(value).and_then(|number| exact(number.round(*scale)))
+            }
+            (DeclaredType::Double, Value::String(text)) => match text.trim() {
+                word @ ("NaN" | "Infinity" | "-Infinity") => word.parse().ok().map(Value::Double),
+                number => read_number(number),
+            },
+            (DeclaredType::Double, _) => None,
+            (DeclaredType::String, _) => Some(Value::String(value.to_text().into_owned().into())),
+            (DeclaredType::Timestamp { has_zone }, _) => {
+                match (TimeReading::default().read(value, -1), value) {
+                    // Such texts sort by time, and results keep the spelling that Flink reads.
+                    (Ok(_), Value::String(text)) if !has_zone && is_local_time(text) => {
+                        return Conversion::Unchanged;
+                    }
+                    (time, _) => time.ok().map(Value::Timestamp),
+                }
+            }
+            _ => return Conversion::Unchanged,
+        };
+        converted.map_or(Conversion::Invalid, Conversion::Converted)
+    }
+}
+
+fn decimal_of(value: &Value<'_>) -> Option<Decimal> {
+    match value.to_number()? {
+        Value::Double(double) => Decimal::from_f64_exact(double)
+            .filter(|whole| whole.scale() == 0)
+            .or_else(|| Decimal::parse(&double.to_string()).ok())
+            .or_else(|| Decimal::parse(&format!("{double:.38}")).ok()),
+        exact => exact.as_decimal(),
+    }
+}
+
+/// True for a timestamp such as `2026-03-02 10:01:00.5`, which has no zone.
+fn is_local_time(text: &str) -> bool {
+    match text.as_bytes().split_first_chunk::<11>() {
+        Some(([_, _, _, _, b'-', _, _, b'-', _, _, b' ' | b'T'], clock)) => clock
+            .iter()
+            .all(|byte| matches!(byte, b'0'..=b'9' | b':' | b'.')),
+        _ => false,
+    }
+}
+
+impl fmt::Display for DeclaredType {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(match self {
+            DeclaredType::Decimal { precision, scale } => {
+                return write!(out, "DECIMAL({precision}, {scale})");
+            }
+            DeclaredType::Unknown => "ANY",
+            DeclaredType::Boolean => "BOOLEAN",
+            DeclaredType::Integer { bits: 8 } => "TINYINT",
+            DeclaredType::Integer { bits: 16 } => "SMALLINT",
+            DeclaredType::Integer { bits: 32 } => "INT",
+            DeclaredType::Integer { .. } => "BIGINT",
+            DeclaredType::Double => "DOUBLE",
+            DeclaredType::String | DeclaredType::TimeText => "STRING",
+            DeclaredType::Binary => "BYTES",
+            DeclaredType::Timestamp { has_zone: false } => "TIMESTAMP",
+            DeclaredType::Timestamp { has_zone: true } => "TIMESTAMP_LTZ",
+            DeclaredType::Array(_) => "ARRAY",
+            DeclaredType::Map(_) => "MAP",
+            DeclaredType::Row(_) => "ROW",
+        })
+    }
+}
