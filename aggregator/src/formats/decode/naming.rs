@@ -14,6 +14,8 @@ use crate::types::timestamp::TimeReading;
 pub(crate) const PROCTIME: &str = "$proctime";
 /// Its value, and that of any column with the timestamp of a record.
 pub(crate) const RECORD_TIME: &str = "to_timestamp_ltz(_timestamp, 3)";
+/// Precedes the key in the expression of a metadata column that is an error once it is used.
+pub(crate) const UNREADABLE_METADATA: &str = "$metadata ";
 
 /// See the top of this file. By default, all names are fields of one record.
 #[derive(Clone, Debug, Default)]

@@ -42,15 +42,15 @@ impl Lowering {
         known: &[Definition<'_>],
         target: Target<'_>,
     ) -> Result<Relation, Refusal> {
-        let spelling = Spelling::of(&clauses.from);
+        let mut spelling = Spelling::of(&clauses.from);
         let function = aggregated_function(clauses, &spelling);
-        let mut relation = self.from(clauses, &spelling, function.is_some(), known)?;
+        let mut relation = self.from(clauses, &mut spelling, function.is_some(), known)?;
         let terms = Vec::from_iter(
             split(clauses.selected)
                 .into_iter()
                 .map(|terms| match terms {
                     [.., star] if star.token == Token::Mul => terms.to_vec(),
-                    _ => spelling.normal(terms),
+                    _ => spelling.normal(&spelling.merged.with_alias(terms, clauses.select)),
                 }),
         );
         let selected = selected(&terms, clauses.select)?;
@@ -111,7 +111,7 @@ impl Lowering {
                 word,
             )?;
         }
-        relation = finish(relation, clauses, &selected, expressions)?;
+        relation = finish(relation, clauses, &spelling, &selected, expressions)?;
         if !target.names.is_empty() {
             rename(&mut relation, target.names, "the list of its columns")?;
         }
@@ -150,7 +150,7 @@ fn aggregated_function(clauses: &Clauses<'_>, spelling: &Spelling<'_>) -> Option
         .table
         .function
         .clone()
-        .filter(|_| from.joins.is_empty())?;
+        .filter(|_| from.joins.is_empty() && !clauses.has_subquery())?;
     let by = spelling.normal(grouping.by);
     let is_alone =
         |terms: &[Term], name: &str| matches!(terms, [term] if term.name() == Some(name));
@@ -243,6 +243,7 @@ fn aggregated(
 fn finish(
     mut relation: Relation,
     clauses: &Clauses<'_>,
+    spelling: &Spelling<'_>,
     selected: &[Selected<'_>],
     expressions: Expressions,
 ) -> Result<Relation, Refusal> {
@@ -253,14 +254,20 @@ fn finish(
         match column {
             Selected::All(term, name) => {
                 let name = name.filter(|_| !clauses.from.joins.is_empty());
-                let all = relation.star(name, &term.place());
+                let all = relation.star(name, &term.place()).map(|all| match name {
+                    Some(_) => all,
+                    None => spelling.merged.star(all, term),
+                });
                 add_all(
                     &mut project,
                     all.ok_or_else(|| term.refuse(format!("FROM has no table {}", term.text())))?,
                 );
             }
             Selected::One(item) => project.columns.push(Column {
-                name: item.any_name(),
+                name: match item.alias {
+                    Some(_) => item.any_name(),
+                    None => free_name(&project, &item.any_name()),
+                },
                 expression: text_of(&windowed.extract(items.next().map_or(&[], Vec::as_slice))?),
             }),
         }
@@ -285,16 +292,20 @@ fn finish(
     Ok(ordered(relation, order_by, clauses.limit)?.then(Operator::Project(project), &place))
 }
 
-/// As in Flink, a column of `*` whose name is taken gets a number.
 fn add_all(project: &mut Project, all: Project) {
     project.rest.extend(all.rest);
     for mut column in all.columns {
-        let numbered = (0..).map(|number| format!("{}{number}", column.name));
-        let mut names = std::iter::once(column.name.clone()).chain(numbered);
-        let is_free = |name: &String| project.columns.iter().all(|other| other.name != *name);
-        column.name = names.find(is_free).unwrap_or_default();
+        column.name = free_name(project, &column.name);
         project.columns.push(column);
     }
+}
+
+/// As in Flink, a column without an alias gets a number if its name is taken.
+fn free_name(project: &Project, name: &str) -> String {
+    let numbered = (0..).map(|number| format!("{name}{number}"));
+    let mut names = std::iter::once(name.to_owned()).chain(numbered);
+    let is_free = |name: &String| project.columns.iter().all(|other| other.name != *name);
+    names.find(is_free).unwrap_or_default()
 }
 
 fn ordered(

@@ -4,10 +4,12 @@ use sqlparser::tokenizer::Token;
 
 use super::Refusal;
 use super::from::FromClause;
+use super::subquery::{has_select, misplaced};
 use super::term::{Term, closing, split};
 use crate::query::expression::EXPRESSION_DEPTH_MAX;
 
 /// The clauses of a SELECT, each without its keyword.
+#[derive(Clone)]
 pub(super) struct Clauses<'t> {
     /// The word SELECT, as the place of mistakes.
     pub(super) select: &'t Term,
@@ -24,6 +26,7 @@ pub(super) struct Clauses<'t> {
     pub(super) limit: Option<&'t Term>,
 }
 
+#[derive(Clone)]
 pub(super) struct Grouping<'t> {
     /// The word GROUP, or else HAVING, as the place of mistakes.
     pub(super) word: &'t Term,
@@ -86,7 +89,10 @@ impl<'t> Clauses<'t> {
         cursor.take("ALL");
         let selected = cursor.clause("SELECT")?;
         let from = FromClause::read(&mut cursor)?;
-        let predicate = cursor.optional("WHERE")?;
+        let predicate = cursor
+            .take("WHERE")
+            .then(|| cursor.scan("WHERE", &CLAUSES, true))
+            .transpose()?;
         let mut grouping = None;
         if let Some(word) = cursor
             .peek()
@@ -119,12 +125,21 @@ impl<'t> Clauses<'t> {
 
     /// True if the statement has only what the fields of a declaration can say too.
     pub(super) fn is_flat(&self) -> bool {
-        !self.has_steps_after_grouping() && self.from.is_flat()
+        !self.has_steps_after_grouping() && self.from.is_flat() && !self.has_subquery()
+    }
+
+    /// True if WHERE has a subquery.
+    pub(super) fn has_subquery(&self) -> bool {
+        self.predicate.is_some_and(has_select)
     }
 
     pub(super) fn has_steps_after_grouping(&self) -> bool {
         let has_clause = self.windows.or(self.qualify).or(self.order_by).is_some();
-        has_clause || self.is_distinct || self.limit.is_some() || has_over(self.selected)
+        has_clause || self.is_distinct || self.limit.is_some() || self.has_over()
+    }
+
+    pub(super) fn has_over(&self) -> bool {
+        has_over(self.selected)
     }
 }
 
@@ -138,6 +153,7 @@ fn has_over(terms: &[Term]) -> bool {
     terms.windows(3).any(is_over)
 }
 
+#[derive(Clone)]
 pub(super) struct Cursor<'t> {
     pub(super) terms: &'t [Term],
     pub(super) at: usize,
@@ -242,8 +258,17 @@ impl<'t> Cursor<'t> {
 
     /// The terms up to the first of `ends` that is in no brackets.
     pub(super) fn until(&mut self, name: &str, ends: &[&str]) -> Result<&'t [Term], Refusal> {
+        self.scan(name, ends, false)
+    }
+
+    fn scan(
+        &mut self,
+        name: &str,
+        ends: &[&str],
+        takes_subqueries: bool,
+    ) -> Result<&'t [Term], Refusal> {
         let start = self.at;
-        let mut depth = 0_usize;
+        let (mut depth, mut has_subquery) = (0_usize, false);
         while let Some(term) = self.peek() {
             let before = |back: usize| self.at.checked_sub(back).and_then(|at| self.terms.get(at));
             let is_member = before(1).is_some_and(|term| term.token == Token::Period);
@@ -261,9 +286,11 @@ impl<'t> Cursor<'t> {
                 };
                 depth = outer;
             } else if term.is("SELECT") && !is_member {
-                let refusal = term.refuse("a subquery can stand only in FROM");
-                return Err(refusal.suggest("join it there, or name it with WITH"));
-            } else if term.hint().is_some() {
+                if !takes_subqueries || depth == 0 {
+                    return Err(misplaced(term));
+                }
+                has_subquery = true;
+            } else if term.hint().is_some() && !(has_subquery && depth > 0) {
                 return Err(term.refuse("hints are not supported here"));
             } else if term.is("WITHIN") && next.is_some_and(|next| next.is("GROUP")) {
                 return Err(term.refuse("WITHIN GROUP is not supported"));
@@ -307,9 +334,10 @@ pub(super) fn unsupported(term: &Term) -> Refusal {
         return term.refuse(format!("unexpected {}", term.text()));
     }
     match name.as_str() {
-        "NATURAL" | "USING" => term
-            .refuse(format!("{name} is not supported"))
-            .suggest("write the equalities after ON"),
+        "NATURAL" => term
+            .refuse("NATURAL is not supported")
+            .suggest("name the columns with USING"),
+        "USING" => term.refuse("USING takes a list of columns after JOIN and its table"),
         "SUBSET" => term.refuse("SUBSET is not supported"),
         "MATCH_RECOGNIZE" => term
             .refuse("MATCH_RECOGNIZE must follow the first table in FROM")

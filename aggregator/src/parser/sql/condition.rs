@@ -49,7 +49,7 @@ pub(super) fn conjunction(parts: &[&[Term]]) -> Vec<Term> {
     terms
 }
 
-fn without_parentheses(mut terms: &[Term]) -> &[Term] {
+pub(super) fn without_parentheses(mut terms: &[Term]) -> &[Term] {
     while let [open, inner @ .., _] = terms
         && open.token == Token::LParen
         && closing(terms, 0) == Some(terms.len() - 1)
@@ -180,6 +180,15 @@ pub(super) fn cut<'t>(
     };
     let (at, operator) = outermost(terms).find(|(_, term)| is_operator(term))?;
     Some((&terms[..at], operator, &terms[at + 1..]))
+}
+
+/// True if a comparison with these terms on one side compares all of them.
+pub(super) fn is_operand(terms: &[Term]) -> bool {
+    const LOOSER: [&str; 16] = [
+        "OR", "AND", "NOT", "IS", "IN", "BETWEEN", "LIKE", "ILIKE", "SIMILAR", "=", "<>", "!=",
+        "<", "<=", ">", ">=",
+    ];
+    !terms.is_empty() && cut(terms, &LOOSER).is_none()
 }
 
 /// A column, and the milliseconds that an interval adds to it.

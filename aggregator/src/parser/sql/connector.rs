@@ -259,8 +259,9 @@ impl TableDefinition {
                     "the format 'raw' takes exactly one column",
                 ));
             }
-            _ => structured(name)
-                .ok_or_else(|| unknown_format(place, "csv, raw and debezium-json"))?,
+            _ => structured(name).ok_or_else(|| {
+                unknown_format(place, "csv, raw, debezium-json and debezium-avro-confluent")
+            })?,
         })
     }
 
@@ -389,7 +390,7 @@ fn unknown_format(place: &Text, others: &str) -> Refusal {
         format!("the format '{}' is not supported", place.text),
     );
     refusal.suggest(format!(
-        "known are json, json-registry, avro-confluent, proto-registry, {others}"
+        "known are json, json-registry, avro-confluent, protobuf-confluent, {others}"
     ))
 }
 

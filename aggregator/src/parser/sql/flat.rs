@@ -121,6 +121,12 @@ fn selection(
             expression: text(item.terms)?,
         });
     }
+    if select::has_duplicate(columns.iter().map(|column| &column.name)) {
+        return Err(clauses
+            .select
+            .refuse("two columns have the same name")
+            .needs_tree());
+    }
     Ok(())
 }
 

@@ -14,13 +14,14 @@ const JOINS: [&str; 8] = [
     ",", "JOIN", "INNER", "LEFT", "RIGHT", "FULL", "CROSS", "NATURAL",
 ];
 
+#[derive(Clone)]
 pub(super) struct FromClause<'t> {
     pub(super) table: Table<'t>,
     pub(super) joins: Vec<JoinClause<'t>>,
     pub(super) recognize: Option<Recognize<'t>>,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Table<'t> {
     /// The name, with the dots in it. Empty for UNNEST and most subqueries.
     pub(super) topic: Vec<Term>,
@@ -41,11 +42,13 @@ pub(super) struct Table<'t> {
     pub(super) columns: Vec<String>,
 }
 
+#[derive(Clone)]
 pub(super) struct Unnest<'t> {
     pub(super) list: &'t [Term],
     pub(super) has_ordinality: bool,
 }
 
+#[derive(Clone)]
 pub(super) struct JoinClause<'t> {
     /// The first word, as the place of mistakes.
     pub(super) word: &'t Term,
@@ -53,8 +56,10 @@ pub(super) struct JoinClause<'t> {
     pub(super) table: Table<'t>,
     /// Empty after a comma and after CROSS JOIN.
     pub(super) on: &'t [Term],
+    pub(super) using: Vec<String>,
 }
 
+#[derive(Clone)]
 pub(super) struct Recognize<'t> {
     /// The word MATCH_RECOGNIZE, as the place of mistakes.
     pub(super) word: &'t Term,
@@ -102,7 +107,9 @@ impl<'t> FromClause<'t> {
                 && !table.is_lateral
                 && (table.filter.is_none() || self.recognize.is_some())
         };
-        self.tables().all(is_topic) && (self.recognize.is_none() || self.joins.is_empty())
+        self.tables().all(is_topic)
+            && self.joins.iter().all(|join| join.using.is_empty())
+            && (self.recognize.is_none() || self.joins.is_empty())
     }
 
     /// The first table, and then the joined ones.
@@ -145,7 +152,11 @@ impl<'t> Cursor<'t> {
         }
         let table = self.table(word)?;
         let mut on: &[Term] = &[];
-        if has_on {
+        let mut using = Vec::new();
+        if has_on && self.is_at("USING (") {
+            self.at += 1;
+            using = self.names()?;
+        } else if has_on {
             self.expect("ON")?;
             on = self.until("ON", &[&CLAUSES[..], &JOINS].concat())?;
         }
@@ -154,6 +165,7 @@ impl<'t> Cursor<'t> {
             kind,
             table,
             on,
+            using,
         })
     }
 

@@ -71,6 +71,9 @@ impl Grouped {
             return Err(select.refuse("SELECT has no aggregate").needs_tree());
         }
         let groups = self.groups.iter().filter_map(|group| group.name.as_ref());
+        if select::has_duplicate(groups.clone()) {
+            return Err(select.refuse("two groups have the same name").needs_tree());
+        }
         let mut all = groups.chain(columns.iter().map(|column| &column.name));
         if self.window.is_some() && all.any(|name| WINDOW_COLUMNS[..2].contains(&&**name)) {
             return Err(select

@@ -15,13 +15,16 @@
 //! understands, and each part that a job cannot do would have to be looked for and refused.
 
 mod block;
+mod catalog;
 mod clauses;
 mod column_type;
 mod condition;
 mod connector;
+mod correlation;
 mod flat;
 mod from;
 mod grouping;
+mod hint;
 mod interval;
 mod joins;
 mod lateral;
@@ -30,9 +33,12 @@ mod query;
 mod recognize;
 mod script;
 mod select;
+mod sets;
 mod sources;
+mod subquery;
 mod table;
 mod term;
+mod using;
 mod window;
 
 use crate::query::declaration::Text;

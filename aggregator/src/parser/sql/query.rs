@@ -1,13 +1,14 @@
-//! Lowers a query to a logical plan: WITH, UNION, and the names of tables and views. `block.rs`
-//! lowers each SELECT, and `sources.rs` its FROM.
+//! Lowers a query to a logical plan: WITH, and the names of tables and views. `sets.rs` lowers
+//! set operations, `block.rs` each SELECT, and `sources.rs` its FROM.
 
 use sqlparser::tokenizer::Token;
 
 use super::Refusal;
+use super::catalog::Namespace;
 use super::clauses::{Clauses, Cursor};
 use super::grouping::row_count;
 use super::table::TableDefinition;
-use super::term::{Term, closing, split_at};
+use super::term::{Term, closing};
 use crate::query::declaration::Text;
 use crate::query::logical::{Aggregate, Distinct, OPERATORS_MAX, Operator, Relation};
 
@@ -23,6 +24,10 @@ pub(super) enum Named<'t> {
         query: &'t [Term],
         columns: Vec<String>,
     },
+    /// Hides the earlier definitions of its name.
+    Dropped,
+    /// A USE statement, which applies to the names after it.
+    Use(Namespace),
 }
 
 /// A name, and its meaning. Later ones hide earlier ones, and a view sees only those before it.
@@ -37,7 +42,7 @@ pub(super) struct Target<'n> {
     pub(super) names: &'n [String],
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Lowering {
     depth: usize,
     /// The tables and SELECTs so far.
@@ -53,10 +58,7 @@ impl Lowering {
         target: Target<'_>,
     ) -> Result<Relation, Refusal> {
         let first = terms.first().ok_or_else(Refusal::default)?;
-        if self.depth == DEPTH_MAX {
-            return Err(first.refuse(format!("queries are nested more than {DEPTH_MAX} deep")));
-        }
-        self.depth += 1;
+        self.descend(first)?;
         let mut cursor = Cursor::new(terms);
         let relation = match cursor.take("WITH") {
             true => {
@@ -66,10 +68,31 @@ impl Lowering {
                     .ok_or_else(|| cursor.refuse_end("expected SELECT"))?;
                 self.query(cursor.rest(), &known, target)
             }
-            false => self.union(terms, known, target),
+            false => self.set_operations(terms, known, target),
         };
         self.depth -= 1;
         relation
+    }
+
+    /// Lowers a SELECT that has been rewritten, as a subquery.
+    pub(super) fn rewritten(
+        &mut self,
+        clauses: &Clauses<'_>,
+        known: &[Definition<'_>],
+    ) -> Result<Relation, Refusal> {
+        self.count(clauses.select)?;
+        self.descend(clauses.select)?;
+        let relation = self.block(clauses, known, Target::default());
+        self.depth -= 1;
+        relation
+    }
+
+    fn descend(&mut self, place: &Term) -> Result<(), Refusal> {
+        if self.depth == DEPTH_MAX {
+            return Err(place.refuse(format!("queries are nested more than {DEPTH_MAX} deep")));
+        }
+        self.depth += 1;
+        Ok(())
     }
 
     /// Counts a part of the plan, before it is made.
@@ -81,39 +104,7 @@ impl Lowering {
         }
     }
 
-    fn union(
-        &mut self,
-        terms: &[Term],
-        known: &[Definition<'_>],
-        target: Target<'_>,
-    ) -> Result<Relation, Refusal> {
-        let parts = split_at(terms, |term| term.is("UNION"));
-        if let [only] = parts[..] {
-            return self.operand(only, known, target, false);
-        }
-        let target = Target {
-            takes_results: false,
-            ..target
-        };
-        let (mut all, mut end) = (Vec::new(), 0);
-        for (number, part) in parts.into_iter().enumerate() {
-            let word = &terms[end - usize::from(number > 0)];
-            end += part.len() + 1;
-            let mut cursor = Cursor::new(part);
-            let is_distinct = number > 0 && !cursor.take("ALL");
-            cursor.take("DISTINCT");
-            cursor
-                .peek()
-                .ok_or_else(|| word.refuse("UNION needs a SELECT on each side"))?;
-            all.push(self.operand(cursor.rest(), known, target, true)?);
-            if is_distinct {
-                all = vec![distinct(unite(all, &word.place())?, word)?];
-            }
-        }
-        unite(all, &terms[0].place())
-    }
-
-    fn operand(
+    pub(super) fn operand(
         &mut self,
         terms: &[Term],
         known: &[Definition<'_>],

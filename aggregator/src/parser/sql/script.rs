@@ -2,17 +2,22 @@
 
 use sqlparser::tokenizer::Token;
 
-use super::Refusal;
-use super::clauses::Cursor;
+use super::catalog::{self, Namespace};
+use super::clauses::{Cursor, unsupported};
+use super::condition::cut;
 use super::connector::Sink;
 use super::query::{Definition, Lowering, Named, Target, too_large, unite};
 use super::table::{self, TableDefinition};
-use super::term::{Term, split_at};
+use super::term::{Term, paths, split_at, text_of};
+use super::{Refusal, sets, text_of_topic};
 use crate::formats::format::ResultFormat;
 use crate::query::declaration::Text;
 use crate::query::logical::{
     Firing, LogicalPlan, OPERATORS_MAX, Operator, Relation, WINDOW_COLUMNS,
 };
+
+const TIME_TO_LIVE: &str = "table.exec.state.ttl";
+const IDLE_TIMEOUT: &str = "table.exec.source.idle-timeout";
 
 /// See the top of this file.
 #[derive(Default)]
@@ -21,6 +26,8 @@ pub(super) struct Script<'t> {
     queries: Vec<Query<'t>>,
     settings: Settings,
     statements: usize,
+    /// The names with dots in all statements but DROP, once for each occurrence.
+    dotted_names: Vec<String>,
 }
 
 /// A SELECT, or an INSERT INTO.
@@ -31,6 +38,8 @@ struct Query<'t> {
     target: Option<TableDefinition>,
     /// The columns after the name of the target, or else all that it has.
     columns: Vec<String>,
+    /// Without such a list, also the target's metadata columns that are not VIRTUAL.
+    with_metadata: Vec<String>,
 }
 
 /// What a script says beside its query.
@@ -47,7 +56,17 @@ pub(in crate::parser) struct Settings {
 impl<'t> Script<'t> {
     pub(super) fn read(terms: &'t [Term], sql: &Text) -> Result<Script<'t>, Refusal> {
         let mut script = Script::default();
-        for statement in split_at(terms, |term| term.token == Token::SemiColon) {
+        let statements = split_at(terms, |term| term.token == Token::SemiColon);
+        for statement in statements
+            .iter()
+            .filter(|it| !Cursor::new(it).is_at("DROP"))
+        {
+            let dotted = paths(statement).filter(|path| path.len() > 1);
+            script
+                .dotted_names
+                .extend(dotted.map(|path| text_of_topic(path).text));
+        }
+        for statement in statements {
             let mut cursor = Cursor::new(statement);
             script.statements += usize::from(!statement.is_empty());
             for words in [
@@ -77,13 +96,20 @@ impl<'t> Script<'t> {
 
     fn add(&mut self, cursor: &mut Cursor<'t>) -> Result<(), Refusal> {
         if cursor.take("SET") {
-            return table::options(cursor.rest())
+            return assignments(cursor.rest())
                 .and_then(|all| all.into_iter().try_for_each(|it| self.set(it)));
         }
+        if let Some(word) = cursor.peek().filter(|_| cursor.take("RESET")) {
+            self.reset(word, cursor.rest());
+            return Ok(());
+        }
+        if cursor.take("USE") {
+            return self.use_namespace(cursor);
+        }
         if cursor.take("ALTER TABLE") {
+            let name = table::name(&mut cursor.clone())?;
             let table = TableDefinition::altered(cursor, &self.definitions)?;
-            self.definitions
-                .push((table.name.text.clone(), Named::Table(Box::new(table))));
+            self.redefine(&name.text, Named::Table(Box::new(table)));
             return Ok(());
         }
         if cursor.take("INSERT INTO") {
@@ -99,8 +125,11 @@ impl<'t> Script<'t> {
         let kind = cursor
             .peek()
             .filter(|_| first.is_any(&["CREATE", "DROP", "ALTER", "INSERT"]));
-        let Some(kind) = kind.filter(|kind| first.is("CREATE") && kind.is_any(&["TABLE", "VIEW"]))
-        else {
+        let is_known = |kind: &&Term| {
+            first.is_any(&["CREATE", "DROP"])
+                && kind.is_any(&["TABLE", "VIEW", "DATABASE", "CATALOG"])
+        };
+        let Some(kind) = kind.filter(is_known) else {
             let words = Vec::from_iter(
                 [first]
                     .into_iter()
@@ -113,21 +142,73 @@ impl<'t> Script<'t> {
             ));
         };
         cursor.at += 1;
-        cursor.take("IF NOT EXISTS");
-        match kind.is("TABLE") {
-            true => self.table(cursor),
-            false => self.view(cursor),
+        cursor.take(if first.is("DROP") {
+            "IF EXISTS"
+        } else {
+            "IF NOT EXISTS"
+        });
+        match (
+            first.is("CREATE"),
+            kind.text().to_ascii_uppercase().as_str(),
+        ) {
+            (true, "TABLE") => self.table(cursor),
+            (true, "VIEW") => self.view(cursor),
+            (false, "TABLE" | "VIEW") => {
+                self.redefine(&last_name(cursor)?.text, Named::Dropped);
+                Ok(())
+            }
+            (is_created, _) => {
+                let name = table::name(cursor)?;
+                let has_options = cursor.rest().iter().any(|term| term.is("WITH"));
+                if is_created && has_options {
+                    let reason = format!(
+                        "the options of '{}' are not used, and whoever can describe the topic sees \
+                         them; a table that the script does not declare is the topic of its name",
+                        name.text
+                    );
+                    self.settings.warnings.push(Refusal::at(&name, reason));
+                }
+                Ok(())
+            }
+        }
+    }
+
+    fn use_namespace(&mut self, cursor: &mut Cursor<'t>) -> Result<(), Refusal> {
+        let namespace = match cursor.take("CATALOG") {
+            true => Namespace::of_catalog(&last_name(cursor)?.text),
+            false => Namespace::after(&self.definitions).with_database(&last_name(cursor)?.text),
+        };
+        self.definitions
+            .push((String::new(), Named::Use(namespace)));
+        Ok(())
+    }
+
+    /// A script that spells a name out again can mean a topic by the end of that name, as in
+    /// `INSERT INTO clean.orders SELECT * FROM orders`. So does one that writes the table at once.
+    fn define(&mut self, name: &str, named: Named<'t>, is_written: bool) {
+        let key = Namespace::after(&self.definitions).key(name);
+        self.definitions.push((key, named.clone()));
+        if !is_written && self.dotted_names.iter().filter(|it| *it == name).count() == 1 {
+            catalog::abbreviate(&mut self.definitions, name, &named);
+        }
+    }
+
+    /// Does nothing if the name is not defined.
+    fn redefine(&mut self, name: &str, named: Named<'t>) {
+        if let Some((_, (key, _))) = catalog::find(&self.definitions, name) {
+            self.definitions.push((key.clone(), named));
         }
     }
 
     fn table(&mut self, cursor: &mut Cursor<'t>) -> Result<(), Refusal> {
         let table = TableDefinition::read(cursor, &self.definitions)?;
         self.settings.warnings.extend(table.warnings());
-        if cursor.take("AS") {
+        let is_written = cursor.take("AS");
+        if is_written {
             self.add_query(cursor, Some(table.clone()), Vec::new())?;
         }
-        self.definitions
-            .push((table.name.text.clone(), Named::Table(Box::new(table))));
+        let name = table.name.text.clone();
+        self.define(&name, Named::Table(Box::new(table)), is_written);
         Ok(())
     }
 
@@ -140,32 +221,26 @@ impl<'t> Script<'t> {
         cursor
             .peek()
             .ok_or_else(|| cursor.refuse_end("expected SELECT"))?;
-        self.definitions.push((
-            name.text,
-            Named::View {
-                query: cursor.rest(),
-                columns,
-            },
-        ));
+        let query = cursor.rest();
+        self.define(&name.text, Named::View { query, columns }, false);
         Ok(())
     }
 
     /// A target that the script does not declare is the topic of its name.
     fn insert(&mut self, cursor: &mut Cursor<'t>) -> Result<(), Refusal> {
         let name = table::name(cursor)?;
-        let mut target = match self
-            .definitions
-            .iter()
-            .rfind(|(known, _)| *known == name.text)
-        {
-            Some((_, Named::Table(table))) => (**table).clone(),
+        let mut target = match catalog::find(&self.definitions, &name.text) {
+            Some((_, (_, Named::Table(table)))) => (**table).clone(),
             Some(_) => {
                 return Err(Refusal::at(
                     &name,
                     format!("'{}' is a view, and no table", name.text),
                 ));
             }
-            None => TableDefinition::default(),
+            None => TableDefinition {
+                name: name.clone(),
+                ..TableDefinition::default()
+            },
         };
         let is_query = cursor.is_at_any(&["( SELECT", "( WITH", "( ("]);
         let mut columns = if is_query {
@@ -173,10 +248,13 @@ impl<'t> Script<'t> {
         } else {
             cursor.names()?
         };
-        target.name = name;
+        target.name = name.with_text(target.name.text);
         target.check_columns(&columns, &target.name)?;
+        let mut with_metadata = Vec::new();
         if columns.is_empty() {
             columns.extend(target.physical().map(|(name, _)| name.clone()));
+            let persisted = target.columns.iter().filter(|column| column.is_persisted);
+            with_metadata.extend(persisted.map(|column| column.name.clone()));
         }
         if let Some(values) = cursor.peek().filter(|term| term.is("VALUES")) {
             let refusal = values.refuse("INSERT INTO … VALUES is not supported");
@@ -184,7 +262,11 @@ impl<'t> Script<'t> {
                 refusal.suggest("send the records with streamgauge produce, or any Kafka client")
             );
         }
-        self.add_query(cursor, Some(target), columns)
+        self.add_query(cursor, Some(target), columns)?;
+        if let Some(query) = self.queries.last_mut() {
+            query.with_metadata = with_metadata;
+        }
+        Ok(())
     }
 
     fn add_query(
@@ -201,14 +283,32 @@ impl<'t> Script<'t> {
             known: self.definitions.len(),
             target,
             columns,
+            with_metadata: Vec::new(),
         });
         Ok(())
     }
 
+    /// Settings apply to the whole script, so those of an earlier query are kept.
+    fn reset(&mut self, word: &Term, key: &[Term]) {
+        if !self.queries.is_empty() {
+            self.settings
+                .warnings
+                .push(word.refuse("RESET has no effect after a query"));
+            return;
+        }
+        let is_meant = |name: &str| key.is_empty() || unquoted(key).text == name;
+        self.settings
+            .time_to_live
+            .take_if(|_| is_meant(TIME_TO_LIVE));
+        self.settings
+            .idle_timeout
+            .take_if(|_| is_meant(IDLE_TIMEOUT));
+    }
+
     fn set(&mut self, (name, value): (Text, Text)) -> Result<(), Refusal> {
         match name.text.as_str() {
-            "table.exec.state.ttl" => self.settings.time_to_live = Some(value),
-            "table.exec.source.idle-timeout" => self.settings.idle_timeout = Some(value),
+            TIME_TO_LIVE => self.settings.time_to_live = Some(value),
+            IDLE_TIMEOUT => self.settings.idle_timeout = Some(value),
             "table.local-time-zone" | "sql.local-time-zone" if value.text == "UTC" => {}
             "table.local-time-zone" | "sql.local-time-zone" => {
                 let refusal = Refusal::at(&value, "times in SQL are in UTC");
@@ -222,14 +322,14 @@ impl<'t> Script<'t> {
         Ok(())
     }
 
-    /// The terms of the script, if it is one SELECT without WITH and UNION.
+    /// The terms of the script, if it is one SELECT without WITH and set operations.
     pub(super) fn only_select(&self) -> Option<&'t [Term]> {
         let query = self
             .queries
             .first()
             .filter(|query| self.statements == 1 && query.target.is_none())?;
         let is_single = query.terms[0].is("SELECT")
-            && split_at(query.terms, |term| term.is("UNION")).len() == 1;
+            && split_at(query.terms, |term| term.is_any(&sets::OPERATORS)).len() == 1;
         is_single.then_some(query.terms)
     }
 
@@ -280,7 +380,7 @@ impl<'t> Script<'t> {
             .map(TableDefinition::sink)
             .transpose()?;
         let mut plan = LogicalPlan {
-            root: self.lower(&queries, true)?,
+            root: self.lower(&queries, true, &mut settings.warnings)?,
             key: Vec::new(),
             has_raw_key: false,
         };
@@ -288,7 +388,7 @@ impl<'t> Script<'t> {
             settings.topic = topic.map(|topic| target.name.with_text(topic.to_owned()));
             settings.format = Some(sink.format);
             if !sink.key.is_empty() && !has_key(&plan.root, &sink) {
-                plan.root = self.lower(&queries, false)?;
+                plan.root = self.lower(&queries, false, &mut Vec::new())?;
                 if !sink.takes_upserts {
                     plan.root
                         .require_append(&target.name, "a table with 'key.fields'")?;
@@ -303,14 +403,26 @@ impl<'t> Script<'t> {
         Ok((plan, settings))
     }
 
-    fn lower(&self, queries: &[&Query<'_>], takes_results: bool) -> Result<Relation, Refusal> {
+    fn lower(
+        &self,
+        queries: &[&Query<'_>],
+        takes_results: bool,
+        warnings: &mut Vec<Refusal>,
+    ) -> Result<Relation, Refusal> {
         let (mut lowering, place) = (Lowering::default(), queries[0].terms[0].place());
         let parts = queries.iter().map(|query| {
             let target = Target {
                 takes_results: takes_results && queries.len() == 1,
                 names: &query.columns,
             };
-            lowering.query(query.terms, &self.definitions[..query.known], target)
+            let (known, before) = (&self.definitions[..query.known], lowering.clone());
+            match lowering.query(query.terms, known, target) {
+                Err(_) if query.with_metadata.len() > query.columns.len() => {
+                    lowering = before;
+                    query.without_metadata(&mut lowering, known, warnings)
+                }
+                lowered => lowered,
+            }
         });
         let mut root = unite(parts.collect::<Result<_, _>>()?, &place)?;
         if let Operator::Union = root.operator {
@@ -328,6 +440,61 @@ impl<'t> Script<'t> {
             true => Ok(root),
             false => Err(too_large(&place)),
         }
+    }
+}
+
+impl Query<'_> {
+    /// Lowers a query that has values for the metadata columns of its target, and drops those.
+    fn without_metadata(
+        &self,
+        lowering: &mut Lowering,
+        known: &[Definition<'_>],
+        warnings: &mut Vec<Refusal>,
+    ) -> Result<Relation, Refusal> {
+        let target = Target {
+            takes_results: false,
+            names: &self.with_metadata,
+        };
+        let relation = lowering.query(self.terms, known, target)?;
+        let place = relation.place.clone();
+        let mut project = relation.star(None, &place).unwrap_or_default();
+        for column in project
+            .columns
+            .extract_if(.., |it| !self.columns.contains(&it.name))
+        {
+            let reason = format!(
+                "the metadata column '{}' is not written; the job sets the timestamps of its results",
+                column.name
+            );
+            warnings.push(Refusal::at(&place, reason));
+        }
+        Ok(relation.then(Operator::Project(project), &place))
+    }
+}
+
+/// Reads a name that ends its statement.
+fn last_name(cursor: &mut Cursor<'_>) -> Result<Text, Refusal> {
+    let name = table::name(cursor)?;
+    cursor
+        .peek()
+        .map_or(Ok(name), |term| Err(unsupported(term)))
+}
+
+/// Reads what follows SET. Flink's SQL client also takes `key=value` without quotes.
+fn assignments(terms: &[Term]) -> Result<Vec<(Text, Text)>, Refusal> {
+    match cut(terms, &["="]) {
+        Some((key @ [first, ..], _, value @ [_, ..])) if first.string().is_none() => {
+            Ok(vec![(unquoted(key), unquoted(value))])
+        }
+        _ => table::options(terms),
+    }
+}
+
+fn unquoted(terms: &[Term]) -> Text {
+    let text = text_of(terms);
+    match terms {
+        [only] => text.with_text(only.string().unwrap_or(only.text()).to_owned()),
+        _ => text,
     }
 }
 

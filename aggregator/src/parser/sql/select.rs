@@ -3,11 +3,11 @@
 use sqlparser::tokenizer::Token;
 
 use super::Refusal;
-use super::grouping::Group;
+use super::grouping::{Group, has_aggregate};
 use super::term::{Term, Writer, are_equal, as_name, closing, split, text_of};
 use super::window::{WINDOW_COLUMNS, WindowCall, auxiliary};
 use crate::query::declaration::{COLUMNS_MAX, Column, Text, is_column_name, path};
-use crate::query::expression::is_aggregate;
+use crate::query::expression::{CLOCKS, is_aggregate};
 
 /// A column of SELECT.
 #[derive(Clone, Copy)]
@@ -61,6 +61,12 @@ pub(super) fn has_name_of_key(items: &[Item<'_>], groups: &[Group]) -> bool {
 
 fn is_named_by_key(terms: &[Term]) -> bool {
     field_name(terms).is_none() && path_name(terms).is_some()
+}
+
+/// True if two columns have the same name.
+pub(super) fn has_duplicate<'n>(mut names: impl Iterator<Item = &'n String>) -> bool {
+    let mut seen = std::collections::BTreeSet::new();
+    names.any(|name| !seen.insert(name))
 }
 
 /// The name that any path gives its column, also one with brackets.
@@ -172,6 +178,7 @@ fn is_bare_alias(terms: &[Term], alias: &Term) -> bool {
 
 /// Gives the groups the names that they have in SELECT, or else those of their fields.
 pub(super) fn name_groups(all: &[Item<'_>], groups: &mut [Group]) -> Result<(), Refusal> {
+    let by = Vec::from_iter(groups.iter().map(|group| group.terms.clone()));
     for group in groups {
         let mut items = all.iter();
         let item = items.find(|item| are_equal(item.terms, &group.terms));
@@ -192,11 +199,20 @@ pub(super) fn name_groups(all: &[Item<'_>], groups: &mut [Group]) -> Result<(), 
             alias == Some(&*name) && !are_equal(item.terms, &group.terms)
         });
         if let (Some(other), Some(alias)) = (other, other.and_then(|item| item.alias)) {
-            let reason = format!("'{name}' in GROUP BY is a field, and here it is something else");
+            let reason =
+                format!("GROUP BY reads '{name}' as a column of the input, not as this alias");
             let text = text_of(other.terms).text;
-            return Err(alias
+            let refusal = alias
                 .refuse(reason)
-                .suggest(format!("choose another name, or write {text} in GROUP BY")));
+                .suggest(format!("write {text} in GROUP BY"));
+            // A projection above the aggregation can give the name another meaning.
+            let is_read = |at| by.iter().any(|group| stands_at(group, other.terms, at));
+            return Err(
+                match has_aggregate(other.terms) || (0..other.terms.len()).any(is_read) {
+                    true => refusal.needs_tree(),
+                    false => refusal,
+                },
+            );
         }
         group.name = Some(name);
     }
@@ -220,7 +236,9 @@ pub(super) fn columns(items: &[Item<'_>], names: &Names<'_>) -> Result<Vec<Colum
         if group.is_some_and(|group| group.name.as_deref() == Some(&*name)) {
             continue;
         }
-        if group.is_none() && field_name(item.terms).is_some() {
+        // The compiler says why the current time is refused.
+        let is_clock = matches!(item.terms, [name] if name.is_any(&CLOCKS));
+        if group.is_none() && field_name(item.terms).is_some() && !is_clock {
             let field = expression.text.as_str();
             let is_alias = |other: &Item<'_>| other.alias.and_then(Term::name) == Some(field);
             let is_column = WINDOW_COLUMNS.contains(&field) || items.iter().any(is_alias);

@@ -9,28 +9,37 @@ use super::from::{FromClause, JoinClause, Table};
 use super::query::{Definition, Lowering, Named, Target, rename};
 use super::table::TableDefinition;
 use super::term::{Term, normalised, qualified, text_of};
+use super::using::Merged;
 use super::window::{Kind, declared};
-use super::{Refusal, recognize, text_of_topic};
+use super::{Refusal, catalog, recognize, subquery, text_of_topic};
 use crate::formats::decode::naming::PROCTIME;
 use crate::formats::source::Start;
 use crate::query::declaration::JoinKind;
 use crate::query::logical::{Join, JoinBound, Operator, Relation, Role, TimeUse, Unnest};
 
 /// How the expressions of a SELECT are spelled: without the name of its table, if it has only one.
-pub(super) struct Spelling<'t>(Option<Vec<&'t str>>);
+pub(super) struct Spelling<'t> {
+    only_table: Option<Vec<&'t str>>,
+    /// Empty until FROM is lowered.
+    pub(super) merged: Merged,
+}
 
 impl<'t> Spelling<'t> {
     pub(super) fn of(from: &'t FromClause<'t>) -> Spelling<'t> {
-        Spelling(from.joins.is_empty().then(|| match &from.recognize {
+        let only_table = from.joins.is_empty().then(|| match &from.recognize {
             Some(recognize) => Vec::from_iter(recognize.alias.as_deref()),
             None => from.table.names().to_vec(),
-        }))
+        });
+        Spelling {
+            only_table,
+            merged: Merged::default(),
+        }
     }
 
     pub(super) fn normal(&self, terms: &[Term]) -> Vec<Term> {
-        let mut terms = match &self.0 {
+        let mut terms = match &self.only_table {
             Some(names) => normalised(terms, names),
-            None => qualified(terms),
+            None => self.merged.resolved(qualified(terms)),
         };
         while let Some(at) = terms.windows(3).position(is_proctime) {
             let column = terms[at].named(PROCTIME);
@@ -54,7 +63,7 @@ impl Lowering {
     pub(super) fn from(
         &mut self,
         clauses: &Clauses<'_>,
-        spelling: &Spelling<'_>,
+        spelling: &mut Spelling<'_>,
         is_aggregated: bool,
         known: &[Definition<'_>],
     ) -> Result<Relation, Refusal> {
@@ -66,11 +75,10 @@ impl Lowering {
             first = first.then(Operator::Match(Box::new(found)), &recognize.word.place());
             first.name = recognize.alias.clone().unwrap_or_default();
         }
-        let predicate = spelling.normal(clauses.predicate.unwrap_or_default());
-        let mut tables = Vec::new();
+        let (mut tables, mut scope) = (Vec::new(), first.scope());
         let names = Vec::from_iter(from.tables().map(|table| table.alias.as_str()));
-        for (number, JoinClause { table, word, .. }) in (1..).zip(&from.joins) {
-            tables.push(match table.subquery.filter(|_| table.is_lateral) {
+        for (number, join @ JoinClause { table, word, .. }) in (1..).zip(&from.joins) {
+            let mut joined = match table.subquery.filter(|_| table.is_lateral) {
                 _ if table.unnest.is_some() => None,
                 Some(terms) => {
                     let (mut relation, on) =
@@ -79,12 +87,23 @@ impl Lowering {
                     Some((relation, on))
                 }
                 None => Some((self.table(table, word, false, known)?, Vec::new())),
-            });
+            };
+            if let Some((relation, on)) = &mut joined {
+                on.extend(spelling.merged.add(join, &scope)?);
+                scope.extend(relation.scope());
+            }
+            tables.push(joined);
         }
-        if tables.is_empty() {
-            return Ok(filtered(first, &predicate));
+        let (predicate, nested) = subquery::separate(clauses.predicate.unwrap_or_default());
+        let predicate = spelling.normal(&predicate);
+        let mut relation = match tables.is_empty() {
+            true => filtered(first, &predicate),
+            false => joined(first, from, tables, &predicate, spelling)?,
+        };
+        for condition in nested {
+            relation = self.nested_condition(relation, condition, spelling, known)?;
         }
-        joined(first, from, tables, &predicate, spelling)
+        Ok(relation)
     }
 
     fn table(
@@ -143,12 +162,12 @@ impl Lowering {
         known: &[Definition<'_>],
     ) -> Result<Relation, Refusal> {
         let name = text_of_topic(name);
-        let found = known.iter().rposition(|(known, _)| *known == name.text);
+        let found = catalog::find(known, &name.text);
         let undeclared = TableDefinition {
             name: name.clone(),
             ..TableDefinition::default()
         };
-        let table = match (found.map(|at| (at, &known[at].1)), hint) {
+        let table = match (found.map(|(at, (_, named))| (at, named)), hint) {
             (Some((_, Named::Table(table))), _) => table,
             (Some((at, Named::View { query, columns })), None) => {
                 return self.query(
@@ -161,14 +180,14 @@ impl Lowering {
                 );
             }
             (Some(_), Some(hint)) => return Err(hint.refuse("a view has no options")),
-            (None, _) => &undeclared,
+            _ => &undeclared,
         };
         let scan = hint.map_or_else(|| table.scan(), |hint| table.with_hint(hint)?.scan())?;
         Ok(Relation::scan(scan, &name.text, &name))
     }
 }
 
-/// A table after JOIN, and the parts that a LATERAL subquery adds to the condition.
+/// A table after JOIN, and the parts that USING or a LATERAL subquery adds to the condition.
 type Joined = (Relation, Vec<Vec<Term>>);
 
 /// Joins the tables. Each part of WHERE goes as far down as it can without changing the result.
@@ -359,7 +378,10 @@ fn unnested(
         .unnest
         .as_ref()
         .map_or((&[][..], false), |it| (it.list, it.has_ordinality));
-    if clause.kind.keeps_right() || clause.on.iter().any(|term| !term.is("TRUE")) {
+    if clause.kind.keeps_right()
+        || !clause.using.is_empty()
+        || clause.on.iter().any(|term| !term.is("TRUE"))
+    {
         let refusal = clause
             .word
             .refuse("UNNEST takes no condition but TRUE, and no right join");

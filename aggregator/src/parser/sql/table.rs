@@ -10,8 +10,8 @@ use super::interval::interval;
 use super::query::{Definition, Named};
 use super::select::is_path;
 use super::term::{self, Term, arguments, normalised, split, text_of};
-use super::text_of_topic;
-use crate::formats::decode::naming::RECORD_TIME;
+use super::{catalog, text_of_topic};
+use crate::formats::decode::naming::{RECORD_TIME, UNREADABLE_METADATA};
 use crate::query::declaration::Text;
 use crate::types::declared::DeclaredType;
 
@@ -34,6 +34,8 @@ pub(super) struct TableDefinition {
 pub(super) struct TableColumn {
     pub(super) name: String,
     pub(super) content: Content,
+    /// True if INSERT INTO takes a value for it: a field, or metadata that is not VIRTUAL.
+    pub(super) is_persisted: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -143,7 +145,8 @@ impl TableDefinition {
         if self.columns.iter().any(|column| column.name == name) {
             return Err(first.refuse(format!("the column '{name}' is named twice")));
         }
-        let content = if cursor.take("AS") {
+        let is_computed = cursor.take("AS");
+        let content = if is_computed {
             computed(cursor.until("the computed column", &["COMMENT"])?)
         } else {
             let kind = cursor
@@ -165,7 +168,12 @@ impl TableDefinition {
                 false => Content::Physical(column_type::read(written)?),
             }
         };
-        self.columns.push(TableColumn { name, content });
+        let is_persisted = !is_computed && !cursor.take("VIRTUAL");
+        self.columns.push(TableColumn {
+            name,
+            content,
+            is_persisted,
+        });
         Ok(())
     }
 
@@ -247,8 +255,8 @@ impl TableDefinition {
 }
 
 fn declared<'k>(name: &Text, known: &'k [Definition<'_>]) -> Result<&'k TableDefinition, Refusal> {
-    match known.iter().rfind(|(known, _)| *known == name.text) {
-        Some((_, Named::Table(table))) => Ok(table),
+    match catalog::find(known, &name.text) {
+        Some((_, (_, Named::Table(table)))) => Ok(table),
         _ => Err(Refusal::at(
             name,
             format!("no table '{}' is declared before", name.text),
@@ -319,6 +327,12 @@ fn metadata(key: &Term, kind: &Term) -> Result<Content, Refusal> {
         "partition" => "_partition",
         "offset" => "_offset",
         "topic" => "_topic",
+        other
+            if ["headers", "leader-epoch", "timestamp-type"].contains(&other)
+                || other.starts_with("value.") =>
+        {
+            &format!("{UNREADABLE_METADATA}{other}")
+        }
         other => {
             let refusal = key.refuse(format!("the metadata '{other}' is not supported"));
             return Err(refusal.suggest(

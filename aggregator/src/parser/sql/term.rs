@@ -4,6 +4,7 @@ use sqlparser::dialect::GenericDialect;
 use sqlparser::tokenizer::{Token, Tokenizer, Whitespace};
 
 use super::Refusal;
+use super::hint::Hint;
 use crate::query::declaration::Text;
 use crate::query::declaration::text::Part;
 use crate::query::expression::is_bare_name;
@@ -64,6 +65,14 @@ impl Term {
         Term {
             is_spaced: true,
             ..self.clone()
+        }
+    }
+
+    /// The same term without white space before it.
+    pub(super) fn attached(self) -> Term {
+        Term {
+            is_spaced: false,
+            ..self
         }
     }
 
@@ -154,10 +163,16 @@ pub(super) fn read(statement: &Text) -> Result<Vec<Term>, Refusal> {
             Token::Whitespace(Whitespace::MultiLineComment(comment))
                 if comment.starts_with('+') =>
             {
-                let hint = comment[1..].trim_start().to_ascii_uppercase();
-                if !hint.starts_with("OPTIONS") {
-                    let refusal = refuse(position, "hints are not supported".to_string());
-                    return Err(refusal.suggest("only OPTIONS can follow the name of a table"));
+                match Hint::of(comment.trim_start_matches('+')) {
+                    Hint::Options => {}
+                    Hint::Ignored => {
+                        is_spaced = true;
+                        continue;
+                    }
+                    Hint::Unsupported { name, remedy } => {
+                        let reason = format!("the hint {name} is not supported");
+                        return Err(refuse(position, reason).suggest(remedy));
+                    }
                 }
             }
             Token::Whitespace(_) => {

@@ -35,7 +35,7 @@ pub use compile::{
     compile, compile_aggregate, compile_over_columns, compile_over_results, is_aggregate,
     is_aggregate_call, result_type,
 };
-pub(crate) use compile::{compile_group, is_bare_name, needs_level_31, parse};
+pub(crate) use compile::{CLOCKS, compile_group, is_bare_name, needs_level_31, parse};
 pub(crate) use declared::is_integer_average;
 
 use crate::formats::decode::naming::TimeField;

@@ -8,6 +8,7 @@ pub(super) mod matches;
 mod names;
 pub(super) mod operands;
 mod respell;
+mod rows;
 
 use std::collections::BTreeSet;
 
@@ -30,6 +31,7 @@ use crate::types::declared::DeclaredType;
 use crate::types::value::{Value, nearest_double};
 
 pub(super) use call::check_clauses;
+pub(crate) use names::CLOCKS;
 pub(super) use names::bare_name;
 
 pub use aggregate::{
@@ -433,6 +435,9 @@ impl<'p, 'i> Compiler<'p, 'i> {
                 list,
                 negated,
             } => {
+                if let Expr::Tuple(members) = &**needle {
+                    return self.row_in_list(members, list, *negated, depth);
+                }
                 let (node, items) = self.compared(needle, &Vec::from_iter(list), depth)?;
                 boolean(Node::InList {
                     needle: Box::new(node),

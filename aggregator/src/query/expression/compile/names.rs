@@ -5,7 +5,7 @@ use sqlparser::ast::{self, AccessExpr, Expr, FunctionArguments, Subscript};
 
 use super::aggregate::{compile_call, result_type};
 use super::{CompileError, Compiler, Scope, Typed, refuse, string_literal};
-use crate::formats::decode::naming::{FlowColumn, Metadata, Origin};
+use crate::formats::decode::naming::{FlowColumn, Metadata, Origin, UNREADABLE_METADATA};
 use crate::formats::decode::{PathStep, Projection, path_text};
 use crate::query::expression::{CastTarget, Node, StaticType, is_integer_average};
 use crate::types::declared::DeclaredType;
@@ -20,16 +20,18 @@ pub(crate) fn bare_name(call: &ast::Function) -> Option<Vec<ast::Ident>> {
     }
 }
 
+/// SQL's names of the current time.
+pub(crate) const CLOCKS: [&str; 5] = [
+    "CURRENT_TIMESTAMP",
+    "CURRENT_DATE",
+    "CURRENT_TIME",
+    "LOCALTIME",
+    "LOCALTIMESTAMP",
+];
+
 /// Returns an error for SQL's names of the current time. As fields they would be NULL in almost
 /// every record, and nobody would notice.
 fn refuse_clock(expr: &Expr, names: &[ast::Ident]) -> Result<(), CompileError> {
-    const CLOCKS: [&str; 5] = [
-        "CURRENT_TIMESTAMP",
-        "CURRENT_DATE",
-        "CURRENT_TIME",
-        "LOCALTIME",
-        "LOCALTIMESTAMP",
-    ];
     let is_clock = |name: &ast::Ident| {
         let mut clocks = CLOCKS.iter();
         clocks.any(|clock| name.value.eq_ignore_ascii_case(clock))
@@ -228,6 +230,14 @@ impl Compiler<'_, '_> {
         let Some((input, name, text)) = projection.naming.computed(&column) else {
             return Ok((node_of(column, &path_text(path), projection), static_type));
         };
+        if let Some(key) = text.strip_prefix(UNREADABLE_METADATA) {
+            let reason =
+                format!("the column '{name}' is the metadata '{key}', which is not supported");
+            let mut error = refuse(expr, reason);
+            let known = "known are timestamp, partition, offset and topic; a header is read by header('name')";
+            error.suggestion = Some(known.to_owned());
+            return Err(error);
+        }
         if !matches!(&column, FlowColumn::Of(_, Origin::Path(path)) if path.len() == 1) {
             let reason = format!("the computed column '{name}' has no members or elements");
             return Err(refuse(expr, reason));
