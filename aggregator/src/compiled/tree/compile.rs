@@ -616,8 +616,19 @@ impl<'c> Compiler<'c> {
     }
 
     pub fn output(&mut self, slots: &mut Slots, name: &str, text: &Text) -> Output {
+        self.output_of_field(slots, &format!("select.{name}"), name, text)
+    }
+
+    /// Reports errors under this field of the declaration.
+    pub fn output_of_field(
+        &mut self,
+        slots: &mut Slots,
+        field: &str,
+        name: &str,
+        text: &Text,
+    ) -> Output {
         let compiled = compile(&text.text, &mut slots.0);
-        let compiled = self.take(text, &format!("select.{name}"), compiled);
+        let compiled = self.take(text, field, compiled);
         compiled.map_or(Output::Constant(Value::Null), |it| Output::of(name, it))
     }
 

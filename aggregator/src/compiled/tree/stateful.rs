@@ -540,7 +540,7 @@ impl Compiler<'_> {
 
     fn sort_keys(&mut self, slots: &mut Slots, keys: &[logical::SortKey]) -> Vec<SortKey> {
         let compiled = keys.iter().map(|key| SortKey {
-            value: self.output(slots, "ORDER BY", &key.expression),
+            value: self.output_of_field(slots, "top.by", "ORDER BY", &key.expression),
             is_descending: key.is_descending,
             nulls_first: key.nulls_first,
         });

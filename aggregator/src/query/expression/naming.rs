@@ -172,7 +172,14 @@ impl Naming {
             ));
         }
         let advice = did_you_mean(name, all.iter().copied().filter(|known| known != name));
-        let advice = advice.unwrap_or_else(|| format!("known are {}", all.join(", ")));
+        let mut advice = advice.unwrap_or_else(|| format!("known are {}", all.join(", ")));
+        let is_element = |input: &&InputName| input.schema.needs_name && !input.schema.is_closed;
+        if let Some(element) = self.inputs.iter().rfind(is_element) {
+            advice = format!(
+                "a field of '{0}' is written {0}.{name}; {advice}",
+                element.name
+            );
+        }
         Err(format!("there is no column '{name}' here; {advice}"))
     }
 

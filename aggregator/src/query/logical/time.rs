@@ -6,6 +6,7 @@ use super::{ColumnRef, Firing, JoinBound, Operator, PlanError, Relation, Role, S
 use crate::formats::decode::naming::{Metadata, Origin, PROCTIME, RECORD_TIME};
 use crate::query::declaration::{JoinTime, Text, WindowKind};
 use crate::query::expression::CompileError;
+use crate::types::declared::DeclaredType;
 use crate::windowing::window::Length;
 
 /// What an operator needs of a time column.
@@ -172,6 +173,18 @@ impl Scan {
         }))
     }
 
+    /// The declared type of a column, unless it can hold a timestamp or an epoch time.
+    fn timeless_type(&self, column: &ColumnRef) -> Option<&DeclaredType> {
+        use DeclaredType::{Boolean, Decimal, Double, Integer};
+        let mut types = self.schema.types.iter();
+        let (_, kind) = types.find(|(name, _)| column.name() == Some(name))?;
+        let is_scalar = matches!(
+            kind,
+            Boolean | Decimal { .. } | Double | Integer { bits: ..64 }
+        );
+        (is_scalar || kind.is_nested()).then_some(kind)
+    }
+
     pub(super) fn is_processing(&self, column: &str) -> bool {
         column == PROCTIME || self.processing_columns.iter().any(|own| own == column)
     }
@@ -184,6 +197,14 @@ impl Scan {
     ) -> Result<(), PlanError> {
         if column.name().is_some() && column.name() == self.watermark_column.as_deref() {
             return Ok(());
+        }
+        if let Some(kind) = self
+            .timeless_type(column)
+            .filter(|_| usage == TimeUse::Order)
+        {
+            let reason = format!("'{}' is no time column: its type is {kind}", place.text);
+            let remedy = "order by the column of WATERMARK, a timestamp or PROCTIME()";
+            return Err(PlanError::new(place, reason, remedy));
         }
         let time = self.time_of(column, place);
         let is_attribute = !self.schema.is_closed || matches!(time, Some(ScanTime::Processing));
