@@ -34,6 +34,7 @@ mod recognize;
 mod script;
 mod select;
 mod sets;
+mod settings;
 mod sources;
 mod subquery;
 mod table;
@@ -46,7 +47,7 @@ use crate::query::logical::{LogicalPlan, PlanError};
 use clauses::Clauses;
 pub(super) use flat::{Joined, Statement, TimeColumn};
 use script::Script;
-pub(super) use script::Settings;
+pub(super) use settings::Settings;
 use term::{Term, text_of};
 
 /// The longest interval of a join or a pattern: 100 years.

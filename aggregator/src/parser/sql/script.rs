@@ -4,20 +4,16 @@ use sqlparser::tokenizer::Token;
 
 use super::catalog::{self, Namespace};
 use super::clauses::{Cursor, unsupported};
-use super::condition::cut;
 use super::connector::Sink;
 use super::query::{Definition, Lowering, Named, Target, too_large, unite};
+use super::settings::Settings;
 use super::table::{self, TableDefinition};
-use super::term::{Term, paths, split_at, text_of};
+use super::term::{Term, paths, split_at};
 use super::{Refusal, sets, text_of_topic};
-use crate::formats::format::ResultFormat;
 use crate::query::declaration::Text;
 use crate::query::logical::{
     Firing, LogicalPlan, OPERATORS_MAX, Operator, Relation, WINDOW_COLUMNS,
 };
-
-const TIME_TO_LIVE: &str = "table.exec.state.ttl";
-const IDLE_TIMEOUT: &str = "table.exec.source.idle-timeout";
 
 /// See the top of this file.
 #[derive(Default)]
@@ -40,17 +36,6 @@ struct Query<'t> {
     columns: Vec<String>,
     /// Without such a list, also the target's metadata columns that are not VIRTUAL.
     with_metadata: Vec<String>,
-}
-
-/// What a script says beside its query.
-#[derive(Clone, Debug, Default)]
-pub(in crate::parser) struct Settings {
-    pub(in crate::parser) topic: Option<Text>,
-    pub(in crate::parser) format: Option<ResultFormat>,
-    /// Both are durations, as they are written.
-    pub(in crate::parser) time_to_live: Option<Text>,
-    pub(in crate::parser) idle_timeout: Option<Text>,
-    pub(in crate::parser) warnings: Vec<Refusal>,
 }
 
 impl<'t> Script<'t> {
@@ -96,11 +81,17 @@ impl<'t> Script<'t> {
 
     fn add(&mut self, cursor: &mut Cursor<'t>) -> Result<(), Refusal> {
         if cursor.take("SET") {
-            return assignments(cursor.rest())
-                .and_then(|all| all.into_iter().try_for_each(|it| self.set(it)));
+            return self.settings.set(cursor.rest());
         }
         if let Some(word) = cursor.peek().filter(|_| cursor.take("RESET")) {
-            self.reset(word, cursor.rest());
+            // An earlier query must keep its settings.
+            match self.queries.is_empty() {
+                true => self.settings.reset(cursor.rest()),
+                false => self
+                    .settings
+                    .warnings
+                    .push(word.refuse("RESET has no effect after a query")),
+            }
             return Ok(());
         }
         if cursor.take("USE") {
@@ -288,40 +279,6 @@ impl<'t> Script<'t> {
         Ok(())
     }
 
-    /// Settings apply to the whole script, so those of an earlier query are kept.
-    fn reset(&mut self, word: &Term, key: &[Term]) {
-        if !self.queries.is_empty() {
-            self.settings
-                .warnings
-                .push(word.refuse("RESET has no effect after a query"));
-            return;
-        }
-        let is_meant = |name: &str| key.is_empty() || unquoted(key).text == name;
-        self.settings
-            .time_to_live
-            .take_if(|_| is_meant(TIME_TO_LIVE));
-        self.settings
-            .idle_timeout
-            .take_if(|_| is_meant(IDLE_TIMEOUT));
-    }
-
-    fn set(&mut self, (name, value): (Text, Text)) -> Result<(), Refusal> {
-        match name.text.as_str() {
-            TIME_TO_LIVE => self.settings.time_to_live = Some(value),
-            IDLE_TIMEOUT => self.settings.idle_timeout = Some(value),
-            "table.local-time-zone" | "sql.local-time-zone" if value.text == "UTC" => {}
-            "table.local-time-zone" | "sql.local-time-zone" => {
-                let refusal = Refusal::at(&value, "times in SQL are in UTC");
-                return Err(refusal.suggest("use CONVERT_TZ, or time.time_zone in the declaration"));
-            }
-            other => self
-                .settings
-                .warnings
-                .push(Refusal::at(&name, format!("'{other}' has no effect"))),
-        }
-        Ok(())
-    }
-
     /// The terms of the script, if it is one SELECT without WITH and set operations.
     pub(super) fn only_select(&self) -> Option<&'t [Term]> {
         let query = self
@@ -434,7 +391,7 @@ impl<'t> Script<'t> {
         let types = target.into_iter().flat_map(TableDefinition::physical);
         let types = Vec::from_iter(types.map(|(name, kind)| (name.clone(), kind.clone())));
         if !types.is_empty() && !root.cast_to(&types) && takes_results {
-            return self.lower(queries, false);
+            return self.lower(queries, false, warnings);
         }
         match root.all().len() <= OPERATORS_MAX {
             true => Ok(root),
@@ -463,7 +420,7 @@ impl Query<'_> {
             .extract_if(.., |it| !self.columns.contains(&it.name))
         {
             let reason = format!(
-                "the metadata column '{}' is not written; the job sets the timestamps of its results",
+                "the metadata column '{}' is not written; its value is dropped",
                 column.name
             );
             warnings.push(Refusal::at(&place, reason));
@@ -478,24 +435,6 @@ fn last_name(cursor: &mut Cursor<'_>) -> Result<Text, Refusal> {
     cursor
         .peek()
         .map_or(Ok(name), |term| Err(unsupported(term)))
-}
-
-/// Reads what follows SET. Flink's SQL client also takes `key=value` without quotes.
-fn assignments(terms: &[Term]) -> Result<Vec<(Text, Text)>, Refusal> {
-    match cut(terms, &["="]) {
-        Some((key @ [first, ..], _, value @ [_, ..])) if first.string().is_none() => {
-            Ok(vec![(unquoted(key), unquoted(value))])
-        }
-        _ => table::options(terms),
-    }
-}
-
-fn unquoted(terms: &[Term]) -> Text {
-    let text = text_of(terms);
-    match terms {
-        [only] => text.with_text(only.string().unwrap_or(only.text()).to_owned()),
-        _ => text,
-    }
 }
 
 /// For a target without a key: deduplication waits for the watermark, so that it revises nothing.

@@ -1,10 +1,10 @@
 //! Lowers the subqueries of WHERE to regular joins, in which each row has at most one partner.
 //!
-//! | Condition          | Join  | Right side                                 | Then keeps          |
-//! |--------------------|-------|--------------------------------------------|---------------------|
-//! | IN, EXISTS         | inner | the distinct values and keys               |                     |
-//! | NOT IN, NOT EXISTS | left  | the same                                   | the unmatched rows  |
-//! | a scalar subquery  | left  | its aggregates, grouped by the keys        | where it is true    |
+//! | Condition          | Join  | Right side                    | Then keeps         |
+//! |--------------------|-------|-------------------------------|--------------------|
+//! | IN, EXISTS         | inner | the distinct values and keys  |                    |
+//! | NOT IN, NOT EXISTS | left  | the same                      | the unmatched rows |
+//! | a scalar subquery  | left  | its aggregates, for each key  | where it is true   |
 //!
 //! The keys are those of `correlation.rs`. The joined columns begin with `$`, so `*` omits them.
 

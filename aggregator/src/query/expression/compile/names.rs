@@ -234,7 +234,8 @@ impl Compiler<'_, '_> {
             let reason =
                 format!("the column '{name}' is the metadata '{key}', which is not supported");
             let mut error = refuse(expr, reason);
-            let known = "known are timestamp, partition, offset and topic; a header is read by header('name')";
+            let known = "known are timestamp, partition, offset and topic; a header is read by \
+                         header('name')";
             error.suggestion = Some(known.to_owned());
             return Err(error);
         }

@@ -1,0 +1,71 @@
+//! Reads SET and RESET. Settings apply to the whole script.
+
+use super::condition::cut;
+use super::term::{Term, text_of};
+use super::{Refusal, table};
+use crate::formats::format::ResultFormat;
+use crate::query::declaration::Text;
+
+const TIME_TO_LIVE: &str = "table.exec.state.ttl";
+const IDLE_TIMEOUT: &str = "table.exec.source.idle-timeout";
+
+/// What a script says beside its query.
+#[derive(Clone, Debug, Default)]
+pub(in crate::parser) struct Settings {
+    pub(in crate::parser) topic: Option<Text>,
+    pub(in crate::parser) format: Option<ResultFormat>,
+    /// Both are durations, as they are written.
+    pub(in crate::parser) time_to_live: Option<Text>,
+    pub(in crate::parser) idle_timeout: Option<Text>,
+    pub(in crate::parser) warnings: Vec<Refusal>,
+}
+
+impl Settings {
+    /// Applies the terms after SET.
+    pub(super) fn set(&mut self, terms: &[Term]) -> Result<(), Refusal> {
+        assignments(terms)?
+            .into_iter()
+            .try_for_each(|it| self.assign(it))
+    }
+
+    /// Applies the terms after RESET. Without a key, all settings are reset.
+    pub(super) fn reset(&mut self, key: &[Term]) {
+        let is_meant = |name: &str| key.is_empty() || unquoted(key).text == name;
+        self.time_to_live.take_if(|_| is_meant(TIME_TO_LIVE));
+        self.idle_timeout.take_if(|_| is_meant(IDLE_TIMEOUT));
+    }
+
+    fn assign(&mut self, (name, value): (Text, Text)) -> Result<(), Refusal> {
+        match name.text.as_str() {
+            TIME_TO_LIVE => self.time_to_live = Some(value),
+            IDLE_TIMEOUT => self.idle_timeout = Some(value),
+            "table.local-time-zone" | "sql.local-time-zone" if value.text == "UTC" => {}
+            "table.local-time-zone" | "sql.local-time-zone" => {
+                let refusal = Refusal::at(&value, "times in SQL are in UTC");
+                return Err(refusal.suggest("use CONVERT_TZ, or time.time_zone in the declaration"));
+            }
+            other => self
+                .warnings
+                .push(Refusal::at(&name, format!("'{other}' has no effect"))),
+        }
+        Ok(())
+    }
+}
+
+/// Reads what follows SET. Flink's SQL client also takes `key=value` without quotes.
+fn assignments(terms: &[Term]) -> Result<Vec<(Text, Text)>, Refusal> {
+    match cut(terms, &["="]) {
+        Some((key @ [first, ..], _, value @ [_, ..])) if first.string().is_none() => {
+            Ok(vec![(unquoted(key), unquoted(value))])
+        }
+        _ => table::options(terms),
+    }
+}
+
+fn unquoted(terms: &[Term]) -> Text {
+    let text = text_of(terms);
+    match terms {
+        [only] => text.with_text(only.string().unwrap_or(only.text()).to_owned()),
+        _ => text,
+    }
+}
