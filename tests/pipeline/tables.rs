@@ -135,14 +135,16 @@ fn a_script_is_applied_from_its_file_and_keeps_its_state_through_a_kill() {
 }
 
 #[test]
-fn a_pattern_reads_the_topics_that_match_and_warns_of_later_ones() {
+fn a_pattern_reads_the_topics_that_match_now_and_later() {
     if only_streamgauge("topic patterns") {
         return;
     }
     let store = Store::open("topic-pattern", STOCK);
     let total = "topic: total\nfrom: { topic_pattern: 'shop-.*' }\naggregate: { n: sum(n) }\n";
-    let refusal = store.refusal("apply -f -", total);
+    let refusal = store.refusal("job test -f -", total);
     assert!(refusal.contains("matches no topic"), "{refusal}");
+    let note = store.run("apply -f -", total).stderr;
+    assert!(note.contains("waits, because the pattern"), "{note}");
     let open = |shop: &str, n: i64| {
         store.succeed(&format!("topic create {shop}"), "");
         store.succeed(&format!("produce {shop}"), &format!("{{\"n\":{n}}}\n"));
@@ -155,15 +157,14 @@ fn a_pattern_reads_the_topics_that_match_and_warns_of_later_ones() {
     store.expect_rows("total", "3");
 
     open("shop-jp", 4);
-    let is_warned = || {
-        store
-            .succeed("job describe total", "")
-            .contains("does not read (1)")
-    };
-    assert!(is_warned());
-    store.succeed("job reset total --from earliest", "");
     store.expect_rows("total", "7");
-    assert!(!is_warned());
+
+    let table = "topic: shop-sums\nfrom: { topic: my-shop-x }\naggregate: { n: sum(n) }\n";
+    store.succeed("apply -f -", table);
+    open("shop-uk", 8);
+    store.expect_rows("total", "15");
+    let described = store.succeed("job describe total", "");
+    assert!(described.contains("does not read (1)"), "{described}");
 }
 
 #[test]

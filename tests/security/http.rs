@@ -147,6 +147,37 @@ fn a_job_stops_and_goes_on_with_the_rights_of_its_owner() {
 }
 
 #[test]
+fn a_topic_pattern_discovers_only_what_the_owner_may_read() {
+    let secured = Secured::start("pattern", &[]);
+    let job = "{ topic: sum, from: { topic_pattern: shop-.* }, aggregate: { n: sum(n) } }";
+    let apply = format!("echo '{job}' | as alice apply -f -");
+    let open = |shop: &str, n: u32| {
+        secured.sh(&format!(
+            r#"as admin topic create {shop}; echo '{{"n":{n}}}' | as admin produce {shop}"#
+        ))
+    };
+    let reaches = |sum: &str| {
+        let rows = || secured.sh("as admin topic rows sum");
+        let is_reached = || rows().contains(sum).then_some(());
+        poll(TIME_MAX, is_reached).unwrap_or_else(|| panic!("{}", rows()));
+    };
+    open("shop-a", 100);
+    secured.sh("as admin acl add alice all --topic sum --topic shop-a --topic shop-c");
+    let refused = secured.try_sh(&apply).stderr;
+    assert!(refused.contains("Describe on the cluster"), "{refused}");
+    secured.sh(&format!(
+        "as admin acl add alice describe --cluster; {apply}"
+    ));
+    open("shop-b", 20);
+    open("shop-c", 3);
+    reaches("103");
+    let described = secured.sh("as admin job describe sum");
+    assert!(described.contains("does not read (1)"), "{described}");
+    secured.sh("as admin acl add alice read --topic shop-b");
+    reaches("123");
+}
+
+#[test]
 fn no_job_writes_to_an_internal_topic() {
     let secured = Secured::start("forgery", &[]);
     let job = "{ topic: t, from: { topic: orders }, time: record, window: { tumbling: 1m },

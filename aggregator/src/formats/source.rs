@@ -64,7 +64,7 @@ fn add_fields_of_plan(schema: &mut Schema) {
     let topic_pattern = serde_json::json!({
         "type": "string",
         "description": "In place of `topic`: a regular expression. The job reads the topics whose \
-                        whole names match it when the job is created or reset.",
+                        whole names match it, also those that are created later.",
     });
     let either = ["topic", "topic_pattern"].map(|field| serde_json::json!({ "required": [field] }));
     schema.insert("required".to_owned(), serde_json::json!([]));

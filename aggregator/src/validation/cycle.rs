@@ -9,16 +9,28 @@ use crate::query::declaration::Declaration;
 /// Fails if an output of `job` leads back to one of its sources. `others` has the topic and the
 /// declaration of each job that exists; an earlier declaration of `job` is ignored.
 pub fn check_cycles(job: &Declaration, others: &[(&str, &str)]) -> Result<(), String> {
-    let mut paths: VecDeque<(String, String)> = outputs(job).collect();
-    let mut seen = BTreeSet::new();
-    while let Some((topic, path)) = paths.pop_front() {
-        if reads(job, &topic) {
-            let (first, _) = path.split_once(" -> ").unwrap_or((&path, ""));
-            return Err(format!(
-                "from.topic: records would go round these topics for ever: {path} -> {first}; let \
-                 one of the jobs read or write another topic"
-            ));
-        }
+    let mut paths = paths_from(job, others).into_iter();
+    let Some((_, path)) = paths.find(|(topic, _)| reads(job, topic)) else {
+        return Ok(());
+    };
+    let (first, _) = path.split_once(" -> ").unwrap_or((&path, ""));
+    Err(format!(
+        "from.topic: records would go round these topics for ever: {path} -> {first}; let one of \
+         the jobs read or write another topic"
+    ))
+}
+
+/// The topics that the outputs of `job` lead to, and which it therefore must not read.
+pub fn fed_by(job: &Declaration, others: &[(&str, &str)]) -> BTreeSet<String> {
+    let paths = paths_from(job, others).into_iter();
+    paths.map(|(topic, _)| topic).collect()
+}
+
+/// Each topic that an output of `job` leads to, with its path. The shortest come first.
+fn paths_from(job: &Declaration, others: &[(&str, &str)]) -> Vec<(String, String)> {
+    let mut open: VecDeque<(String, String)> = outputs(job).collect();
+    let (mut paths, mut seen) = (Vec::new(), BTreeSet::new());
+    while let Some((topic, path)) = open.pop_front() {
         if !seen.insert(topic.clone()) {
             continue;
         }
@@ -28,13 +40,14 @@ pub fn check_cycles(job: &Declaration, others: &[(&str, &str)]) -> Result<(), St
         });
         for reader in candidates.filter_map(|(_, text)| parse(text).ok()) {
             if reads(&reader, &topic) {
-                paths.extend(
+                open.extend(
                     outputs(&reader).map(|(next, name)| (next, format!("{path} -> {name}"))),
                 );
             }
         }
+        paths.push((topic, path));
     }
-    Ok(())
+    paths
 }
 
 fn reads(job: &Declaration, topic: &str) -> bool {

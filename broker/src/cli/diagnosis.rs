@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use streamgauge_aggregator::binding::{bind, rebind};
+use streamgauge_aggregator::binding::{bind, rebind, unmatched_pattern};
 use streamgauge_aggregator::check::{
     CHAIN_JOBS_MAX, SourceTopic, compile_over, parse, plan_over, source_warnings,
 };
@@ -154,6 +154,9 @@ impl Sources {
     /// The plan for a trial of an aggregation or a flow.
     pub fn plan(&self, job: &Declaration) -> Result<Plan, CommandError> {
         let mut job = self.bound(job)?;
+        if let Some(reason) = unmatched_pattern(&job.text) {
+            return Err(CommandError::Refused(format!("{}: {reason}", job.topic)));
+        }
         // A job would have read each record at about the time of its timestamp.
         job.time.clock = job.time.clock.and(Some(Clock::Append));
         self.plan_as_declared(&job)

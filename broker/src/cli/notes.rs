@@ -1,6 +1,8 @@
 //! Notes on a topic for whoever made, changed or looks at it: settings that do not do what they
 //! seem to, and what its aggregation waits for. They go to stderr.
 
+use streamgauge_aggregator::binding::{bind, unmatched_pattern};
+use streamgauge_aggregator::check::SourceTopic;
 use streamgauge_aggregator::declaration::{Clock, Declaration, Within};
 use streamgauge_client::admin::ConfigEntry;
 use streamgauge_client::{Client, ClientError, TopicMetadata};
@@ -54,7 +56,15 @@ pub(super) async fn tell_of_source(
 ) -> Result<(), ClientError> {
     let found = match client.describe_topic(source).await {
         Ok(found) => found,
-        Err(_) if declaration.is_topic_pattern(source) => return Ok(()),
+        Err(_) if declaration.is_topic_pattern(source) => {
+            let topics = client.list_topics().await?;
+            let names = topics.iter().map(|topic| topic.name.as_str());
+            let bound = bind(&declaration.text, names, &|_| SourceTopic::Plain);
+            if let Some(reason) = bound.ok().and_then(|text| unmatched_pattern(&text)) {
+                eprintln!("{topic}: waits, because {reason}");
+            }
+            return Ok(());
+        }
         Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
             eprintln!(
                 "{topic}: waits for topic '{source}', which does not exist; \

@@ -124,7 +124,8 @@ fn state_text(declaration: &Declaration, logical: &LogicalPlan, tree: &Tree) -> 
         ),
     ];
     lines.extend(pacing_line(declaration));
-    for input in &tree.inputs {
+    let inputs = tree.inputs.iter().zip(&tree.scans);
+    for (input, _) in inputs.filter(|(_, scan)| scan.discovered.is_none()) {
         let source = &input.source;
         lines.extend([
             format!("from.topic {}", source.topic),

@@ -73,8 +73,13 @@ impl Tree {
             }
         };
         let Compiler {
-            tree, mut mistakes, ..
+            mut tree,
+            mut mistakes,
+            ..
         } = compiler;
+        let mut inputs = Vec::from_iter(std::iter::zip(tree.inputs, tree.scans));
+        inputs.sort_by_key(|(_, scan)| scan.discovered);
+        (tree.inputs, tree.scans) = inputs.into_iter().unzip();
         // A view that is used twice has its mistakes twice.
         mistakes.sort_by_key(|mistake| (mistake.line, mistake.column));
         mistakes.dedup();
@@ -178,7 +183,9 @@ impl<'c> Compiler<'c> {
             Origin::RowKey if is_changelog => Output::Added(0),
             Origin::RowKey => {
                 let mut own = |column| slots.column((0, Origin::Own(column)));
-                let topic = (scan.sources.len() > 1).then(|| ("topic", own(Metadata::Topic)));
+                let topic = scan
+                    .has_several_topics()
+                    .then(|| ("topic", own(Metadata::Topic)));
                 let place = [
                     ("partition", own(Metadata::Partition)),
                     ("offset", Output::Offset),
@@ -196,7 +203,11 @@ impl<'c> Compiler<'c> {
         }
         let adds_key = is_changelog && needs_key;
         let mut all = Stream::default();
-        for source in &scan.sources {
+        let discovered = scan
+            .discovered
+            .iter()
+            .map(|(at, source)| (Some(*at), source));
+        for (discovered, source) in scan.sources.iter().map(|it| (None, it)).chain(discovered) {
             let mut projection = Projection::with_naming(Naming {
                 time_fields: slots.0.naming.time_fields.clone(),
                 ..Naming::of_table(Some(&relation.name), &scan.schema)
@@ -248,6 +259,7 @@ impl<'c> Compiler<'c> {
                     false => need.lateness.clone().filter(|_| is_waited_for),
                 },
                 parent: Edge::default(),
+                discovered,
             });
             if is_changelog {
                 rows = self.add(Kind::Latest { ends_with_window }, Vec::new(), rows);

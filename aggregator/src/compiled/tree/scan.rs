@@ -38,6 +38,8 @@ pub(crate) struct Scan {
     pub(super) waits: bool,
     pub lateness: Option<Lateness>,
     pub parent: Edge,
+    /// The position of the topic among those that patterns have discovered.
+    pub discovered: Option<usize>,
 }
 
 #[derive(Debug)]

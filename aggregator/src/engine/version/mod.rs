@@ -199,6 +199,8 @@ pub enum Step {
     },
     /// A source was created after the job, which has not begun. The controller binds it anew.
     Rebind,
+    /// The job's patterns match these topics, which it does not read. The controller adds them.
+    Discover(Vec<String>),
 }
 
 impl Version {

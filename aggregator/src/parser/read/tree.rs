@@ -398,13 +398,7 @@ fn check_inputs(plan: &LogicalPlan) -> Result<(), PlanError> {
         let remedy = "write a regular expression such as orders-.*";
         compiled.map_err(|reason| PlanError::new(pattern, reason, remedy))?;
     }
-    match plan
-        .root
-        .scans()
-        .map(|scan| scan.sources.len())
-        .sum::<usize>()
-        <= INPUTS_MAX
-    {
+    match plan.root.sources().count() <= INPUTS_MAX {
         true => Ok(()),
         false => Err(PlanError::new(
             &plan.root.place,

@@ -22,6 +22,10 @@ const MARK: &str = "\n# streamgauge: bindings ";
 pub(crate) struct Bindings {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub patterns: BTreeMap<String, Vec<String>>,
+    /// Patterns with the topics that they matched later, in that order. These topics come last
+    /// among the job's inputs, so the state of the others stays valid.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub discovered: Vec<(String, String)>,
     /// A record of these topics replaces the row of its key, however old that is.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub tables: BTreeSet<String>,
@@ -36,6 +40,12 @@ impl Bindings {
         split(text)
             .map(|(_, bindings)| bindings)
             .unwrap_or_default()
+    }
+
+    pub fn has_topic(&self, pattern: &str, topic: &str) -> bool {
+        let mut first = self.patterns.get(pattern).into_iter().flatten();
+        let mut later = self.discovered.iter();
+        first.any(|it| it == topic) || later.any(|it| it.0 == pattern && it.1 == topic)
     }
 
     /// The declaration with these bindings in place of its own.

@@ -28,15 +28,24 @@ impl Scan {
         String::from_iter(letters.map(|letter| if legal(letter) { letter } else { '_' }))
     }
 
+    /// True if the scan has several topics, or may get more.
+    pub fn has_several_topics(&self) -> bool {
+        self.sources.len() > 1 || self.topic_pattern.is_some()
+    }
+
     fn bind(&mut self, bindings: &Bindings, place: &Text) -> Result<(), PlanError> {
-        let pattern = self.topic_pattern.as_ref();
-        let matched = pattern.and_then(|pattern| bindings.patterns.get(&pattern.text));
-        if let Some(topics) = matched.filter(|topics| !topics.is_empty()) {
+        if let Some(pattern) = &self.topic_pattern
+            && let Some(topics @ [_, ..]) = bindings.patterns.get(&pattern.text).map(Vec::as_slice)
+        {
             let template = self.sources.first().cloned().unwrap_or_default();
-            self.sources = Vec::from_iter(topics.iter().map(|topic| Source {
+            let source = |topic: &String| Source {
                 topic: topic.clone(),
                 ..template.clone()
-            }));
+            };
+            self.sources = Vec::from_iter(topics.iter().map(source));
+            let discovered = bindings.discovered.iter().enumerate();
+            let own = discovered.filter(|(_, (of, _))| *of == pattern.text);
+            self.discovered = Vec::from_iter(own.map(|(at, (_, topic))| (at, source(topic))));
         }
         if self.is_changelog_declared || self.changelog != ChangelogMode::Append {
             return Ok(());

@@ -160,8 +160,7 @@ impl Declaration {
             .iter()
             .any(|(_, text)| text.contains("_key."));
         let forgets = self.is_table() && self.forget_after_ms.is_some();
-        if scan.sources.len() != 1
-            || scan.topic_pattern.is_some()
+        if scan.has_several_topics()
             || scan.changelog != ChangelogMode::Append
             || reads_key_fields
             || forgets

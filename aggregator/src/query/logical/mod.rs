@@ -79,6 +79,8 @@ pub(crate) struct Scan {
     pub schema: Schema,
     /// The regular expression that chooses `sources`.
     pub topic_pattern: Option<Text>,
+    /// Further sources, each with its position in the bindings' `discovered`.
+    pub discovered: Vec<(usize, Source)>,
     pub changelog: ChangelogMode,
     /// True if the declaration gives `changelog`, so that no binding changes it.
     pub is_changelog_declared: bool,
@@ -331,7 +333,10 @@ impl Relation {
     }
 
     pub fn sources(&self) -> impl Iterator<Item = &Source> {
-        self.scans().flat_map(|scan| &scan.sources)
+        let mut discovered = Vec::from_iter(self.scans().flat_map(|scan| &scan.discovered));
+        discovered.sort_by_key(|(position, _)| *position);
+        let first = self.scans().flat_map(|scan| &scan.sources);
+        first.chain(discovered.into_iter().map(|(_, source)| source))
     }
 }
 

@@ -1,14 +1,15 @@
 //! Chooses the [bindings](crate::query::declaration::bindings) of a declaration from the topics of
 //! a cluster.
 
-use std::collections::BTreeSet;
+mod patterns;
 
 use super::changelog::{Changelog, is_table};
 use super::check::{SourceTopic, compile, parse, parts_for_new_version};
 use crate::compiled::plan::Plan;
+use crate::query::declaration::INPUTS_MAX;
 use crate::query::declaration::bindings::{Bindings, unbound};
-use crate::query::declaration::{Declaration, INPUTS_MAX};
-use crate::types::regexp::RegexBudget;
+use patterns::matching;
+pub use patterns::{discover, has_patterns, pattern_warnings, unmatched_pattern, unread_topics};
 
 /// The text for a new version of a job. `topics` are all that exist. A text with mistakes is
 /// returned without bindings.
@@ -23,7 +24,14 @@ pub fn bind<'t>(
     };
     let mut bindings = Bindings::default();
     for pattern in job.topic_patterns() {
-        let matched = within_limits(pattern, matching(&job, pattern, topics.clone(), find)?)?;
+        let matched = matching(&job, pattern, topics.clone(), find)?;
+        if matched.len() > INPUTS_MAX {
+            return Err(format!(
+                "the pattern '{pattern}' matches {} topics, and a job reads at most {INPUTS_MAX}; \
+                 narrow it",
+                matched.len()
+            ));
+        }
         bindings.patterns.insert(pattern.to_owned(), matched);
     }
     rebind(&bindings.apply_to(written), find)
@@ -41,11 +49,9 @@ pub fn with_bindings_of(topic: &str, old: &str, new: &str, partitions: i32) -> O
 
 /// Decides anew which sources have upserts. Patterns keep their topics.
 pub fn rebind(text: &str, find: &impl Fn(&str) -> SourceTopic) -> Result<String, String> {
-    let patterns = Bindings::of(text).patterns;
-    let mut bindings = Bindings {
-        patterns,
-        ..Bindings::default()
-    };
+    let mut bindings = Bindings::of(text);
+    bindings.tables.clear();
+    bindings.results.clear();
     let appending = bindings.apply_to(text);
     let job = parse(&appending).map_err(|mistakes| mistakes.to_string())?;
     let Ok(before) = Plan::compile(&job) else {
@@ -113,82 +119,6 @@ pub fn appended_table(
 /// True if the text reads a derived topic as a table.
 pub fn has_tables(text: &str) -> bool {
     !Bindings::of(text).tables.is_empty()
-}
-
-/// A warning for each pattern that matches topics which the job was not bound to. It names none of
-/// them, since its reader may not be allowed to see them.
-pub fn pattern_warnings<'t>(
-    job: &Declaration,
-    topics: impl Iterator<Item = &'t str> + Clone,
-    find: &impl Fn(&str) -> SourceTopic,
-) -> Vec<String> {
-    let patterns = Bindings::of(&job.text).patterns.into_iter();
-    let warnings = patterns.filter_map(|(pattern, bound)| {
-        let matched = matching(job, &pattern, topics.clone(), find).ok()?;
-        let count = matched.iter().filter(|it| !bound.contains(it)).count();
-        (count > 0).then(|| {
-            format!(
-                "the pattern '{pattern}' now also matches topics that the job does not read \
-                 ({count}); to include new topics: streamgauge job reset {} --from earliest",
-                job.topic
-            )
-        })
-    });
-    warnings.collect()
-}
-
-/// The topics whose whole names match, in the order of their names, except those that would make
-/// a cycle.
-fn matching<'t>(
-    job: &Declaration,
-    pattern: &str,
-    topics: impl Iterator<Item = &'t str>,
-    find: &impl Fn(&str) -> SourceTopic,
-) -> Result<Vec<String>, String> {
-    let regex = RegexBudget::for_declaration().compile(&format!("^(?:{pattern})$"))?;
-    let sides = || job.late.iter().chain(&job.dead_letter);
-    let is_own = |topic: &str| topic == job.topic || sides().any(|side| side.topic == topic);
-    let is_internal = |topic: &str| topic.starts_with("__") || topic == "_schemas";
-    let matched = topics.filter(|it| !is_internal(it) && !is_own(it) && regex.is_match(it));
-    let matched = matched.filter(|topic| !is_made_from(topic, &is_own, find));
-    let mut matched = Vec::from_iter(matched.map(str::to_owned));
-    matched.sort();
-    Ok(matched)
-}
-
-/// True if a chain of jobs leads from one of the `outputs` to the topic.
-fn is_made_from(
-    topic: &str,
-    outputs: &impl Fn(&str) -> bool,
-    find: &impl Fn(&str) -> SourceTopic,
-) -> bool {
-    let (mut open, mut seen) = (vec![topic.to_owned()], BTreeSet::new());
-    while let Some(topic) = open.pop() {
-        if outputs(&topic) {
-            return true;
-        }
-        if let SourceTopic::Derived(text) = find(&topic)
-            && seen.insert(topic)
-            && let Ok(job) = parse(&text)
-        {
-            open.extend(job.sources().map(|source| source.topic.clone()));
-        }
-    }
-    false
-}
-
-fn within_limits(pattern: &str, matched: Vec<String>) -> Result<Vec<String>, String> {
-    match matched.len() {
-        0 => Err(format!(
-            "the pattern '{pattern}' matches no topic; it must match a whole name, and the topics \
-             must exist before the job"
-        )),
-        1..=INPUTS_MAX => Ok(matched),
-        count => Err(format!(
-            "the pattern '{pattern}' matches {count} topics, and a job reads at most {INPUTS_MAX}; \
-             narrow it"
-        )),
-    }
 }
 
 #[cfg(test)]

@@ -108,12 +108,67 @@ fn a_pattern_matches_whole_names_but_no_internal_topic_and_no_output() {
     };
     assert_eq!(of("sales-.*").unwrap(), "sales-eu sales-us");
     assert_eq!(of("sales|.*audit|out").unwrap(), "sales");
-    assert!(of("ales").unwrap_err().contains("matches no topic"));
+    let waiting = bound("from: { topic_pattern: ales }\nwhere: a = 1").unwrap();
+    assert!(unmatched_pattern(&waiting).unwrap().contains("'ales'"));
     let script = "sql: |\n  CREATE TABLE s (a INT) WITH ('connector' = 'kafka', \
                   'topic-pattern' = 'sales-.*');\n  SELECT a FROM s";
     assert_eq!(topics(script).unwrap(), "sales-eu sales-us");
     let invalid = parse("topic: out\nfrom: { topic_pattern: 'a)|(b' }\nwhere: a = 1");
     assert!(invalid.unwrap_err().to_string().contains("2:"));
+}
+
+fn discovered(text: &str, topics: &[&str]) -> String {
+    let topics = Vec::from_iter(topics.iter().map(|topic| topic.to_string()));
+    discover(&parse(text).unwrap(), &topics, &find).unwrap()
+}
+
+#[test]
+fn discovered_topics_are_the_last_inputs_and_keep_the_state() {
+    let script = "sql: |\n  \
+        CREATE TABLE s (a INT) WITH ('connector' = 'kafka', 'topic-pattern' = 'sales-.*');\n  \
+        CREATE TABLE t (a INT) WITH ('connector' = 'kafka', 'topic-pattern' = 'sales|t.');\n  \
+        SELECT s.a FROM s JOIN t ON s.a = t.a";
+    let first = bound(script).unwrap();
+    let second = discovered(&first, &["t1", "other", "sales-eu"]);
+    let third = discovered(&second, &["sales-at", "t1"]);
+    assert!(parts_for_new_version("out", &first, &third, 1).is_empty());
+    let inputs = ["sales-eu", "sales-us", "sales", "t1", "sales-at"];
+    assert_eq!(compile("out", &third).unwrap().source_topics(), inputs);
+    let job = parse(&third).unwrap();
+    assert!(job.sources().map(|source| &source.topic).eq(inputs));
+    let described = format!("topic: out\ndescription: d\n{script}");
+    let kept = with_bindings_of("out", &third, &described, 1).unwrap();
+    assert_eq!(Bindings::of(&kept), Bindings::of(&third));
+}
+
+#[test]
+fn the_first_match_of_a_pattern_may_be_a_table() {
+    let text = "topic: out\nfrom: { topic_pattern: 'tot.*' }\naggregate: { n: sum(n) }";
+    let waiting = bind(text, [].into_iter(), &find).unwrap();
+    let text = discovered(&waiting, &["totals"]);
+    assert_eq!(unmatched_pattern(&text), None);
+    assert!(compile("out", &text).unwrap().reads_as_table("totals"));
+}
+
+#[test]
+fn a_topic_that_a_running_job_cannot_add_gives_a_warning() {
+    let names = Vec::from_iter((0..INPUTS_MAX).map(|number| format!("sales{number}")));
+    let many = Vec::from_iter(names.iter().map(String::as_str));
+    for (from, topics, inputs, reason) in [
+        ("'sales|totals'", &["totals"][..], 1, "job reset"),
+        ("'sales.?', changelog: upsert", &["sales1"], 1, "job reset"),
+        ("'sales[0-9]*'", &many, INPUTS_MAX, "at most 64"),
+    ] {
+        let text = format!("topic: out\nfrom: {{ topic_pattern: {from} }}\nwhere: a = 1");
+        let text = bind(&text, ["sales"].into_iter(), &find).unwrap();
+        let job = parse(&discovered(&text, topics)).unwrap();
+        assert_eq!(job.sources().count(), inputs, "{from}");
+        let warning = pattern_warnings(&job, topics.iter().copied(), &find).concat();
+        assert!(
+            warning.contains("(1)") && warning.contains(reason),
+            "{warning}"
+        );
+    }
 }
 
 #[test]

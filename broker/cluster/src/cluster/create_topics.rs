@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use streamgauge_aggregator::check::{SourceTopic, check_aggregation, parse};
+use streamgauge_aggregator::check::{check_aggregation, parse};
 use streamgauge_aggregator::cycle::check_cycles;
 use streamgauge_aggregator::version::Offsets;
 use streamgauge_config::{AGGREGATION, BrokerConfig, BrokerLayers, TopicConfig};
@@ -21,6 +21,7 @@ use super::job_versions::with_versions;
 use super::node::Node;
 use crate::controller::decide::{NewTopic, Placement, Refusal, create_topic};
 use crate::controller::image::{Image, Topic};
+pub use crate::controller::job_steps::declaration_of;
 use crate::controller::namesakes::check_directories;
 use crate::controller::record::MetadataRecord;
 
@@ -135,14 +136,6 @@ fn check_configs(image: &Image, config: &BrokerConfig, new: &NewTopic) -> Result
     TopicConfig::resolve(&new.configs, &layers)
         .map_err(|error| Refusal::new(ErrorCode::InvalidConfig, error.to_string()))?;
     Ok(())
-}
-
-/// A topic as the rules of alerts see it that are judged on its records.
-pub fn declaration_of(image: &Image, topic: &str) -> SourceTopic {
-    let topic = image.topic(topic);
-    topic.map_or(SourceTopic::Missing, |topic| {
-        SourceTopic::of(topic.configs.get(AGGREGATION).map(String::as_str))
-    })
 }
 
 /// Fails if the declaration would close a cycle of jobs. `changed` has the declarations, by topic,

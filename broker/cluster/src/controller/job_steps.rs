@@ -2,13 +2,14 @@
 
 use streamgauge_aggregator::binding;
 use streamgauge_aggregator::check::{SourceTopic, compile, parse};
+use streamgauge_aggregator::cycle::fed_by;
 use streamgauge_aggregator::plan::Plan;
 use streamgauge_aggregator::version::{Begin, Position, Revisions, Step, Version, Versions};
 use streamgauge_config::{AGGREGATION, ConfigMap};
 use streamgauge_replica::topics::aggregation_topic;
 use uuid::Uuid;
 
-use super::image::Image;
+use super::image::{Image, Topic};
 use super::levels::{Format, METADATA_VERSION};
 use super::record::MetadataRecord;
 
@@ -61,6 +62,9 @@ pub(super) fn take_step(
     if step == Step::Rebind {
         return rebind(image, topic_id, number);
     }
+    if let Step::Discover(topics) = step {
+        return discover(image, topic_id, number, topics);
+    }
     let record = image.versions_of(topic_id).and_then(|versions| {
         let mut versions = Versions::clone(versions);
         versions
@@ -71,11 +75,7 @@ pub(super) fn take_step(
 }
 
 fn rebind(image: &Image, topic_id: Uuid, number: u32) -> Result<Vec<MetadataRecord>, String> {
-    let topic = image.topic_by_id(topic_id).ok_or("the topic was deleted")?;
-    let old = topic
-        .configs
-        .get(AGGREGATION)
-        .ok_or("no job makes the topic")?;
+    let (topic, old) = job_of(image, topic_id)?;
     let stored = image.versions_of(topic_id);
     let is_only = stored
         .as_ref()
@@ -86,24 +86,64 @@ fn rebind(image: &Image, topic_id: Uuid, number: u32) -> Result<Vec<MetadataReco
     if !is_only || has_begun || !image.may_write(Format::Upserts) {
         return Ok(Vec::new());
     }
-    let new = binding::rebind(old, &|source| {
-        image.topic(source).map_or(SourceTopic::Missing, |source| {
-            SourceTopic::of(source.configs.get(AGGREGATION).map(String::as_str))
-        })
-    })?;
-    if new == *old {
+    let new = binding::rebind(old, &|source| declaration_of(image, source))?;
+    Ok(amend(image, topic, new))
+}
+
+/// Leaves out the topics that would close a cycle of jobs.
+fn discover(
+    image: &Image,
+    topic_id: Uuid,
+    number: u32,
+    mut topics: Vec<String>,
+) -> Result<Vec<MetadataRecord>, String> {
+    let (topic, old) = job_of(image, topic_id)?;
+    let versions = image.versions_of(topic_id);
+    if versions.is_some_and(|it| it.all().last().map(|newest| newest.number) != Some(number)) {
         return Ok(Vec::new());
     }
-    let amended = stored.map(|stored| {
+    let job = parse(old).map_err(|mistakes| mistakes.to_string())?;
+    let jobs = image.topics().filter_map(|topic| {
+        Some((
+            topic.name.as_str(),
+            topic.configs.get(AGGREGATION)?.as_str(),
+        ))
+    });
+    let fed = fed_by(&job, &Vec::from_iter(jobs));
+    topics.retain(|topic| image.topic(topic).is_some() && !fed.contains(topic));
+    let new = binding::discover(&job, &topics, &|source| declaration_of(image, source))?;
+    Ok(amend(image, topic, new))
+}
+
+/// The records that give the newest version of a job other bindings.
+fn amend(image: &Image, topic: &Topic, declaration: String) -> Vec<MetadataRecord> {
+    let (topic_id, mut configs) = (topic.topic_id, topic.configs.clone());
+    if configs.get(AGGREGATION) == Some(&declaration) {
+        return Vec::new();
+    }
+    let amended = image.versions_of(topic_id).map(|stored| {
         let mut versions = Versions::clone(stored);
-        versions.amend(new.clone());
+        versions.amend(declaration.clone());
         MetadataRecord::JobVersions { topic_id, versions }
     });
-    let mut configs = topic.configs.clone();
-    configs.insert(AGGREGATION.to_owned(), new);
+    configs.insert(AGGREGATION.to_owned(), declaration);
     default_cleanup_policy(Some(&topic.configs), &mut configs);
     let record = MetadataRecord::TopicConfigs { topic_id, configs };
-    Ok(amended.into_iter().chain([record]).collect())
+    amended.into_iter().chain([record]).collect()
+}
+
+/// A derived topic and its declaration.
+fn job_of(image: &Image, topic_id: Uuid) -> Result<(&Topic, &String), String> {
+    let topic = image.topic_by_id(topic_id).ok_or("the topic was deleted")?;
+    let declaration = topic.configs.get(AGGREGATION);
+    Ok((topic, declaration.ok_or("no job makes the topic")?))
+}
+
+/// A topic as the jobs that read it see it.
+pub fn declaration_of(image: &Image, name: &str) -> SourceTopic {
+    image.topic(name).map_or(SourceTopic::Missing, |source| {
+        SourceTopic::of(source.configs.get(AGGREGATION).map(String::as_str))
+    })
 }
 
 fn replan(
@@ -118,11 +158,7 @@ fn replan(
             "{METADATA_VERSION} is too low for a job that takes revisions"
         ));
     }
-    let topic = image.topic_by_id(topic_id).ok_or("the topic was deleted")?;
-    let declaration = topic
-        .configs
-        .get(AGGREGATION)
-        .ok_or("no job makes the topic")?;
+    let (topic, declaration) = job_of(image, topic_id)?;
     let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
     let mut versions = image.versions_of(topic_id).map_or_else(
         || Versions::first(declaration.clone(), partitions),

@@ -2,6 +2,7 @@
 
 pub mod clear;
 pub mod declared;
+pub mod discovery;
 pub mod job;
 pub mod prepare;
 pub mod replan;

@@ -139,7 +139,7 @@ impl Compiled {
     }
 }
 
-fn present_and_next(cluster: &dyn JobCluster, topic: &str) -> [SourceTopic; 2] {
+pub(super) fn present_and_next(cluster: &dyn JobCluster, topic: &str) -> [SourceTopic; 2] {
     match cluster.derived_topic(topic) {
         Some(topic) => [
             topic.versions.front().declaration.clone(),

@@ -151,6 +151,17 @@ fn continued(spec: &JobSpec, plan: &Plan, mark: &StartMark) -> Result<StartMark,
     }
     check_kind_of_source(spec, plan, mark)?;
     check_declaration(spec, plan, mark)?;
+    if mark.joined.len() >= spec.inputs.len() {
+        let reason = "the metadata here lacks a source topic that the job has discovered";
+        return Err(JobError::Retry(reason.to_owned()));
+    }
+    // Topics that a pattern has discovered since are read from their start.
+    let mut mark = mark.clone();
+    let discovered = spec.input_ids().into_iter().skip(1 + mark.joined.len());
+    mark.joined.extend(discovered.map(|topic_id| JoinedStart {
+        topic_id,
+        start_offsets: Vec::new(),
+    }));
     for (number, (name, input)) in plan.source_topics().iter().zip(&spec.inputs).enumerate() {
         if !mark.is_of_source(number, input.topic.topic_id) {
             return Err(JobError::Permanent(format!(
@@ -164,7 +175,7 @@ fn continued(spec: &JobSpec, plan: &Plan, mark: &StartMark) -> Result<StartMark,
         source_declaration: spec.source_declaration.clone(),
         allowed_lateness_ms: spec.allowed_lateness_ms,
         levels: Levels::KNOWN,
-        ..mark.clone()
+        ..mark
     })
 }
 

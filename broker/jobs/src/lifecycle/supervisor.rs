@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use streamgauge_aggregator::binding::unmatched_pattern;
 use streamgauge_aggregator::check::{CHAIN_JOBS_MAX, CompileFailure};
 use streamgauge_aggregator::job::Emission;
 use streamgauge_aggregator::plan::{EventTime, Plan};
@@ -16,6 +17,7 @@ use tokio::sync::watch;
 use tokio::task::{Id, JoinSet};
 use tokio::time::Instant;
 
+use super::discovery::report_new_topics;
 use super::job::run_job;
 use super::prepare::{Compiled, NotYet, prepare};
 use super::replan::replan;
@@ -211,6 +213,19 @@ impl Supervisor {
         if !job.runs_here {
             self.hold(key, NotYet::Elsewhere, &status);
             return;
+        }
+        let reported = report_new_topics(&*self.cluster, topic, version).await;
+        if let Err(reason) = &reported {
+            logging::warn!(
+                topic = topic.name,
+                reason,
+                "new source topics are not added"
+            );
+            self.sweep_at.get_or_insert(Instant::now() + RETRY_MAX);
+        }
+        if let Some(waiting) = unmatched_pattern(&version.declaration) {
+            let reason = reported.err().unwrap_or(waiting);
+            return self.hold(key, NotYet::Waiting(reason), &status);
         }
         if let Err(reason) = self.check_bindings(key, topic, version).await {
             return self.hold(key, reason, &status);

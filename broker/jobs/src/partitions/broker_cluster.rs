@@ -547,6 +547,13 @@ impl JobCluster for BrokerCluster {
         checked.map_err(|lack| format!("its owner {lack}; grant that with streamgauge acl add, or let another user change the declaration"))
     }
 
+    fn may_read(&self, topic_id: Uuid, source: &str) -> bool {
+        let node = &self.node;
+        let owner = node.controller.read(|image| image.owner_of(topic_id));
+        let rights = node.rights(&node.policy(), &owner, "job");
+        node.check_job(&rights, &[source], &[]).is_ok()
+    }
+
     fn runs_here(&self, internal_topic: &str) -> bool {
         let node = &self.node;
         match self.topic(internal_topic) {

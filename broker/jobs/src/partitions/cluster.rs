@@ -138,6 +138,11 @@ pub trait JobCluster: Send + Sync + 'static {
         Ok(())
     }
 
+    /// True if the owner of a derived topic may read this source.
+    fn may_read(&self, _topic_id: Uuid, _source: &str) -> bool {
+        true
+    }
+
     /// Creates a topic. It is no error if the topic exists already.
     fn create_topic(&self, new: NewJobTopic) -> BoxFuture<'static, Result<(), String>>;
 

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use streamgauge_aggregator::check::{compile, reset_clears};
+use streamgauge_aggregator::binding::discover;
+use streamgauge_aggregator::check::{SourceTopic, compile, parse, reset_clears};
 use streamgauge_aggregator::version::{Begin, Step, Version, Versions};
 use streamgauge_protocol::batch::validate::with_timestamps;
 use streamgauge_protocol::batch::{BatchHeader, BatchRecords, RecordView, TimestampType};
@@ -677,7 +678,17 @@ impl JobCluster for MemoryCluster {
         step: Step,
     ) -> BoxFuture<'static, Result<(), String>> {
         let mut topics = self.lock();
-        let topic = topics.values_mut().find(|topic| topic.topic_id == topic_id);
+        let mut topic = topics.values_mut().find(|topic| topic.topic_id == topic_id);
+        if let (Step::Discover(found), Some(topic)) = (&step, &mut topic) {
+            let job = parse(topic.declaration.as_ref().unwrap()).unwrap();
+            let text = discover(&job, found, &|_| SourceTopic::Plain).unwrap();
+            topic
+                .versions
+                .iter_mut()
+                .for_each(|it| it.amend(text.clone()));
+            topic.declaration = Some(text);
+            self.changed();
+        }
         let versions = topic.and_then(|topic| topic.versions.as_mut());
         if versions.is_some_and(|versions| versions.step(version.number, version.epoch, step)) {
             self.changed();

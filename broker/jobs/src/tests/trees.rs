@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use streamgauge_aggregator::binding::bind;
+use streamgauge_aggregator::check::SourceTopic;
 use streamgauge_aggregator::version::{Begin, Position};
 use streamgauge_protocol::batch::BatchBuilder;
 
@@ -238,6 +240,41 @@ fn a_reset_of_a_table_leaves_only_the_rows_of_the_last_query() {
     for seed in seeds() {
         let reset = |random: &mut Random| (random.below(8) == 0).then(|| table(random.below(5)));
         history(seed, table(seed % 5), reset);
+    }
+}
+
+#[test]
+fn topics_that_a_pattern_discovers_count_once_through_faults() {
+    let script = "topic: out\nsql: CREATE TABLE events (k INT, v INT) WITH ('connector' = 'kafka', \
+        'topic-pattern' = 'shop.*'); CREATE TABLE prices (k INT, v INT, PRIMARY KEY (k) NOT \
+        ENFORCED) WITH ('connector' = 'upsert-kafka'); SELECT e.k AS a, SUM(e.v * p.v) AS b \
+        FROM events AS e JOIN prices AS p ON e.k = p.k GROUP BY e.k";
+    let unmatched = bind(script, [].into_iter(), &|_| SourceTopic::Plain).unwrap();
+    for seed in seeds() {
+        let mut world = World::new(seed, 2, 1);
+        let cluster = Arc::clone(&world.cluster);
+        cluster.delete("sums");
+        cluster.create("prices", 1, None);
+        cluster.create("out", 1, Some(&unmatched));
+        (0..KEYS).for_each(|k| send(&cluster, "prices", 0, BASE_MS, k, Some(2)));
+        runtime().block_on(async {
+            let brokers = MemoryBrokers::new(Arc::clone(&cluster), 3, seed);
+            let mut lives = Lives::start_all(&brokers, &world);
+            let (random, mut sent) = (&mut world.random, Vec::new());
+            for round in 0..30 {
+                let topic = format!("shop{}", random.below(1 + round / 3));
+                let (k, v) = (random.below(KEYS), random.below(30));
+                cluster.create(&topic, 2, None);
+                send(&cluster, &topic, random.below(2), BASE_MS, k, Some(v));
+                sent.push((k, 2 * v));
+                lives.have_trouble(random).await;
+            }
+            brokers.heal();
+            (1..=BROKERS).for_each(|id| lives.start(id));
+            tokio::time::sleep(Duration::from_secs(60)).await;
+            let expected = sorted(sums_of(sent.into_iter()).into_iter().map(|row| json!(row)));
+            assert_eq!(QUERIES[0].results(&cluster), expected, "JOBS_SEED={seed}");
+        });
     }
 }
 

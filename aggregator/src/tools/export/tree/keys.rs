@@ -28,7 +28,7 @@ impl Translator<'_> {
         let own = |name: &str, column| (name.to_owned(), Want::Column(0, Origin::Own(column)));
         let (mut members, added) = match &relation.operator {
             Operator::Scan(scan) if scan.changelog == ChangelogMode::Append => {
-                let has_several = scan.sources.len() > 1 || scan.topic_pattern.is_some();
+                let has_several = scan.has_several_topics();
                 let topic = has_several.then(|| own("topic", Metadata::Topic));
                 let place = [
                     own("partition", Metadata::Partition),

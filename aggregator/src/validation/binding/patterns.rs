@@ -1,0 +1,167 @@
+//! Matches the topic patterns of a job, when a version is created and while it runs.
+
+use std::collections::BTreeSet;
+
+use super::rebind;
+use crate::query::declaration::bindings::Bindings;
+use crate::query::declaration::{Declaration, INPUTS_MAX};
+use crate::query::logical::{ChangelogMode, Scan};
+use crate::types::regexp::RegexBudget;
+use crate::validation::changelog::{Changelog, is_table};
+use crate::validation::check::{SourceTopic, parse};
+
+/// True if a bound text has a topic pattern. Cheaper than parsing it.
+pub fn has_patterns(text: &str) -> bool {
+    !Bindings::of(text).patterns.is_empty()
+}
+
+/// Says what a bound text waits for, if one of its patterns has no topic yet.
+pub fn unmatched_pattern(text: &str) -> Option<String> {
+    let mut patterns = Bindings::of(text).patterns.into_iter();
+    let (pattern, _) = patterns.find(|(_, topics)| topics.is_empty())?;
+    Some(format!(
+        "the pattern '{pattern}' matches no topic yet; it must match a whole name"
+    ))
+}
+
+/// The topics that a pattern of a bound job matches, but is not bound to.
+pub fn unread_topics<'t>(
+    job: &Declaration,
+    topics: impl Iterator<Item = &'t str> + Clone,
+    find: &impl Fn(&str) -> SourceTopic,
+) -> BTreeSet<String> {
+    let unread = unread_by_pattern(job, topics, find).into_iter();
+    unread.flat_map(|(_, topics)| topics).collect()
+}
+
+/// The text of a bound job with as many of these topics as it can read without losing its state.
+pub fn discover(
+    job: &Declaration,
+    topics: &[String],
+    find: &impl Fn(&str) -> SourceTopic,
+) -> Result<String, String> {
+    let mut bindings = Bindings::of(&job.text);
+    let (mut inputs, mut has_first_match) = (job.sources().count(), false);
+    for (pattern, mut unread) in unread_by_pattern(job, topics.iter().map(String::as_str), find) {
+        let scans = scans_of(job, &pattern);
+        let is_first_match = bindings.patterns.get(&pattern).is_none_or(Vec::is_empty);
+        // The first topic takes the place of the placeholder.
+        inputs -= scans.len() * usize::from(is_first_match);
+        unread.retain(|topic| is_first_match || is_stream(&scans, topic, find));
+        unread.truncate(INPUTS_MAX.saturating_sub(inputs) / scans.len().max(1));
+        inputs += scans.len() * unread.len();
+        if is_first_match {
+            has_first_match = true;
+            bindings.patterns.insert(pattern, unread);
+        } else {
+            let pairs = unread.into_iter().map(|topic| (pattern.clone(), topic));
+            bindings.discovered.extend(pairs);
+        }
+    }
+    let mut text = bindings.apply_to(&job.text);
+    // The job has waited until now, so it has no state.
+    if has_first_match {
+        text = rebind(&text, find)?;
+    }
+    parse(&text).map_err(|it| it.to_string())?.check_length()?;
+    Ok(text)
+}
+
+/// A warning for each pattern that matches topics which the job does not read. It names none of
+/// them, since its reader may not be allowed to see them.
+pub fn pattern_warnings<'t>(
+    job: &Declaration,
+    topics: impl Iterator<Item = &'t str> + Clone,
+    find: &impl Fn(&str) -> SourceTopic,
+) -> Vec<String> {
+    let warning = |(pattern, unread): (String, Vec<String>)| {
+        let scans = scans_of(job, &pattern);
+        let reason = if job.sources().count() + scans.len() > INPUTS_MAX {
+            format!("a job reads at most {INPUTS_MAX} topics, so narrow the pattern")
+        } else if unread.iter().all(|topic| is_stream(&scans, topic, find)) {
+            "check that the job's owner may read them, and that its outputs do not feed them"
+                .to_owned()
+        } else {
+            format!(
+                "a running job does not add changelogs; to include them: streamgauge job reset {} \
+                 --from earliest",
+                job.topic
+            )
+        };
+        format!(
+            "the pattern '{pattern}' also matches topics that the job does not read ({}); {reason}",
+            unread.len()
+        )
+    };
+    let unread = unread_by_pattern(job, topics, find).into_iter();
+    unread.map(warning).collect()
+}
+
+fn unread_by_pattern<'t>(
+    job: &Declaration,
+    topics: impl Iterator<Item = &'t str> + Clone,
+    find: &impl Fn(&str) -> SourceTopic,
+) -> Vec<(String, Vec<String>)> {
+    let bindings = Bindings::of(&job.text);
+    let unread = bindings.patterns.keys().filter_map(|pattern| {
+        let mut matched = matching(job, pattern, topics.clone(), find).ok()?;
+        matched.retain(|topic| !bindings.has_topic(pattern, topic));
+        (!matched.is_empty()).then(|| (pattern.clone(), matched))
+    });
+    unread.collect()
+}
+
+fn scans_of<'j>(job: &'j Declaration, pattern: &str) -> Vec<&'j Scan> {
+    let scans = job.tree.iter().flat_map(|tree| tree.root.scans());
+    let has_pattern = |scan: &&Scan| scan.topic_pattern.iter().any(|it| it.text == pattern);
+    scans.filter(has_pattern).collect()
+}
+
+/// True if the scans would append the records of the topic. A changelog needs an operator of its
+/// own, which would renumber the state of the others.
+fn is_stream(scans: &[&Scan], topic: &str, find: &impl Fn(&str) -> SourceTopic) -> bool {
+    let has_upserts = is_table(topic, find) || Changelog::of(topic, find).is_some();
+    scans.iter().all(|scan| {
+        scan.changelog == ChangelogMode::Append && (scan.is_changelog_declared || !has_upserts)
+    })
+}
+
+/// The topics whose whole names match, in the order of their names, except those that would make
+/// a cycle.
+pub(super) fn matching<'t>(
+    job: &Declaration,
+    pattern: &str,
+    topics: impl Iterator<Item = &'t str>,
+    find: &impl Fn(&str) -> SourceTopic,
+) -> Result<Vec<String>, String> {
+    let regex = RegexBudget::for_declaration().compile(&format!("^(?:{pattern})$"))?;
+    let sides = || job.late.iter().chain(&job.dead_letter);
+    let is_own = |topic: &str| topic == job.topic || sides().any(|side| side.topic == topic);
+    let is_internal = |topic: &str| topic.starts_with("__") || topic == "_schemas";
+    let matched = topics.filter(|it| !is_internal(it) && !is_own(it) && regex.is_match(it));
+    let matched = matched.filter(|topic| !is_made_from(topic, &is_own, find));
+    let mut matched = Vec::from_iter(matched.map(str::to_owned));
+    matched.sort();
+    Ok(matched)
+}
+
+/// True if a chain of jobs leads from one of the `outputs` to the topic.
+fn is_made_from(
+    topic: &str,
+    outputs: &impl Fn(&str) -> bool,
+    find: &impl Fn(&str) -> SourceTopic,
+) -> bool {
+    let (mut open, mut seen) = (vec![topic.to_owned()], BTreeSet::new());
+    while let Some(topic) = open.pop() {
+        if outputs(&topic) {
+            return true;
+        }
+        if let SourceTopic::Derived(text) = find(&topic)
+            && seen.insert(topic)
+            && let Ok(job) = parse(&text)
+        {
+            open.extend(job.sources().map(|source| source.topic.clone()));
+        }
+    }
+    false
+}
