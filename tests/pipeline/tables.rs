@@ -168,6 +168,27 @@ fn a_pattern_reads_the_topics_that_match_now_and_later() {
 }
 
 #[test]
+fn a_pattern_discovers_topics_after_a_handover() {
+    if only_streamgauge("topic patterns") {
+        return;
+    }
+    let store = Store::open("pattern-handover", STOCK);
+    let job = "topic: large\nfrom: { topic_pattern: 'shop-.*' }\nwhere: n > 1\n";
+    let open = |shop: &str, count: usize| {
+        store.succeed(&format!("topic create {shop}"), "");
+        store.succeed(&format!("produce {shop}"), &format!("{{\"n\":{count}9}}\n"));
+        let consume = format!("consume large --from-beginning --max-messages {count}");
+        let records = store.succeed(&consume, "");
+        assert!(records.contains(&format!("{count}9")), "{records}");
+    };
+    store.succeed("apply -f -", job);
+    open("shop-eu", 1);
+    store.succeed("apply -f -", &job.replace("> 1", "> 2"));
+    open("shop-us", 2);
+    open("shop-jp", 3);
+}
+
+#[test]
 fn a_join_takes_back_the_pairs_of_a_revised_result() {
     if only_streamgauge("tables") {
         return;

@@ -161,13 +161,13 @@ fn a_topic_pattern_discovers_only_what_the_owner_may_read() {
         let is_reached = || rows().contains(sum).then_some(());
         poll(TIME_MAX, is_reached).unwrap_or_else(|| panic!("{}", rows()));
     };
-    open("shop-a", 100);
     secured.sh("as admin acl add alice all --topic sum --topic shop-a --topic shop-c");
     let refused = secured.try_sh(&apply).stderr;
     assert!(refused.contains("Describe on the cluster"), "{refused}");
     secured.sh(&format!(
         "as admin acl add alice describe --cluster; {apply}"
     ));
+    open("shop-a", 100);
     open("shop-b", 20);
     open("shop-c", 3);
     reaches("103");

@@ -62,8 +62,7 @@ impl DeclaredType {
 
     /// False if [`DeclaredType::convert`] leaves all values unchanged.
     pub fn converts(&self) -> bool {
-        use DeclaredType::{Binary, TimeText, Unknown};
-        !self.is_nested() && !matches!(self, Unknown | Binary | TimeText)
+        !self.is_nested() && !matches!(self, DeclaredType::Unknown | DeclaredType::Binary)
     }
 
     /// The number of fraction digits of an exact number.
@@ -151,12 +150,14 @@ impl DeclaredType {
             (DeclaredType::String, _) => Some(Value::String(value.to_text().into_owned().into())),
             (DeclaredType::Timestamp { has_zone }, _) => {
                 match (TimeReading::default().read(value, -1), value) {
-                    // Such texts sort by time, and results keep the spelling that Flink reads.
                     (Ok(_), Value::String(text)) if !has_zone && is_local_time(text) => {
-                        return Conversion::Unchanged;
+                        return normalize_local_time(text);
                     }
                     (time, _) => time.ok().map(Value::Timestamp),
                 }
+            }
+            (DeclaredType::TimeText, Value::String(text)) if is_local_time(text) => {
+                return normalize_local_time(text);
             }
             _ => return Conversion::Unchanged,
         };
@@ -181,6 +182,22 @@ fn is_local_time(text: &str) -> bool {
             .iter()
             .all(|byte| matches!(byte, b'0'..=b'9' | b':' | b'.')),
         _ => false,
+    }
+}
+
+/// Spells a timestamp as Flink's JSON format does, so that the texts compare as the times do.
+fn normalize_local_time(text: &str) -> Conversion {
+    let Some((date, clock)) = text.get(..10).zip(text.get(11..)) else {
+        return Conversion::Unchanged;
+    };
+    let clock = match clock.contains('.') {
+        true => clock.trim_end_matches('0').trim_end_matches('.'),
+        false => clock,
+    };
+    let seconds = if clock.len() == 5 { ":00" } else { "" };
+    match text.get(10..).and_then(|rest| rest.strip_prefix(' ')) {
+        Some(written) if written == clock && seconds.is_empty() => Conversion::Unchanged,
+        _ => Conversion::Converted(Value::String(format!("{date} {clock}{seconds}").into())),
     }
 }
 

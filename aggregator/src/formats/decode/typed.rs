@@ -21,7 +21,10 @@ impl TypedSlots {
         let typed = projection.nodes.iter().filter_map(|node| {
             let slot = node.slot?;
             let declared = input.schema.type_at(projection.path(slot));
-            let is_timestamp = matches!(declared, DeclaredType::Timestamp { .. });
+            let is_timestamp = matches!(
+                declared,
+                DeclaredType::Timestamp { .. } | DeclaredType::TimeText
+            );
             // The event time checks its own field.
             let is_left_to_time = node.is_only_time || node.has_time_settings && is_timestamp;
             (declared.converts() && !is_left_to_time).then_some((slot, declared))
@@ -115,6 +118,7 @@ impl TypedSlots {
 #[cold]
 fn convert_field(declared: &DeclaredType, field: &Field<'_>) -> (Conversion, &'static str) {
     match field {
+        _ if *declared == DeclaredType::TimeText => (Conversion::Unchanged, ""),
         Field::Object => (Conversion::Invalid, "an object"),
         Field::Array => (Conversion::Invalid, "an array"),
         Field::Nested(json) => {

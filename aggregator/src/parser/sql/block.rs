@@ -56,14 +56,16 @@ impl Lowering {
         let selected = selected(&terms, clauses.select)?;
         let items = Vec::from_iter(selected.iter().filter_map(Selected::item));
         let normal = |terms: Option<&[Term]>| spelling.normal(terms.unwrap_or_default());
+        // An alias hides a column of USING.
+        let aliased = |terms: Option<&[Term]>| {
+            let terms = with_aliases(&spelling.without_merged(terms.unwrap_or_default()), &items);
+            terms.map(|terms| spelling.merged.resolved(terms))
+        };
         let mut expressions = Expressions {
             items: items.iter().map(|item| item.terms.to_vec()).collect(),
             windows: normal(clauses.windows),
-            qualify: with_aliases(&normal(clauses.qualify), &items)?,
-            order_by: with_aliases(
-                &normal(clauses.order_by.filter(|_| !clauses.is_distinct)),
-                &items,
-            )?,
+            qualify: aliased(clauses.qualify)?,
+            order_by: aliased(clauses.order_by.filter(|_| !clauses.is_distinct))?,
         };
         if clauses.grouping.is_some() || has_aggregate(clauses.selected) {
             let word = clauses

@@ -37,9 +37,14 @@ impl<'t> Spelling<'t> {
     }
 
     pub(super) fn normal(&self, terms: &[Term]) -> Vec<Term> {
+        self.merged.resolved(self.without_merged(terms))
+    }
+
+    /// Leaves the columns of USING as they are written.
+    pub(super) fn without_merged(&self, terms: &[Term]) -> Vec<Term> {
         let mut terms = match &self.only_table {
             Some(names) => normalised(terms, names),
-            None => self.merged.resolved(qualified(terms)),
+            None => qualified(terms),
         };
         while let Some(at) = terms.windows(3).position(is_proctime) {
             let column = terms[at].named(PROCTIME);

@@ -143,19 +143,22 @@ impl Lowering {
     ) -> Result<(Correlation<'t>, Relation), Refusal> {
         let (word, place) = (test.word, test.word.place());
         let (correlation, clauses) = Correlation::read(test.query, outer.tables)?;
+        // Such an aggregation has a row for no input in SQL, but not here.
+        if let Some(clauses) = &clauses
+            && (clauses.grouping.as_ref())
+                .map_or(has_aggregate(clauses.selected), |it| it.by.is_empty())
+        {
+            let value = select::item(clauses.selected, 0, word).map_or(&[][..], |it| it.terms);
+            let is_plain_in = !test.is_negated && !test.values.is_empty() && correlation.is_empty();
+            if !is_plain_in || !is_null_without_rows(&pieces(value)) {
+                let refusal =
+                    word.refuse("this subquery of IN or EXISTS needs GROUP BY to aggregate");
+                return Err(refusal.suggest("compare its value, as in (SELECT COUNT(*) …) > 1"));
+            }
+        }
         let constant = [word.replaced("TRUE")];
         let mut relation = match clauses.filter(|_| !correlation.is_empty()) {
             Some(clauses) => {
-                let is_global = clauses
-                    .grouping
-                    .as_ref()
-                    .map_or(has_aggregate(clauses.selected), |it| it.by.is_empty());
-                if is_global {
-                    let refusal = word.refuse(
-                        "a correlated subquery of IN or EXISTS needs GROUP BY to aggregate",
-                    );
-                    return Err(refusal.suggest("compare its value, as in (SELECT COUNT(*) …) > 1"));
-                }
                 let columns = if test.values.is_empty() {
                     &constant
                 } else {
@@ -224,10 +227,9 @@ impl Lowering {
             let (right, columns) = outer.hidden(aggregates, term)?;
             let (results, keys) = columns.split_at(calls.len().min(columns.len()));
             let mut on = outer.correlated(&correlation, keys);
-            let is_null_without_rows = matches!(pieces[..], [[name, ..]] if !name.is_any(&COUNTS));
             let is_compared = is_comparison(&written, after);
             written.extend(parenthesised(&over_results(&pieces, results), term));
-            if is_null_without_rows && is_compared {
+            if is_null_without_rows(&pieces) && is_compared {
                 on.push(outer.spelling.normal(&[&written, after].concat()));
                 return Ok(outer.join(right, JoinKind::Inner, &on, term).relation);
             }
@@ -364,6 +366,10 @@ fn pieces(mut terms: &[Term]) -> Vec<&[Term]> {
         terms = rest;
     }
     pieces
+}
+
+fn is_null_without_rows(pieces: &[&[Term]]) -> bool {
+    matches!(pieces, [[name, ..]] if !name.is_any(&COUNTS))
 }
 
 /// The expression of these pieces, with a column in place of each aggregate.

@@ -50,7 +50,8 @@ impl Scan {
         if self.is_changelog_declared || self.changelog != ChangelogMode::Append {
             return Ok(());
         }
-        let topics = || self.sources.iter().map(|source| &source.topic);
+        let discovered = || self.discovered.iter().map(|(_, source)| source);
+        let topics = || self.sources.iter().chain(discovered()).map(|it| &it.topic);
         let is_bound =
             |it: &&String| bindings.tables.contains(*it) || bindings.results.contains(*it);
         let Some(bound) = topics().find(is_bound) else {

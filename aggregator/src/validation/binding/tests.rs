@@ -193,6 +193,10 @@ fn a_job_that_adds_up_the_records_of_a_table_is_found() {
     assert_eq!(appended(&bound(fields).unwrap()), None);
     let declared = "topic: out\nfrom: { topic: totals, changelog: append }\nwhere: n > 1";
     assert_eq!(appended(declared), None);
+    let pattern = "topic: out\nfrom: { topic_pattern: 'sales|totals' }\nwhere: n > 1";
+    let job = parse(&bind(pattern, ["sales"].into_iter(), &find).unwrap()).unwrap();
+    let was_plain = discover(&job, &["totals".to_owned()], &|_| SourceTopic::Plain).unwrap();
+    assert_eq!(appended(&was_plain).unwrap(), "totals");
 }
 
 #[test]

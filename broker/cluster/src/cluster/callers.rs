@@ -69,6 +69,11 @@ impl Node {
         missing.try_for_each(|topic| check(Operation::Create, topic))
     }
 
+    /// For a topic that a pattern matches. Nobody has asked for it, so a denial is not audited.
+    pub fn job_may_read(&self, rights: &Rights, topic: &str) -> bool {
+        rights.allow(Operation::Read, Resource::Topic(topic))
+    }
+
     /// Has the controller, which must be here, decide for a caller. The caller comes to own the
     /// declarations that it changes, and the audit gets what was committed.
     pub async fn write_for<T: Send + 'static>(

@@ -17,8 +17,8 @@ pub async fn report_new_topics(
 ) -> Result<(), String> {
     let text = &version.declaration;
     // During a handover, the cut has no offsets for a new topic. It is added afterwards.
-    let is_next = topic.versions.is_only(version.number)
-        || topic.versions.all().last() == Some(version) && unmatched_pattern(text).is_some();
+    let is_next = matches!(topic.versions.all(), [earlier @ .., newest]
+        if newest == version && (earlier.is_empty() || unmatched_pattern(text).is_some()));
     if !is_next || !has_patterns(text) {
         return Ok(());
     }

@@ -550,8 +550,7 @@ impl JobCluster for BrokerCluster {
     fn may_read(&self, topic_id: Uuid, source: &str) -> bool {
         let node = &self.node;
         let owner = node.controller.read(|image| image.owner_of(topic_id));
-        let rights = node.rights(&node.policy(), &owner, "job");
-        node.check_job(&rights, &[source], &[]).is_ok()
+        node.job_may_read(&node.rights(&node.policy(), &owner, "job"), source)
     }
 
     fn runs_here(&self, internal_topic: &str) -> bool {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use streamgauge_aggregator::binding::unmatched_pattern;
 use streamgauge_aggregator::declaration::Declaration;
 use streamgauge_aggregator::version::Offsets;
 use streamgauge_cluster::cluster::job_versions::text_as_bound;
@@ -142,7 +143,11 @@ impl Context {
                 .into_iter()
                 .chain(side_topics.map(|side| &*side.topic))
                 .collect();
-            let read: Vec<&str> = declared.sources().map(|source| &*source.topic).collect();
+            let mut read: Vec<&str> = declared.sources().map(|source| &*source.topic).collect();
+            // The job runtime checks the topics that such a pattern matches later.
+            if unmatched_pattern(&text).is_some() {
+                read.retain(|source| !declared.is_topic_pattern(source));
+            }
             let mut checked = node.check_job(&self.rights, &read, &written);
             // A pattern is matched against all topics, so the answer would reveal their names.
             if !declared.topic_patterns().is_empty()
