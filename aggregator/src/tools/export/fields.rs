@@ -128,7 +128,11 @@ impl Translator<'_> {
 
     pub fn type_notes(&self) -> Vec<String> {
         let is_assumed = |(name, known): &(&(usize, Vec<String>), &Type)| {
-            let given = self.inputs[name.0].given_type(&name.1, self.options);
+            let given = match self.inputs.get(name.0) {
+                Some(input) => input.given_type(&name.1, self.options),
+                // An element of UNNEST.
+                None => self.options.types.get(&name.1.join(".")).cloned(),
+            };
             self.guessed.contains(name) || **known == Type::Decimal && given.is_none()
         };
         let assumed = self.fields.iter().filter(is_assumed);

@@ -34,6 +34,12 @@ fn a_declared_decimal_keeps_its_type() {
 }
 
 #[test]
+fn the_type_of_an_element_is_assumed() {
+    let exported = export("sql: SELECT n * 2 AS x FROM s CROSS JOIN UNNEST(a) AS e (n)").unwrap();
+    assert!(exported.contains("e.n DECIMAL"), "{exported}");
+}
+
+#[test]
 fn each_shape_gets_its_tables_and_views() {
     let totals = "from: { topic: [a, b] }\naggregate: { n: count(*) }\ngroup_by: [k]";
     let distinct =
