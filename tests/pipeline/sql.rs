@@ -67,7 +67,7 @@ fn a_statement_on_the_command_line_gives_results() {
     );
     assert!(!refused.status.success());
     assert!(
-        refused.stderr.contains("-e:1:162: LIMIT is not supported"),
+        refused.stderr.contains("-e:1:168: LIMIT needs ORDER BY"),
         "{}",
         refused.stderr
     );
