@@ -57,14 +57,28 @@ while read -r suite; do
   suites+=(--test "$suite")
 done < <(awk -F'"' '/^name = / { name = $2 } /^test = false/ { print name }' tests/Cargo.toml)
 
+# The seeds that follow those of `cargo test`.
+simulate() {
+  local status=0
+  SIMULATION_FIRST=64 SIMULATION_SEEDS=236 \
+    nice -n 19 cargo test --workspace --test simulation whatever_fails || status=$?
+  SIMULATION_FIRST=24 SIMULATION_SEEDS=36 \
+    nice -n 19 cargo test --workspace --test simulation-brokers whatever_fails || status=$?
+  return $status
+}
+
+cargo test --workspace --no-run "${suites[@]}" --test simulation --test simulation-brokers
+# The suites wait about half of their time. The simulators are deterministic, so they can use it.
+simulated=$(mktemp)
+simulate >"$simulated" 2>&1 &
+simulators=$!
+
 status=0
 cargo test --workspace --no-fail-fast "${suites[@]}" || status=$?
 # The suites above have built the binary.
 tests/packaging/run.sh "${STREAMGAUGE_BIN:-${CARGO_TARGET_DIR:-target}/debug/streamgauge}" ||
   status=$?
-# The seeds that follow those of `cargo test`.
-SIMULATION_FIRST=64 SIMULATION_SEEDS=236 \
-  cargo test --workspace --test simulation whatever_fails || status=$?
-SIMULATION_FIRST=24 SIMULATION_SEEDS=36 \
-  cargo test --workspace --test simulation-brokers whatever_fails || status=$?
+wait $simulators || status=$?
+cat "$simulated"
+rm "$simulated"
 exit $status

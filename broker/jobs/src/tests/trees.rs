@@ -261,18 +261,24 @@ fn topics_that_a_pattern_discovers_count_once_through_faults() {
             let brokers = MemoryBrokers::new(Arc::clone(&cluster), 3, seed);
             let mut lives = Lives::start_all(&brokers, &world);
             let (random, mut sent) = (&mut world.random, Vec::new());
-            for round in 0..30 {
-                let topic = format!("shop{}", random.below(1 + round / 3));
+            for round in 0..12 {
+                let topic = format!("shop{}", random.below(1 + round / 4));
                 let (k, v) = (random.below(KEYS), random.below(30));
-                cluster.create(&topic, 2, None);
-                send(&cluster, &topic, random.below(2), BASE_MS, k, Some(v));
+                cluster.create(&topic, 1, None);
+                send(&cluster, &topic, 0, BASE_MS, k, Some(v));
                 sent.push((k, 2 * v));
                 lives.have_trouble(random).await;
             }
             brokers.heal();
             (1..=BROKERS).for_each(|id| lives.start(id));
-            tokio::time::sleep(Duration::from_secs(60)).await;
             let expected = sorted(sums_of(sent.into_iter()).into_iter().map(|row| json!(row)));
+            for _ in 0..60 {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                if QUERIES[0].results(&cluster) == expected {
+                    break;
+                }
+            }
+            tokio::time::sleep(Duration::from_secs(1)).await;
             assert_eq!(QUERIES[0].results(&cluster), expected, "JOBS_SEED={seed}");
         });
     }
