@@ -67,12 +67,13 @@ const QUERIES: [Query; 7] = [
     },
     Query {
         sql: "SELECT a, b FROM (SELECT s AS b, ROW_NUMBER() OVER (ORDER BY s) AS a FROM \
-              (SELECT SUM(v) AS s FROM e GROUP BY k)) WHERE a <= 2",
+              (SELECT COUNT(*) * 100 + v AS s FROM e GROUP BY v)) WHERE a <= 5",
         is_append_only: false,
         rows: |sent| {
-            let mut sums = Vec::from_iter(sent.sums().into_values());
-            sums.sort();
-            (1..=2).zip(sums).map(|row| json!(row)).collect()
+            let counts = sums_of(sent.events.iter().map(|it| (it.v, 1)));
+            let mut scores = Vec::from_iter(counts.into_iter().map(|(v, n)| n * 100 + v));
+            scores.sort();
+            (1..=5).zip(scores).map(|row| json!(row)).collect()
         },
     },
     Query {
