@@ -17,7 +17,7 @@ pub(super) struct Correlation<'t> {
     own: Vec<&'t [Term]>,
     /// The inner side and the outer side of each equality.
     pub(super) keys: Vec<(&'t [Term], &'t [Term])>,
-    /// Those that read only the outer tables.
+    /// The conjuncts that read only the outer tables.
     pub(super) outer: Vec<&'t [Term]>,
 }
 

@@ -9,7 +9,7 @@ use crate::query::declaration::Text;
 const TIME_TO_LIVE: &str = "table.exec.state.ttl";
 const IDLE_TIMEOUT: &str = "table.exec.source.idle-timeout";
 
-/// What a script says beside its query.
+/// The job settings that a script gives outside of its query.
 #[derive(Clone, Debug, Default)]
 pub(in crate::parser) struct Settings {
     pub(in crate::parser) topic: Option<Text>,

@@ -18,7 +18,7 @@ struct MergedColumn {
     name: String,
     /// The qualified columns that it replaces.
     replaced: Vec<Vec<Term>>,
-    /// Those of them whose first value that is not NULL is its value.
+    /// The columns that COALESCE takes its value from.
     values: Vec<Vec<Term>>,
 }
 

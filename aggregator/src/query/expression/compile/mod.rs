@@ -258,7 +258,7 @@ struct Compiler<'p, 'i> {
     scope: Scope<'p, 'i>,
     /// See [`Expression::needs_level_31`].
     needs_level_31: bool,
-    /// Of the node that is being compiled.
+    /// The nesting depth of the node that is being compiled.
     depth: usize,
     /// The nodes so far, and how many of them stand for computed columns.
     nodes: usize,
