@@ -174,13 +174,9 @@ async fn compare(
         let mut random = Random::new(seed);
         let mut job = Job::random(seed, &mut random);
         if sql == Sql::Exported {
-            // An export refuses early results, and aggregates that go by the order of records.
+            // An export refuses early results, `min_by` and `max_by`.
             job.has_early_results = false;
-            job.columns.retain(|column| {
-                !["place", "array_agg"]
-                    .iter()
-                    .any(|part| column.sql.contains(part))
-            });
+            job.columns.retain(|it| !it.declared.contains("_by("));
         }
         let stream = Stream::random(&job, &mut random);
         create_topics(&job, bootstrap).await;

@@ -1,8 +1,10 @@
 //! Random scripts with nested queries and revisions. The broker and Flink run the same script, and
-//! Flink also runs its export. All three must end with the same rows.
+//! Flink also runs its export. All three must end with the same rows. Of the queries in
+//! `rewritten.rs`, Flink runs only the export.
 
 mod queries;
 mod records;
+mod rewritten;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -21,7 +23,7 @@ const TIME_MAX: Duration = Duration::from_secs(10);
 const POLL_WAIT_MAX: Duration = Duration::from_millis(50);
 const TABLES: [&str; 5] = ["l", "r", "both", "upserts", "events"];
 
-type Row = Vec<Option<i64>>;
+type Row = Vec<String>;
 
 /// Runs the queries of some seeds. Prints the differences, and returns the seeds that have any.
 pub async fn compare(seeds: Range<u64>, bootstrap: &str, flink: &mut Flink) -> Vec<u64> {
@@ -32,7 +34,7 @@ pub async fn compare(seeds: Range<u64>, bootstrap: &str, flink: &mut Flink) -> V
         records::write(seed, random, bootstrap).await;
         let tables = tables(&query, seed, bootstrap);
         let select = named(&query.sql, seed);
-        let script = format!("sql: |\n  {};\n  {select}", tables.join(";\n  "));
+        let script = script_of(&query, seed, bootstrap);
         let mut forms = vec![(format!("sql_{seed}"), script.clone())];
         forms.extend(query.yaml.iter().map(|yaml| {
             let time = format!(
@@ -55,18 +57,25 @@ pub async fn compare(seeds: Range<u64>, bootstrap: &str, flink: &mut Flink) -> V
         let exported = declaration(&format!("exported_{seed}"), &script);
         statements.extend(crate::export(&exported, &[""; 0], bootstrap));
         forms.push((format!("exported_{seed}"), select));
-        runs.push((seed, query, forms));
+        runs.push((seed, query, format!("flink_{seed}"), forms));
+
+        let Some(query) = rewritten::random(seed, random) else {
+            continue;
+        };
+        let script = script_of(&query, seed, bootstrap);
+        let (own, exported) = (format!("rewritten_{seed}"), format!("exported_only_{seed}"));
+        declarations.push(declaration(&own, &script));
+        let of_export = declaration(&exported, &script);
+        statements.extend(crate::export(&of_export, &[""; 0], bootstrap));
+        runs.push((seed, query, exported, vec![(own, script)]));
     }
     crate::apply(&declarations, bootstrap);
     flink.start_job(&statements);
     flink.wait();
     let mut failed = Vec::new();
-    for (seed, query, forms) in runs {
-        let theirs = Table::open(&format!("flink_{seed}"), bootstrap)
-            .await
-            .rows(&query)
-            .await;
-        println!("seed {seed}: {} rows", theirs.len());
+    for (seed, query, of_flink, forms) in runs {
+        let theirs = Table::open(&of_flink, bootstrap).await.rows(&query).await;
+        println!("{of_flink}: {} rows", theirs.len());
         for (topic, text) in forms {
             // Flink takes longer, so the broker is mostly through by now.
             let mut table = Table::open(&topic, bootstrap).await;
@@ -93,6 +102,21 @@ fn only(own: &[Row], other: &[Row]) -> Value {
     json!(Vec::from_iter(
         own.iter().filter(|row| !other.contains(row)).take(6)
     ))
+}
+
+/// A cell as text. Flink divides doubles, so fractions are compared to ten digits.
+fn canonical(cell: &Value) -> String {
+    match (cell, cell.as_f64()) {
+        (_, Some(number)) if number.fract() == 0.0 => (number as i64).to_string(),
+        (_, Some(number)) => format!("{number:.9e}"),
+        (Value::Object(members), _) => format!("{:?}", BTreeMap::from_iter(members)),
+        _ => cell.to_string(),
+    }
+}
+
+fn script_of(query: &Query, seed: u64, bootstrap: &str) -> String {
+    let tables = tables(query, seed, bootstrap).join(";\n  ");
+    format!("sql: |\n  {tables};\n  {}", named(&query.sql, seed))
 }
 
 fn declaration(topic: &str, fields: &str) -> String {
@@ -191,15 +215,12 @@ impl Table {
         }
         let row = |value: &Value| {
             let cells = (0..query.columns).map(|at| &value[format!("c{at}")]);
-            let number = |cell: &Value| cell.as_f64().filter(|number| number.fract() == 0.0);
-            let cells = cells.map(|cell| match number(cell) {
-                None if cell.is_null() => None,
-                number => Some(number.unwrap_or_else(|| panic!("{value}")) as i64),
-            });
-            cells.collect()
+            cells.map(canonical).collect()
         };
         let mut rows = Vec::from_iter(self.keyed.values().chain(&self.others).map(row));
-        rows.sort();
+        if !query.is_sorted {
+            rows.sort();
+        }
         rows
     }
 

@@ -3,7 +3,7 @@
 use streamgauge_tests::random::Random;
 
 /// The streams without their closing records.
-const L: &str = "(SELECT * FROM {l} WHERE id > 0)";
+pub const L: &str = "(SELECT * FROM {l} WHERE id > 0)";
 const R: &str = "(SELECT * FROM {r} WHERE id > 0)";
 const AGGREGATES: [&str; 7] = [
     "COUNT(*)",
@@ -16,10 +16,12 @@ const AGGREGATES: [&str; 7] = [
 ];
 const KEYS: [&str; 3] = ["CAST(k AS BIGINT)", "v", "MOD(id, 7)"];
 
-/// A query whose columns `c0`, `c1` and so on are whole numbers.
+/// A query with the columns `c0`, `c1` and so on.
 pub struct Query {
     pub sql: String,
     pub columns: usize,
+    /// True if the order of the rows is part of the result.
+    pub is_sorted: bool,
     /// The same as the fields of a declaration, if YAML has a form for it.
     pub yaml: Option<String>,
 }
@@ -42,12 +44,13 @@ pub fn random(seed: u64, random: &mut Random) -> Query {
     shapes[seed as usize % shapes.len()](random)
 }
 
-fn select(columns: &[&str], rest: &str) -> Query {
+pub fn select(columns: &[&str], rest: &str) -> Query {
     let named = columns.iter().enumerate();
     let named = Vec::from_iter(named.map(|(at, column)| format!("{column} AS c{at}")));
     Query {
         sql: format!("SELECT {} {rest}", named.join(", ")),
         columns: columns.len(),
+        is_sorted: false,
         yaml: None,
     }
 }
@@ -108,7 +111,7 @@ fn top_totals(random: &mut Random) -> Query {
     select(&["v", "total", "place"], &format!("FROM {top}"))
 }
 
-fn windows(random: &mut Random) -> &'static str {
+pub fn windows(random: &mut Random) -> &'static str {
     random.one_of::<&str>(&[
         "TABLE(TUMBLE(TABLE {l}, DESCRIPTOR(t), INTERVAL '20' SECOND))",
         "TABLE(HOP(TABLE {l}, DESCRIPTOR(t), INTERVAL '10' SECOND, INTERVAL '30' SECOND))",

@@ -23,7 +23,15 @@ struct Record {
 /// Each topic has one partition: with more, the order of equal times would depend on timing.
 pub async fn write(seed: u64, random: &mut Random, bootstrap: &str) {
     let mut client = crate::connect(bootstrap).await;
-    for name in ["l", "r", "upserts", "events", "flink", "exported"] {
+    for name in [
+        "l",
+        "r",
+        "upserts",
+        "events",
+        "flink",
+        "exported",
+        "exported_only",
+    ] {
         let topic = NewTopic {
             name: format!("{name}_{seed}"),
             partitions: Some(1),

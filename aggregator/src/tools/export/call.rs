@@ -117,7 +117,7 @@ impl Translator<'_> {
             Time => self.timestamp(expr)?,
             // Flink's JSON format reads an object or an array into a STRING column as its JSON.
             Json => match self.typed(expr, Type::Text)? {
-                (_, Type::List | Type::Map) => {
+                (_, Type::List | Type::Map | Type::Collection(_)) => {
                     return Err(format!(
                         "Flink SQL cannot read '{expr}' both as a collection and as JSON"
                     ));
@@ -126,6 +126,7 @@ impl Translator<'_> {
             },
             Collection | Array => match self.typed(expr, Type::List)? {
                 (sql, Type::List | Type::Map) => sql,
+                (sql, Type::Collection(_)) => format!("CAST({sql} AS ARRAY<STRING>)"),
                 (text, _) => parsed_array(text),
             },
             Map => match self.typed(expr, Type::Map)? {

@@ -8,6 +8,7 @@ use sqlparser::ast::{
     FunctionArguments, UnaryOperator,
 };
 
+use super::aggregate::AggregateCall;
 use super::call::are_computed_times;
 use super::input::Input;
 use super::record::Expansion;
@@ -31,6 +32,8 @@ pub(super) enum Type {
     Bytes,
     List,
     Map,
+    /// The result of an aggregate that is no array or map of strings, by its name in Flink.
+    Collection(&'static str),
     Whole,
     Decimal,
     Double,
@@ -67,8 +70,18 @@ pub(super) struct Translator<'d> {
     pub fields: BTreeMap<FieldName, Type>,
     /// The fields whose use says nothing certain about their types.
     pub guessed: BTreeSet<FieldName>,
-    /// The expressions over records that windows or a pattern take from the view of the records.
-    pub viewed: IndexSet<String>,
+    pub viewed: Viewed,
+    /// The differences from Flink that the translated expressions have.
+    pub notes: BTreeSet<&'static str>,
+}
+
+/// What an aggregation or a pattern takes from the view of the records.
+#[derive(Default)]
+pub(super) struct Viewed {
+    /// Expressions over records.
+    pub columns: IndexSet<String>,
+    /// The numbers of the columns that are readings of counters.
+    pub counters: BTreeSet<usize>,
 }
 
 impl<'d> Translator<'d> {
@@ -95,7 +108,8 @@ impl<'d> Translator<'d> {
             scope: Scope::Record,
             fields: BTreeMap::new(),
             guessed: BTreeSet::new(),
-            viewed: IndexSet::new(),
+            viewed: Viewed::default(),
+            notes: BTreeSet::new(),
         })
     }
 
@@ -107,7 +121,7 @@ impl<'d> Translator<'d> {
         )
     }
 
-    fn in_scope(&mut self, expr: &Expr, scope: Scope, wanted: Type) -> Result<Typed, String> {
+    pub fn in_scope(&mut self, expr: &Expr, scope: Scope, wanted: Type) -> Result<Typed, String> {
         let outer = std::mem::replace(&mut self.scope, scope);
         let translated = self.typed(expr, wanted);
         self.scope = outer;
@@ -118,7 +132,7 @@ impl<'d> Translator<'d> {
     pub fn view(&mut self, sql: String) -> String {
         match self.operator() {
             Some(Operator::Over(_)) => sql,
-            _ => format!("`${}`", self.viewed.insert_full(sql).0),
+            _ => format!("`${}`", self.viewed.columns.insert_full(sql).0),
         }
     }
 
@@ -419,93 +433,13 @@ impl<'d> Translator<'d> {
                 Type::Whole,
             )));
         }
-        let is_distinct = list.duplicate_treatment == Some(ast::DuplicateTreatment::Distinct);
-        let filter = call.filter.as_deref();
-        self.aggregate(&name, is_distinct, &arguments, filter, wanted)
-            .map(Some)
-    }
-
-    fn aggregate(
-        &mut self,
-        name: &str,
-        is_distinct: bool,
-        arguments: &[&Expr],
-        filter: Option<&Expr>,
-        wanted: Type,
-    ) -> Result<Typed, String> {
-        let wanted = match name {
-            "COUNT" | "APPROX_COUNT_DISTINCT" => Type::Unknown,
-            "COUNT_IF" => Type::Boolean,
-            "MIN" | "MAX" => wanted.max(Type::Ordered),
-            _ => Type::Decimal,
+        let aggregate = AggregateCall {
+            name: &name,
+            is_distinct: list.duplicate_treatment == Some(ast::DuplicateTreatment::Distinct),
+            arguments: &arguments,
+            filter: call.filter.as_deref(),
         };
-        let scope = if self.scope == Scope::Result {
-            Scope::Record
-        } else {
-            Scope::Match(None)
-        };
-        let argument = arguments
-            .first()
-            .map(|first| self.in_scope(first, scope, wanted));
-        let (mut value, found) = argument.unwrap_or(Ok(("1".to_owned(), Type::Whole)))?;
-        if name == "COUNT" && arguments.len() > 1 {
-            // Quoting keeps the parts apart, and a NULL part makes the whole NULL.
-            let parts = arguments.iter().map(|part| {
-                let (part, _) = self.in_scope(part, scope, wanted)?;
-                Ok(format!("JSON_QUOTE(CAST({part} AS STRING))"))
-            });
-            value = format!(
-                "CONCAT({})",
-                parts.collect::<Result<Vec<_>, String>>()?.join(", ")
-            );
-        }
-        if name == "COUNT_IF" {
-            value = format!("CASE WHEN {value} THEN 1 END");
-        }
-        if let Some(filter) = filter {
-            value = format!(
-                "CASE WHEN {} THEN {value} END",
-                self.in_scope(filter, scope, Type::Boolean)?.0
-            );
-        }
-        if scope == Scope::Record && value != "1" {
-            value = self.view(value);
-        }
-        let distinct = if is_distinct { "DISTINCT " } else { "" };
-        Ok(match name {
-            "COUNT" | "COUNT_IF" if !is_distinct => (format!("COUNT({value})"), Type::Whole),
-            "COUNT" | "APPROX_COUNT_DISTINCT" if scope == Scope::Record => {
-                (format!("COUNT(DISTINCT {value})"), Type::Whole)
-            }
-            "SUM" => (format!("SUM({distinct}{value})"), found),
-            "MIN" | "MAX" => (format!("{name}({value})"), found),
-            "AVG" if found == Type::Whole && self.has_types() => {
-                (format!("AVG({distinct}{value})"), found)
-            }
-            "AVG" | "VAR_POP" | "VAR_SAMP" | "VARIANCE" | "STDDEV_POP" | "STDDEV_SAMP"
-            | "STDDEV" => (
-                format!("{name}({distinct}CAST({value} AS DOUBLE))"),
-                Type::Double,
-            ),
-            "MEDIAN" | "PERCENTILE" | "APPROX_PERCENTILE" if scope == Scope::Record => {
-                let share = arguments
-                    .get(1)
-                    .map_or("0.5".to_owned(), ToString::to_string);
-                (format!("PERCENTILE({value}, {share})"), Type::Double)
-            }
-            "COLLECT" | "LISTAGG" | "JSON_ARRAYAGG" | "JSON_OBJECTAGG" => {
-                return Err(format!(
-                    "the aggregate {} is not exported",
-                    name.to_lowercase()
-                ));
-            }
-            _ => {
-                return Err(format!(
-                    "Flink SQL has no aggregate that means the same as {} here",
-                    name.to_lowercase()
-                ));
-            }
-        })
+        self.aggregate(&aggregate, wanted).map(Some)
     }
 
     fn name(&mut self, names: &[ast::Ident], wanted: Type) -> Result<Typed, String> {

@@ -35,6 +35,7 @@ impl Type {
             Type::Bytes => "BYTES",
             Type::List => "ARRAY<STRING>",
             Type::Map => "MAP<STRING, STRING>",
+            Type::Collection(name) => name,
             Type::Whole => "BIGINT",
             Type::Decimal => "DECIMAL(38, 12)",
             Type::Double => "DOUBLE",

@@ -3,11 +3,13 @@
 //! Flink needs a type for each field, which a declaration does not have. So the statement is
 //! written several times, and each time learns types from how the fields are used.
 
+mod aggregate;
 mod call;
 mod expression;
 mod fields;
 mod input;
 mod layout;
+mod position;
 mod query;
 mod record;
 mod regex;
@@ -113,6 +115,7 @@ fn differences(translator: &Translator, query: &Query) -> Vec<String> {
     if translator.inputs.iter().any(|input| input.is_table) {
         notes.push("join: versions go by their timestamps, and Flink dates a deletion back to the last one.".to_owned());
     }
+    notes.extend(translator.notes.iter().map(|note| (*note).to_owned()));
     notes.extend(match &query.key {
         RecordKey::Columns(names) if names.is_empty() && job.select.is_some() => {
             Some("key: the results have none, unless 'key' names selected columns.".to_owned())

@@ -1,7 +1,7 @@
 //! The query of a job without a logical plan. Windows and patterns read a view that has the joined
 //! and filtered records.
 
-use super::expression::{Scope, Translator, Type, Typed};
+use super::expression::{Scope, Translator, Type, Typed, Viewed};
 use super::{interval, literal, quoted};
 use crate::query::declaration::{
     AfterMatch, Column, JoinKind, Pattern, Quantifier, ResultKey, Window, WindowKind, Within,
@@ -57,7 +57,7 @@ pub(super) fn insertion(topic: &str, columns: &Named, from: &str) -> String {
 impl<'d> Translator<'d> {
     pub fn query(&mut self) -> Result<Query, String> {
         let job = self.job;
-        self.viewed.clear();
+        self.viewed = Viewed::default();
         self.naming.steps.clear();
         let (records, time) = self.records()?;
         let view = quoted(&format!("{} records", job.topic));
@@ -88,16 +88,13 @@ impl<'d> Translator<'d> {
                     .to_vec(),
                 false => vec![time.ok_or(NO_TIME)?],
             };
-            viewed.extend(
-                self.viewed
-                    .iter()
-                    .enumerate()
-                    .map(|(at, sql)| format!("{sql} AS `${at}`")),
-            );
-            statements.push(format!(
-                "CREATE VIEW {view} AS SELECT\n  {}\nFROM {records}",
-                viewed.join(",\n  ")
-            ));
+            let groups = self.groups()?.into_iter().map(|(_, (column, _))| column);
+            let groups = Vec::from_iter(groups);
+            let columns = self.viewed.columns.iter().enumerate();
+            viewed.extend(columns.map(|(at, sql)| format!("{sql} AS `${at}`")));
+            let query = format!("SELECT\n  {}\nFROM {records}", viewed.join(",\n  "));
+            let query = self.viewed.with_steps(query, &groups);
+            statements.push(format!("CREATE VIEW {view} AS {query}"));
         }
         statements.push(insertion(&job.topic, &columns, &from));
         let key = RecordKey::Columns(self.key(&columns)?);
@@ -209,12 +206,9 @@ impl<'d> Translator<'d> {
         let mut columns: Named = BOUNDS
             .map(|bound| (bound.to_owned(), self.time_text(bound)))
             .to_vec();
-        let mut groups = Vec::new();
-        for (name, (sql, found)) in self.columns(&job.group_by, "group_by", Scope::Record)? {
-            let viewed = self.view(sql);
-            groups.push(viewed.clone());
-            columns.push((name, (viewed, found)));
-        }
+        let named = self.groups()?;
+        let groups = Vec::from_iter(named.iter().map(|(_, (column, _))| column.clone()));
+        columns.extend(named);
         columns.extend(self.columns(&job.aggregate, "aggregate", Scope::Result)?);
         let mut from = match self.naming.has_window {
             true if job.join.iter().any(|join| join.kind.keeps_right()) => {
@@ -235,6 +229,13 @@ impl<'d> Translator<'d> {
             from += &format!("\nHAVING {condition}");
         }
         Ok((columns, from))
+    }
+
+    /// The groups, as columns of the view.
+    fn groups(&mut self) -> Result<Named, String> {
+        let groups = self.columns(&self.job.group_by, "group_by", Scope::Record)?;
+        let viewed = |(name, (sql, found))| (name, (self.view(sql), found));
+        Ok(groups.into_iter().map(viewed).collect())
     }
 
     fn window(&self) -> Result<&'d Window, &'static str> {

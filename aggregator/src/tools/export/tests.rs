@@ -167,6 +167,65 @@ fn regular_expressions_are_translated_or_refused() {
 }
 
 #[test]
+fn aggregates_that_go_by_order_get_the_position_or_the_steps() {
+    for (aggregate, parts) in [
+        (
+            "first_value(id)",
+            &["SUBSTRING(MIN(`$0`), 45) AS BIGINT", "FROM 'offset'"],
+        ),
+        (
+            "last_value(x)",
+            &["SUBSTRING(MAX(`$0`), 45) AS STRING", "FROM 'partition'"],
+        ),
+        (
+            "increase(x)",
+            &["ROWS BETWEEN 1 PRECEDING", "-- increase, rate: "],
+        ),
+        ("rate(x)", &["SUM(`$step0`) - ", "`n` DOUBLE"]),
+        (
+            "listagg(x, '-')",
+            &["ARRAY_SORT(ARRAY_AGG(", "IGNORE NULLS)), '-')"],
+        ),
+        ("array_agg(id, 3)", &["ARRAY_SLICE(", "`n` ARRAY<BIGINT>"]),
+        ("json_objectagg(k VALUE id)", &["HEX(", "`n` STRING"]),
+        ("collect(x)", &["COLLECT(`$0`)", "`n` MULTISET<STRING>"]),
+    ] {
+        let fields = format!("aggregate:\n  n: {aggregate}\nwindow: {{ tumbling: 1m }}");
+        let sql = export(&fields).unwrap();
+        for part in parts {
+            assert!(sql.contains(part), "{part} in {sql}");
+        }
+    }
+}
+
+#[test]
+fn aggregates_that_go_by_order_are_refused_where_flink_has_none() {
+    let join = "join: [{ topic: o, on: s.k = o.k, within: same window }]";
+    for (aggregate, join, part) in [
+        (
+            "increase(s.x)",
+            join,
+            "increase is not exported after a window join",
+        ),
+        ("last_value(s.x)", join, "after a join of streams"),
+        (
+            "first_value(split(x, ','))",
+            "",
+            "for arrays, maps and bytes",
+        ),
+        (
+            "cardinality(collect(x))",
+            "",
+            "collect is not exported as an operand",
+        ),
+    ] {
+        let fields = format!("aggregate:\n  n: {aggregate}\nwindow: {{ tumbling: 1m }}\n{join}");
+        let reason = export(&fields).unwrap_err();
+        assert!(reason.contains(part), "{reason}");
+    }
+}
+
+#[test]
 fn the_hash_of_a_number_is_that_of_its_text() {
     let sql = export_where("hash(id) = hash(m)").unwrap();
     let hashes = "SHA256(CAST(`s`.`id` AS STRING)) = SHA256(`s`.`m`)";
@@ -186,7 +245,7 @@ fn what_flink_sql_cannot_say_is_refused_by_name() {
             format!("{count}\nallowed_lateness: 1m"),
             "allowed_lateness:",
         ),
-        (count.replace("count(*)", "first_value(x)"), "aggregate.n:"),
+        (count.replace("count(*)", "'min_by(x, y)'"), "aggregate.n:"),
         (
             count.replace("tumbling:", "every: 7s, hopping:"),
             "window.every:",

@@ -88,7 +88,12 @@ impl Translator<'_> {
     }
 
     /// A column as an expression over what the view's FROM has.
-    fn compute(&mut self, at: usize, want: &Want, wanted: Type) -> Result<Typed, String> {
+    pub(super) fn compute(
+        &mut self,
+        at: usize,
+        want: &Want,
+        wanted: Type,
+    ) -> Result<Typed, String> {
         let Node { relation, scan, .. } = self.nodes[at];
         let raw = |sql: &str| Ok((sql.to_owned(), Type::Unknown));
         let name = match want {

@@ -3,7 +3,7 @@
 use super::{Node, Want};
 use crate::formats::decode::naming::{Metadata, Origin};
 use crate::query::declaration::ResultKey;
-use crate::query::logical::{ChangelogMode, Operator};
+use crate::query::logical::{ChangelogMode, Operator, RankFunction};
 use crate::tools::export::expression::{Translator, Type};
 
 /// The members of the key's JSON object, each with a column of the operator's view.
@@ -58,6 +58,11 @@ impl Translator<'_> {
                         column.name.clone(),
                         self.select(at, vec![sql], &column.name),
                     ));
+                }
+                if rank.function != RankFunction::RowNumber {
+                    // Tied rows share their rank.
+                    members.extend(self.key_of_input(at, 0, "row.")?);
+                    return Ok(members);
                 }
                 let is_taken = members.iter().any(|(name, _)| name == "rank");
                 let name = if is_taken { "row_number" } else { "rank" }.to_owned();

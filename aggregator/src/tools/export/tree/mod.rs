@@ -6,6 +6,8 @@
 
 mod columns;
 mod keys;
+mod order;
+mod peers;
 #[cfg(test)]
 mod tests;
 mod unnest;
@@ -13,14 +15,16 @@ mod views;
 
 use indexmap::{IndexMap, IndexSet};
 
-use super::expression::{Scope, Translator, Type, Typed};
+use super::expression::{Scope, Translator, Type, Typed, Viewed};
 use super::fields::KEY;
 use super::query::{Named, Query, RecordKey, insertion};
 use super::{literal, quoted};
 use crate::formats::decode::PathStep;
 use crate::formats::decode::naming::{Naming, Origin};
-use crate::query::declaration::{JoinKind, Text};
-use crate::query::logical::{ChangelogMode, Firing, JoinBound, LogicalPlan, Operator, Relation};
+use crate::query::declaration::{JoinKind, Text, WindowKind};
+use crate::query::logical::{
+    Aggregate, ChangelogMode, Firing, JoinBound, LogicalPlan, Operator, RankFunction, Relation,
+};
 
 /// An operator, and what is known of its view so far.
 pub(super) struct Node<'d> {
@@ -30,8 +34,7 @@ pub(super) struct Node<'d> {
     scan: usize,
     /// The name of each column, by its expression. A union has an expression for each part.
     selected: IndexMap<Vec<String>, String>,
-    /// See [`Translator::viewed`].
-    viewed: IndexSet<String>,
+    viewed: Viewed,
     /// The operands that GROUP BY needs beside the declared columns.
     grouped: IndexSet<String>,
 }
@@ -97,7 +100,7 @@ impl<'d> Translator<'d> {
             inputs: Vec::new(),
             scan: *scans,
             selected: IndexMap::new(),
-            viewed: IndexSet::new(),
+            viewed: Viewed::default(),
             grouped: IndexSet::new(),
         });
         *scans += usize::from(matches!(relation.operator, Operator::Scan(_)));
@@ -174,12 +177,17 @@ fn result_columns(root: &Relation) -> Result<Vec<String>, String> {
     Ok(names)
 }
 
-/// True if Flink revises the rows. Unlike here, it never revises those of a window.
+/// True if Flink revises the rows. Unlike here, it never revises those of a window, except
+/// that it groups by the bounds of sessions as by any other columns.
 fn changes(relation: &Relation) -> bool {
     let below = || relation.inputs.iter().any(changes);
     match &relation.operator {
         Operator::Scan(scan) => scan.changelog != ChangelogMode::Append,
-        Operator::Aggregate(aggregate) => aggregate.firing == Firing::Continuous,
+        Operator::Aggregate(it) if it.window.is_some() => false,
+        Operator::Aggregate(it) => it.firing == Firing::Continuous || has_sessions(relation),
+        Operator::Rank(rank) if rank.function != RankFunction::RowNumber => {
+            rank.firing == Firing::Continuous || has_sessions(relation)
+        }
         Operator::Rank(rank) => rank.firing == Firing::Continuous,
         Operator::Join(join) if join.bound.is_temporal() => {
             relation.inputs.first().is_some_and(changes)
@@ -188,5 +196,17 @@ fn changes(relation: &Relation) -> bool {
             below() || join.bound == JoinBound::None && join.kind != JoinKind::Inner
         }
         _ => below(),
+    }
+}
+
+/// True if the windows of the rows are sessions.
+fn has_sessions(relation: &Relation) -> bool {
+    match &relation.operator {
+        Operator::Windows(window)
+        | Operator::Aggregate(Aggregate {
+            window: Some(window),
+            ..
+        }) => matches!(window.kind, WindowKind::Session { .. }),
+        _ => relation.inputs.iter().any(has_sessions),
     }
 }

@@ -77,6 +77,34 @@ fn each_shape_gets_its_tables_and_views() {
             &["ORDER BY `$arrival` DESC"],
         ),
         (
+            &first_of("n", "RANK"),
+            &["AS other", "IS NOT DISTINCT FROM", "'row.offset' VALUE"],
+        ),
+        (
+            &first_of("n DESC", "DENSE_RANK"),
+            &["ORDER BY `$key1` DESC", "-- RANK, DENSE_RANK: "],
+        ),
+        (
+            &script("SELECT k, increase(n) AS i FROM s GROUP BY k"),
+            &["PARTITION BY `$0`, `$1` IS NULL", "SUM(`$step1`) AS"],
+        ),
+        (
+            &script("SELECT listagg(k) AS l FROM (SELECT k, COUNT(*) AS c FROM s GROUP BY k)"),
+            &["orders their values as texts"],
+        ),
+        (
+            &script("SELECT k FROM s ORDER BY at, n DESC"),
+            &["ORDER BY `time$", "` DESC"],
+        ),
+        (
+            &script(
+                "SELECT k FROM (SELECT k, SESSION_END(at, INTERVAL '1' MINUTE) AS e, COUNT(*) AS c \
+                 FROM s GROUP BY k, SESSION(at, INTERVAL '1' MINUTE)) \
+                 QUALIFY RANK() OVER (PARTITION BY e ORDER BY c) = 1",
+            ),
+            &["upsert-kafka", "CASE WHEN `$rank` > 0"],
+        ),
+        (
             &temporal,
             &[
                 "PRIMARY KEY (`k`)",
@@ -95,7 +123,10 @@ fn each_shape_gets_its_tables_and_views() {
 #[test]
 fn what_flink_cannot_run_is_refused_by_name() {
     for (fields, part) in [
-        (first_of("n", "RANK"), "no top-N by RANK"),
+        (
+            first_of("arrival", "RANK"),
+            "RANK is not exported for processing time",
+        ),
         (
             script("SELECT price FROM s JOIN u FOR SYSTEM_TIME AS OF s.arrival ON s.k = u.k"),
             "as of processing time",
@@ -105,8 +136,16 @@ fn what_flink_cannot_run_is_refused_by_name() {
             "other processing times",
         ),
         (
-            script("SELECT k, increase(n) AS i FROM s GROUP BY k"),
-            "increase",
+            script("SELECT increase(price) AS i FROM u"),
+            "increase is not exported for revised rows",
+        ),
+        (
+            script("SELECT rate(n) OVER (ORDER BY at) AS r FROM s"),
+            "rate is not exported in OVER",
+        ),
+        (
+            script("SELECT last_value(c) AS l FROM (SELECT k, COUNT(*) AS c FROM s GROUP BY k)"),
+            "last_value is not exported for",
         ),
         (
             script("SELECT e FROM s CROSS JOIN UNNEST(m) AS x (e)"),

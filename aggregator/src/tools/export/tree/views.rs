@@ -8,8 +8,8 @@ use crate::query::logical::{
     OverCall, Rank, RankFunction, Relation, Role, SortKey,
 };
 use crate::tools::export::expression::{Scope, Translator, Type, Typed};
+use crate::tools::export::interval;
 use crate::tools::export::query::Named;
-use crate::tools::export::{interval, quoted};
 
 const ARRIVAL: &str = "`$arrival`";
 
@@ -22,13 +22,13 @@ impl Translator<'_> {
             ..=1 => reason,
             _ => format!("line {line}: {reason}"),
         })?;
-        let mut statements = Vec::new();
-        if matches!(
-            relation.operator,
-            Operator::Aggregate(_) | Operator::Match(_)
-        ) {
-            statements.push(self.operands_view(at)?);
-        }
+        let mut statements = match &relation.operator {
+            Operator::Aggregate(_) | Operator::Match(_) => vec![self.operands_view(at)?],
+            Operator::Rank(rank) if rank.function != RankFunction::RowNumber => {
+                self.peers_views(at, rank)?
+            }
+            _ => Vec::new(),
+        };
         let parts = froms.iter().enumerate().map(|(part, from)| {
             let selected = self.nodes[at].selected.iter();
             let columns = selected.map(|(parts, name)| match &parts[part] {
@@ -64,6 +64,9 @@ impl Translator<'_> {
             Operator::Join(join) => self.join(at, join, &inputs)?,
             Operator::Aggregate(aggregate) => self.grouping(at, aggregate)?,
             Operator::Match(found) => self.match_recognize(at, found)?.1,
+            Operator::Rank(rank) if rank.function != RankFunction::RowNumber => {
+                self.ranked_rows(at, rank)?
+            }
             Operator::Rank(rank) => self.top(at, rank)?,
             Operator::FirstSeen(distinct) => {
                 let partition = partition_by(self.keys(at, &distinct.by)?);
@@ -71,11 +74,13 @@ impl Translator<'_> {
                 first_rows(&from, &partition, &order, 1)
             }
             Operator::Over(over) => self.frames(at, over)?,
-            Operator::Sort(keys) if !keys.is_empty() => {
-                return Err("ORDER BY with further keys after the time is not exported".to_owned());
-            }
-            Operator::Sort(_) if !self.sorts_by_itself_above(at) => {
-                format!("{input}\nORDER BY {}", self.of_input(at, 0, &Want::Time)?)
+            Operator::Sort(keys) if !keys.is_empty() || !self.sorts_by_itself_above(at) => {
+                let mut order = vec![self.of_input(at, 0, &Want::Time)?];
+                for key in keys {
+                    let (sql, _) = self.over_input(at, &key.expression, Type::Ordered)?;
+                    order.push(sql + direction(key));
+                }
+                format!("{input}\nORDER BY {}", order.join(", "))
             }
             Operator::Project(_) | Operator::Sort(_) => input,
         }])
@@ -93,19 +98,24 @@ impl Translator<'_> {
     }
 
     fn operands_name(&self, at: usize) -> String {
-        quoted(&format!("{} operands {at}", self.job.topic))
+        self.helper_name("operands", at)
     }
 
     /// Windows and patterns take a table of plain columns.
     fn operands_view(&mut self, at: usize) -> Result<String, String> {
+        let (groups, needs_time) = match &self.nodes[at].relation.operator {
+            Operator::Aggregate(it) => (self.groups_of(at, it)?, it.window.is_some()),
+            _ => (Vec::new(), true),
+        };
         let mut columns = Vec::new();
-        if !matches!(&self.nodes[at].relation.operator, Operator::Aggregate(it) if it.window.is_none())
-        {
+        if needs_time || !self.nodes[at].viewed.counters.is_empty() {
             columns.push(format!("{} AS `$time`", self.of_input(at, 0, &Want::Time)?));
         }
-        let viewed = self.nodes[at].viewed.iter().enumerate();
-        columns.extend(viewed.map(|(number, sql)| format!("{sql} AS `${number}`")));
+        let viewed = &self.nodes[at].viewed;
+        let numbered = viewed.columns.iter().enumerate();
+        columns.extend(numbered.map(|(number, sql)| format!("{sql} AS `${number}`")));
         let query = select(columns, &self.view_name(self.nodes[at].inputs[0]), at);
+        let query = viewed.with_steps(query, &groups);
         Ok(format!("CREATE VIEW {} AS {query}", self.operands_name(at)))
     }
 
@@ -144,9 +154,14 @@ impl Translator<'_> {
         Ok(format!("{}\n{kind} JOIN {right} ON {on}", views[0]))
     }
 
-    fn grouping(&mut self, at: usize, aggregate: &Aggregate) -> Result<String, String> {
+    /// The groups, as columns of the view of the operands.
+    fn groups_of(&mut self, at: usize, aggregate: &Aggregate) -> Result<Vec<String>, String> {
         let keys = self.keys(at, &aggregate.group_by)?.into_iter();
-        let groups: Vec<String> = self.within(at, |this| keys.map(|it| this.view(it)).collect());
+        Ok(self.within(at, |this| keys.map(|it| this.view(it)).collect()))
+    }
+
+    fn grouping(&mut self, at: usize, aggregate: &Aggregate) -> Result<String, String> {
+        let groups = self.groups_of(at, aggregate)?;
         let mut from = self.operands_name(at);
         let mut all = indexmap::IndexSet::new();
         if let Some(window) = &aggregate.window {
@@ -180,19 +195,8 @@ impl Translator<'_> {
     }
 
     fn top(&mut self, at: usize, rank: &Rank) -> Result<String, String> {
-        if rank.function != RankFunction::RowNumber {
-            let name = rank.function.name();
-            return Err(format!("Flink SQL has no top-N by {name}; use ROW_NUMBER"));
-        }
         let (input, limit) = (&self.nodes[at].relation.inputs[0], rank.limit.unwrap_or(0));
-        let mut keys = Vec::new();
-        if rank.firing != Firing::Continuous {
-            if changes(input) {
-                return Err("Flink SQL has no top-N per window of revised rows".to_owned());
-            }
-            keys.push(self.of_input(at, 0, &Want::WindowStart)?);
-            keys.push(self.of_input(at, 0, &Want::WindowEnd)?);
-        }
+        let mut keys = self.window_keys(at, rank)?;
         keys.extend(self.keys(at, &rank.partition_by)?);
         let (mut from, mut order) = (self.view_name(self.nodes[at].inputs[0]), Vec::new());
         // Flink deduplicates by a time attribute. Then of equal times, DESC prefers the later row.
@@ -311,7 +315,7 @@ impl Translator<'_> {
         })
     }
 
-    fn keys(&mut self, at: usize, columns: &[Column]) -> Result<Vec<String>, String> {
+    pub(super) fn keys(&mut self, at: usize, columns: &[Column]) -> Result<Vec<String>, String> {
         let keys = columns.iter();
         keys.map(|key| Ok(self.over_input(at, &key.expression, Type::Unknown)?.0))
             .collect()
@@ -329,7 +333,7 @@ fn with_arrival(view: &str) -> String {
     format!("(SELECT *, PROCTIME() AS {ARRIVAL} FROM {view})")
 }
 
-fn first_rows(from: &str, partition: &str, order: &str, limit: usize) -> String {
+pub(super) fn first_rows(from: &str, partition: &str, order: &str, limit: usize) -> String {
     let comparison = if limit == 1 { "=" } else { "<=" };
     format!(
         "(SELECT *, ROW_NUMBER() OVER ({partition}ORDER BY {order}) AS `$rank`\n  FROM {from})\n\
@@ -337,14 +341,14 @@ fn first_rows(from: &str, partition: &str, order: &str, limit: usize) -> String 
     )
 }
 
-fn partition_by(keys: Vec<String>) -> String {
+pub(super) fn partition_by(keys: Vec<String>) -> String {
     match keys.is_empty() {
         true => String::new(),
         false => format!("PARTITION BY {} ", keys.join(", ")),
     }
 }
 
-fn direction(key: &SortKey) -> &'static str {
+pub(super) fn direction(key: &SortKey) -> &'static str {
     match (key.is_descending, key.nulls_first) {
         (false, true) => "",
         (false, false) => " NULLS LAST",

@@ -1,0 +1,60 @@
+//! What Flink can know about the order of an operator's rows, for the aggregates that depend on it.
+
+use super::{Node, Want, changes};
+use crate::query::logical::{Firing, Operator};
+use crate::tools::export::expression::{Translator, Type};
+use crate::tools::export::position::{POSITION_CHARS, TIME_CHARS, sortable_ms, time_prefix};
+
+impl Translator<'_> {
+    /// The column of an operator's input that has the [position](crate::tools::export::position).
+    pub fn position_of_input(&mut self, at: usize) -> Result<Option<String>, String> {
+        match self.nodes[at].inputs.first() {
+            Some(input) => self.position_column(*input),
+            None => Ok(None),
+        }
+    }
+
+    fn position_column(&mut self, at: usize) -> Result<Option<String>, String> {
+        let Node { relation, scan, .. } = self.nodes[at];
+        let parts = match &relation.operator {
+            Operator::Scan(_) => vec![self.position_of_record(scan)?],
+            Operator::Union => {
+                let inputs = self.nodes[at].inputs.clone().into_iter();
+                let parts = inputs.map(|input| self.position_column(input));
+                parts.collect::<Result<_, _>>()?
+            }
+            Operator::Windows(_) => {
+                let (time, below) = (self.own_time_prefix(at)?, self.position_of_input(at)?);
+                vec![below.map(|it| format!("{time} || SUBSTRING({it}, {})", TIME_CHARS + 1))]
+            }
+            Operator::Aggregate(aggregate) if aggregate.firing != Firing::Continuous => {
+                let time = self.own_time_prefix(at)?;
+                vec![Some(format!("RPAD({time}, {POSITION_CHARS}, '0')"))]
+            }
+            Operator::Join(join) if !join.bound.is_temporal() => return Ok(None),
+            Operator::Aggregate(_) | Operator::Match(_) => return Ok(None),
+            _ => vec![self.position_of_input(at)?],
+        };
+        let parts: Option<Vec<String>> = parts.into_iter().collect();
+        Ok(parts.map(|parts| self.select(at, parts, "position")))
+    }
+
+    fn own_time_prefix(&mut self, at: usize) -> Result<String, String> {
+        let (time, _) = self.compute(at, &Want::Time, Type::Unknown)?;
+        Ok(time_prefix(&sortable_ms(&time)))
+    }
+
+    /// Whether an aggregation with counters has windows. Counters need OVER before the aggregation;
+    /// the error says where Flink cannot run that.
+    pub fn counters_have_windows(&self, at: usize) -> Result<bool, &'static str> {
+        let relation = self.nodes[at].relation;
+        match &relation.operator {
+            _ if relation.inputs.iter().any(changes) => {
+                Err("for revised rows, which Flink's OVER does not take")
+            }
+            Operator::Aggregate(it) if it.window.is_some() => Ok(true),
+            Operator::Aggregate(it) if it.firing == Firing::Continuous => Ok(false),
+            _ => Err("for rows that have their windows already"),
+        }
+    }
+}
