@@ -75,10 +75,10 @@ fn a_restarted_broker_is_ready_only_once_its_replicas_are_in_sync() {
     // The follower reaches a majority, but gets nothing from the leader of the partition.
     cluster.part(leader, follower);
     cluster.launch(follower);
+    let address = cluster.http_address(follower);
     let serves = poll(TIME_MAX, || cluster.metadata(follower, Some("t")));
     assert!(serves.is_some());
-    let ready =
-        |cluster: &Cluster| send(cluster.http_address(follower), "GET", "/readyz", &[], b"");
+    let ready = || send(address, "GET", "/readyz", &[], b"");
     let has_records = |cluster: &Cluster| {
         let files = std::fs::read_dir(cluster.data_dir(follower).join(format!("t-{partition}")));
         let sizes = files
@@ -87,13 +87,13 @@ fn a_restarted_broker_is_ready_only_once_its_replicas_are_in_sync() {
         sizes.sum::<u64>() > 20_000_000
     };
     let waits = poll(TIME_MAX, || {
-        let (status, answer) = ready(&cluster);
+        let (status, answer) = ready();
         assert!(status == 503 || has_records(&cluster), "{status}");
         answer.body.contains("not in sync yet").then_some(())
     });
     assert!(waits.is_some());
     cluster.heal();
-    assert!(poll(TIME_MAX, || (ready(&cluster).0 == 200).then_some(())).is_some());
+    assert!(poll(TIME_MAX, || (ready().0 == 200).then_some(())).is_some());
     assert!(has_records(&cluster));
 }
 

@@ -1,6 +1,5 @@
 //! Asks a broker over HTTP.
 
-use std::fs;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
@@ -8,7 +7,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::process::poll;
+use crate::process::{latest_output, poll};
 
 const TIME_MAX: Duration = Duration::from_secs(30);
 
@@ -19,10 +18,10 @@ pub struct Answer {
 }
 
 /// The address of a broker's HTTP port, by the broker's log. The default port may be taken, so that
-/// the broker uses another one.
+/// the broker uses another one. Waits until the process that was started last has logged its own.
 pub fn address(log: &Path) -> SocketAddr {
     let told = poll(TIME_MAX, || {
-        let log = fs::read_to_string(log).unwrap_or_default();
+        let log = latest_output(log);
         let (_, address) = log.rsplit_once("the page is at http://")?;
         address.split_whitespace().next()?.parse().ok()
     });

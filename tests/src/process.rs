@@ -12,6 +12,8 @@ use std::time::{Duration, Instant};
 
 /// Connection state in the form of `/proc/net/tcp`.
 const TCP_ESTABLISHED: &str = "01";
+/// Separates the output of a restarted process from that of its predecessor.
+const RESTART: &str = "\n--- restarted\n";
 
 /// The exit status and the output of a finished program.
 pub struct Finished {
@@ -99,12 +101,21 @@ pub fn poll<T>(time_max: Duration, mut question: impl FnMut() -> Option<T>) -> O
 /// Like [`spawn`], without input, and with all output appended to `log`.
 pub fn spawn_logged(mut command: Command, log: &Path) -> Child {
     let log = File::options().create(true).append(true).open(log);
-    let log = log.expect("a log can be opened");
+    let mut log = log.expect("a log can be opened");
+    if log.metadata().is_ok_and(|file| file.len() > 0) {
+        write!(log, "{RESTART}").expect("a log can be written");
+    }
     command
         .stdin(Stdio::null())
         .stderr(log.try_clone().expect("a file handle can be doubled"))
         .stdout(log);
     spawn(command)
+}
+
+/// The output so far of the last process that [`spawn_logged`] started with this log.
+pub fn latest_output(log: &Path) -> String {
+    let all = fs::read_to_string(log).unwrap_or_default();
+    all.rsplit(RESTART).next().unwrap_or_default().to_owned()
 }
 
 /// Starts a program that Linux kills when this test process ends, in whatever way it ends.
