@@ -1,10 +1,11 @@
-//! Puts an SQL statement in the place of the fields that it replaces.
+//! Reads `sql`, and the fields beside a statement that runs as a chain.
 
 use super::{Kind, Mapping, Node, Query, Reader, SOURCE_FIELDS};
 use crate::formats::source::Source;
-use crate::parser::sql::{self, Joined, Read, TimeColumn};
+use crate::parser::sql::{self, Read};
 use crate::query::declaration::TIMES;
-use crate::query::declaration::{Join, JoinTime, Pattern, Text, Time, Within};
+use crate::query::declaration::{Join, Pattern, Text, Time, Within};
+use crate::query::logical::chain::{Chain, Joined};
 use crate::types::diagnostic::Diagnostic;
 
 /// The fields that a statement replaces.
@@ -33,9 +34,15 @@ impl Reader<'_> {
                 self.mistake(&node.place, field, reason, None);
             }
         }
-        let statement = match sql::read(sql, topic) {
-            Ok(Read::Flat(statement)) => *statement,
-            Ok(Read::Tree(planned)) => return self.planned(mapping, planned.0, planned.1),
+        match sql::read(sql, topic) {
+            Ok(Read::Chain {
+                chain,
+                needs_level_31,
+            }) => {
+                self.needs_level_31 |= needs_level_31;
+                self.chained(mapping, *chain)
+            }
+            Ok(Read::Tree(planned)) => self.planned(mapping, planned.0, planned.1),
             Err(refusal) => {
                 let place = Text {
                     line: refusal.line,
@@ -43,18 +50,22 @@ impl Reader<'_> {
                     ..Text::default()
                 };
                 self.mistake(&place, "sql", refusal.reason, refusal.suggestion);
-                return Query::default();
+                Query::default()
             }
-        };
-        self.needs_level_31 |= statement.has_name_of_key;
-        let from = self.source_of_statement(mapping, statement.topic, statement.alias);
-        let time = match (statement.time, self.find(mapping, "time")) {
-            (Some(TimeColumn(field)), _) => self.time_of_statement(mapping, field),
+        }
+    }
+
+    /// Reads the fields beside a statement whose plan is a chain.
+    fn chained(&mut self, mapping: &Mapping<'_>, chain: Chain) -> Query {
+        let alias = (!chain.joins.is_empty()).then_some(chain.from.alias);
+        let from = self.source_of_statement(mapping, chain.from.topic, alias);
+        let time = match (chain.from.time, self.find(mapping, "time")) {
+            (Some(time), _) => self.time_of_statement(mapping, time.field),
             (None, Some(node)) => self.time(node, None),
             (None, None) => Some(Time::default()),
         };
         let field = time.as_ref().and_then(|time| time.field.as_ref());
-        let mut join: Vec<Join> = statement
+        let mut join: Vec<Join> = chain
             .joins
             .into_iter()
             .map(|joined| self.joined(joined, field))
@@ -62,7 +73,7 @@ impl Reader<'_> {
         if let Some(node) = self.find(mapping, "join") {
             self.settings_of_joins(node, &mut join, field);
         }
-        let mut pattern = statement.pattern;
+        let mut pattern = chain.pattern;
         if let Some(node) = self.find(mapping, "pattern") {
             self.settings_of_pattern(node, pattern.as_mut());
         }
@@ -71,13 +82,13 @@ impl Reader<'_> {
             from,
             time,
             join,
-            predicate: statement.predicate,
+            predicate: chain.predicate,
             pattern,
-            select: statement.select,
-            group_by: statement.group_by,
-            window: statement.window,
-            aggregate: statement.aggregate,
-            having: statement.having,
+            select: chain.select,
+            group_by: chain.aggregate.group_by,
+            window: chain.window,
+            aggregate: chain.aggregate.columns,
+            having: chain.aggregate.having,
             ..Query::default()
         }
     }
@@ -109,19 +120,17 @@ impl Reader<'_> {
 
     /// `of_job` is the job's time field.
     fn joined(&mut self, joined: Joined, of_job: Option<&Text>) -> Join {
-        let time = joined
+        let input = joined.input;
+        let time = input
             .time
-            .filter(|own| time_name(own.0.as_ref()) != time_name(of_job));
+            .filter(|own| time_name(own.field.as_ref()) != time_name(of_job));
         Join {
             source: Source {
-                topic: self.topic_name(joined.topic, "sql").unwrap_or_default(),
-                alias: Some(joined.alias),
+                topic: self.topic_name(input.topic, "sql").unwrap_or_default(),
+                alias: Some(input.alias),
                 ..Source::default()
             },
-            time: time.map(|TimeColumn(field)| JoinTime {
-                field,
-                ..JoinTime::default()
-            }),
+            time,
             on: joined.on,
             kind: joined.kind,
             within: joined.within,

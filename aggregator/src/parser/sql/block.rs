@@ -7,17 +7,20 @@
 use sqlparser::tokenizer::Token;
 
 use super::Refusal;
-use super::clauses::Clauses;
+use super::clauses::{Clauses, Grouping};
 use super::condition::{conjuncts, cut};
 use super::grouping::{Grouped, has_aggregate};
 use super::over::{self, Windowed};
+use super::plain::Missing;
 use super::query::{Definition, Lowering, Target, distinct, rename};
 use super::select::{self, Item};
-use super::sources::{Spelling, go_by};
+use super::sources::Spelling;
 use super::term::{Term, split, text_of};
 use super::window::{TableFunction, WINDOW_COLUMNS};
 use crate::query::declaration::{COLUMNS_MAX, Column};
-use crate::query::logical::{Firing, Operator, Project, Rank, RankFunction, Relation, SortKey};
+use crate::query::logical::{
+    Firing, Operator, Project, Rank, RankFunction, Relation, SortKey, TimeUse,
+};
 
 /// A column of SELECT.
 enum Selected<'t> {
@@ -42,17 +45,26 @@ impl Lowering {
         known: &[Definition<'_>],
         target: Target<'_>,
     ) -> Result<Relation, Refusal> {
-        let mut spelling = Spelling::of(&clauses.from);
-        let function = aggregated_function(clauses, &spelling);
-        let mut relation = self.from(clauses, &mut spelling, function.is_some(), known)?;
-        let terms = Vec::from_iter(
-            split(clauses.selected)
-                .into_iter()
-                .map(|terms| match terms {
-                    [.., star] if star.token == Token::Mul => terms.to_vec(),
-                    _ => spelling.normal(&spelling.merged.with_alias(terms, clauses.select)),
-                }),
-        );
+        let mut spelling = Spelling::of(&clauses.from, self.is_for_chain);
+        let function = self.aggregated_function(clauses, &spelling);
+        let has_joins = !clauses.from.joins.is_empty();
+        let mut relation = self.from(
+            clauses,
+            &mut spelling,
+            function.is_some() && !has_joins,
+            known,
+        )?;
+        let over_groups = |terms: &[Term]| match clauses.grouping {
+            Some(_) => spelling.with_window(&spelling.normal(terms), Missing::IsRefused),
+            None => Ok(spelling.normal(terms)),
+        };
+        let terms = split(clauses.selected)
+            .into_iter()
+            .map(|terms| match terms {
+                [.., star] if star.token == Token::Mul => Ok(terms.to_vec()),
+                _ => over_groups(&spelling.merged.with_alias(terms, clauses.select)),
+            });
+        let terms = terms.collect::<Result<Vec<_>, _>>()?;
         let selected = selected(&terms, clauses.select)?;
         let items = Vec::from_iter(selected.iter().filter_map(Selected::item));
         let normal = |terms: Option<&[Term]>| spelling.normal(terms.unwrap_or_default());
@@ -62,7 +74,10 @@ impl Lowering {
             terms.map(|terms| spelling.merged.resolved(terms))
         };
         let mut expressions = Expressions {
-            items: items.iter().map(|item| item.terms.to_vec()).collect(),
+            items: items
+                .iter()
+                .map(|item| spelling.with_window(item.terms, Missing::IsNull))
+                .collect::<Result<_, _>>()?,
             windows: normal(clauses.windows),
             qualify: aliased(clauses.qualify)?,
             order_by: aliased(clauses.order_by.filter(|_| !clauses.is_distinct))?,
@@ -72,16 +87,17 @@ impl Lowering {
                 .grouping
                 .as_ref()
                 .map_or(clauses.select, |grouping| grouping.word);
-            let by = normal(clauses.grouping.as_ref().map(|grouping| grouping.by));
-            let having = normal(
-                clauses
-                    .grouping
-                    .as_ref()
-                    .and_then(|grouping| grouping.having),
-            );
+            let grouping = clauses.grouping.as_ref();
+            let by = over_groups(grouping.map_or(&[], |it| it.by))?;
+            let having = over_groups(grouping.and_then(|it| it.having).unwrap_or_default())?;
             let grouped = Grouped::read(&by, function.as_ref(), word)?;
-            if let Some(window) = &grouped.window {
-                go_by(&mut relation, &window.time)?;
+            // Below a join, the table function has asked for its time already.
+            if let Some(window) = grouped
+                .window
+                .as_ref()
+                .filter(|_| function.is_none() || !has_joins)
+            {
+                spelling.go_by(&mut relation, &window.time, TimeUse::Exact)?;
             }
             let groups = Vec::from_iter(split(&by).into_iter().map(text_of));
             let is_per_window = grouped.window.is_none() && relation.is_per_window(groups.iter());
@@ -90,7 +106,17 @@ impl Lowering {
                     .refuse("* cannot stand beside aggregates")
                     .suggest("name the columns"));
             }
-            if target.takes_results && !is_per_window && !clauses.has_steps_after_grouping() {
+            // Results have a column of this name. Only a legacy declaration may replace it.
+            let is_taken = |name: &String| name == "revision" && !self.is_for_chain;
+            let is_reserved = match target.names {
+                [] => items.iter().any(|item| is_taken(&item.any_name())),
+                names => names.iter().any(is_taken),
+            };
+            if target.takes_results
+                && !is_per_window
+                && !is_reserved
+                && !clauses.has_steps_after_grouping()
+            {
                 match results(
                     grouped.clone(),
                     &items,
@@ -98,7 +124,7 @@ impl Lowering {
                     target.names,
                     clauses.select,
                 ) {
-                    Err(refusal) if refusal.needs_tree || !target.names.is_empty() => {}
+                    Err(refusal) if refusal.needs_projection || !target.names.is_empty() => {}
                     other => return Ok(relation.then(other?, &word.place())),
                 }
             }
@@ -118,6 +144,25 @@ impl Lowering {
             rename(&mut relation, target.names, "the list of its columns")?;
         }
         Ok(relation)
+    }
+
+    /// The table function in FROM, if the aggregation forms its windows. It then keeps each row
+    /// once. The aggregation of a chain always does.
+    fn aggregated_function(
+        &self,
+        clauses: &Clauses<'_>,
+        spelling: &Spelling<'_>,
+    ) -> Option<TableFunction> {
+        let grouping = clauses.grouping.as_ref()?;
+        let mut function = clauses.from.table.function.clone()?;
+        for terms in function
+            .partition_by
+            .iter_mut()
+            .chain([&mut function.window.time])
+        {
+            *terms = spelling.normal(terms);
+        }
+        (self.is_for_chain || groups_by_windows(clauses, grouping, spelling)).then_some(function)
     }
 }
 
@@ -144,36 +189,28 @@ fn selected<'t>(columns: &'t [Vec<Term>], select: &Term) -> Result<Vec<Selected<
     columns.iter().enumerate().map(column).collect()
 }
 
-/// The table function in FROM, if GROUP BY has its windows and no row needs to know its own. The
-/// aggregation then forms the windows itself, and keeps each row once.
-fn aggregated_function(clauses: &Clauses<'_>, spelling: &Spelling<'_>) -> Option<TableFunction> {
-    let (from, grouping) = (&clauses.from, clauses.grouping.as_ref()?);
-    let mut function = from
-        .table
-        .function
-        .clone()
-        .filter(|_| from.joins.is_empty() && !clauses.has_subquery())?;
+/// True if GROUP BY has the windows of the only table, and no row needs to know its own.
+fn groups_by_windows(
+    clauses: &Clauses<'_>,
+    grouping: &Grouping<'_>,
+    spelling: &Spelling<'_>,
+) -> bool {
+    let from = &clauses.from;
     let by = spelling.normal(grouping.by);
-    let is_alone =
-        |terms: &[Term], name: &str| matches!(terms, [term] if term.name() == Some(name));
-    let has_bounds = WINDOW_COLUMNS[..2]
-        .iter()
-        .all(|name| split(&by).iter().any(|it| is_alone(it, name)));
+    let by = split(&by);
+    let has_bounds = WINDOW_COLUMNS[..2].iter().all(|name| {
+        by.iter()
+            .any(|terms| matches!(terms, [term] if term.is(name)))
+    });
     let has_window = |terms: &[Term]| terms.iter().any(|term| term.is_any(&WINDOW_COLUMNS));
     let all = [clauses.selected, grouping.having.unwrap_or_default()].concat();
     let mut arguments =
         (0..all.len()).filter_map(|at| Some(&all[at..select::aggregate_end(&all, at)?]));
     let is_read = clauses.predicate.is_some_and(has_window)
         || arguments.any(has_window)
-        || split(&by)
-            .iter()
-            .any(|terms| terms.len() > 1 && has_window(terms));
-    function.window.time = spelling.normal(&function.window.time);
-    function
-        .partition_by
-        .iter_mut()
-        .for_each(|terms| *terms = spelling.normal(terms));
-    (has_bounds && !is_read).then_some(function)
+        || by.iter().any(|terms| terms.len() > 1 && has_window(terms));
+    let has_subquery = clauses.has_subquery() || from.table.subquery.is_some();
+    has_bounds && !is_read && from.joins.is_empty() && !has_subquery
 }
 
 /// The aggregation that writes the results of the job, with these names if there are any.
@@ -185,7 +222,7 @@ fn results(
     select: &Term,
 ) -> Result<Operator, Refusal> {
     if !names.is_empty() && names.len() != items.len() {
-        return Err(Refusal::default().needs_tree());
+        return Err(Refusal::default().needs_projection());
     }
     let aliases = Vec::from_iter(
         items
@@ -198,11 +235,8 @@ fn results(
         .iter_mut()
         .zip(&aliases)
         .for_each(|(item, alias)| item.alias = Some(alias));
-    if renamed
-        .iter()
-        .any(|item| item.name().is_err() || item.any_name() == "revision")
-    {
-        return Err(Refusal::default().needs_tree());
+    if renamed.iter().any(|item| item.name().is_err()) {
+        return Err(Refusal::default().needs_projection());
     }
     let having = Some(having).filter(|terms| !terms.is_empty());
     grouped

@@ -123,11 +123,6 @@ impl<'t> Clauses<'t> {
             .map_or(Ok(clauses), |term| Err(unsupported(term)))
     }
 
-    /// True if the statement has only what the fields of a declaration can say too.
-    pub(super) fn is_flat(&self) -> bool {
-        !self.has_steps_after_grouping() && self.from.is_flat() && !self.has_subquery()
-    }
-
     /// True if WHERE has a subquery.
     pub(super) fn has_subquery(&self) -> bool {
         self.predicate.is_some_and(has_select)

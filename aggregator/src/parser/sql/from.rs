@@ -98,20 +98,6 @@ impl<'t> FromClause<'t> {
         })
     }
 
-    /// See [`super::clauses::Clauses::is_flat`].
-    pub(super) fn is_flat(&self) -> bool {
-        let is_topic = |table: &Table<'_>| {
-            is_path(&table.topic)
-                && table.columns.is_empty()
-                && table.hint.is_none()
-                && !table.is_lateral
-                && (table.filter.is_none() || self.recognize.is_some())
-        };
-        self.tables().all(is_topic)
-            && self.joins.iter().all(|join| join.using.is_empty())
-            && (self.recognize.is_none() || self.joins.is_empty())
-    }
-
     /// The first table, and then the joined ones.
     pub(super) fn tables(&self) -> impl Iterator<Item = &Table<'t>> {
         std::iter::once(&self.table).chain(self.joins.iter().map(|join| &join.table))

@@ -51,11 +51,6 @@ impl Grouped {
         }
     }
 
-    /// See [`super::flat::Statement::has_name_of_key`].
-    pub(super) fn has_name_of_key(&self, items: &[Item<'_>]) -> bool {
-        select::has_name_of_key(items, &self.groups)
-    }
-
     /// The aggregation whose results are those of the job: the bounds of the window, all groups,
     /// and then the other columns.
     pub(super) fn into_results(
@@ -68,17 +63,19 @@ impl Grouped {
         let names = self.names();
         let columns = select::columns(items, &names)?;
         if columns.is_empty() {
-            return Err(select.refuse("SELECT has no aggregate").needs_tree());
+            return Err(select.refuse("SELECT has no aggregate").needs_projection());
         }
         let groups = self.groups.iter().filter_map(|group| group.name.as_ref());
         if select::has_duplicate(groups.clone()) {
-            return Err(select.refuse("two groups have the same name").needs_tree());
+            return Err(select
+                .refuse("two groups have the same name")
+                .needs_projection());
         }
         let mut all = groups.chain(columns.iter().map(|column| &column.name));
         if self.window.is_some() && all.any(|name| WINDOW_COLUMNS[..2].contains(&&**name)) {
             return Err(select
                 .refuse("a column has the name of a window's bound")
-                .needs_tree());
+                .needs_projection());
         }
         Ok(Aggregate {
             having: having.map(|terms| names.over_results(terms)).transpose()?,
@@ -266,9 +263,7 @@ fn read_groups(
         window_columns.contains(&"window_start") && window_columns.contains(&"window_end");
     if has_table_function && !has_bounds {
         let refusal = clause.refuse("GROUP BY needs both window_start and window_end");
-        return Err(refusal
-            .suggest("without them, a group would never be complete")
-            .needs_tree());
+        return Err(refusal.suggest("without them, a group would never be complete"));
     }
     Ok((window, groups))
 }

@@ -7,9 +7,9 @@
 //! GROUP BY shop, TUMBLE(order_time, INTERVAL '1' MINUTE)
 //! ```
 //!
-//! A statement that the fields of the YAML form can say is taken apart into those (`flat.rs`). Any
-//! other becomes a logical plan (`query.rs`). Only the clauses are read here. Their expressions stay
-//! SQL texts, whose parts know their places in the file, and are compiled like any other.
+//! Every query becomes a logical plan (`query.rs`), which runs as a chain if it can (`plain.rs`) and
+//! else as a tree. Only the clauses are read here. Their expressions stay SQL texts, whose parts
+//! know their places in the file, and are compiled like any other.
 //!
 //! The clauses are not read by `sqlparser`: its tree has a place for everything that any database
 //! understands, and each part that a job cannot do would have to be looked for and refused.
@@ -21,14 +21,13 @@ mod column_type;
 mod condition;
 mod connector;
 mod correlation;
-mod flat;
 mod from;
 mod grouping;
 mod hint;
 mod interval;
-mod joins;
 mod lateral;
 mod over;
+mod plain;
 mod query;
 mod recognize;
 mod script;
@@ -43,9 +42,12 @@ mod using;
 mod window;
 
 use crate::query::declaration::Text;
+use crate::query::expression::SharedRegexBudget;
+use crate::query::logical::chain::Chain;
 use crate::query::logical::{LogicalPlan, PlanError};
 use clauses::Clauses;
-pub(super) use flat::{Joined, Statement, TimeColumn};
+use plain::Plain;
+use query::Lowering;
 use script::Script;
 pub(super) use settings::Settings;
 use term::{Term, text_of};
@@ -55,7 +57,10 @@ const REACH_MS_MAX: i64 = 36_525 * 86_400_000;
 
 /// What an SQL text declares.
 pub(super) enum Read {
-    Flat(Box<Statement>),
+    Chain {
+        chain: Box<Chain>,
+        needs_level_31: bool,
+    },
     Tree(Box<(LogicalPlan, Settings)>),
 }
 
@@ -66,8 +71,8 @@ pub(super) struct Refusal {
     pub(super) column: usize,
     pub(super) reason: String,
     pub(super) suggestion: Option<String>,
-    /// True if only the fields of a declaration cannot say this, while a tree of operators can.
-    needs_tree: bool,
+    /// True if an aggregation alone cannot give these columns, but a projection above it can.
+    needs_projection: bool,
 }
 
 impl Refusal {
@@ -85,8 +90,8 @@ impl Refusal {
         self
     }
 
-    fn needs_tree(mut self) -> Refusal {
-        self.needs_tree = true;
+    fn needs_projection(mut self) -> Refusal {
+        self.needs_projection = true;
         self
     }
 }
@@ -104,17 +109,20 @@ impl From<PlanError> for Refusal {
 pub(super) fn read(sql: &Text, topic: Option<&str>) -> Result<Read, Refusal> {
     let terms = term::read(sql)?;
     let script = Script::read(&terms, sql)?;
-    if let Some(select) = script.only_select() {
-        let clauses = Clauses::read(select)?;
-        match clauses.is_flat().then(|| flat::read(&clauses)) {
-            Some(Ok(statement)) => return Ok(Read::Flat(Box::new(statement))),
-            Some(Err(refusal)) if !refusal.needs_tree => return Err(refusal),
-            _ => {}
-        }
+    // Planning compiles some expressions, which must not use up the budget of the declaration.
+    let _budget = SharedRegexBudget::begin();
+    let clauses = script.only_select().map(Clauses::read).transpose()?;
+    if let Some(Plain { needs_level_31 }) = clauses.as_ref().and_then(Plain::of)
+        && let Ok((plan, _)) = script.plan(topic, &Lowering::for_chain())
+        && let Some(chain) = Chain::of(&plan.root).map(Box::new)
+    {
+        return Ok(Read::Chain {
+            chain,
+            needs_level_31,
+        });
     }
-    script
-        .plan(topic)
-        .map(|planned| Read::Tree(Box::new(planned)))
+    let planned = script.plan(topic, &Lowering::default())?;
+    Ok(Read::Tree(Box::new(planned)))
 }
 
 /// The topics that a script inserts into, each once.

@@ -47,9 +47,18 @@ pub(super) struct Lowering {
     depth: usize,
     /// The tables and SELECTs so far.
     parts: usize,
+    /// True if the plan is of use only as a chain. See `plain.rs`.
+    pub(super) is_for_chain: bool,
 }
 
 impl Lowering {
+    pub(super) fn for_chain() -> Lowering {
+        Lowering {
+            is_for_chain: true,
+            ..Lowering::default()
+        }
+    }
+
     /// Unless the target takes results, the relation is a projection or a union of projections.
     pub(super) fn query(
         &mut self,

@@ -1,14 +1,13 @@
 //! Turns MATCH_RECOGNIZE into a strict pattern and its columns.
 
-use super::clauses::{Clauses, Cursor, unsupported};
-use super::flat::time_column;
+use super::clauses::{Cursor, unsupported};
 use super::from::{Recognize, Table};
 use super::interval::interval;
-use super::select::{self, is_path, is_star};
+use super::select::{self, is_path};
 use super::term::{Term, normalised, paths, qualified, split, text_of};
-use super::{REACH_MS_MAX, Refusal, Statement};
+use super::{REACH_MS_MAX, Refusal};
 use crate::query::declaration::{
-    AfterMatch, Column, PARTIAL_MATCHES_MAX, Pattern, Quantifier, STEPS_MAX, Step,
+    AfterMatch, PARTIAL_MATCHES_MAX, Pattern, Quantifier, STEPS_MAX, Step,
 };
 use crate::query::logical::Match;
 
@@ -22,28 +21,6 @@ const PARTS: [&str; 7] = [
     "PATTERN (",
     "DEFINE",
 ];
-
-pub(super) fn read(
-    clauses: &Clauses<'_>,
-    recognize: &Recognize<'_>,
-    statement: &mut Statement,
-) -> Result<(), Refusal> {
-    if clauses.predicate.is_some() || clauses.grouping.is_some() {
-        return Err(recognize
-            .word
-            .refuse("clauses follow MATCH_RECOGNIZE")
-            .needs_tree());
-    }
-    let table = &clauses.from.table;
-    let (found, time) = pattern(recognize, table)?;
-    statement.select = Some(selected(clauses, recognize, found.columns)?);
-    statement.time = Some(time_column(&time)?);
-    statement.predicate = table
-        .filter
-        .map(|terms| text_of(&normalised(terms, &table.names())));
-    statement.pattern = Some(found.pattern);
-    Ok(())
-}
 
 /// The pattern with the columns of PARTITION BY and MEASURES, and its time column.
 pub(super) fn pattern(
@@ -237,41 +214,4 @@ fn check_case(terms: &[Term], variables: &[String]) -> Result<(), Refusal> {
         }
     }
     Ok(())
-}
-
-/// Chooses among the columns of PARTITION BY and MEASURES, as the outer SELECT says.
-fn selected(
-    clauses: &Clauses<'_>,
-    recognize: &Recognize<'_>,
-    all: Vec<Column>,
-) -> Result<Vec<Column>, Refusal> {
-    let alias = recognize.alias.as_deref();
-    if is_star(clauses.selected, alias.as_slice()) {
-        return Ok(all);
-    }
-    let mut columns = Vec::new();
-    for item in select::items(&normalised(clauses.selected, alias.as_slice()))? {
-        let mut named = all
-            .iter()
-            .filter(|column| matches!(item.terms, [term] if term.name() == Some(&column.name)));
-        let (place, text) = (
-            item.terms.first().unwrap_or(clauses.select),
-            text_of(item.terms).text,
-        );
-        let Some(column) = named.next() else {
-            let refusal =
-                place.refuse(format!("'{text}' is no column of PARTITION BY or MEASURES"));
-            return Err(refusal
-                .suggest("compute it in MEASURES, and select its name")
-                .needs_tree());
-        };
-        if named.next().is_some() {
-            return Err(place.refuse(format!("the column '{text}' is named twice")));
-        }
-        columns.push(Column {
-            name: item.name()?,
-            expression: column.expression.clone(),
-        });
-    }
-    Ok(columns)
 }

@@ -313,7 +313,11 @@ impl<'t> Script<'t> {
     }
 
     /// The plan of all queries that write this topic. `None` stands for the only one.
-    pub(super) fn plan(&self, topic: Option<&str>) -> Result<(LogicalPlan, Settings), Refusal> {
+    pub(super) fn plan(
+        &self,
+        topic: Option<&str>,
+        lowering: &Lowering,
+    ) -> Result<(LogicalPlan, Settings), Refusal> {
         let (targets, mut settings) = (self.targets()?, self.settings.clone());
         let topic = topic.or(targets
             .first()
@@ -337,7 +341,7 @@ impl<'t> Script<'t> {
             .map(TableDefinition::sink)
             .transpose()?;
         let mut plan = LogicalPlan {
-            root: self.lower(&queries, true, &mut settings.warnings)?,
+            root: self.lower(lowering, &queries, true, &mut settings.warnings)?,
             key: Vec::new(),
             has_raw_key: false,
         };
@@ -345,7 +349,7 @@ impl<'t> Script<'t> {
             settings.topic = topic.map(|topic| target.name.with_text(topic.to_owned()));
             settings.format = Some(sink.format);
             if !sink.key.is_empty() && !has_key(&plan.root, &sink) {
-                plan.root = self.lower(&queries, false, &mut Vec::new())?;
+                plan.root = self.lower(lowering, &queries, false, &mut Vec::new())?;
                 if !sink.takes_upserts {
                     plan.root
                         .require_append(&target.name, "a table with 'key.fields'")?;
@@ -362,11 +366,12 @@ impl<'t> Script<'t> {
 
     fn lower(
         &self,
+        initial: &Lowering,
         queries: &[&Query<'_>],
         takes_results: bool,
         warnings: &mut Vec<Refusal>,
     ) -> Result<Relation, Refusal> {
-        let (mut lowering, place) = (Lowering::default(), queries[0].terms[0].place());
+        let (mut lowering, place) = (initial.clone(), queries[0].terms[0].place());
         let parts = queries.iter().map(|query| {
             let target = Target {
                 takes_results: takes_results && queries.len() == 1,
@@ -391,7 +396,7 @@ impl<'t> Script<'t> {
         let types = target.into_iter().flat_map(TableDefinition::physical);
         let types = Vec::from_iter(types.map(|(name, kind)| (name.clone(), kind.clone())));
         if !types.is_empty() && !root.cast_to(&types) && takes_results {
-            return self.lower(queries, false, warnings);
+            return self.lower(initial, queries, false, warnings);
         }
         match root.all().len() <= OPERATORS_MAX {
             true => Ok(root),

@@ -46,20 +46,14 @@ impl Item<'_> {
         refusal.suggest(format!("write {text} AS some_name"))
     }
 
-    /// See [`super::Statement::has_name_of_key`].
-    pub(super) fn has_name_of_key(&self) -> bool {
+    /// True if the column has no alias and is no field.
+    pub(super) fn has_generated_name(&self) -> bool {
         self.alias.is_none() && field_name(self.terms).is_none()
     }
 }
 
-/// See [`super::Statement::has_name_of_key`].
-pub(super) fn has_name_of_key(items: &[Item<'_>], groups: &[Group]) -> bool {
-    let is_selected = |group: &Group| items.iter().any(|item| are_equal(item.terms, &group.terms));
-    let is_named = |group: &Group| is_named_by_key(&group.terms) && !is_selected(group);
-    items.iter().any(Item::has_name_of_key) || groups.iter().any(is_named)
-}
-
-fn is_named_by_key(terms: &[Term]) -> bool {
+/// True for a path such as `labels['app-tier']`, whose key names its column.
+pub(super) fn is_named_by_key(terms: &[Term]) -> bool {
     field_name(terms).is_none() && path_name(terms).is_some()
 }
 
@@ -103,7 +97,7 @@ pub(super) fn is_star(terms: &[Term], tables: &[&str]) -> bool {
 /// Reads a list of columns whose expressions stay as they are.
 pub(super) fn plain(terms: &[Term]) -> Result<Vec<Column>, Refusal> {
     let column = |item: &Item<'_>| {
-        if item.has_name_of_key() {
+        if item.has_generated_name() {
             return Err(item.needs_name());
         }
         Ok(Column {
@@ -120,9 +114,9 @@ pub(super) fn items<'t>(selected: &'t [Term]) -> Result<Vec<Item<'t>>, Refusal> 
         return Err(selected[0].refuse(format!("SELECT has more than {COLUMNS_MAX} columns")));
     }
     let item = |(position, terms): (usize, &'t [Term])| match terms {
-        [.., star] if star.token == Token::Mul => Err(star
-            .refuse("* cannot stand here; name the columns")
-            .needs_tree()),
+        [.., star] if star.token == Token::Mul => {
+            Err(star.refuse("* cannot stand here; name the columns"))
+        }
         _ => item(terms, position, &selected[0]),
     };
     items.into_iter().enumerate().map(item).collect()
@@ -189,7 +183,7 @@ pub(super) fn name_groups(all: &[Item<'_>], groups: &mut [Group]) -> Result<(), 
                 let refusal = group.terms[0].refuse(format!("the group '{text}' needs a name"));
                 refusal
                     .suggest(format!("select it too: {text} AS some_name"))
-                    .needs_tree()
+                    .needs_projection()
             })?,
         };
         // The group is in the result even if SELECT leaves it out, so its name is taken. Flink,
@@ -209,7 +203,7 @@ pub(super) fn name_groups(all: &[Item<'_>], groups: &mut [Group]) -> Result<(), 
             let is_read = |at| by.iter().any(|group| stands_at(group, other.terms, at));
             return Err(
                 match has_aggregate(other.terms) || (0..other.terms.len()).any(is_read) {
-                    true => refusal.needs_tree(),
+                    true => refusal.needs_projection(),
                     false => refusal,
                 },
             );
@@ -279,7 +273,7 @@ impl Names<'_> {
                 return Err(term
                     .refuse(reason)
                     .suggest("only in SELECT and HAVING, or alone in GROUP BY")
-                    .needs_tree());
+                    .needs_projection());
             }
             writer.push(term);
         }

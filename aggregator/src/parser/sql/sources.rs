@@ -6,11 +6,12 @@ use super::block::{filtered, limit_ranks};
 use super::clauses::Clauses;
 use super::condition::{conjunction, conjuncts, cut, time_range};
 use super::from::{FromClause, JoinClause, Table};
+use super::plain::{Missing, Topics, go_by_field};
 use super::query::{Definition, Lowering, Named, Target, rename};
 use super::table::TableDefinition;
 use super::term::{Term, normalised, qualified, text_of};
 use super::using::Merged;
-use super::window::{Kind, declared};
+use super::window::{Kind, declared, has_window_column};
 use super::{Refusal, catalog, recognize, subquery, text_of_topic};
 use crate::formats::decode::naming::PROCTIME;
 use crate::formats::source::Start;
@@ -22,10 +23,12 @@ pub(super) struct Spelling<'t> {
     only_table: Option<Vec<&'t str>>,
     /// Empty until FROM is lowered.
     pub(super) merged: Merged,
+    /// Set if the plan is for a chain.
+    topics: Option<Topics<'t>>,
 }
 
 impl<'t> Spelling<'t> {
-    pub(super) fn of(from: &'t FromClause<'t>) -> Spelling<'t> {
+    pub(super) fn of(from: &'t FromClause<'t>, is_for_chain: bool) -> Spelling<'t> {
         let only_table = from.joins.is_empty().then(|| match &from.recognize {
             Some(recognize) => Vec::from_iter(recognize.alias.as_deref()),
             None => from.table.names().to_vec(),
@@ -33,7 +36,13 @@ impl<'t> Spelling<'t> {
         Spelling {
             only_table,
             merged: Merged::default(),
+            topics: is_for_chain.then_some(Topics(from)),
         }
+    }
+
+    /// Empty if FROM has joins.
+    pub(super) fn names_of_only_table(&self) -> &[&'t str] {
+        self.only_table.as_deref().unwrap_or_default()
     }
 
     pub(super) fn normal(&self, terms: &[Term]) -> Vec<Term> {
@@ -46,21 +55,43 @@ impl<'t> Spelling<'t> {
             Some(names) => normalised(terms, names),
             None => qualified(terms),
         };
-        while let Some(at) = terms.windows(3).position(is_proctime) {
+        while let Some(at) = terms.windows(3).position(is_proctime)
+            && self.topics.is_none()
+        {
             let column = terms[at].named(PROCTIME);
             terms.splice(at..at + 3, [column]);
         }
         terms
     }
+
+    /// See [`Topics::with_window`]. This is for the expressions after all joins.
+    pub(super) fn with_window(
+        &self,
+        terms: &[Term],
+        missing: Missing,
+    ) -> Result<Vec<Term>, Refusal> {
+        match self.topics {
+            Some(topics) => topics.with_window(terms, usize::MAX, missing),
+            None => Ok(terms.to_vec()),
+        }
+    }
+
+    /// See [`Relation::go_by`].
+    pub(super) fn go_by(
+        &self,
+        relation: &mut Relation,
+        time: &[Term],
+        usage: TimeUse,
+    ) -> Result<i64, Refusal> {
+        match self.topics {
+            Some(topics) => topics.go_by(relation, time),
+            None => Ok(relation.go_by(&text_of(time), usage)?),
+        }
+    }
 }
 
 fn is_proctime(terms: &[Term]) -> bool {
     matches!(terms, [name, open, close] if name.is("PROCTIME") && open.token == Token::LParen && close.closes())
-}
-
-/// Makes a column the time of the windows over a relation.
-pub(super) fn go_by(relation: &mut Relation, time: &[Term]) -> Result<(), Refusal> {
-    Ok(relation.go_by(&text_of(time), TimeUse::Exact).map(drop)?)
 }
 
 impl Lowering {
@@ -76,7 +107,7 @@ impl Lowering {
         let mut first = self.table(&from.table, clauses.select, is_aggregated, known)?;
         if let Some(recognize) = &from.recognize {
             let (found, time) = recognize::pattern(recognize, &from.table)?;
-            go_by(&mut first, &time)?;
+            spelling.go_by(&mut first, &time, TimeUse::Exact)?;
             first = first.then(Operator::Match(Box::new(found)), &recognize.word.place());
             first.name = recognize.alias.clone().unwrap_or_default();
         }
@@ -101,10 +132,26 @@ impl Lowering {
         }
         let (predicate, nested) = subquery::separate(clauses.predicate.unwrap_or_default());
         let predicate = spelling.normal(&predicate);
-        let mut relation = match tables.is_empty() {
-            true => filtered(first, &predicate),
+        let (relation, predicate) = match tables.is_empty() {
+            true => (first, predicate),
             false => joined(first, from, tables, &predicate, spelling)?,
         };
+        let is_grouped = clauses.grouping.is_some();
+        let missing = if is_grouped {
+            Missing::IsRefused
+        } else {
+            Missing::IsNull
+        };
+        let predicate = spelling.with_window(&predicate, missing)?;
+        // The aggregation of a chain forms its windows after the filter.
+        if self.is_for_chain
+            && is_grouped
+            && from.table.function.is_some()
+            && has_window_column(&predicate)
+        {
+            return Err(Refusal::default());
+        }
+        let mut relation = filtered(relation, &predicate);
         for condition in nested {
             relation = self.nested_condition(relation, condition, spelling, known)?;
         }
@@ -123,7 +170,9 @@ impl Lowering {
             let refusal = before.refuse("UNNEST must follow the table with the array");
             return Err(refusal.suggest("write FROM orders CROSS JOIN UNNEST(items) AS item"));
         }
-        let mut relation = match (table.subquery, table.topic.as_slice()) {
+        // In a plain statement, a subquery is `SELECT *` from a topic.
+        let subquery = table.subquery.filter(|_| !self.is_for_chain);
+        let mut relation = match (subquery, table.topic.as_slice()) {
             (Some(query), _) => self.query(query, known, Target::default())?,
             (None, query @ [open, ..]) if open.token == Token::LParen => {
                 self.query(query, known, Target::default())?
@@ -131,22 +180,29 @@ impl Lowering {
             (None, name) => self.named(name, table.hint, known)?,
         };
         relation.name.clone_from(&table.alias);
+        if let Some(filter) = table.filter.filter(|_| subquery.is_none()) {
+            relation = filtered(relation, &normalised(filter, &table.names()));
+        }
         if let Some(function) = table
             .function
             .as_ref()
-            .filter(|_| table.subquery.is_none() && !is_aggregated)
+            .filter(|_| subquery.is_none() && !is_aggregated)
         {
             if function.window.kind == Kind::Session {
                 let refusal = function
                     .window
                     .name
                     .refuse("sessions can only be aggregated");
-                return Err(refusal.suggest("add GROUP BY window_start, window_end in this SELECT"));
+                return Err(refusal.suggest(
+                    "add GROUP BY window_start, window_end in a SELECT without joins; to form \
+                     sessions after a join, write SESSION in GROUP BY",
+                ));
             }
-            go_by(
-                &mut relation,
-                &normalised(&function.window.time, &table.names()),
-            )?;
+            let time = normalised(&function.window.time, &table.names());
+            match self.is_for_chain {
+                true => go_by_field(&mut relation, 0, &time)?,
+                false => relation.go_by(&text_of(&time), TimeUse::Exact)?,
+            };
             let windows = Operator::Windows(declared(&function.window, function.offset_ms)?);
             relation = relation.then(windows, &function.window.name.place());
         }
@@ -195,14 +251,15 @@ impl Lowering {
 /// A table after JOIN, and the parts that USING or a LATERAL subquery adds to the condition.
 type Joined = (Relation, Vec<Vec<Term>>);
 
-/// Joins the tables. Each part of WHERE goes as far down as it can without changing the result.
+/// Joins the tables, and returns the rest of WHERE. Each part of it goes as far down as it can
+/// without changing the result. In a chain, that is no further than the condition of a join.
 fn joined(
     first: Relation,
     from: &FromClause<'_>,
     tables: Vec<Option<Joined>>,
     predicate: &[Term],
     spelling: &Spelling<'_>,
-) -> Result<Relation, Refusal> {
+) -> Result<(Relation, Vec<Term>), Refusal> {
     let mut all = first.clone();
     for (clause, table) in from.joins.iter().zip(&tables) {
         let name = &clause.table.alias;
@@ -217,7 +274,11 @@ fn joined(
             None => unnested(all, clause, spelling)?,
         };
     }
-    let with_inputs = |part| (part, all.inputs_of(&text_of(part)).unwrap_or_default());
+    let with_inputs = |part| match spelling.topics.map(|topics| topics.read_by(part)) {
+        Some(inputs) if inputs.len() > 1 => (part, inputs),
+        Some(_) => (part, Vec::new()),
+        None => (part, all.inputs_of(&text_of(part)).unwrap_or_default()),
+    };
     let mut filters = Vec::from_iter(conjuncts(predicate).into_iter().map(with_inputs));
     // An outer join that pads the rows before it would pad those that are left out early, too.
     let mut take = |from_join: usize, is_wanted: &dyn Fn(&[usize]) -> bool| {
@@ -252,18 +313,46 @@ fn joined(
             }
             parts.extend(take(number, &|inputs| inputs.last() == Some(&number)));
         }
-        relation = match clause.table.as_of {
-            Some(time) => temporal(relation, right, clause, &spelling.normal(time), &parts)?,
-            None => bounded(
-                pair(relation, right, clause, JoinBound::None, &parts),
-                &parts,
-            ),
+        let same_window = spelling
+            .topics
+            .and_then(|it| it.same_window(number, &parts));
+        let on = |parts: &[&[Term]]| match spelling.topics {
+            Some(topics) => topics.with_window(&conjunction(parts), number - 1, Missing::IsNull),
+            None => Ok(conjunction(parts)),
         };
+        relation = match (clause.table.as_of, same_window) {
+            (Some(time), _) => temporal(relation, right, clause, time, &on(&parts)?, spelling)?,
+            (None, Some(rest)) => pair(relation, right, clause, JoinBound::Window, &on(&rest)?),
+            // A chain has no other window joins.
+            _ if spelling.topics.is_some() && clause.table.function.is_some() => {
+                return Err(Refusal::default());
+            }
+            _ => {
+                let join = pair(relation, right, clause, JoinBound::None, &on(&parts)?);
+                bounded(join, &parts, spelling)
+            }
+        };
+        check_windows(&relation, &from.table, clause)?;
     }
-    Ok(filtered(
-        relation,
-        &conjunction(&Vec::from_iter(filters.into_iter().map(|(part, _)| part))),
-    ))
+    let rest = Vec::from_iter(filters.into_iter().map(|(part, _)| part));
+    Ok((relation, conjunction(&rest)))
+}
+
+/// Refuses a window join of table functions whose windows differ.
+fn check_windows(
+    join: &Relation,
+    first: &Table<'_>,
+    clause: &JoinClause<'_>,
+) -> Result<(), Refusal> {
+    let is_window_join =
+        matches!(&join.operator, Operator::Join(it) if it.bound == JoinBound::Window);
+    match (&first.function, &clause.table.function) {
+        (Some(first), Some(own)) if is_window_join && !first.has_windows_of(own) => Err(clause
+            .word
+            .refuse("both sides of a window join need the same windows")
+            .suggest("use one table function with the same intervals for both")),
+        _ => Ok(()),
+    }
 }
 
 fn pair(
@@ -271,11 +360,11 @@ fn pair(
     right: Relation,
     clause: &JoinClause<'_>,
     bound: JoinBound,
-    on: &[&[Term]],
+    on: &[Term],
 ) -> Relation {
     let on = match on {
         [] => clause.word.replaced("true").place(),
-        parts => text_of(&conjunction(parts)),
+        terms => text_of(terms),
     };
     let join = Join {
         kind: clause.kind,
@@ -289,7 +378,7 @@ fn pair(
 }
 
 /// Gives a join the bound that its condition has on the times of its rows, if it has one.
-fn bounded(mut relation: Relation, parts: &[&[Term]]) -> Relation {
+fn bounded(mut relation: Relation, parts: &[&[Term]], spelling: &Spelling<'_>) -> Relation {
     let right = relation.inputs[0].scope().len();
     let is_right = |column: &[Term]| relation.inputs_of(&text_of(column)) == Ok(vec![right]);
     let is_window = |side: &Relation, column: &[Term]| side.is_per_window([text_of(column)].iter());
@@ -318,8 +407,8 @@ fn bounded(mut relation: Relation, parts: &[&[Term]]) -> Relation {
     }
     let mut timed = relation.inputs.clone();
     if let Some(range) = range
-        && let Ok(left_ms) = timed[0].go_by(&text_of(range.left), TimeUse::Bound)
-        && let Ok(right_ms) = timed[1].go_by(&text_of(range.right), TimeUse::Bound)
+        && let Ok(left_ms) = spelling.go_by(&mut timed[0], range.left, TimeUse::Bound)
+        && let Ok(right_ms) = spelling.go_by(&mut timed[1], range.right, TimeUse::Bound)
     {
         join.bound = JoinBound::Interval {
             before_ms: range.before_ms - left_ms + right_ms,
@@ -339,8 +428,10 @@ fn temporal(
     mut right: Relation,
     clause: &JoinClause<'_>,
     time: &[Term],
-    on: &[&[Term]],
+    on: &[Term],
+    spelling: &Spelling<'_>,
 ) -> Result<Relation, Refusal> {
+    let time = &spelling.normal(time)[..];
     if clause.kind.keeps_right() {
         return Err(clause
             .word
@@ -351,7 +442,9 @@ fn temporal(
     let is_call = matches!(time, [name] if name.name() == Some(PROCTIME));
     let bound = match is_call || is_processing(&left) || is_processing(&right) {
         true => JoinBound::AsOfProcessingTime,
-        false => go_by(&mut left, time).map(|()| JoinBound::AsOfEventTime)?,
+        false => spelling
+            .go_by(&mut left, time, TimeUse::Exact)
+            .map(|_| JoinBound::AsOfEventTime)?,
     };
     read_as_table(&mut right);
     Ok(pair(left, right, clause, bound, on))

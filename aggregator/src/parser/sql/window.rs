@@ -5,7 +5,7 @@ use sqlparser::tokenizer::Token;
 
 use super::Refusal;
 use super::interval::interval;
-use super::term::{Term, are_equal, arguments, split, split_at};
+use super::term::{Term, are_equal, arguments, paths, split, split_at};
 use crate::query::declaration::window::OVERLAP_MAX;
 use crate::query::declaration::{Window, WindowKind};
 pub(super) use crate::query::logical::WINDOW_COLUMNS;
@@ -168,6 +168,19 @@ pub(super) struct TableFunction {
     pub(super) table: Vec<Term>,
     /// The columns of PARTITION BY.
     pub(super) partition_by: Vec<Vec<Term>>,
+}
+
+impl TableFunction {
+    pub(super) fn has_windows_of(&self, other: &TableFunction) -> bool {
+        self.window.kind == other.window.kind
+            && self.window.durations == other.window.durations
+            && self.offset_ms == other.offset_ms
+    }
+}
+
+/// True if an expression reads a column that a table function adds.
+pub(super) fn has_window_column(terms: &[Term]) -> bool {
+    paths(terms).any(|path| matches!(path, [name, ..] if name.is_any(&WINDOW_COLUMNS)))
 }
 
 /// Reads the call of a table function.

@@ -14,6 +14,8 @@ pub(crate) enum ColumnRef {
     /// Of the input with this number in [`Relation::scope`].
     Of(usize, Origin),
     Expression(Text),
+    /// The event time of the topic that is the input with this number, as the query spells it.
+    TimeField(usize, Text),
 }
 
 /// What operators can rely on in a column.
@@ -243,6 +245,10 @@ impl Relation {
                 unless_own(name.is_some_and(|name| WINDOW_COLUMNS.contains(&name)))
             }
             (_, ColumnRef::Expression(_)) => Source::Here,
+            (Operator::Join(_), ColumnRef::TimeField(input, field)) if *input >= width() => {
+                Source::Input(1, ColumnRef::TimeField(input - width(), field.clone()))
+            }
+            (_, ColumnRef::TimeField(..)) => below(),
             (Operator::Unnest(_), ColumnRef::Of(input, _)) => unless_own(*input == width()),
             (Operator::Join(_), ColumnRef::Of(input, origin)) => match input.checked_sub(width()) {
                 Some(right) => Source::Input(1, ColumnRef::Of(right, origin.clone())),

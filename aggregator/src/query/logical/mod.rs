@@ -1,10 +1,11 @@
 //! The logical plan: a query as a tree of relational operators, whose expressions are SQL texts.
 //!
-//! SQL and YAML both lower to it. `compiled/tree` turns it into operators. A query that is a single
-//! chain of joins, a filter and a window or a pattern needs no tree: the fields of its
-//! [`Declaration`](super::declaration::Declaration) are its plan.
+//! SQL and YAML both lower to it. `compiled/tree` turns it into operators. A plan that is a single
+//! chain of joins, a filter and a window or a pattern needs no tree (`chain.rs`): the fields of its
+//! [`Declaration`](super::declaration::Declaration) hold it.
 
 mod binding;
+pub(crate) mod chain;
 mod changelog;
 mod columns;
 mod display;

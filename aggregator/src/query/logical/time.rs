@@ -2,7 +2,9 @@
 //! to make that column the time, and the request travels down to the scans.
 
 use super::columns::Source;
-use super::{ColumnRef, Firing, JoinBound, Operator, PlanError, Relation, Role, Scan, ScanTime};
+use super::{
+    ColumnRef, Firing, Join, JoinBound, Operator, PlanError, Relation, Role, Scan, ScanTime,
+};
 use crate::formats::decode::naming::{Metadata, Origin, PROCTIME, RECORD_TIME};
 use crate::query::declaration::{JoinTime, Text, WindowKind};
 use crate::query::expression::CompileError;
@@ -39,6 +41,13 @@ impl Relation {
         self.request_time(&resolved, usage, column)
     }
 
+    /// Like [`Relation::go_by`] in a [chain](super::chain), where a joined row always has the later
+    /// of its times, and windows are formed last. `field` is an expression over one topic.
+    pub fn go_by_field(&mut self, input: usize, field: &Text) -> Result<i64, PlanError> {
+        let column = ColumnRef::TimeField(input, field.clone());
+        self.request_time(&column, TimeUse::Exact, field)
+    }
+
     fn request_time(
         &mut self,
         column: &ColumnRef,
@@ -53,8 +62,12 @@ impl Relation {
             return Ok(0);
         }
         let (source, role) = (self.source_of(column), self.role(column));
+        let is_in_chain = matches!(column, ColumnRef::TimeField(..));
         match (&mut self.operator, source) {
             (Operator::Scan(scan), _) => scan.go_by(column, usage, place).map(|()| 0),
+            (Operator::Windows(_), _) if is_in_chain => {
+                self.inputs[0].request_time(column, usage, place)
+            }
             (Operator::Aggregate(aggregate), _) if aggregate.firing == Firing::Continuous => {
                 refuse(
                     "the results of GROUP BY without a window have no event time",
@@ -87,6 +100,7 @@ impl Relation {
             }
             (Operator::Join(join), Source::Input(side, below)) => {
                 let is_possible = match join.bound {
+                    _ if is_in_chain => join.has_later_time_in(side),
                     JoinBound::None => false,
                     JoinBound::Window => true,
                     JoinBound::Interval { .. } => *join.time_of.get_or_insert(side) == side,
@@ -147,6 +161,18 @@ impl Relation {
     }
 }
 
+impl Join {
+    /// True if every joined row has a row of this side, and that of the other side is not later.
+    fn has_later_time_in(&self, side: usize) -> bool {
+        match (self.bound, side) {
+            (JoinBound::AsOfEventTime, 0) => true,
+            (JoinBound::Interval { after_ms, .. }, 0) => after_ms <= 0 && !self.kind.keeps_right(),
+            (JoinBound::Interval { before_ms, .. }, _) => before_ms <= 0 && !self.kind.keeps_left(),
+            _ => false,
+        }
+    }
+}
+
 impl Scan {
     /// The time that a column of this topic gives; `None` if it gives none.
     pub fn time_of(&self, column: &ColumnRef, place: &Text) -> Option<ScanTime> {
@@ -159,7 +185,17 @@ impl Scan {
             .computed
             .iter()
             .find(|(own, _)| name == Some(own));
+        let event = |field| {
+            Some(ScanTime::Event(JoinTime {
+                field,
+                ..JoinTime::default()
+            }))
+        };
         let text = match (computed, column) {
+            (_, ColumnRef::TimeField(_, field)) => {
+                let is_timestamp = field.text.eq_ignore_ascii_case("_timestamp");
+                return event((!is_timestamp).then(|| field.clone()));
+            }
             (Some((_, expression)), _) => expression.clone(),
             (None, ColumnRef::Expression(expression)) => expression.text.clone(),
             (None, ColumnRef::Of(_, origin)) => origin.text()?,
@@ -167,10 +203,7 @@ impl Scan {
         let is_timestamp = text == "_timestamp"
             || text == RECORD_TIME
             || matches!(column, ColumnRef::Of(_, Origin::Own(Metadata::Timestamp)));
-        Some(ScanTime::Event(JoinTime {
-            field: (!is_timestamp).then(|| place.with_text(text)),
-            ..JoinTime::default()
-        }))
+        event((!is_timestamp).then(|| place.with_text(text)))
     }
 
     /// The declared type of a column, unless it can hold a timestamp or an epoch time.
@@ -218,7 +251,7 @@ impl Scan {
             (Some(_), ScanTime::Processing) if self.watermark_column.is_some() => {
                 (self.time, self.watermark_column) = (Some(time), None);
             }
-            (Some(known), _) if known.text() == time.text() => {}
+            (Some(known), _) if letters(known).eq(letters(&time)) => {}
             (Some(known), _) => {
                 let reason = format!(
                     "a topic has one event time, and this one goes by '{}' already",
@@ -229,6 +262,11 @@ impl Scan {
         }
         Ok(())
     }
+}
+
+/// The spelling of a time field, without the white space that may surround its dots.
+fn letters(time: &ScanTime) -> impl Iterator<Item = char> {
+    time.text().chars().filter(|letter| !letter.is_whitespace())
 }
 
 impl ScanTime {

@@ -1,0 +1,150 @@
+//! Recognizes a plan that needs no operator tree: one of
+//!
+//! ```text
+//! topic -> join … -> filter -> projection | windowed aggregation
+//! topic -> filter -> pattern -> projection
+//! ```
+//!
+//! Such a chain runs on the flow and window operators, as the fields of a declaration do. So both
+//! forms of a job have the same state.
+
+use super::{Aggregate, JoinBound, Match, Operator, Project, Relation, ScanTime, quoted};
+use crate::query::declaration::{Column, JoinKind, JoinTime, Pattern, Text, Window, Within};
+
+/// See the top of this file.
+#[derive(Debug, Default)]
+pub(crate) struct Chain {
+    pub from: Input,
+    pub joins: Vec<Joined>,
+    pub predicate: Option<Text>,
+    pub pattern: Option<Pattern>,
+    /// See [`crate::query::declaration::Declaration::select`].
+    pub select: Option<Vec<Column>>,
+    /// Of the window join, or of the aggregation.
+    pub window: Option<Window>,
+    pub aggregate: Aggregate,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Input {
+    pub topic: Text,
+    pub alias: String,
+    /// `None` if no operator goes by a time column of this topic.
+    pub time: Option<JoinTime>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Joined {
+    pub input: Input,
+    pub on: Text,
+    pub kind: JoinKind,
+    pub within: Within,
+}
+
+impl Chain {
+    /// `None` if the plan needs a tree. Its scans must be of undeclared topics.
+    pub fn of(root: &Relation) -> Option<Chain> {
+        let input = root.inputs.first()?;
+        match (&root.operator, &input.operator) {
+            (Operator::Project(project), Operator::Match(found)) => {
+                Chain::filtered(input.inputs.first()?)?.with_pattern(found, project)
+            }
+            (Operator::Project(project), _) => Chain::filtered(input)?.with_projection(project),
+            (Operator::Aggregate(aggregate), _) => Some(Chain {
+                window: Some(aggregate.window.clone()?),
+                aggregate: aggregate.clone(),
+                ..Chain::filtered(input)?
+            }),
+            _ => None,
+        }
+    }
+
+    fn filtered(relation: &Relation) -> Option<Chain> {
+        let Operator::Filter(condition) = &relation.operator else {
+            return Chain::joined(relation);
+        };
+        Some(Chain {
+            predicate: Some(condition.clone()),
+            ..Chain::joined(relation.inputs.first()?)?
+        })
+    }
+
+    fn joined(relation: &Relation) -> Option<Chain> {
+        let (join, left, right) = match (&relation.operator, relation.inputs.as_slice()) {
+            (Operator::Join(join), [left, right]) => (join, left, Chain::scanned(right)?),
+            // A lookup in a chain takes its records in order anyway.
+            (Operator::Sort(_), [input]) => return Chain::joined(input),
+            _ => return Chain::scanned(relation),
+        };
+        let mut chain = Chain::joined(left)?;
+        let within = match (join.bound, &chain.window, &right.window) {
+            (JoinBound::AsOfEventTime, _, None) => Within::Table,
+            (JoinBound::Window, Some(_), Some(_)) => Within::SameWindow,
+            (
+                JoinBound::Interval {
+                    before_ms,
+                    after_ms,
+                },
+                None,
+                None,
+            ) => Within::Interval {
+                before_ms,
+                after_ms,
+            },
+            _ => return None,
+        };
+        chain.joins.push(Joined {
+            input: right.from,
+            on: join.on.clone(),
+            kind: join.kind,
+            within,
+        });
+        Some(chain)
+    }
+
+    fn scanned(relation: &Relation) -> Option<Chain> {
+        match &relation.operator {
+            Operator::Windows(window) => Some(Chain {
+                window: Some(window.clone()),
+                ..Chain::scanned(relation.inputs.first()?)?
+            }),
+            Operator::Scan(scan) => Some(Chain {
+                from: Input {
+                    topic: relation.place.clone(),
+                    alias: relation.name.clone(),
+                    time: match &scan.time {
+                        Some(ScanTime::Processing) => return None,
+                        Some(ScanTime::Event(time)) => Some(time.clone()),
+                        None => None,
+                    },
+                },
+                ..Chain::default()
+            }),
+            _ => None,
+        }
+    }
+
+    fn with_projection(mut self, project: &Project) -> Option<Chain> {
+        let joins_windows = self.joins.iter().any(|it| it.within == Within::SameWindow);
+        let is_record = project.rest == [0] && project.columns.is_empty() && self.joins.is_empty();
+        self.select = Some(project.columns.clone());
+        let has_columns = project.rest.is_empty() || is_record;
+        (has_columns && self.window.is_some() == joins_windows).then_some(self)
+    }
+
+    /// The projection may only choose and rename the columns of the matches.
+    fn with_pattern(mut self, found: &Match, project: &Project) -> Option<Chain> {
+        let chosen = |column: &Column| {
+            let text = &column.expression.text;
+            let mut named = found.columns.iter();
+            let mut is_named = |it: &&Column| it.name == *text || quoted(&it.name) == *text;
+            let expression = named.find(&mut is_named)?.expression.clone();
+            let name = column.name.clone();
+            let is_unique = named.find(is_named).is_none();
+            is_unique.then_some(Column { name, expression })
+        };
+        self.select = Some(project.columns.iter().map(chosen).collect::<Option<_>>()?);
+        self.pattern = Some(found.pattern.clone());
+        Some(self)
+    }
+}
