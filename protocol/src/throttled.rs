@@ -34,6 +34,7 @@ with_field! {
     UnregisterBrokerResponse DescribeTransactionsResponse ListTransactionsResponse
     GetTelemetrySubscriptionsResponse PushTelemetryResponse ListConfigResourcesResponse
     DescribeTopicPartitionsResponse AddRaftVoterResponse RemoveRaftVoterResponse
+    ConsumerGroupHeartbeatResponse ConsumerGroupDescribeResponse
 }
 
 impl Throttled for messages::SaslHandshakeResponse {}

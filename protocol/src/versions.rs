@@ -112,6 +112,8 @@ pub const APIS: &[Api] = &[
     api(64, "UnregisterBroker", 0, 0, 0),
     api(65, "DescribeTransactions", 0, 0, 0),
     api(66, "ListTransactions", 0, 2, 0),
+    api(68, "ConsumerGroupHeartbeat", 0, 1, 0),
+    api(69, "ConsumerGroupDescribe", 0, 1, 0),
     api(71, "GetTelemetrySubscriptions", 0, 0, 0),
     api(72, "PushTelemetry", 0, 0, 0),
     api(74, "ListConfigResources", 0, 1, 0),

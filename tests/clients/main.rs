@@ -3,6 +3,7 @@
 mod acks;
 mod admin;
 mod configuration;
+mod consumer_protocol;
 mod dump_log;
 mod java;
 mod kcat;

@@ -1,6 +1,7 @@
-//! The tables of `settings.md`, from the definitions of broker, topic and client metrics settings.
+//! The tables of `settings.md`, from the definitions of all settings.
 
 use streamgauge::config::client_metrics::CLIENT_METRICS_DEFINITIONS;
+use streamgauge::config::group::GROUP_DEFINITIONS;
 use streamgauge::config::{
     ALIASES, BROKER_DEFINITIONS, ConfigType, Definition, TOPIC_DEFINITIONS, Validator, has_effect,
     is_dynamic, is_of_listeners,
@@ -14,6 +15,7 @@ fn the_page_matches_the_definitions() {
     let sections = [
         ("broker-settings", broker_settings()),
         ("topic-settings", topic_settings()),
+        ("group-settings", group_settings()),
         ("client-metrics-settings", client_metrics_settings()),
     ];
     page::check("settings.md", &sections);
@@ -49,6 +51,15 @@ fn topic_settings() -> String {
         [name, kind, default, valid, synonyms, description]
     });
     table(header_with("Broker default"), rows)
+}
+
+fn group_settings() -> String {
+    let rows = GROUP_DEFINITIONS.iter().map(|setting| {
+        let [name, kind, ..] = common_cells(setting);
+        let default = format!("`group.{}`", setting.name);
+        [name, kind, default, description(setting, true)]
+    });
+    table(["Setting", "Type", "Broker default", "Description"], rows)
 }
 
 fn client_metrics_settings() -> String {

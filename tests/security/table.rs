@@ -434,6 +434,20 @@ fn of_groups(rows: &mut Rows) {
         ),
     )
     .only(3..=6);
+    rows.add(
+        "Read Group, Describe Topic",
+        new!(
+            ConsumerGroupHeartbeatRequest,
+            group_id = text(GROUP),
+            subscribed_topic_names = Some(vec![text(TOPIC)])
+        ),
+    )
+    .note("a pattern matches the topics that the user may Describe");
+    rows.add(
+        "Describe Group",
+        new!(ConsumerGroupDescribeRequest, group_ids = vec![text(GROUP)]),
+    )
+    .note("also Describe on each assigned topic");
     rows.add("", ListGroupsRequest::default())
         .note("lists the groups that the user may Describe; all with Describe on Cluster");
     rows.add(

@@ -8,9 +8,9 @@ use streamgauge_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
 use streamgauge_protocol::messages::{
-    CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, DescribeConfigsRequest,
-    DescribeGroupsRequest, GroupId, IncrementalAlterConfigsRequest, ListGroupsRequest,
-    OffsetFetchRequest,
+    ConsumerGroupDescribeRequest, CreatePartitionsRequest, CreateTopicsRequest,
+    DeleteTopicsRequest, DescribeConfigsRequest, DescribeGroupsRequest, GroupId,
+    IncrementalAlterConfigsRequest, ListGroupsRequest, OffsetFetchRequest,
 };
 
 use super::TopicPartition;
@@ -229,6 +229,9 @@ impl Client {
 
     async fn ask_group(&mut self, group: &str) -> Result<DescribedGroup, ClientError> {
         let coordinator = self.find_group_coordinator(group).await?;
+        if let Some(described) = self.ask_consumer_group(coordinator, group).await? {
+            return Ok(described);
+        }
         let request = DescribeGroupsRequest::default().with_groups(vec![GroupId(text(group))]);
         let response = self.call_broker(coordinator, &request, ANY_VERSION).await?;
         let Some(described) = response.groups.into_iter().next() else {
@@ -252,6 +255,51 @@ impl Client {
             protocol: described.protocol_data.to_string(),
             members: members.collect(),
         })
+    }
+
+    /// `None` unless the group is of the consumer protocol (KIP-848).
+    async fn ask_consumer_group(
+        &mut self,
+        coordinator: i32,
+        group: &str,
+    ) -> Result<Option<DescribedGroup>, ClientError> {
+        let request =
+            ConsumerGroupDescribeRequest::default().with_group_ids(vec![GroupId(text(group))]);
+        let response = match self.call_broker(coordinator, &request, ANY_VERSION).await {
+            Err(ClientError::Unsupported { .. }) => return Ok(None),
+            other => other?,
+        };
+        let other_kind =
+            [ErrorCode::GroupIdNotFound, ErrorCode::UnsupportedVersion].map(|it| it.code());
+        let described = response
+            .groups
+            .into_iter()
+            .find(|it| !other_kind.contains(&it.error_code));
+        let Some(described) = described else {
+            return Ok(None);
+        };
+        let message = described.error_message.map(|message| message.to_string());
+        check(described.error_code, || format!("group {group}"), message)?;
+        let members = described.members.iter().map(|member| {
+            let partitions = member.assignment.topic_partitions.iter().flat_map(|topic| {
+                topic
+                    .partitions
+                    .iter()
+                    .map(|index| TopicPartition::new(&topic.topic_name, *index))
+            });
+            GroupMember {
+                member_id: member.member_id.to_string(),
+                client_id: member.client_id.to_string(),
+                host: member.client_host.to_string(),
+                partitions: partitions.collect(),
+            }
+        });
+        Ok(Some(DescribedGroup {
+            group: group.to_owned(),
+            state: described.group_state.to_string(),
+            protocol: described.assignor_name.to_string(),
+            members: members.collect(),
+        }))
     }
 
     /// All offsets that a group has committed.

@@ -104,19 +104,28 @@ impl Consumer {
         partition: TopicPartition,
         start: StartOffset,
     ) -> Result<(), ClientError> {
-        let offset = match start {
-            StartOffset::At(offset) => offset,
-            StartOffset::Earliest => self.offset_at(&partition, EARLIEST_TIMESTAMP).await?,
-            StartOffset::Latest => self.end_offset(&partition).await?,
-            StartOffset::Time(timestamp) => {
-                match self.offset_at(&partition, timestamp.max(0)).await? {
-                    NO_OFFSET => self.end_offset(&partition).await?,
-                    offset => offset,
-                }
-            }
-        };
+        let offset = self.offset_of(&partition, start).await?;
         self.positions.insert(partition, offset);
         Ok(())
+    }
+
+    /// The offset that a start position stands for now.
+    pub async fn offset_of(
+        &mut self,
+        partition: &TopicPartition,
+        start: StartOffset,
+    ) -> Result<i64, ClientError> {
+        match start {
+            StartOffset::At(offset) => Ok(offset),
+            StartOffset::Earliest => self.offset_at(partition, EARLIEST_TIMESTAMP).await,
+            StartOffset::Latest => self.end_offset(partition).await,
+            StartOffset::Time(timestamp) => {
+                match self.offset_at(partition, timestamp.max(0)).await? {
+                    NO_OFFSET => self.end_offset(partition).await,
+                    offset => Ok(offset),
+                }
+            }
+        }
     }
 
     /// Reads every partition of a topic.

@@ -5,6 +5,8 @@
 //! `consumer`, `group` and `admin` are the operations. Everything takes `&mut self`: to do two
 //! things at once, open two clients.
 
+mod group_admin;
+
 pub mod admin;
 pub mod group;
 

@@ -74,6 +74,12 @@ pub struct BrokerConfig {
     pub group_min_session_timeout_ms: i32,
     pub group_max_session_timeout_ms: i32,
     pub group_max_size: usize,
+    pub group_consumer_assignors: Vec<String>,
+    pub group_consumer_heartbeat_interval_ms: i32,
+    pub group_consumer_session_timeout_ms: i32,
+    pub group_consumer_max_size: usize,
+    pub group_consumer_migration_policy: String,
+    pub group_consumer_regex_refresh_interval_ms: i64,
     pub offset_metadata_max_bytes: usize,
     pub offsets_commit_timeout_ms: i64,
     pub offsets_retention_check_interval_ms: i64,
@@ -232,6 +238,17 @@ impl BrokerConfig {
             group_min_session_timeout_ms: read.number("group.min.session.timeout.ms"),
             group_max_session_timeout_ms: read.number("group.max.session.timeout.ms"),
             group_max_size: read.number("group.max.size"),
+            group_consumer_assignors: read.list("group.consumer.assignors"),
+            group_consumer_heartbeat_interval_ms: read
+                .number("group.consumer.heartbeat.interval.ms"),
+            group_consumer_session_timeout_ms: read.number("group.consumer.session.timeout.ms"),
+            group_consumer_max_size: read.number("group.consumer.max.size"),
+            group_consumer_migration_policy: read
+                .text("group.consumer.migration.policy")
+                .unwrap_or_default()
+                .to_lowercase(),
+            group_consumer_regex_refresh_interval_ms: read
+                .number("group.consumer.regex.refresh.interval.ms"),
             offset_metadata_max_bytes: read.number("offset.metadata.max.bytes"),
             offsets_commit_timeout_ms: read.number("offsets.commit.timeout.ms"),
             offsets_retention_check_interval_ms: read.number("offsets.retention.check.interval.ms"),

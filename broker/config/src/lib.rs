@@ -16,6 +16,7 @@ pub mod registry;
 pub mod security;
 
 pub mod client_metrics;
+pub mod group;
 pub mod topic;
 
 pub mod settings;

@@ -22,6 +22,7 @@ pub enum ConfigSource {
     Default = 5,
     BrokerLogger = 6,
     ClientMetrics = 7,
+    Group = 8,
 }
 
 /// The settings that the broker was started with, each with its origin. Settings that were not
@@ -88,6 +89,11 @@ pub trait ConfigImage {
     /// Whether all brokers can read the settings of such subscriptions.
     fn takes_subscriptions(&self) -> bool {
         true
+    }
+
+    /// The settings of consumer groups, by group id. `None` unless all brokers can read them.
+    fn group_overrides(&self) -> Option<&BTreeMap<String, ConfigMap>> {
+        None
     }
 }
 

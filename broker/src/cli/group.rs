@@ -1,10 +1,12 @@
-//! `group list|describe`.
+//! `group list|describe|reset-offsets|delete`.
 
 use clap::{Args, Subcommand};
 use streamgauge_client::{Consumer, ConsumerOptions};
+use streamgauge_protocol::error::ErrorCode;
 
 use super::ConnectArgs;
 use super::error::CommandError;
+use super::reset_offsets::{self, ResetArgs};
 use super::terminal::{print, printable, table};
 use super::topic::row;
 
@@ -13,7 +15,11 @@ pub(super) enum GroupCommand {
     /// List all consumer groups.
     List(ListArgs),
     /// Show the members, committed offsets and lag of a consumer group.
-    Describe(DescribeArgs),
+    Describe(GroupArgs),
+    /// Set the committed offsets of a consumer group that has no members.
+    ResetOffsets(ResetArgs),
+    /// Delete a consumer group that has no members, and its committed offsets.
+    Delete(GroupArgs),
 }
 
 #[derive(Debug, Args)]
@@ -23,7 +29,7 @@ pub(super) struct ListArgs {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct DescribeArgs {
+pub(super) struct GroupArgs {
     /// The id of the consumer group.
     group: String,
     #[command(flatten)]
@@ -34,6 +40,24 @@ pub(super) async fn run(command: GroupCommand) -> Result<(), CommandError> {
     match command {
         GroupCommand::List(args) => list(&args).await,
         GroupCommand::Describe(args) => describe(&args).await,
+        GroupCommand::ResetOffsets(args) => reset_offsets::run(&args).await,
+        GroupCommand::Delete(args) => delete(&args).await,
+    }
+}
+
+async fn delete(args: &GroupArgs) -> Result<(), CommandError> {
+    let (mut client, group) = (
+        args.connect.connect_briefly().await?,
+        printable(&args.group),
+    );
+    let refuse = |reason| Err(CommandError::Refused(format!("group {group} {reason}")));
+    match client.delete_group(&args.group).await {
+        Ok(()) => print(&format!("deleted group {group}\n")),
+        Err(error) => match error.code() {
+            Some(ErrorCode::NonEmptyGroup) => refuse("has members; stop its consumers first"),
+            Some(ErrorCode::GroupIdNotFound) => refuse("does not exist"),
+            _ => Err(error.into()),
+        },
     }
 }
 
@@ -46,7 +70,7 @@ async fn list(args: &ListArgs) -> Result<(), CommandError> {
     print(&table(&rows))
 }
 
-async fn describe(args: &DescribeArgs) -> Result<(), CommandError> {
+async fn describe(args: &GroupArgs) -> Result<(), CommandError> {
     let mut client = args.connect.connect_briefly().await?;
     let group = client.describe_group(&args.group).await?;
     let committed = client.committed_offsets(&args.group).await?;

@@ -27,6 +27,7 @@ mod notes;
 mod produce;
 mod record_line;
 mod recover;
+mod reset_offsets;
 mod rows;
 mod sample;
 mod schema;
@@ -82,7 +83,7 @@ enum Command {
     /// List the brokers of the cluster.
     #[command(subcommand)]
     Broker(broker::BrokerCommand),
-    /// List and describe consumer groups.
+    /// List, describe, reset and delete consumer groups.
     #[command(subcommand)]
     Group(group::GroupCommand),
     /// List, describe, test, explain, pause, reset and delete jobs.

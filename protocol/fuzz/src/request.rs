@@ -62,6 +62,8 @@ macro_rules! with_request_type {
             64 => $function::<m::UnregisterBrokerRequest>($($argument),*),
             65 => $function::<m::DescribeTransactionsRequest>($($argument),*),
             66 => $function::<m::ListTransactionsRequest>($($argument),*),
+            68 => $function::<m::ConsumerGroupHeartbeatRequest>($($argument),*),
+            69 => $function::<m::ConsumerGroupDescribeRequest>($($argument),*),
             71 => $function::<m::GetTelemetrySubscriptionsRequest>($($argument),*),
             72 => $function::<m::PushTelemetryRequest>($($argument),*),
             74 => $function::<m::ListConfigResourcesRequest>($($argument),*),

@@ -100,6 +100,8 @@ pub(super) fn fields(api_key: i16) -> Option<&'static [Field]> {
         64 => UNREGISTER_BROKER,
         65 => DESCRIBE_TRANSACTIONS,
         66 => LIST_TRANSACTIONS,
+        68 => CONSUMER_GROUP_HEARTBEAT,
+        69 => CONSUMER_GROUP_DESCRIBE,
         71 => GET_TELEMETRY_SUBSCRIPTIONS,
         72 => PUSH_TELEMETRY,
         74 => LIST_CONFIG_RESOURCES,
@@ -661,6 +663,27 @@ const REMOVE_RAFT_VOTER: &[Field] = &[
     text(),    // cluster_id
     fixed(4),  // voter_id
     fixed(16), // voter_directory_id
+];
+
+const CONSUMER_GROUP_HEARTBEAT: &[Field] = &[
+    text(),          // group_id
+    text(),          // member_id
+    fixed(4),        // member_epoch
+    text(),          // instance_id
+    text(),          // rack_id
+    fixed(4),        // rebalance_timeout_ms
+    texts(),         // subscribed_topic_names
+    text().since(1), // subscribed_topic_regex
+    text(),          // server_assignor
+    array(&[
+        fixed(16),  // topic_id
+        numbers(4), // partitions
+    ]), // topic_partitions
+];
+
+const CONSUMER_GROUP_DESCRIBE: &[Field] = &[
+    texts(),  // group_ids
+    fixed(1), // include_authorized_operations
 ];
 
 const GET_TELEMETRY_SUBSCRIPTIONS: &[Field] = &[

@@ -117,6 +117,8 @@ pub struct Image {
     broker_configs: BTreeMap<Option<i32>, BTreeMap<String, String>>,
     /// The settings of the subscriptions to client metrics, by name.
     client_metrics: Arc<BTreeMap<String, ConfigMap>>,
+    /// By group id. A group without settings has no entry.
+    group_configs: Arc<BTreeMap<String, ConfigMap>>,
     next_producer_id: i64,
     /// By name, in YAML.
     dashboards: BTreeMap<String, Arc<str>>,
@@ -157,6 +159,10 @@ pub enum Piece {
     },
     ClientMetrics {
         name: String,
+        configs: ConfigMap,
+    },
+    GroupConfigs {
+        group_id: String,
         configs: ConfigMap,
     },
     Owner {
@@ -307,6 +313,13 @@ impl Image {
                     false => drop(subscriptions.insert(name, configs)),
                 }
             }
+            MetadataRecord::GroupConfigs { group_id, configs } => {
+                let groups = Arc::make_mut(&mut self.group_configs);
+                match configs.is_empty() {
+                    true => drop(groups.remove(&group_id)),
+                    false => drop(groups.insert(group_id, configs)),
+                }
+            }
             MetadataRecord::ProducerIds { next_producer_id } => {
                 self.next_producer_id = self.next_producer_id.max(next_producer_id);
             }
@@ -344,6 +357,7 @@ impl Image {
             quorum_epoch,
             broker_configs,
             client_metrics,
+            group_configs,
             next_producer_id,
             dashboards,
             policy,
@@ -385,6 +399,12 @@ impl Image {
             name: name.clone(),
             configs: configs.clone(),
         });
+        let groups = group_configs
+            .iter()
+            .map(|(group_id, configs)| Piece::GroupConfigs {
+                group_id: group_id.clone(),
+                configs: configs.clone(),
+            });
         let dashboards = dashboards
             .iter()
             .map(|(name, declaration)| Piece::Dashboard {
@@ -398,6 +418,7 @@ impl Image {
             .chain(topics)
             .chain(dashboards)
             .chain(subscriptions)
+            .chain(groups)
             .chain(owners)
             .chain(job_versions)
             .chain(policy.changes().map(Piece::Policy))
@@ -437,6 +458,9 @@ impl Image {
             }
             Piece::ClientMetrics { name, configs } => {
                 Arc::make_mut(&mut self.client_metrics).insert(name, configs);
+            }
+            Piece::GroupConfigs { group_id, configs } => {
+                Arc::make_mut(&mut self.group_configs).insert(group_id, configs);
             }
             Piece::JobVersions { topic_id, versions } => {
                 drop(self.job_versions.insert(topic_id, Arc::new(versions)))
@@ -571,6 +595,11 @@ impl ConfigImage for Image {
 
     fn takes_subscriptions(&self) -> bool {
         self.may_write(Format::ClientMetrics)
+    }
+
+    fn group_overrides(&self) -> Option<&BTreeMap<String, ConfigMap>> {
+        self.may_write(Format::ConsumerGroups)
+            .then_some(&*self.group_configs)
     }
 }
 

@@ -11,7 +11,7 @@
 //! |---|---|---|
 //! | 29 | 4.2-IV1 | everything before there were levels |
 //! | 30 | 4.3-IV0 | metadata snapshots, compaction, client metrics, security, witnesses, journals |
-//! | 31 | 4.4-IV0 | jobs over revised results; more formats and functions; limits on results |
+//! | 31 | 4.4-IV0 | revised results, more formats and functions, limits on results; KIP-848 groups |
 
 use std::collections::BTreeMap;
 
@@ -60,6 +60,8 @@ pub enum Format {
     Upserts,
     /// The limit on the size of results in a job's internal topic; jobs that a broker has paused.
     JobLimits,
+    /// The records of groups of the consumer protocol; the settings of groups in the metadata log.
+    ConsumerGroups,
 }
 
 impl Format {
@@ -74,7 +76,7 @@ impl Format {
             | Self::NewerJobs
             | Self::Journal
             | Self::Witness => 30,
-            Self::Upserts | Self::JobLimits => 31,
+            Self::Upserts | Self::JobLimits | Self::ConsumerGroups => 31,
         }
     }
 }

@@ -97,6 +97,11 @@ pub enum MetadataRecord {
         name: String,
         configs: BTreeMap<String, String>,
     },
+    /// All settings of a consumer group.
+    GroupConfigs {
+        group_id: String,
+        configs: BTreeMap<String, String>,
+    },
     /// Producer ids below this one have been given out.
     ProducerIds { next_producer_id: i64 },
     /// The producer id with which the merge stage of a derived topic writes its results.

@@ -161,6 +161,8 @@ fn change() -> impl Strategy<Value = MetadataRecord> {
             .prop_map(|(name, declaration)| Record::Dashboard { name, declaration }),
         ("[a-c]", configs())
             .prop_map(|(name, configs)| Record::ClientMetricsConfigs { name, configs }),
+        ("[a-c]", configs())
+            .prop_map(|(group_id, configs)| Record::GroupConfigs { group_id, configs }),
     ]
 }
 

@@ -1,6 +1,8 @@
 //! Settings of the group coordinator, with Apache Kafka's defaults (`GroupCoordinatorConfig`,
 //! `OffsetConfig`).
 
+use super::consumer::{Assignor, Timeouts};
+
 /// Names are Kafka's, with the unit last.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupConfig {
@@ -33,6 +35,59 @@ pub struct GroupConfig {
     pub append_bytes_max: usize,
     /// Requests that may wait for one offsets partition before clients are told to back off.
     pub mailbox_requests_max: usize,
+    pub consumer: ConsumerConfig,
+}
+
+/// The settings for groups of the consumer protocol.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConsumerConfig {
+    /// `group.consumer.session.timeout.ms` and `group.consumer.heartbeat.interval.ms`
+    pub timeouts: Timeouts,
+    /// `group.consumer.max.size`
+    pub group_size_max: usize,
+    /// `group.consumer.assignors`; the first is the default.
+    pub assignors: Vec<Assignor>,
+    /// `group.consumer.migration.policy`
+    pub migration: Migration,
+    /// `group.consumer.regex.refresh.interval.ms`
+    pub pattern_refresh_ms: i64,
+    /// The most memory for what one member subscribes to.
+    pub subscription_bytes_max: usize,
+}
+
+/// The ways in which a group with members may change its protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Migration {
+    Bidirectional,
+    Upgrade,
+    Downgrade,
+    Disabled,
+}
+
+impl Migration {
+    pub(super) fn allows_upgrade(self) -> bool {
+        matches!(self, Self::Bidirectional | Self::Upgrade)
+    }
+
+    pub(super) fn allows_downgrade(self) -> bool {
+        matches!(self, Self::Bidirectional | Self::Downgrade)
+    }
+}
+
+impl Default for ConsumerConfig {
+    fn default() -> Self {
+        Self {
+            timeouts: Timeouts {
+                session_ms: 45_000,
+                heartbeat_interval_ms: 5_000,
+            },
+            group_size_max: i32::MAX as usize,
+            assignors: vec![Assignor::Uniform, Assignor::Range],
+            migration: Migration::Bidirectional,
+            pattern_refresh_ms: 600_000,
+            subscription_bytes_max: 1 << 20,
+        }
+    }
 }
 
 impl Default for GroupConfig {
@@ -50,6 +105,7 @@ impl Default for GroupConfig {
             offsets_topic_partitions: 50,
             append_bytes_max: 512 * 1_024,
             mailbox_requests_max: 1_024,
+            consumer: ConsumerConfig::default(),
         }
     }
 }

@@ -3,7 +3,7 @@
 //! these and all earlier records have committed.
 //!
 //! Committed offsets change, and groups are removed, only by [`PartitionCoordinator::replay`], both
-//! in normal operation and after a failover. The sessions and rebalances of a living group are in
+//! in normal operation and after a failover. The sessions and rebalances of a classic group are in
 //! memory only; whatever must outlive the broker is in the record that each generation writes.
 
 use super::classic::GroupState;
@@ -11,16 +11,20 @@ use super::classic::{
     ClassicGroup, Effects, GroupLimits, JoinReply, SyncReply, SyncRequest, Token,
 };
 use super::config::GroupConfig;
+use super::consumer::{ConsumerGroup, Heartbeat, HeartbeatReply, Refusal};
 use super::member::{JoinRequest, Protocol};
 use super::offsets::{OffsetStore, tombstone};
 use super::pending::PendingOffsets;
 use super::records::CoordinatorRecord;
+use super::topics::Catalog;
 use crate::coordinator::machine::{self, EndMarker, Entry, Machine};
 use std::collections::{BTreeSet, HashMap};
 use std::convert::Infallible;
+use std::sync::Arc;
 use streamgauge_protocol::batch::TransactionResult;
 use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::error::ErrorCode;
+use streamgauge_protocol::messages::consumer_group_describe_response;
 use streamgauge_protocol::messages::describe_groups_response::{
     DescribedGroup, DescribedGroupMember,
 };
@@ -79,6 +83,10 @@ pub enum Request {
     Report(Vec<String>),
     Delete(GroupId),
     TopicsDeleted(Vec<DeletedTopic>),
+    ConsumerHeartbeat(String, Box<Heartbeat>),
+    DescribeConsumerGroup(String),
+    /// A request for which a consumer group needs to know the current topics.
+    WithCatalog(Arc<Catalog>, Box<Request>),
 }
 
 /// A topic that was deleted. Another topic may have its name by now, so the id tells which offsets
@@ -125,6 +133,8 @@ pub enum Reply {
     Report(Vec<GroupReport>),
     Delete(Result<(), ErrorCode>),
     TopicsDeleted,
+    ConsumerHeartbeat(Result<HeartbeatReply, Refusal>),
+    DescribeConsumerGroup(Option<Box<consumer_group_describe_response::DescribedGroup>>),
 }
 
 pub type Decision = machine::Decision<CoordinatorRecord, Reply, Infallible>;
@@ -134,9 +144,13 @@ pub type Decision = machine::Decision<CoordinatorRecord, Reply, Infallible>;
 pub struct PartitionCoordinator {
     pub(super) config: GroupConfig,
     pub(super) groups: HashMap<String, ClassicGroup>,
+    /// No id is in both maps, except while the log is loaded.
+    pub(super) consumer_groups: HashMap<String, ConsumerGroup>,
+    /// The newest that a request has brought.
+    pub(super) catalog: Arc<Catalog>,
     pub(super) offsets: OffsetStore,
     pub(super) pending: PendingOffsets,
-    timers: BTreeSet<(i64, String)>,
+    pub(super) timers: BTreeSet<(i64, String)>,
     next_retention_check_ms: i64,
 }
 
@@ -154,6 +168,8 @@ impl Machine for PartitionCoordinator {
         Self {
             config,
             groups: HashMap::new(),
+            consumer_groups: HashMap::new(),
+            catalog: Arc::default(),
             offsets: OffsetStore::default(),
             pending: PendingOffsets::default(),
             timers: BTreeSet::new(),
@@ -190,6 +206,10 @@ impl Machine for PartitionCoordinator {
         }
     }
 
+    fn loaded(&mut self, now_ms: i64) -> Decision {
+        self.finish_conversions(now_ms)
+    }
+
     fn next_deadline(&self) -> i64 {
         let group = self.timers.first().map_or(i64::MAX, |(at_ms, _)| *at_ms);
         group.min(self.next_retention_check_ms)
@@ -207,11 +227,17 @@ impl Machine for PartitionCoordinator {
             self.with_group(&group_id, &mut decision, |group, effects| {
                 group.tick(now_ms, effects)
             });
+            self.with_consumer_group(&group_id, &mut decision, now_ms, |group, _| {
+                group.tick(now_ms)
+            });
         }
         if now_ms >= self.next_retention_check_ms {
             self.next_retention_check_ms =
                 now_ms.saturating_add(self.config.offsets_retention_check_interval_ms);
             decision.records.extend(self.expire_offsets(now_ms));
+            decision
+                .records
+                .extend(self.expire_consumer_offsets(now_ms));
         }
         decision
     }
@@ -258,6 +284,22 @@ impl Machine for PartitionCoordinator {
                 decision.replies.push((token, Reply::TopicsDeleted));
                 decision
             }
+            Request::ConsumerHeartbeat(group, request) => {
+                self.consumer_heartbeat(&group, *request, token, now_ms)
+            }
+            Request::DescribeConsumerGroup(group) => {
+                let described = self
+                    .consumer_groups
+                    .get(&group)
+                    .map(|it| it.describe(&self.catalog));
+                Decision::reply(token, Reply::DescribeConsumerGroup(described.map(Box::new)))
+            }
+            Request::WithCatalog(catalog, request) => {
+                if catalog.version() > self.catalog.version() {
+                    self.catalog = catalog;
+                }
+                self.handle(*request, token, now_ms)
+            }
         }
     }
 
@@ -295,6 +337,9 @@ impl PartitionCoordinator {
                     .insert((group.next_deadline(), group_id.clone()));
                 self.groups.insert(group_id.clone(), group);
             }
+            CoordinatorRecord::Consumer { group_id, record } => {
+                self.replay_consumer(group_id, record, now_ms)
+            }
         }
     }
 
@@ -313,8 +358,8 @@ impl PartitionCoordinator {
 
     /// Creates the group of a committed offset if there is none yet: an empty group without a
     /// protocol.
-    fn create_simple_group(&mut self, group_id: &str, now_ms: i64) {
-        if !self.groups.contains_key(group_id) {
+    pub(super) fn create_simple_group(&mut self, group_id: &str, now_ms: i64) {
+        if !self.groups.contains_key(group_id) && !self.consumer_groups.contains_key(group_id) {
             self.create_group(group_id, now_ms);
         }
     }
@@ -334,7 +379,7 @@ impl PartitionCoordinator {
         self.groups.insert(group_id.to_owned(), group);
     }
 
-    fn drop_group(&mut self, group_id: &str) {
+    pub(super) fn drop_group(&mut self, group_id: &str) {
         if let Some(group) = self.groups.remove(group_id) {
             self.timers
                 .remove(&(group.next_deadline(), group_id.to_owned()));
@@ -399,15 +444,31 @@ impl PartitionCoordinator {
             return fail(ErrorCode::InvalidSessionTimeout);
         }
         let group_id = request.group_id.to_string();
-        let is_new = !self.groups.contains_key(&group_id);
-        if is_new && !member_id.is_empty() {
+        let request = join_request(info, request, suffix);
+        let mut decision = Decision::default();
+        if self
+            .consumer_groups
+            .get(&group_id)
+            .is_some_and(|group| !group.is_empty())
+        {
+            let reply =
+                self.with_consumer_group(&group_id, &mut decision, now_ms, |group, catalog| {
+                    group.classic_join(request, catalog, now_ms)
+                });
+            decision
+                .replies
+                .extend(reply.map(|it| (token, Reply::Join(it))));
+            return decision;
+        }
+        if !self.groups.contains_key(&group_id) && !member_id.is_empty() {
             return fail(ErrorCode::UnknownMemberId);
         }
+        // An empty group changes its kind, and keeps its offsets.
+        decision.records = self.delete_consumer_group(&group_id, now_ms);
+        let is_new = !self.groups.contains_key(&group_id);
         if is_new {
             self.create_group(&group_id, now_ms);
         }
-        let request = join_request(info, request, suffix);
-        let mut decision = Decision::default();
         self.with_group(&group_id, &mut decision, |group, effects| {
             group.join(request, token, now_ms, effects)
         });
@@ -442,6 +503,14 @@ impl PartitionCoordinator {
                 .collect(),
         };
         let mut decision = Decision::default();
+        let synced =
+            self.with_consumer_group(&group_id, &mut decision, now_ms, |group, catalog| {
+                group.classic_sync(&request, catalog, now_ms)
+            });
+        if let Some(synced) = synced {
+            decision.replies.push((token, Reply::Sync(synced)));
+            return decision;
+        }
         let done = self.with_group(&group_id, &mut decision, |group, effects| {
             group.sync(request, token, now_ms, effects)
         });
@@ -462,6 +531,16 @@ impl PartitionCoordinator {
             let alive = self.with_group(&request.group_id, &mut decision, |group, _| {
                 group.heartbeat(&request.member_id, instance, request.generation_id, now_ms)
             });
+            let alive = alive.or_else(|| {
+                self.with_consumer_group(&request.group_id, &mut decision, now_ms, |group, _| {
+                    group.classic_heartbeat(
+                        &request.member_id,
+                        instance,
+                        request.generation_id,
+                        now_ms,
+                    )
+                })
+            });
             alive.unwrap_or(Err(ErrorCode::UnknownMemberId))
         };
         decision.replies.push((token, Reply::Heartbeat(result)));
@@ -481,6 +560,14 @@ impl PartitionCoordinator {
         let results = self.with_group(&request.group_id, &mut decision, |group, effects| {
             group.leave(&members, now_ms, effects)
         });
+        let results = results.or_else(|| {
+            self.with_consumer_group(&request.group_id, &mut decision, now_ms, |group, _| {
+                let members = members.iter();
+                members
+                    .map(|(id, instance)| group.classic_leave(id, instance.as_deref(), now_ms))
+                    .collect()
+            })
+        });
         let results =
             results.unwrap_or_else(|| vec![Err(ErrorCode::UnknownMemberId); members.len()]);
         decision.replies.push((token, Reply::Leave(Ok(results))));
@@ -488,10 +575,10 @@ impl PartitionCoordinator {
     }
 
     fn delete_group(&mut self, group_id: &str, token: Token, now_ms: i64) -> Decision {
-        let error = match self.groups.get(group_id) {
+        let error = match self.summary(group_id) {
             None => Some(ErrorCode::GroupIdNotFound),
-            Some(group) if group.state() != GroupState::Empty => Some(ErrorCode::NonEmptyGroup),
-            Some(_) => None,
+            Some((GroupState::Empty, _)) => None,
+            Some(_) => Some(ErrorCode::NonEmptyGroup),
         };
         if let Some(error) = error {
             return Decision::reply(token, Reply::Delete(Err(error)));
@@ -502,11 +589,14 @@ impl PartitionCoordinator {
                 records.push(tombstone(group_id, topic, partition));
             }
         }
-        records.push(CoordinatorRecord::GroupMetadata {
-            group_id: group_id.to_owned(),
-            value: None,
-        });
+        if self.groups.contains_key(group_id) {
+            records.push(CoordinatorRecord::GroupMetadata {
+                group_id: group_id.to_owned(),
+                value: None,
+            });
+        }
         self.apply(&records, now_ms);
+        records.extend(self.delete_consumer_group(group_id, now_ms));
         Decision {
             records,
             ..Decision::reply(token, Reply::Delete(Ok(())))
@@ -537,8 +627,19 @@ impl PartitionCoordinator {
         Some(described)
     }
 
+    /// The state and the size of a group of either kind.
+    fn summary(&self, group_id: &str) -> Option<(GroupState, usize)> {
+        match self.groups.get(group_id) {
+            Some(group) => Some((group.state(), group.members().count())),
+            None => self
+                .consumer_groups
+                .get(group_id)
+                .map(|it| (it.state().1, it.size())),
+        }
+    }
+
     fn report(&self, group_id: String) -> Option<GroupReport> {
-        let group = self.groups.get(&group_id)?;
+        let (state, members) = self.summary(&group_id)?;
         let topics = self.offsets.topics(&group_id);
         let offsets = topics.map(|(topic, partitions)| {
             let offsets = partitions.iter().map(|(partition, value)| ReportedOffset {
@@ -549,22 +650,33 @@ impl PartitionCoordinator {
             (topic.clone(), offsets.collect())
         });
         Some(GroupReport {
-            state: group.state(),
-            members: group.members().count(),
+            state,
+            members,
             offsets: offsets.collect(),
             group_id,
         })
     }
 
     fn list(&self) -> Vec<ListedGroup> {
-        let listed = self.groups.iter().map(|(group_id, group)| {
+        let listed = |group_id: &str, protocol_type: &str, state: &str, group_type: &str| {
             ListedGroup::default()
                 .with_group_id(GroupId(text(group_id)))
-                .with_protocol_type(text(group.protocol_type().unwrap_or_default()))
-                .with_group_state(text(group.state().name()))
-                .with_group_type(text("classic"))
+                .with_protocol_type(text(protocol_type))
+                .with_group_state(text(state))
+                .with_group_type(text(group_type))
+        };
+        let classic = self.groups.iter().map(|(id, group)| {
+            listed(
+                id,
+                group.protocol_type().unwrap_or_default(),
+                group.state().name(),
+                "classic",
+            )
         });
-        listed.collect()
+        let consumer = self.consumer_groups.iter();
+        let consumer =
+            consumer.map(|(id, group)| listed(id, "consumer", group.state().0, "consumer"));
+        classic.chain(consumer).collect()
     }
 }
 

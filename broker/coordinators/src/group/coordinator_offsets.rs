@@ -2,6 +2,7 @@
 //! in `OffsetMetadataManager`.
 
 use super::classic::{GroupState, Token};
+use super::consumer::Committer;
 use super::coordinator::{Decision, DeletedTopic, PartitionCoordinator, Reply, text};
 use super::offsets::tombstone;
 use super::records::{CoordinatorRecord, OffsetCommitKey, OffsetCommitValue};
@@ -78,6 +79,24 @@ impl PartitionCoordinator {
         let checked = self.with_group(&group_id, &mut decision, |group, _| {
             group.check_offset_commit(&request.member_id, instance, generation, now_ms)
         });
+        let checked = checked.or_else(|| {
+            let sender = Committer {
+                member_id: &request.member_id,
+                instance_id: instance,
+                epoch: generation,
+            };
+            let partitions = request.topics.iter().flat_map(|topic| {
+                topic
+                    .partitions
+                    .iter()
+                    .map(|it| (topic.topic_id, it.partition_index))
+            });
+            Some(self.consumer_groups.get(&group_id)?.check_commit(
+                &sender,
+                api_version,
+                partitions,
+            ))
+        });
         // If there is no such group, generation -1 comes from a consumer that manages its
         // partitions itself, or from an admin client.
         let unknown = match generation {
@@ -146,14 +165,34 @@ impl PartitionCoordinator {
     ) -> Decision {
         let group_id = request.group_id.as_str();
         let generation = request.generation_id;
-        let checked = match self.groups.get(group_id) {
-            Some(group) => group.check_transactional_commit(
-                &request.member_id,
-                request.group_instance_id.as_deref(),
-                generation,
-            ),
-            None if generation < 0 => Ok(()),
-            None => Err(ErrorCode::IllegalGeneration),
+        let (member_id, instance_id) = (&*request.member_id, request.group_instance_id.as_deref());
+        let checked = match (
+            self.groups.get(group_id),
+            self.consumer_groups.get(group_id),
+        ) {
+            (Some(group), _) => {
+                group.check_transactional_commit(member_id, instance_id, generation)
+            }
+            (_, Some(group)) => {
+                let sender = Committer {
+                    member_id,
+                    instance_id,
+                    epoch: generation,
+                };
+                let partitions = request.topics.iter().flat_map(|topic| {
+                    let id = topic_ids
+                        .get(topic.name.as_str())
+                        .copied()
+                        .unwrap_or_default();
+                    topic
+                        .partitions
+                        .iter()
+                        .map(move |it| (id, it.partition_index))
+                });
+                group.check_transactional_commit(&sender, partitions)
+            }
+            _ if generation < 0 => Ok(()),
+            _ => Err(ErrorCode::IllegalGeneration),
         };
         let offsets = request.topics.iter().flat_map(|topic| {
             let partitions = topic.partitions.iter();
@@ -277,6 +316,12 @@ impl PartitionCoordinator {
         };
         let mut response =
             OffsetFetchResponseGroup::default().with_group_id(request.group_id.clone());
+        let member_id = request.member_id.as_deref().unwrap_or_default();
+        if let Some(group) = self.consumer_groups.get(group_id)
+            && let Err(error) = group.check_fetch(member_id, request.member_epoch)
+        {
+            return response.with_error_code(error.code());
+        }
         let Some(topics) = &request.topics else {
             for (name, partitions) in self.offsets.topics(group_id) {
                 let mut by_id: BTreeMap<Uuid, Vec<_>> = BTreeMap::new();
@@ -318,6 +363,7 @@ impl PartitionCoordinator {
         let mut response = OffsetDeleteResponse::default();
         let error = match self.groups.get(group_id) {
             _ if group_id.is_empty() => Some(ErrorCode::InvalidGroupId),
+            None if self.consumer_groups.contains_key(group_id) => None,
             None => Some(ErrorCode::GroupIdNotFound),
             Some(group)
                 if group.state() != GroupState::Empty
@@ -334,9 +380,16 @@ impl PartitionCoordinator {
             );
         }
         let group = self.groups.get(group_id);
+        let consumed = self
+            .consumer_groups
+            .get(group_id)
+            .map(|it| it.subscribed_topics());
         let mut records = Vec::new();
         for topic in &request.topics {
-            let in_use = group.is_some_and(|group| group.is_subscribed_to(&topic.name));
+            let in_use = group.is_some_and(|group| group.is_subscribed_to(&topic.name))
+                || consumed
+                    .as_ref()
+                    .is_some_and(|it| it.contains(topic.name.as_str()));
             let error = if in_use {
                 ErrorCode::GroupSubscribedToTopic.code()
             } else {
@@ -419,7 +472,7 @@ impl PartitionCoordinator {
                 CoordinatorRecord::OffsetCommit { key, .. } => {
                     !self.pending.has(&group_id, &key.topic, key.partition)
                 }
-                CoordinatorRecord::GroupMetadata { .. } => true,
+                _ => true,
             });
             let unused = group.is_unused() && !self.pending.has_any(&group_id);
             self.apply(&expired, now_ms);

@@ -4,10 +4,14 @@
 //! its group's offsets partition. The [`coordinator`] there decides which records to append and
 //! which replies to give. The replies wait until the records have committed. After a failover the
 //! same records rebuild the same state.
+//!
+//! A group speaks the [`classic`] protocol, or the [`consumer`] protocol of KIP-848.
 
 pub mod classic;
 pub mod config;
+pub mod consumer;
 pub mod coordinator;
+mod coordinator_consumer;
 mod coordinator_offsets;
 pub mod member;
 pub mod offsets;
@@ -15,6 +19,7 @@ mod pending;
 pub mod records;
 mod report;
 pub mod service;
+pub mod service_consumer;
 pub mod service_offsets;
 pub mod topics;
 

@@ -5,6 +5,7 @@
 //! key    int16 type | fields
 //!          0, 1  offset commit:   string group, string topic, int32 partition
 //!          2     group metadata:  string group
+//!          3, 5 to 8, 16  see `consumer/records.rs`
 //! value  int16 version | fields         (no value: a tombstone)
 //!          offset commit   v3  int64 offset, int32 leader epoch, string metadata,
 //!                              int64 commit timestamp
@@ -18,6 +19,7 @@
 //! (`GroupCoordinatorRecordHelpers`): offset commits in version 4, or in 1 when the client asked
 //! for a retention of its own; group metadata in version 3.
 
+use super::consumer::records::ConsumerRecord;
 use crate::coordinator::clock::shift;
 use crate::coordinator::machine::{LogRecord, RecordError};
 use crate::coordinator::wire::{Reader, WireError, Writer};
@@ -42,6 +44,11 @@ pub enum CoordinatorRecord {
     GroupMetadata {
         group_id: String,
         value: Option<GroupMetadataValue>,
+    },
+    /// A part of a group of the consumer protocol, or its removal.
+    Consumer {
+        group_id: String,
+        record: ConsumerRecord,
     },
 }
 
@@ -114,7 +121,9 @@ impl LogRecord for CoordinatorRecord {
             Self::GroupMetadata {
                 value: Some(value), ..
             } => shift(&mut value.current_state_timestamp_ms, by_ms),
-            Self::OffsetCommit { value: None, .. } | Self::GroupMetadata { value: None, .. } => {}
+            Self::OffsetCommit { value: None, .. }
+            | Self::GroupMetadata { value: None, .. }
+            | Self::Consumer { .. } => {}
         }
     }
 
@@ -131,6 +140,7 @@ impl LogRecord for CoordinatorRecord {
                 writer.int16(GROUP_METADATA);
                 writer.string(group_id);
             }
+            Self::Consumer { group_id, record } => record.write_key(group_id, &mut writer),
         }
         writer.finish()
     }
@@ -139,6 +149,7 @@ impl LogRecord for CoordinatorRecord {
         match self {
             Self::OffsetCommit { value, .. } => value.as_ref().map(encode_offset_commit),
             Self::GroupMetadata { value, .. } => value.as_ref().map(encode_group_metadata),
+            Self::Consumer { record, .. } => record.encode_value(),
         }
     }
 
@@ -165,7 +176,8 @@ impl LogRecord for CoordinatorRecord {
                     .transpose()?;
                 Ok(Some(Self::GroupMetadata { group_id, value }))
             }
-            _ => Ok(None),
+            _ => Ok(ConsumerRecord::decode(kind, &mut reader, value)?
+                .map(|(group_id, record)| Self::Consumer { group_id, record })),
         }
     }
 }

@@ -150,7 +150,7 @@ fn an_offset_commit_has_kafkas_bytes() {
 #[test]
 fn an_unknown_key_type_is_skipped_and_an_unknown_version_is_an_error() {
     assert_eq!(
-        CoordinatorRecord::decode(&[0, 5, 0, 1, b'g'], None),
+        CoordinatorRecord::decode(&[0, 11, 0, 1, b'g'], None),
         Ok(None)
     );
     let unknown = CoordinatorRecord::decode(&[0, 2, 0, 1, b'g'], Some(&[0, 9]));

@@ -10,14 +10,14 @@ use super::config::GroupConfig;
 use super::coordinator::{
     DeletedTopic, GroupReport, PartitionCoordinator, Reply, Request, RequestInfo, text,
 };
-use super::topics::TopicLookup;
+use super::topics::{Catalog, TopicLookup};
 use crate::coordinator::clock::Clock;
 use crate::coordinator::coordinators::{self, Coordinators};
 use crate::coordinator::log::CoordinatorLog;
 use crate::coordinator::machine::EndMarker;
 use crate::coordinator::runtime::RuntimeSettings;
 use std::collections::{HashMap, HashSet};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_protocol::messages::delete_groups_response::DeletableGroupResult;
 use streamgauge_protocol::messages::describe_groups_response::DescribedGroup;
@@ -42,6 +42,8 @@ pub struct GroupCoordinator {
     pub(super) config: GroupConfig,
     pub(super) topics: Arc<dyn TopicLookup>,
     coordinators: Coordinators<PartitionCoordinator>,
+    /// With the version of `topics` at which it was last compared with them.
+    catalog: Mutex<(Option<i64>, Arc<Catalog>)>,
 }
 
 impl GroupCoordinator {
@@ -56,6 +58,7 @@ impl GroupCoordinator {
             coordinators: Coordinators::new(settings, clock, config.offsets_topic_partitions),
             config,
             topics,
+            catalog: Mutex::default(),
         }
     }
 
@@ -136,6 +139,27 @@ impl GroupCoordinator {
         self.coordinators.ask_for(group_id, request).await
     }
 
+    pub(super) async fn ask_with_catalog(
+        &self,
+        group_id: &str,
+        request: Request,
+    ) -> Result<Reply, ErrorCode> {
+        let request = Request::WithCatalog(self.catalog(), Box::new(request));
+        self.ask_group(group_id, request).await
+    }
+
+    pub(super) fn catalog(&self) -> Arc<Catalog> {
+        let mut cached = self.catalog.lock().unwrap_or_else(PoisonError::into_inner);
+        let (compared, catalog) = &mut *cached;
+        let version = self.topics.version();
+        if compared.replace(version) != Some(version)
+            && let Some(updated) = catalog.updated(self.topics.all())
+        {
+            *catalog = Arc::new(updated);
+        }
+        Arc::clone(catalog)
+    }
+
     /// JoinGroup 0-9. The answer comes when the generation begins.
     pub async fn join_group(
         &self,
@@ -147,7 +171,7 @@ impl GroupCoordinator {
         let (group_id, member_id) = (request.group_id.to_string(), request.member_id.to_string());
         let new_member_suffix = uuid::Uuid::new_v4().to_string();
         let reply = match self
-            .ask_group(
+            .ask_with_catalog(
                 &group_id,
                 Request::Join {
                     info,
@@ -180,7 +204,10 @@ impl GroupCoordinator {
         }
         // Copied, since the request's frame must not stay in memory while the group waits.
         let group_id = request.group_id.to_string();
-        let synced = match self.ask_group(&group_id, Request::Sync(request)).await {
+        let synced = match self
+            .ask_with_catalog(&group_id, Request::Sync(request))
+            .await
+        {
             Ok(Reply::Sync(synced)) => synced,
             // The rebalance was lost with the state, and clients do not expect
             // COORDINATOR_LOAD_IN_PROGRESS here.

@@ -309,4 +309,18 @@ impl TopicLookup for ImageLookup {
             i32::try_from(topic.partitions.len()).ok()
         })
     }
+
+    fn version(&self) -> i64 {
+        self.0.applied_offset()
+    }
+
+    fn all(&self) -> Vec<(String, Uuid, i32)> {
+        self.0.read(|image| {
+            let topics = image.topics().map(|topic| {
+                let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
+                (topic.name.clone(), topic.topic_id, count)
+            });
+            topics.collect()
+        })
+    }
 }

@@ -9,6 +9,7 @@ use streamgauge_config::broker::parse_connection_overrides;
 use streamgauge_config::client_metrics::{
     Subscription, SubscriptionError, client_metrics_definition,
 };
+use streamgauge_config::group::{self, GROUPS_MAX, group_definition};
 use streamgauge_config::{
     AGGREGATION, BrokerConfig, BrokerLayers, CONNECTION_OVERRIDES, ConfigImage, ConfigMap,
     ConfigType, ConfigValue, Definition, JOB_SETTINGS, TopicConfig, broker_definition, is_dynamic,
@@ -25,8 +26,9 @@ use streamgauge_protocol::messages::incremental_alter_configs_response::{
     self, IncrementalAlterConfigsResponse,
 };
 
+use super::consumer_groups::NEEDS_LEVEL;
 use super::describe_configs::{
-    RESOURCE_BROKER, RESOURCE_CLIENT_METRICS, RESOURCE_TOPIC, parse_broker_name,
+    RESOURCE_BROKER, RESOURCE_CLIENT_METRICS, RESOURCE_GROUP, RESOURCE_TOPIC, parse_broker_name,
 };
 
 /// The result of a request: the answer, and the changes to commit (none if `validate_only`).
@@ -51,6 +53,7 @@ pub enum ConfigResource {
     BrokerDefault,
     /// A subscription to client metrics. Without settings, it is gone.
     ClientMetrics(String),
+    Group(String),
 }
 
 /// Checks whether a topic's overrides may change from the old ones to the new ones, and returns the
@@ -294,10 +297,38 @@ impl Resource<'_> {
                     overrides: new,
                 })
             }
+            RESOURCE_GROUP => self.decide_group(image, config),
             other => Err(invalid_request(&format!(
                 "Unsupported resource type: {other}"
             ))),
         }
+    }
+
+    /// A group can have settings before it exists, and keeps them when it is deleted.
+    fn decide_group(
+        &self,
+        image: &dyn ConfigImage,
+        config: &BrokerConfig,
+    ) -> Result<ConfigChange, Failure> {
+        let group_id = self.name.as_str();
+        if group_id.is_empty() {
+            return Err(invalid_request("Default group resources are not allowed."));
+        }
+        let groups = image
+            .group_overrides()
+            .ok_or((ErrorCode::UnsupportedVersion, NEEDS_LEVEL.to_owned()))?;
+        let old = groups.get(group_id);
+        let new = self.apply(old.unwrap_or(&ConfigMap::new()), group_definition)?;
+        group::check(&new, &config.settings)
+            .map_err(|message| (ErrorCode::InvalidConfig, message))?;
+        if old.is_none() && !new.is_empty() && groups.len() >= GROUPS_MAX {
+            let message = format!("{GROUPS_MAX} groups have settings already; delete unused ones");
+            return Err((ErrorCode::PolicyViolation, message));
+        }
+        Ok(ConfigChange {
+            resource: ConfigResource::Group(group_id.to_owned()),
+            overrides: new,
+        })
     }
 
     /// Tools that replace all settings of a topic drop those that they do not know. The job stays

@@ -1,14 +1,15 @@
 //! ApiVersions, versions 0 to 4 (KIP-35, KIP-511, KIP-584).
 //!
-//! Two of Kafka's features are supported. `metadata.version` is explained in [`levels`]. Of
+//! Three of Kafka's features are supported. `metadata.version` is explained in [`levels`]. Of
 //! `transaction.version` there is only level 2, at which clients raise their epoch with each
 //! transaction and leave it to the partitions' leaders to add partitions (KIP-890).
+//! `group.version` 1, the consumer protocol (KIP-848), comes with the metadata level that it needs.
 //!
 //! A request in a version that we do not know gets the body of version 0 with error 35 and the full
 //! list, so that a newer client can choose an older version. The response header is always version
 //! 0, since the client cannot know yet which header we would use.
 
-use streamgauge_cluster::controller::levels::{self, Levels, METADATA_VERSION};
+use streamgauge_cluster::controller::levels::{self, Format, Levels, METADATA_VERSION};
 use streamgauge_coordinators::transaction::state::EPOCH_BUMP_VERSION;
 use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::error::ErrorCode;
@@ -22,6 +23,7 @@ use super::{Answer, Context, RequestError, encode};
 
 const UNSUPPORTED_VERSION_ANSWER: i16 = 0;
 pub const TRANSACTION_VERSION: &str = "transaction.version";
+pub const GROUP_VERSION: &str = "group.version";
 
 pub async fn handle(context: Context, request: ApiVersionsRequest) -> ApiVersionsResponse {
     let controller = &context.broker.node.controller;
@@ -76,6 +78,11 @@ fn supported(level: i16) -> ApiVersionsResponse {
             only(EPOCH_BUMP_VERSION),
             EPOCH_BUMP_VERSION,
         ),
+        (
+            GROUP_VERSION,
+            only(1),
+            i16::from(level >= Format::ConsumerGroups.level()),
+        ),
     ];
     let supported = features.map(|(name, known, _)| {
         SupportedFeatureKey::default()
@@ -83,7 +90,8 @@ fn supported(level: i16) -> ApiVersionsResponse {
             .with_min_version(known.min)
             .with_max_version(known.max)
     });
-    let finalized = features.map(|(name, _, level)| {
+    let enabled = features.into_iter().filter(|(.., level)| *level > 0);
+    let finalized = enabled.map(|(name, _, level)| {
         FinalizedFeatureKey::default()
             .with_name(StrBytes::from_static_str(name))
             .with_min_version_level(level)
@@ -93,7 +101,7 @@ fn supported(level: i16) -> ApiVersionsResponse {
         .with_api_keys(api_keys)
         .with_supported_features(supported.into())
         .with_finalized_features_epoch(-1)
-        .with_finalized_features(finalized.into())
+        .with_finalized_features(finalized.collect())
 }
 
 /// `ApiVersionsRequest.isValid`: name and version are given, in characters fit for metrics.

@@ -300,7 +300,7 @@ fn advise(node: &Node, changes: &[ConfigChange]) {
     for change in changes {
         let name = match &change.resource {
             ConfigResource::Topic(name) => name,
-            ConfigResource::ClientMetrics(_) => continue,
+            ConfigResource::ClientMetrics(_) | ConfigResource::Group(_) => continue,
             ConfigResource::Broker(_) | ConfigResource::BrokerDefault => {
                 for advice in advice::on_defaults(&change.overrides) {
                     logging::warn!("{advice}");
@@ -334,6 +334,10 @@ fn records(image: &Image, changes: &[ConfigChange]) -> Vec<MetadataRecord> {
             }],
             ConfigResource::ClientMetrics(name) => vec![MetadataRecord::ClientMetricsConfigs {
                 name: name.clone(),
+                configs: change.overrides.clone(),
+            }],
+            ConfigResource::Group(group_id) => vec![MetadataRecord::GroupConfigs {
+                group_id: group_id.clone(),
                 configs: change.overrides.clone(),
             }],
             ConfigResource::BrokerDefault => vec![MetadataRecord::BrokerConfigs {

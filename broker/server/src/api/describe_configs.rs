@@ -9,6 +9,7 @@ use std::collections::HashSet;
 
 use streamgauge_aggregator::check::as_written;
 use streamgauge_config::client_metrics::CLIENT_METRICS_DEFINITIONS;
+use streamgauge_config::group::{self, GROUP_DEFINITIONS};
 use streamgauge_config::{
     AGGREGATION, BROKER_DEFINITIONS, BrokerConfig, BrokerLayers, ConfigImage, ConfigMap,
     ConfigSource, Definition, JOB_SETTINGS, TOPIC_DEFINITIONS, TopicDefinition, has_effect,
@@ -30,7 +31,6 @@ pub const RESOURCE_TOPIC: i8 = 2;
 pub const RESOURCE_BROKER: i8 = 4;
 pub const RESOURCE_BROKER_LOGGER: i8 = 8;
 pub const RESOURCE_CLIENT_METRICS: i8 = 16;
-/// Groups have no settings of their own yet.
 pub const RESOURCE_GROUP: i8 = 32;
 
 /// Leaves out resources that were named before with the same keys. A description takes thousands of
@@ -40,7 +40,7 @@ pub fn distinct(mut resources: Vec<DescribeConfigsResource>) -> Vec<DescribeConf
     resources.retain(|resource| {
         let name = &resource.resource_name;
         let name = match resource.resource_type {
-            RESOURCE_TOPIC | RESOURCE_CLIENT_METRICS => name.clone(),
+            RESOURCE_TOPIC | RESOURCE_CLIENT_METRICS | RESOURCE_GROUP => name.clone(),
             // "1", "01" and "+1" are the same broker.
             _ => name
                 .parse::<i32>()
@@ -161,6 +161,14 @@ impl Describer<'_> {
                 .filter(|definition| is_wanted(definition.name))
                 .map(|definition| self.subscription_setting(definition, name))
                 .collect()),
+            RESOURCE_GROUP if name.is_empty() => {
+                Err(invalid("Group name must not be empty".to_owned()))
+            }
+            RESOURCE_GROUP => Ok(GROUP_DEFINITIONS
+                .iter()
+                .filter(|definition| is_wanted(definition.name))
+                .map(|definition| self.group_setting(definition, name))
+                .collect()),
             RESOURCE_BROKER_LOGGER => match parse_broker_name(name, self.node_id) {
                 Ok(Some(_)) => Ok(loggers().filter(|it| is_wanted(&it.name)).collect()),
                 Ok(None) => Err(invalid("Broker id must not be empty".to_owned())),
@@ -230,6 +238,25 @@ impl Describer<'_> {
         let synonyms = synonyms.map(|(text, source)| synonym(definition.name, Some(text), *source));
         let value = normalized(definition, value);
         self.setting(definition, Some(value), source, synonyms.collect())
+    }
+
+    fn group_setting(
+        &self,
+        definition: &Definition,
+        group_id: &str,
+    ) -> DescribeConfigsResourceResult {
+        let (name, groups) = (definition.name, self.image.group_overrides());
+        let own = groups.and_then(|groups| group::own_value(groups.get(group_id)?, name));
+        let (value, source) = match own {
+            Some(value) => (value.into(), ConfigSource::Group),
+            None => (
+                group::default_value(self.layers.fixed, name),
+                ConfigSource::Default,
+            ),
+        };
+        let value = value.to_string();
+        let synonyms = vec![synonym(name, Some(&value), source)];
+        self.setting(definition, Some(value), source, synonyms)
     }
 
     /// If the defaults for all brokers are asked for, only those that were set are listed, as in

@@ -2,6 +2,7 @@
 //! called ListClientMetricsResources, and lists the subscriptions to client metrics only.
 
 use streamgauge_cluster::controller::image::Image;
+use streamgauge_config::ConfigImage;
 use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_security::{Operation, Resource};
@@ -58,7 +59,11 @@ fn resources(image: &Image, resource_type: i8) -> Vec<ConfigResource> {
             brokers.map(|broker| broker.to_string()).collect()
         }
         RESOURCE_CLIENT_METRICS => image.client_metrics().keys().cloned().collect(),
-        _ => Vec::new(),
+        _ => image
+            .group_overrides()
+            .into_iter()
+            .flat_map(|it| it.keys().cloned())
+            .collect(),
     };
     let resources = names.into_iter().map(|name| {
         ConfigResource::default()

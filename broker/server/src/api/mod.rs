@@ -12,6 +12,7 @@ pub mod api_versions;
 mod broker_loggers;
 pub mod client_quotas;
 pub mod configs;
+pub mod consumer_groups;
 mod context;
 pub mod create_partitions;
 pub mod create_topics;
@@ -439,6 +440,8 @@ fn dispatch(request: Request) -> Result<Handling, RequestError> {
         ApiKey::DescribeGroups => request.answer(groups::describe),
         ApiKey::ListGroups => request.answer(groups::list),
         ApiKey::DeleteGroups => request.answer(groups::delete),
+        ApiKey::ConsumerGroupHeartbeat => request.answer(consumer_groups::heartbeat),
+        ApiKey::ConsumerGroupDescribe => request.answer(consumer_groups::describe),
         ApiKey::OffsetDelete => request.answer(offsets::delete),
         ApiKey::SaslHandshake => request.answer(sasl_handshake::handle),
         ApiKey::SaslAuthenticate => request.answer(sasl_authenticate::handle),

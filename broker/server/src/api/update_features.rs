@@ -1,8 +1,8 @@
 //! UpdateFeatures, versions 0 to 2 (KIP-584, KIP-778, KIP-1022): raises `metadata.version`.
 //!
-//! All features of a request are changed or none. `transaction.version` has one level only, and
-//! other features of Kafka are not there. What a level means is explained in
-//! [`streamgauge_cluster::controller::levels`].
+//! All features of a request are changed or none. `transaction.version` has one level only,
+//! `group.version` follows `metadata.version`, and other features of Kafka are not there. What a
+//! level means is explained in [`streamgauge_cluster::controller::levels`].
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use streamgauge_cluster::cluster::node::Node;
 use streamgauge_cluster::controller::decide::Refusal;
 use streamgauge_cluster::controller::image::Image;
 use streamgauge_cluster::controller::levels::{
-    Direction, Levels, METADATA_VERSION, change_level, invalid,
+    Direction, Format, Levels, METADATA_VERSION, change_level, invalid,
 };
 use streamgauge_cluster::controller::record::MetadataRecord;
 use streamgauge_coordinators::transaction::state::EPOCH_BUMP_VERSION;
@@ -20,7 +20,7 @@ use streamgauge_protocol::error::NO_ERROR;
 use streamgauge_security::{Operation, Resource};
 
 use super::Context;
-use super::api_versions::TRANSACTION_VERSION;
+use super::api_versions::{GROUP_VERSION, TRANSACTION_VERSION};
 use super::kafka::update_features_request::FeatureUpdateKey;
 use super::kafka::update_features_response::UpdatableFeatureResult;
 use super::kafka::{UpdateFeaturesRequest, UpdateFeaturesResponse};
@@ -109,6 +109,12 @@ fn decide(
             feature,
             level,
             &format!("Broker {own_id} only supports version {EPOCH_BUMP_VERSION}."),
+        )),
+        GROUP_VERSION if level == i16::from(image.may_write(Format::ConsumerGroups)) => Ok(None),
+        GROUP_VERSION => Err(invalid(
+            feature,
+            level,
+            "It is 1 from metadata.version 31 on, and 0 before.",
         )),
         _ => {
             let reason = format!("Broker {own_id} does not support this feature.");

@@ -16,7 +16,6 @@ use streamgauge_cluster::controller::namesakes::SHARD_DIRECTORY_PREFIX;
 use streamgauge_cluster::controller::{self, Controller, ControllerError, Placed};
 use streamgauge_config::BrokerConfig;
 use streamgauge_coordinators::coordinator::clock::Clock;
-use streamgauge_coordinators::group::config::GroupConfig;
 use streamgauge_coordinators::group::service::GroupCoordinator;
 use streamgauge_coordinators::transaction::service::TransactionCoordinator;
 use streamgauge_jobs::schemas::ExternalRegistry;
@@ -229,7 +228,7 @@ pub async fn start(
     let (stop, stopping) = watch::channel(false);
     let coordinators_clock = Clock::new(clock::steady_ms, clock::now_ms);
     let groups = GroupCoordinator::new(
-        group_config(&config),
+        super::groups::group_config(&config),
         Arc::new(ImageLookup(controller.clone())),
         coordinators_clock.clone(),
     );
@@ -432,19 +431,4 @@ pub(super) fn check_identity(
 /// The directory in which a shard keeps the hard states of its groups.
 pub fn shard_directory(directory: &Path, number: usize) -> PathBuf {
     directory.join(format!("{SHARD_DIRECTORY_PREFIX}-{number}"))
-}
-
-fn group_config(config: &BrokerConfig) -> GroupConfig {
-    GroupConfig {
-        session_timeout_ms_min: config.group_min_session_timeout_ms,
-        session_timeout_ms_max: config.group_max_session_timeout_ms,
-        initial_rebalance_delay_ms: config.group_initial_rebalance_delay_ms,
-        group_size_max: config.group_max_size,
-        offset_metadata_max: config.offset_metadata_max_bytes,
-        offsets_retention_ms: config.offsets_retention_minutes.saturating_mul(60_000),
-        offsets_retention_check_interval_ms: config.offsets_retention_check_interval_ms,
-        offsets_topic_partitions: config.offsets_topic_num_partitions,
-        commit_timeout_ms: config.offsets_commit_timeout_ms,
-        ..GroupConfig::default()
-    }
 }

@@ -6,6 +6,7 @@ pub mod connection;
 pub mod core;
 mod declared;
 pub mod frames;
+mod groups;
 mod in_flight;
 pub mod inbox;
 mod machine;

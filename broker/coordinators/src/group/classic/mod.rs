@@ -40,7 +40,7 @@ const PENDING_MEMBERS_MAX: usize = 10_000;
 
 /// Maximum number of protocols that a member may offer. Clients offer one for each assignor that
 /// they are set up with, which are a handful.
-const PROTOCOLS_MAX: usize = 100;
+pub(super) const PROTOCOLS_MAX: usize = 100;
 
 /// Maximum memory for all members and the protocols that they offer, as a multiple of the largest
 /// record of a group. Consumers offer two or three protocols, and the record has the metadata of

@@ -33,7 +33,7 @@ impl ClassicGroup {
             .count()
     }
 
-    pub(super) fn prepare_rebalance(&mut self, now_ms: i64, effects: &mut Effects) {
+    pub(in crate::group) fn prepare_rebalance(&mut self, now_ms: i64, effects: &mut Effects) {
         if self.state == GroupState::CompletingRebalance {
             self.fail_syncs(ErrorCode::RebalanceInProgress, now_ms, effects);
         }

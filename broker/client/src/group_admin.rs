@@ -1,0 +1,82 @@
+//! Operations that change a group: setting its offsets, and deleting it.
+
+use streamgauge_protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use streamgauge_protocol::messages::{DeleteGroupsRequest, GroupId, OffsetCommitRequest};
+
+use super::TopicPartition;
+use super::cluster::{ANY_VERSION, Client, name_of, text};
+use super::error::{ClientError, check};
+
+/// Later versions name topics by id.
+const OFFSET_COMMIT_VERSION_MAX: i16 = 9;
+
+impl Client {
+    /// Commits offsets for a group without members. Partitions of one topic should be adjacent.
+    pub async fn set_offsets(
+        &mut self,
+        group: &str,
+        offsets: &[(TopicPartition, i64)],
+    ) -> Result<(), ClientError> {
+        let topics = offsets
+            .chunk_by(|one, next| one.0.topic == next.0.topic)
+            .map(|offsets| {
+                let partitions = offsets.iter().map(|(id, offset)| {
+                    OffsetCommitRequestPartition::default()
+                        .with_partition_index(id.partition)
+                        .with_committed_offset(*offset)
+                });
+                OffsetCommitRequestTopic::default()
+                    .with_name(name_of(offsets.first().map_or("", |it| &it.0.topic)))
+                    .with_partitions(partitions.collect())
+            });
+        let request = OffsetCommitRequest::default()
+            .with_group_id(GroupId(text(group)))
+            .with_topics(topics.collect());
+        let mut retry = self.retry();
+        while let Err(error) = self.ask_commit(group, &request).await {
+            retry.after(error).await?;
+        }
+        Ok(())
+    }
+
+    async fn ask_commit(
+        &mut self,
+        group: &str,
+        request: &OffsetCommitRequest,
+    ) -> Result<(), ClientError> {
+        let coordinator = self.find_group_coordinator(group).await?;
+        let response = self
+            .call_broker(coordinator, request, OFFSET_COMMIT_VERSION_MAX)
+            .await?;
+        for topic in response.topics {
+            for partition in topic.partitions {
+                let id = TopicPartition::new(&topic.name, partition.partition_index);
+                check(
+                    partition.error_code,
+                    || format!("group {group}, {id}"),
+                    None,
+                )?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes a group without members, and its offsets.
+    pub async fn delete_group(&mut self, group: &str) -> Result<(), ClientError> {
+        let mut retry = self.retry();
+        while let Err(error) = self.ask_deletion(group).await {
+            retry.after(error).await?;
+        }
+        Ok(())
+    }
+
+    async fn ask_deletion(&mut self, group: &str) -> Result<(), ClientError> {
+        let coordinator = self.find_group_coordinator(group).await?;
+        let request = DeleteGroupsRequest::default().with_groups_names(vec![GroupId(text(group))]);
+        let response = self.call_broker(coordinator, &request, ANY_VERSION).await?;
+        let mut results = response.results.iter();
+        results.try_for_each(|it| check(it.error_code, || format!("group {group}"), None))
+    }
+}

@@ -1,0 +1,89 @@
+//! Raises the group epoch when subscriptions or topics change, and computes the target assignment.
+
+use std::collections::{BTreeSet, HashMap};
+
+use super::assignor::{Assignor, Inputs};
+use super::records::{ConsumerRecord, Subscription};
+use super::{ConsumerGroup, Member};
+use crate::group::topics::Catalog;
+
+impl ConsumerGroup {
+    /// Brings the target up to date. This takes no time unless members or topics have changed.
+    pub(super) fn update_target(&mut self, catalog: &Catalog, now_ms: i64) {
+        if self.checked_version == Some(catalog.version()) {
+            return;
+        }
+        let used = BTreeSet::from_iter(self.members.values().map(|it| &it.subscription.pattern));
+        let unused = self.patterns.keys().filter(|it| !used.contains(it));
+        for pattern in Vec::from_iter(unused.cloned()) {
+            self.write(ConsumerRecord::Pattern(pattern, None), now_ms);
+        }
+        // A static member keeps its place in this order when it restarts.
+        let mut members = Vec::from_iter(&self.members);
+        members.sort_by_key(|(id, member)| stable_id(id, member));
+        let targets = self.assignor().assign(&self.inputs(&members, catalog));
+        let changed = members
+            .iter()
+            .zip(targets)
+            .filter(|((_, member), it)| member.target != *it);
+        let records = changed.map(|((id, _), it)| ConsumerRecord::Target((*id).clone(), Some(it)));
+        let records = Vec::from_iter(records);
+        if !records.is_empty() || self.target_epoch < self.epoch {
+            self.raise_epoch(now_ms);
+            for record in records {
+                self.write(record, now_ms);
+            }
+            self.write(ConsumerRecord::TargetEpoch(Some(self.epoch)), now_ms);
+        }
+        self.checked_version = Some(catalog.version());
+    }
+
+    /// Changes that come before the next target is computed share one epoch.
+    pub(super) fn raise_epoch(&mut self, now_ms: i64) {
+        if self.epoch <= self.target_epoch {
+            let epoch = self.target_epoch.saturating_add(1);
+            self.write(ConsumerRecord::Epoch(Some(epoch)), now_ms);
+        }
+    }
+
+    /// The assignor that most members ask for, or else the first of the broker's.
+    pub(super) fn assignor(&self) -> Assignor {
+        let votes = |assignor: &Assignor| {
+            let asked = self
+                .members
+                .values()
+                .filter_map(|it| it.subscription.assignor.as_deref());
+            asked.filter(|name| *name == assignor.name()).count()
+        };
+        let offered = self.config.assignors.iter().copied();
+        offered.rev().max_by_key(votes).unwrap_or(Assignor::Uniform)
+    }
+
+    /// The topics of a subscription, by name and by pattern.
+    fn topics_of<'g>(&'g self, subscription: &'g Subscription) -> impl Iterator<Item = &'g String> {
+        let pattern = self.patterns.get(&subscription.pattern);
+        subscription
+            .topics
+            .iter()
+            .chain(pattern.into_iter().flat_map(|it| &it.topics))
+    }
+
+    fn inputs<'g>(&self, members: &[(&String, &'g Member)], catalog: &Catalog) -> Inputs<'g> {
+        let (mut inputs, mut known) = (Inputs::default(), HashMap::new());
+        for (_, member) in members {
+            let own = &member.subscription;
+            let at = *known.entry((&own.topics, &own.pattern)).or_insert_with(|| {
+                let topics = self.topics_of(own).filter_map(|name| catalog.topic(name));
+                inputs.subscriptions.push(topics.collect());
+                inputs.subscriptions.len() - 1
+            });
+            inputs.members.push((at, &member.target));
+        }
+        inputs
+    }
+}
+
+fn stable_id<'m>(id: &'m str, member: &'m Member) -> (bool, &'m str) {
+    let instance = member.subscription.instance_id.as_deref();
+    (instance.is_none(), instance.unwrap_or(id))
+}
