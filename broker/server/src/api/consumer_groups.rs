@@ -1,8 +1,8 @@
 //! ConsumerGroupHeartbeat and ConsumerGroupDescribe, versions 0 to 1 (KIP-848): checks the client's
 //! rights, and lets the coordinator answer.
 //!
-//! A pattern matches the topics that the client may describe. Unlike in Kafka, it matches no
-//! internal topics.
+//! A pattern matches the topics that the client may describe. Of the internal topics, it matches
+//! only those that Kafka has too.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use streamgauge_config::group::{HEARTBEAT_INTERVAL, SESSION_TIMEOUT, own_value};
 use streamgauge_coordinators::group::consumer::{Refusal, Timeouts};
 use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::error::ErrorCode;
-use streamgauge_replica::topics::is_internal;
+use streamgauge_replica::topics::{GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC, is_internal};
 use streamgauge_security::{Operation, Resource};
 
 use super::Context;
@@ -67,7 +67,9 @@ async fn checked_heartbeat(
         timeouts.ok_or_else(|| Refusal(ErrorCode::UnsupportedVersion, NEEDS_LEVEL.to_owned()))?;
     let rights = context.rights.clone();
     let filter = Arc::new(move |topic: &str| {
-        !is_internal(topic) && rights.allow(Operation::Describe, Resource::Topic(topic))
+        let is_kafkas = [GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC].contains(&topic);
+        (is_kafkas || !is_internal(topic))
+            && rights.allow(Operation::Describe, Resource::Topic(topic))
     });
     broker
         .groups
