@@ -12,6 +12,7 @@ use streamgauge_protocol::messages::{
 };
 use streamgauge_tests::broker::{Broker, only_streamgauge, streamgauge};
 use streamgauge_tests::fetch::{clients_dir, java, python};
+use streamgauge_tests::http::get_json;
 use streamgauge_tests::process::{poll, run, run_with_input};
 use streamgauge_tests::wire::Wire;
 
@@ -175,6 +176,8 @@ fn a_group_outlives_a_kill_and_is_described_reset_and_deleted() {
         described.contains("Stable assignor: uniform") && described.contains("t 0 - 3 - m /"),
         "{described}"
     );
+    let shown = get_json(broker.http_address(), "/api/groups/g");
+    assert_eq!(shown["partitions"][0]["member"], "m", "{shown}");
     for arguments in ["reset-offsets g --to 1 --topic t", "delete g"] {
         assert!(
             group(arguments)

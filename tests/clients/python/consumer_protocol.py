@@ -48,14 +48,15 @@ def a_pattern_finds_new_topics(bootstrap):
 
 
 def a_group_is_upgraded_and_rolled_back(bootstrap):
-    create(bootstrap, "mixed", 4)
-    old = member(bootstrap, "mixed-g", "mixed", "classic")
-    settle(old, each=4)
+    create(bootstrap, "mixed", 6)
+    old = [member(bootstrap, "mixed-g", "mixed", "classic") for _ in range(2)]
+    settle(*old, each=3)
     new = member(bootstrap, "mixed-g", "mixed")
-    settle(old, new, each=2)
+    settle(*old, new, each=2)
     new.close()
-    settle(old, each=4)
-    old.close()
+    settle(*old, each=3)
+    for consumer in old:
+        consumer.close()
 
 
 CHECKS = [a_group_resumes_where_it_committed, a_pattern_finds_new_topics, a_group_is_upgraded_and_rolled_back]

@@ -532,14 +532,20 @@ impl PartitionCoordinator {
                 group.heartbeat(&request.member_id, instance, request.generation_id, now_ms)
             });
             let alive = alive.or_else(|| {
-                self.with_consumer_group(&request.group_id, &mut decision, now_ms, |group, _| {
-                    group.classic_heartbeat(
-                        &request.member_id,
-                        instance,
-                        request.generation_id,
-                        now_ms,
-                    )
-                })
+                self.with_consumer_group(
+                    &request.group_id,
+                    &mut decision,
+                    now_ms,
+                    |group, catalog| {
+                        group.classic_heartbeat(
+                            &request.member_id,
+                            instance,
+                            request.generation_id,
+                            catalog,
+                            now_ms,
+                        )
+                    },
+                )
             });
             alive.unwrap_or(Err(ErrorCode::UnknownMemberId))
         };

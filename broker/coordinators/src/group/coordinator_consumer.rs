@@ -137,6 +137,10 @@ impl PartitionCoordinator {
                 .records
                 .extend(self.delete_consumer_group(&group_id, now_ms));
         }
+        // Compaction may have left only the tombstones of both kinds.
+        for group_id in Vec::from_iter(self.offsets.group_ids().cloned()) {
+            self.create_simple_group(&group_id, now_ms);
+        }
         // The two kinds of a group may have shared an entry.
         let classic = self
             .groups

@@ -121,6 +121,10 @@ impl LogRecord for CoordinatorRecord {
             Self::GroupMetadata {
                 value: Some(value), ..
             } => shift(&mut value.current_state_timestamp_ms, by_ms),
+            Self::Consumer {
+                record: ConsumerRecord::TargetEpoch(Some((_, at_ms))),
+                ..
+            } => shift(at_ms, by_ms),
             Self::OffsetCommit { value: None, .. }
             | Self::GroupMetadata { value: None, .. }
             | Self::Consumer { .. } => {}

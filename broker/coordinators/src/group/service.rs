@@ -226,7 +226,10 @@ impl GroupCoordinator {
     /// Heartbeat 0-4 (KIP-345). REBALANCE_IN_PROGRESS tells a member to join again.
     pub async fn heartbeat(&self, request: HeartbeatRequest) -> HeartbeatResponse {
         let group_id = request.group_id.clone();
-        let error = match self.ask_group(&group_id, Request::Heartbeat(request)).await {
+        let error = match self
+            .ask_with_catalog(&group_id, Request::Heartbeat(request))
+            .await
+        {
             Ok(Reply::Heartbeat(Ok(()))) => 0,
             Ok(Reply::Heartbeat(Err(error))) => error.code(),
             // A coordinator that is loading will keep all members alive, so clients need not join

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use regex::RegexBuilder;
+use regex::bytes::RegexBuilder;
 use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_protocol::messages::consumer_group_describe_response::DescribedGroup;
@@ -217,9 +217,12 @@ fn heartbeat_of(
 /// A pattern must match the whole name.
 fn resolve(pattern: String, catalog: &Catalog, filter: &TopicFilter) -> Result<Resolved, Refusal> {
     let compile = |text: &str| {
-        RegexBuilder::new(text)
-            .size_limit(COMPILED_BYTES_MAX)
-            .build()
+        let mut builder = RegexBuilder::new(text);
+        builder.size_limit(COMPILED_BYTES_MAX);
+        // In RE2, `\w` is ASCII. Only classes such as `\pL` need Unicode.
+        let ascii = builder.unicode(false).build();
+        ascii
+            .or_else(|_| builder.unicode(true).build())
             .map_err(|error| {
                 Refusal(
                     ErrorCode::InvalidRegularExpression,
@@ -227,17 +230,35 @@ fn resolve(pattern: String, catalog: &Catalog, filter: &TopicFilter) -> Result<R
                 )
             })
     };
+    let expanded = without_quotations(&pattern);
     // Within the anchors, unbalanced parentheses could go unnoticed.
-    compile(&pattern)?;
-    let whole = compile(&format!("^(?:{pattern})$"))?;
+    compile(&expanded)?;
+    let whole = compile(&format!("^(?:{expanded})$"))?;
     let topics = catalog
         .names()
-        .filter(|name| whole.is_match(name) && filter(name));
+        .filter(|name| whole.is_match(name.as_bytes()) && filter(name));
     Ok(Resolved {
         pattern,
         topics: BTreeSet::from_iter(topics.map(str::to_owned)),
         version: catalog.version(),
     })
+}
+
+/// Escapes the text between `\Q` and `\E`, which RE2 reads literally.
+fn without_quotations(pattern: &str) -> String {
+    let (mut expanded, mut letters) = (String::new(), pattern.chars());
+    while let Some(letter) = letters.next() {
+        match (letter, (letter == '\\').then(|| letters.next()).flatten()) {
+            (_, Some('Q')) => {
+                let rest = letters.as_str();
+                let (literal, rest) = rest.split_once("\\E").unwrap_or((rest, ""));
+                expanded += &regex::escape(literal);
+                letters = rest.chars();
+            }
+            (letter, escaped) => expanded.extend([letter].into_iter().chain(escaped)),
+        }
+    }
+    expanded
 }
 
 fn assignment_of(partitions: &Partitions) -> Assignment {
@@ -249,4 +270,25 @@ fn assignment_of(partitions: &Partitions) -> Assignment {
                 .with_partitions(partitions)
         });
     Assignment::default().with_topic_partitions(topics.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn patterns_have_the_syntax_of_re2_and_match_whole_names() {
+        let topics = ["a.b-1", "axb-1", "za.b"].map(|name| (name.to_owned(), uuid::Uuid::nil(), 1));
+        let catalog = Catalog::default().updated(topics.into()).unwrap();
+        let filter: TopicFilter = Arc::new(|_| true);
+        for (pattern, matched) in [
+            (r"\Qa.b\E.*", &["a.b-1"][..]),
+            (r"[\w-]{5,200}", &["axb-1"]),
+            (r"\pL+\.b|\\Q", &["za.b"]),
+            ("a.b", &[]),
+        ] {
+            let resolved = resolve(pattern.to_owned(), &catalog, &filter).unwrap();
+            assert_eq!(Vec::from_iter(resolved.topics), matched, "{pattern}");
+        }
+    }
 }

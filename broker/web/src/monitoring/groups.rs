@@ -164,12 +164,24 @@ async fn members(broker: &Broker, group: &str) -> Vec<(TopicPartition, (String, 
         .groups
         .describe_groups(RequestInfo::default(), request);
     let groups = described.await.groups.into_iter();
-    let members = groups.flat_map(|group| group.members);
-    let read = members.flat_map(|member| {
+    let classic = groups.flat_map(|group| group.members).map(|member| {
         let partitions = decode_assignment(member.member_assignment).unwrap_or_default();
-        let id = member.member_id.to_string();
+        (member.member_id, member.client_host, partitions)
+    });
+    let described = broker.groups.describe_consumer_group(GroupId(text(group)));
+    let consumers = described.await.members.into_iter().map(|member| {
+        let partitions = member.assignment.topic_partitions.iter().flat_map(|topic| {
+            topic
+                .partitions
+                .iter()
+                .map(|index| TopicPartition::new(&topic.topic_name, *index))
+        });
+        (member.member_id, member.client_host, partitions.collect())
+    });
+    let read = classic.chain(consumers).flat_map(|(id, host, partitions)| {
+        let id = id.to_string();
         // Kafka writes the host as /10.0.4.21.
-        let host = member.client_host.trim_start_matches('/').to_owned();
+        let host = host.trim_start_matches('/').to_owned();
         let each = partitions.into_iter();
         each.map(move |partition| (partition, (id.clone(), host.clone())))
     });

@@ -165,9 +165,11 @@ impl ConsumerGroup {
         id: &str,
         instance: Option<&str>,
         generation: i32,
+        catalog: &Catalog,
         now_ms: i64,
     ) -> Result<(), ErrorCode> {
         self.keep_alive(id, instance, generation, now_ms)?;
+        self.update_target(catalog, now_ms);
         let member = self.classic_member(id, instance)?;
         let must_join = generation < self.epoch
             || match member.assignment.state {

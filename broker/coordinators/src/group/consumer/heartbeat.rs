@@ -101,15 +101,19 @@ impl ConsumerGroup {
         }
         let current = subscription.as_ref().or(member.map(|it| &it.subscription));
         let pattern = current.map_or("", |it| &it.pattern);
+        // As in Kafka, a member that joins gets its named topics before those of a new pattern.
+        let is_deferred = !self.patterns.contains_key(pattern)
+            && request.member_epoch == JOIN_EPOCH
+            && current.is_some_and(|it| !it.topics.is_empty());
         let resolved = request.resolved.filter(|it| it.pattern == pattern);
-        if resolved.is_none() && self.needs_resolving(pattern, catalog, now_ms)? {
+        if self.needs_resolving(pattern, catalog, now_ms)? && resolved.is_none() {
             return Ok(HeartbeatReply::Resolve(pattern.to_owned()));
         }
 
         if let Some(predecessor) = known.map(|(it, _)| it).filter(|it| *it != id) {
             self.hand_over(&predecessor.clone(), id, now_ms);
         }
-        if let Some(resolved) = resolved {
+        if let Some(resolved) = resolved.filter(|_| !is_deferred) {
             self.update_pattern(resolved, now_ms);
         }
         if let Some(subscription) = subscription {
@@ -191,7 +195,15 @@ impl ConsumerGroup {
             Some(known) => Ok(known.resolved.is_none_or(|(version, at_ms)| {
                 version != catalog.version() || now_ms - at_ms >= self.config.pattern_refresh_ms
             })),
-            None if self.patterns.len() < PATTERNS_MAX => Ok(true),
+            None if self
+                .used_patterns()
+                .iter()
+                .filter(|it| **it != pattern)
+                .count()
+                < PATTERNS_MAX =>
+            {
+                Ok(true)
+            }
             None => Err(Refusal(
                 ErrorCode::GroupMaxSizeReached,
                 format!("the group has {PATTERNS_MAX} different patterns already"),

@@ -5,10 +5,13 @@ use streamgauge_protocol::error::ErrorCode;
 
 use super::classic::{ClassicSubscription, PROTOCOL_TYPE, encode_assignment, read_assignment};
 use super::records::{Assignment, ClassicMember, ConsumerRecord, Subscription};
-use super::{ConsumerGroup, Member, Refusal};
+use super::{ConsumerGroup, Member, Partitions, Refusal};
 use crate::group::classic::ClassicGroup;
 use crate::group::records::{GroupMetadataValue, MemberMetadata};
 use crate::group::topics::Catalog;
+
+/// Their members need no user data, although librdkafka's leader sends some.
+const STOCK_ASSIGNORS: [&str; 4] = ["range", "roundrobin", "sticky", "cooperative-sticky"];
 
 impl ConsumerGroup {
     /// Gives a new group the members of a classic one.
@@ -26,6 +29,10 @@ impl ConsumerGroup {
             Refusal(ErrorCode::GroupIdNotFound, message)
         };
         let epoch = classic.generation();
+        let assignments = classic
+            .members()
+            .filter_map(|it| read_assignment(&it.assignment, catalog).ok());
+        let assigned = Partitions::from_iter(assignments.flat_map(|(partitions, _)| partitions));
         for member in classic.members() {
             if !self.config.migration.allows_upgrade() {
                 return Err(refuse("group.consumer.migration.policy forbids an upgrade"));
@@ -38,11 +45,15 @@ impl ConsumerGroup {
             let (read, (mut held, has_user_data)) = read
                 .zip(read_assignment(&member.assignment, catalog).ok())
                 .ok_or_else(|| refuse("they are no consumers"))?;
-            if has_user_data {
+            if has_user_data
+                && !classic
+                    .protocol()
+                    .is_some_and(|it| STOCK_ASSIGNORS.contains(&it))
+            {
                 return Err(refuse("their assignor passes data of its own to them"));
             }
             // A cooperative member may not have revoked yet what its assignment lacks.
-            held.extend(read.owned);
+            held.extend(read.owned.difference(&assigned));
             let id = &member.member_id;
             held.retain(|partition| self.is_free_for(id, partition));
             let subscription = Subscription {
@@ -74,14 +85,18 @@ impl ConsumerGroup {
             );
         }
         self.write(ConsumerRecord::Epoch(Some(epoch)), now_ms);
-        self.write(ConsumerRecord::TargetEpoch(Some(epoch)), now_ms);
+        self.write(ConsumerRecord::TargetEpoch(Some((epoch, now_ms))), now_ms);
         Ok(())
     }
 
     /// The group as a classic one, once it has only classic members, and all in one generation.
     /// It has no leader, which tells a coordinator that it must rebalance.
     pub fn as_classic(&self, catalog: &Catalog, now_ms: i64) -> Option<GroupMetadataValue> {
-        let (_, first) = self.members.first_key_value()?;
+        // After a failover, the names of topics are unknown until a request brings them.
+        let (_, first) = self
+            .members
+            .first_key_value()
+            .filter(|_| catalog.version() > 0)?;
         let generation = first.assignment.epoch;
         let is_ready = |it: &Member| {
             it.is_classic() && it.is_reconciled_to(generation) && it.rebalance_deadline_ms.is_none()

@@ -40,6 +40,8 @@ pub type Partitions = BTreeSet<Partition>;
 
 /// The most memory for the subscriptions of one group.
 const SUBSCRIPTION_BYTES_MAX: usize = 32 << 20;
+/// What each member counts for beside its subscription, with an id of the greatest length.
+const MEMBER_BYTES: usize = 1_536;
 
 /// See the top of this file.
 #[derive(Debug)]
@@ -48,6 +50,8 @@ pub struct ConsumerGroup {
     epoch: i32,
     /// The group epoch that the members' targets belong to.
     target_epoch: i32,
+    /// When those targets were computed.
+    target_ms: i64,
     members: BTreeMap<String, Member>,
     /// Member ids by instance id.
     instances: HashMap<String, String>,
@@ -57,8 +61,6 @@ pub struct ConsumerGroup {
     /// The version of the catalog with which the target was checked, unless members changed since.
     checked_version: Option<u64>,
     subscription_bytes: usize,
-    /// Unknown after a failover.
-    empty_since_ms: Option<i64>,
     /// Never later than the next deadline of a member; `tick` makes it exact.
     wakeup_ms: i64,
     /// The records that have been applied, and that the coordinator has yet to append.
@@ -89,13 +91,13 @@ impl ConsumerGroup {
             config,
             epoch: 0,
             target_epoch: 0,
+            target_ms: 0,
             members: BTreeMap::new(),
             instances: HashMap::new(),
             owners: HashMap::new(),
             patterns: BTreeMap::new(),
             checked_version: None,
             subscription_bytes: 0,
-            empty_since_ms: None,
             wakeup_ms: i64::MAX,
             written: Vec::new(),
         }
@@ -123,7 +125,9 @@ impl ConsumerGroup {
     pub fn replay(&mut self, record: &ConsumerRecord, now_ms: i64) {
         match record {
             ConsumerRecord::Epoch(epoch) => self.epoch = epoch.unwrap_or_default(),
-            ConsumerRecord::TargetEpoch(epoch) => self.target_epoch = epoch.unwrap_or_default(),
+            ConsumerRecord::TargetEpoch(value) => {
+                (self.target_epoch, self.target_ms) = value.unwrap_or_default()
+            }
             ConsumerRecord::Subscription(id, Some(subscription)) => {
                 self.subscribe(id, (**subscription).clone(), now_ms);
             }
@@ -240,7 +244,10 @@ impl ConsumerGroup {
         self.erase(id, now_ms);
         self.raise_epoch(now_ms);
         if self.is_empty() {
-            self.empty_since_ms = Some(now_ms);
+            self.write(
+                ConsumerRecord::TargetEpoch(Some((self.epoch, now_ms))),
+                now_ms,
+            );
         }
     }
 
@@ -274,8 +281,10 @@ impl ConsumerGroup {
     /// Whether the group can take this subscription, in the place of that of `replaced`.
     fn has_room(&self, replaced: Option<&Member>, subscription: &Subscription) -> bool {
         let freed = replaced.map_or(0, |member| member.subscription.held_bytes());
-        (replaced.is_some() || self.members.len() < self.config.group_size_max)
-            && self.subscription_bytes - freed + subscription.held_bytes() <= SUBSCRIPTION_BYTES_MAX
+        let size = self.members.len() + usize::from(replaced.is_none());
+        let bytes = self.subscription_bytes - freed + subscription.held_bytes();
+        (replaced.is_some() || size <= self.config.group_size_max)
+            && bytes + size * MEMBER_BYTES <= SUBSCRIPTION_BYTES_MAX
     }
 
     /// Gives the partitions of a static member to its successor, which starts at epoch 0.

@@ -75,7 +75,7 @@ impl ConsumerGroup {
 
     /// Offsets are retained from this time on, even if they were committed earlier.
     pub fn empty_since_ms(&self) -> Option<i64> {
-        self.empty_since_ms.filter(|_| self.is_empty())
+        self.is_empty().then_some(self.target_ms)
     }
 }
 

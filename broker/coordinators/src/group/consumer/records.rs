@@ -5,7 +5,7 @@
 //!   3  -                                group epoch
 //!   5  string member                    instance, rack, client, host, topics, pattern, rebalance
 //!                                       timeout, assignor; tag 0: what a classic member offers
-//!   6  -                                epoch of the target assignment
+//!   6  -                                epoch of the target assignment; tag 0: its time
 //!   7  string member                    target partitions
 //!   8  string member                    epoch, previous epoch, state, assigned partitions,
 //!                                       partitions pending revocation
@@ -35,7 +35,8 @@ const WHAT: &str = "consumer group";
 pub enum ConsumerRecord {
     Epoch(Option<i32>),
     Subscription(String, Option<Box<Subscription>>),
-    TargetEpoch(Option<i32>),
+    /// With the time at which the target was computed.
+    TargetEpoch(Option<(i32, i64)>),
     Target(String, Option<Partitions>),
     Assignment(String, Option<Assignment>),
     /// The topics that a regular expression matches.
@@ -150,7 +151,12 @@ impl ConsumerRecord {
             Self::Subscription(_, value) => {
                 write_subscription(value.as_ref()?, &mut out, &mut tagged)
             }
-            Self::Epoch(epoch) | Self::TargetEpoch(epoch) => out.int32((*epoch)?),
+            Self::Epoch(epoch) => out.int32((*epoch)?),
+            Self::TargetEpoch(value) => {
+                let (epoch, at_ms) = (*value)?;
+                out.int32(epoch);
+                tagged.int64(at_ms);
+            }
             Self::Target(_, value) => {
                 write_partitions(value.as_ref()?.iter().map(|it| (it, None)), &mut out);
             }
@@ -214,7 +220,7 @@ fn read(
     let group_id = key.string()?;
     let record = match kind {
         EPOCH => ConsumerRecord::Epoch(value.map(Reader::int32).transpose()?),
-        TARGET_EPOCH => ConsumerRecord::TargetEpoch(value.map(Reader::int32).transpose()?),
+        TARGET_EPOCH => ConsumerRecord::TargetEpoch(value.map(read_target_epoch).transpose()?),
         SUBSCRIPTION => {
             let subscription = value.map(read_subscription).transpose()?;
             ConsumerRecord::Subscription(key.string()?, subscription.map(Box::new))
@@ -266,6 +272,13 @@ fn write_nullable(text: Option<&str>, out: &mut Writer) {
         Some(text) => out.compact_string(text),
         None => out.unsigned_varint(0),
     }
+}
+
+fn read_target_epoch(reader: &mut Reader<'_>) -> Result<(i32, i64), WireError> {
+    Ok((
+        reader.int32()?,
+        read_tag(reader, |it| it.int64())?.unwrap_or(0),
+    ))
 }
 
 fn write_topics(topics: &BTreeSet<String>, out: &mut Writer) {

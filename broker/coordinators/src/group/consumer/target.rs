@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use super::assignor::{Assignor, Inputs};
-use super::records::{ConsumerRecord, Subscription};
+use super::records::ConsumerRecord;
 use super::{ConsumerGroup, Member};
 use crate::group::topics::Catalog;
 
@@ -13,7 +13,7 @@ impl ConsumerGroup {
         if self.checked_version == Some(catalog.version()) {
             return;
         }
-        let used = BTreeSet::from_iter(self.members.values().map(|it| &it.subscription.pattern));
+        let used = self.used_patterns();
         let unused = self.patterns.keys().filter(|it| !used.contains(it));
         for pattern in Vec::from_iter(unused.cloned()) {
             self.write(ConsumerRecord::Pattern(pattern, None), now_ms);
@@ -33,9 +33,17 @@ impl ConsumerGroup {
             for record in records {
                 self.write(record, now_ms);
             }
-            self.write(ConsumerRecord::TargetEpoch(Some(self.epoch)), now_ms);
+            self.write(
+                ConsumerRecord::TargetEpoch(Some((self.epoch, now_ms))),
+                now_ms,
+            );
         }
         self.checked_version = Some(catalog.version());
+    }
+
+    pub(super) fn used_patterns(&self) -> BTreeSet<&String> {
+        let patterns = self.members.values().map(|it| &it.subscription.pattern);
+        patterns.filter(|it| !it.is_empty()).collect()
     }
 
     /// Changes that come before the next target is computed share one epoch.
@@ -59,24 +67,25 @@ impl ConsumerGroup {
         offered.rev().max_by_key(votes).unwrap_or(Assignor::Uniform)
     }
 
-    /// The topics of a subscription, by name and by pattern.
-    fn topics_of<'g>(&'g self, subscription: &'g Subscription) -> impl Iterator<Item = &'g String> {
-        let pattern = self.patterns.get(&subscription.pattern);
-        subscription
-            .topics
-            .iter()
-            .chain(pattern.into_iter().flat_map(|it| &it.topics))
-    }
-
     fn inputs<'g>(&self, members: &[(&String, &'g Member)], catalog: &Catalog) -> Inputs<'g> {
         let (mut inputs, mut known) = (Inputs::default(), HashMap::new());
         for (_, member) in members {
             let own = &member.subscription;
-            let at = *known.entry((&own.topics, &own.pattern)).or_insert_with(|| {
-                let topics = self.topics_of(own).filter_map(|name| catalog.topic(name));
-                inputs.subscriptions.push(topics.collect());
-                inputs.subscriptions.len() - 1
-            });
+            let named = Vec::from_iter(own.topics.iter().filter_map(|name| catalog.topic(name)));
+            let at = *known
+                .entry((named, &own.pattern))
+                .or_insert_with_key(|(named, pattern)| {
+                    let matched = self
+                        .patterns
+                        .get(*pattern)
+                        .into_iter()
+                        .flat_map(|it| &it.topics);
+                    let matched = matched.filter_map(|name| catalog.topic(name));
+                    inputs
+                        .subscriptions
+                        .push(matched.chain(named.iter().copied()).collect());
+                    inputs.subscriptions.len() - 1
+                });
             inputs.members.push((at, &member.target));
         }
         inputs

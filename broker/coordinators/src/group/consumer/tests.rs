@@ -280,6 +280,30 @@ fn a_pattern_is_resolved_again_when_topics_change() {
 }
 
 #[test]
+fn named_topics_come_before_those_of_a_new_pattern() {
+    let mut rig = Rig::new(1);
+    let resolved = Some(Resolved {
+        pattern: "t".to_owned(),
+        topics: ["t".to_owned()].into(),
+        version: 1,
+    });
+    let join = Heartbeat {
+        topics: Some(["other".to_owned()].into()),
+        pattern: Some("t".to_owned()),
+        resolved: resolved.clone(),
+        ..full("a", 0, &[])
+    };
+    assert_eq!(rig.beat(join), (1, vec![]));
+    assert_eq!(
+        rig.beat(Heartbeat {
+            resolved,
+            ..unchanged("a", 1)
+        }),
+        (2, vec![0])
+    );
+}
+
+#[test]
 fn offsets_expire_after_the_last_member_and_the_group_with_them() {
     let (mut rig, retention_ms) = (
         Rig::new(1),
@@ -297,6 +321,7 @@ fn offsets_expire_after_the_last_member_and_the_group_with_them() {
         Reply::Delete(Err(ErrorCode::NonEmptyGroup))
     ));
     rig.beat(unchanged("a", -1));
+    rig.fail_over();
     rig.pass(retention_ms / 2);
     assert_eq!(rig.offset(0), Some(5));
     rig.pass(retention_ms / 2);
@@ -320,4 +345,38 @@ fn a_full_group_refuses_a_member_and_stays_as_it_is() {
     assert_eq!(rig.log.len(), written);
     rig.beat(unchanged("a", -1));
     rig.beat(large("b"));
+}
+
+#[test]
+fn the_patterns_of_former_members_do_not_count() {
+    let mut rig = Rig::new(1);
+    let join = |number: i32| {
+        let pattern = number.to_string();
+        Heartbeat {
+            topics: None,
+            pattern: Some(pattern.clone()),
+            resolved: Some(Resolved {
+                pattern,
+                topics: BTreeSet::new(),
+                version: 1,
+            }),
+            ..full(&number.to_string(), 0, &[])
+        }
+    };
+    (0..100).for_each(|number| _ = rig.beat(join(number)));
+    assert_eq!(rig.reply(join(100)), Err(ErrorCode::GroupMaxSizeReached));
+    rig.pass(SESSION_MS);
+    rig.beat(join(100));
+}
+
+#[test]
+fn offsets_whose_group_records_are_all_tombstones_have_a_group() {
+    let mut rig = Rig::new(1);
+    rig.commit("", -1, 0, 5);
+    rig.log.push(CoordinatorRecord::GroupMetadata {
+        group_id: GROUP.to_owned(),
+        value: None,
+    });
+    rig.fail_over();
+    assert!(matches!(rig.ask(Request::List), Reply::List(groups) if groups.len() == 1));
 }
