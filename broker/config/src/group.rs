@@ -54,9 +54,17 @@ pub fn check(overrides: &ConfigMap, broker: &StaticSettings) -> Result<(), Strin
             format!("Unknown group config name: {name}; known are {HEARTBEAT_INTERVAL} and {SESSION_TIMEOUT}")
         })?;
         let value = definition.parse(text).map_err(|error| error.to_string())?;
-        let bound = |end: &str| name.replacen("consumer.", &format!("group.consumer.{end}."), 1);
-        let [min, max] = ["min", "max"].map(bound);
-        let range = broker_value(broker, &min)..=broker_value(broker, &max);
+        let (min, max) = match definition.name {
+            SESSION_TIMEOUT => (
+                "group.consumer.min.session.timeout.ms",
+                "group.consumer.max.session.timeout.ms",
+            ),
+            _ => (
+                "group.consumer.min.heartbeat.interval.ms",
+                "group.consumer.max.heartbeat.interval.ms",
+            ),
+        };
+        let range = broker_value(broker, min)..=broker_value(broker, max);
         if value
             .as_integer()
             .is_none_or(|value| !range.contains(&value))

@@ -405,9 +405,15 @@ fn has_word(code: &str, name: &str) -> bool {
 fn every_setting_is_read_or_marked_as_without_effect() {
     let source = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
     let read = |file: &str| std::fs::read_to_string(source.join("src").join(file)).unwrap();
-    let broker = ["broker.rs", "ingest.rs", "security.rs", "registry.rs"]
-        .map(read)
-        .concat();
+    let broker = [
+        "broker.rs",
+        "group.rs",
+        "ingest.rs",
+        "security.rs",
+        "registry.rs",
+    ]
+    .map(read)
+    .concat();
     let topic = read("topic.rs");
     // A setting that takes one value only cannot be set to something else.
     let is_fixed = |definition: &Definition| matches!(definition.validator, Validator::Only(..));
