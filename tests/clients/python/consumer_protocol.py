@@ -2,16 +2,16 @@
 
 import sys
 
-from confluent_kafka import Consumer
-
 from checks import RECORDS, equal, run, wait_for
+from confluent_kafka import Consumer
 from librdkafka import consume, create, produce
 
 
 def member(bootstrap, group, subscription, protocol="consumer"):
     settings = {"bootstrap.servers": bootstrap, "group.id": group, "group.protocol": protocol}
     if protocol == "classic":
-        settings |= {"heartbeat.interval.ms": 100, "partition.assignment.strategy": "cooperative-sticky"}
+        settings["heartbeat.interval.ms"] = 100
+        settings["partition.assignment.strategy"] = "cooperative-sticky"
     consumer = Consumer(settings | {"auto.offset.reset": "earliest", "enable.auto.commit": False})
     consumer.subscribe([subscription])
     return consumer
@@ -59,7 +59,11 @@ def a_group_is_upgraded_and_rolled_back(bootstrap):
         consumer.close()
 
 
-CHECKS = [a_group_resumes_where_it_committed, a_pattern_finds_new_topics, a_group_is_upgraded_and_rolled_back]
+CHECKS = [
+    a_group_resumes_where_it_committed,
+    a_pattern_finds_new_topics,
+    a_group_is_upgraded_and_rolled_back,
+]
 
 if __name__ == "__main__":
     run([(check.__name__, check) for check in CHECKS], sys.argv[1])
