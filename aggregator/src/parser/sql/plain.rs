@@ -16,7 +16,7 @@ use super::term::{Term, are_equal, paths, split, text_of};
 use super::window::WINDOW_COLUMNS;
 use crate::query::logical::Relation;
 
-/// What is known of a plain statement before it is planned.
+/// The properties of a plain statement that are known before it is planned.
 pub(super) struct Plain {
     /// True if a column is named by its position, or after a path such as `labels['app-tier']`.
     pub(super) needs_level_31: bool,
@@ -67,7 +67,7 @@ fn has_only_topics(from: &FromClause<'_>) -> bool {
 #[derive(Clone, Copy)]
 pub(super) struct Topics<'t>(pub(super) &'t FromClause<'t>);
 
-/// What becomes of the window of a record that an outer join may leave out.
+/// The treatment of window columns on the nullable side of an outer join.
 #[derive(Clone, Copy)]
 pub(super) enum Missing {
     IsNull,

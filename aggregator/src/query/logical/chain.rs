@@ -20,7 +20,7 @@ pub(crate) struct Chain {
     pub pattern: Option<Pattern>,
     /// See [`crate::query::declaration::Declaration::select`].
     pub select: Option<Vec<Column>>,
-    /// Of the window join, or of the aggregation.
+    /// The window of the window join, or of the aggregation.
     pub window: Option<Window>,
     pub aggregate: Aggregate,
 }

@@ -75,7 +75,7 @@ pub(super) struct Translator<'d> {
     pub notes: BTreeSet<&'static str>,
 }
 
-/// What an aggregation or a pattern takes from the view of the records.
+/// The operands that an aggregation or a pattern takes from the view of the records.
 #[derive(Default)]
 pub(super) struct Viewed {
     /// Expressions over records.

@@ -1,4 +1,4 @@
-//! What Flink can know about the order of an operator's rows, for the aggregates that depend on it.
+//! The order of an operator's rows in Flink, for the aggregates that depend on it.
 
 use super::{Node, Want, changes};
 use crate::query::logical::{Firing, Operator};
