@@ -2,7 +2,7 @@
 
 use crate::messages;
 use crate::monitoring::MonitoringResponse;
-use crate::newer::{Cordonable, Newer};
+use crate::newer::{Cordonable, Newer, WithTopicIds};
 
 pub trait Throttled {
     /// Does nothing if the response has no field for it. Versions without the field leave it out.
@@ -52,5 +52,11 @@ impl<M: Throttled> Throttled for Newer<M> {
 impl Throttled for Cordonable {
     fn set_throttle_time_ms(&mut self, time_ms: i32) {
         self.response.set_throttle_time_ms(time_ms);
+    }
+}
+
+impl<M: Throttled> Throttled for WithTopicIds<M> {
+    fn set_throttle_time_ms(&mut self, time_ms: i32) {
+        self.message.set_throttle_time_ms(time_ms);
     }
 }

@@ -74,7 +74,8 @@ pub const APIS: &[Api] = &[
     api(16, "ListGroups", 0, 5, 3),
     // Like Kafka, advertise these on listeners without SASL, and refuse them there.
     api(17, "SaslHandshake", 0, 1, i16::MAX),
-    api(18, "ApiVersions", 0, 4, 3),
+    // Version 5 is coded by `newer`.
+    api(18, "ApiVersions", 0, 5, 3),
     api(19, "CreateTopics", 2, 7, 5),
     api(20, "DeleteTopics", 1, 6, 4),
     api(21, "DeleteRecords", 0, 2, 2),
@@ -85,7 +86,8 @@ pub const APIS: &[Api] = &[
     api(26, "EndTxn", 0, 5, 3),
     // Version 2 is read by `newer`.
     api(27, "WriteTxnMarkers", 1, 2, 1),
-    api(28, "TxnOffsetCommit", 0, 5, 3),
+    // Version 6 is coded by `newer`.
+    api(28, "TxnOffsetCommit", 0, 6, 3),
     api(29, "DescribeAcls", 1, 3, 2),
     api(30, "CreateAcls", 1, 3, 2),
     api(31, "DeleteAcls", 1, 3, 2),
@@ -95,7 +97,8 @@ pub const APIS: &[Api] = &[
     api(35, "DescribeLogDirs", 1, 5, 2),
     api(36, "SaslAuthenticate", 0, 2, 2),
     api(37, "CreatePartitions", 0, 3, 2),
-    api(42, "DeleteGroups", 0, 2, 2),
+    // Version 3 is coded by `newer`.
+    api(42, "DeleteGroups", 0, 3, 2),
     api(43, "ElectLeaders", 0, 2, 2),
     api(44, "IncrementalAlterConfigs", 0, 1, 1),
     api(45, "AlterPartitionReassignments", 0, 1, 0),

@@ -4,16 +4,20 @@
 use std::process::Command;
 use std::time::Duration;
 
-use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
+use streamgauge_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
 use streamgauge_protocol::messages::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, FindCoordinatorRequest,
+    IncrementalAlterConfigsRequest,
 };
 use streamgauge_tests::broker::{Broker, only_streamgauge, streamgauge};
-use streamgauge_tests::fetch::{clients_dir, java, python};
+use streamgauge_tests::fetch::{clients_dir, java, java_of, python};
 use streamgauge_tests::http::get_json;
 use streamgauge_tests::process::{poll, run, run_with_input};
+use streamgauge_tests::requests::text;
 use streamgauge_tests::wire::Wire;
 
 const TIME_MAX: Duration = Duration::from_secs(300);
@@ -37,6 +41,21 @@ fn java_consumers_work() {
 }
 
 #[test]
+fn the_api_versions_of_kafka_4_4_are_served() {
+    if only_streamgauge("versions that it does not have") {
+        return;
+    }
+    let Some(mut java) = java_of("4.4.0") else {
+        return;
+    };
+    let broker = start("newest-versions");
+    java.arg(clients_dir().join("java/NewestVersions.java"))
+        .arg(broker.bootstrap());
+    let done = run(java, TIME_MAX).expect_success("NewestVersions.java");
+    assert!(done.contains("Stop its members first"), "{done}");
+}
+
+#[test]
 fn librdkafkas_consumers_work() {
     let Some(python) = python() else { return };
     let broker = start("kip-848-python");
@@ -49,10 +68,6 @@ fn librdkafkas_consumers_work() {
         "{}",
         run(command, TIME_MAX).expect_success("consumer_protocol.py")
     );
-}
-
-fn text<T: From<StrBytes>>(text: &str) -> T {
-    StrBytes::from_string(text.to_owned()).into()
 }
 
 fn joining(group: &str) -> ConsumerGroupHeartbeatRequest {
@@ -144,6 +159,24 @@ fn an_outsized_heartbeat_is_refused_and_harms_no_other_group() {
     assert_eq!((other.error_code, other.member_epoch), (0, epoch));
     let listed = command(&broker, "group list", "").unwrap();
     assert_eq!(listed, "GROUP STATE PROTOCOL TYPE other Stable consumer");
+}
+
+#[test]
+fn members_get_the_heartbeat_interval_of_their_group() {
+    let broker = start("kip-848-settings");
+    let mut wire = Wire::connect(broker.address());
+    let config = AlterableConfig::default()
+        .with_name(text("consumer.heartbeat.interval.ms"))
+        .with_value(Some(text("700")));
+    let group = AlterConfigsResource::default()
+        .with_resource_type(32)
+        .with_resource_name(text("g"))
+        .with_configs(vec![config]);
+    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![group]);
+    assert_eq!(wire.ask(1, &request).unwrap().responses[0].error_code, 0);
+    let mut interval = |group| beat(&mut wire, &joining(group)).heartbeat_interval_ms;
+    assert!(poll(TIME_MAX, || (interval("g") == 700).then_some(())).is_some());
+    assert_eq!(interval("other"), 100);
 }
 
 #[test]

@@ -5,7 +5,9 @@ use streamgauge_protocol::codec::Decodable;
 use streamgauge_protocol::frame::{self, FrameError};
 use streamgauge_protocol::messages as m;
 use streamgauge_protocol::monitoring::MonitoringRequest;
-use streamgauge_protocol::newer::{Newer, TxnMarkers, VoterAddition};
+use streamgauge_protocol::newer::{
+    AddressedApiVersions, Newer, TxnMarkers, VoterAddition, WithTopicIds,
+};
 use streamgauge_protocol::versions::{Api, MONITORING};
 
 /// Calls a generic function with the request type that belongs to an API key.
@@ -26,7 +28,7 @@ macro_rules! with_request_type {
             15 => $function::<m::DescribeGroupsRequest>($($argument),*),
             16 => $function::<m::ListGroupsRequest>($($argument),*),
             17 => $function::<m::SaslHandshakeRequest>($($argument),*),
-            18 => $function::<m::ApiVersionsRequest>($($argument),*),
+            18 => $function::<AddressedApiVersions>($($argument),*),
             19 => $function::<m::CreateTopicsRequest>($($argument),*),
             20 => $function::<m::DeleteTopicsRequest>($($argument),*),
             21 => $function::<m::DeleteRecordsRequest>($($argument),*),
@@ -36,7 +38,7 @@ macro_rules! with_request_type {
             25 => $function::<m::AddOffsetsToTxnRequest>($($argument),*),
             26 => $function::<m::EndTxnRequest>($($argument),*),
             27 => $function::<TxnMarkers>($($argument),*),
-            28 => $function::<m::TxnOffsetCommitRequest>($($argument),*),
+            28 => $function::<WithTopicIds<m::TxnOffsetCommitRequest>>($($argument),*),
             29 => $function::<m::DescribeAclsRequest>($($argument),*),
             30 => $function::<m::CreateAclsRequest>($($argument),*),
             31 => $function::<m::DeleteAclsRequest>($($argument),*),
@@ -45,7 +47,7 @@ macro_rules! with_request_type {
             35 => $function::<Newer<m::DescribeLogDirsRequest>>($($argument),*),
             36 => $function::<m::SaslAuthenticateRequest>($($argument),*),
             37 => $function::<m::CreatePartitionsRequest>($($argument),*),
-            42 => $function::<m::DeleteGroupsRequest>($($argument),*),
+            42 => $function::<Newer<m::DeleteGroupsRequest>>($($argument),*),
             43 => $function::<m::ElectLeadersRequest>($($argument),*),
             45 => $function::<m::AlterPartitionReassignmentsRequest>($($argument),*),
             46 => $function::<m::ListPartitionReassignmentsRequest>($($argument),*),

@@ -1,4 +1,4 @@
-//! The layout of every request that is served, in wire order, from Kafka 4.3's message schemas.
+//! The layout of every request that is served, in wire order, from Kafka 4.4's message schemas.
 //!
 //! The layouts hold only what a length check needs: sizes and versions. The decoder checks which
 //! fields may be null.
@@ -296,8 +296,10 @@ const SASL_HANDSHAKE: &[Field] = &[
 ];
 
 const API_VERSIONS: &[Field] = &[
-    text().since(3), // client_software_name
-    text().since(3), // client_software_version
+    text().since(3),   // client_software_name
+    text().since(3),   // client_software_version
+    text().since(5),   // cluster_id
+    fixed(4).since(5), // node_id
 ];
 
 const CREATE_TOPICS: &[Field] = &[
@@ -403,7 +405,8 @@ const TXN_OFFSET_COMMIT: &[Field] = &[
     text().since(3),   // member_id
     text().since(3),   // group_instance_id
     array(&[
-        text(), // name
+        text().until(5),    // name
+        fixed(16).since(6), // topic_id
         array(&[
             fixed(4),          // partition_index
             fixed(8),          // committed_offset

@@ -6,7 +6,7 @@ use kafka_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion};
 
-use super::{Newer, put_unsigned_varint};
+use super::{Newer, put_length, put_unsigned_varint};
 
 /// The last version that the message crate has.
 const CRATE_MAX: i16 = 4;
@@ -65,13 +65,6 @@ impl Encodable for Cordonable {
         // A boolean for each directory.
         Ok(size + self.response.results.len())
     }
-}
-
-/// Writes a compact length, which is one more than the count itself.
-fn put_length<B: ByteBufMut>(buf: &mut B, length: usize) -> Result<()> {
-    let length = u32::try_from(length)?.saturating_add(1);
-    put_unsigned_varint(buf, length);
-    Ok(())
 }
 
 #[cfg(test)]

@@ -4,18 +4,23 @@
 //! [`Newer`] uses the crate for the versions that it has, and handles later ones here. When the
 //! crate catches up, a message leaves this module and nothing else changes.
 
+mod api_versions;
+mod delete_groups;
 mod log_dirs;
 mod markers;
 mod offsets;
+mod txn_offsets;
 mod voters;
 
+pub use api_versions::AddressedApiVersions;
 pub use log_dirs::Cordonable;
 pub use markers::{TxnMarker, TxnMarkers};
+pub use txn_offsets::WithTopicIds;
 pub use voters::VoterAddition;
 
 use anyhow::{Result, bail, ensure};
-use kafka_protocol::protocol::StrBytes;
 use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
+use kafka_protocol::protocol::{Encodable, StrBytes};
 use uuid::Uuid;
 
 /// A message that can also be read or written in versions that the message crate does not have.
@@ -44,6 +49,20 @@ pub(crate) fn put_unsigned_varint<B: ByteBufMut>(buf: &mut B, mut value: u32) {
         value >>= 7;
     }
     buf.put_u8(value as u8);
+}
+
+/// Writes a compact length, which is one more than the count itself.
+fn put_length<B: ByteBufMut>(buf: &mut B, length: usize) -> Result<()> {
+    let length = u32::try_from(length)?.saturating_add(1);
+    put_unsigned_varint(buf, length);
+    Ok(())
+}
+
+/// The size of a small message, found by encoding it.
+fn encoded_size(message: &impl Encodable, version: i16) -> Result<usize> {
+    let mut bytes = Vec::new();
+    message.encode(&mut bytes, version)?;
+    Ok(bytes.len())
 }
 
 /// The length of a string or an array; `None` for null.

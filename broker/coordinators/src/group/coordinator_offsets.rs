@@ -192,7 +192,7 @@ impl PartitionCoordinator {
                 group.check_transactional_commit(&sender, partitions)
             }
             _ if generation < 0 => Ok(()),
-            _ => Err(ErrorCode::IllegalGeneration),
+            _ => Err(ErrorCode::GroupIdNotFound),
         };
         let offsets = request.topics.iter().flat_map(|topic| {
             let partitions = topic.partitions.iter();

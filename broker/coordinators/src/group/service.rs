@@ -98,8 +98,25 @@ impl GroupCoordinator {
     }
 
     /// Commits offsets within a transaction that has been verified. The request's topics exist and
-    /// have these ids.
+    /// have these ids. The errors are those of TxnOffsetCommit 0-5.
     pub async fn commit_in_transaction(
+        &self,
+        request: TxnOffsetCommitRequest,
+        topic_ids: HashMap<String, Uuid>,
+        guard: Option<VerificationGuard>,
+    ) -> Result<TxnOffsetCommitResponse, ErrorCode> {
+        let mut response = self.commit_by_topic_id(request, topic_ids, guard).await?;
+        let newer = [ErrorCode::GroupIdNotFound, ErrorCode::StaleMemberEpoch].map(|it| it.code());
+        for partition in response.topics.iter_mut().flat_map(|it| &mut it.partitions) {
+            if newer.contains(&partition.error_code) {
+                partition.error_code = ErrorCode::IllegalGeneration.code();
+            }
+        }
+        Ok(response)
+    }
+
+    /// The same with the errors of TxnOffsetCommit 6.
+    pub async fn commit_by_topic_id(
         &self,
         request: TxnOffsetCommitRequest,
         topic_ids: HashMap<String, Uuid>,
@@ -370,7 +387,7 @@ impl GroupCoordinator {
         reports
     }
 
-    /// DeleteGroups 0-2 (KIP-229). Only groups without members can be deleted.
+    /// DeleteGroups 0-3 (KIP-229). Only groups without members can be deleted.
     pub async fn delete_groups(&self, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
         let mut response = DeleteGroupsResponse::default();
         for group_id in request.groups_names {

@@ -1,4 +1,4 @@
-//! ApiVersions, versions 0 to 4 (KIP-35, KIP-511, KIP-584).
+//! ApiVersions, versions 0 to 5 (KIP-35, KIP-511, KIP-584, KIP-1242).
 //!
 //! Three of Kafka's features are supported. `metadata.version` is explained in [`levels`]. Of
 //! `transaction.version` there is only level 2, at which clients raise their epoch with each
@@ -13,6 +13,7 @@ use streamgauge_cluster::controller::levels::{self, Format, Levels, METADATA_VER
 use streamgauge_coordinators::transaction::state::EPOCH_BUMP_VERSION;
 use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::error::ErrorCode;
+use streamgauge_protocol::newer::{AddressedApiVersions, Newer};
 use streamgauge_protocol::versions::APIS;
 
 use super::kafka::ApiVersionsRequest;
@@ -24,6 +25,26 @@ use super::{Answer, Context, RequestError, encode};
 const UNSUPPORTED_VERSION_ANSWER: i16 = 0;
 pub const TRANSACTION_VERSION: &str = "transaction.version";
 pub const GROUP_VERSION: &str = "group.version";
+
+/// A client that expects another broker at this address has stale metadata, and must bootstrap
+/// again.
+pub async fn handle_addressed(
+    context: Context,
+    addressed: AddressedApiVersions,
+) -> Newer<ApiVersionsResponse> {
+    let node = &context.broker.node;
+    let is_this_cluster = |id: &str| node.controller.read(|image| image.cluster_id() == id);
+    let error = match (addressed.cluster_id, addressed.node_id) {
+        (None, None) => None,
+        (Some(cluster), Some(id)) if id == node.config.node_id && is_this_cluster(&cluster) => None,
+        (Some(_), Some(_)) => Some(ErrorCode::RebootstrapRequired),
+        _ => Some(ErrorCode::InvalidRequest),
+    };
+    Newer(match error {
+        Some(error) => ApiVersionsResponse::default().with_error_code(error.code()),
+        None => handle(context, addressed.request).await,
+    })
+}
 
 pub async fn handle(context: Context, request: ApiVersionsRequest) -> ApiVersionsResponse {
     let controller = &context.broker.node.controller;

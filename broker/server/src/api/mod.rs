@@ -71,6 +71,7 @@ use streamgauge_protocol::codec::{Decodable, Encodable, HeaderVersion, StrBytes}
 use streamgauge_protocol::frame::{self, FrameError};
 use streamgauge_protocol::messages as kafka;
 use streamgauge_protocol::messages::ApiKey;
+use streamgauge_protocol::newer::Newer;
 use streamgauge_protocol::throttled::Throttled;
 use streamgauge_protocol::versions::{Api, MONITORING};
 use streamgauge_replica::shard::event::Held;
@@ -439,13 +440,15 @@ fn dispatch(request: Request) -> Result<Handling, RequestError> {
         ApiKey::SyncGroup => request.answer(groups::sync),
         ApiKey::DescribeGroups => request.answer(groups::describe),
         ApiKey::ListGroups => request.answer(groups::list),
-        ApiKey::DeleteGroups => request.answer(groups::delete),
+        ApiKey::DeleteGroups => request.answer(|context, Newer(request)| async {
+            Newer(groups::delete(context, request).await)
+        }),
         ApiKey::ConsumerGroupHeartbeat => request.answer(consumer_groups::heartbeat),
         ApiKey::ConsumerGroupDescribe => request.answer(consumer_groups::describe),
         ApiKey::OffsetDelete => request.answer(offsets::delete),
         ApiKey::SaslHandshake => request.answer(sasl_handshake::handle),
         ApiKey::SaslAuthenticate => request.answer(sasl_authenticate::handle),
-        ApiKey::ApiVersions => request.answer(api_versions::handle),
+        ApiKey::ApiVersions => request.answer(api_versions::handle_addressed),
         ApiKey::CreateTopics => request.answer(create_topics::handle),
         ApiKey::DeleteTopics => request.answer(delete_topics::handle),
         ApiKey::DeleteRecords => request.answer(delete_records::handle),
@@ -455,7 +458,7 @@ fn dispatch(request: Request) -> Result<Handling, RequestError> {
         ApiKey::AddPartitionsToTxn => request.answer(add_partitions_to_txn::handle),
         ApiKey::AddOffsetsToTxn => request.answer(add_offsets_to_txn::handle),
         ApiKey::EndTxn => request.answer(end_txn::handle),
-        ApiKey::TxnOffsetCommit => request.answer(txn_offset_commit::handle),
+        ApiKey::TxnOffsetCommit => request.answer(txn_offset_commit::handle_with_ids),
         ApiKey::DescribeTransactions => request.answer(describe_transactions::handle),
         ApiKey::ListTransactions => request.answer(list_transactions::handle),
         ApiKey::WriteTxnMarkers => request.answer(write_txn_markers::handle),

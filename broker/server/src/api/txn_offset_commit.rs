@@ -1,16 +1,19 @@
-//! TxnOffsetCommit, versions 0 to 5 (KIP-98, KIP-447, KIP-890): offsets that are committed within a
-//! transaction, and take effect when it commits.
+//! TxnOffsetCommit, versions 0 to 6 (KIP-98, KIP-447, KIP-890, KIP-1319): offsets that are
+//! committed within a transaction, and take effect when it commits.
 
 use std::collections::{HashMap, HashSet};
 
 use streamgauge_coordinators::transaction::coordinator::Producer;
 use streamgauge_node::services::verify::{GuardSearch, Search, verify};
+use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::error::ErrorCode;
+use streamgauge_protocol::newer::WithTopicIds;
 use streamgauge_replica::topics::GROUP_METADATA_TOPIC;
 use streamgauge_security::{Operation, Resource};
 use streamgauge_storage::producer_state::{
     AppendOrigin, ProducerBatch, Verification, VerificationGuard,
 };
+use uuid::Uuid;
 
 use super::Context;
 use super::kafka::txn_offset_commit_request::TxnOffsetCommitRequestTopic;
@@ -19,6 +22,9 @@ use super::kafka::txn_offset_commit_response::{
 };
 use super::kafka::{TopicName, TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 
+/// First version that names topics by id, and whose clients know GROUP_ID_NOT_FOUND and
+/// STALE_MEMBER_EPOCH.
+const TOPIC_ID_VERSION: i16 = 6;
 /// First version whose clients leave it to this request to add the offsets partition to the
 /// transaction.
 const ADDS_PARTITION_VERSION: i16 = 5;
@@ -30,17 +36,69 @@ const LOADING_VERSION: i16 = 2;
 /// The batches of coordinators have no sequence.
 const NO_SEQUENCE: i32 = -1;
 
-pub async fn handle(
+pub async fn handle_with_ids(
     context: Context,
+    request: WithTopicIds<TxnOffsetCommitRequest>,
+) -> WithTopicIds<TxnOffsetCommitResponse> {
+    let WithTopicIds {
+        mut message,
+        topic_ids,
+    } = request;
+    let mut answer = WithTopicIds::<TxnOffsetCommitResponse>::default();
+    if context.version < TOPIC_ID_VERSION {
+        answer.message = handle(context, message).await;
+        return answer;
+    }
+    let allowed = check_ids(&context, &message);
+    let mut ids = HashMap::new();
+    for (topic, id) in std::mem::take(&mut message.topics)
+        .into_iter()
+        .zip(topic_ids)
+    {
+        match context.broker.node.topics.by_id(id) {
+            Some(known) => {
+                let name = known.name.to_string();
+                ids.insert(name.clone(), id);
+                message
+                    .topics
+                    .push(topic.with_name(StrBytes::from_string(name).into()));
+            }
+            None => {
+                let code = allowed.err().unwrap_or(ErrorCode::UnknownTopicId);
+                answer.message.topics.push(failed(&topic, code));
+                answer.topic_ids.push(id);
+            }
+        }
+    }
+    for topic in handle_named(&context, message, allowed, &ids).await.topics {
+        answer.topic_ids.extend(ids.get(topic.name.as_str()));
+        answer.message.topics.push(topic);
+    }
+    answer
+}
+
+pub async fn handle(context: Context, request: TxnOffsetCommitRequest) -> TxnOffsetCommitResponse {
+    let allowed = check_ids(&context, &request);
+    handle_named(&context, request, allowed, &HashMap::new()).await
+}
+
+/// Checks the client's rights on the transactional id and the group.
+fn check_ids(context: &Context, request: &TxnOffsetCommitRequest) -> Result<(), ErrorCode> {
+    let transaction = Resource::TransactionalId(&request.transactional_id);
+    context.rights.check(Operation::Write, transaction)?;
+    context
+        .rights
+        .check(Operation::Read, Resource::Group(&request.group_id))
+}
+
+/// `ids` has the topic ids that the client gave.
+async fn handle_named(
+    context: &Context,
     mut request: TxnOffsetCommitRequest,
+    allowed: Result<(), ErrorCode>,
+    ids: &HashMap<String, Uuid>,
 ) -> TxnOffsetCommitResponse {
     let rights = &context.rights;
-    let allowed = rights
-        .check(
-            Operation::Write,
-            Resource::TransactionalId(&request.transactional_id),
-        )
-        .and_then(|()| rights.check(Operation::Read, Resource::Group(&request.group_id)));
     let mut denied = Vec::new();
     request.topics.retain(|topic| {
         let checked =
@@ -49,7 +107,7 @@ pub async fn handle(
             .map_err(|code| denied.push(failed(topic, code)))
             .is_ok()
     });
-    let (known, unknown) = split(&context, std::mem::take(&mut request.topics));
+    let (known, unknown) = split(context, std::mem::take(&mut request.topics));
     let mut answered: Vec<_> = unknown
         .iter()
         .map(|topic| failed(topic, ErrorCode::UnknownTopicOrPartition))
@@ -57,7 +115,7 @@ pub async fn handle(
         .collect();
     if !known.is_empty() {
         request.topics = known;
-        let topics = match commit(&context, request.clone()).await {
+        let topics = match commit(context, request.clone(), ids).await {
             Ok(response) => response.topics,
             Err(code) => {
                 let code = told(code, context.version);
@@ -106,6 +164,7 @@ fn split(
 async fn commit(
     context: &Context,
     request: TxnOffsetCommitRequest,
+    given_ids: &HashMap<String, Uuid>,
 ) -> Result<TxnOffsetCommitResponse, ErrorCode> {
     if request.group_id.is_empty() {
         return Err(ErrorCode::InvalidGroupId);
@@ -116,15 +175,22 @@ async fn commit(
         .iter()
         .map(|topic| topic.name.to_string())
         .collect();
-    let topic_ids: HashMap<_, _> = context.broker.node.controller.read(|image| {
+    let mut topic_ids: HashMap<_, _> = context.broker.node.controller.read(|image| {
         let ids = names.into_iter();
         let ids = ids.filter_map(|name| image.topic(&name).map(|topic| (name, topic.topic_id)));
         ids.collect()
     });
+    // A topic that was recreated meanwhile must not inherit the offset.
+    topic_ids.extend(given_ids.clone());
     let groups = &context.broker.groups;
-    groups
-        .commit_in_transaction(request, topic_ids, guard)
-        .await
+    match context.version >= TOPIC_ID_VERSION {
+        true => groups.commit_by_topic_id(request, topic_ids, guard).await,
+        false => {
+            groups
+                .commit_in_transaction(request, topic_ids, guard)
+                .await
+        }
+    }
 }
 
 /// Asks the transaction's coordinator whether the group's offsets partition is part of it, before

@@ -47,8 +47,7 @@ impl ConsumerGroup {
         let member = self.member(sender.member_id, sender.instance_id)?;
         match member.may_commit(sender.epoch, partitions) {
             true => Ok(()),
-            // Producers do not expect STALE_MEMBER_EPOCH.
-            false => Err(ErrorCode::IllegalGeneration),
+            false => Err(member.stale_epoch()),
         }
     }
 
