@@ -4,7 +4,7 @@
 #
 #   planted-bugs.sh [bug…]     plants the patches of planted/ with these names, or all of them; bugs in
 #                              brokers/ are for the simulation of whole brokers, those in jobs/ for that
-#                              of the job runtime
+#                              of the job runtime, and those in groups/ for that of consumer groups
 #
 # The simulator tries SEEDS (default 300) seeds for each bug, for at most SECONDS_MAX (default 240).
 # The script works on a copy of the tree with its uncommitted changes, and builds in PLANTED_TARGET_DIR
@@ -17,7 +17,7 @@ export CARGO_TARGET_DIR=${PLANTED_TARGET_DIR:-$root/target/planted}
 
 bugs=("$@")
 if [ $# = 0 ]; then
-  while read -r patch; do bugs+=("${patch%.patch}"); done < <(cd "$patches" && ls *.patch brokers/*.patch jobs/*.patch)
+  while read -r patch; do bugs+=("${patch%.patch}"); done < <(cd "$patches" && ls *.patch brokers/*.patch groups/*.patch jobs/*.patch)
 fi
 
 copy=$(mktemp -d)
@@ -34,6 +34,7 @@ for bug in "${bugs[@]}"; do
   git apply "$patches/$bug.patch"
   case $bug in
     jobs/*) target=(-p streamgauge-jobs --lib) filter=tests::trees ;;
+    groups/*) target=(-p streamgauge-coordinators --lib) filter=consumer::simulation ;;
     brokers/*) target=(-p streamgauge-tests --test simulation-brokers) filter=whatever_fails ;;
     *) target=(-p streamgauge-tests --test simulation) filter=whatever_fails ;;
   esac
@@ -47,7 +48,9 @@ for bug in "${bugs[@]}"; do
   RUST_BACKTRACE=0 SIMULATION_SEEDS=$seeds JOBS_SEEDS=$seeds timeout "${SECONDS_MAX:-240}" \
     cargo test --quiet "${target[@]}" -- --nocapture "$filter" \
     >"$copy/run" 2>&1 || code=$?
-  if seed=$(grep -Eo -m1 '(SIMULATION|JOBS)_SEED=[0-9]*' "$copy/run"); then
+  # The simulator of groups prints each seed before it runs it.
+  if [ $code = 101 ] && seed=$(grep -Eo '(SIMULATION|JOBS|GROUPS)_SEED=[0-9]*' "$copy/run" |
+    if [ "${bug#groups/}" = "$bug" ]; then sed -n 1p; else tail -1; fi); then
     found=$((${seed#*=} + 1))
     said=$(grep -A3 -m1 'panicked at' "$copy/run" | sed -e 1d -e '/^note/d' -e '/simulation failed/d' |
       tr -s '\n ' ' ' | cut -c1-110)

@@ -172,7 +172,7 @@ impl GroupCoordinator {
             Ok(Reply::DescribeConsumerGroup(None)) => DescribedGroup::default()
                 .with_error_code(ErrorCode::GroupIdNotFound.code())
                 .with_error_message(Some(text(&format!(
-                    "Consumer group {} not found.",
+                    "Group {} not found.",
                     group_id.as_str()
                 )))),
             other => DescribedGroup::default().with_error_code(unexpected(other).code()),

@@ -16,7 +16,7 @@ pub enum Assignor {
     Range,
 }
 
-/// What an assignor goes by.
+/// The subscriptions and previous targets that an assignor reads.
 #[derive(Debug, Default)]
 pub(super) struct Inputs<'g> {
     /// The distinct subscriptions, as partition counts by topic.
@@ -157,25 +157,33 @@ impl<'i> Loads<'i> {
     /// false if there were none to move.
     fn balance(&mut self) -> bool {
         let mut givers = BTreeSet::from_iter(self.by_size.iter().flatten().copied());
+        // The topics that each member may yet give away. None is tried in vain twice.
+        let topics_of = |target: &Partitions| BTreeSet::from_iter(target.iter().map(|it| it.0));
+        let mut untried = Vec::from_iter(self.targets.iter().map(topics_of));
         let (mut has_moved, mut last_topic) = (false, Uuid::nil());
         while let Some((size, giver)) = givers.pop_last() {
             // Topics take turns, so that each is spread over the members.
-            let (target, after) = (&self.targets[giver], (last_topic, i32::MAX));
-            let mut candidates = target
-                .range((Excluded(after), Unbounded))
-                .chain(target.range(..=after));
-            let found = candidates.find_map(|partition| {
-                let least = self.least_loaded(&partition.0);
-                Some((*partition, least.filter(|(least, _)| least + 1 < size)?))
-            });
-            let Some((partition, (least, taker))) = found else {
+            let later = untried[giver].range((Excluded(last_topic), Unbounded));
+            let Some(&topic) = later.chain(&untried[giver]).next() else {
+                continue;
+            };
+            // As in Kafka, a member keeps its first partitions.
+            let partition = self.targets[giver]
+                .range((topic, 0)..=(topic, i32::MAX))
+                .next_back();
+            let least = self
+                .least_loaded(&topic)
+                .filter(|(least, _)| least + 1 < size);
+            let Some((&partition, (least, taker))) = partition.zip(least) else {
+                untried[giver].remove(&topic);
+                givers.insert((size, giver));
                 continue;
             };
             self.change(giver, |target| _ = target.remove(&partition));
             self.change(taker, |target| _ = target.insert(partition));
             givers.remove(&(least, taker));
             givers.extend([(size - 1, giver), (least + 1, taker)]);
-            (has_moved, last_topic) = (true, partition.0);
+            (has_moved, last_topic) = (true, topic);
         }
         has_moved
     }

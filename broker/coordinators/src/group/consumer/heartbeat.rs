@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use streamgauge_protocol::error::ErrorCode;
 
 use super::records::{ConsumerRecord, MemberState, Subscription};
+use super::target::SUBSCRIBED_PARTITIONS_MAX;
 use super::{ConsumerGroup, Member, Partitions};
 use crate::group::topics::Catalog;
 
@@ -43,7 +44,7 @@ pub struct Resolved {
     pub version: u64,
 }
 
-/// What a group expects of its members.
+/// The session timeout and the heartbeat interval of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timeouts {
     pub session_ms: i32,
@@ -108,6 +109,15 @@ impl ConsumerGroup {
         let resolved = request.resolved.filter(|it| it.pattern == pattern);
         if self.needs_resolving(pattern, catalog, now_ms)? && resolved.is_none() {
             return Ok(HeartbeatReply::Resolve(pattern.to_owned()));
+        }
+        let fits = |it| self.can_assign(member, it, resolved.as_ref(), catalog);
+        if !subscription.as_ref().is_none_or(fits) {
+            let message = format!(
+                "the different subscriptions of the group would have more than \
+                 {SUBSCRIBED_PARTITIONS_MAX} partitions together; give members the same \
+                 subscription, or split the group"
+            );
+            return Err(Refusal(ErrorCode::GroupMaxSizeReached, message));
         }
 
         if let Some(predecessor) = known.map(|(it, _)| it).filter(|it| *it != id) {

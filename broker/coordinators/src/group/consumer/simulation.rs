@@ -70,11 +70,11 @@ struct World {
 
 #[test]
 fn no_partition_has_two_owners_and_no_offset_is_lost() {
-    let seeds = std::env::var("SEEDS").map_or(100, |it| it.parse().unwrap());
+    let seeds = std::env::var("SIMULATION_SEEDS").map_or(100, |it| it.parse().unwrap());
     let mut conversions = 0;
     // In this seed, a failover interrupts the rebalance after a downgrade.
     for seed in (0..seeds as u64).chain([266]) {
-        println!("seed {seed}");
+        println!("GROUPS_SEED={seed}");
         let mut world = World {
             rig: Rig::new(4),
             random: TestRng::from_seed(RngAlgorithm::ChaCha, &[seed.to_le_bytes(); 4].concat()),

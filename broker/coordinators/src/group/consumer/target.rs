@@ -1,13 +1,50 @@
 //! Raises the group epoch when subscriptions or topics change, and computes the target assignment.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use super::assignor::{Assignor, Inputs};
-use super::records::ConsumerRecord;
+use super::heartbeat::Resolved;
+use super::records::{ConsumerRecord, Subscription};
 use super::{ConsumerGroup, Member};
 use crate::group::topics::Catalog;
 
+/// The most partitions of all different subscriptions of a group together. The assignors' work
+/// grows with this sum, and holds up the other groups of the offsets partition.
+pub(super) const SUBSCRIBED_PARTITIONS_MAX: usize = 1_000_000;
+
 impl ConsumerGroup {
+    /// Whether the group stays within [`SUBSCRIBED_PARTITIONS_MAX`] if `new` replaces `old`. A
+    /// subscription that the group has already always fits.
+    pub(super) fn can_assign(
+        &self,
+        old: Option<&Member>,
+        new: &Subscription,
+        resolved: Option<&Resolved>,
+        catalog: &Catalog,
+    ) -> bool {
+        let is_same = |it: &Subscription| it.topics == new.topics && it.pattern == new.pattern;
+        if self.members.values().any(|it| is_same(&it.subscription)) {
+            return true;
+        }
+        let count = |topics: &BTreeSet<String>| -> usize {
+            let known = topics.iter().filter_map(|name| catalog.topic(name));
+            known.map(|(_, count)| count as usize).sum()
+        };
+        let patterns = self.patterns.iter().map(|(text, it)| (text, &it.topics));
+        let patterns = patterns.chain(resolved.map(|it| (&it.pattern, &it.topics)));
+        let matched: HashMap<_, _> = patterns.map(|(text, it)| (text, count(it))).collect();
+        let others = self
+            .members
+            .values()
+            .filter(|it| old.is_none_or(|old| !std::ptr::eq(old, *it)));
+        let all = others.map(|it| &it.subscription).chain([new]);
+        let distinct: HashSet<_> = all.map(|it| (&it.topics, &it.pattern)).collect();
+        let counts = distinct
+            .into_iter()
+            .map(|(topics, pattern)| count(topics) + matched.get(pattern).unwrap_or(&0));
+        counts.sum::<usize>() <= SUBSCRIBED_PARTITIONS_MAX
+    }
+
     /// Brings the target up to date. This takes no time unless members or topics have changed.
     pub(super) fn update_target(&mut self, catalog: &Catalog, now_ms: i64) {
         if self.checked_version == Some(catalog.version()) {

@@ -153,12 +153,12 @@ fn of_instance(heartbeat: Heartbeat) -> Heartbeat {
     }
 }
 
-/// Member `a` has been told to give partition 0 to `b`.
+/// Member `a` has been told to give partition 1 to `b`.
 fn revoking() -> Rig {
     let mut rig = Rig::new(2);
     assert_eq!(rig.beat(full("a", 0, &[])), (1, vec![0, 1]));
     assert_eq!(rig.beat(full("b", 0, &[])), (2, vec![]));
-    assert_eq!(rig.beat(unchanged("a", 1)), (1, vec![1]));
+    assert_eq!(rig.beat(unchanged("a", 1)), (1, vec![0]));
     rig
 }
 
@@ -167,13 +167,13 @@ fn a_partition_moves_only_after_it_is_revoked() {
     let mut rig = revoking();
     assert_eq!(rig.beat(full("b", 2, &[])), (2, vec![]));
     assert_eq!(rig.state(), "Reconciling");
-    assert_eq!(rig.beat(full("a", 1, &[1])), (2, vec![1]));
-    assert_eq!(rig.beat(unchanged("b", 2)), (2, vec![0]));
+    assert_eq!(rig.beat(full("a", 1, &[0])), (2, vec![0]));
+    assert_eq!(rig.beat(unchanged("b", 2)), (2, vec![1]));
     assert_eq!(rig.state(), "Stable");
     let written = rig.log.len();
     rig.fail_over();
     assert_eq!(rig.beat(unchanged("a", 2)), (2, vec![]));
-    assert_eq!(rig.beat(full("b", 2, &[0])), (2, vec![0]));
+    assert_eq!(rig.beat(full("b", 2, &[1])), (2, vec![1]));
     assert_eq!(rig.log.len(), written, "unchanged heartbeats write nothing");
 }
 
@@ -194,9 +194,9 @@ fn a_member_that_does_not_revoke_in_time_is_fenced() {
 #[test]
 fn the_previous_epoch_counts_only_without_foreign_partitions() {
     let mut rig = revoking();
-    rig.beat(full("a", 1, &[1]));
-    assert_eq!(rig.beat(full("a", 1, &[1])), (2, vec![1]));
-    for stale in [full("a", 1, &[0, 1]), unchanged("a", 1), full("a", 3, &[1])] {
+    rig.beat(full("a", 1, &[0]));
+    assert_eq!(rig.beat(full("a", 1, &[0])), (2, vec![0]));
+    for stale in [full("a", 1, &[0, 1]), unchanged("a", 1), full("a", 3, &[0])] {
         assert_eq!(rig.reply(stale), Err(ErrorCode::FencedMemberEpoch));
     }
 }
@@ -205,7 +205,7 @@ fn the_previous_epoch_counts_only_without_foreign_partitions() {
 fn an_earlier_epoch_commits_only_what_the_member_has_held_since() {
     let mut rig = revoking();
     assert_eq!(rig.commit("a", 1, 0, 5), 0, "while it revokes");
-    rig.beat(full("a", 1, &[1]));
+    rig.beat(full("a", 1, &[0]));
     rig.fail_over();
     let stale = ErrorCode::StaleMemberEpoch.code();
     assert_eq!(
@@ -229,7 +229,7 @@ fn an_earlier_epoch_commits_only_what_the_member_has_held_since() {
     };
     assert_eq!(
         [in_transaction("a", 1), in_transaction("", -1)],
-        [Err(ErrorCode::IllegalGeneration), Ok(())]
+        [Err(ErrorCode::StaleMemberEpoch), Ok(())]
     );
     assert_eq!(group.check_fetch("a", 1), Err(ErrorCode::StaleMemberEpoch));
 }
@@ -379,4 +379,41 @@ fn offsets_whose_group_records_are_all_tombstones_have_a_group() {
     });
     rig.fail_over();
     assert!(matches!(rig.ask(Request::List), Reply::List(groups) if groups.len() == 1));
+}
+
+#[test]
+fn different_subscriptions_have_a_bounded_number_of_partitions() {
+    let mut rig = Rig::new(1);
+    let names = Vec::from_iter((0..101).map(|number| format!("t{number}")));
+    let ids = names.iter().zip(2..);
+    let topics = ids.map(|(name, id)| (name.clone(), Uuid::from_u128(id), 1));
+    let topics = topics.chain([("t".to_owned(), TOPIC, 9_999)]);
+    rig.catalog = Arc::new(rig.catalog.updated(topics.collect()).unwrap());
+    let subscription = |at: usize| BTreeSet::from(["t".to_owned(), names[at].clone()]);
+    let mut group = ConsumerGroup::new(GroupConfig::default().consumer);
+    for (at, id) in names.iter().enumerate().take(100) {
+        let topics = subscription(at);
+        group.subscribe(
+            id,
+            Subscription {
+                topics,
+                ..Subscription::default()
+            },
+            0,
+        );
+    }
+    let mut join = |id: &str, at| {
+        let topics = Some(subscription(at));
+        let joined = group.heartbeat(
+            Heartbeat {
+                topics,
+                ..full(id, 0, &[])
+            },
+            &rig.catalog,
+            0,
+        );
+        joined.err().map(|refusal| refusal.0)
+    };
+    assert_eq!(join("new", 100), Some(ErrorCode::GroupMaxSizeReached));
+    assert_eq!([join("t5", 100), join("new", 0)], [None, None]);
 }
