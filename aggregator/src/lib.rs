@@ -26,7 +26,7 @@ pub use compiled::{alert, flow, job, plan, tree};
 pub use engine::{combine, health, merge, snapshot, version};
 pub use formats::{decode, encode, schema};
 pub use query::expression;
-pub use tools::{explain, export, remedy, trial};
+pub use tools::{adhoc, explain, export, remedy, trial};
 pub use types::{codec, decimal, diagnostic, levels, regexp, value};
 pub use validation::{binding, change, changelog, check, cycle};
 pub use windowing::{accumulator, partial, watermark, window};

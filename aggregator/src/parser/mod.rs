@@ -6,6 +6,8 @@ pub mod yaml;
 
 use crate::query::declaration::{Dashboard, Declaration};
 use crate::types::diagnostic::Diagnostic;
+pub use sql::ScanBounds;
+pub(crate) use sql::{AdHocStatement, OrderKey};
 
 /// Everything that a file declares.
 #[derive(Clone, Debug, Default)]

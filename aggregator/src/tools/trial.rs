@@ -8,7 +8,7 @@ use bytes::Bytes;
 use crate::compiled::plan::Plan;
 use crate::engine::combine::{Combiner, CombinerConfig, CombinerCounters};
 use crate::engine::health::{self, Counts, Fates, Warning};
-use crate::engine::merge::{MergeObserved, Merger, MergerConfig, Outputs};
+use crate::engine::merge::{MergeError, MergeObserved, Merger, MergerConfig, Outputs};
 use crate::formats::decode::DecodeError;
 use crate::windowing::watermark::END_OF_TIME;
 use crate::windowing::watermark::UNORDERED;
@@ -33,12 +33,9 @@ impl Trial {
             ..CombinerConfig::new(1, count)
         };
         let mut combiner = Combiner::new(Arc::clone(&plan), config);
-        let latest = plan.latest.as_ref();
-        let may_be_revised = latest.is_some_and(|latest| latest.upserts.lag_ms.is_some());
         for source in sources {
             combiner.assign_source(*source, 0, 0, now_ms);
-            if may_be_revised {
-                // A revision comes after the results of later windows, and is not late.
+            if may_be_revised(&plan) {
                 combiner.set_disorder(*source, UNORDERED);
             }
         }
@@ -100,20 +97,55 @@ impl Trial {
     }
 
     fn flush(&mut self) -> Result<(), String> {
-        for batch in self.combiner.flush(self.now_ms) {
-            let values: Vec<&[u8]> = batch.records.iter().map(|record| &record[..]).collect();
-            let offset = self.merger.next_offset();
-            let mut next = Some(self.merger.apply(offset, offset + 1, &values));
-            while let Some(outputs) = next {
-                let outputs = outputs.map_err(|error| error.to_string())?;
-                self.outputs.results.extend(outputs.results);
-                self.outputs.late.extend(outputs.late);
-                self.outputs.dead_letters.extend(outputs.dead_letters);
-                next = (!self.merger.is_done()).then(|| self.merger.go_on());
-            }
-        }
-        Ok(())
+        let take = |outputs: Outputs| {
+            self.outputs.results.extend(outputs.results);
+            self.outputs.late.extend(outputs.late);
+            self.outputs.dead_letters.extend(outputs.dead_letters);
+            true
+        };
+        flush_into(&mut self.combiner, &mut self.merger, self.now_ms, take)
+            .map_err(|error| error.to_string())
     }
+}
+
+/// Passes what combine has to merge, and the outputs to `take` for as long as it returns true.
+pub(super) fn flush_into(
+    combiner: &mut Combiner<Plan>,
+    merger: &mut Merger<Plan>,
+    now_ms: i64,
+    mut take: impl FnMut(Outputs) -> bool,
+) -> Result<(), MergeError> {
+    // There is one internal partition, and so at most one batch.
+    let Some(batch) = combiner.flush(now_ms).pop() else {
+        return Ok(());
+    };
+    let values: Vec<&[u8]> = batch.records.iter().map(|record| &record[..]).collect();
+    let offset = merger.next_offset();
+    let mut outputs = merger.apply(offset, offset + 1, &values)?;
+    while take(outputs) && !merger.is_done() {
+        outputs = merger.go_on()?;
+    }
+    Ok(())
+}
+
+/// True if the source has revisions, which come after the results of later windows and are not late.
+pub(super) fn may_be_revised(plan: &Plan) -> bool {
+    let latest = plan.latest.as_ref();
+    latest.is_some_and(|latest| latest.upserts.lag_ms.is_some())
+}
+
+/// The records that combine could not read, by reason.
+pub(super) fn unreadable_in(
+    counters: &CombinerCounters,
+) -> impl Iterator<Item = (&str, Unreadable)> {
+    counters.bad.iter().map(|(reason, bad)| {
+        let records = Unreadable {
+            count: bad.count,
+            source: bad.latest.source_partition,
+            offset: bad.latest.offset,
+        };
+        (&**reason, records)
+    })
 }
 
 /// What a job made of the records of a trial.
@@ -136,15 +168,7 @@ pub struct Unreadable {
 impl Outcome {
     /// The records that combine or merge could not read, by reason.
     pub fn unreadable(&self) -> BTreeMap<&str, Unreadable> {
-        let of_combine = self.counters.bad.iter().map(|(reason, bad)| {
-            let records = Unreadable {
-                count: bad.count,
-                source: bad.latest.source_partition,
-                offset: bad.latest.offset,
-            };
-            (&**reason, records)
-        });
-        let mut reasons: BTreeMap<&str, Unreadable> = of_combine.collect();
+        let mut reasons = BTreeMap::from_iter(unreadable_in(&self.counters));
         let dead_letters = self.outputs.dead_letters.iter();
         for dead in dead_letters.filter(|dead| dead.is_from_merge) {
             let first = Unreadable {

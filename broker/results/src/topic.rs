@@ -127,10 +127,7 @@ impl ResultTopic {
     /// The time from the end of one window to the end of the next, near this time. `None` for
     /// sessions and tables, which have no regular times.
     pub fn step_ms(&self, near_ms: i64) -> Option<i64> {
-        let windows = self.windows()?;
-        let first = windows.next_ending_after(near_ms)?.end();
-        let next = windows.next_ending_after(first)?.end();
-        Some((next - first).max(1))
+        self.windows()?.step_ms(near_ms)
     }
 
     /// The length of a window that ends near this time; `None` for sessions and tables.

@@ -22,6 +22,7 @@ use crate::formats::decode::{CSV_HEADER_IN_ANOTHER_ORDER, repaired};
 
 pub use counts::{Counts, count_text, of_counts, on_no_results};
 pub use recent::{Fates, Progress, Recent, Sight};
+pub(crate) use shape::{SampleField, fields_of};
 
 /// Something that probably makes the results of a job differ from what its author wants.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

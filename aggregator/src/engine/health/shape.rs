@@ -1,6 +1,6 @@
 //! The fields that sample records have, and how an expression names them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
@@ -11,14 +11,15 @@ use crate::types::diagnostic::shortened;
 const FIELDS_MAX: usize = 2_000;
 /// The most elements of one list that are looked at.
 const ELEMENTS_MAX: usize = 16;
-/// The most values that are looked at. Pairs are walked twice, which doubles at each depth.
+/// The most values of a record that are looked at. Pairs are walked twice, which doubles at each
+/// depth.
 const VISITS_MAX: usize = 50_000;
 /// The name of a record that is a list.
 const WHOLE_VALUE: &str = "value";
 
 /// A field of the samples.
 #[derive(Debug, Default)]
-pub(super) struct SampleField {
+pub(crate) struct SampleField {
     /// The names from the top of the record. Lists add none.
     names: Vec<String>,
     /// How many of the names `from.unnest` takes away.
@@ -29,18 +30,28 @@ pub(super) struct SampleField {
     pub has_value: bool,
     /// True if it is a text that begins like a JSON object.
     pub holds_json: bool,
+    /// The JSON types of its values.
+    pub types: BTreeSet<&'static str>,
+    /// The number of records that have it.
+    pub count: usize,
+    /// The last of them, counted from 1.
+    last_record: usize,
+    /// Its first value that is no object, list or null.
+    pub example: Option<Value>,
 }
 
 /// The fields of these records. `unnest` is the path in `from.unnest`, or empty.
-pub(super) fn fields_of(records: &[Value], unnest: &str) -> Vec<SampleField> {
+pub(crate) fn fields_of(records: &[Value], unnest: &str) -> Vec<SampleField> {
     let mut walk = Walk {
         unnest: format!("{unnest}."),
         names: Vec::new(),
         lists: Vec::new(),
         fields: BTreeMap::new(),
         visits: 0,
+        record: 0,
     };
     for record in records {
+        (walk.record, walk.visits) = (walk.record + 1, 0);
         match record {
             Value::Array(_) => walk.member(WHOLE_VALUE, record),
             _ => walk.descend(record),
@@ -56,6 +67,7 @@ struct Walk {
     lists: Vec<usize>,
     fields: BTreeMap<Vec<String>, SampleField>,
     visits: usize,
+    record: usize,
 }
 
 impl Walk {
@@ -84,10 +96,12 @@ impl Walk {
     }
 
     fn member(&mut self, name: &str, value: &Value) {
-        if self.fields.len() >= FIELDS_MAX || self.visits > VISITS_MAX {
+        self.names.push(shortened(name));
+        let is_full = self.fields.len() >= FIELDS_MAX && !self.fields.contains_key(&self.names);
+        if is_full || self.visits > VISITS_MAX {
+            self.names.pop();
             return;
         }
-        self.names.push(shortened(name));
         let is_unnested = |length: &usize| {
             let list = self.names[..*length].join(".");
             self.unnest.starts_with(&format!("{list}."))
@@ -103,6 +117,20 @@ impl Walk {
         });
         field.has_value |= !value.is_null();
         field.holds_json |= value.as_str().is_some_and(|text| text.starts_with('{'));
+        field.count += usize::from(field.last_record != self.record);
+        field.last_record = self.record;
+        let (kind, is_scalar) = match value {
+            Value::Null => ("null", false),
+            Value::Bool(_) => ("boolean", true),
+            Value::Number(_) => ("number", true),
+            Value::String(_) => ("string", true),
+            Value::Array(_) => ("array", false),
+            Value::Object(_) => ("object", false),
+        };
+        field.types.insert(kind);
+        if is_scalar && field.example.is_none() {
+            field.example = Some(value.clone());
+        }
         self.descend(value);
         self.names.pop();
     }

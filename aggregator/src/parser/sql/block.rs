@@ -436,7 +436,7 @@ pub(super) fn limit_ranks(relation: &mut Relation, conditions: &[&[Term]]) {
 
 /// Replaces the aliases of SELECT by their expressions. Within a call, a name that SELECT reads is
 /// a column, and so is any name within an aggregate.
-fn with_aliases(terms: &[Term], items: &[Item<'_>]) -> Result<Vec<Term>, Refusal> {
+pub(super) fn with_aliases(terms: &[Term], items: &[Item<'_>]) -> Result<Vec<Term>, Refusal> {
     const TERMS_MAX: usize = 20_000;
     let (mut written, mut at, mut in_call_until) = (Vec::new(), 0, 0);
     while let Some(term) = terms.get(at) {

@@ -198,7 +198,7 @@ impl<'t> Cursor<'t> {
         last.map_or_else(Refusal::default, |last| last.refuse(reason))
     }
 
-    fn limit(&mut self) -> Result<Option<&'t Term>, Refusal> {
+    pub(super) fn limit(&mut self) -> Result<Option<&'t Term>, Refusal> {
         let is_fetch = self.take("FETCH FIRST") || self.take("FETCH NEXT");
         if !is_fetch && !self.take("LIMIT") {
             return Ok(None);

@@ -14,6 +14,7 @@
 //! The clauses are not read by `sqlparser`: its tree has a place for everything that any database
 //! understands, and each part that a job cannot do would have to be looked for and refused.
 
+mod adhoc;
 mod block;
 mod catalog;
 mod clauses;
@@ -28,6 +29,7 @@ mod interval;
 mod lateral;
 mod over;
 mod plain;
+mod pushdown;
 mod query;
 mod recognize;
 mod script;
@@ -45,8 +47,10 @@ use crate::query::declaration::Text;
 use crate::query::expression::SharedRegexBudget;
 use crate::query::logical::chain::Chain;
 use crate::query::logical::{LogicalPlan, PlanError};
+pub(crate) use adhoc::{AdHocStatement, OrderKey};
 use clauses::Clauses;
 use plain::Plain;
+pub use pushdown::ScanBounds;
 use query::Lowering;
 use script::Script;
 pub(super) use settings::Settings;

@@ -321,7 +321,15 @@ fn partitions(terms: &[Term], call: &Term) -> Result<Vec<Column>, Refusal> {
 
 /// Reads the terms after ORDER BY.
 pub(super) fn sort_keys(terms: &[Term]) -> Result<Vec<SortKey>, Refusal> {
-    let key = |key: &[Term]| {
+    Ok(ordered_terms(terms)?
+        .into_iter()
+        .map(|(_, key)| key)
+        .collect())
+}
+
+/// The keys of ORDER BY, each with the terms of its expression, which are not empty.
+pub(super) fn ordered_terms<'t>(terms: &'t [Term]) -> Result<Vec<(&'t [Term], SortKey)>, Refusal> {
+    let key = |key: &'t [Term]| {
         let (key, nulls_first) = match key {
             [key @ .., nulls, end] if nulls.is("NULLS") => (key, Some(end.is("FIRST"))),
             key => (key, None),
@@ -333,11 +341,9 @@ pub(super) fn sort_keys(terms: &[Term]) -> Result<Vec<SortKey>, Refusal> {
         if key.is_empty() {
             return Err(terms[0].refuse("ORDER BY has an empty column"));
         }
-        let key = SortKey::new(text_of(key), is_descending);
-        Ok(SortKey {
-            nulls_first: nulls_first.unwrap_or(key.nulls_first),
-            ..key
-        })
+        let mut sort = SortKey::new(text_of(key), is_descending);
+        sort.nulls_first = nulls_first.unwrap_or(sort.nulls_first);
+        Ok((key, sort))
     };
     split(terms)
         .into_iter()

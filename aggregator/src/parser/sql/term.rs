@@ -424,3 +424,21 @@ pub(super) fn text_of(terms: &[Term]) -> Text {
     terms.iter().for_each(|term| writer.push(term));
     writer.finish()
 }
+
+/// Like [`text_of`], with the line breaks and the indentation of the statement.
+pub(super) fn laid_out(terms: &[Term]) -> Text {
+    const INDENT_MAX: usize = 40;
+    let (mut writer, mut line) = (Writer::default(), terms.first().map_or(0, |it| it.line));
+    for term in terms {
+        if term.line <= line {
+            writer.push(term);
+            continue;
+        }
+        let indent = term.column.saturating_sub(1).min(INDENT_MAX);
+        writer.text.extend(["\n", &" ".repeat(indent)]);
+        writer.length += 1 + indent;
+        writer.push(&term.clone().attached());
+        line = term.line;
+    }
+    writer.finish()
+}

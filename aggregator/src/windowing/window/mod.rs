@@ -242,6 +242,12 @@ impl WindowAssigner {
         }
     }
 
+    /// The distance between the ends of two windows near this time. `None` for sessions.
+    pub fn step_ms(&self, near_ms: i64) -> Option<i64> {
+        let first = self.next_ending_after(near_ms)?.end();
+        Some((self.next_ending_after(first)?.end() - first).max(1))
+    }
+
     /// The first window that contains the pane and ends after `time`.
     pub fn first_ending_after(&self, pane: &Pane, time: i64) -> Option<Window> {
         if time < pane.first.end {

@@ -1,0 +1,126 @@
+//! Ad hoc queries: an SQL statement over the records that topics have now.
+//!
+//! There is no second engine. An [`AdHoc`] statement becomes the declaration of a job, and a
+//! [`Run`] feeds that job's combine and merge in memory. `scan` orders the batches that the caller
+//! fetches, and `rows` turns the job's results into the rows of the query.
+
+mod fields;
+mod rows;
+mod run;
+mod scan;
+
+use serde_json::json;
+
+use crate::compiled::plan::Plan;
+use crate::parser::AdHocStatement;
+pub use crate::parser::ScanBounds;
+use crate::query::declaration::Declaration;
+use crate::types::diagnostic::Diagnostic;
+pub use fields::{Field, Fields, TimeField};
+pub use rows::{DELETED, Row};
+pub use run::{Run, RunOptions, Step, Tally, Watermarks};
+pub use scan::{PAST_PERIOD_RECORDS_MAX, PartitionScan};
+
+/// The name of the statement in errors.
+pub const FILE: &str = "sql";
+/// The derived topic of a query that is not saved. It is never created.
+const TOPIC: &str = "streamgauge-query";
+const INDENT: usize = 2;
+
+/// A statement that has been read.
+#[derive(Clone, Debug)]
+pub struct AdHoc(AdHocStatement);
+
+/// The fields of a declaration beside its statement.
+#[derive(Clone, Debug, Default)]
+pub struct Settings {
+    /// The derived topic, if the statement is to be saved as a job.
+    pub job: Option<String>,
+    /// The first source and then others, each with the YAML of its `format`.
+    pub formats: Vec<(String, String)>,
+    pub max_out_of_orderness: Option<&'static str>,
+}
+
+impl AdHoc {
+    pub fn parse(sql: &str) -> Result<AdHoc, Diagnostic> {
+        let sql = sql.trim_start_matches('\u{feff}').replace("\r\n", "\n");
+        AdHocStatement::read(&sql.replace('\r', "\n"), FILE).map(AdHoc)
+    }
+
+    /// Errors have their places in the statement as it was written.
+    pub fn declaration(&self, settings: &Settings) -> Result<Declaration, Vec<Diagnostic>> {
+        let sql = match settings.job {
+            Some(_) => &self.0.job_sql,
+            None => &self.0.sql,
+        };
+        let mut text = self.header(settings);
+        let lines_before = text.lines().count();
+        for line in sql.text.lines() {
+            text.push_str(&format!("{:INDENT$}{line}\n", ""));
+        }
+        let locate = |mut error: Diagnostic| {
+            (error.line, error.column) = match error.line.checked_sub(lines_before) {
+                Some(line @ 1..) => {
+                    error.field.clear();
+                    sql.place(line, error.column.saturating_sub(INDENT))
+                }
+                _ => (1, 1),
+            };
+            error
+        };
+        let declared = Declaration::parse_all(&text, FILE);
+        let declared = declared.map_err(|errors| Vec::from_iter(errors.into_iter().map(locate)))?;
+        declared.into_iter().next().ok_or_else(Vec::new)
+    }
+
+    /// The declaration up to the statement.
+    fn header(&self, settings: &Settings) -> String {
+        let topic = self.0.target.as_ref().or(settings.job.as_ref());
+        let mut lines = vec![format!(
+            "topic: {}",
+            scalar(topic.map_or(TOPIC, String::as_str))
+        )];
+        let sources = settings.formats.iter();
+        let mut sources = sources
+            .map(|(topic, format)| format!("{{ topic: {}, format: {format} }}", scalar(topic)));
+        lines.extend(sources.next().map(|first| format!("from: {first}")));
+        let joined = Vec::from_iter(sources).join(", ");
+        lines.extend((!joined.is_empty()).then(|| format!("join: [{joined}]")));
+        let bound = settings.max_out_of_orderness.map(scalar);
+        lines.extend(bound.map(|it| format!("time: {{ max_out_of_orderness: {it} }}")));
+        lines.join("\n") + "\nsql: |\n"
+    }
+
+    /// The records that the statement needs of the sources of its plan.
+    pub fn bounds(&self, plan: &Plan) -> ScanBounds {
+        // Any record may replace one within the bounds.
+        let is_changelog = |topic: &&str| plan.latest.is_some() || plan.reads_as_changelog(topic);
+        match plan.source_topics().as_slice() {
+            [topic] if !is_changelog(topic) => self.0.bounds.clone(),
+            _ => ScanBounds::default(),
+        }
+    }
+
+    /// True if the statement comes with declarations of its own.
+    pub fn is_script(&self) -> bool {
+        self.0.is_script
+    }
+
+    /// The clauses that a job cannot have, such as `LIMIT`.
+    pub fn dropped_clauses(&self) -> Option<&'static str> {
+        self.0.dropped
+    }
+}
+
+/// A text in YAML, with quotes unless it is a simple word.
+fn scalar(text: &str) -> String {
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_.".contains(letter);
+    let is_word = text.starts_with(char::is_alphanumeric) && text.chars().all(is_plain);
+    match is_word && !text.eq_ignore_ascii_case("null") {
+        true => text.to_owned(),
+        false => json!(text).to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,307 @@
+//! Turns the results of a job into the rows of a query: applies upserts, selects the columns, sorts
+//! and cuts.
+
+use std::borrow::Cow;
+use std::cmp::Ordering;
+
+use bytes::Bytes;
+use foldhash::fast::RandomState;
+use indexmap::IndexMap;
+
+use crate::compiled::plan::Plan;
+use crate::compiled::upserts::UpsertKey;
+use crate::engine::merge::ResultRecord;
+use crate::formats::decode::{children, compact};
+use crate::parser::{AdHocStatement, OrderKey};
+use crate::query::expression::{unescaped, value_of};
+use crate::types::timestamp::read_timestamp;
+use crate::types::value::{Value, read_instant, write_json_string};
+
+/// While a query follows its topics, this column marks a row that is no longer in the result.
+pub const DELETED: &str = "_deleted";
+const WINDOW_BOUNDS: [&str; 2] = ["window_start", "window_end"];
+/// The memory of a row beside its text.
+const ROW_BYTES: usize = 128;
+
+/// A row of a query.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Row {
+    /// An object on one line, with the columns in their order.
+    pub json: String,
+    /// The start of the row's window, even if it is not selected.
+    pub window_start_ms: Option<i64>,
+}
+
+impl Row {
+    /// The name of each column, and its value as JSON.
+    pub fn cells(&self) -> impl Iterator<Item = (Cow<'_, str>, &str)> {
+        let members = children(&self.json).into_iter().flatten();
+        members.map(|(name, value)| (unescaped(name), value))
+    }
+}
+
+/// A row, and the values by which it is sorted.
+type Sorted = (Vec<Value<'static>>, Row);
+
+#[derive(Debug)]
+pub(super) struct Rows {
+    pub columns: Option<Vec<String>>,
+    hidden: Vec<String>,
+    order: Vec<OrderKey>,
+    has_windows: bool,
+    /// The rows that are still to be skipped, and to be returned after those.
+    offset: usize,
+    limit: usize,
+    /// The latest value of each key, if results replace each other. `None` is a deletion.
+    upserts: Option<IndexMap<(Bytes, i64), Option<Bytes>, RandomState>>,
+    /// True if a key names a row only together with the timestamp.
+    has_timed_keys: bool,
+    appended: Vec<Sorted>,
+    /// The rows that were taken last, if there is ORDER BY. `None` before the first time.
+    taken: Option<Vec<Row>>,
+    has_changed: bool,
+    bytes: usize,
+}
+
+impl Rows {
+    pub fn new(statement: &AdHocStatement, plan: &Plan, rows_max: usize) -> Rows {
+        let has_windows = !plan.writes_records() && !plan.writes_table();
+        let bounds = WINDOW_BOUNDS.map(str::to_owned).into_iter();
+        let bounds = bounds.filter(|_| has_windows && !statement.selects_window);
+        let latest = plan.latest.as_ref().filter(|_| plan.writes_records());
+        let is_appended = plan.writes_records() && !plan.writes_upserts() && latest.is_none();
+        Rows {
+            columns: (statement.columns.clone()).map(|own| bounds.chain(own).collect()),
+            hidden: statement.hidden.clone(),
+            order: statement.order.clone(),
+            has_windows,
+            offset: statement.offset,
+            limit: statement.limit.unwrap_or(usize::MAX).min(rows_max),
+            upserts: (!is_appended).then(IndexMap::default),
+            has_timed_keys: latest.is_some_and(|it| it.upserts.key != UpsertKey::Key),
+            appended: Vec::new(),
+            taken: None,
+            has_changed: false,
+            bytes: 0,
+        }
+    }
+
+    /// True if each result is a final row as soon as it comes.
+    pub fn is_streaming(&self) -> bool {
+        self.upserts.is_none() && self.order.is_empty()
+    }
+
+    pub fn is_sorted(&self) -> bool {
+        !self.order.is_empty()
+    }
+
+    pub fn has_upserts(&self) -> bool {
+        self.upserts.is_some()
+    }
+
+    /// True if no further result can change the rows.
+    pub fn is_complete(&self) -> bool {
+        self.limit == 0 || self.is_streaming() && self.appended.len() >= self.wanted()
+    }
+
+    /// Approximate memory.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    fn wanted(&self) -> usize {
+        self.offset.saturating_add(self.limit)
+    }
+
+    pub fn add(&mut self, result: ResultRecord) {
+        self.has_changed = true;
+        let Some(upserts) = &mut self.upserts else {
+            return result.value.into_iter().for_each(|it| self.append(&it));
+        };
+        // A copy, since a result shares its memory with the others of its batch.
+        let copy = |bytes: &Bytes| Bytes::copy_from_slice(bytes);
+        let time = if self.has_timed_keys {
+            result.timestamp
+        } else {
+            0
+        };
+        let key = (result.key.as_ref().map(copy).unwrap_or_default(), time);
+        let key_bytes = ROW_BYTES + key.0.len();
+        let size = |value: &Option<Bytes>| key_bytes + value.as_ref().map_or(0, Bytes::len);
+        let reports_deletions = self.taken.is_some() && self.order.is_empty();
+        let before = match result.value.is_some() || reports_deletions {
+            true => {
+                self.bytes += size(&result.value);
+                upserts.insert(key, result.value.as_ref().map(copy))
+            }
+            false => upserts.swap_remove(&key),
+        };
+        self.bytes -= before.as_ref().map_or(0, size);
+    }
+
+    fn append(&mut self, value: &[u8]) {
+        if self.is_complete() {
+            return;
+        }
+        let size = |(keys, row): &Sorted| {
+            ROW_BYTES + row.json.len() + keys.iter().map(Value::payload_bytes).sum::<usize>()
+        };
+        let row = self.row(value);
+        self.bytes += size(&row);
+        let mut rows = std::mem::take(&mut self.appended);
+        rows.push(row);
+        if self.keep_first(&mut rows) {
+            self.bytes = rows.iter().map(size).sum();
+        }
+        self.appended = rows;
+    }
+
+    /// Now and then drops the rows that sort after the limit. Returns true if it did.
+    fn keep_first(&self, rows: &mut Vec<Sorted>) -> bool {
+        let is_due = rows.len() / 2 > self.wanted();
+        if is_due {
+            self.sort(rows);
+        }
+        is_due
+    }
+
+    fn sort(&self, rows: &mut Vec<Sorted>) {
+        rows.sort_by(|(one, _), (other, _)| {
+            let keys = self.order.iter().zip(one.iter().zip(other));
+            let mut orders = keys.map(|(key, (one, other))| {
+                let has_null = one.is_null() || other.is_null();
+                let is_reversed = if has_null {
+                    !key.nulls_first
+                } else {
+                    key.is_descending
+                };
+                if is_reversed {
+                    other.total_cmp(one)
+                } else {
+                    one.total_cmp(other)
+                }
+            });
+            orders
+                .find(|order| order.is_ne())
+                .unwrap_or(Ordering::Equal)
+        });
+        rows.truncate(self.wanted());
+    }
+
+    /// The rows that are new or have changed since the last call. With ORDER BY, all rows if any has
+    /// changed.
+    pub fn take(&mut self) -> Vec<Row> {
+        let before = self.taken.replace(Vec::new()).unwrap_or_default();
+        if !std::mem::take(&mut self.has_changed) {
+            self.taken = Some(before);
+            return Vec::new();
+        }
+        if self.order.is_empty() {
+            return self.drain();
+        }
+        let mut rows = self.appended.clone();
+        for value in self.upserts.iter().flat_map(IndexMap::values).flatten() {
+            rows.push(self.row(value));
+            self.keep_first(&mut rows);
+        }
+        self.sort(&mut rows);
+        let rows = Vec::from_iter(rows.into_iter().skip(self.offset).map(|(_, row)| row));
+        self.taken = Some(rows.clone());
+        if rows == before { Vec::new() } else { rows }
+    }
+
+    fn drain(&mut self) -> Vec<Row> {
+        let appended = std::mem::take(&mut self.appended).into_iter();
+        let upserts = self
+            .upserts
+            .as_mut()
+            .map(std::mem::take)
+            .unwrap_or_default();
+        let count = appended.len() + upserts.len();
+        let changed = upserts.into_iter().map(|((key, _), value)| match value {
+            Some(value) => self.row(&value).1,
+            None => deletion(&key),
+        });
+        let rows = appended.map(|(_, row)| row).chain(changed);
+        let rows = Vec::from_iter(rows.skip(self.offset).take(self.limit));
+        self.offset = self.offset.saturating_sub(count);
+        self.limit -= rows.len();
+        self.bytes = 0;
+        rows
+    }
+
+    fn row(&self, value: &[u8]) -> Sorted {
+        let text = as_object(value);
+        let members = children(&text).unwrap_or_default();
+        let find = |name: &str| {
+            let found = members.iter().find(|(own, _)| unescaped(own) == name);
+            found.map_or("null", |(_, value)| *value)
+        };
+        let mut json = String::from("{");
+        let mut push = |name: &str, value: &str| {
+            json.push_str(if json.len() > 1 { "," } else { "" });
+            write_json_string(name, &mut json);
+            json.extend([":", value]);
+        };
+        match &self.columns {
+            Some(columns) => columns.iter().for_each(|name| push(name, find(name))),
+            None => {
+                let all = members.iter().map(|(name, value)| (unescaped(name), value));
+                let shown = all.filter(|(name, _)| self.hidden.iter().all(|it| it != name));
+                shown.for_each(|(name, value)| push(&name, value));
+            }
+        }
+        json.push('}');
+        // As in a job's top-N, a text that spells a time is sorted as that time.
+        let keys = self
+            .order
+            .iter()
+            .map(|key| match value_of(find(&key.column)) {
+                Value::String(text) => match read_instant(&text) {
+                    Some(time) => Value::Timestamp(time),
+                    None => Value::String(text).into_owned(),
+                },
+                other => other.into_owned(),
+            });
+        let start = self
+            .has_windows
+            .then(|| find(WINDOW_BOUNDS[0]).trim_matches('"'));
+        let window_start_ms = start.and_then(read_timestamp);
+        (
+            keys.collect(),
+            Row {
+                json,
+                window_start_ms,
+            },
+        )
+    }
+}
+
+/// A record as compact JSON. A value that is no object becomes the member `value`.
+fn as_object(value: &[u8]) -> String {
+    match compact(value.strip_prefix("\u{feff}".as_bytes()).unwrap_or(value)) {
+        json if json.starts_with('{') => json,
+        json => format!(
+            "{{\"value\":{}}}",
+            if json.is_empty() { "null" } else { &json }
+        ),
+    }
+}
+
+/// The columns of a key, and [`DELETED`].
+fn deletion(key: &[u8]) -> Row {
+    let key = String::from_utf8_lossy(key);
+    let mut json = String::from("{");
+    match children(&key).filter(|_| key.starts_with('{')) {
+        Some(members) => json.extend(members.iter().map(|(name, it)| format!("\"{name}\":{it},"))),
+        None => {
+            json.push_str("\"_key\":");
+            write_json_string(&key, &mut json);
+            json.push(',');
+        }
+    }
+    Row {
+        json: format!("{json}\"{DELETED}\":true}}"),
+        window_start_ms: None,
+    }
+}

@@ -1,0 +1,408 @@
+//! Runs a query: passes buffered batches through combine and merge, and collects the rows.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use streamgauge_protocol::batch::BatchHeader;
+
+use super::AdHoc;
+use super::rows::{DELETED, Row, Rows};
+use super::scan::{PartitionScan, Scan};
+use crate::compiled::job::Job;
+use crate::compiled::plan::Plan;
+use crate::engine::combine::{BAD_REASONS_MAX, Combiner, CombinerConfig};
+use crate::engine::health::{self, Counts, Warning};
+use crate::engine::merge::{MergeError, Merger, MergerConfig, Outputs, ResultRecord};
+use crate::formats::decode::DecodeError;
+use crate::query::declaration::legacy::NEVER_MS;
+use crate::tools::trial::{Unreadable, flush_into, may_be_revised, unreadable_in};
+use crate::windowing::accumulator::Accumulator;
+use crate::windowing::emission::Emission;
+use crate::windowing::watermark::{END_OF_TIME, UNORDERED};
+use crate::windowing::window::Window;
+
+/// While a query follows its topics, a partition is idle after this time.
+const IDLE_TIMEOUT_MS: i64 = 1_000;
+
+/// How the watermark of a query advances.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Watermarks {
+    /// Only at the end, so that no record is late.
+    #[default]
+    Held,
+    /// As in a job, once the stored records are read. The query then follows new ones.
+    Following,
+    /// As in a job. The query only counts, and has no rows.
+    OfJob,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct RunOptions {
+    pub watermarks: Watermarks,
+    /// A further LIMIT.
+    pub rows_max: usize,
+    /// The bound on the operators' state, and that on the rows that wait for the end.
+    pub memory_bytes_max: usize,
+}
+
+/// The reason why [`Run::work`] has returned.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Fetch what [`Run::wanted`] names.
+    NeedsRecords,
+    /// Put this schema into the plan's `schemas`. A record of this batch has its id.
+    NeedsSchema {
+        id: i32,
+        source: i32,
+        batch: Bytes,
+    },
+    /// Call [`Run::take_rows`], and then continue.
+    HasRows,
+    /// All records that the query needs have been read.
+    Done,
+    MemoryFull,
+    /// The caller has asked for it.
+    Stopped,
+}
+
+/// The counts of a query.
+#[derive(Clone, Debug, Default)]
+pub struct Tally {
+    pub records: u64,
+    pub late: u64,
+    pub tombstones: u64,
+    /// By reason.
+    pub unreadable: BTreeMap<String, Unreadable>,
+    /// See [`super::PAST_PERIOD_RECORDS_MAX`].
+    pub has_skipped_tail: bool,
+}
+
+/// See the top of this file.
+#[derive(Debug)]
+pub struct Run {
+    plan: Arc<Plan>,
+    options: RunOptions,
+    combiner: Combiner<Plan>,
+    merger: Merger<Plan>,
+    scan: Scan,
+    /// The partitions that have been read to the end that they had at the start.
+    ended: Vec<PartitionScan>,
+    rows: Rows,
+    /// The counts of merge.
+    tally: Tally,
+    results: u64,
+    /// True if merge was stopped within a batch, and so can take no other.
+    is_interrupted: bool,
+    is_finished: bool,
+}
+
+impl Run {
+    /// `plan` is that of the query's declaration.
+    pub fn new(
+        query: &AdHoc,
+        mut plan: Plan,
+        partitions: Vec<PartitionScan>,
+        options: RunOptions,
+        now_ms: i64,
+    ) -> Run {
+        // The end of the records would otherwise give a day of empty windows.
+        plan.forget_after_ms = None;
+        if options.watermarks == Watermarks::Held {
+            plan.max_ahead_ms = NEVER_MS;
+        }
+        if options.watermarks == Watermarks::Following {
+            (plan.emission, plan.idle_timeout_ms) = (Emission::OnChange, IDLE_TIMEOUT_MS);
+        }
+        let (plan, count) = (Arc::new(plan), partitions.len() as i32);
+        let config = CombinerConfig {
+            empty_cover_interval_ms: 0,
+            ..CombinerConfig::new(1, count)
+        };
+        let (mut combiner, mut scan) = (Combiner::new(Arc::clone(&plan), config), Scan::default());
+        let is_held = options.watermarks != Watermarks::OfJob || may_be_revised(&plan);
+        for partition in partitions {
+            let source = partition.source;
+            combiner.assign_source(source, 0, partition.offsets.start, now_ms);
+            combiner.set_disorder(source, if is_held { UNORDERED } else { 0 });
+            scan.add(partition, plan.is_table(source));
+        }
+        let mut merger = Merger::new(Arc::clone(&plan), 0, count, MergerConfig::default());
+        // The slack lets the batch that passes the limit end, and the windows be reported.
+        merger.set_state_bytes_max(options.memory_bytes_max.saturating_mul(2));
+        merger.set_memory_bytes_max(options.memory_bytes_max.saturating_mul(2));
+        Run {
+            rows: Rows::new(&query.0, &plan, options.rows_max),
+            plan,
+            options,
+            combiner,
+            merger,
+            scan,
+            ended: Vec::new(),
+            tally: Tally::default(),
+            results: 0,
+            is_interrupted: false,
+            is_finished: false,
+        }
+    }
+
+    pub fn plan(&self) -> &Arc<Plan> {
+        &self.plan
+    }
+
+    /// `None` if the columns depend on the records.
+    pub fn columns(&self) -> Option<Vec<String>> {
+        let is_following = self.options.watermarks == Watermarks::Following;
+        let may_delete = self.plan.results.having.is_some() || self.plan.writes_records();
+        let has_deletions =
+            is_following && may_delete && self.rows.has_upserts() && !self.is_sorted();
+        let columns = self.rows.columns.clone()?.into_iter();
+        Some(
+            columns
+                .chain(has_deletions.then(|| DELETED.to_owned()))
+                .collect(),
+        )
+    }
+
+    pub fn is_sorted(&self) -> bool {
+        self.rows.is_sorted()
+    }
+
+    /// The sources with less than `bytes` in their buffers, each with the offset to fetch.
+    pub fn wanted(&self, bytes: usize) -> Vec<(i32, i64)> {
+        self.scan.wanted(bytes)
+    }
+
+    /// Takes the committed batches of a fetch, and the offset after them.
+    pub fn push(&mut self, source: i32, batches: Vec<(BatchHeader, Bytes)>, next_offset: i64) {
+        self.scan.push(source, batches, next_offset);
+    }
+
+    /// The number of offsets that are left to read. `None` once the query follows new records.
+    pub fn left(&self) -> Option<i64> {
+        (!self.scan.is_live).then(|| self.scan.left())
+    }
+
+    /// Processes buffered batches. `is_stopped` is asked now and then.
+    pub fn work(&mut self, now_ms: i64, is_stopped: &dyn Fn() -> bool) -> Result<Step, String> {
+        while !self.rows.is_complete() {
+            if let Some(partition) = self.scan.take_ended() {
+                if self.options.watermarks != Watermarks::Following {
+                    self.end(partition.scan.source);
+                }
+                self.ended.push(partition.scan);
+                continue;
+            }
+            let ready = self.scan.ready();
+            let next = match self.options.watermarks {
+                Watermarks::OfJob => self.combiner.pick(&ready),
+                _ => self.scan.oldest(&ready),
+            };
+            let step = match next {
+                _ if is_stopped() => Some(Step::Stopped),
+                Some(source) => self.add(source, now_ms, is_stopped)?,
+                None => Some(self.pause(now_ms, is_stopped)?),
+            };
+            if let Some(step) = step {
+                return Ok(step);
+            }
+        }
+        Ok(Step::Done)
+    }
+
+    /// Processes the next batch of a source, as far as combine takes it.
+    fn add(
+        &mut self,
+        source: i32,
+        now_ms: i64,
+        is_stopped: &dyn Fn() -> bool,
+    ) -> Result<Option<Step>, String> {
+        if let Some(batch) = self.scan.peek(source).map_err(|error| error.to_string())? {
+            let added = self.combiner.has_unread(source);
+            let added = added.and_then(|()| self.combiner.add_batch(source, &batch, now_ms));
+            if !added.map_err(|error| error.to_string())?.complete {
+                if let Some(id) = self.combiner.missing_schema() {
+                    return Ok(Some(Step::NeedsSchema { id, source, batch }));
+                }
+                let step = self.flush(now_ms, is_stopped)?;
+                return Ok(step.or(self.rows.is_streaming().then_some(Step::HasRows)));
+            }
+        }
+        self.scan.pop(source);
+        Ok(None)
+    }
+
+    /// Decides what comes next when no batch is ready.
+    fn pause(&mut self, now_ms: i64, is_stopped: &dyn Fn() -> bool) -> Result<Step, String> {
+        if self.scan.partitions.is_empty() {
+            if self.options.watermarks != Watermarks::Following {
+                return Ok(Step::Done);
+            }
+            self.go_live();
+        }
+        if self.scan.is_live {
+            for source in self.scan.partitions.keys() {
+                self.combiner
+                    .caught_up(*source, now_ms)
+                    .map_err(|error| error.to_string())?;
+            }
+        }
+        let is_due = self.scan.is_live || self.rows.is_streaming() || self.plan.sends_events();
+        let step = if is_due {
+            self.flush(now_ms, is_stopped)?
+        } else {
+            None
+        };
+        Ok(step.unwrap_or(Step::NeedsRecords))
+    }
+
+    fn go_live(&mut self) {
+        self.scan.is_live = true;
+        for mut scan in std::mem::take(&mut self.ended) {
+            if !may_be_revised(&self.plan) {
+                self.combiner.set_disorder(scan.source, 0);
+            }
+            scan.offsets.end = i64::MAX;
+            scan.last_ms = i64::MAX;
+            let is_table = self.plan.is_table(scan.source);
+            self.scan.add(scan, is_table);
+        }
+    }
+
+    fn end(&mut self, source: i32) {
+        // It fails only for a source that was never assigned.
+        drop(self.combiner.advance_watermark(source, END_OF_TIME));
+    }
+
+    /// Ends all windows after the records that were read, so that [`Run::take_rows`] has all rows.
+    pub fn finish(&mut self, now_ms: i64, is_stopped: &dyn Fn() -> bool) -> Result<Step, String> {
+        self.is_finished = true;
+        for source in std::mem::take(&mut self.scan.partitions).into_keys() {
+            self.end(source);
+        }
+        std::mem::take(&mut self.ended)
+            .iter()
+            .for_each(|it| self.end(it.source));
+        if self.is_interrupted || self.rows.is_complete() {
+            return Ok(Step::Done);
+        }
+        let step = self.flush(now_ms, is_stopped)?;
+        if self.results == 0 && !self.is_interrupted {
+            self.add_empty_total();
+        }
+        Ok(step.filter(|_| self.is_interrupted).unwrap_or(Step::Done))
+    }
+
+    /// In SQL, aggregates without GROUP BY have a row even if there are no records.
+    fn add_empty_total(&mut self) {
+        let plan = &*self.plan;
+        let is_total = plan.writes_table() && plan.group_by.is_empty();
+        let Some(window) = Window::new(0, 1).filter(|_| is_total) else {
+            return;
+        };
+        let empty = Vec::from_iter(plan.functions().iter().copied().map(Accumulator::new));
+        self.rows.add(ResultRecord {
+            key: None,
+            value: plan.result_value(&[], window, 0, &empty).map(Bytes::from),
+            headers: Vec::new(),
+            timestamp: 0,
+            target: 0,
+            sequence: 0,
+        });
+    }
+
+    /// Returns a step if the query cannot go on.
+    fn flush(
+        &mut self,
+        now_ms: i64,
+        is_stopped: &dyn Fn() -> bool,
+    ) -> Result<Option<Step>, String> {
+        let (rows, bytes_max) = (&mut self.rows, self.options.memory_bytes_max);
+        let mut step = None;
+        let take = |outputs: Outputs| {
+            self.results += outputs.results.len() as u64;
+            count(&mut self.tally, &outputs);
+            if self.options.watermarks != Watermarks::OfJob {
+                outputs.results.into_iter().for_each(|it| rows.add(it));
+            }
+            step = match () {
+                () if rows.is_complete() => Some(Step::Done),
+                () if rows.bytes() > bytes_max => Some(Step::MemoryFull),
+                () => is_stopped().then_some(Step::Stopped),
+            };
+            step.is_none()
+        };
+        match flush_into(&mut self.combiner, &mut self.merger, now_ms, take) {
+            Ok(()) => self.is_interrupted = !self.merger.is_done(),
+            Err(MergeError::StateFull { .. }) => {
+                (self.is_interrupted, step) = (true, Some(Step::MemoryFull));
+            }
+            Err(error) => return Err(error.to_string()),
+        }
+        let is_full = self.merger.state_size().bytes > bytes_max;
+        Ok(step.or(is_full.then_some(Step::MemoryFull)))
+    }
+
+    /// The rows that are known by now and were not taken before. While the query follows its topics,
+    /// these include changed rows, and with ORDER BY all rows.
+    pub fn take_rows(&mut self) -> Vec<Row> {
+        match self.is_finished || self.scan.is_live || self.rows.is_streaming() {
+            true => self.rows.take(),
+            false => Vec::new(),
+        }
+    }
+
+    pub fn tally(&self) -> Tally {
+        let (counters, mut tally) = (self.combiner.counters(), self.tally.clone());
+        for (reason, records) in unreadable_in(counters) {
+            let known = tally.unreadable.entry(reason.to_owned());
+            known
+                .and_modify(|it| it.count += records.count)
+                .or_insert(records);
+        }
+        let tombstones = tally.unreadable.remove(DecodeError::NoValue.kind());
+        Tally {
+            records: counters.records_in,
+            tombstones: tombstones.map_or(0, |it| it.count),
+            has_skipped_tail: self.scan.has_skipped_tail,
+            ..tally
+        }
+    }
+
+    /// The likely reasons for a result that its author does not expect, the most serious first.
+    pub fn warnings(&self) -> Vec<Warning> {
+        let counters = self.combiner.counters();
+        let counts = Counts {
+            results: self.results,
+            bad_values: counters.observed.bad_values,
+            ..Counts::default()
+        };
+        let mut warnings = health::of_records(&self.plan, counters);
+        warnings.extend(health::of_counts(
+            &self.plan,
+            &counts.with(&self.merger.observed()),
+        ));
+        warnings.sort_by_key(|warning| warning.kind);
+        warnings
+    }
+}
+
+fn count(tally: &mut Tally, outputs: &Outputs) {
+    tally.late += outputs.late.len() as u64;
+    for dead in outputs.dead_letters.iter().filter(|it| it.is_from_merge) {
+        let (reason, record) = (&dead.letter.reason, &dead.letter.record);
+        let has_room =
+            tally.unreadable.len() < BAD_REASONS_MAX || tally.unreadable.contains_key(&**reason);
+        let reason = if has_room { &**reason } else { "other reasons" };
+        let first = Unreadable {
+            count: 0,
+            source: record.source_partition,
+            offset: record.offset,
+        };
+        tally
+            .unreadable
+            .entry(reason.to_owned())
+            .or_insert(first)
+            .count += 1;
+    }
+}

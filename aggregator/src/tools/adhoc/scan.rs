@@ -1,0 +1,195 @@
+//! Buffers the batches that were fetched for a query, and knows what is left to fetch.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+
+use bytes::Bytes;
+use streamgauge_protocol::batch::retain::retain;
+use streamgauge_protocol::batch::{BatchError, BatchHeader, BatchRecords, TimestampType};
+
+/// Producers set timestamps, so a record of a period can follow later ones. A partition is read
+/// until so many records in a row are past the period.
+pub const PAST_PERIOD_RECORDS_MAX: usize = 10_000;
+/// With more than this in the buffers, batches are taken without waiting for other partitions.
+const BUFFERED_BYTES_MAX: usize = 16 << 20;
+const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
+
+/// The part of a source partition that a query reads.
+#[derive(Clone, Debug)]
+pub struct PartitionScan {
+    /// See [`crate::compiled::flow::source_id`].
+    pub source: i32,
+    pub offsets: Range<i64>,
+    /// Records with other timestamps are left out.
+    pub period: Range<i64>,
+    /// WHERE is true for no record with a later timestamp.
+    pub last_ms: i64,
+}
+
+#[derive(Debug)]
+pub(super) struct Partition {
+    /// Its offsets begin with the next one to fetch.
+    pub scan: PartitionScan,
+    pub is_table: bool,
+    pub batches: VecDeque<(BatchHeader, Bytes)>,
+    bytes: usize,
+    /// The records in a row that were past the period.
+    past_period: usize,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Scan {
+    /// By source, without those that have been read to their end.
+    pub partitions: BTreeMap<i32, Partition>,
+    /// True once the query follows new records.
+    pub is_live: bool,
+    /// True if a partition was left because of [`PAST_PERIOD_RECORDS_MAX`].
+    pub has_skipped_tail: bool,
+    bytes: usize,
+}
+
+impl Scan {
+    pub fn add(&mut self, scan: PartitionScan, is_table: bool) {
+        let partition = Partition {
+            scan,
+            is_table,
+            batches: VecDeque::new(),
+            bytes: 0,
+            past_period: 0,
+        };
+        self.partitions.insert(partition.scan.source, partition);
+    }
+
+    /// Tables are read before all streams, so that lookups find their rows.
+    fn active(&self) -> impl Iterator<Item = &Partition> {
+        let has_tables = !self.is_live && self.partitions.values().any(|it| it.is_table);
+        self.partitions
+            .values()
+            .filter(move |it| it.is_table || !has_tables)
+    }
+
+    /// The sources with less than `bytes` in their buffers, each with the offset to fetch.
+    pub fn wanted(&self, bytes: usize) -> Vec<(i32, i64)> {
+        let short = self
+            .active()
+            .filter(|it| it.bytes < bytes && !it.scan.offsets.is_empty());
+        short
+            .map(|it| (it.scan.source, it.scan.offsets.start))
+            .collect()
+    }
+
+    pub fn push(&mut self, source: i32, batches: Vec<(BatchHeader, Bytes)>, next_offset: i64) {
+        let Some(partition) = self.partitions.get_mut(&source) else {
+            return;
+        };
+        let offsets = &mut partition.scan.offsets;
+        for (header, batch) in batches
+            .into_iter()
+            .filter(|(it, _)| it.base_offset < offsets.end)
+        {
+            partition.bytes += batch.len();
+            self.bytes += batch.len();
+            partition.batches.push_back((header, batch));
+        }
+        offsets.start = next_offset.clamp(offsets.start, offsets.end.max(offsets.start));
+    }
+
+    /// Removes a partition that has been read to its end.
+    pub fn take_ended(&mut self) -> Option<Partition> {
+        let is_over = |it: &&Partition| it.batches.is_empty() && it.scan.offsets.is_empty();
+        let source = self.partitions.values().find(is_over)?.scan.source;
+        self.partitions.remove(&source)
+    }
+
+    /// The sources that have a batch. Empty while another one must be fetched first, since its
+    /// records may be older.
+    pub fn ready(&self) -> Vec<i32> {
+        let waits = !self.is_live && self.bytes <= BUFFERED_BYTES_MAX;
+        if waits && self.active().any(|it| it.batches.is_empty()) {
+            return Vec::new();
+        }
+        let ready = self.active().filter(|it| !it.batches.is_empty());
+        ready.map(|it| it.scan.source).collect()
+    }
+
+    /// The source whose next batch is the oldest.
+    pub fn oldest(&self, sources: &[i32]) -> Option<i32> {
+        let time = |source: &i32| {
+            Some(
+                self.partitions
+                    .get(source)?
+                    .batches
+                    .front()?
+                    .0
+                    .max_timestamp,
+            )
+        };
+        sources.iter().copied().min_by_key(time)
+    }
+
+    /// The next batch of a source, with only the records of its period. It stays in the buffer.
+    pub fn peek(&mut self, source: i32) -> Result<Option<Bytes>, BatchError> {
+        let Some(partition) = self.partitions.get_mut(&source) else {
+            return Ok(None);
+        };
+        let period = &partition.scan.period;
+        let Some((_, batch)) = partition.batches.front() else {
+            return Ok(None);
+        };
+        if *period == (i64::MIN..i64::MAX) {
+            return Ok(Some(batch.clone()));
+        }
+        let (records, mut is_kept) = (
+            BatchRecords::open(batch, DECOMPRESSED_BYTES_MAX)?,
+            Vec::new(),
+        );
+        for record in records.iter() {
+            let time = record?.timestamp;
+            partition.past_period = if time < period.end {
+                0
+            } else {
+                partition.past_period + 1
+            };
+            is_kept.push(period.contains(&time));
+        }
+        Ok(match (is_kept.contains(&true), is_kept.contains(&false)) {
+            (false, _) => None,
+            (true, false) => Some(batch.clone()),
+            (true, true) => Some(retain(&records, None, &is_kept)?),
+        })
+    }
+
+    /// Drops the next batch of a source, and all after it if they are past the times of the query.
+    pub fn pop(&mut self, source: i32) {
+        let Some(partition) = self.partitions.get_mut(&source) else {
+            return;
+        };
+        let Some((header, batch)) = partition.batches.pop_front() else {
+            return;
+        };
+        let (scan, mut freed) = (&mut partition.scan, batch.len());
+        // Append times never go back.
+        let is_past = header.timestamp_type() == TimestampType::LogAppendTime
+            && header.max_timestamp > scan.last_ms.min(scan.period.end);
+        if is_past || partition.past_period >= PAST_PERIOD_RECORDS_MAX {
+            self.has_skipped_tail |= !is_past && header.next_offset() < scan.offsets.end;
+            scan.offsets.start = scan.offsets.end;
+            partition.batches.clear();
+            freed = partition.bytes;
+        }
+        partition.bytes -= freed;
+        self.bytes -= freed;
+    }
+
+    /// The number of offsets that are left to read.
+    pub fn left(&self) -> i64 {
+        let left = self.partitions.values().map(|it| {
+            let buffered = it.batches.front().map(|(header, _)| header.base_offset);
+            it.scan
+                .offsets
+                .end
+                .saturating_sub(buffered.unwrap_or(it.scan.offsets.start))
+        });
+        left.fold(0, |sum, left| left.max(0).saturating_add(sum))
+    }
+}

@@ -1,0 +1,345 @@
+use std::ops::Range;
+
+use serde_json::{Value, json};
+use streamgauge_protocol::batch::{BatchBuilder, BatchHeader};
+
+use super::*;
+use crate::compiled::flow::source_id;
+
+const NOW_MS: i64 = 1_800_000_000_000;
+const EVER: Range<i64> = i64::MIN..i64::MAX;
+const OPTIONS: RunOptions = RunOptions {
+    watermarks: Watermarks::Held,
+    rows_max: usize::MAX,
+    memory_bytes_max: 64 << 20,
+};
+const MINUTES: &str =
+    "SELECT count(*) FROM orders GROUP BY TUMBLE(_timestamp, INTERVAL '1' MINUTE)";
+
+/// A query over one partition, whose log has a batch for each record.
+struct Rig {
+    run: Run,
+    /// The seconds before [`NOW_MS`] of each record, and its value.
+    log: Vec<(i64, Value)>,
+}
+
+impl Rig {
+    fn new(sql: &str, log: Vec<(i64, Value)>, period: Range<i64>, options: RunOptions) -> Rig {
+        let query = AdHoc::parse(sql).unwrap();
+        let plan = Plan::compile(&query.declaration(&Settings::default()).unwrap()).unwrap();
+        let scans = (0..plan.inputs().len()).map(|input| PartitionScan {
+            source: source_id(input, 0),
+            offsets: 0..log.len() as i64,
+            period: period.clone(),
+            last_ms: i64::MAX,
+        });
+        let scans = scans.collect();
+        let run = Run::new(&query, plan, scans, options, NOW_MS);
+        Rig { run, log }
+    }
+
+    /// Works until the query ends or has nothing to fetch. A fetch has two records.
+    fn read(&mut self) -> (Step, Vec<String>) {
+        let mut rows = Vec::new();
+        loop {
+            let step = self.run.work(NOW_MS, &|| false).unwrap();
+            let mut wanted = self.run.wanted(1);
+            wanted.retain(|(_, offset)| *offset < self.log.len() as i64);
+            if matches!(step, Step::Done | Step::MemoryFull) {
+                self.run.finish(NOW_MS, &|| false).unwrap();
+                wanted.clear();
+            }
+            rows.extend(self.run.take_rows().into_iter().map(|row| row.json));
+            if wanted.is_empty() && step != Step::HasRows {
+                return (step, rows);
+            }
+            for (source, from) in wanted {
+                let records = (0..).zip(&self.log).skip(from as usize).take(2);
+                let batches = Vec::from_iter(records.map(|(offset, (age, value))| {
+                    let value = serde_json::to_vec_pretty(value).unwrap();
+                    let batch = BatchBuilder::new().base_offset(offset);
+                    let batch = batch.record(NOW_MS - age * 1000, None, Some(&value));
+                    let batch = batch.build().unwrap();
+                    (BatchHeader::parse(&batch).unwrap(), batch)
+                }));
+                let next = from + batches.len() as i64;
+                self.run.push(source, batches, next);
+            }
+        }
+    }
+}
+
+/// The last record is two minutes out of order.
+fn orders() -> Vec<(i64, Value)> {
+    vec![
+        (170, json!({ "shop": "b", "amount": 5 })),
+        (110, json!({ "shop": "a", "amount": 2.5 })),
+        (50, json!({ "shop": "c" })),
+        (40, json!({ "shop": "a", "amount": 10 })),
+        (160, json!({ "shop": "b", "amount": 1 })),
+    ]
+}
+
+fn check(sql: &str, expected: &str) {
+    let (step, rows) = Rig::new(sql, orders(), EVER, OPTIONS).read();
+    assert_eq!(
+        (step, rows.join(" ").replace('"', "")),
+        (Step::Done, expected.to_owned()),
+        "{sql}"
+    );
+}
+
+#[test]
+fn results_are_named_selected_sorted_and_cut() {
+    for (sql, expected) in [
+        (
+            "SELECT * FROM orders LIMIT 2;",
+            "{shop:b,amount:5} {shop:a,amount:2.5}",
+        ),
+        (
+            "SELECT * FROM orders ORDER BY amount DESC LIMIT 1",
+            "{shop:a,amount:10}",
+        ),
+        (
+            "SELECT shop FROM orders ORDER BY -amount NULLS LAST LIMIT 2 OFFSET 3",
+            "{shop:b} {shop:c}",
+        ),
+        (
+            "SELECT amount * 2 FROM orders OFFSET 3 ROWS FETCH FIRST 1 ROW ONLY",
+            "{amount_2:20}",
+        ),
+        ("SELECT shop FROM orders LIMIT 0", ""),
+        (
+            "SELECT DISTINCT shop FROM orders ORDER BY shop DESC",
+            "{shop:c} {shop:b} {shop:a}",
+        ),
+        (
+            "SELECT sum(amount), shop FROM orders GROUP BY shop ORDER BY 1 DESC LIMIT 2",
+            "{sum_amount:12.5,shop:a} {sum_amount:6,shop:b}",
+        ),
+        (
+            "SELECT count(*) FROM orders GROUP BY shop ORDER BY shop DESC",
+            "{count:1} {count:2} {count:2}",
+        ),
+        (
+            "SELECT upper(shop) s, count(*) n FROM orders GROUP BY s ORDER BY n * 2, min(amount)",
+            "{s:C,n:1} {s:B,n:2} {s:A,n:2}",
+        ),
+        (
+            "SELECT shop FROM orders GROUP BY 1 HAVING count(*) > 1 ORDER BY 1",
+            "{shop:a} {shop:b}",
+        ),
+        (
+            "SELECT count(*), max(amount) FROM orders WHERE shop = 'x'",
+            "{count:0,max_amount:null}",
+        ),
+        (
+            "WITH o AS (SELECT shop FROM orders) SELECT shop FROM o UNION SELECT 'd' FROM o ORDER BY 1 DESC LIMIT 2",
+            "{shop:d} {shop:c}",
+        ),
+        (
+            "SELECT l.amount, r.amount FROM orders l JOIN orders r ON l.shop = r.shop WHERE l.amount < r.amount ORDER BY 2",
+            "{amount:1,amount_2:5} {amount:2.5,amount_2:10}",
+        ),
+        (
+            "CREATE TABLE t (amount INT) WITH ('topic' = 'orders'); SELECT sum(amount) FROM t",
+            "{sum_amount:18}",
+        ),
+        (
+            "INSERT INTO big SELECT shop FROM orders WHERE amount > 5",
+            "{shop:a}",
+        ),
+    ] {
+        check(sql, expected);
+    }
+}
+
+#[test]
+fn stored_records_are_late_only_by_the_rules_of_a_job() {
+    let sql = format!("{MINUTES} ORDER BY 1 LIMIT 1");
+    check(
+        &sql,
+        "{window_start:2027-01-15T07:58:00.000Z,window_end:2027-01-15T07:59:00.000Z,count:1}",
+    );
+    for (watermarks, late) in [(Watermarks::Held, 0), (Watermarks::OfJob, 1)] {
+        let mut rig = Rig::new(
+            MINUTES,
+            orders(),
+            EVER,
+            RunOptions {
+                watermarks,
+                ..OPTIONS
+            },
+        );
+        rig.read();
+        assert_eq!((rig.run.tally().records, rig.run.tally().late), (5, late));
+    }
+}
+
+#[test]
+fn limit_ends_the_reading() {
+    let mut rig = Rig::new("SELECT shop FROM orders LIMIT 1", orders(), EVER, OPTIONS);
+    assert_eq!(rig.read().1.len(), 1);
+    assert_eq!(rig.run.tally().records, 2);
+}
+
+#[test]
+fn a_period_has_the_records_that_follow_later_ones() {
+    let count = |log| {
+        let period = NOW_MS - 165_000..NOW_MS - 100_000;
+        let mut rig = Rig::new("SELECT count(*) FROM orders", log, period, OPTIONS);
+        (rig.read().1.concat(), rig.run.tally().has_skipped_tail)
+    };
+    assert_eq!(count(orders()), (r#"{"count":2}"#.to_owned(), false));
+    let later = vec![(0, json!({})); PAST_PERIOD_RECORDS_MAX];
+    assert_eq!(
+        count([orders(), later, orders()].concat()),
+        (r#"{"count":2}"#.to_owned(), true)
+    );
+}
+
+#[test]
+fn memory_is_bounded_unless_a_limit_keeps_few_rows() {
+    let log = Vec::from_iter((0..2_000).map(|id| (0, json!({ "id": id }))));
+    let options = RunOptions {
+        memory_bytes_max: 20_000,
+        ..OPTIONS
+    };
+    let read = |sql| Rig::new(sql, log.clone(), EVER, options).read();
+    assert_eq!(read("SELECT id FROM t ORDER BY id").0, Step::MemoryFull);
+    assert_eq!(read("SELECT DISTINCT id FROM t").0, Step::MemoryFull);
+    let top = vec![r#"{"id":1999}"#.to_owned()];
+    assert_eq!(
+        read("SELECT id FROM t ORDER BY id DESC LIMIT 1"),
+        (Step::Done, top)
+    );
+}
+
+#[test]
+fn a_following_query_gives_changed_and_deleted_rows() {
+    let options = RunOptions {
+        watermarks: Watermarks::Following,
+        ..OPTIONS
+    };
+    let follow = |sql: &str| {
+        let mut rig = Rig::new(sql, orders(), EVER, options);
+        let before = rig.read().1.len();
+        rig.log.push((30, json!({ "shop": "c", "amount": 20 })));
+        (before, rig.read().1.join(" ").replace('"', ""))
+    };
+    let (before, changed) = follow(MINUTES);
+    assert!(
+        before == 3 && changed.ends_with("08:00:00.000Z,count:3}"),
+        "{before} {changed}"
+    );
+    let rare = "SELECT shop, count(*) FROM orders GROUP BY shop HAVING count(*) < 2";
+    assert_eq!(follow(rare), (1, "{shop:c,_deleted:true}".to_owned()));
+    let top = "SELECT shop FROM orders GROUP BY shop ORDER BY sum(amount) DESC LIMIT 2";
+    assert_eq!(follow(top), (2, "{shop:c} {shop:a}".to_owned()));
+}
+
+#[test]
+fn errors_have_their_place_in_the_statement_as_written() {
+    for (sql, place, reason) in [
+        (
+            "SELECT count(*), sum(amount),\r\n  nope(x) FROM t",
+            (2, 3),
+            "nope",
+        ),
+        ("SELECT a FROM t\nORDER BY 2", (2, 10), "no column 2"),
+        ("SELECT a FROM t\nORDER BY a, nope(b)", (2, 13), "nope"),
+        (
+            "SELECT DISTINCT a FROM t ORDER BY b",
+            (1, 35),
+            "only selected columns",
+        ),
+        ("SELECT * FROM t ORDER BY 1", (1, 26), "no positions"),
+        ("SELECT a FROM t LIMIT -1", (1, 23), "whole number"),
+        ("SELECT a FROM t LIMIT 1 LIMIT 2", (1, 25), "LIMIT"),
+        ("LIMIT 1", (1, 1), "LIMIT"),
+    ] {
+        let declared = AdHoc::parse(sql).map_err(|error| vec![error]);
+        let errors = declared
+            .and_then(|it| it.declaration(&Settings::default()))
+            .unwrap_err();
+        let error = &errors[0];
+        assert_eq!((error.line, error.column), place, "{sql}: {error}");
+        assert!(error.reason.contains(reason), "{sql}: {error}");
+    }
+}
+
+#[test]
+fn a_saved_query_keeps_its_lines_and_a_top_n() {
+    let settings = Settings {
+        job: Some("top".to_owned()),
+        ..Settings::default()
+    };
+    let saved = |tail: &str| {
+        let query = AdHoc::parse(&format!(
+            "SELECT shop, sum(amount)\n  FROM orders GROUP BY 1{tail}"
+        ));
+        let query = query.unwrap();
+        (
+            query.declaration(&settings).unwrap().text,
+            query.dropped_clauses(),
+        )
+    };
+    let text = "topic: top\nsql: |\n  SELECT shop, sum(amount) AS sum_amount\n    FROM orders GROUP BY shop";
+    assert_eq!(
+        saved(" ORDER BY 2 LIMIT 3"),
+        (format!("{text} ORDER BY 2 LIMIT 3\n"), None)
+    );
+    assert_eq!(
+        saved(" ORDER BY 2"),
+        (format!("{text}\n"), Some("ORDER BY"))
+    );
+}
+
+#[test]
+fn only_conditions_that_must_hold_narrow_the_scan() {
+    let bounds = |condition: &str| {
+        let query = AdHoc::parse(&format!("SELECT a FROM t WHERE {condition}")).unwrap();
+        let plan = Plan::compile(&query.declaration(&Settings::default()).unwrap()).unwrap();
+        query.bounds(&plan)
+    };
+    let narrow = bounds(
+        "_partition IN (0, 2, 3) AND 3 > t._partition AND (_offset BETWEEN 5 AND 9 AND a = 1) \
+         AND _timestamp >= TIMESTAMP '2027-01-15 08:00:00'",
+    );
+    assert_eq!(
+        [0, 1, 2, 3].map(|it| narrow.has_partition(it)),
+        [true, false, true, false]
+    );
+    assert_eq!((narrow.offsets, narrow.times), (5..=9, NOW_MS..=i64::MAX));
+    for condition in [
+        "_offset = 1 OR a = 1",
+        "NOT _offset < 5",
+        "_offset NOT IN (1)",
+        "_offset < 5 + a",
+        "a._offset = 1",
+    ] {
+        assert_eq!(bounds(condition), ScanBounds::default(), "{condition}");
+    }
+}
+
+#[test]
+fn fields_are_counted_and_a_time_is_proposed() {
+    let fields = |records: &[Value]| {
+        let row = |it: &Value| Row {
+            json: it.to_string(),
+            window_start_ms: None,
+        };
+        Fields::of(&Vec::from_iter(records.iter().map(row)))
+    };
+    let found = fields(&[
+        json!({ "id": 1_700_000_000, "eventTime": NOW_MS * 1000, "items": [{ "a-b": 1 }, { "a-b": "x" }] }),
+        json!({ "id": 1_700_000_001, "eventTime": NOW_MS * 1000, "born": "1990-01-01" }),
+    ]);
+    assert_eq!(
+        json!(found.time),
+        json!({ "field": "eventTime", "unit": "us" })
+    );
+    let last = json!({ "path": "items[1]['a-b']", "types": ["number", "string"], "count": 1, "example": "1" });
+    assert_eq!(json!(found.fields.last()), last);
+    assert_eq!(fields(&[json!({ "id": 1_700_000_000 })]).time, None);
+}
