@@ -2,6 +2,7 @@
 //! retries.
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -15,6 +16,7 @@ use super::connection::Connection;
 use super::error::{ClientError, check};
 use super::retry::Retry;
 use super::security::ClientSecurity;
+use super::transport::Transport;
 
 /// Up to this version topics are asked for by name; later ones can also ask by id.
 const METADATA_VERSION_MAX: i16 = 12;
@@ -70,6 +72,7 @@ pub struct PartitionMetadata {
 #[derive(Debug)]
 pub struct Client {
     pub(super) options: ClientOptions,
+    transport: Option<Arc<dyn Transport>>,
     bootstrap: Option<Connection>,
     connections: HashMap<i32, Connection>,
     /// Addresses by broker id, from the last metadata.
@@ -82,8 +85,24 @@ impl Client {
     /// Connects to the first bootstrap server that answers. Retries until the time for an operation
     /// is over.
     pub async fn connect(options: ClientOptions) -> Result<Client, ClientError> {
+        Client::start(options, None).await
+    }
+
+    /// Like [`Client::connect`], without the addresses and the security of `options`.
+    pub async fn connect_through(
+        transport: Arc<dyn Transport>,
+        options: ClientOptions,
+    ) -> Result<Client, ClientError> {
+        Client::start(options, Some(transport)).await
+    }
+
+    async fn start(
+        options: ClientOptions,
+        transport: Option<Arc<dyn Transport>>,
+    ) -> Result<Client, ClientError> {
         let mut client = Client {
             options,
+            transport,
             bootstrap: None,
             connections: HashMap::new(),
             brokers: HashMap::new(),
@@ -277,10 +296,16 @@ impl Client {
                 message: None,
             });
         };
-        Connection::open(address, &self.options).await
+        match self.transport.clone() {
+            Some(transport) => Ok(Connection::through(transport, Some(broker), &self.options)),
+            None => Connection::open(address, &self.options).await,
+        }
     }
 
     async fn open_any(&self) -> Result<Connection, ClientError> {
+        if let Some(transport) = self.transport.clone() {
+            return Ok(Connection::through(transport, None, &self.options));
+        }
         let mut reasons = Vec::new();
         let bootstrap = self.options.bootstrap_servers.split(',').map(str::trim);
         let known = self.brokers.values().map(String::as_str);

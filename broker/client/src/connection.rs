@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -16,6 +17,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::ClientOptions;
 use super::error::{ClientError, check};
+use super::transport::Transport;
 
 /// Answers larger than this end the connection. Fetches ask for far less.
 const RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;
@@ -28,17 +30,40 @@ const API_VERSIONS_VERSION: i16 = 0;
 #[derive(Debug)]
 pub struct Connection {
     address: String,
-    stream: Stream,
+    link: Link,
     /// Shortly before the broker ends the session.
     usable_until: Option<Instant>,
     client_id: String,
     next_correlation_id: i32,
     /// Lowest and highest version of each API that the broker serves.
     served: HashMap<i16, (i16, i16)>,
-    input: BytesMut,
+}
+
+#[derive(Debug)]
+enum Link {
+    /// With the bytes that have been read ahead.
+    Socket(Stream, BytesMut),
+    /// With the broker, unless any will do.
+    Direct(Arc<dyn Transport>, Option<i32>),
 }
 
 impl Connection {
+    /// The brokers behind a transport are assumed to serve what this client speaks.
+    pub(super) fn through(
+        transport: Arc<dyn Transport>,
+        broker: Option<i32>,
+        options: &ClientOptions,
+    ) -> Connection {
+        Connection {
+            address: broker.map_or("this broker".to_owned(), |id| format!("broker {id}")),
+            link: Link::Direct(transport, broker),
+            usable_until: None,
+            client_id: options.client_id.clone(),
+            next_correlation_id: 0,
+            served: HashMap::new(),
+        }
+    }
+
     /// Connects, learns which versions the broker serves, and logs in.
     pub async fn open(address: &str, options: &ClientOptions) -> Result<Connection, ClientError> {
         let time_max = options.request_timeout;
@@ -54,11 +79,10 @@ impl Connection {
             let mut connection = Connection {
                 usable_until: None,
                 address: address.to_owned(),
-                stream,
+                link: Link::Socket(stream, BytesMut::new()),
                 client_id: options.client_id.clone(),
                 next_correlation_id: 0,
                 served: HashMap::new(),
-                input: BytesMut::new(),
             };
             connection.negotiate(time_max).await?;
             if let Some(login) = &options.security.login {
@@ -125,7 +149,15 @@ impl Connection {
         version_max: i16,
     ) -> Result<(), ClientError> {
         let (_, version) = self.version_of::<R>(version_max)?;
-        self.write(version, request).await.map(|_| ())
+        let (_, frame) = self.encode(version, request)?;
+        let sent = match &mut self.link {
+            Link::Socket(stream, _) => write(stream, &frame).await,
+            Link::Direct(transport, broker) => {
+                let request = frame.slice(FRAME_SIZE_BYTES..);
+                transport.call(*broker, request).await.map(drop)
+            }
+        };
+        sent.map_err(|source| failure(&self.address, source))
     }
 
     fn version_of<R: Request>(&self, version_max: i16) -> Result<(&'static str, i16), ClientError> {
@@ -142,7 +174,9 @@ impl Connection {
         // Brokers do not tell the versions of Streamgauge's own APIs.
         let (served_min, served_max) = match self.served.get(&R::KEY) {
             Some(served) => *served,
-            None if !api.is_advertised => (api.min, api.max),
+            None if !api.is_advertised || matches!(self.link, Link::Direct(..)) => {
+                (api.min, api.max)
+            }
             None => return Err(unsupported()),
         };
         // This uses the message crate's limit and not `codec_max`, which includes versions that
@@ -166,8 +200,8 @@ impl Connection {
     ) -> Result<R::Response, ClientError> {
         let deadline = Instant::now() + time_max;
         let exchanging = async {
-            let correlation_id = self.write(version, request).await?;
-            let frame = self.read_frame().await?;
+            let (correlation_id, frame) = self.encode(version, request)?;
+            let frame = self.round_trip(frame).await?;
             let (answered, response) =
                 decode_response(frame, version).map_err(|source| ClientError::Frame {
                     address: self.address.clone(),
@@ -193,7 +227,12 @@ impl Connection {
         })
     }
 
-    async fn write<R: Request>(&mut self, version: i16, request: &R) -> Result<i32, ClientError> {
+    /// Returns the correlation id and the frame.
+    fn encode<R: Request>(
+        &mut self,
+        version: i16,
+        request: &R,
+    ) -> Result<(i32, Bytes), ClientError> {
         let correlation_id = self.next_correlation_id;
         self.next_correlation_id = self.next_correlation_id.wrapping_add(1);
         let frame = encode_request(correlation_id, &self.client_id, version, request).map_err(
@@ -202,16 +241,23 @@ impl Connection {
                 source,
             },
         )?;
-        let written = self.stream.write_all(&frame).await;
-        written
-            .and(self.stream.flush().await)
-            .map_err(|source| self.failed(source))?;
-        Ok(correlation_id)
+        Ok((correlation_id, frame))
     }
 
-    async fn read_frame(&mut self) -> Result<Bytes, ClientError> {
-        self.fill(FRAME_SIZE_BYTES).await?;
-        let size = self.input.split_to(FRAME_SIZE_BYTES);
+    /// Returns the response without its length prefix.
+    async fn round_trip(&mut self, frame: Bytes) -> Result<Bytes, ClientError> {
+        let failed = |source| failure(&self.address, source);
+        let (stream, input) = match &mut self.link {
+            Link::Socket(stream, input) => (stream, input),
+            Link::Direct(transport, broker) => {
+                let request = frame.slice(FRAME_SIZE_BYTES..);
+                return transport.call(*broker, request).await.map_err(failed);
+            }
+        };
+        write(stream, &frame).await.map_err(failed)?;
+        let size = read(stream, input, FRAME_SIZE_BYTES)
+            .await
+            .map_err(failed)?;
         let mut size_bytes = [0; FRAME_SIZE_BYTES];
         size_bytes.copy_from_slice(&size);
         let size =
@@ -219,28 +265,24 @@ impl Connection {
                 address: self.address.clone(),
                 source,
             })?;
-        self.fill(size).await?;
-        Ok(self.input.split_to(size).freeze())
+        read(stream, input, size).await.map_err(failed)
     }
+}
 
-    /// Reads until `bytes` are there. Memory grows with what arrives, not with what is announced.
-    async fn fill(&mut self, bytes: usize) -> Result<(), ClientError> {
-        while self.input.len() < bytes {
-            self.input.reserve(READ_BYTES);
-            match self.stream.read_buf(&mut self.input).await {
-                Ok(0) => {
-                    return Err(self.failed(io::Error::new(io::ErrorKind::UnexpectedEof, CLOSED)));
-                }
-                Ok(_) => {}
-                Err(source) => return Err(self.failed(source)),
-            }
+async fn write(stream: &mut Stream, frame: &[u8]) -> io::Result<()> {
+    let written = stream.write_all(frame).await;
+    written.and(stream.flush().await)
+}
+
+/// Reads the next `bytes`. Memory grows with what arrives, not with what is announced.
+async fn read(stream: &mut Stream, input: &mut BytesMut, bytes: usize) -> io::Result<Bytes> {
+    while input.len() < bytes {
+        input.reserve(READ_BYTES);
+        if stream.read_buf(input).await? == 0 {
+            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, CLOSED));
         }
-        Ok(())
     }
-
-    fn failed(&self, source: io::Error) -> ClientError {
-        failure(&self.address, source)
-    }
+    Ok(input.split_to(bytes).freeze())
 }
 
 fn failure(address: &str, source: io::Error) -> ClientError {

@@ -78,6 +78,47 @@ pub struct ConsumedRecord {
     pub headers: Vec<HeaderView>,
 }
 
+/// The batches with records that one fetch has read of a partition.
+#[derive(Clone, Debug)]
+pub struct Fetched {
+    pub partition: TopicPartition,
+    /// The position before the fetch. The first batch can begin earlier.
+    pub offset: i64,
+    pub batches: Vec<(BatchHeader, Bytes)>,
+}
+
+impl Fetched {
+    pub fn records(&self) -> Result<Vec<ConsumedRecord>, ClientError> {
+        let (partition, mut records) = (&self.partition, Vec::new());
+        for (_, bytes) in &self.batches {
+            let opened = BatchRecords::open(bytes, BATCH_BYTES_MAX)
+                .map_err(|error| malformed(partition, &error))?;
+            for view in opened.views() {
+                let view = view.map_err(|error| malformed(partition, &error))?;
+                if view.offset >= self.offset {
+                    records.push(ConsumedRecord {
+                        topic: partition.topic.clone(),
+                        partition: partition.partition,
+                        offset: view.offset,
+                        timestamp: view.timestamp,
+                        key: view.key,
+                        value: view.value,
+                        headers: view.headers,
+                    });
+                }
+            }
+        }
+        Ok(records)
+    }
+}
+
+fn malformed(partition: &TopicPartition, error: &dyn std::error::Error) -> ClientError {
+    ClientError::Invalid {
+        what: partition.to_string(),
+        reason: error.to_string(),
+    }
+}
+
 /// Reads the partitions that it was assigned.
 #[derive(Debug)]
 pub struct Consumer {
@@ -96,6 +137,15 @@ impl Consumer {
             positions: BTreeMap::new(),
             retry: None,
         }
+    }
+
+    pub fn client(&mut self) -> &mut Client {
+        &mut self.client
+    }
+
+    /// See [`ConsumerOptions::partition_bytes_max`].
+    pub fn set_partition_bytes_max(&mut self, bytes: i32) {
+        self.options.partition_bytes_max = bytes;
     }
 
     /// Reads `partition` from `start` on, in addition to those assigned before.
@@ -162,6 +212,15 @@ impl Consumer {
     /// Waits up to `wait` for records. Each partition's records come in order. If brokers fail, it
     /// gives up after the client's operation timeout.
     pub async fn poll(&mut self, wait: Duration) -> Result<Vec<ConsumedRecord>, ClientError> {
+        let mut records = Vec::new();
+        for fetched in self.poll_batches(wait).await? {
+            records.extend(fetched.records()?);
+        }
+        Ok(records)
+    }
+
+    /// Like [`Consumer::poll`], without opening the batches.
+    pub async fn poll_batches(&mut self, wait: Duration) -> Result<Vec<Fetched>, ClientError> {
         if self.positions.is_empty() {
             tokio::time::sleep(wait).await;
             return Ok(Vec::new());
@@ -172,7 +231,7 @@ impl Consumer {
             Some(error) => {
                 let within = self.client.options.operation_timeout;
                 let mut retry = self.retry.take().unwrap_or_else(|| Retry::within(within));
-                if records.is_empty() {
+                if records.iter().all(|it| it.batches.is_empty()) {
                     retry.after(error).await?;
                 }
                 self.retry = Some(retry);
@@ -186,7 +245,7 @@ impl Consumer {
     async fn fetch(
         &mut self,
         wait: Duration,
-    ) -> Result<(Vec<ConsumedRecord>, Option<ClientError>), ClientError> {
+    ) -> Result<(Vec<Fetched>, Option<ClientError>), ClientError> {
         let mut failed = None;
         let mut topics: BTreeMap<i32, Vec<FetchTopic>> = BTreeMap::new();
         let positions: Vec<_> = self.positions.clone().into_iter().collect();
@@ -240,7 +299,7 @@ impl Consumer {
     async fn take(
         &mut self,
         response: FetchResponse,
-        records: &mut Vec<ConsumedRecord>,
+        records: &mut Vec<Fetched>,
     ) -> Result<Option<ClientError>, ClientError> {
         check(response.error_code, || "a fetch".to_owned(), None)?;
         let mut failed = None;
@@ -248,9 +307,7 @@ impl Consumer {
             for data in topic.partitions {
                 let partition = TopicPartition::new(topic.topic.as_str(), data.partition_index);
                 match check(data.error_code, || partition.to_string(), None) {
-                    Ok(()) => {
-                        self.take_records(&partition, data, records)?;
-                    }
+                    Ok(()) => records.extend(self.take_batches(partition, data)?),
                     Err(error) if error.code() == Some(ErrorCode::OffsetOutOfRange) => {
                         let Some(reset) = self.options.reset else {
                             return Err(error);
@@ -269,52 +326,37 @@ impl Consumer {
         Ok(failed)
     }
 
-    fn take_records(
+    fn take_batches(
         &mut self,
-        partition: &TopicPartition,
+        partition: TopicPartition,
         data: PartitionData,
-        records: &mut Vec<ConsumedRecord>,
-    ) -> Result<(), ClientError> {
-        let Some(position) = self.positions.get_mut(partition) else {
-            return Ok(());
+    ) -> Result<Option<Fetched>, ClientError> {
+        let Some(position) = self.positions.get_mut(&partition) else {
+            return Ok(None);
         };
-        let malformed = |reason: String| ClientError::Invalid {
-            what: partition.to_string(),
-            reason,
-        };
+        let (offset, mut batches) = (*position, Vec::new());
         let mut aborted = Aborted::new(data.aborted_transactions.unwrap_or_default());
         for batch in BatchIter::new(data.records.unwrap_or_default()) {
             let (header, bytes) = match batch {
                 Ok(batch) => batch,
                 // Brokers cut an answer at its byte limit.
                 Err(BatchError::Truncated { .. }) => break,
-                Err(error) => return Err(malformed(error.to_string())),
+                Err(error) => return Err(malformed(&partition, &error)),
             };
             let is_aborted = aborted.has(&header);
             if header.next_offset() <= *position {
                 continue;
             }
-            if !header.is_control() && !is_aborted {
-                let opened = BatchRecords::open(&bytes, BATCH_BYTES_MAX)
-                    .map_err(|error| malformed(error.to_string()))?;
-                for view in opened.views() {
-                    let view = view.map_err(|error| malformed(error.to_string()))?;
-                    if view.offset >= *position {
-                        records.push(ConsumedRecord {
-                            topic: partition.topic.clone(),
-                            partition: partition.partition,
-                            offset: view.offset,
-                            timestamp: view.timestamp,
-                            key: view.key,
-                            value: view.value,
-                            headers: view.headers,
-                        });
-                    }
-                }
-            }
             *position = header.next_offset();
+            if !header.is_control() && !is_aborted {
+                batches.push((header, bytes));
+            }
         }
-        Ok(())
+        Ok(Some(Fetched {
+            partition,
+            offset,
+            batches,
+        }))
     }
 
     async fn offset_at(

@@ -22,16 +22,18 @@ pub mod connection;
 mod security;
 
 pub mod retry;
+mod transport;
 
 pub mod error;
 
 pub use cluster::{Client, ClientOptions, TopicMetadata};
-pub use consumer::{ConsumedRecord, Consumer, ConsumerOptions, StartOffset};
+pub use consumer::{ConsumedRecord, Consumer, ConsumerOptions, Fetched, StartOffset};
 pub use error::ClientError;
 pub use group::{GroupConsumer, GroupOptions};
 pub use producer::{Acks, Producer, ProducerOptions, ProducerRecord};
 pub use range_assignor::decode_assignment;
 pub use security::ClientSecurity;
+pub use transport::Transport;
 
 /// A partition of a topic.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -27,6 +27,7 @@ pub struct BrokerConfig {
     pub http_port_may_change: bool,
     pub http_allowed_hosts: Vec<String>,
     pub ingest: super::ingest::IngestConfig,
+    pub query: super::query::QueryConfig,
     /// Whether `/metrics` has series for each partition.
     pub metrics_partitions: bool,
     /// The most that a client may push at a time.
@@ -198,6 +199,7 @@ impl BrokerConfig {
             http_port_may_change: settings.get("http.listeners").is_none(),
             http_allowed_hosts: read.list("http.allowed.hosts"),
             ingest: read.ingest(),
+            query: read.query(),
             metrics_partitions: read.bool("streamgauge.metrics.partitions"),
             telemetry_max_bytes: read.number("telemetry.max.bytes"),
             alert_receivers_file: read.text("alert.receivers.file").map(PathBuf::from),

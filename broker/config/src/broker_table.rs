@@ -405,6 +405,17 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
     unset("streamgauge.peer.listener", String, NotEmpty,
         "The inter-broker address, as host:port, of a broker that is not listed in \
          controller.quorum.voters. Setting it makes the broker join the existing cluster."),
+    setting("streamgauge.query.concurrent.max", Int, "4", AtLeast(0),
+        "The maximum number of ad hoc queries and alert tests that a broker runs at a time for the \
+         web UI and the HTTP API. 0 disables them."),
+    setting("streamgauge.query.rows.max", Int, "10000", AtLeast(1),
+        "The maximum number of rows that such a query returns."),
+    setting("streamgauge.query.scan.bytes.max", Long, "1073741824", AtLeast(1),
+        "Such a query ends after it has read this many bytes of record batches."),
+    setting("streamgauge.query.state.bytes.max", Long, "67108864", AtLeast(1024),
+        "Such a query ends when its state or its rows take this many bytes."),
+    setting("streamgauge.query.time.max.ms", Int, "60000", AtLeast(1),
+        "Such a query ends after this time."),
     unset("streamgauge.schema.registry.basic.auth.user.info", Password, Any,
         "The credentials for the external schema registry, as user:password."),
     unset("streamgauge.schema.registry.bearer.auth.token", Password, Any,

@@ -12,6 +12,7 @@ pub mod broker;
 pub mod ingest;
 mod kafka;
 pub mod load;
+pub mod query;
 pub mod registry;
 pub mod security;
 

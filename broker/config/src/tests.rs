@@ -409,6 +409,7 @@ fn every_setting_is_read_or_marked_as_without_effect() {
         "broker.rs",
         "group.rs",
         "ingest.rs",
+        "query.rs",
         "security.rs",
         "registry.rs",
     ]

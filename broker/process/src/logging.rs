@@ -31,6 +31,7 @@ const PREFIXES: &[(&str, &str)] = &[
     ),
     ("streamgauge_jobs", "streamgauge::jobs"),
     ("streamgauge_node", "streamgauge"),
+    ("streamgauge_operations", "streamgauge::operations"),
     ("streamgauge_process", "streamgauge"),
     ("streamgauge_registry", "streamgauge::registry"),
     ("streamgauge_replica", "streamgauge"),

@@ -4,19 +4,16 @@
 //! admin client could do the same. It also brings the topics for late records and dead letters, and
 //! the derived topic's other settings.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::Args;
 use serde_json::{Value, json};
-use streamgauge_aggregator::check::{compile, parse, parts_for_new_version, reset_clears};
-use streamgauge_aggregator::declaration::{Clock, Dashboard, Declaration, Documents};
-use streamgauge_aggregator::version::{Position, is_cut_by_time};
-use streamgauge_client::admin::NewTopic;
+use streamgauge_aggregator::declaration::{Dashboard, Declaration, Documents};
+use streamgauge_aggregator::version::Position;
 use streamgauge_client::{Client, ClientError};
-use streamgauge_config::{AGGREGATION, AGGREGATION_RESET};
-use streamgauge_jobs::declared::{Declared, changes_to, configs_of, scripts_in_directories};
-use streamgauge_protocol::error::ErrorCode;
+use streamgauge_jobs::declared::{Declared, scripts_in_directories};
+use streamgauge_operations::jobs::{Applied, Change};
 
 use super::error::CommandError;
 use super::statement::StatementArgs;
@@ -54,24 +51,6 @@ pub(super) struct ApplyArgs {
     prune: bool,
     #[command(flatten)]
     connect: ConnectArgs,
-}
-
-/// The result of applying a declaration.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Applied {
-    Created,
-    Changed,
-    Unchanged,
-}
-
-impl Applied {
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Applied::Created => "created",
-            Applied::Changed => "changed",
-            Applied::Unchanged => "unchanged",
-        }
-    }
 }
 
 pub(super) async fn run(args: &ApplyArgs) -> Result<(), CommandError> {
@@ -198,95 +177,18 @@ pub(super) async fn apply(
     force: bool,
     dry_run: bool,
 ) -> Result<Applied, ClientError> {
-    let from = from.filter(|_| declaration.rules.is_empty());
-    let reset = from.map(|from| (AGGREGATION_RESET.to_owned(), life::reset_value(from, force)));
-    let partitions = match client.describe_topic(&declaration.topic).await {
-        Ok(topic) => i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
-        Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
-            let topic = NewTopic {
-                name: declaration.topic.clone(),
-                partitions: declaration.partitions,
-                replication_factor: None,
-                configs: configs_of(declaration).into_iter().chain(reset).collect(),
-            };
-            client.create_topic(&topic, dry_run).await?;
-            return Ok(Applied::Created);
-        }
-        Err(error) => return Err(error),
-    };
-    let present = client.describe_topic_configs(&declaration.topic).await?;
-    let in_force: BTreeMap<String, String> = present
-        .into_iter()
-        .filter_map(|config| Some((config.name, config.value?)))
-        .collect();
-    let changes: Vec<_> = changes_to(declaration, &in_force)
-        .into_iter()
-        .chain(reset)
-        .map(|(name, value)| (name, Some(value)))
-        .collect();
-    if changes.is_empty() {
-        return Ok(Applied::Unchanged);
-    }
     let topic = &declaration.topic;
-    client.alter_topic_configs(topic, &changes, true).await?;
-    let mut before = None;
-    if let Some(old) = in_force
-        .get(AGGREGATION)
-        .filter(|old| !old.trim().is_empty())
-    {
-        let parts = parts_for_new_version(topic, old, &declaration.text, partitions);
-        eprintln!("{topic}: {}", consequence(old, declaration, &parts, from));
-        if !parts.is_empty() && from.is_none() {
-            before = life::newest_version(client, topic).await;
-        }
+    let change = Change::plan(client, declaration, from, force).await?;
+    if let Some(consequence) = &change.consequence {
+        eprintln!("{topic}: {consequence}");
     }
-    if !dry_run {
-        client.alter_topic_configs(topic, &changes, false).await?;
-        if let Some(before) = before {
-            life::tell_of_handover(client, topic, &before).await;
-        }
-    }
-    Ok(Applied::Changed)
-}
-
-/// Says what will happen to a running job.
-fn consequence(old: &str, new: &Declaration, parts: &[String], from: Option<&Position>) -> String {
-    if let Some(from) = from {
-        let clears_topic = reset_clears(&new.topic, [old].into_iter(), &new.text);
-        return life::reset_text(from, clears_topic);
-    }
-    if parts.is_empty() {
-        let has_other_start = parse(old).is_ok_and(|old| old.from.start != new.from.start);
-        let hint = if has_other_start {
-            "; from.start counts only for a new job, use --from"
-        } else {
-            ""
-        };
-        return format!("the job continues with its state{hint}");
-    }
-    let is_by_clock = |job: &Declaration| job.time.clock == Some(Clock::Processing);
-    let hint = match (is_by_clock(new), new.reports_empty) {
-        (true, _) => "",
-        (false, false) => "; to cover earlier records too, add --from",
-        (false, true) => {
-            "; to cover earlier records too, add --from; without it, groups get zeros only after their next record"
-        }
+    let before = match change.hands_over && !dry_run {
+        true => life::newest_version(client, topic).await,
+        false => None,
     };
-    let reads_clock = is_by_clock(new) || parse(old).is_ok_and(|old| is_by_clock(&old));
-    let when = match [old, &new.text].map(|text| compile(&new.topic, text)) {
-        [Ok(old), Ok(new)] if is_cut_by_time(&old, &new) => match new.writes_records() {
-            true => "once it has read all that its first result needs",
-            false if reads_clock => {
-                "with the first window that begins after the change. With time: processing, \
-                 records that only one version has read by then count twice or never"
-            }
-            false => "with the first window that begins after the change",
-        },
-        [Ok(old), _] if old.is_stateless() => "with the next record",
-        _ => "with the next record, and the old one ends all that is open",
-    };
-    format!(
-        "a new version takes over {when} (differs in {}){hint}",
-        parts.join(", ")
-    )
+    let applied = change.apply(client, dry_run).await?;
+    if let Some(before) = before {
+        life::tell_of_handover(client, topic, &before).await;
+    }
+    Ok(applied)
 }

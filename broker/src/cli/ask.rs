@@ -2,9 +2,8 @@
 
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
-use serde::de::DeserializeOwned;
 use serde_json::Value;
-use streamgauge_client::Client;
+pub(super) use streamgauge_operations::ask::{call_with, encoded, parse};
 
 use super::ConnectArgs;
 use super::error::CommandError;
@@ -43,39 +42,9 @@ pub(super) async fn call(
     body: Option<&Value>,
 ) -> Result<Bytes, CommandError> {
     let mut client = connect.connect_briefly().await?;
-    call_with(&mut client, method, target, body).await
-}
-
-/// Does the same with a client that has connected already.
-pub(super) async fn call_with(
-    client: &mut Client,
-    method: &str,
-    target: &str,
-    body: Option<&Value>,
-) -> Result<Bytes, CommandError> {
-    let body = body.map(|body| Bytes::from(body.to_string()));
-    let answer = client.ask_monitoring(method, target, body).await?;
-    if answer.is_ok() {
-        return Ok(answer.body);
-    }
-    let problem: Option<Value> = serde_json::from_slice(&answer.body).ok();
-    let reason = problem
-        .as_ref()
-        .and_then(|problem| problem["error"].as_str());
-    let reason = reason.map_or_else(|| format!("status {}", answer.status), str::to_owned);
-    Err(CommandError::Refused(reason))
-}
-
-/// Encodes a name as a part of a path, or as a value in a query.
-pub(super) fn encoded(name: &str) -> String {
-    percent_encoding::utf8_percent_encode(name, percent_encoding::NON_ALPHANUMERIC).to_string()
+    Ok(call_with(&mut client, method, target, body).await?)
 }
 
 pub(super) fn print_json(json: &[u8]) -> Result<(), CommandError> {
     print(&format!("{}\n", String::from_utf8_lossy(json)))
-}
-
-pub(super) fn parse<T: DeserializeOwned>(json: &[u8]) -> Result<T, CommandError> {
-    serde_json::from_slice(json)
-        .map_err(|error| CommandError::Refused(format!("the broker's answer: {error}")))
 }

@@ -37,7 +37,7 @@ impl NameArgs {
     async fn call(&self, method: &str) -> Result<Value, CommandError> {
         let target = format!("/api/dashboards/{}", ask::encoded(&self.dashboard));
         let answer = ask::call(&self.connect, method, &target, None).await?;
-        ask::parse(&answer)
+        Ok(ask::parse(&answer)?)
     }
 }
 

@@ -1,21 +1,17 @@
 //! The warnings of `apply` and `job test` about declarations that are valid, and probably wrong for
 //! their records. They go to stderr, and never make a command fail.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use streamgauge_aggregator::binding::{bind, rebind, unmatched_pattern};
-use streamgauge_aggregator::check::{
-    CHAIN_JOBS_MAX, SourceTopic, compile_over, parse, plan_over, source_warnings,
-};
-use streamgauge_aggregator::declaration::{Clock, Declaration};
+use streamgauge_aggregator::check::compile_over;
+use streamgauge_aggregator::declaration::Declaration;
 use streamgauge_aggregator::health::{self, Warning, WarningKind};
 use streamgauge_aggregator::plan::Plan;
 use streamgauge_aggregator::remedy::remedy;
 use streamgauge_aggregator::trial::Outcome;
 use streamgauge_client::Client;
-use streamgauge_config::AGGREGATION;
-use streamgauge_protocol::error::ErrorCode;
+use streamgauge_operations::sources::Sources;
 use tokio::time::{Instant, timeout_at};
 
 use super::ConnectArgs;
@@ -33,156 +29,13 @@ const QUICK: Bounds = Bounds {
 const TRIAL_TIME_MAX: Duration = Duration::from_secs(3);
 const TRIALS_TIME_MAX: Duration = Duration::from_secs(10);
 
-const CLEANUP_POLICY: &str = "cleanup.policy";
-
-/// What is known of the topics that some declarations read, directly or through other jobs.
+/// The values that the trials so far have given, by topic.
 #[derive(Debug, Default)]
-pub(super) struct Sources {
-    topics: BTreeMap<String, Source>,
-    /// The names of all topics, if a declaration has a topic pattern and there is a broker.
-    listed: Option<Vec<String>>,
-    /// The values that the trials so far have given, by topic.
+pub(super) struct Trials {
     results: BTreeMap<String, Vec<Vec<u8>>>,
 }
 
-#[derive(Debug)]
-struct Source {
-    /// By the files, or else by the broker.
-    made_by: SourceTopic,
-    exists: bool,
-    is_compacted: bool,
-}
-
-impl Sources {
-    /// A topic whose settings the user may not see counts as a plain one.
-    pub async fn look_up(client: &mut Client, declarations: &[Declaration]) -> Sources {
-        let mut sources = Sources::default();
-        let mut jobs = declarations.to_vec();
-        for _ in 0..CHAIN_JOBS_MAX {
-            for job in std::mem::take(&mut jobs) {
-                if sources.listed.is_none() && !job.topic_patterns().is_empty() {
-                    let listed = client.list_topics().await.unwrap_or_default().into_iter();
-                    let declared = declarations.iter().map(|job| job.topic.clone());
-                    let names = BTreeSet::from_iter(listed.map(|it| it.name).chain(declared));
-                    sources.listed = Some(Vec::from_iter(names));
-                }
-                let job = sources.bound(&job).unwrap_or(job);
-                for topic in job.sources().map(|source| &source.topic) {
-                    if sources.topics.contains_key(topic) {
-                        continue;
-                    }
-                    let declared = declarations.iter().find(|job| job.topic == *topic);
-                    let source = Source::look_up(client, topic, declared).await;
-                    if let (SourceTopic::Derived(text), None) = (&source.made_by, declared) {
-                        jobs.extend(parse(text));
-                    }
-                    sources.topics.insert(topic.clone(), source);
-                }
-            }
-        }
-        sources.with_bindings()
-    }
-
-    /// What the declarations tell of each other, without a broker.
-    pub fn declared_in(declarations: &[Declaration]) -> Sources {
-        let topics = declarations.iter().map(|job| {
-            let source = Source {
-                made_by: SourceTopic::Derived(job.text.clone()),
-                exists: false,
-                is_compacted: false,
-            };
-            (job.topic.clone(), source)
-        });
-        let sources = Sources {
-            topics: topics.collect(),
-            ..Sources::default()
-        };
-        sources.with_bindings()
-    }
-
-    /// Binds the jobs that make the sources. A filter over a table, for one, makes a table too.
-    fn with_bindings(mut self) -> Sources {
-        for _ in 0..CHAIN_JOBS_MAX {
-            let changed = self.topics.iter().filter_map(|(topic, source)| {
-                let SourceTopic::Derived(text) = &source.made_by else {
-                    return None;
-                };
-                let bound = self.bound_text(text).ok().filter(|bound| bound != text)?;
-                Some((topic.clone(), SourceTopic::Derived(bound)))
-            });
-            let changed = Vec::from_iter(changed);
-            if changed.is_empty() {
-                break;
-            }
-            for (topic, made_by) in changed {
-                self.topics
-                    .entry(topic)
-                    .and_modify(|it| it.made_by = made_by);
-            }
-        }
-        self
-    }
-
-    fn bound_text(&self, text: &str) -> Result<String, String> {
-        let find = |topic: &str| self.find(topic);
-        match &self.listed {
-            Some(topics) => bind(text, topics.iter().map(String::as_str), &find),
-            None => rebind(text, &find),
-        }
-    }
-
-    /// The declaration as a broker would bind it now.
-    pub fn bound(&self, job: &Declaration) -> Result<Declaration, CommandError> {
-        let refused = |reason| CommandError::Refused(format!("{}: {reason}", job.topic));
-        match self.bound_text(&job.text).map_err(refused)? {
-            text if text == job.text => Ok(job.clone()),
-            text => parse(&text).map_err(|mistakes| refused(mistakes.to_string())),
-        }
-    }
-
-    fn find(&self, topic: &str) -> SourceTopic {
-        let source = self.topics.get(topic);
-        source.map_or(SourceTopic::Missing, |source| source.made_by.clone())
-    }
-
-    fn exist_for(&self, job: &Declaration) -> bool {
-        let job = self.bound(job).unwrap_or_else(|_| job.clone());
-        let mut sources = job.sources().map(|source| self.topics.get(&source.topic));
-        sources.all(|source| source.is_some_and(|source| source.exists))
-    }
-
-    /// The plan for a trial of an aggregation or a flow.
-    pub fn plan(&self, job: &Declaration) -> Result<Plan, CommandError> {
-        let mut job = self.bound(job)?;
-        if let Some(reason) = unmatched_pattern(&job.text) {
-            return Err(CommandError::Refused(format!("{}: {reason}", job.topic)));
-        }
-        // A job would have read each record at about the time of its timestamp.
-        job.time.clock = job.time.clock.and(Some(Clock::Append));
-        self.plan_as_declared(&job)
-    }
-
-    /// The plan that a broker would run for an aggregation or a flow that is [bound](Self::bound).
-    pub fn plan_as_declared(&self, job: &Declaration) -> Result<Plan, CommandError> {
-        plan_over(job, |topic| self.find(topic)).map_err(|mistakes| {
-            let lines: Vec<String> = mistakes.iter().map(ToString::to_string).collect();
-            CommandError::Refused(lines.join("\n"))
-        })
-    }
-
-    /// The warnings that need no records.
-    pub fn warnings(&self, job: &Declaration) -> Vec<Warning> {
-        let is_compacted = |topic: &str| self.topics.get(topic).is_some_and(|it| it.is_compacted);
-        let own = job.warnings.iter().map(ToString::to_string);
-        let bound = self.bound(job).unwrap_or_else(|_| job.clone());
-        let all = own.chain(source_warnings(
-            &bound,
-            |topic| self.find(topic),
-            is_compacted,
-        ));
-        all.map(Warning::of_declaration).collect()
-    }
-
+impl Trials {
     /// Keeps the results of a trial for the rules that are declared over them.
     pub fn note_results(&mut self, topic: &str, outcome: &Outcome) {
         let results = outcome.outputs.results.iter().rev();
@@ -195,16 +48,17 @@ impl Sources {
     pub async fn try_rules(
         &self,
         connect: &ConnectArgs,
+        sources: &Sources,
         job: &Declaration,
     ) -> Result<Vec<Warning>, CommandError> {
-        let Ok(plan) = compile_over(&job.topic, &job.text, |topic| self.find(topic)) else {
+        let Ok(plan) = compile_over(&job.topic, &job.text, |topic| sources.find(topic)) else {
             return Ok(Vec::new());
         };
         if let Some(results) = self.results.get(&job.from.topic) {
             let results = results.iter().map(|json| String::from_utf8_lossy(json));
             return Ok(health::of_results(&plan, results));
         }
-        if !self.exist_for(job) {
+        if !sources.exist_for(job) {
             return Ok(Vec::new());
         }
         let records = sample::read(connect, &plan, QUICK).await?.records;
@@ -217,15 +71,16 @@ impl Sources {
     async fn try_quickly(
         &mut self,
         connect: &ConnectArgs,
+        sources: &Sources,
         job: &Declaration,
     ) -> Result<Vec<Warning>, CommandError> {
         if !job.rules.is_empty() {
-            return self.try_rules(connect, job).await;
+            return self.try_rules(connect, sources, job).await;
         }
-        if !self.exist_for(job) {
+        if !sources.exist_for(job) {
             return Ok(Vec::new());
         }
-        let plan = self.plan(job)?;
+        let plan = sources.plan(job)?;
         let sample = sample::read(connect, &plan, QUICK).await?;
         let outcome = sample::run(&plan, sample.records).map_err(CommandError::Refused)?;
         self.note_results(&job.topic, &outcome);
@@ -244,30 +99,6 @@ impl Sources {
                 .push_str(&format!(" (in a trial on the newest {count} records)"));
         }
         Ok(warnings)
-    }
-}
-
-impl Source {
-    async fn look_up(client: &mut Client, topic: &str, declared: Option<&Declaration>) -> Source {
-        let described = client.describe_topic_configs(topic).await;
-        let code = described.as_ref().err().and_then(|error| error.code());
-        let exists = code != Some(ErrorCode::UnknownTopicOrPartition);
-        let configs = described.unwrap_or_default();
-        let config = |name: &str| {
-            let found = configs.iter().find(|config| config.name == name);
-            found.and_then(|config| config.value.as_deref())
-        };
-        let policy = declared.and_then(|job| job.configs.get(CLEANUP_POLICY));
-        let policy = policy.map(String::as_str).or(config(CLEANUP_POLICY));
-        Source {
-            made_by: match declared {
-                Some(job) => SourceTopic::Derived(job.text.clone()),
-                None if exists => SourceTopic::of(config(AGGREGATION)),
-                None => SourceTopic::Missing,
-            },
-            exists,
-            is_compacted: policy.is_some_and(|policy| policy.contains("compact")),
-        }
     }
 }
 
@@ -319,7 +150,8 @@ pub(super) async fn after_apply(
     declared: &[Declaration],
     taken: &[&Declaration],
 ) {
-    let mut sources = Sources::look_up(client, declared).await;
+    let sources = Sources::look_up(client, declared).await;
+    let mut trials = Trials::default();
     let end = Instant::now() + TRIALS_TIME_MAX;
     for job in in_trial_order(taken.iter().copied()) {
         warn(&job.topic, &sources.warnings(job));
@@ -327,7 +159,7 @@ pub(super) async fn after_apply(
         if now >= end {
             continue;
         }
-        let trial = sources.try_quickly(connect, job);
+        let trial = trials.try_quickly(connect, &sources, job);
         // The user may not be allowed to read the source. The job itself warns in any case.
         if let Ok(Ok(warnings)) = timeout_at(end.min(now + TRIAL_TIME_MAX), trial).await {
             warn(&job.topic, &warnings);

@@ -3,6 +3,7 @@
 use std::io;
 
 use streamgauge_client::ClientError;
+use streamgauge_operations::OperationError;
 use thiserror::Error;
 
 #[derive(Debug, Error)]
@@ -19,6 +20,15 @@ pub(super) enum CommandError {
     /// The reader of our output has gone, which is no failure.
     #[error("the output is closed")]
     OutputClosed,
+}
+
+impl From<OperationError> for CommandError {
+    fn from(error: OperationError) -> CommandError {
+        match error {
+            OperationError::Client(error) => CommandError::Client(error),
+            other => CommandError::Refused(other.to_string()),
+        }
+    }
 }
 
 impl CommandError {

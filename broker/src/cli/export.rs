@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use clap::Subcommand;
 use streamgauge_aggregator::binding::has_tables;
 use streamgauge_aggregator::export::{ExportOptions, SchemaFile, to_flink};
+use streamgauge_operations::sources::Sources;
 
 use super::apply::read_documents;
-use super::diagnosis::Sources;
 use super::error::CommandError;
 use super::terminal::print;
 

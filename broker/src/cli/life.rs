@@ -9,11 +9,9 @@ use streamgauge_aggregator::check::reset_clears;
 use streamgauge_aggregator::declaration::{Dashboard, Declaration};
 use streamgauge_aggregator::version::Position;
 use streamgauge_client::Client;
-use streamgauge_cluster::cluster::job_versions::FORCE;
-use streamgauge_config::{
-    AGGREGATION, AGGREGATION_PAUSED, AGGREGATION_PAUSED_REASON, AGGREGATION_RESET,
-};
+use streamgauge_config::AGGREGATION_RESET;
 use streamgauge_jobs::status::{JobState, JobStatus};
+use streamgauge_operations::jobs::{self, declaration_of, reset_text, reset_value};
 use streamgauge_web::monitoring::Listed;
 
 use super::error::CommandError;
@@ -102,26 +100,6 @@ pub(super) async fn tell_of_handover(client: &mut Client, topic: &str, before: &
     }
 }
 
-/// The value of the config that causes a reset.
-pub(super) fn reset_value(from: &Position, is_forced: bool) -> String {
-    format!("{}{from}", if is_forced { FORCE } else { "" })
-}
-
-/// Says what a reset does.
-pub(super) fn reset_text(from: &Position, clears_topic: bool) -> String {
-    if clears_topic {
-        return format!(
-            "the job stops, and a new version deletes all rows and computes them anew from {from}. \
-             Records before that place, or deleted ones, are in none of its rows"
-        );
-    }
-    format!(
-        "a new version computes from {from} and writes all results again, with the same keys; live \
-         results go on until it has caught up. Records before that place, or deleted ones, are in \
-         none of its results, so windows and sessions that had some get partial results"
-    )
-}
-
 pub(super) async fn reset(args: &ResetArgs) -> Result<(), CommandError> {
     let mut client = args.job.connect.connect_briefly().await?;
     let change = (
@@ -145,25 +123,7 @@ pub(super) async fn reset(args: &ResetArgs) -> Result<(), CommandError> {
 
 pub(super) async fn set_paused(args: &JobArgs, is_paused: bool) -> Result<(), CommandError> {
     let mut client = args.connect.connect_briefly().await?;
-    declaration_of(&mut client, &args.topic).await?;
-    let mut changes = vec![(
-        AGGREGATION_PAUSED.to_owned(),
-        is_paused.then(|| "true".to_owned()),
-    )];
-    // Only if it is set, because older brokers do not know this config.
-    let configs = client.describe_topic_configs(&args.topic).await?;
-    let reason = configs.into_iter().find(|config| {
-        config.name == AGGREGATION_PAUSED_REASON
-            && config.value.as_ref().is_some_and(|text| !text.is_empty())
-    });
-    changes.extend(
-        reason
-            .filter(|_| !is_paused)
-            .map(|config| (config.name, None)),
-    );
-    client
-        .alter_topic_configs(&args.topic, &changes, false)
-        .await?;
+    jobs::set_paused(&mut client, &args.topic, is_paused).await?;
     print(&format!(
         "{}: {}\n",
         args.topic,
@@ -173,22 +133,8 @@ pub(super) async fn set_paused(args: &JobArgs, is_paused: bool) -> Result<(), Co
 
 pub(super) async fn delete(args: &JobArgs) -> Result<(), CommandError> {
     let mut client = args.connect.connect_briefly().await?;
-    declaration_of(&mut client, &args.topic).await?;
-    client.delete_topic(&args.topic).await?;
+    jobs::delete(&mut client, &args.topic).await?;
     print(&format!("{}: deleted\n", args.topic))
-}
-
-/// Fails if no job makes the topic.
-pub(super) async fn declaration_of(
-    client: &mut Client,
-    topic: &str,
-) -> Result<String, CommandError> {
-    let mut configs = client.describe_topic_configs(topic).await?.into_iter();
-    let text = configs
-        .find(|config| config.name == AGGREGATION)
-        .and_then(|config| config.value);
-    text.filter(|text| !text.trim().is_empty())
-        .ok_or_else(|| CommandError::Refused(format!("no job makes topic '{topic}'")))
 }
 
 /// Deletes the derived topics and the dashboards that are not among those given.

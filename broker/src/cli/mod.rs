@@ -32,6 +32,7 @@ mod rows;
 mod sample;
 mod schema;
 mod serve;
+mod sql;
 mod statement;
 mod terminal;
 mod topic;
@@ -80,6 +81,8 @@ enum Command {
     Produce(produce::ProduceArgs),
     /// Print a topic's records to stdout.
     Consume(consume::ConsumeArgs),
+    /// Query topics with SQL, or start a shell for queries.
+    Sql(sql::SqlArgs),
     /// List the brokers of the cluster.
     #[command(subcommand)]
     Broker(broker::BrokerCommand),
@@ -221,6 +224,7 @@ fn run(command: Command) -> Result<(), CommandError> {
         Command::Topic(command) => on_threads(None, topic::run(command)),
         Command::Produce(args) => on_threads(None, produce::run(&args)),
         Command::Consume(args) => on_threads(None, consume::run(&args)),
+        Command::Sql(args) => on_threads(None, sql::run(&args)),
         Command::Broker(command) => on_threads(None, broker::run(command)),
         Command::Group(command) => on_threads(None, group::run(command)),
         Command::Job(command) => on_threads(None, job::run(command)),

@@ -1,4 +1,4 @@
-//! `topic list|create|describe|alter|delete`. `topic rows` and `topic window` have their own files.
+//! `topic list|create|describe|alter|delete`. `fields`, `rows` and `window` have their own files.
 
 use std::fmt::Write;
 
@@ -7,7 +7,7 @@ use streamgauge_client::admin::NewTopic;
 
 use super::error::CommandError;
 use super::terminal::{print, table};
-use super::{ConnectArgs, notes, rows, window};
+use super::{ConnectArgs, notes, rows, sql, window};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum TopicCommand {
@@ -21,6 +21,8 @@ pub(super) enum TopicCommand {
     Alter(AlterArgs),
     /// Delete a topic and all its records.
     Delete(DeleteArgs),
+    /// Show the fields of a topic's newest records, and propose the one with their event time.
+    Fields(sql::FieldsArgs),
     /// Print the current rows of a table, such as running totals or a top-N list.
     Rows(rows::RowsArgs),
     /// Print the source records from which a result was computed.
@@ -101,6 +103,7 @@ pub(super) async fn run(command: TopicCommand) -> Result<(), CommandError> {
         TopicCommand::Describe(args) => describe(&args).await,
         TopicCommand::Alter(args) => alter(args).await,
         TopicCommand::Delete(args) => delete(&args).await,
+        TopicCommand::Fields(args) => sql::fields(&args).await,
         TopicCommand::Rows(args) => rows::run(&args).await,
         TopicCommand::Window(args) => window::run(&args).await,
     }

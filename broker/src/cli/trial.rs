@@ -9,13 +9,15 @@ use streamgauge_aggregator::flow::split_source;
 use streamgauge_aggregator::health::count_text;
 use streamgauge_aggregator::plan::Plan;
 use streamgauge_aggregator::trial::Outcome;
+use streamgauge_operations::jobs::declaration_of;
+use streamgauge_operations::sources::Sources;
 
+use super::ConnectArgs;
 use super::apply::read_documents;
-use super::diagnosis::{Sources, in_trial_order, of_trial, warn};
+use super::diagnosis::{Trials, in_trial_order, of_trial, warn};
 use super::error::CommandError;
 use super::sample::{self, Bounds};
 use super::terminal::{print, printable, printable_lines};
-use super::{ConnectArgs, life};
 
 /// The most that is read of one topic.
 const SAMPLE_BYTES_MAX: usize = 512 << 20;
@@ -52,7 +54,7 @@ pub(super) async fn explain(args: &ExplainArgs) -> Result<(), CommandError> {
         }
         Some(topic) => {
             let mut client = args.connect.connect_briefly().await?;
-            let text = life::declaration_of(&mut client, topic).await?;
+            let text = declaration_of(&mut client, topic).await?;
             let has_mistakes = |_| {
                 CommandError::Refused(format!(
                     "the declaration has mistakes; see streamgauge job describe {topic}"
@@ -83,7 +85,8 @@ pub(super) async fn explain(args: &ExplainArgs) -> Result<(), CommandError> {
 
 pub(super) async fn test(args: &TestArgs) -> Result<(), CommandError> {
     let declarations = read_documents(&args.files)?.declarations;
-    let mut sources = match args.connect.connect_briefly().await {
+    let mut trials = Trials::default();
+    let sources = match args.connect.connect_briefly().await {
         Ok(mut client) => Sources::look_up(&mut client, &declarations).await,
         // Rules alone need no broker to be told where they are tried.
         Err(_) if declarations.iter().all(|job| !job.rules.is_empty()) => Sources::default(),
@@ -101,7 +104,7 @@ pub(super) async fn test(args: &TestArgs) -> Result<(), CommandError> {
                 "{}: has rules; try them with streamgauge alert test",
                 job.topic
             );
-            let tried = sources.try_rules(&args.connect, job).await;
+            let tried = trials.try_rules(&args.connect, &sources, job).await;
             warn(&job.topic, &tried.unwrap_or_default());
             continue;
         }
@@ -113,7 +116,7 @@ pub(super) async fn test(args: &TestArgs) -> Result<(), CommandError> {
         }
         sum_up(&plan, &outcome);
         warn(&job.topic, &of_trial(&plan, &outcome));
-        sources.note_results(&job.topic, &outcome);
+        trials.note_results(&job.topic, &outcome);
     }
     Ok(())
 }

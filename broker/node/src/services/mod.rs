@@ -27,6 +27,7 @@ use std::sync::Arc;
 
 use streamgauge_aggregator::decode::Schemas;
 use streamgauge_alerting::Notifier;
+use streamgauge_client::Transport;
 use streamgauge_cluster::cluster::node::Node;
 use streamgauge_coordinators::group::service::GroupCoordinator;
 use streamgauge_coordinators::transaction::service::TransactionCoordinator;
@@ -37,6 +38,7 @@ use streamgauge_registry::Registry;
 use streamgauge_replica::cleaner::Cleaner;
 use streamgauge_replica::shard::handle::ShardHandle;
 use streamgauge_results::Results;
+use streamgauge_security::Caller;
 use streamgauge_security::throttle::Throttles;
 use tokio::sync::Semaphore;
 
@@ -90,6 +92,11 @@ pub struct Broker {
     pub meters: Meters,
     /// Places for clients that read all metrics.
     pub scrapes: Arc<Semaphore>,
+    /// Permits for ad hoc queries, and for the short samples that check them.
+    pub queries: Arc<Semaphore>,
+    pub samples: Arc<Semaphore>,
+    /// Gives a client in this process the Kafka APIs of the cluster, with a caller's rights.
+    pub transport: fn(&Arc<Broker>, Arc<Caller>) -> Arc<dyn Transport>,
     /// See [`lag`].
     pub record_times: RecordTimes,
 }

@@ -15,7 +15,7 @@ use streamgauge_protocol::error::ErrorCode;
 use streamgauge_security::Caller;
 use streamgauge_web::monitoring;
 
-use super::{Peer, handle_here};
+use super::{Peer, handle_here, is_for_controller};
 
 /// Carries out what another broker asks.
 pub async fn serve(broker: Arc<Broker>, from: i32, payload: Bytes) -> Bytes {
@@ -42,6 +42,12 @@ pub async fn serve(broker: Arc<Broker>, from: i32, payload: Bytes) -> Bytes {
             node,
             &serde_json::to_vec(&levels::KNOWN).unwrap_or_default(),
         ),
+        Ok(ClusterRequest::Kafka(caller, frame))
+            if node.controller.is_active() || !is_for_controller(&frame) =>
+        {
+            let response = kafka(&broker, caller, frame).await;
+            response.map_or_else(ClusterAnswer::not_done, |response| done(node, &response))
+        }
         // All others are for the controller.
         _ if !node.controller.is_active() => ClusterAnswer::not_done(),
         Ok(ClusterRequest::CatchUp) => done(node, &[]),
@@ -49,15 +55,11 @@ pub async fn serve(broker: Arc<Broker>, from: i32, payload: Bytes) -> Bytes {
             let answer = node.run_command(command).await;
             done(node, &encode(&answer))
         }
-        Ok(ClusterRequest::Kafka(caller, frame)) => match kafka(&broker, caller, frame).await {
-            Some(response) => done(node, &response),
-            None => ClusterAnswer::not_done(),
-        },
         Err(UnreadableRequest::Command(error)) => {
             let refusal = Refusal::new(ErrorCode::InvalidRequest, error.to_string());
             done(node, &encode(&CommandAnswer::refused(refusal)))
         }
-        Err(_) => ClusterAnswer::not_done(),
+        Ok(ClusterRequest::Kafka(..)) | Err(_) => ClusterAnswer::not_done(),
     }
 }
 

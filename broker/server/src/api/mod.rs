@@ -31,6 +31,7 @@ pub mod fetch;
 pub mod find_coordinator;
 pub mod for_brokers;
 pub mod groups;
+pub(crate) mod in_process;
 pub mod init_producer_id;
 pub mod list_config_resources;
 pub mod list_offsets;
@@ -177,6 +178,11 @@ pub fn handle(
 /// Whether these requests may have to wait until other clients have sent something.
 fn waits_for_clients(key: ApiKey) -> bool {
     matches!(key, ApiKey::Fetch | ApiKey::JoinGroup | ApiKey::SyncGroup)
+}
+
+/// Whether only the controller decides the request in a frame.
+fn is_for_controller(frame: &[u8]) -> bool {
+    frame::peek_api(frame).is_ok_and(|(key, _)| ApiKey::try_from(key).is_ok_and(is_controllers))
 }
 
 /// Whether only the controller decides these requests.

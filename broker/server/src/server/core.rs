@@ -280,6 +280,9 @@ pub async fn start(
         cleaner,
         meters: Meters::new(clock::now_ms()),
         scrapes: Arc::new(Semaphore::new(SCRAPES_MAX)),
+        queries: Arc::new(Semaphore::new(config.query.concurrent_max)),
+        samples: Arc::new(Semaphore::new(config.query.concurrent_max)),
+        transport: crate::api::in_process::transport,
         record_times: Default::default(),
     });
     let surroundings = TransactionSurroundings(Arc::downgrade(&broker));

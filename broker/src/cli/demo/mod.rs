@@ -23,12 +23,13 @@ use streamgauge_client::{
     Producer, ProducerOptions, ProducerRecord, StartOffset,
 };
 use streamgauge_config::{BrokerConfig, ConfigLoader};
+use streamgauge_operations::jobs::Applied;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_server::server;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tracing_subscriber::EnvFilter;
 
-use super::apply::{Applied, apply, apply_dashboard};
+use super::apply::{apply, apply_dashboard};
 use super::error::CommandError;
 use super::produce::now_ms;
 use super::serve::{environment, finish, listener};

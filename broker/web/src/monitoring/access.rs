@@ -12,16 +12,22 @@ use streamgauge_node::services::Broker;
 use streamgauge_security::Operation::{Alter, Describe, Read};
 use streamgauge_security::{Caller, Operation, Resource, Rights};
 
+use super::workbench::Route;
 use super::{Problem, Question};
 
 /// The rights by which answers are cut to what the caller may see.
 pub(super) fn rights_to_see(broker: &Broker, caller: &Arc<Caller>) -> Rights {
-    let caller = if is_viewer(broker, caller) {
-        &Caller::broker()
-    } else {
-        caller
-    };
-    broker.node.rights(&broker.node.policy(), caller, "HTTP")
+    broker
+        .node
+        .rights(&broker.node.policy(), &reader(broker, caller), "HTTP")
+}
+
+/// The caller whose rights count for reading.
+pub(super) fn reader(broker: &Broker, caller: &Arc<Caller>) -> Arc<Caller> {
+    match is_viewer(broker, caller) {
+        true => Caller::broker(),
+        false => Arc::clone(caller),
+    }
 }
 
 fn is_viewer(broker: &Broker, caller: &Caller) -> bool {
@@ -35,7 +41,12 @@ fn is_viewer(broker: &Broker, caller: &Caller) -> bool {
 
 /// Whether the question changes something. Prometheus' API takes queries by POST, too.
 pub(super) fn is_change(question: &Question) -> bool {
-    question.method != Method::GET && question.path.get(1).is_none_or(|part| part != "v1")
+    match Route::of(question) {
+        Some(route) => route.is_change(),
+        None => {
+            question.method != Method::GET && question.path.get(1).is_none_or(|part| part != "v1")
+        }
+    }
 }
 
 pub fn authorize(
@@ -54,7 +65,8 @@ pub fn authorize(
         )));
     }
     let rights = rights_to_see(broker, caller);
-    if rights.are_unlimited() {
+    // The Kafka APIs that the workbench calls check the rights themselves.
+    if rights.are_unlimited() || Route::of(question).is_some() {
         return Ok(());
     }
     let need = |operation: Operation, resource: Resource<'_>| {

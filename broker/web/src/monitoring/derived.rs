@@ -83,7 +83,7 @@ pub(super) fn describe<'a>(derived: &'a Derived, alerts: &[Arc<Derived>]) -> Der
 }
 
 /// The columns that are numbers, or may be.
-fn columns(plan: &Plan) -> Vec<&str> {
+pub(super) fn columns(plan: &Plan) -> Vec<&str> {
     let may_be_number = |source: &ResultSource| match source {
         ResultSource::Expression(expression) => is_drawn(expression.static_type()),
         ResultSource::Aggregate(at) => plan.aggregates.get(*at).is_some_and(|aggregate| {

@@ -27,6 +27,7 @@ mod tail;
 mod topics;
 mod usual;
 pub mod window;
+mod workbench;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -122,24 +123,27 @@ pub async fn answer(broker: &Arc<Broker>, caller: &Arc<Caller>, question: &Quest
     if let Err(problem) = authorize(broker, caller, question) {
         return problem.into();
     }
+    if let Some(route) = workbench::Route::of(question) {
+        return workbench::answer(broker, caller, route, question).await;
+    }
     if access::is_change(question) && question.scope == Scope::Cluster {
         // Noted beforehand, since a caller that leaves does not stop the change.
-        let body = question
-            .body
-            .get(..AUDITED_BYTES_MAX)
-            .unwrap_or(&question.body);
-        let change = serde_json::json!({
-            "type": "http-request",
-            "method": question.method.as_str(),
-            "path": question.path.join("/"),
-            "body": String::from_utf8_lossy(body),
-        });
-        broker.node.audit.note(caller, Event::Changed { change });
+        audit(broker, caller, question, &question.body);
     }
     route(broker, &access::rights_to_see(broker, caller), question).await
 }
 
-/// Each question has one line here, and its rights in `access`.
+fn audit(broker: &Broker, caller: &Caller, question: &Question, body: &[u8]) {
+    let change = serde_json::json!({
+        "type": "http-request",
+        "method": question.method.as_str(),
+        "path": question.path.join("/"),
+        "body": String::from_utf8_lossy(body.get(..AUDITED_BYTES_MAX).unwrap_or(body)),
+    });
+    broker.node.audit.note(caller, Event::Changed { change });
+}
+
+/// Each question but those of the `workbench` has one line here, and its rights in `access`.
 async fn route(broker: &Arc<Broker>, rights: &Rights, question: &Question) -> Answer {
     let path: Vec<&str> = question.path.iter().map(String::as_str).collect();
     let answered = match (question.method.as_str(), path.as_slice()) {

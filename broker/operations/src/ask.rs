@@ -1,0 +1,38 @@
+//! Sends requests to the broker's HTTP API over a Kafka connection.
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use streamgauge_client::Client;
+
+use crate::error::OperationError;
+
+/// Fails with the broker's own reason if it refuses.
+pub async fn call_with(
+    client: &mut Client,
+    method: &str,
+    target: &str,
+    body: Option<&Value>,
+) -> Result<Bytes, OperationError> {
+    let body = body.map(|body| Bytes::from(body.to_string()));
+    let answer = client.ask_monitoring(method, target, body).await?;
+    if answer.is_ok() {
+        return Ok(answer.body);
+    }
+    let problem: Option<Value> = serde_json::from_slice(&answer.body).ok();
+    let reason = problem
+        .as_ref()
+        .and_then(|problem| problem["error"].as_str());
+    let reason = reason.map_or_else(|| format!("status {}", answer.status), str::to_owned);
+    Err(OperationError::Refused(reason))
+}
+
+/// Encodes a name as a part of a path, or as a value in a query.
+pub fn encoded(name: &str) -> String {
+    percent_encoding::utf8_percent_encode(name, percent_encoding::NON_ALPHANUMERIC).to_string()
+}
+
+pub fn parse<T: DeserializeOwned>(json: &[u8]) -> Result<T, OperationError> {
+    serde_json::from_slice(json)
+        .map_err(|error| OperationError::Refused(format!("the broker's answer: {error}")))
+}

@@ -1,0 +1,385 @@
+//! Evaluates alert rules on the results of the past, whether they are applied or not.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::Serialize;
+use serde_json::Value;
+use streamgauge_aggregator::alert::{PastResult, Rules, backtest};
+use streamgauge_aggregator::check::compile_rules;
+use streamgauge_aggregator::declaration::Declaration;
+use streamgauge_aggregator::health::{self, Warning};
+use streamgauge_aggregator::plan::Plan;
+use streamgauge_alerting::alert::{Change, State};
+use streamgauge_client::{Client, Consumer, ConsumerOptions, StartOffset};
+use streamgauge_config::AGGREGATION;
+use streamgauge_jobs::status::JobStatus;
+use streamgauge_protocol::error::ErrorCode;
+
+use crate::ask;
+use crate::error::{OperationError, blocking};
+
+const POLL_WAIT_MAX: Duration = Duration::from_millis(500);
+
+/// Evaluates the rules of a declaration within `period`. More than `bytes_max` of results fail.
+pub async fn test(
+    mut client: Client,
+    declaration: &Declaration,
+    period: Range<i64>,
+    bytes_max: usize,
+) -> Result<Report, OperationError> {
+    let source = &declaration.from.topic;
+    let plan = compile(&mut client, declaration).await?;
+    let Some(rules) = plan.rules.clone() else {
+        return Err(OperationError::Refused("there are no rules".to_owned()));
+    };
+    // What came before has an influence on what is said at the beginning. For a table, that is all
+    // of its log.
+    let read_from = period.start.saturating_sub(rules.memory_ms()).max(0);
+    let mut consumer = Consumer::new(client, ConsumerOptions::default());
+    let results = read(
+        &mut consumer,
+        source,
+        &rules,
+        read_from..period.end,
+        bytes_max,
+    )
+    .await?;
+    let until = match rules.are_over_table() {
+        true => period.end,
+        false => period
+            .end
+            .min(reported_to(consumer.client(), source).await?),
+    };
+    blocking(move || Ok(evaluate(&plan, &rules, &results, period, until))).await
+}
+
+fn evaluate(
+    plan: &Plan,
+    rules: &Rules,
+    results: &[ReadResult],
+    period: Range<i64>,
+    until: i64,
+) -> Report {
+    let (from, to) = (period.start, period.end);
+    let past = results.iter().map(|result| PastResult {
+        timestamp: result.timestamp,
+        key: result.key.as_deref(),
+        value: result.value.as_deref(),
+    });
+    let said = backtest(plan, past, until);
+    let changes = said.iter().filter_map(|said| {
+        // We have written the records ourselves.
+        let change = Change::read(Some(&said.key), Some(&said.value));
+        change.ok().flatten()
+    });
+    // A row that has not changed since before the period still counts in it.
+    let is_judged = |result: &&ReadResult| result.timestamp >= from || rules.are_over_table();
+    let judged = results.iter().filter(is_judged);
+    let judged = judged.filter_map(|result| plan.decoder.to_json(result.value.as_deref()?).ok());
+    let mut report = Report {
+        warnings: health::of_results(plan, judged),
+        topic: plan.topic.clone(),
+        source: plan.source.topic.clone(),
+        from,
+        to,
+        results: results.iter().filter(is_judged).count(),
+        is_table: rules.are_over_table(),
+        rules: Vec::new(),
+    };
+    let begun = results.iter().map(|result| result.timestamp).min();
+    report.rules = sum_up(rules, episodes(changes), from, to, begun);
+    report
+}
+
+/// Compiles the rules for the results that there are.
+async fn compile(client: &mut Client, declaration: &Declaration) -> Result<Plan, OperationError> {
+    let source = &declaration.from.topic;
+    let configs = match client.describe_topic_configs(source).await {
+        Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
+            return Err(OperationError::Refused(format!(
+                "{}: there are no results to test the rules on: topic '{source}' does not exist",
+                declaration.topic
+            )));
+        }
+        configs => configs?,
+    };
+    let mut configs = configs.into_iter();
+    let made_by = configs.find(|config| config.name == AGGREGATION);
+    let text = made_by.and_then(|config| config.value).unwrap_or_default();
+    let declared = Declaration::parse_all(&text, source).unwrap_or_default();
+    let Some(made_by) = declared.into_iter().next() else {
+        return Err(OperationError::Refused(format!(
+            "{}: no aggregation makes topic '{source}'; rules are judged on the results of one",
+            declaration.topic
+        )));
+    };
+    compile_rules(declaration, &made_by).map_err(OperationError::Invalid)
+}
+
+/// The end of the last window of which all results are there.
+async fn reported_to(client: &mut Client, source: &str) -> Result<i64, OperationError> {
+    let target = format!("/api/jobs/{}", ask::encoded(source));
+    let job: JobStatus = ask::parse(&ask::call_with(client, "GET", &target, None).await?)?;
+    let merges = job.merges.values().map(|merge| merge.reported_to_ms);
+    Ok(merges.min().unwrap_or(i64::MIN))
+}
+
+struct ReadResult {
+    timestamp: i64,
+    key: Option<Bytes>,
+    value: Option<Bytes>,
+}
+
+/// All results of windows that end between two times.
+async fn read(
+    consumer: &mut Consumer,
+    topic: &str,
+    rules: &Rules,
+    period: Range<i64>,
+    bytes_max: usize,
+) -> Result<Vec<ReadResult>, OperationError> {
+    consumer
+        .assign_topic(topic, StartOffset::Time(period.start))
+        .await?;
+    let mut ends = BTreeMap::new();
+    for partition in consumer.assigned() {
+        let end = consumer.end_offset(&partition).await?;
+        ends.insert(partition, end);
+    }
+    let (mut results, mut bytes) = (Vec::new(), 0);
+    let is_left = |consumer: &Consumer| {
+        let mut ends = ends.iter();
+        ends.any(|(partition, end)| consumer.position(partition) < Some(*end))
+    };
+    while is_left(consumer) {
+        for record in consumer.poll(POLL_WAIT_MAX).await? {
+            // A result has the last millisecond of its window.
+            if !period.contains(&record.timestamp) {
+                continue;
+            }
+            let length = |part: &Option<Bytes>| part.as_ref().map_or(0, Bytes::len);
+            bytes += size_of::<ReadResult>() + length(&record.key) + length(&record.value);
+            if bytes > bytes_max {
+                let excess = match rules.are_over_table() {
+                    true => "rows and changes; compact it, or set an earlier --to",
+                    false => "results in that period; test a shorter time",
+                };
+                return Err(OperationError::Refused(format!(
+                    "topic '{topic}' has more than {} MiB of {excess}",
+                    bytes_max >> 20
+                )));
+            }
+            results.push(ReadResult {
+                timestamp: record.timestamp,
+                key: record.key,
+                value: record.value,
+            });
+        }
+    }
+    Ok(results)
+}
+
+/// An alert from its beginning to its end. Times are in milliseconds since the epoch.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct Episode {
+    #[serde(skip)]
+    pub alert: String,
+    pub labels: BTreeMap<String, String>,
+    /// When the condition first held.
+    pub pending_at: i64,
+    /// `None` if it did not hold for long enough.
+    pub fired_at: Option<i64>,
+    /// `None` if the alert would still be up.
+    pub ended_at: Option<i64>,
+    /// The value with which the alert fired; or that with which it became pending.
+    pub value: Value,
+    /// The value at the end, or the last one.
+    pub last_value: Value,
+    pub summary: String,
+    /// Why it ended, if its rule does not say so.
+    pub reason: Option<String>,
+}
+
+impl Episode {
+    fn of(change: &Change) -> Episode {
+        Episode {
+            alert: change.alert.clone(),
+            labels: change.labels.clone(),
+            pending_at: change.since.milliseconds(),
+            fired_at: None,
+            ended_at: None,
+            value: change.value.clone(),
+            last_value: change.value.clone(),
+            summary: change.summary(),
+            reason: None,
+        }
+    }
+
+    fn is_within(&self, from: i64, to: i64) -> bool {
+        self.pending_at < to && self.ended_at.is_none_or(|ended_at| ended_at > from)
+    }
+
+    /// For how long it fired between two times.
+    fn firing_ms(&self, from: i64, to: i64) -> i64 {
+        let fired_at = self.fired_at.unwrap_or(i64::MAX).max(from);
+        let ended_at = self.ended_at.unwrap_or(to).min(to);
+        ended_at.saturating_sub(fired_at).max(0)
+    }
+}
+
+/// Puts the changes of each alert together, in the order in which the alerts began.
+fn episodes(changes: impl Iterator<Item = Change>) -> Vec<Episode> {
+    let mut open: BTreeMap<(String, BTreeMap<String, String>), Episode> = BTreeMap::new();
+    let mut over = Vec::new();
+    for change in changes {
+        let key = (change.alert.clone(), change.labels.clone());
+        let episode = open
+            .entry(key.clone())
+            .or_insert_with(|| Episode::of(&change));
+        episode.last_value.clone_from(&change.value);
+        if change.state == State::Firing && episode.fired_at.is_none() {
+            episode.fired_at = change.fired_at.map(|time| time.milliseconds());
+            episode.value = change.value.clone();
+            episode.summary = change.summary();
+        }
+        if change.state.is_over() {
+            episode.ended_at = Some(change.window_end.milliseconds());
+            episode.reason.clone_from(&change.reason);
+            over.extend(open.remove(&key));
+        }
+    }
+    over.extend(open.into_values());
+    over.sort_by_key(|episode| episode.pending_at);
+    over
+}
+
+/// What there is to say of one rule.
+#[derive(Debug, Serialize)]
+pub struct Tested {
+    pub alert: String,
+    /// How often it would have fired.
+    pub fired: usize,
+    /// For how long in all, over all groups.
+    pub firing_ms: i64,
+    /// How often it would have been pending without firing.
+    pub pending_only: usize,
+    /// A rule about what is usual says nothing before this time.
+    pub learning_until: Option<i64>,
+    pub alerts: Vec<Episode>,
+}
+
+fn sum_up(
+    rules: &Rules,
+    mut episodes: Vec<Episode>,
+    from: i64,
+    to: i64,
+    begun: Option<i64>,
+) -> Vec<Tested> {
+    episodes.retain(|episode| episode.is_within(from, to));
+    let tested = rules.iter().map(|rule| {
+        let alerts = episodes
+            .iter()
+            .filter(|episode| episode.alert == rule.alert);
+        let alerts: Vec<Episode> = alerts.cloned().collect();
+        let fired = alerts
+            .iter()
+            .filter(|alert| alert.fired_at.is_some())
+            .count();
+        let learning_ms = Some(rule.learning_ms()).filter(|learning_ms| *learning_ms > 0);
+        let learning_until = learning_ms
+            .zip(begun)
+            .map(|(learning, begun)| begun + learning);
+        Tested {
+            alert: rule.alert.clone(),
+            fired,
+            firing_ms: alerts.iter().map(|alert| alert.firing_ms(from, to)).sum(),
+            pending_only: alerts.len() - fired,
+            learning_until: learning_until.filter(|until| *until > from),
+            alerts,
+        }
+    });
+    tested.collect()
+}
+
+#[derive(Debug, Serialize)]
+pub struct Report {
+    pub topic: String,
+    /// The topic with the results.
+    pub source: String,
+    pub from: i64,
+    pub to: i64,
+    /// How many results were judged.
+    pub results: usize,
+    #[serde(skip)]
+    pub is_table: bool,
+    pub rules: Vec<Tested>,
+    /// The rules that could not be evaluated on some results.
+    pub warnings: Vec<Warning>,
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    const MINUTE_MS: i64 = 60_000;
+
+    /// A change of the alert Low, at so many minutes.
+    fn change(minute: i64, shop: &str, state: &str, since: i64, fired: Option<i64>) -> Change {
+        let time = |minute: i64| format!("1970-01-01T00:{minute:02}:00.000Z");
+        let value = json!({
+            "alert": "Low", "state": state, "labels": { "shop": shop }, "value": minute,
+            "expr": "n < 5", "window_end": time(minute), "since": time(since),
+            "fired_at": fired.map(time),
+        });
+        let read = Change::read(None, Some(value.to_string().as_bytes()));
+        read.unwrap().unwrap()
+    }
+
+    #[test]
+    fn the_changes_of_an_alert_are_one_line() {
+        let changes = [
+            change(1, "a", "pending", 0, None),
+            change(2, "b", "firing", 1, Some(2)),
+            change(3, "a", "firing", 0, Some(3)),
+            change(4, "a", "firing", 0, Some(3)),
+            change(5, "a", "recovering", 0, Some(3)),
+            change(6, "a", "resolved", 0, Some(3)),
+            change(7, "a", "pending", 6, None),
+            change(8, "a", "inactive", 6, None),
+        ];
+        let found = episodes(changes.into_iter());
+        let times = found.iter().map(|episode| {
+            let minute = |time: Option<i64>| time.map(|time| time / MINUTE_MS);
+            let (fired, ended) = (minute(episode.fired_at), minute(episode.ended_at));
+            (
+                &*episode.labels["shop"],
+                fired,
+                ended,
+                episode.value.as_i64(),
+            )
+        });
+        assert_eq!(
+            times.collect::<Vec<_>>(),
+            [
+                ("a", Some(3), Some(6), Some(3)),
+                ("b", Some(2), None, Some(2)),
+                ("a", None, Some(8), Some(7)),
+            ]
+        );
+        let firing = |from: i64, to: i64| {
+            let firing = found
+                .iter()
+                .map(|one| one.firing_ms(from * MINUTE_MS, to * MINUTE_MS));
+            firing
+                .map(|firing_ms| firing_ms / MINUTE_MS)
+                .collect::<Vec<_>>()
+        };
+        assert_eq!(firing(0, 10), [3, 8, 0]);
+        assert_eq!(firing(4, 5), [1, 1, 0]);
+    }
+}

@@ -1,0 +1,108 @@
+//! Resets the committed offsets of a consumer group.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+use streamgauge_aggregator::plan::read_timestamp;
+use streamgauge_client::{Client, Consumer, ConsumerOptions, StartOffset, TopicPartition};
+use streamgauge_protocol::error::ErrorCode;
+
+use crate::error::OperationError;
+
+#[derive(Debug)]
+pub struct Reset<'r> {
+    pub group: &'r str,
+    /// An offset outside of the log becomes its nearer end.
+    pub to: StartOffset,
+    /// If empty, all partitions with committed offsets are reset.
+    pub topics: &'r [String],
+    /// The only partition of `topics` to reset.
+    pub partition: Option<i32>,
+    pub dry_run: bool,
+}
+
+/// The old and the new offset of a partition.
+#[derive(Debug, Serialize)]
+pub struct Moved {
+    pub topic: String,
+    pub partition: i32,
+    pub committed: Option<i64>,
+    pub new: i64,
+}
+
+impl Reset<'_> {
+    pub async fn run(&self, mut client: Client) -> Result<Vec<Moved>, OperationError> {
+        let group = self.group;
+        let committed = BTreeMap::from_iter(client.committed_offsets(group).await?);
+        let mut partitions = self.named_partitions(&mut client).await?;
+        if self.topics.is_empty() {
+            partitions.extend(committed.keys().cloned());
+        }
+        if partitions.is_empty() {
+            let reason =
+                format!("group {group} has no committed offsets; name its topics with --topic");
+            return Err(OperationError::Refused(reason));
+        }
+        let (mut consumer, mut offsets) = (
+            Consumer::new(client, ConsumerOptions::default()),
+            Vec::new(),
+        );
+        for partition in partitions {
+            let mut offset = consumer.offset_of(&partition, self.to).await?;
+            if let StartOffset::At(_) = self.to {
+                offset = offset.max(
+                    consumer
+                        .offset_of(&partition, StartOffset::Earliest)
+                        .await?,
+                );
+                offset = offset.min(consumer.end_offset(&partition).await?);
+            }
+            offsets.push((partition, offset));
+        }
+        if !self.dry_run {
+            let set = consumer.client().set_offsets(group, &offsets).await;
+            set.map_err(|error| match error.code() {
+                Some(ErrorCode::UnknownMemberId) => OperationError::Refused(format!(
+                    "group {group} has members; stop its consumers first"
+                )),
+                _ => error.into(),
+            })?;
+        }
+        let moves = offsets.into_iter().map(|(id, new)| Moved {
+            committed: committed.get(&id).copied(),
+            topic: id.topic,
+            partition: id.partition,
+            new,
+        });
+        Ok(moves.collect())
+    }
+
+    async fn named_partitions(
+        &self,
+        client: &mut Client,
+    ) -> Result<BTreeSet<TopicPartition>, OperationError> {
+        let mut partitions = BTreeSet::new();
+        for topic in self.topics {
+            let all = client.describe_topic(topic).await?.partitions;
+            if let Some(index) = self.partition.filter(|index| !all.contains_key(index)) {
+                let reason = format!("topic {topic} has no partition {index}, only {}", all.len());
+                return Err(OperationError::Refused(reason));
+            }
+            let wanted = all
+                .into_keys()
+                .filter(|it| self.partition.is_none_or(|only| only == *it));
+            partitions.extend(wanted.map(|index| TopicPartition::new(topic, index)));
+        }
+        Ok(partitions)
+    }
+}
+
+pub fn position(text: &str) -> Result<StartOffset, &'static str> {
+    let position = match (text, text.parse::<i64>()) {
+        ("earliest", _) => Some(StartOffset::Earliest),
+        ("latest", _) => Some(StartOffset::Latest),
+        (_, Ok(offset)) => (offset >= 0).then_some(StartOffset::At(offset)),
+        _ => read_timestamp(text).map(StartOffset::Time),
+    };
+    position.ok_or("must be earliest, latest, an offset, or a time such as 2026-03-02T10:00:00Z")
+}

@@ -1,0 +1,281 @@
+//! Runs ad hoc SQL queries. The aggregator's [`Run`] decides what to read and computes the rows;
+//! this module fetches for it and enforces the limits.
+//!
+//! A query ends at the offsets that were stable when it began, and reads only committed records.
+
+pub mod preview;
+
+mod prepare;
+
+mod session;
+mod summary;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+pub use session::Session;
+use streamgauge_aggregator::adhoc::{AdHoc, Row, Run, RunOptions, Step, Watermarks};
+use streamgauge_aggregator::plan::Plan;
+use streamgauge_client::{StartOffset, TopicPartition};
+use streamgauge_process::clock::now_ms;
+pub use summary::{Limit, Summary};
+
+use crate::error::{OperationError, blocking};
+use prepare::Prepared;
+use session::FETCH_BYTES_MAX;
+
+const FETCH_WAIT: Duration = Duration::from_millis(250);
+/// The time that a query has after its time limit, to compute the rows of what it has read.
+const FINISH_TIME_MAX: Duration = Duration::from_secs(5);
+/// A query fails if brokers return none of its records for so long.
+const STALL_TIME_MAX: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Debug)]
+pub struct QueryOptions {
+    /// Bounds on record timestamps. The end is exclusive.
+    pub from_ms: Option<i64>,
+    pub to_ms: Option<i64>,
+    /// The format of all sources, as in a declaration. `None` detects it.
+    pub format: Option<String>,
+    pub watermarks: Watermarks,
+    /// The derived topic, if the statement is to run as that job would.
+    pub job: Option<String>,
+    /// Reads only about so many of the newest records of each topic.
+    pub newest: Option<i64>,
+    pub bytes_max: u64,
+    pub time_max: Option<Duration>,
+    pub rows_max: usize,
+    pub memory_bytes_max: usize,
+    /// Setting this ends the query without further rows.
+    pub cancel: Arc<AtomicBool>,
+}
+
+impl Default for QueryOptions {
+    fn default() -> QueryOptions {
+        QueryOptions {
+            from_ms: None,
+            to_ms: None,
+            format: None,
+            watermarks: Watermarks::Held,
+            job: None,
+            newest: None,
+            bytes_max: u64::MAX,
+            time_max: None,
+            rows_max: usize::MAX,
+            memory_bytes_max: 64 << 20,
+            cancel: Arc::default(),
+        }
+    }
+}
+
+/// A query that has begun. Do not use it again after an error.
+pub struct Query<'s> {
+    session: &'s mut Session,
+    options: QueryOptions,
+    prepared: Prepared,
+    plan: Arc<Plan>,
+    columns: Option<Vec<String>>,
+    is_sorted: bool,
+    /// `None` after the end.
+    run: Option<Run>,
+    /// What the run has asked for last.
+    step: Step,
+    started: Instant,
+    progressed: Instant,
+    summary: Summary,
+}
+
+impl<'s> Query<'s> {
+    pub async fn start(
+        session: &'s mut Session,
+        sql: &str,
+        options: QueryOptions,
+    ) -> Result<Query<'s>, OperationError> {
+        let started = Instant::now();
+        let (prepared, plan, scans) = Prepared::new(session, sql, &options).await?;
+        let run_options = RunOptions {
+            watermarks: options.watermarks,
+            // One more row shows that there are too many.
+            rows_max: options.rows_max.saturating_add(1),
+            memory_bytes_max: options.memory_bytes_max,
+        };
+        let run = Run::new(&prepared.statement, plan, scans, run_options, now_ms());
+        Ok(Query {
+            session,
+            options,
+            prepared,
+            plan: Arc::clone(run.plan()),
+            columns: run.columns(),
+            is_sorted: run.is_sorted(),
+            run: Some(run),
+            step: Step::HasRows,
+            started,
+            progressed: Instant::now(),
+            summary: Summary::default(),
+        })
+    }
+
+    pub fn plan(&self) -> &Arc<Plan> {
+        &self.plan
+    }
+
+    pub fn statement(&self) -> &AdHoc {
+        &self.prepared.statement
+    }
+
+    /// `None` if the columns depend on the records.
+    pub fn columns(&self) -> Option<&[String]> {
+        self.columns.as_deref()
+    }
+
+    /// True with ORDER BY. While the query follows its topics, new rows then replace all others.
+    pub fn is_sorted(&self) -> bool {
+        self.is_sorted
+    }
+
+    /// The number of stored offsets that are left to read. `None` once all are read.
+    pub fn left(&self) -> Option<i64> {
+        self.run.as_ref()?.left()
+    }
+
+    /// Reads on, and returns the rows that have become known, if any. `None` after the end.
+    pub async fn next(&mut self) -> Result<Option<Vec<Row>>, OperationError> {
+        let Some(mut run) = self.run.take() else {
+            return Ok(None);
+        };
+        match &self.step {
+            Step::NeedsRecords if self.summary.bytes >= self.options.bytes_max => {
+                self.summary.limit = Some(Limit::Bytes);
+            }
+            Step::NeedsRecords => self.fetch(&mut run).await?,
+            Step::NeedsSchema { id, source, batch } => {
+                let partition = self.prepared.partition_of(*source)?;
+                self.session
+                    .fetch_schema(partition, batch, *id, &self.plan.schemas)
+                    .await?;
+            }
+            _ => {}
+        }
+        let (options, started) = (self.options.clone(), self.started);
+        let mut summary = std::mem::take(&mut self.summary);
+        let rows;
+        (self.run, self.step, self.summary, rows) = blocking(move || {
+            let is_past = |grace: Duration| {
+                let is_late = options
+                    .time_max
+                    .is_some_and(|it| started.elapsed() >= it + grace);
+                is_late || options.cancel.load(Ordering::Relaxed)
+            };
+            let step = match summary.limit {
+                Some(_) => Step::Done,
+                None => run
+                    .work(now_ms(), &|| is_past(Duration::ZERO))
+                    .map_err(OperationError::Refused)?,
+            };
+            let is_over = matches!(step, Step::Done | Step::MemoryFull | Step::Stopped);
+            let mut rows = Vec::new();
+            if options.cancel.load(Ordering::Relaxed) {
+                summary.limit = Some(Limit::Cancelled);
+            } else {
+                if is_over {
+                    let last = run.finish(now_ms(), &|| is_past(FINISH_TIME_MAX));
+                    let last = last.map_err(OperationError::Refused)?;
+                    summary.limit = summary.limit.or(Limit::of(&step)).or(Limit::of(&last));
+                }
+                rows = run.take_rows();
+            }
+            let room = options.rows_max - summary.rows;
+            if rows.len() > room {
+                rows.truncate(room);
+                summary.limit.get_or_insert(Limit::Rows);
+            }
+            summary.rows += rows.len();
+            let is_over = is_over || summary.limit.is_some();
+            if is_over {
+                summary.take_counts(&run);
+            }
+            Ok(((!is_over).then_some(run), step, summary, rows))
+        })
+        .await?;
+        Ok(Some(rows))
+    }
+
+    async fn fetch(&mut self, run: &mut Run) -> Result<(), OperationError> {
+        let share = FETCH_BYTES_MAX / self.prepared.partitions.len().max(1);
+        let bytes = share.clamp(16 << 10, 1 << 20);
+        let wanted = run.wanted(bytes);
+        // A partition that the query reads twice is fetched for the source that is behind.
+        let mut offsets = BTreeMap::<&TopicPartition, i64>::new();
+        for (source, offset) in &wanted {
+            let first = offsets
+                .entry(self.prepared.partition_of(*source)?)
+                .or_insert(*offset);
+            *first = (*first).min(*offset);
+        }
+        let consumer = &mut self.session.consumer;
+        consumer.unassign_all();
+        consumer.set_partition_bytes_max(bytes as i32);
+        for (partition, offset) in &offsets {
+            consumer
+                .assign((*partition).clone(), StartOffset::At(*offset))
+                .await?;
+        }
+        let fetched = consumer.poll_batches(FETCH_WAIT).await?;
+        let fetched = BTreeMap::from_iter(fetched.iter().map(|it| (&it.partition, &it.batches)));
+        let sizes = fetched
+            .values()
+            .copied()
+            .flatten()
+            .map(|(_, batch)| batch.len() as u64);
+        self.summary.bytes += sizes.sum::<u64>();
+        for (source, offset) in wanted {
+            let partition = self.prepared.partition_of(source)?;
+            let next = consumer.position(partition).unwrap_or(offset);
+            if offsets.get(partition) != Some(&offset) || next == offset {
+                continue;
+            }
+            if next < offset {
+                let reason = format!("{partition} was truncated or created anew during the query");
+                return Err(OperationError::Refused(reason));
+            }
+            let batches = fetched.get(partition).copied().cloned();
+            self.summary.has_lost_records |= batches.is_none();
+            self.progressed = Instant::now();
+            run.push(source, batches.unwrap_or_default(), next);
+        }
+        if run.left().is_some() && self.progressed.elapsed() > STALL_TIME_MAX {
+            let reason = "the brokers have returned no records for a minute; check their state";
+            return Err(OperationError::Refused(reason.to_owned()));
+        }
+        Ok(())
+    }
+
+    /// Reads to the end. The rows count against the memory limit.
+    pub async fn collect(&mut self) -> Result<Vec<Row>, OperationError> {
+        let (mut all, mut bytes) = (Vec::new(), 0);
+        while let Some(rows) = self.next().await? {
+            for row in rows {
+                bytes += row.json.len();
+                if bytes > self.options.memory_bytes_max {
+                    self.summary.limit = Some(Limit::Memory);
+                    break;
+                }
+                all.push(row);
+            }
+        }
+        self.summary.rows = all.len();
+        Ok(all)
+    }
+
+    /// Call this after the end.
+    pub fn summary(&self) -> Summary {
+        let mut summary = self.summary.clone();
+        summary.conclude(&self.prepared.partitions, self.started.elapsed());
+        summary
+            .warnings
+            .extend(self.prepared.warnings.iter().cloned());
+        summary
+    }
+}

@@ -1,0 +1,216 @@
+//! Plans a statement over the topics as they are now, and finds the offsets to read.
+
+use std::collections::BTreeMap;
+
+use streamgauge_aggregator::adhoc::{AdHoc, FILE, PartitionScan, Settings, Watermarks};
+use streamgauge_aggregator::check::SourceTopic;
+use streamgauge_aggregator::declaration::Declaration;
+use streamgauge_aggregator::diagnostic::{Diagnostic, did_you_mean};
+use streamgauge_aggregator::flow::source_id;
+use streamgauge_aggregator::health::Warning;
+use streamgauge_aggregator::job::Job;
+use streamgauge_aggregator::plan::Plan;
+use streamgauge_client::{StartOffset, TopicPartition};
+use streamgauge_protocol::error::ErrorCode;
+
+use super::QueryOptions;
+use super::session::{Detected, Logs, Session};
+use crate::error::{OperationError, blocking};
+use crate::sources::Sources;
+
+/// How far out of order the records of a saved or a following query may be.
+pub(super) const MAX_OUT_OF_ORDERNESS: &str = "5s";
+/// A sample has at least so many offsets of each partition, since some may hold no record.
+const SAMPLED_OFFSETS_MIN: i64 = 10;
+
+pub(super) struct Prepared {
+    pub statement: AdHoc,
+    pub declaration: Declaration,
+    /// True if the declaration has [`MAX_OUT_OF_ORDERNESS`].
+    pub waits: bool,
+    /// The formats that were detected, in the order of the sources.
+    pub detected: Vec<Detected>,
+    /// By source.
+    pub partitions: BTreeMap<i32, TopicPartition>,
+    pub warnings: Vec<Warning>,
+}
+
+impl Prepared {
+    pub async fn new(
+        session: &mut Session,
+        sql: &str,
+        options: &QueryOptions,
+    ) -> Result<(Prepared, Plan, Vec<PartitionScan>), OperationError> {
+        let text = sql.to_owned();
+        let parse = move || AdHoc::parse(&text).map_err(|it| OperationError::Invalid(vec![it]));
+        let statement = blocking(parse).await?;
+        let mut settings = Settings {
+            job: options.job.clone(),
+            ..Settings::default()
+        };
+        let declaration = declare(&statement, &settings).await?;
+        let sources = Sources::look_up(session.client(), std::slice::from_ref(&declaration)).await;
+        let (mut logs, mut detected) = (BTreeMap::<String, Logs>::new(), Vec::new());
+        let bound = sources.bound(&declaration)?;
+        for topic in Vec::from_iter(bound.sources().map(|it| it.topic.clone())) {
+            if logs.contains_key(&topic) || bound.is_topic_pattern(&topic) {
+                continue;
+            }
+            let found = match session.logs(&topic).await {
+                Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
+                    return Err(missing(session, sql, &topic).await);
+                }
+                found => found?,
+            };
+            let format = match &options.format {
+                Some(_) if statement.is_script() => {
+                    let reason = "a script declares its formats itself, in CREATE TABLE";
+                    return Err(OperationError::Refused(reason.to_owned()));
+                }
+                None if statement.is_script() => None,
+                Some(format) => Some(format.clone()),
+                None => {
+                    detected.push(session.detect(&found).await?);
+                    detected.last().map(|it| it.format.to_owned())
+                }
+            };
+            settings
+                .formats
+                .extend(format.map(|format| (topic.clone(), format)));
+            logs.insert(topic, found);
+        }
+        if settings.formats.iter().all(|(_, format)| format == "json") {
+            settings.formats.clear();
+        }
+        let mut declaration = declare(&statement, &settings).await?;
+        let mut plan = sources.plan(&declaration)?;
+        let has_windows = !plan.writes_records() && !plan.writes_table();
+        let waits = options.watermarks != Watermarks::Held
+            && !statement.is_script()
+            && (has_windows || plan.sends_events());
+        if waits {
+            settings.max_out_of_orderness = Some(MAX_OUT_OF_ORDERNESS);
+            declaration = declare(&statement, &settings).await?;
+            plan = sources.plan(&declaration)?;
+        }
+        let mut prepared = Prepared {
+            warnings: warnings(&sources, &plan, &declaration),
+            statement,
+            declaration,
+            waits,
+            detected,
+            partitions: BTreeMap::new(),
+        };
+        let scans = prepared.scans(session, &plan, &logs, options).await?;
+        Ok((prepared, plan, scans))
+    }
+
+    async fn scans(
+        &mut self,
+        session: &mut Session,
+        plan: &Plan,
+        logs: &BTreeMap<String, Logs>,
+        options: &QueryOptions,
+    ) -> Result<Vec<PartitionScan>, OperationError> {
+        let (bounds, mut scans) = (self.statement.bounds(plan), Vec::new());
+        for (input, (source, time)) in plan.inputs().into_iter().enumerate() {
+            let logs = logs.get(&*source.topic).map_or(&[][..], Vec::as_slice);
+            // A table needs its rows of any age.
+            let period = match time {
+                Some(_) => options.from_ms.unwrap_or(i64::MIN)..options.to_ms.unwrap_or(i64::MAX),
+                None => i64::MIN..i64::MAX,
+            };
+            let first_ms = period.start.max(*bounds.times.start());
+            let filled = logs
+                .iter()
+                .filter(|(_, offsets)| !offsets.is_empty())
+                .count()
+                .max(1);
+            let newest = options
+                .newest
+                .map(|it| (it / filled as i64).max(SAMPLED_OFFSETS_MIN));
+            for (partition, offsets) in logs {
+                let end = offsets.end.min(bounds.offsets.end().saturating_add(1));
+                let mut start = offsets.start.max(*bounds.offsets.start());
+                if !bounds.has_partition(partition.partition) {
+                    continue;
+                }
+                if first_ms > 0 && start < end {
+                    let first = StartOffset::Time(first_ms);
+                    start = start.max(session.consumer.offset_of(partition, first).await?);
+                }
+                start = start.max(newest.map_or(0, |count| end.saturating_sub(count)));
+                let source = source_id(input, partition.partition);
+                self.partitions.insert(source, partition.clone());
+                let start = start.min(offsets.end);
+                scans.push(PartitionScan {
+                    source,
+                    offsets: start..end.max(start),
+                    period: period.clone(),
+                    last_ms: *bounds.times.end(),
+                });
+            }
+        }
+        Ok(scans)
+    }
+
+    pub fn partition_of(&self, source: i32) -> Result<&TopicPartition, OperationError> {
+        let unknown = || OperationError::Refused(format!("the query has no source {source}"));
+        self.partitions.get(&source).ok_or_else(unknown)
+    }
+}
+
+async fn declare(statement: &AdHoc, settings: &Settings) -> Result<Declaration, OperationError> {
+    let (statement, settings) = (statement.clone(), settings.clone());
+    blocking(move || {
+        statement
+            .declaration(&settings)
+            .map_err(OperationError::Invalid)
+    })
+    .await
+}
+
+/// The warnings that need no records.
+fn warnings(sources: &Sources, plan: &Plan, declaration: &Declaration) -> Vec<Warning> {
+    let mut texts = Vec::from_iter(declaration.warnings.iter().map(|it| it.reason.clone()));
+    for (source, time) in plan.inputs() {
+        let topic = &*source.topic;
+        let is_stream = time.is_some() && plan.latest.is_none() && !plan.reads_as_changelog(topic);
+        if is_stream && sources.is_compacted(topic) && sources.find(topic) == SourceTopic::Plain {
+            texts.push(format!(
+                "topic '{topic}' is compacted: earlier values of a key count until compaction \
+                 removes them"
+            ));
+        }
+    }
+    texts.dedup();
+    texts.into_iter().map(Warning::of_declaration).collect()
+}
+
+/// The error for a topic that does not exist, at its place after FROM or JOIN.
+async fn missing(session: &mut Session, sql: &str, topic: &str) -> OperationError {
+    let topics = session.client().list_topics().await.unwrap_or_default();
+    let before = sql
+        .match_indices(topic)
+        .filter_map(|(at, _)| sql.get(..at))
+        .find(|before| {
+            let word = before
+                .trim_end_matches(['`', '"'])
+                .split_whitespace()
+                .next_back();
+            word.is_some_and(|word| {
+                ["FROM", "JOIN"]
+                    .iter()
+                    .any(|it| word.eq_ignore_ascii_case(it))
+            })
+        });
+    let mut lines = before.unwrap_or_default().split('\n');
+    OperationError::Invalid(vec![Diagnostic {
+        file: FILE.to_owned(),
+        line: lines.clone().count(),
+        column: lines.next_back().map_or(0, |line| line.chars().count()) + 1,
+        field: String::new(),
+        reason: format!("topic '{topic}' does not exist"),
+        suggestion: did_you_mean(topic, topics.iter().map(|it| it.name.as_str())),
+    }])
+}

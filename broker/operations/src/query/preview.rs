@@ -1,0 +1,149 @@
+//! Looks ahead: the fields of a topic, the likely mistakes of a statement, and the job that it would
+//! become.
+
+use std::time::Duration;
+
+use serde::Serialize;
+use streamgauge_aggregator::adhoc::{Fields, Watermarks};
+use streamgauge_aggregator::health::{Warning, WarningKind};
+
+use super::prepare::MAX_OUT_OF_ORDERNESS;
+use super::{Query, QueryOptions, Session, Summary};
+use crate::error::{OperationError, blocking};
+
+const SAMPLE_RECORDS: i64 = 200;
+const SAMPLE_BYTES_MAX: u64 = 8 << 20;
+const SAMPLE_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// The fields of a topic's newest records.
+#[derive(Debug, Serialize)]
+pub struct TopicFields {
+    /// The number of readable records in the sample.
+    pub records: usize,
+    pub unreadable: u64,
+    pub format: String,
+    pub schema: Option<Schema>,
+    #[serde(flatten)]
+    pub fields: Fields,
+    pub warnings: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+pub struct Schema {
+    pub id: i32,
+    #[serde(rename = "type")]
+    pub schema_type: &'static str,
+    pub text: String,
+}
+
+/// A statement as a job.
+#[derive(Debug, Serialize)]
+pub struct Proposal {
+    /// YAML.
+    pub declaration: String,
+    /// The differences between the job and the query.
+    pub notes: Vec<String>,
+    pub has_window: bool,
+    /// Of a run by the rules of the job, which counts its late records.
+    pub summary: Summary,
+}
+
+fn sampling(format: Option<String>) -> QueryOptions {
+    QueryOptions {
+        format,
+        newest: Some(SAMPLE_RECORDS),
+        bytes_max: SAMPLE_BYTES_MAX,
+        time_max: Some(SAMPLE_TIME_MAX),
+        memory_bytes_max: SAMPLE_BYTES_MAX as usize,
+        ..QueryOptions::default()
+    }
+}
+
+/// `format` is detected if it is `None`.
+pub async fn fields(
+    session: &mut Session,
+    topic: &str,
+    format: Option<String>,
+) -> Result<TopicFields, OperationError> {
+    // This also makes sure that the name is that of a topic, before it is put into a statement.
+    session.client().describe_topic(topic).await?;
+    let sql = format!("SELECT * FROM `{topic}`");
+    let mut query = Query::start(session, &sql, sampling(format.clone())).await?;
+    let (rows, summary) = (query.collect().await?, query.summary());
+    let detected = query.prepared.detected.pop();
+    let warnings = summary
+        .warnings
+        .into_iter()
+        .filter(|_| summary.unreadable > 0);
+    Ok(TopicFields {
+        records: rows.len(),
+        unreadable: summary.unreadable,
+        format: format
+            .or(detected.as_ref().map(|it| it.format.to_owned()))
+            .unwrap_or_default(),
+        schema: detected
+            .and_then(|it| it.schema)
+            .map(|(id, schema)| Schema {
+                id,
+                schema_type: schema.schema_type.name(),
+                text: schema.text,
+            }),
+        warnings: warnings.map(|it| it.text).collect(),
+        fields: blocking(move || Ok(Fields::of(&rows))).await?,
+    })
+}
+
+/// Returns the topics of a statement, and its warnings on their newest records.
+pub async fn validate(
+    session: &mut Session,
+    sql: &str,
+    format: Option<String>,
+) -> Result<(Vec<String>, Vec<Warning>), OperationError> {
+    let mut query = Query::start(session, sql, sampling(format)).await?;
+    query.collect().await?;
+    let mut warnings = query.summary().warnings;
+    // A few records cannot be expected to pass a filter, or to have partners.
+    warnings.retain(|it| {
+        matches!(
+            it.kind,
+            WarningKind::MissingField | WarningKind::NumbersAsTexts
+        )
+    });
+    let topics = query.plan.source_topics().into_iter().map(str::to_owned);
+    Ok((topics.collect(), warnings))
+}
+
+/// Proposes the declaration of a job that writes the statement's rows to `topic`.
+pub async fn propose(
+    session: &mut Session,
+    sql: &str,
+    topic: &str,
+    options: QueryOptions,
+) -> Result<Proposal, OperationError> {
+    let has_period = options.from_ms.or(options.to_ms).is_some();
+    let options = QueryOptions {
+        job: Some(topic.to_owned()),
+        watermarks: Watermarks::OfJob,
+        ..options
+    };
+    let mut query = Query::start(session, sql, options).await?;
+    query.collect().await?;
+    let mut notes = Vec::new();
+    if let Some(clauses) = query.statement().dropped_clauses() {
+        notes.push(format!("A job does not end, so it has no {clauses}."));
+    }
+    if has_period {
+        notes.push("The job reads all stored records, not only those of the period.".to_owned());
+    }
+    if query.prepared.waits {
+        notes.push(format!(
+            "The job waits {MAX_OUT_OF_ORDERNESS} for records that are out of order."
+        ));
+    }
+    Ok(Proposal {
+        notes,
+        has_window: !query.plan.writes_records() && !query.plan.writes_table(),
+        summary: query.summary(),
+        declaration: query.prepared.declaration.text,
+    })
+}

@@ -1,0 +1,221 @@
+//! The connections of queries: offsets, the newest records of a topic, and schemas.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::de::IgnoredAny;
+use streamgauge_aggregator::decode::{Schemas, WriterSchema, split_schema_id};
+use streamgauge_aggregator::schema::{SchemaText, SchemaType};
+use streamgauge_client::{
+    Client, ClientError, Consumer, ConsumerOptions, StartOffset, TopicPartition,
+};
+use streamgauge_jobs::schemas::{self, SchemaRegistry};
+use streamgauge_protocol::batch::BatchRecords;
+
+use crate::ask;
+use crate::error::{OperationError, blocking};
+
+pub(super) const FETCH_BYTES_MAX: usize = 4 << 20;
+const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
+/// The format of a topic is detected from its last so many offsets, in so many partitions.
+const DETECTION_OFFSETS: i64 = 20;
+const DETECTION_PARTITIONS: usize = 3;
+
+/// The offsets of the committed records in each partition of a topic.
+pub(super) type Logs = Vec<(TopicPartition, Range<i64>)>;
+
+/// Runs one query after the other.
+pub struct Session {
+    pub(super) consumer: Consumer,
+    registry: Option<Arc<dyn SchemaRegistry>>,
+}
+
+/// The format of a topic's newest values.
+#[derive(Clone, Debug)]
+pub(super) struct Detected {
+    pub format: &'static str,
+    pub schema: Option<(i32, SchemaText)>,
+}
+
+impl Session {
+    /// Without a registry, the broker supplies the schemas.
+    pub fn new(client: Client, registry: Option<Arc<dyn SchemaRegistry>>) -> Session {
+        let options = ConsumerOptions {
+            fetch_bytes_max: FETCH_BYTES_MAX as i32,
+            reset: Some(StartOffset::Earliest),
+            reads_committed: true,
+            ..ConsumerOptions::default()
+        };
+        Session {
+            consumer: Consumer::new(client, options),
+            registry,
+        }
+    }
+
+    pub fn client(&mut self) -> &mut Client {
+        self.consumer.client()
+    }
+
+    pub(super) async fn logs(&mut self, topic: &str) -> Result<Logs, ClientError> {
+        let mut logs = Logs::new();
+        for index in self
+            .client()
+            .describe_topic(topic)
+            .await?
+            .partitions
+            .into_keys()
+        {
+            let partition = TopicPartition::new(topic, index);
+            let start = self
+                .consumer
+                .offset_of(&partition, StartOffset::Earliest)
+                .await?;
+            let end = self.consumer.end_offset(&partition).await?;
+            logs.push((partition, start..end.max(start)));
+        }
+        Ok(logs)
+    }
+
+    /// A topic is JSON unless most of its newest values have a schema id, or none is JSON.
+    pub(super) async fn detect(&mut self, logs: &Logs) -> Result<Detected, OperationError> {
+        let mut values = Vec::new();
+        let filled = Vec::from_iter(logs.iter().filter(|(_, offsets)| !offsets.is_empty()));
+        for (partition, offsets) in filled.into_iter().take(DETECTION_PARTITIONS) {
+            let start = offsets.start.max(offsets.end - DETECTION_OFFSETS);
+            self.consumer.unassign_all();
+            self.consumer.set_partition_bytes_max(64 << 10);
+            self.consumer
+                .assign(partition.clone(), StartOffset::At(start))
+                .await?;
+            for fetched in self.consumer.poll_batches(Duration::ZERO).await? {
+                let kinds = blocking(move || {
+                    let records = fetched
+                        .records()?
+                        .into_iter()
+                        .take(DETECTION_OFFSETS as usize);
+                    let kinds = records.filter_map(|it| Some((it.offset, Kind::of(&it.value?))));
+                    Ok(Vec::from_iter(kinds))
+                });
+                values.extend(
+                    kinds
+                        .await?
+                        .into_iter()
+                        .map(|(offset, kind)| (partition, offset, kind)),
+                );
+            }
+        }
+        let ids = Vec::from_iter(values.iter().filter_map(
+            |(partition, offset, kind)| match kind {
+                Kind::Framed(id) => Some((*partition, *offset, *id)),
+                _ => None,
+            },
+        ));
+        if let Some(&(partition, offset, id)) = ids.last().filter(|_| ids.len() * 2 > values.len())
+            && let Some(schema) = self.schema(id, partition, offset, "value").await?
+        {
+            let format = match schema.schema_type {
+                SchemaType::Avro => "avro",
+                SchemaType::Protobuf => "protobuf",
+                SchemaType::Json => "json_schema",
+            };
+            return Ok(Detected {
+                format,
+                schema: Some((id, schema)),
+            });
+        }
+        let is_text = !values.is_empty() && values.iter().all(|(.., kind)| *kind == Kind::Text);
+        Ok(Detected {
+            format: if is_text { "text" } else { "json" },
+            schema: None,
+        })
+    }
+
+    /// Adds the schema with this id, which a record of the batch has, to `schemas`.
+    pub(super) async fn fetch_schema(
+        &mut self,
+        partition: &TopicPartition,
+        batch: &Bytes,
+        id: i32,
+        schemas: &Schemas,
+    ) -> Result<(), OperationError> {
+        let batch = batch.clone();
+        let found = blocking(move || {
+            let has_id = |part: Option<&[u8]>| {
+                part.is_some_and(|it| split_schema_id(it).is_ok_and(|(own, _)| own == id))
+            };
+            let records = BatchRecords::open(&batch, DECOMPRESSED_BYTES_MAX).ok();
+            let mut records = records.iter().flat_map(BatchRecords::iter).flatten();
+            Ok(records.find_map(|it| match has_id(it.value) {
+                true => Some((it.offset, "value")),
+                false => has_id(it.key).then_some((it.offset, "key")),
+            }))
+        });
+        let text = match found.await? {
+            Some((offset, part)) => self.schema(id, partition, offset, part).await?,
+            None => None,
+        };
+        match text {
+            Some(text) => {
+                schemas.insert(id, blocking(move || Ok(WriterSchema::parse(&text))).await?)
+            }
+            None => schemas.insert_unknown(id),
+        }
+        Ok(())
+    }
+
+    /// The schema of a record's `part`, which is `key` or `value`.
+    async fn schema(
+        &mut self,
+        id: i32,
+        TopicPartition { topic, partition }: &TopicPartition,
+        offset: i64,
+        part: &str,
+    ) -> Result<Option<SchemaText>, OperationError> {
+        let failed = |reason| {
+            OperationError::Refused(format!(
+                "schema {id} of topic '{topic}' cannot be fetched: {reason}"
+            ))
+        };
+        if let Some(registry) = &self.registry {
+            let subjects = [format!("{topic}-{part}")];
+            return schemas::find(&**registry, id, &subjects)
+                .await
+                .map_err(failed);
+        }
+        let path = ask::encoded(topic);
+        let target =
+            format!("/api/topics/{path}/schema?partition={partition}&offset={offset}&part={part}");
+        match ask::call_with(self.client(), "GET", &target, None).await {
+            Err(OperationError::Client(ClientError::Protocol { .. })) => Err(failed(
+                "the broker has no registry; name one with --schema-registry".to_owned(),
+            )),
+            answer => ask::parse(&answer?),
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    /// With a schema id in Confluent's wire format.
+    Framed(i32),
+    /// Also JSON with an error.
+    Json,
+    Text,
+    Binary,
+}
+
+impl Kind {
+    fn of(value: &[u8]) -> Kind {
+        if let Ok((id, _)) = split_schema_id(value) {
+            return Kind::Framed(id);
+        }
+        match std::str::from_utf8(value).map(|it| it.trim_start_matches('\u{feff}').trim_start()) {
+            Ok(text) if text.starts_with('{') => Kind::Json,
+            Ok(text) if serde_json::from_str::<IgnoredAny>(text).is_ok() => Kind::Json,
+            Ok(_) => Kind::Text,
+            Err(_) => Kind::Binary,
+        }
+    }
+}

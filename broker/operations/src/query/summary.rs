@@ -1,0 +1,115 @@
+//! Reports how much a query has read, and why its rows may not be all.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::Serialize;
+use streamgauge_aggregator::adhoc::{PAST_PERIOD_RECORDS_MAX, Run, Step, Tally};
+use streamgauge_aggregator::health::Warning;
+use streamgauge_aggregator::remedy::remedy;
+use streamgauge_client::TopicPartition;
+
+/// What has ended a query early.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Limit {
+    Rows,
+    Bytes,
+    Time,
+    Memory,
+    Cancelled,
+}
+
+impl Limit {
+    pub(super) fn of(step: &Step) -> Option<Limit> {
+        match step {
+            Step::MemoryFull => Some(Limit::Memory),
+            Step::Stopped => Some(Limit::Time),
+            _ => None,
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct Summary {
+    /// The counts in a sentence.
+    pub text: String,
+    pub records: u64,
+    /// The size of the fetched batches.
+    pub bytes: u64,
+    pub rows: usize,
+    pub unreadable: u64,
+    pub late: u64,
+    pub limit: Option<Limit>,
+    #[serde(skip)]
+    pub warnings: Vec<Warning>,
+    /// True if retention has deleted records before they were read.
+    #[serde(skip)]
+    pub(super) has_lost_records: bool,
+    #[serde(skip)]
+    tally: Tally,
+}
+
+impl Summary {
+    pub(super) fn take_counts(&mut self, run: &Run) {
+        (self.tally, self.warnings) = (run.tally(), run.warnings());
+        (self.records, self.late) = (self.tally.records, self.tally.late);
+        self.unreadable = self.tally.unreadable.values().map(|it| it.count).sum();
+    }
+
+    /// Writes the text and the warnings. `partitions` are those of the sources.
+    pub(super) fn conclude(&mut self, partitions: &BTreeMap<i32, TopicPartition>, time: Duration) {
+        let (records, size) = (counted(self.records, "record"), size(self.bytes));
+        self.text = format!("Read {records} ({size}) in {:.2} s", time.as_secs_f64());
+        self.text.push_str(&match self.unreadable {
+            0 => ", none unreadable".to_owned(),
+            count => format!(", {count} unreadable"),
+        });
+        if self.late > 0 {
+            self.text.push_str(&format!(", {} late", self.late));
+        }
+        if self.tally.tombstones > 0 {
+            self.text.push_str(&format!(
+                ", {}",
+                counted(self.tally.tombstones, "tombstone")
+            ));
+        }
+        self.text.push('.');
+        let unreadable = self.tally.unreadable.iter().map(|(reason, records)| {
+            let partition = partitions
+                .get(&records.source)
+                .map(|it| format!(" of {it}"));
+            format!(
+                "{} left out, such as offset {}{}: {reason}; {}",
+                counted(records.count, "record"),
+                records.offset,
+                partition.unwrap_or_default(),
+                remedy(reason).replace("from.format", "the format"),
+            )
+        });
+        let mut texts = Vec::from_iter(unreadable);
+        if self.has_lost_records {
+            texts.push("retention deleted some records before the query read them".to_owned());
+        }
+        if self.tally.has_skipped_tail {
+            texts.push(format!(
+                "a partition was read until {PAST_PERIOD_RECORDS_MAX} records in a row were past \
+                 the period; records that were appended even later are missing"
+            ));
+        }
+        self.warnings
+            .splice(..0, texts.into_iter().map(Warning::of_declaration));
+    }
+}
+
+fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+fn size(bytes: u64) -> String {
+    let units = [(1e9, "GB"), (1e6, "MB"), (1e3, "kB")];
+    match units.into_iter().find(|(unit, _)| bytes as f64 >= *unit) {
+        Some((unit, name)) => format!("{:.1} {name}", bytes as f64 / unit),
+        None => counted(bytes, "byte"),
+    }
+}

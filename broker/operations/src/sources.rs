@@ -1,0 +1,189 @@
+//! Looks up the topics that declarations read, and plans the declarations as a broker would.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use streamgauge_aggregator::binding::{bind, rebind, unmatched_pattern};
+use streamgauge_aggregator::check::{
+    CHAIN_JOBS_MAX, SourceTopic, parse, plan_over, source_warnings,
+};
+use streamgauge_aggregator::declaration::{Clock, Declaration};
+use streamgauge_aggregator::health::Warning;
+use streamgauge_aggregator::plan::Plan;
+use streamgauge_client::Client;
+use streamgauge_config::AGGREGATION;
+use streamgauge_protocol::error::ErrorCode;
+
+use crate::error::OperationError;
+
+const CLEANUP_POLICY: &str = "cleanup.policy";
+
+/// What is known of the topics that some declarations read, directly or through other jobs.
+#[derive(Debug, Default)]
+pub struct Sources {
+    topics: BTreeMap<String, Source>,
+    /// The names of all topics, if a declaration has a topic pattern and there is a broker.
+    listed: Option<Vec<String>>,
+}
+
+#[derive(Debug)]
+struct Source {
+    /// By the files, or else by the broker.
+    made_by: SourceTopic,
+    exists: bool,
+    is_compacted: bool,
+}
+
+impl Sources {
+    /// A topic whose settings the user may not see counts as a plain one.
+    pub async fn look_up(client: &mut Client, declarations: &[Declaration]) -> Sources {
+        let mut sources = Sources::default();
+        let mut jobs = declarations.to_vec();
+        for _ in 0..CHAIN_JOBS_MAX {
+            for job in std::mem::take(&mut jobs) {
+                if sources.listed.is_none() && !job.topic_patterns().is_empty() {
+                    let listed = client.list_topics().await.unwrap_or_default().into_iter();
+                    let declared = declarations.iter().map(|job| job.topic.clone());
+                    let names = BTreeSet::from_iter(listed.map(|it| it.name).chain(declared));
+                    sources.listed = Some(Vec::from_iter(names));
+                }
+                let job = sources.bound(&job).unwrap_or(job);
+                for topic in job.sources().map(|source| &source.topic) {
+                    if sources.topics.contains_key(topic) {
+                        continue;
+                    }
+                    let declared = declarations.iter().find(|job| job.topic == *topic);
+                    let source = Source::look_up(client, topic, declared).await;
+                    if let (SourceTopic::Derived(text), None) = (&source.made_by, declared) {
+                        jobs.extend(parse(text));
+                    }
+                    sources.topics.insert(topic.clone(), source);
+                }
+            }
+        }
+        sources.with_bindings()
+    }
+
+    /// What the declarations tell of each other, without a broker.
+    pub fn declared_in(declarations: &[Declaration]) -> Sources {
+        let topics = declarations.iter().map(|job| {
+            let source = Source {
+                made_by: SourceTopic::Derived(job.text.clone()),
+                exists: false,
+                is_compacted: false,
+            };
+            (job.topic.clone(), source)
+        });
+        let sources = Sources {
+            topics: topics.collect(),
+            ..Sources::default()
+        };
+        sources.with_bindings()
+    }
+
+    /// Binds the jobs that make the sources. A filter over a table, for one, makes a table too.
+    fn with_bindings(mut self) -> Sources {
+        for _ in 0..CHAIN_JOBS_MAX {
+            let changed = self.topics.iter().filter_map(|(topic, source)| {
+                let SourceTopic::Derived(text) = &source.made_by else {
+                    return None;
+                };
+                let bound = self.bound_text(text).ok().filter(|bound| bound != text)?;
+                Some((topic.clone(), SourceTopic::Derived(bound)))
+            });
+            let changed = Vec::from_iter(changed);
+            if changed.is_empty() {
+                break;
+            }
+            for (topic, made_by) in changed {
+                self.topics
+                    .entry(topic)
+                    .and_modify(|it| it.made_by = made_by);
+            }
+        }
+        self
+    }
+
+    fn bound_text(&self, text: &str) -> Result<String, String> {
+        let find = |topic: &str| self.find(topic);
+        match &self.listed {
+            Some(topics) => bind(text, topics.iter().map(String::as_str), &find),
+            None => rebind(text, &find),
+        }
+    }
+
+    /// The declaration as a broker would bind it now.
+    pub fn bound(&self, job: &Declaration) -> Result<Declaration, OperationError> {
+        let refused = |reason| OperationError::Refused(format!("{}: {reason}", job.topic));
+        match self.bound_text(&job.text).map_err(refused)? {
+            text if text == job.text => Ok(job.clone()),
+            text => parse(&text).map_err(|mistakes| refused(mistakes.to_string())),
+        }
+    }
+
+    pub fn find(&self, topic: &str) -> SourceTopic {
+        let source = self.topics.get(topic);
+        source.map_or(SourceTopic::Missing, |source| source.made_by.clone())
+    }
+
+    pub fn is_compacted(&self, topic: &str) -> bool {
+        self.topics.get(topic).is_some_and(|it| it.is_compacted)
+    }
+
+    pub fn exist_for(&self, job: &Declaration) -> bool {
+        let job = self.bound(job).unwrap_or_else(|_| job.clone());
+        let mut sources = job.sources().map(|source| self.topics.get(&source.topic));
+        sources.all(|source| source.is_some_and(|source| source.exists))
+    }
+
+    /// The plan for a trial of an aggregation or a flow.
+    pub fn plan(&self, job: &Declaration) -> Result<Plan, OperationError> {
+        let mut job = self.bound(job)?;
+        if let Some(reason) = unmatched_pattern(&job.text) {
+            return Err(OperationError::Refused(format!("{}: {reason}", job.topic)));
+        }
+        // A job would have read each record at about the time of its timestamp.
+        job.time.clock = job.time.clock.and(Some(Clock::Append));
+        self.plan_as_declared(&job)
+    }
+
+    /// The plan that a broker would run for an aggregation or a flow that is [bound](Self::bound).
+    pub fn plan_as_declared(&self, job: &Declaration) -> Result<Plan, OperationError> {
+        plan_over(job, |topic| self.find(topic)).map_err(OperationError::Invalid)
+    }
+
+    /// The warnings that need no records.
+    pub fn warnings(&self, job: &Declaration) -> Vec<Warning> {
+        let own = job.warnings.iter().map(ToString::to_string);
+        let bound = self.bound(job).unwrap_or_else(|_| job.clone());
+        let all = own.chain(source_warnings(
+            &bound,
+            |topic| self.find(topic),
+            |topic| self.is_compacted(topic),
+        ));
+        all.map(Warning::of_declaration).collect()
+    }
+}
+
+impl Source {
+    async fn look_up(client: &mut Client, topic: &str, declared: Option<&Declaration>) -> Source {
+        let described = client.describe_topic_configs(topic).await;
+        let code = described.as_ref().err().and_then(|error| error.code());
+        let exists = code != Some(ErrorCode::UnknownTopicOrPartition);
+        let configs = described.unwrap_or_default();
+        let config = |name: &str| {
+            let found = configs.iter().find(|config| config.name == name);
+            found.and_then(|config| config.value.as_deref())
+        };
+        let policy = declared.and_then(|job| job.configs.get(CLEANUP_POLICY));
+        let policy = policy.map(String::as_str).or(config(CLEANUP_POLICY));
+        Source {
+            made_by: match declared {
+                Some(job) => SourceTopic::Derived(job.text.clone()),
+                None if exists => SourceTopic::of(config(AGGREGATION)),
+                None => SourceTopic::Missing,
+            },
+            exists,
+            is_compacted: policy.is_some_and(|policy| policy.contains("compact")),
+        }
+    }
+}

@@ -1,0 +1,198 @@
+//! `sql`: runs a query in this process, on records that it fetches like any consumer.
+//!
+//! Rows go to stdout. Progress, warnings and the summary go to stderr.
+
+mod fields;
+mod output;
+mod shell;
+mod source;
+
+use std::io::{self, IsTerminal, Read};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use clap::Args;
+pub(super) use fields::{FieldsArgs, fields};
+use indicatif::{ProgressBar, ProgressStyle};
+use streamgauge_aggregator::adhoc::Watermarks;
+use streamgauge_aggregator::declaration::DECLARATION_BYTES_MAX;
+use streamgauge_aggregator::plan::read_timestamp;
+use streamgauge_operations::OperationError;
+use streamgauge_operations::query::{Limit, Query, QueryOptions, Session};
+use streamgauge_process::clock;
+
+use super::error::CommandError;
+use super::terminal::{print, printable};
+use output::{Output, Writer};
+use source::SourceArgs;
+
+#[derive(Debug, Args)]
+pub(super) struct SqlArgs {
+    /// The query. Without it, the query is read from stdin, or a shell starts on a terminal.
+    #[arg(value_name = "SELECT", allow_hyphen_values = true, value_parser = statement)]
+    statement: Option<String>,
+    /// Read only records with this timestamp or a later one: a duration ago such as 2h, or a time
+    /// such as 2026-01-31T12:00:00Z.
+    #[arg(long, value_name = "TIME", value_parser = moment)]
+    since: Option<Moment>,
+    /// Read only records with an earlier timestamp than this.
+    #[arg(long, value_name = "TIME", value_parser = moment, conflicts_with = "follow")]
+    until: Option<Moment>,
+    /// Continue with new records, and print the rows that they add or change.
+    #[arg(short, long)]
+    follow: bool,
+    /// The output format. Default: table on a terminal, otherwise json.
+    #[arg(short, long, value_enum)]
+    output: Option<Output>,
+    /// End a query when its state or its unprinted rows take this much memory.
+    #[arg(long, value_name = "MIB", default_value_t = 1024, value_parser = clap::value_parser!(u32).range(1..))]
+    max_memory: u32,
+    #[command(flatten)]
+    source: SourceArgs,
+}
+
+/// A statement may begin with a comment, which must not be mistaken for an option, nor the reverse.
+fn statement(text: &str) -> Result<String, &'static str> {
+    match text.starts_with('-') && !text.contains(char::is_whitespace) {
+        true => Err("there is no such option"),
+        false => Ok(text.to_owned()),
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Moment {
+    /// Milliseconds before the start of each query.
+    Ago(i64),
+    At(i64),
+}
+
+impl Moment {
+    fn milliseconds(self) -> i64 {
+        match self {
+            Moment::Ago(ago_ms) => clock::now_ms().saturating_sub(ago_ms),
+            Moment::At(time_ms) => time_ms,
+        }
+    }
+}
+
+fn moment(text: &str) -> Result<Moment, &'static str> {
+    let ago = humantime::parse_duration(text).ok();
+    let ago = ago.map(|it| Moment::Ago(i64::try_from(it.as_millis()).unwrap_or(i64::MAX)));
+    let moment = ago.or_else(|| read_timestamp(text).map(Moment::At));
+    moment.ok_or("must be a duration such as 2h, or a time such as 2026-01-31T12:00:00Z")
+}
+
+pub(super) async fn run(args: &SqlArgs) -> Result<(), CommandError> {
+    let sql = match &args.statement {
+        Some(sql) => sql.clone(),
+        None if io::stdin().is_terminal() => return shell::run(args).await,
+        None => {
+            let mut sql = String::new();
+            let mut input = io::stdin().take(DECLARATION_BYTES_MAX as u64 + 1);
+            input
+                .read_to_string(&mut sql)
+                .map_err(CommandError::io("the query on stdin"))?;
+            sql
+        }
+    };
+    query(&mut args.source.session().await?, &sql, args).await
+}
+
+/// Fails if the rows are incomplete, unless Ctrl-C has ended the query.
+async fn query(session: &mut Session, sql: &str, args: &SqlArgs) -> Result<(), CommandError> {
+    if sql.len() > DECLARATION_BYTES_MAX {
+        let reason = format!("a query has at most {} KiB", DECLARATION_BYTES_MAX >> 10);
+        return Err(CommandError::Refused(reason));
+    }
+    let options = QueryOptions {
+        from_ms: args.since.map(Moment::milliseconds),
+        to_ms: args.until.map(Moment::milliseconds),
+        format: args.source.format.clone(),
+        watermarks: if args.follow {
+            Watermarks::Following
+        } else {
+            Watermarks::Held
+        },
+        memory_bytes_max: (args.max_memory as usize) << 20,
+        ..QueryOptions::default()
+    };
+    let cancel = Arc::clone(&options.cancel);
+    // The second Ctrl-C does not wait for a broker that is slow to answer.
+    let interrupts = async {
+        tokio::signal::ctrl_c().await?;
+        cancel.store(true, Ordering::Relaxed);
+        tokio::signal::ctrl_c().await
+    };
+    tokio::select! {
+        biased;
+        Ok(()) = interrupts => Ok(()),
+        done = print_rows(session, sql, options, args) => done,
+    }
+}
+
+async fn print_rows(
+    session: &mut Session,
+    sql: &str,
+    options: QueryOptions,
+    args: &SqlArgs,
+) -> Result<(), CommandError> {
+    let mut query = match Query::start(session, sql, options).await {
+        Err(OperationError::Invalid(errors)) => {
+            eprint!("{}", output::errors(sql, &errors));
+            return Err(CommandError::Told);
+        }
+        query => query?,
+    };
+    let is_terminal = io::stdout().is_terminal();
+    let default = if is_terminal {
+        Output::Table
+    } else {
+        Output::Json
+    };
+    let mut writer = Writer::new(args.output.unwrap_or(default), query.columns(), is_terminal);
+    let total = query.left().unwrap_or(0);
+    let style =
+        ProgressStyle::with_template("{wide_bar} {human_pos}/{human_len} offsets, {eta} left");
+    let progress = ProgressBar::new(total.unsigned_abs())
+        .with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
+        .with_finish(indicatif::ProgressFinish::AndClear);
+    while let Some(rows) = query.next().await? {
+        let left = query.left();
+        match left {
+            Some(left) => progress.set_position((total - left).unsigned_abs()),
+            None => progress.finish_and_clear(),
+        }
+        if query.is_sorted() && args.follow && !rows.is_empty() {
+            writer.restart();
+        }
+        let text = writer.write(rows, left.is_none());
+        if !text.is_empty() {
+            progress.suspend(|| print(&text))?;
+        }
+    }
+    print(&writer.finish())?;
+    let summary = query.summary();
+    for warning in &summary.warnings {
+        eprintln!("warning: {}", printable(&warning.text));
+    }
+    let rows = if summary.rows == 1 { "row" } else { "rows" };
+    eprintln!("{} {rows}. {}", summary.rows, summary.text);
+    let reason = match (summary.limit, writer.omitted()) {
+        (Some(Limit::Cancelled), _) if args.follow => return Ok(()),
+        (Some(Limit::Cancelled), _) => {
+            eprintln!("Incomplete: the query was cancelled.");
+            return Ok(());
+        }
+        (Some(_), _) => format!(
+            "the query reached --max-memory of {} MiB; raise it, or narrow the query with WHERE or --since",
+            args.max_memory
+        ),
+        (None, Some(column)) => format!(
+            "column '{column}' first appeared after the header, and is left out; name the columns \
+             in SELECT, or use --output json"
+        ),
+        (None, None) => return Ok(()),
+    };
+    eprintln!("Incomplete: {}.", printable(&reason));
+    Err(CommandError::Told)
+}

@@ -1,0 +1,246 @@
+//! Formats the rows of a query as a table, JSON lines or CSV, and its errors.
+
+use std::borrow::Cow;
+use std::collections::HashMap;
+
+use clap::ValueEnum;
+use indexmap::IndexMap;
+use streamgauge_aggregator::adhoc::Row;
+use streamgauge_aggregator::diagnostic::Diagnostic;
+
+use super::super::terminal::{printable, printable_lines};
+
+/// The header waits for so many rows, or bytes of rows, to learn the columns and their widths.
+const HELD_ROWS_MAX: usize = 1_000;
+const HELD_BYTES_MAX: usize = 16 << 20;
+/// The most columns of `SELECT *`.
+const COLUMNS_MAX: usize = 1_000;
+/// A longer cell does not widen its column.
+const WIDTH_MAX: usize = 60;
+const NULL: &str = "NULL";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum Output {
+    /// Aligned columns.
+    Table,
+    /// One JSON object per line.
+    Json,
+    /// RFC 4180 with a header. A text that a spreadsheet would evaluate gets a leading apostrophe.
+    Csv,
+}
+
+#[derive(Debug)]
+pub(super) struct Writer {
+    output: Output,
+    is_terminal: bool,
+    /// With their widths.
+    columns: IndexMap<String, usize>,
+    held: Vec<Row>,
+    has_header: bool,
+    has_written: bool,
+    omitted: Option<String>,
+}
+
+impl Writer {
+    pub fn new(output: Output, columns: Option<&[String]>, is_terminal: bool) -> Writer {
+        let columns = columns.unwrap_or_default().iter();
+        Writer {
+            output,
+            is_terminal,
+            columns: columns
+                .map(|name| (name.clone(), width(name).max(NULL.len())))
+                .collect(),
+            held: Vec::new(),
+            has_header: false,
+            has_written: false,
+            omitted: None,
+        }
+    }
+
+    /// The next rows replace all earlier ones, so a table gets a new header.
+    pub fn restart(&mut self) {
+        self.has_header &= self.output != Output::Table;
+    }
+
+    /// A column that could not be written.
+    pub fn omitted(&self) -> Option<&str> {
+        self.omitted.as_deref()
+    }
+
+    /// Returns the text to print. Unless `is_urgent`, the first rows may wait for later ones.
+    pub fn write(&mut self, rows: Vec<Row>, is_urgent: bool) -> String {
+        if self.output == Output::Json {
+            return self.safe(rows.iter().flat_map(|row| [&row.json, "\n"]).collect());
+        }
+        self.held.extend(rows);
+        let bytes: usize = self.held.iter().map(|row| row.json.len()).sum();
+        let is_full = self.held.len() >= HELD_ROWS_MAX || bytes >= HELD_BYTES_MAX;
+        match !self.held.is_empty() && (is_urgent || is_full || self.has_header) {
+            true => self.finish(),
+            false => String::new(),
+        }
+    }
+
+    /// Returns the rows that have waited, after the header if that is due.
+    pub fn finish(&mut self) -> String {
+        let (rows, mut text) = (std::mem::take(&mut self.held), String::new());
+        rows.iter()
+            .flat_map(Row::cells)
+            .for_each(|(name, value)| self.learn(&name, value));
+        if self.output == Output::Json || self.columns.is_empty() {
+            return text;
+        }
+        if !self.has_header {
+            text.push_str(if self.has_written { "\n" } else { "" });
+            let names = self.columns.keys().map(|name| Cell::Text(name.into()));
+            text.push_str(&self.line(names));
+        }
+        (self.has_header, self.has_written) = (true, true);
+        for row in &rows {
+            let values = HashMap::<_, _>::from_iter(row.cells());
+            let cell = |name: &String| Cell::of(values.get(name.as_str()).unwrap_or(&"null"));
+            text.push_str(&self.line(self.columns.keys().map(cell)));
+        }
+        self.safe(text)
+    }
+
+    fn learn(&mut self, name: &str, value: &str) {
+        if !self.columns.contains_key(name) {
+            if self.output == Output::Csv && self.has_header || self.columns.len() >= COLUMNS_MAX {
+                self.omitted.get_or_insert_with(|| name.to_owned());
+                return;
+            }
+            self.columns
+                .insert(name.to_owned(), width(name).max(NULL.len()));
+            self.has_header = false;
+        }
+        if let Some(widest) = self
+            .columns
+            .get_mut(name)
+            .filter(|_| self.output == Output::Table)
+        {
+            *widest = width(Cell::of(value).text()).min(WIDTH_MAX).max(*widest);
+        }
+    }
+
+    fn line<'c>(&self, cells: impl Iterator<Item = Cell<'c>>) -> String {
+        if self.output == Output::Csv {
+            return Vec::from_iter(cells.map(|cell| cell.csv())).join(",") + "\n";
+        }
+        let cells = cells.zip(self.columns.values());
+        let cells = cells.map(|(cell, &width)| format!("{:width$}", printable(cell.text())));
+        Vec::from_iter(cells).join("  ").trim_end().to_owned() + "\n"
+    }
+
+    /// A pipe gets the text as it is.
+    fn safe(&self, text: String) -> String {
+        if self.is_terminal {
+            printable_lines(&text)
+        } else {
+            text
+        }
+    }
+}
+
+fn width(text: &str) -> usize {
+    printable(text).chars().count()
+}
+
+enum Cell<'c> {
+    Null,
+    Text(Cow<'c, str>),
+    /// Any other value, as JSON.
+    Json(&'c str),
+}
+
+impl Cell<'_> {
+    fn of(json: &str) -> Cell<'_> {
+        match json {
+            "null" => Cell::Null,
+            _ if !json.starts_with('"') => Cell::Json(json),
+            _ => Cell::Text(serde_json::from_str::<String>(json).map_or(json.into(), Cow::Owned)),
+        }
+    }
+
+    fn text(&self) -> &str {
+        match self {
+            Cell::Null => NULL,
+            Cell::Text(text) => text,
+            Cell::Json(json) => json,
+        }
+    }
+
+    /// NULL is an empty cell, and an empty text is `""`.
+    fn csv(&self) -> String {
+        let text = self.text();
+        let is_formula = text.starts_with(['\t', '\r'])
+            || text
+                .trim_start()
+                .starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']);
+        // Some spreadsheets also split at semicolons and tabs.
+        let needs_quotes = text.is_empty() || text.contains([',', '"', '\n', '\r', ';', '\t']);
+        match self {
+            Cell::Null => String::new(),
+            Cell::Text(_) if is_formula => format!("\"'{}\"", text.replace('"', "\"\"")),
+            _ if needs_quotes => format!("\"{}\"", text.replace('"', "\"\"")),
+            _ => text.to_owned(),
+        }
+    }
+}
+
+/// Each error, with its line of the statement and a mark under its column.
+pub(super) fn errors(sql: &str, errors: &[Diagnostic]) -> String {
+    let mut text = String::new();
+    for error in errors {
+        text.push_str(&format!("{}\n", printable(&error.to_string())));
+        let mut lines = sql.trim_start_matches('\u{feff}').lines();
+        if let Some(line) = error.line.checked_sub(1).and_then(|at| lines.nth(at)) {
+            let line = line.replace('\t', " ");
+            let before = String::from_iter(line.chars().take(error.column.saturating_sub(1)));
+            text.push_str(&format!(
+                "  {}\n  {}^\n",
+                printable(&line),
+                " ".repeat(width(&before))
+            ));
+        }
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rows(lines: &[&str]) -> Vec<Row> {
+        let row = |json: &&str| Row {
+            json: (*json).to_owned(),
+            window_start_ms: None,
+        };
+        lines.iter().map(row).collect()
+    }
+
+    #[test]
+    fn csv_keeps_formulas_as_text_and_numbers_as_numbers() {
+        let mut writer = Writer::new(Output::Csv, None, false);
+        let first = rows(&[
+            r#"{"=a":" =1+1","b":-5}"#,
+            r#"{"=a":"@x,\"y\"","b":""}"#,
+            r#"{"=a":null,"b":{"c":"\n"}}"#,
+        ]);
+        let expected =
+            "\"'=a\",b\n\"' =1+1\",-5\n\"'@x,\"\"y\"\"\",\"\"\n,\"{\"\"c\"\":\"\"\\n\"\"}\"\n";
+        assert_eq!(writer.write(first, true), expected);
+        assert_eq!(writer.write(rows(&[r#"{"b":1,"new":2}"#]), true), ",1\n");
+        assert_eq!(writer.omitted(), Some("new"));
+    }
+
+    #[test]
+    fn a_table_waits_for_its_widths_and_repeats_its_header_for_new_columns() {
+        let mut writer = Writer::new(Output::Table, None, false);
+        assert_eq!(writer.write(rows(&[r#"{"a":1,"b":2}"#]), false), "");
+        let text = writer.write(rows(&[r#"{"a":"x\u001b"}"#]), true);
+        assert_eq!(text, "a        b\n1        2\nx\\u{1b}  NULL\n");
+        let text = writer.write(rows(&[r#"{"c":3}"#]), false);
+        assert_eq!(text, "\na        b     c\nNULL     NULL  3\n");
+    }
+}

@@ -1,0 +1,171 @@
+//! What the routes of the workbench share: the request, a client, permits and errors.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use bytes::Bytes;
+use hyper::StatusCode;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use streamgauge_aggregator::diagnostic::Diagnostic;
+use streamgauge_client::{Client, ClientError, ClientOptions};
+use streamgauge_node::services::Broker;
+use streamgauge_operations::OperationError;
+use streamgauge_process::clock;
+use streamgauge_protocol::error::ErrorCode;
+use streamgauge_security::Caller;
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+use super::super::{Answer, JSON, Problem, Question, audit};
+
+/// The client id in quotas and logs.
+const CLIENT_ID: &str = "streamgauge-web";
+pub(super) const OPERATION_TIME_MAX: Duration = Duration::from_secs(10);
+/// How long a request waits for a permit. A cancelled query returns its permit within this time.
+const PERMIT_WAIT_MAX: Duration = Duration::from_secs(1);
+
+pub(super) struct Call {
+    pub broker: Arc<Broker>,
+    pub caller: Arc<Caller>,
+    pub question: Question,
+    /// Set once the caller has left.
+    pub cancel: Arc<AtomicBool>,
+}
+
+impl Call {
+    /// The topic or the group in the path.
+    pub fn name(&self) -> &str {
+        self.question.path.get(2).map_or("", String::as_str)
+    }
+
+    pub fn body<T: DeserializeOwned>(&self) -> Result<T, Problem> {
+        serde_json::from_slice(&self.question.body)
+            .map_err(|error| Problem::bad_request(format!("the body is invalid: {error}")))
+    }
+
+    pub async fn client(&self) -> Result<Client, ClientError> {
+        let options = ClientOptions {
+            client_id: CLIENT_ID.to_owned(),
+            operation_timeout: OPERATION_TIME_MAX,
+            ..ClientOptions::new("")
+        };
+        let transport = (self.broker.transport)(&self.broker, Arc::clone(&self.caller));
+        Client::connect_through(transport, options).await
+    }
+
+    pub async fn permit<'p>(&self, permits: &'p Semaphore) -> Result<SemaphorePermit<'p>, Problem> {
+        let count = self.broker.node.config.query.concurrent_max;
+        if count == 0 {
+            return Err(Problem {
+                status: StatusCode::FORBIDDEN,
+                reason: "queries are disabled by streamgauge.query.concurrent.max; use `streamgauge sql`".to_owned(),
+            });
+        }
+        let permit = tokio::time::timeout(PERMIT_WAIT_MAX, permits.acquire()).await;
+        permit.ok().and_then(Result::ok).ok_or_else(|| Problem {
+            status: StatusCode::TOO_MANY_REQUESTS,
+            reason: format!(
+                "this broker is running its limit of {count} queries \
+                 (streamgauge.query.concurrent.max); retry later, or use `streamgauge sql`"
+            ),
+        })
+    }
+
+    /// Notes a change that has been made.
+    pub fn audit(&self) {
+        audit(
+            &self.broker,
+            &self.caller,
+            &self.question,
+            &self.question.body,
+        );
+    }
+}
+
+/// Zero and negative times count from now.
+pub(super) fn absolute(time_ms: i64) -> i64 {
+    match time_ms {
+        ..=0 => clock::now_ms().saturating_add(time_ms),
+        _ => time_ms,
+    }
+}
+
+/// A problem, with the places of validation errors.
+pub(super) struct Failure {
+    pub problem: Problem,
+    errors: Vec<Diagnostic>,
+}
+
+pub(super) fn errors_as_json(errors: &[Diagnostic]) -> Value {
+    let errors = errors.iter().map(|error| {
+        let reason = match error.field.as_str() {
+            "" => error.reason.clone(),
+            field => format!("{field}: {}", error.reason),
+        };
+        json!({ "line": error.line, "column": error.column, "reason": reason, "suggestion": error.suggestion })
+    });
+    errors.collect()
+}
+
+impl From<Failure> for Answer {
+    fn from(Failure { problem, errors }: Failure) -> Answer {
+        if errors.is_empty() {
+            return problem.into();
+        }
+        let body = json!({ "error": problem.reason, "errors": errors_as_json(&errors) });
+        Answer {
+            status: problem.status,
+            content_type: JSON,
+            body: Bytes::from(body.to_string()),
+        }
+    }
+}
+
+impl From<Problem> for Failure {
+    fn from(problem: Problem) -> Failure {
+        Failure {
+            problem,
+            errors: Vec::new(),
+        }
+    }
+}
+
+impl From<ClientError> for Failure {
+    fn from(error: ClientError) -> Failure {
+        use ErrorCode::{
+            ClusterAuthorizationFailed, GroupAuthorizationFailed, TopicAuthorizationFailed,
+        };
+        let status = match error.code() {
+            Some(
+                TopicAuthorizationFailed | GroupAuthorizationFailed | ClusterAuthorizationFailed,
+            ) => StatusCode::FORBIDDEN,
+            Some(ErrorCode::UnknownTopicOrPartition) => StatusCode::NOT_FOUND,
+            Some(ErrorCode::TopicAlreadyExists) => StatusCode::CONFLICT,
+            _ if error.is_retriable() => StatusCode::SERVICE_UNAVAILABLE,
+            _ => StatusCode::BAD_REQUEST,
+        };
+        let reason = match &error {
+            ClientError::Refused {
+                what,
+                message: None,
+                ..
+            } if status == StatusCode::FORBIDDEN => {
+                format!("{what}: not authorized; ask for the ACL that this action needs")
+            }
+            _ => error.to_string(),
+        };
+        Problem { status, reason }.into()
+    }
+}
+
+impl From<OperationError> for Failure {
+    fn from(error: OperationError) -> Failure {
+        let problem = Problem::bad_request(error.to_string());
+        match error {
+            OperationError::Client(error) => error.into(),
+            OperationError::Invalid(errors) => Failure { problem, errors },
+            OperationError::Refused(_) => problem.into(),
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! Shows, applies, pauses and deletes the declarations of jobs, and tests alert rules.
+
+use serde::Deserialize;
+use serde_json::json;
+use streamgauge_aggregator::declaration::{Declaration, Documents};
+use streamgauge_config::AGGREGATION_PAUSED;
+use streamgauge_operations::jobs::{self, Applied, Change};
+use streamgauge_operations::{OperationError, backtest};
+
+use super::super::{Answer, Problem, derived, json};
+use super::call::{Call, Failure, absolute};
+
+/// The default period of a test.
+const WEEK_MS: i64 = 7 * 86_400_000;
+
+/// `GET /api/jobs/TOPIC/declaration`, with the alert rules over it that the caller may see.
+pub(super) async fn declaration(call: &Call) -> Result<Answer, Failure> {
+    let (broker, topic, mut client) = (&call.broker, call.name(), call.client().await?);
+    let declaration = jobs::declaration_of(&mut client, topic).await?;
+    let mut configs = client.describe_topic_configs(topic).await?.into_iter();
+    let is_paused =
+        configs.any(|it| it.name == AGGREGATION_PAUSED && it.value.as_deref() == Some("true"));
+    let mut alerts = Vec::new();
+    for rules in broker.derived_topics().alerts {
+        if broker
+            .declaration(&rules)
+            .is_some_and(|it| it.from.topic == topic)
+            && let Ok(declaration) = jobs::declaration_of(&mut client, &rules).await
+        {
+            alerts.push(json!({ "topic": &*rules, "declaration": declaration }));
+        }
+    }
+    let known = broker.derived(topic).filter(|it| !it.has_alerts());
+    let columns = known
+        .as_ref()
+        .map(|it| derived::columns(&it.plan))
+        .unwrap_or_default();
+    let answer = json!({ "declaration": declaration, "is_paused": is_paused, "columns": columns, "alerts": alerts });
+    Ok(json(&answer)?)
+}
+
+/// The result is not empty.
+async fn parse(text: String) -> Result<Vec<Declaration>, Failure> {
+    let parsed = tokio::task::spawn_blocking(move || Documents::parse(&text, "declaration")).await;
+    let parsed = parsed.map_err(|error| Problem::unavailable(error.to_string()))?;
+    let Documents {
+        declarations,
+        dashboards,
+    } = parsed.map_err(OperationError::Invalid)?;
+    if declarations.is_empty() || !dashboards.is_empty() {
+        return Err(Problem::bad_request("the text must declare jobs, and no dashboards").into());
+    }
+    Ok(declarations)
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ToApply {
+    declaration: String,
+    #[serde(default)]
+    dry_run: bool,
+}
+
+/// `POST /api/jobs`
+pub(super) async fn apply(call: &Call) -> Result<Answer, Failure> {
+    let ToApply {
+        declaration,
+        dry_run,
+    } = call.body()?;
+    let (mut client, mut jobs) = (call.client().await?, Vec::new());
+    let mut changed = Vec::new();
+    let declarations = parse(declaration).await?;
+    let applying = async {
+        for declaration in &declarations {
+            let change = Change::plan(&mut client, declaration, None, false).await?;
+            let applied = change.apply(&mut client, dry_run).await?;
+            let (topic, done) = (declaration.topic.as_str(), applied.as_str());
+            changed.extend((!dry_run && applied != Applied::Unchanged).then_some(topic));
+            jobs.push(json!({ "topic": topic, "done": done, "consequence": change.consequence }));
+        }
+        Ok::<(), Failure>(())
+    };
+    let mut outcome = applying.await;
+    if !changed.is_empty() {
+        call.audit();
+        if let Err(Failure { problem, .. }) = &mut outcome {
+            problem
+                .reason
+                .push_str(&format!("; already applied: {}", changed.join(", ")));
+        }
+    }
+    outcome?;
+    Ok(json(&json!({ "jobs": jobs }))?)
+}
+
+/// `POST /api/jobs/TOPIC/pause` and `resume`
+pub(super) async fn set_paused(call: &Call, is_paused: bool) -> Result<Answer, Failure> {
+    jobs::set_paused(&mut call.client().await?, call.name(), is_paused).await?;
+    call.audit();
+    Ok(json(&json!({ "is_paused": is_paused }))?)
+}
+
+/// `DELETE /api/jobs/TOPIC`
+pub(super) async fn delete(call: &Call) -> Result<Answer, Failure> {
+    jobs::delete(&mut call.client().await?, call.name()).await?;
+    call.audit();
+    Ok(json(&json!({ "done": "deleted" }))?)
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ToTest {
+    declaration: String,
+    from: Option<i64>,
+    to: Option<i64>,
+}
+
+/// `POST /api/alerts/test`
+pub(super) async fn test_alerts(call: &Call) -> Result<Answer, Failure> {
+    let ToTest {
+        declaration,
+        from,
+        to,
+    } = call.body()?;
+    let to = absolute(to.unwrap_or(0)).min(absolute(0));
+    let from = from.map_or(to.saturating_sub(WEEK_MS), absolute);
+    if from >= to {
+        return Err(Problem::bad_request("from must be before to, and in the past").into());
+    }
+    let _permit = call.permit(&call.broker.queries).await?;
+    let declarations = parse(declaration).await?;
+    let rules = match declarations.as_slice() {
+        [rules] if !rules.rules.is_empty() => rules,
+        _ => {
+            return Err(Problem::bad_request("the text must be one declaration with rules").into());
+        }
+    };
+    let limits = &call.broker.node.config.query;
+    let test = backtest::test(
+        call.client().await?,
+        rules,
+        from..to,
+        limits.state_bytes_max,
+    );
+    let report = tokio::time::timeout(limits.time_max, test)
+        .await
+        .map_err(|_| {
+            Problem::unavailable(
+                "the test took longer than streamgauge.query.time.max.ms; test a shorter period",
+            )
+        })?;
+    Ok(json(&report?)?)
+}

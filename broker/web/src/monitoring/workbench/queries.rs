@@ -1,0 +1,170 @@
+//! Ad hoc queries, within the limits `streamgauge.query.*`.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use indexmap::IndexSet;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use serde_json::value::RawValue;
+use streamgauge_aggregator::adhoc::Row;
+use streamgauge_aggregator::health::WarningKind;
+use streamgauge_aggregator::plan::Plan;
+use streamgauge_operations::OperationError;
+use streamgauge_operations::query::{Query, QueryOptions, Session, Summary, preview};
+
+use super::super::{Answer, Problem, json};
+use super::call::{Call, Failure, absolute, errors_as_json};
+
+/// The most columns of `SELECT *`. Each row has a cell for each of them.
+const COLUMNS_MAX: usize = 200;
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Statement {
+    sql: String,
+    from: Option<i64>,
+    to: Option<i64>,
+    format: Option<String>,
+    /// The derived topic of a proposed job.
+    topic: Option<String>,
+}
+
+#[derive(Debug, Serialize)]
+struct Outcome<'o> {
+    columns: Vec<String>,
+    rows: Vec<Vec<Option<&'o RawValue>>>,
+    windows: Option<Windows<'o>>,
+    summary: &'o Summary,
+    warnings: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+struct Windows<'w> {
+    /// For each row.
+    starts: Vec<i64>,
+    /// `None` for sessions.
+    step_ms: Option<i64>,
+    groups: Vec<&'w str>,
+}
+
+async fn session(call: &Call) -> Result<Session, Failure> {
+    Ok(Session::new(
+        call.client().await?,
+        Some(Arc::clone(&call.broker.schemas)),
+    ))
+}
+
+fn options(call: &Call, statement: &Statement) -> QueryOptions {
+    let limits = &call.broker.node.config.query;
+    QueryOptions {
+        from_ms: statement.from.map(absolute),
+        to_ms: statement.to.map(absolute),
+        format: statement.format.clone(),
+        bytes_max: limits.scan_bytes_max,
+        time_max: Some(limits.time_max),
+        rows_max: limits.rows_max,
+        memory_bytes_max: limits.state_bytes_max,
+        cancel: Arc::clone(&call.cancel),
+        ..QueryOptions::default()
+    }
+}
+
+/// `POST /api/queries`
+pub(super) async fn run(call: &Call) -> Result<Answer, Failure> {
+    let statement: Statement = call.body()?;
+    let _permit = call.permit(&call.broker.queries).await?;
+    let mut session = session(call).await?;
+    let mut query = Query::start(&mut session, &statement.sql, options(call, &statement)).await?;
+    let (rows, summary) = (query.collect().await?, query.summary());
+    let (plan, columns) = (Arc::clone(query.plan()), query.columns().map(<[_]>::to_vec));
+    let write = move || json(&Outcome::of(&plan, columns, &rows, &summary));
+    let written = tokio::task::spawn_blocking(write).await;
+    Ok(written.map_err(|error| Problem::unavailable(error.to_string()))??)
+}
+
+impl<'o> Outcome<'o> {
+    fn of(
+        plan: &'o Plan,
+        selected: Option<Vec<String>>,
+        rows: &'o [Row],
+        summary: &'o Summary,
+    ) -> Outcome<'o> {
+        let mut warnings = Vec::from_iter(summary.warnings.iter().map(|it| it.text.clone()));
+        let columns = selected.unwrap_or_else(|| {
+            let mut found = IndexSet::new();
+            for (name, _) in rows.iter().flat_map(Row::cells) {
+                found.insert(name);
+                if found.len() > COLUMNS_MAX {
+                    found.pop();
+                    warnings.push(format!(
+                        "only the first {COLUMNS_MAX} columns are shown; name the others in SELECT"
+                    ));
+                    break;
+                }
+            }
+            found.into_iter().map(String::from).collect()
+        });
+        let cells = rows.iter().map(|row| {
+            let cells = HashMap::<_, _>::from_iter(row.cells());
+            let cell = |name: &String| serde_json::from_str(cells.get(name.as_str())?).ok();
+            columns.iter().map(cell).collect()
+        });
+        let starts: Option<Vec<i64>> = rows.iter().map(|row| row.window_start_ms).collect();
+        Outcome {
+            rows: cells.collect(),
+            windows: starts.filter(|it| !it.is_empty()).map(|starts| Windows {
+                step_ms: starts.first().and_then(|it| plan.window.step_ms(*it)),
+                starts,
+                groups: plan.group_by.iter().map(|column| &*column.name).collect(),
+            }),
+            columns,
+            summary,
+            warnings,
+        }
+    }
+}
+
+/// `POST /api/queries/validate`: the errors of a statement are a successful answer.
+pub(super) async fn validate(call: &Call) -> Result<Answer, Failure> {
+    let Statement { sql, format, .. } = call.body()?;
+    let _permit = call.permit(&call.broker.samples).await?;
+    let validated = preview::validate(&mut session(call).await?, &sql, format).await;
+    let (errors, (topics, warnings)) = match validated {
+        Err(OperationError::Invalid(errors)) => (errors, Default::default()),
+        validated => (Vec::new(), validated?),
+    };
+    let warnings = Vec::from_iter(warnings.iter().map(|warning| {
+        let field = warning.summary.split('`').nth(1);
+        let field = field.filter(|_| warning.kind == WarningKind::MissingField);
+        json!({ "text": warning.text, "field": field })
+    }));
+    Ok(json(
+        &json!({ "errors": errors_as_json(&errors), "warnings": warnings, "topics": topics }),
+    )?)
+}
+
+/// `POST /api/queries/declaration`
+pub(super) async fn propose(call: &Call) -> Result<Answer, Failure> {
+    let statement: Statement = call.body()?;
+    let topic = statement.topic.as_deref();
+    let topic = topic.ok_or_else(|| Problem::bad_request("topic must name the job"))?;
+    let _permit = call.permit(&call.broker.queries).await?;
+    let (mut session, options) = (session(call).await?, options(call, &statement));
+    Ok(json(
+        &preview::propose(&mut session, &statement.sql, topic, options).await?,
+    )?)
+}
+
+/// `GET /api/topics/TOPIC/fields?format=`
+pub(super) async fn fields(call: &Call) -> Result<Answer, Failure> {
+    let format = call
+        .question
+        .parameter("format")
+        .filter(|it| !it.is_empty());
+    let _permit = call.permit(&call.broker.samples).await?;
+    let mut session = session(call).await?;
+    Ok(json(
+        &preview::fields(&mut session, call.name(), format.map(str::to_owned)).await?,
+    )?)
+}
