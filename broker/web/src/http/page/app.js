@@ -4,7 +4,7 @@ import { flag, h, icon, s, text } from './dom.js';
 import { forgetColours } from './colours.js';
 import { repaint } from './chart.js';
 import { api, connection, now, onConnection, pause, refresh, retry, watch } from './live.js';
-import { duration, second } from './format.js';
+import { duration, period, second } from './format.js';
 import { RANGES, link, place, range, set, setRange, zoom } from './state.js';
 import { finder, keysHelp } from './finder.js';
 import { overview } from './views/overview.js';
@@ -13,8 +13,9 @@ import { alerts } from './views/alerts.js';
 import { groups } from './views/groups.js';
 import { topics } from './views/topics.js';
 import { brokers } from './views/brokers.js';
+import { query } from './views/query.js';
 
-const views = { overview, jobs, alerts, groups, topics, brokers };
+const views = { overview, jobs, alerts, groups, topics, brokers, query };
 const names = {
   overview: 'Overview',
   jobs: 'Jobs',
@@ -22,6 +23,7 @@ const names = {
   groups: 'Groups',
   topics: 'Topics',
   brokers: 'Brokers',
+  query: 'Query',
 };
 
 // ---- the bar on top
@@ -139,7 +141,7 @@ function tick() {
     live.replaceChildren(icon(state === 'live' ? 'pause' : 'play'), clock);
     live.setAttribute('aria-label', state === 'live' ? 'Pause' : 'Back to live');
   }
-  text(clock, fixed ? `${second(from)} – ${second(to)}` : second(now()));
+  text(clock, fixed ? period(from, to) : second(now()));
 }
 setInterval(tick, 250);
 
@@ -209,5 +211,7 @@ function nextRange(by) {
 
 addEventListener('hashchange', () => (show(), mark(), refresh()));
 addEventListener('statechange', () => (show(), mark(), refresh()));
+// For a view whose subject is gone, although the address may be the same.
+addEventListener('viewreset', () => ((shown = ''), show(), mark()));
 show();
 mark();

@@ -3,7 +3,7 @@
 import uPlot from './vendor/uPlot.esm.js';
 import { colour, faded, seriesToken } from './colours.js';
 import { h } from './dom.js';
-import { axis, duration, minute, second } from './format.js';
+import { axis, day, duration, isSameDay, minute, moment, second } from './format.js';
 
 const rem = () => parseFloat(getComputedStyle(document.documentElement).fontSize);
 /** Lines grow with the type, or they vanish on a wall. */
@@ -17,10 +17,26 @@ const linear = uPlot.paths.linear();
 const STEP_PX_MIN = 7; // narrower steps are more upright strokes than line
 
 /**
+ * Labels for a time axis. Midnight is labelled with its date. Without one, the first label has the
+ * date, unless that is today.
+ * @param {number[]} times
+ * @param {(time: number) => string} clock
+ * @returns {string[]}
+ */
+function timeLabels(times, clock) {
+  const isMidnight = (time) => !isSameDay(time - 1, time);
+  const hasDate = times.some(isMidnight);
+  return times.map((time, i) => {
+    if (isMidnight(time)) return day(time);
+    return i || hasDate ? clock(time) : moment(time, clock).replace(/, (?=[^,]*$)/, '\n');
+  });
+}
+
+/**
  * Options: format(value), onZoom(from, to), onHover(time | null), onPick(time, group index).
  * Then `draw(data, from, to)` with data as `results` gives it: starts, open, groups, threshold, band, firing.
  */
-export function windowChart(place, { format, onZoom, onHover = () => {}, onPick, smooth = false }) {
+export function windowChart(place, { format, onZoom, onHover = (_start, _time) => {}, onPick, smooth = false }) {
   let plot = null;
   let shape = '';
   let data = null;
@@ -59,12 +75,12 @@ export function windowChart(place, { format, onZoom, onHover = () => {}, onPick,
           {
             stroke: () => colour('quiet'),
             font: font(small),
-            size: small * 2,
+            size: (_, labels) => small * (labels?.[0]?.includes('\n') ? 3.4 : 2),
             gap: small * 0.4,
             space: small * 7,
             grid: { show: false },
             ticks: { stroke: () => colour('line'), size: 4, width: 1 },
-            values: (_, ticks) => ticks.map((t) => (range[1] - range[0] < 240 ? second : minute)(t * 1000)),
+            values: (_, ticks) => timeLabels(ticks.map((t) => t * 1000), range[1] - range[0] < 240 ? second : minute),
           },
           {
             stroke: () => colour('quiet'),

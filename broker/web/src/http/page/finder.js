@@ -81,12 +81,14 @@ export const finder = {
 };
 
 const KEYS = [
-  ['1 – 6', 'sections'],
+  ['1 – 7', 'sections'],
   ['/', 'find a job, topic or group'],
   ['Space', 'pause, or back to live'],
   ['[  ]', 'shorter or longer range'],
   ['← →', 'in a chart: window by window'],
   ['Enter', 'in a chart: the records behind the window'],
+  ['Ctrl+Enter', 'in a query: run'],
+  ['Ctrl+Space', 'in a query: complete a name'],
   ['Esc', 'out of a zoom, out of the wall view'],
   ['W', 'wall view'],
   ['T', 'light or dark'],

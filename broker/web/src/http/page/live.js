@@ -83,15 +83,45 @@ export function renew() {
 
 // ---- one question, one answer
 
-async function call(method, question, body) {
+/** The broker's response to a request that it rejects. */
+export class Refusal extends Error {
+  /**
+   * @param {string} reason
+   * @param {import('./editor.js').SourceError[]} errors Those in a statement or a declaration.
+   */
+  constructor(reason, errors) {
+    super(reason);
+    this.errors = errors;
+  }
+}
+
+/** @typedef {{ signal?: AbortSignal, parse?: (json: string) => any }} CallOptions */
+
+/**
+ * @param {string} method
+ * @param {string} question
+ * @param {unknown} [body]
+ * @param {CallOptions} [options]
+ * @returns {Promise<any>}
+ */
+async function call(method, question, body, { signal, parse = JSON.parse } = {}) {
   const json = body === undefined ? {} : { headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) };
-  const response = await fetch(question.slice(1), { method, ...json });
-  const answer = await response.json().catch(() => ({}));
-  if (!response.ok) throw new Error(answer.error ?? `the broker answers with status ${response.status}`);
-  return answer;
+  const response = await fetch(question.slice(1), { method, signal, ...json });
+  if (response.ok) return parse((await response.text()) || '{}');
+  const { error, errors = [] } = await response.json().catch(() => ({}));
+  throw new Refusal(error ?? `the broker answers with status ${response.status}`, errors);
 }
 
 export const get = (question) => call('GET', question);
+
+/**
+ * A POST that changes nothing, such as a query or a dry run.
+ * @param {string} question
+ * @param {unknown} body
+ * @param {CallOptions} [options]
+ * @returns {Promise<any>}
+ */
+export const post = (question, body, options) => call('POST', question, body, options);
 
 /** What the reader changes, such as a silence. */
 export async function send(method, question, body) {

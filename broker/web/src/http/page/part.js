@@ -39,7 +39,7 @@ export function part(on, question, make, { rows = 3, className = '' } = {}) {
 }
 
 /** Grey lines where text will be: the page does not jump when it comes. */
-const skeleton = (rows) =>
+export const skeleton = (rows) =>
   h(
     'div',
     { class: 'skeleton', 'aria-label': 'loading' },
@@ -53,6 +53,7 @@ export function command(line) {
   const copied = h(
     'button',
     {
+      type: 'button',
       class: 'plain',
       onclick: () => navigator.clipboard?.writeText(line).then(() => text(copied, 'copied')),
     },

@@ -9,6 +9,9 @@ export const RANGES = [
   [900, '15 min'],
   [3600, '1 h'],
   [21_600, '6 h'],
+  [86_400, '1 d'],
+  [604_800, '7 d'],
+  [2_592_000, '30 d'],
 ];
 const RANGE_DEFAULT = 900;
 
@@ -26,12 +29,19 @@ function decoded(name) {
   }
 }
 
-/** A link to a section or a thing in it, at the same time range. */
-export function link(view, name) {
+/**
+ * A link to a section or a thing in it, at the same time range.
+ * @param {string} view
+ * @param {string} [name]
+ * @param {Record<string, ?(string | number)>} [changes] Parameters to set; null removes one.
+ * @returns {string}
+ */
+export function link(view, name, changes = {}) {
   const { params } = place();
   const kept = new URLSearchParams(
     [...params].filter(([key]) => ['range', 'from', 'to', 'wall', 'board'].includes(key)),
   );
+  change(kept, changes);
   const path = `#/${view === 'overview' ? '' : view}${name ? `/${encodeURIComponent(name)}` : ''}`;
   return kept.size ? `${path}?${kept}` : path;
 }
@@ -39,11 +49,19 @@ export function link(view, name) {
 /** Changes parameters and leaves the rest; null removes one. */
 export function set(changes, replace = true) {
   const { params } = place();
-  for (const [key, value] of Object.entries(changes))
-    value == null ? params.delete(key) : params.set(key, value);
+  change(params, changes);
   const hash = location.hash.slice(1).split('?')[0] || '/';
   history[replace ? 'replaceState' : 'pushState'](null, '', `#${hash}${params.size ? `?${params}` : ''}`);
   dispatchEvent(new Event('statechange'));
+}
+
+/**
+ * @param {URLSearchParams} params
+ * @param {Record<string, ?(string | number)>} changes
+ */
+function change(params, changes) {
+  for (const [key, value] of Object.entries(changes))
+    value == null ? params.delete(key) : params.set(key, String(value));
 }
 
 export const setRange = (seconds) =>

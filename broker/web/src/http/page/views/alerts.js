@@ -109,7 +109,7 @@ function current(node) {
           ? 'No alert is firing'
           : 'No rule is declared yet',
     );
-    keyed(rows, data.now, (a) => a.alert + JSON.stringify(a.labels), alertRow);
+    keyed(rows, data.now, (a) => a.topic + a.alert + JSON.stringify(a.labels), alertRow);
     problem.hidden = !data.problem;
     text(problem, data.problem ?? '');
     heading.hidden = !data.silences.length;

@@ -2,6 +2,7 @@
 // writes the first draft.
 
 import { h, keyed, live, text } from '../dom.js';
+import { yaml } from '../format.js';
 import { api, send } from '../live.js';
 import { part } from '../part.js';
 import { place, set } from '../state.js';
@@ -36,9 +37,6 @@ export const choice = ({ on }) =>
   );
 
 // ---- writing one
-
-/** YAML takes most words as they are, and any JSON text. */
-const yaml = (value) => (/^[a-z][\w./-]*$/i.test(value) && !/^(true|false|null|yes|no|on|off)$/i.test(value) ? value : JSON.stringify(value));
 
 /** A dashboard of the charts that are on screen, as they are set. */
 export function newDashboard(grid) {

@@ -7,6 +7,7 @@ import { api } from '../live.js';
 import { command, part, quoted } from '../part.js';
 import { range, span, zoom } from '../state.js';
 import { listAndDetail } from './list.js';
+import { resetOffsets } from './offsets.js';
 
 const BEHIND_MS_MAX = 30_000;
 const COLUMNS = [['Partition'], ['Lag', 'n'], ['In time', 'n'], ['Committed', 'n'], ['End', 'n'], ['Read by']];
@@ -32,8 +33,9 @@ function group(node, onLeave) {
   const plot = h('div', { class: 'plot wide' });
   const body = h('tbody', {});
   const heads = COLUMNS.map(([name, kind]) => h('th', { class: kind }, name));
+  const reset = h('button', {}, 'Reset offsets');
   node.append(
-    title,
+    h('header', { class: 'head' }, title, h('div', { class: 'actions' }, reset)),
     answer,
     h('h2', {}, 'Lag, records'),
     plot,
@@ -43,6 +45,7 @@ function group(node, onLeave) {
   onLeave(chart.destroy);
   return (g) => {
     text(title, g.name);
+    reset.onclick = () => resetOffsets(g.name, [...new Set(g.partitions.map((p) => p.topic))]);
     answer.replaceChildren(...explain(g));
     const { from, to } = range();
     const line = { name: 'lag', values: g.lags, open: [] };

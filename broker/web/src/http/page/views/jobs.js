@@ -1,12 +1,14 @@
 // Why is there no newer result yet? One sentence answers; the picture below proves it.
 
 import { content, flag, h, keyed, live, s, text } from '../dom.js';
-import { duration, number, plural, second } from '../format.js';
+import { duration, moment, number, period, plural, second } from '../format.js';
 import { markOf, withCode } from '../health.js';
 import { api } from '../live.js';
 import { command, part, quoted } from '../part.js';
 import { link } from '../state.js';
+import { jobControls } from './declaration.js';
 import { listAndDetail } from './list.js';
+import { showChart } from './panel.js';
 import { json } from './records.js';
 
 const STATES = {
@@ -28,17 +30,42 @@ export function jobs(main, context) {
     figure: (job) =>
       job.state !== 'running' ? STATES[job.state] : markOf(job) || (job.is_quiet ? 'quiet' : duration(job.watermark_delay_ms)),
     warn: (job) => job.state !== 'running' || markOf(job) || (job.watermark_delay_ms > BEHIND_MS_MAX && !job.is_quiet),
-    detail: (node, name) =>
-      node.append(
-        part(context.on, api(['jobs', name]), job, { rows: 8 }),
-        command(`streamgauge job describe ${quoted(name)}`),
-      ),
+    detail: (node, name) => node.append(...detail(name, context)),
   });
 }
 
-function job(node) {
-  const title = h('h1', {});
+/**
+ * @param {string} name
+ * @param {{ on: Function, onLeave: Function }} context
+ * @returns {HTMLElement[]}
+ */
+function detail(name, context) {
   const what = h('p', { class: 'quiet' });
+  const chart = h('div', {});
+  const controls = jobControls(name);
+  let seen = null;
+  /** A new state or version may come from a change that somebody else has made. */
+  function follow({ state, version }) {
+    if (state === seen?.state && version === seen.version) return;
+    if (seen) controls.reload();
+    if (!chart.firstChild || version !== seen?.version) showChart(name, context, chart).catch(() => (seen = null));
+    seen = { state, version };
+  }
+  const make = (node) => {
+    const update = job(node, what);
+    return (data) => (follow(data), update(data));
+  };
+  return [
+    h('header', { class: 'head' }, h('div', {}, h('h1', {}, name), what), controls.actions),
+    controls.status,
+    chart,
+    part(context.on, api(['jobs', name]), make, { rows: 8 }),
+    controls.node,
+    command(`streamgauge job describe ${quoted(name)}`),
+  ];
+}
+
+function job(node, what) {
   const answer = h('p', { class: 'answer', 'aria-live': 'off' });
   const warnings = h('ul', { class: 'warnings' });
   const picture = h('div', { class: 'reach' });
@@ -46,8 +73,6 @@ function job(node) {
   const examples = h('div', { class: 'examples' });
   const advice = h('ul', { class: 'advice' });
   node.append(
-    title,
-    what,
     warnings,
     h('h2', {}, 'Why is there no newer result yet?'),
     answer,
@@ -59,7 +84,6 @@ function job(node) {
   );
   return (data) => {
     const job = read(data);
-    text(title, job.topic);
     content(what, [job.description, job.topics], ([description, topics]) => [
       description ? `${description} ` : '',
       'From ',
@@ -142,6 +166,8 @@ function explain(job) {
       h('b', {}, 'The job has failed and is tried again.'),
       `${sentence(reason)} So far ${plural(restarts, 'restart')}. Nothing is lost: it goes on where it stopped.`,
     ];
+  if (state === 'paused')
+    return [h('b', {}, 'The job is paused.'), sentence(reason) || ' It keeps its state and its offsets.'];
   if (state !== 'running') return [h('b', {}, 'The job waits.'), sentence(reason)];
   if (!partitions.length) return [h('b', {}, 'The job is starting.')];
   if (job.blindness) return [h('b', {}, 'The job is blind.'), sentence(job.blindness.text)];
@@ -149,12 +175,12 @@ function explain(job) {
     const hasRead = job.combine.records_in > 0;
     return [h('b', {}, hasRead ? `No record of ${source} has given the job a time yet.` : `No record has come from ${source} yet.`)];
   }
-  const window = next && `The window ${second(next[0])} – ${second(next[1])}`;
+  const window = next && `The window ${period(next[0], next[1])}`;
   const held = partitions.find((p) => holdsBack(p, partitions));
   const unled = partitions.find((p) => !p.has_leader);
   const open = next ? `${window} is still open.` : 'Sessions are still open.';
   const hasNoWindows = job.writes_records || job.is_table;
-  const which = h('b', {}, hasNoWindows ? `The job has come to ${second(job.watermark)}.` : open);
+  const which = h('b', {}, hasNoWindows ? `The job has come to ${moment(job.watermark)}.` : open);
   if (unled) return [which, ` Partition ${unled.partition} of ${unled.of} cannot be read: it has no leader.`];
   const blocked = partitions.find((p) => p.awaits_transaction);
   if (blocked)
@@ -162,7 +188,7 @@ function explain(job) {
   if (job.is_table) return ofTable(job);
   if (job.isQuiet) {
     if (job.writes_records || job.delay) return [which, ' No records come, so the job goes by the clock.'];
-    if (!job.openWindows) return [h('b', {}, job.results ? 'All results are there.' : 'There is no result.'), ` ${source} has been quiet since ${second(Math.max(...partitions.map((p) => p.newest ?? 0)))}.`];
+    if (!job.openWindows) return [h('b', {}, job.results ? 'All results are there.' : 'There is no result.'), ` ${source} has been quiet since ${moment(Math.max(...partitions.map((p) => p.newest ?? 0)))}.`];
     return [which, ` ${source} is quiet, so the clock closes it.`];
   }
   if (held)
@@ -352,7 +378,7 @@ function example() {
       h('small', {}, sentence(e.remedy)),
       e.topic ? h('a', { href: link('topics', e.topic) }, e.topic) : '',
     ]);
-    const place = `The newest, at ${second(e.time)}, offset ${e.offset} of partition ${e.partition} in ${e.of}`;
+    const place = `The newest, at ${moment(e.time)}, offset ${e.offset} of partition ${e.partition} in ${e.of}`;
     content(value, e, () => [e.value == null ? '' : json(e.value, e.field), h('small', {}, place)]);
   });
 }

@@ -10,12 +10,13 @@ const PAGE = 100;
 
 /**
  * `nameOf(item)` is the name, `figure(item)` the one number that ranks items; `warn(item)` marks those to look at
- * first. The broker filters and sorts, so that long lists cost nothing here.
+ * first. The broker filters and sorts, so that long lists cost nothing here. `action` is a button
+ * beside the title.
  */
 export function listAndDetail(
   main,
   { on, name },
-  { view, title, nameOf = (item) => item.name, figure, warn = () => false, emptyText, detail },
+  { view, title, nameOf = (item) => item.name, figure, warn = () => false, emptyText, detail, action },
 ) {
   let filter = '';
   let limit = PAGE;
@@ -80,7 +81,7 @@ export function listAndDetail(
     h(
       'div',
       { class: 'split', 'data-chosen': !!name },
-      h('aside', {}, h('h1', {}, title, count), search, list),
+      h('aside', {}, h('header', {}, h('h1', {}, title, count), action), search, list),
       content,
     ),
   );

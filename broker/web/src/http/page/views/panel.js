@@ -3,14 +3,27 @@
 import { seriesToken } from '../colours.js';
 import { windowChart } from '../chart.js';
 import { flag, h, icon, keyed, live, text } from '../dom.js';
-import { duration, formatFor, number, second } from '../format.js';
+import { duration, formatFor, moment, number, period } from '../format.js';
 import { markOf, TROUBLED_JOBS } from '../health.js';
-import { api, refresh } from '../live.js';
+import { api, get, refresh } from '../live.js';
 import { part } from '../part.js';
 import { link, range, span, zoom } from '../state.js';
 import { openWindow } from './window.js';
 
 const BEHIND_MS_MAX = 30_000;
+
+/**
+ * The chart of a topic for its own view, or that of its job.
+ * @param {string} name
+ * @param {{ on: Function, onLeave: Function }} context
+ * @param {HTMLElement} place It stays empty if the topic has nothing to chart.
+ * @returns {Promise<void>}
+ */
+export async function showChart(name, context, place) {
+  const { items } = await get(api(['derived'], { filter: name }));
+  const topic = items.find((known) => known.topic === name);
+  if (topic?.columns.length && place.isConnected) place.replaceChildren(topicPanel(topic, context, { isAlone: true }));
+}
 
 /** A chart that stands alone has a filter for its groups. Others ask only while they are `seen`. */
 export function topicPanel(topic, { on, onLeave }, { isAlone = false } = {}) {
@@ -127,8 +140,8 @@ export function topicPanel(topic, { on, onLeave }, { isAlone = false } = {}) {
       const start = starts()[at];
       const words = () => {
         const [from, to] = bounds(start);
-        if (topic.is_table) return found < 0 && !range().fixed ? 'current rows' : `rows at ${second(to)}`;
-        return at >= last.starts.length ? `${second(from)}, so far` : `${second(from)} – ${second(to)}`;
+        if (topic.is_table) return found < 0 && !range().fixed ? 'current rows' : `rows at ${moment(to)}`;
+        return at >= last.starts.length ? `${moment(from)}, so far` : period(from, to);
       };
       // Sessions end at any time, so few groups have one in the newest step.
       const isOfSessions = last.window == null && !topic.is_table && found < 0;

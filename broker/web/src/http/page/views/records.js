@@ -1,7 +1,7 @@
 // Records as rows: folded, a line of names and values to skim; unfolded, the exact bytes.
 
 import { h, keyed } from '../dom.js';
-import { second } from '../format.js';
+import { isSameDay, moment } from '../format.js';
 
 const TOKEN = /("(?:[^"\\]|\\.)*")(\s*:)?|([{}[\],])/g;
 
@@ -44,7 +44,7 @@ function summary({ value, headers = [] }) {
             'span',
             { class: 'pair' },
             h('small', {}, before + name),
-            ` ${TIME.test(v) ? second(Date.parse(v)) : v}`,
+            ` ${TIME.test(v) ? moment(Date.parse(v)) : v}`,
           ),
         );
     }
@@ -119,7 +119,7 @@ export function recordTable(records) {
             onclick: () => getSelection().isCollapsed && fold(),
             onkeydown: (e) => e.key === 'Enter' && fold(),
           },
-          h('td', {}, second(r.time_ms)),
+          h('td', { 'data-dated': !isSameDay(r.time_ms, Date.now()) }, moment(r.time_ms)),
           h('td', { class: 'n' }, String(r.partition)),
           h('td', { class: 'n' }, String(r.offset)),
           h('td', {}, keyText(r.key)),

@@ -1,53 +1,95 @@
 // What is in a topic, as it comes.
 
 import { h, text } from '../dom.js';
-import { bytes, duration, number, plural, rate, second } from '../format.js';
-import { api, get, refresh, renew } from '../live.js';
+import { bytes, duration, moment, number, plural, rate } from '../format.js';
+import { api, refresh, renew } from '../live.js';
 import { command, part, quoted } from '../part.js';
+import { firstQuery } from '../sql.js';
 import { link } from '../state.js';
+import { fieldTable } from './fields.js';
 import { listAndDetail } from './list.js';
-import { topicPanel } from './panel.js';
+import { showChart } from './panel.js';
 import { recordTable } from './records.js';
 import { currentRows } from './rows.js';
+import { createTopic, recordsFrom, seekForm, sendRecord, settingsTable } from './topic-tools.js';
 
 export function topics(main, context) {
   listAndDetail(main, context, {
     view: 'topics',
     title: 'Topics',
-    emptyText: 'No topic yet. Kafka’s tools can create one, or: streamgauge topic create orders',
+    emptyText: 'No topic yet. Create one here, with Kafka’s tools, or with: streamgauge topic create orders',
     figure: (t) => rate(t.per_second),
-    detail(content, name) {
-      let filter = '';
-      const search = h('input', {
-        type: 'search',
-        placeholder: 'Show only records with this text',
-        'aria-label': 'Search records',
-        oninput: (e) => ((filter = e.target.value), refresh()),
-      });
-      const chart = h('div', {});
-      const rows = h('div', {});
-      content.append(
-        part(context.on, api(['topics', name]), (node) => head(node, chart, rows, context), { rows: 2 }),
-        chart,
-        rows,
-        h('div', { class: 'tail-head' }, h('h2', {}, 'Newest records'), search),
-        part(context.on, () => api(['topics', name, 'tail'], { filter }), (node) => tail(node, () => filter), {
-          rows: 8,
-        }),
-        command(`streamgauge consume ${quoted(name)}`),
-      );
-    },
+    action: h('button', { onclick: createTopic }, 'New topic'),
+    detail: (content, name) => content.append(...detail(name, context)),
   });
 }
 
+/**
+ * @param {string} name
+ * @param {{ on: Function, onLeave: Function }} context
+ * @returns {HTMLElement[]}
+ */
+function detail(name, context) {
+  const chart = h('div', {});
+  const rows = h('div', {});
+  const pane = h('div', { class: 'pane' });
+  const newest = records(name, context);
+  const panes = { Records: () => newest.node, Fields: () => fieldTable(name), Settings: () => settingsTable(name) };
+  const tabs = Object.keys(panes).map((title) => h('button', { onclick: () => show(title) }, title));
+  /** @param {keyof typeof panes} title */
+  function show(title) {
+    for (const tab of tabs) tab.ariaPressed = String(tab.textContent === title);
+    pane.replaceChildren(panes[title]());
+  }
+  show('Records');
+  const actions = h(
+    'div',
+    { class: 'actions' },
+    h('a', { class: 'button', href: link('query', '', { sql: firstQuery(name) }) }, 'Query this topic'),
+    h('button', { onclick: () => sendRecord(name, () => (show('Records'), newest.seek(null))) }, 'Send a record'),
+  );
+  return [
+    h('header', { class: 'head' }, h('h1', {}, name), actions),
+    part(context.on, api(['topics', name]), (node) => head(node, chart, rows, context), { rows: 2 }),
+    chart,
+    rows,
+    h('div', { class: 'choices panes', role: 'group', 'aria-label': 'About the topic' }, tabs),
+    pane,
+  ];
+}
+
+/**
+ * The newest records, or those from a position that the user has asked for.
+ * @param {string} name
+ * @param {{ on: Function }} context
+ * @returns {{ node: HTMLElement, seek: (position: ?import('./topic-tools.js').Position) => void }}
+ */
+function records(name, { on }) {
+  let filter = '';
+  const search = h('input', {
+    type: 'search',
+    placeholder: 'Show only records with this text',
+    'aria-label': 'Search records',
+    oninput: (e) => ((filter = e.target.value), seek(null)),
+  });
+  const sought = h('div', {});
+  const question = () => (sought.firstChild ? null : api(['topics', name, 'tail'], { filter }));
+  const newest = part(on, question, (node) => tail(node, () => filter), { rows: 8 });
+  function seek(position) {
+    sought.replaceChildren(...(position ? [recordsFrom(name, position, seek)] : []));
+    newest.hidden = !!position;
+    refresh();
+  }
+  const tools = h('div', { class: 'tail-head' }, search, seekForm(seek));
+  return { node: h('div', {}, tools, newest, sought, command(`streamgauge consume ${quoted(name)}`)), seek };
+}
+
 function head(node, chart, rows, context) {
-  const title = h('h1', {});
   const description = h('p', { class: 'quiet' });
   const figures = h('dl', { class: 'figures' });
-  node.append(title, description, figures);
+  node.append(description, figures);
   let hasAsked = false;
   return (t) => {
-    text(title, t.name);
     text(description, t.description ?? '');
     const values = {
       records: rate(t.per_second),
@@ -63,13 +105,7 @@ function head(node, chart, rows, context) {
     if (t.has_rows && !rows.firstChild) rows.append(currentRows(t.name, context));
     if (t.source && !hasAsked) {
       hasAsked = true;
-      get(api(['derived'], { filter: t.name }))
-        .then(({ items }) => {
-          const topic = items.find((known) => known.topic === t.name);
-          if (topic?.columns.length && node.isConnected)
-            chart.append(topicPanel(topic, context, { isAlone: true }));
-        })
-        .catch(() => (hasAsked = false));
+      showChart(t.name, context, chart).catch(() => (hasAsked = false));
     }
   };
 }
@@ -116,6 +152,6 @@ function explain({ records, searched, searched_since_ms: since }, filter) {
     return span < 1000 ? 'They come faster than one can read: these are the newest of each second.' : '';
   }
   const among = `among the newest ${plural(searched, 'record')}`;
-  const going = since ? `, back to ${second(since)}; the search goes on` : '';
+  const going = since ? `, back to ${moment(since)}; the search goes on` : '';
   return records.length ? `Found ${among}${going}.` : `No record has this text ${among}${going}.`;
 }

@@ -1,7 +1,7 @@
 // The records behind one window: what a value in a chart is made of.
 
 import { h } from '../dom.js';
-import { formatFor, plural, second } from '../format.js';
+import { formatFor, period, plural } from '../format.js';
 import { api, get } from '../live.js';
 import { command, nothing, quoted } from '../part.js';
 import { recordTable } from './records.js';
@@ -22,7 +22,7 @@ export function openWindow(topic, group, start, end) {
     h('h2', {}, topic.topic),
     h('button', { class: 'plain', onclick: () => dialog.close(), autofocus: true }, 'Close'),
   );
-  const lead = h('p', { class: 'lead' }, h('b', {}, group.name || 'All records'), `, ${second(start)} to ${second(end)}`);
+  const lead = h('p', { class: 'lead' }, h('b', {}, group.name || 'All records'), `, ${period(start, end)}`);
   const result = h('dl', { class: 'figures' });
   const made = h('div', { 'aria-busy': 'true' }, h('p', { class: 'quiet' }, 'Looking for the records…'));
   dialog.replaceChildren(head, lead, result, made, command(inTerminal(topic, group, start, end)));

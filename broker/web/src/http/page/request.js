@@ -1,0 +1,55 @@
+// Requests that are made once, as opposed to those that `live.js` keeps current.
+
+import { reasonOf } from './dialog.js';
+import { h, icon } from './dom.js';
+import { get } from './live.js';
+import { skeleton } from './part.js';
+
+const TYPING_PAUSE_MS = 300;
+
+/**
+ * A part of the page that shows one response. `reload` requests it again.
+ * @template T
+ * @param {string} address
+ * @param {(response: T) => (Node | string)[]} show
+ * @returns {{ node: HTMLElement, reload: () => Promise<void> }}
+ */
+export function fetched(address, show) {
+  const node = h('div', { class: 'part' }, skeleton(3));
+  async function reload() {
+    try {
+      node.replaceChildren(...show(await get(address)));
+    } catch (error) {
+      const reason = h('p', {}, `Not available: ${reasonOf(error)}.`);
+      const retry = h('button', { onclick: reload }, 'Try again');
+      node.replaceChildren(
+        h('div', { class: 'problem', role: 'status' }, icon('pending'), reason, retry),
+      );
+    }
+  }
+  reload();
+  return { node, reload };
+}
+
+/**
+ * Runs a task when the user pauses typing. Each `start` aborts the previous run, so that responses
+ * cannot overtake each other.
+ * @param {(signal: AbortSignal) => Promise<void>} task
+ * @param {(error: unknown) => void} onError Not called for an aborted run.
+ * @returns {{ start: () => void, stop: () => void }}
+ */
+export function debounced(task, onError) {
+  let running = new AbortController();
+  let timer = 0;
+  function stop() {
+    clearTimeout(timer);
+    running.abort();
+  }
+  function start() {
+    stop();
+    const { signal } = (running = new AbortController());
+    const run = () => task(signal).catch((error) => signal.aborted || onError(error));
+    timer = setTimeout(run, TYPING_PAUSE_MS);
+  }
+  return { start, stop };
+}

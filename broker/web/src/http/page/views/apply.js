@@ -1,0 +1,119 @@
+// The dialog that applies a declaration. A dry run comes first, and a change to an existing job
+// needs a second confirmation.
+
+import { openForm } from '../dialog.js';
+import { h, text } from '../dom.js';
+import { codeEditor, diagnosticOf } from '../editor.js';
+import { api, post, Refusal, send } from '../live.js';
+
+/** @typedef {{ topic: string, done: 'created' | 'changed' | 'unchanged', consequence: ?string }} Applied */
+
+/**
+ * @typedef {object} Application
+ * @property {import('../dialog.js').Form} form
+ * @property {() => string} declaration
+ * @property {(declaration: string) => void} declare Replaces the text.
+ */
+
+/**
+ * @param {object} options
+ * @param {string} options.title
+ * @param {string} options.action The label of the main button before the dry run.
+ * @param {boolean} options.isNew Whether the user means to create a job.
+ * @param {(jobs: Applied[]) => void} options.onApplied
+ * @param {() => void} [options.onEdit]
+ * @param {unknown[]} [options.above]
+ * @param {unknown[]} [options.below]
+ * @returns {Application}
+ */
+export function openApplication({ title, action, isNew, onApplied, onEdit, above, below }) {
+  /** The text whose dry run the user has seen. */
+  let reviewed = '';
+  const editor = codeEditor({ label: 'Declaration in YAML', onInput: () => (reset(), onEdit?.()) });
+  const effects = h('ul', { class: 'warnings', role: 'status' });
+  const hint = h(
+    'p',
+    { class: 'quiet' },
+    'A file with this text does the same: ',
+    h('code', {}, 'streamgauge apply -f job.yaml'),
+  );
+  const copyText = () =>
+    navigator.clipboard?.writeText(editor.area.value).then(() => text(copy, 'Copied'));
+  const copy = h('button', { type: 'button', class: 'plain', onclick: copyText }, 'Copy');
+  const content = [above, editor.node, below, hint, effects];
+  const form = openForm({ title, content, action, submit, extra: copy, isWide: true });
+
+  function reset() {
+    reviewed = '';
+    effects.replaceChildren();
+    text(copy, 'Copy');
+    form.label(action);
+  }
+
+  async function submit() {
+    const declaration = editor.area.value;
+    if (!declaration.trim()) return false;
+    editor.report([]);
+    try {
+      if (declaration !== reviewed && !(await mayApply(declaration))) return false;
+      onApplied((await send('POST', api(['jobs']), { declaration })).jobs);
+      return true;
+    } catch (error) {
+      if (!(error instanceof Refusal) || !error.errors.length) throw error;
+      editor.report(error.errors.map((each) => diagnosticOf(declaration, each)));
+      return false;
+    }
+  }
+
+  /**
+   * Makes the dry run, and shows its result if the user has to confirm it.
+   * @param {string} declaration
+   * @returns {Promise<boolean>}
+   */
+  async function mayApply(declaration) {
+    /** @type {{ jobs: Applied[] }} */
+    const { jobs } = await post(
+      api(['jobs']),
+      { declaration, dry_run: true },
+      { signal: form.closed },
+    );
+    if (declaration !== editor.area.value) return false;
+    if (isNew && jobs.every(({ done }) => done !== 'changed')) return true;
+    effects.replaceChildren(...jobs.map((job) => effect(job, isNew)));
+    if (jobs.every(({ done }) => done === 'unchanged')) return false;
+    reviewed = declaration;
+    form.label(isNew ? 'Replace the job' : 'Apply the change');
+    return false;
+  }
+
+  return {
+    form,
+    declaration: () => editor.area.value,
+    declare: (declaration) => (editor.set(declaration), reset()),
+  };
+}
+
+/**
+ * @param {Applied} job
+ * @param {boolean} isNew
+ * @returns {HTMLElement}
+ */
+function effect({ topic, done, consequence }, isNew) {
+  const what = {
+    created: `${topic} would be created.`,
+    changed: isNew ? `A job ${topic} exists, and would be replaced.` : `${topic} would change.`,
+    unchanged: `${topic} would not change.`,
+  };
+  return h('li', {}, h('b', {}, what[done]), consequence && h('p', {}, consequence));
+}
+
+/**
+ * @param {string} wanted
+ * @param {string[]} taken
+ * @returns {string} `wanted`, with a number if it is taken.
+ */
+export function freeName(wanted, taken) {
+  let name = wanted;
+  for (let n = 2; taken.includes(name); n++) name = `${wanted}-${n}`;
+  return name;
+}

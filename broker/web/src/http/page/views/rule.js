@@ -1,0 +1,172 @@
+// Adds a threshold alert to a job, and backtests it while the user types.
+
+import { labelled, reasonOf, select } from '../dialog.js';
+import { h } from '../dom.js';
+import { duration, formatFor, moment, number, plural, yaml } from '../format.js';
+import { api, post } from '../live.js';
+import { debounced } from '../request.js';
+import { identifier } from '../sql.js';
+import { range } from '../state.js';
+import { freeName, openApplication } from './apply.js';
+
+/**
+ * @typedef {object} Backtest
+ * @property {number} from
+ * @property {number} results How many results were evaluated.
+ * @property {{ alert: string, fired: number, firing_ms: number, alerts: Episode[] }[]} rules
+ * @property {{ text: string }[]} warnings
+ */
+
+/** @typedef {{ labels: Record<string, string>, fired_at: ?number, ended_at: ?number, value: unknown }} Episode */
+
+/** @type {[string, string][]} */
+const COMPARISONS = [
+  ['>', 'above'],
+  ['>=', 'at least'],
+  ['<', 'below'],
+  ['<=', 'at most'],
+];
+const BACKTEST_MS = 7 * 86_400_000;
+const EPISODES_SHOWN = 5;
+
+/**
+ * @param {string} job
+ * @param {{ columns: string[], alerts: { topic: string }[] }} declared
+ * @param {() => void} onApplied
+ */
+export function addAlert(job, { columns, alerts }, onApplied) {
+  const topic = freeName(
+    `${job}-alerts`,
+    alerts.map((alert) => alert.topic),
+  );
+  const column = select(columns.map((name) => [name, name]));
+  const comparison = select(COMPARISONS);
+  const threshold = h('input', { type: 'number', step: 'any', required: true, autofocus: true });
+  const controls = [
+    labelled('Column', column),
+    labelled('Comparison', comparison),
+    labelled('Threshold', threshold),
+  ];
+  const past = h('div', { class: 'notes backtest', role: 'status' });
+  const backtest = debounced(test, (error) =>
+    past.replaceChildren(h('p', { 'data-warn': true }, `No backtest: ${reasonOf(error)}`)),
+  );
+  const dialog = openApplication({
+    title: `Add an alert on ${job}`,
+    action: 'Add the alert',
+    isNew: true,
+    above: [h('div', { class: 'fields', oninput: declare }, controls)],
+    below: [
+      past,
+      h(
+        'p',
+        { class: 'quiet' },
+        'To notify a receiver, add a line such as ',
+        h('code', {}, 'notify: [ops]'),
+      ),
+    ],
+    onEdit: retest,
+    onApplied,
+  });
+
+  function declare() {
+    const words = [job, column.value, comparison.value.startsWith('>') ? 'high' : 'low'];
+    const lines = [
+      `topic: ${yaml(topic)}`,
+      `from: { topic: ${yaml(job)} }`,
+      'rules:',
+      `  - alert: ${camelCase(words.join(' '))}`,
+      `    expr: ${scalar(`${identifier(column.value)} ${comparison.value} ${threshold.value || '…'}`)}`,
+    ];
+    dialog.declare(`${lines.join('\n')}\n`);
+    if (threshold.value) return retest();
+    backtest.stop();
+    past.replaceChildren(
+      h('p', { class: 'quiet' }, 'Enter a threshold to see when the alert would have fired.'),
+    );
+  }
+
+  function retest() {
+    past.ariaBusy = 'true';
+    backtest.start();
+  }
+
+  /** @param {AbortSignal} signal */
+  async function test(signal) {
+    // The period includes what the chart shows.
+    const from = Math.round(Math.min(range().from, Date.now() - BACKTEST_MS));
+    const body = { declaration: dialog.declaration(), from };
+    try {
+      past.replaceChildren(
+        ...describe(await post(api(['alerts', 'test']), body, { signal }), column.value),
+      );
+    } finally {
+      if (!signal.aborted) past.ariaBusy = null;
+    }
+  }
+
+  dialog.form.closed.addEventListener('abort', backtest.stop);
+  declare();
+}
+
+/** A condition needs quotes in YAML only if its column has them. */
+const scalar = (/** @type {string} */ condition) =>
+  condition.startsWith('"') ? JSON.stringify(condition) : condition;
+
+/**
+ * @param {string} words
+ * @returns {string}
+ */
+function camelCase(words) {
+  const parts = words.replace(/^[^a-z]+/i, '').match(/[a-z0-9]+/gi) ?? [];
+  return [...new Set(parts.map((part) => part[0].toUpperCase() + part.slice(1)))].join('');
+}
+
+/**
+ * @param {Backtest} backtest
+ * @param {string} column
+ * @returns {HTMLElement[]}
+ */
+function describe({ from, results, rules, warnings }, column) {
+  const since = `since ${moment(from)}`;
+  if (!results)
+    return [h('p', { 'data-warn': true }, `The job has no results ${since} to test the rule on.`)];
+  const fired = rules.flatMap((rule) => rule.alerts).filter(({ fired_at }) => fired_at != null);
+  const firingMs = rules.reduce((sum, rule) => sum + rule.firing_ms, 0);
+  const times = fired.length === 1 ? 'once' : `${number(fired.length)} times`;
+  const verdict = fired.length
+    ? `It would have fired ${times}, for ${duration(firingMs)} in all.`
+    : 'It would not have fired.';
+  const rows = fired
+    .slice(-EPISODES_SHOWN)
+    .reverse()
+    .map((episode) => row(episode, column));
+  const earlier = fired.length - rows.length;
+  return [
+    h(
+      'p',
+      {},
+      h('b', {}, verdict),
+      h('small', {}, ` Tested on ${plural(results, 'result')} ${since}.`),
+    ),
+    ...warnings.map(({ text }) => h('p', { 'data-warn': true }, text)),
+    h('table', { hidden: !rows.length }, h('tbody', {}, rows)),
+    h('p', { class: 'quiet', hidden: !earlier }, `And ${number(earlier)} earlier.`),
+  ];
+}
+
+/**
+ * @param {Episode} episode
+ * @param {string} column
+ * @returns {HTMLElement}
+ */
+function row({ labels, fired_at, ended_at, value }, column) {
+  return h(
+    'tr',
+    {},
+    h('td', {}, moment(Number(fired_at))),
+    h('td', {}, ended_at == null ? 'still firing' : `for ${duration(ended_at - Number(fired_at))}`),
+    h('td', {}, Object.values(labels).join(' · ')),
+    h('td', { class: 'n' }, typeof value === 'number' ? formatFor(column)(value) : ''),
+  );
+}
