@@ -5,9 +5,11 @@
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
 
+import { workbench } from './workbench.mjs';
+
 const [what, address, screenshots, executablePath, modules] = process.argv.slice(2);
 const { chromium } = createRequire(join(modules, 'x'))('playwright-core');
-const SECTIONS = ['Overview', 'Jobs', 'Alerts', 'Groups', 'Topics', 'Brokers'];
+const SECTIONS = ['Overview', 'Jobs', 'Alerts', 'Groups', 'Topics', 'Brokers', 'Query'];
 
 const browser = await chromium.launch({
   executablePath,
@@ -149,6 +151,8 @@ const checks = {
     await looksWell(phone, 'a table on a phone');
     await shoot(phone, 'table-phone');
   },
+
+  workbench: () => workbench({ address, complaints, open, shoot, check, until, looksWell, says }),
 
   async many() {
     const page = await open([1440, 900], {}, '#/topics');

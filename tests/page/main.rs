@@ -162,6 +162,33 @@ fn a_table_has_a_chart_its_current_rows_and_alerts() {
     visit("table", &page, &browser, &modules);
 }
 
+#[test]
+fn a_query_becomes_a_job_with_an_alert() {
+    if only_streamgauge("the page") {
+        return;
+    }
+    let (Some(browser), Some(modules)) = (chromium(), node_modules()) else {
+        return;
+    };
+    let broker = Broker::start("page-workbench");
+    for arguments in [
+        &["topic", "create", "orders"][..],
+        &[
+            "group",
+            "reset-offsets",
+            "billing",
+            "--topic=orders",
+            "--to=earliest",
+        ],
+    ] {
+        let mut command = streamgauge();
+        command.args(arguments).args(["-b", &broker.bootstrap()]);
+        run(command, TIME_MAX).expect_success(arguments[0]);
+    }
+    let page = format!("http://{}/", broker.http_address());
+    visit("workbench", &page, &browser, &modules);
+}
+
 fn text(value: String) -> StrBytes {
     StrBytes::from_string(value)
 }

@@ -1,0 +1,219 @@
+// From a topic through a query to a job with a firing alert, and the other actions of the page.
+// The broker has an empty topic `orders`, and a group `billing` with offsets for it.
+
+const LONG_ID = '9007199254740993';
+const MINUTES = 12;
+
+/** The helpers of `browser.mjs`. */
+let kit;
+
+const button = (page, name) => page.getByRole('button', { name, exact: true });
+const sees = (page, selector, pattern) => kit.until(page, kit.says, [selector, pattern], 20_000);
+const closed = (page) => page.locator('dialog.form').waitFor({ state: 'detached' });
+
+async function look(page, name) {
+  await kit.looksWell(page, name);
+  await kit.shoot(page, `workbench-${name}`);
+}
+
+export async function workbench(helpers) {
+  kit = helpers;
+  await produceOrders();
+  const page = await kit.open([1440, 900], {}, '#/topics/orders');
+  await query(page);
+  await sharedAddress(page.url());
+  await saveWithAlert(page);
+  await changeJob(page);
+  await topicActions(page);
+  await resetOffsets(page);
+  await cutAndCancelled(page);
+  // The browser logs the refusals that the test provokes.
+  const others = kit.complaints.filter((words) => !/status of 4\d\d/.test(words));
+  kit.complaints.splice(0, Infinity, ...others);
+}
+
+async function produce(topic, lines) {
+  const headers = { 'content-type': 'application/x-ndjson' };
+  const sent = await fetch(`${kit.address}topics/${topic}`, {
+    method: 'POST',
+    headers,
+    body: lines.join('\n'),
+  });
+  kit.check(sent.ok, `records were refused: ${await sent.text()}`);
+}
+
+/** Two orders a minute. Those of birch grow beyond 100, and stay there. */
+function produceOrders() {
+  const now = Date.now();
+  const lines = Array.from({ length: MINUTES + 1 }, (_, i) => {
+    const time = new Date(now - (MINUTES - i) * 60_000).toISOString();
+    const order = (shop, amount) =>
+      `{"id":${LONG_ID},"time":"${time}","shop":"${shop}","amount":${amount}}`;
+    return [order('<b>amber</b>', 20 + (i % 3) * 10), order('birch', 15 * i)];
+  });
+  return produce('orders', lines.flat());
+}
+
+async function query(page) {
+  await page.getByRole('link', { name: 'Query this topic' }).click();
+  await sees(page, '.field-list', /amount/);
+  await button(page, 'Run').click();
+  await sees(page, '.outcome td', new RegExp(`^${LONG_ID}$`));
+  await sees(page, '.outcome td', /^<b>amber<\/b>$/);
+  await look(page, 'rows');
+
+  const editor = page.getByLabel('SQL statement');
+  await editor.fill('SELECT shop FROM orders\nWHERE amount > > 1');
+  await sees(page, '.diagnostics [data-error]', /^Line 2/);
+  await page.locator('.code u[data-error]').waitFor({ state: 'attached' });
+  await sees(page, '.outcome[data-outdated]', /changed since/);
+  await editor.fill('SELECT shop, sum(amout) AS revenue FROM orders GROUP BY shop');
+  await sees(page, '.code u:not([data-error])', /^amout$/);
+  await look(page, 'unknown-field');
+
+  await editor.fill('SELECT shop, sum(amount) AS revenue FROM');
+  await editor.pressSequentially(' or');
+  await editor.press('Tab');
+  await editor.pressSequentially(' GROUP BY s');
+  await sees(page, '.completions [aria-selected]', /^shop/);
+  await look(page, 'completion');
+  await editor.press('Enter');
+  const typed = await editor.inputValue();
+  kit.check(typed.endsWith('FROM orders GROUP BY shop'), `completion made: ${typed}`);
+  await editor.press('Control+Enter');
+  await sees(page, '.outcome', /2 rows\..*birch1170/);
+
+  await button(page, 'per minute').click();
+  await page.locator('.outcome .u-over').waitFor();
+  await sees(page, '.outcome .legend', /birch180/);
+  await sees(page, '.command', /^streamgauge sql .*TUMBLE/s);
+  await look(page, 'chart');
+}
+
+/** An address fills in the statement, and runs nothing. */
+async function sharedAddress(url) {
+  const devices = {
+    dark: [[1280, 800], { colorScheme: 'dark' }],
+    phone: [[390, 844], { isMobile: true, hasTouch: true, deviceScaleFactor: 2 }],
+  };
+  for (const [name, [size, options]] of Object.entries(devices)) {
+    const page = await kit.open(size, options, new URL(url).hash);
+    await sees(page, '.field-list', /amount/);
+    await sees(page, '.outcome[data-state=idle]', /Ctrl\+Enter/);
+    await button(page, 'Run').click();
+    await page.locator('.outcome .u-over').waitFor();
+    await look(page, name);
+    await page.context().close();
+  }
+}
+
+async function saveWithAlert(page) {
+  await button(page, 'Save as job').click();
+  await sees(page, '.form .notes', /none would be late/);
+  await page.getByLabel('Name of the job').fill('revenue');
+  await look(page, 'save');
+  await button(page, 'Create the job').click();
+  await sees(page, '.detail h1', /^revenue$/);
+  await sees(page, '.panel .legend', /birch1\d\d/);
+  await sees(page, '.source', /^topic: revenue$/m);
+
+  await button(page, 'Add an alert').click();
+  await page.getByLabel('Threshold').fill('100');
+  await sees(page, '.backtest', /would have fired once.*birch/);
+  await look(page, 'alert');
+  await button(page, 'Add the alert').click();
+  await sees(page, '.source', /expr: revenue > 100/);
+  await sees(page, 'nav .count:not([hidden])', /^1$/);
+  await look(page, 'job');
+  await button(page, '30 d').click();
+  await sees(page, '.panel .when', /[A-Z][a-z]{2} \d|^\d|no result/);
+  await look(page, 'month');
+  await button(page, '15 min').click();
+}
+
+async function changeJob(page) {
+  await page.locator('.actions').getByText('Pause').click();
+  await sees(page, '.answer', /The job is paused/);
+  await button(page, 'Resume').click();
+  await sees(page, '.actions', /Pause/);
+
+  await button(page, 'Change').click();
+  const editor = page.getByLabel('Declaration in YAML');
+  const declaration = await editor.inputValue();
+  await editor.fill(`${declaration.trimEnd()}\ndescriptoin: Per shop.\n`);
+  await button(page, 'Dry run').click();
+  await sees(page, '.form .diagnostics', /descriptoin/);
+  await editor.fill(`${declaration.trimEnd()}\ndescription: Per shop.\n`);
+  await button(page, 'Dry run').click();
+  await sees(page, '.form .warnings', /revenue would change/);
+  await look(page, 'change');
+  await button(page, 'Apply the change').click();
+  await sees(page, '.source', /description: Per shop/);
+
+  await page.locator('.detail h2').getByRole('link', { name: 'revenue-alerts' }).click();
+  await sees(page, '.source', /^topic: revenue-alerts/);
+  await sees(page, '.detail h1', /^revenue-alerts$/);
+  await button(page, 'Delete').click();
+  await button(page, 'Delete the job').click();
+  await sees(page, 'aside h1 small', /^1$/);
+}
+
+async function topicActions(page) {
+  await page.goto(`${kit.address}#/topics/orders`);
+  await page.getByLabel('Offset or time').fill('24');
+  await button(page, 'Go').click();
+  await sees(page, '.sought', /^2 records from offset 24/);
+  await look(page, 'topic');
+  await page.getByLabel('Offset or time').fill('2020-01-01 12:00');
+  await button(page, 'Go').click();
+  await sees(page, '.sought', /^26 records from Jan 1, 2020/);
+  await button(page, 'Fields').click();
+  await sees(page, '.facts tr', /^amountnumber100%/);
+  await button(page, 'Settings').click();
+  await sees(page, '.facts tr', /^retention\.ms/);
+
+  await button(page, 'New topic').click();
+  await page.getByLabel('Name', { exact: true }).fill('orders');
+  await button(page, 'Create the topic').click();
+  await sees(page, '.refusal', /exists/);
+  await page.getByLabel('Name', { exact: true }).fill('clicks');
+  await button(page, 'Create the topic').click();
+  await sees(page, '.detail h1', /^clicks$/);
+  await button(page, 'Send a record').click();
+  await page.getByLabel('Value').fill('{"page":"<i>home</i>"}');
+  await button(page, 'Send').click();
+  await sees(page, '.records', /<i>home<\/i>/);
+}
+
+async function resetOffsets(page) {
+  await page.goto(`${kit.address}#/groups/billing`);
+  await button(page, 'Reset offsets').click();
+  await page.getByLabel('Reset to').selectOption('latest');
+  await button(page, 'Dry run').click();
+  await sees(page, '.form .notes', /would skip 26 offsets/);
+  await look(page, 'offsets');
+  await button(page, 'Reset the offsets').click();
+  await closed(page);
+  await sees(page, '.detail tbody tr', /^orders 00.*2626nobody$/);
+}
+
+async function cutAndCancelled(page) {
+  await produce(
+    'clicks',
+    Array.from({ length: 10_050 }, (_, n) => `{"n":${n}}`),
+  );
+  await page.goto(`${kit.address}#/query?sql=SELECT+n+FROM+clicks`);
+  await button(page, 'Run').click();
+  await sees(page, '.outcome[data-state=cut]', /Incomplete: the row limit/);
+  await look(page, 'cut');
+
+  // The request is held, so that the query cannot end first.
+  await page.route('**/api/queries', () => {});
+  await button(page, 'Run').click();
+  const aborted = page.waitForEvent('requestfailed', (request) =>
+    request.url().endsWith('/queries'),
+  );
+  await button(page, 'Cancel').click();
+  await aborted;
+  await sees(page, '.outcome', /^The query was cancelled\.$/);
+}
