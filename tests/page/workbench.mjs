@@ -126,7 +126,8 @@ async function saveWithAlert(page) {
   await sees(page, 'nav .count:not([hidden])', /^1$/);
   await look(page, 'job');
   await button(page, '30 d').click();
-  await sees(page, '.panel .when', /[A-Z][a-z]{2} \d|^\d|no result/);
+  await page.locator('.panel .part[aria-busy=false]').waitFor();
+  await sees(page, '.panel .legend', /birch\d/);
   await look(page, 'month');
   await button(page, '15 min').click();
 }

@@ -180,7 +180,10 @@ export function windowChart(place, { format, onZoom, onHover = (_start, _time) =
   }
 
   function yRange(min, max) {
-    if (min == null) return [0, 1];
+    // Over a long range, all results of a new job may be in the open step.
+    const open = data.groups.flatMap((g) => g.open).filter((value) => value != null);
+    if (min == null && !open.length) return [0, 1];
+    if (min == null) [min, max] = [Math.min(...open), Math.max(...open)];
     const limit = data.threshold?.value;
     if (limit != null) max = Math.max(max, limit * 1.15);
     if (data.band) max = Math.max(max, ...data.band.upper);
@@ -229,12 +232,14 @@ export function windowChart(place, { format, onZoom, onHover = (_start, _time) =
    */
   function drawLone(u) {
     const { ctx } = u;
-    data.groups.forEach(({ values }, i) => {
+    const starts = allStarts();
+    data.groups.forEach(({ values, open }, i) => {
       ctx.fillStyle = strokeOf(i)();
-      values.forEach((value, n) => {
-        if (value == null || values[n - 1] != null || values[n + 1] != null) return;
+      const shown = values.some((value) => value != null) ? values : [...values, ...open];
+      shown.forEach((value, n) => {
+        if (value == null || shown[n - 1] != null || shown[n + 1] != null) return;
         ctx.beginPath();
-        ctx.arc(px(u, data.starts[n] + data.step / 2), py(u, value), 3 * devicePixelRatio * unit(), 0, 2 * Math.PI);
+        ctx.arc(px(u, starts[n] + data.step / 2), py(u, value), 3 * devicePixelRatio * unit(), 0, 2 * Math.PI);
         ctx.fill();
       });
     });

@@ -41,6 +41,7 @@ export function jobs(main, context) {
  */
 function detail(name, context) {
   const what = h('p', { class: 'quiet' });
+  const warnings = h('ul', { class: 'warnings' });
   const chart = h('div', {});
   const controls = jobControls(name);
   let seen = null;
@@ -52,12 +53,13 @@ function detail(name, context) {
     seen = { state, version };
   }
   const make = (node) => {
-    const update = job(node, what);
+    const update = job(node, what, warnings);
     return (data) => (follow(data), update(data));
   };
   return [
     h('header', { class: 'head' }, h('div', {}, h('h1', {}, name), what), controls.actions),
     controls.status,
+    warnings,
     chart,
     part(context.on, api(['jobs', name]), make, { rows: 8 }),
     controls.node,
@@ -65,15 +67,13 @@ function detail(name, context) {
   ];
 }
 
-function job(node, what) {
+function job(node, what, warnings) {
   const answer = h('p', { class: 'answer', 'aria-live': 'off' });
-  const warnings = h('ul', { class: 'warnings' });
   const picture = h('div', { class: 'reach' });
   const counts = h('div', {});
   const examples = h('div', { class: 'examples' });
   const advice = h('ul', { class: 'advice' });
   node.append(
-    warnings,
     h('h2', {}, 'Why is there no newer result yet?'),
     answer,
     picture,

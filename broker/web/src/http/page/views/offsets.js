@@ -2,7 +2,7 @@
 
 import { labelled, openForm, select } from '../dialog.js';
 import { h } from '../dom.js';
-import { number } from '../format.js';
+import { number, plural } from '../format.js';
 import { api, post, send } from '../live.js';
 import { command, quoted } from '../part.js';
 
@@ -88,8 +88,8 @@ function describe(moves) {
   const total = (/** @type {number} */ sign) =>
     steps.reduce((sum, step) => sum + Math.max(0, step * sign), 0);
   const effects = [
-    total(-1) && `read ${number(total(-1))} offsets again`,
-    total(1) && `skip ${number(total(1))} offsets`,
+    total(-1) && `read ${plural(total(-1), 'offset')} again`,
+    total(1) && `skip ${plural(total(1), 'offset')}`,
   ].filter(Boolean);
   const cells = (/** @type {string} */ tag, /** @type {string[]} */ texts) =>
     h(

@@ -136,7 +136,8 @@ export function topicPanel(topic, { on, onLeave }, { isAlone = false } = {}) {
 
     function legend() {
       const found = starts().indexOf(hovered);
-      const at = found < 0 ? last.starts.length - 1 : found;
+      const isAllOpen = last.open.length > 0 && last.groups.every((g) => g.values.every((value) => value == null));
+      const at = found < 0 ? last.starts.length - (isAllOpen ? 0 : 1) : found;
       const start = starts()[at];
       const words = () => {
         const [from, to] = bounds(start);

@@ -261,17 +261,26 @@ function rangeName() {
  * @returns {string}
  */
 function commandLine({ sql, format, from, to }) {
-  const time = (/** @type {number} */ ms) =>
-    ms > 0 ? new Date(ms).toISOString() : duration(-ms).replace(/in|\s/g, '');
   const statement = sql.trim();
   const words = [
     'streamgauge sql',
-    from != null && `--since ${time(from)}`,
-    to != null && `--until ${time(to)}`,
+    from != null && `--since ${timeArgument(from)}`,
+    to != null && `--until ${timeArgument(to)}`,
     format && `--format ${format}`,
     // A leading comment would be taken for an option.
     statement.startsWith('-') && '--',
     /["$`\\!]/.test(statement) ? quoted(statement) : `"${statement}"`,
   ];
   return words.filter(Boolean).join(' ');
+}
+
+/**
+ * @param {number} ms A timestamp, or if negative an age.
+ * @returns {string}
+ */
+function timeArgument(ms) {
+  if (ms > 0) return new Date(ms).toISOString();
+  const units = Object.entries({ d: 86_400_000, h: 3_600_000, m: 60_000, s: 1000 });
+  const [unit, size] = units.find(([, size]) => ms % size === 0) ?? ['ms', 1];
+  return `${-ms / size}${unit}`;
 }

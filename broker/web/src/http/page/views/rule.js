@@ -2,7 +2,7 @@
 
 import { labelled, reasonOf, select } from '../dialog.js';
 import { h } from '../dom.js';
-import { duration, formatFor, moment, number, plural, yaml } from '../format.js';
+import { day, duration, formatFor, moment, number, plural, yaml } from '../format.js';
 import { api, post } from '../live.js';
 import { debounced } from '../request.js';
 import { identifier } from '../sql.js';
@@ -128,7 +128,7 @@ function camelCase(words) {
  * @returns {HTMLElement[]}
  */
 function describe({ from, results, rules, warnings }, column) {
-  const since = `since ${moment(from)}`;
+  const since = `since ${day(from)}`;
   if (!results)
     return [h('p', { 'data-warn': true }, `The job has no results ${since} to test the rule on.`)];
   const fired = rules.flatMap((rule) => rule.alerts).filter(({ fired_at }) => fired_at != null);
