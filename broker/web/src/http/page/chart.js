@@ -238,8 +238,12 @@ export function windowChart(place, { format, onZoom, onHover = (_start, _time) =
       const shown = values.some((value) => value != null) ? values : [...values, ...open];
       shown.forEach((value, n) => {
         if (value == null || shown[n - 1] != null || shown[n + 1] != null) return;
+        const radius = 3 * devicePixelRatio * unit();
+        // The middle of an open step may be in the future.
+        const isCurrent = starts[n] < range[1] * 1000;
+        const x = Math.min(px(u, starts[n] + data.step / 2), isCurrent ? u.bbox.left + u.bbox.width - radius : Infinity);
         ctx.beginPath();
-        ctx.arc(px(u, starts[n] + data.step / 2), py(u, value), 3 * devicePixelRatio * unit(), 0, 2 * Math.PI);
+        ctx.arc(x, py(u, value), radius, 0, 2 * Math.PI);
         ctx.fill();
       });
     });
