@@ -1,5 +1,6 @@
 //! The assignors `uniform` and `range`: from subscriptions to a target assignment.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::ops::Bound::{Excluded, Unbounded};
 
@@ -156,12 +157,14 @@ impl<'i> Loads<'i> {
     /// Moves partitions from the largest targets to those that are at least two smaller. Returns
     /// false if there were none to move.
     fn balance(&mut self) -> bool {
-        let mut givers = BTreeSet::from_iter(self.by_size.iter().flatten().copied());
+        let givers = self.by_size.iter().flatten();
+        let mut givers =
+            BTreeSet::from_iter(givers.map(|(size, member)| (*size, Reverse(*member))));
         // The topics that each member may yet give away. None is tried in vain twice.
         let topics_of = |target: &Partitions| BTreeSet::from_iter(target.iter().map(|it| it.0));
         let mut untried = Vec::from_iter(self.targets.iter().map(topics_of));
         let (mut has_moved, mut last_topic) = (false, Uuid::nil());
-        while let Some((size, giver)) = givers.pop_last() {
+        while let Some((size, Reverse(giver))) = givers.pop_last() {
             // Topics take turns, so that each is spread over the members.
             let later = untried[giver].range((Excluded(last_topic), Unbounded));
             let Some(&topic) = later.chain(&untried[giver]).next() else {
@@ -176,13 +179,13 @@ impl<'i> Loads<'i> {
                 .filter(|(least, _)| least + 1 < size);
             let Some((&partition, (least, taker))) = partition.zip(least) else {
                 untried[giver].remove(&topic);
-                givers.insert((size, giver));
+                givers.insert((size, Reverse(giver)));
                 continue;
             };
             self.change(giver, |target| _ = target.remove(&partition));
             self.change(taker, |target| _ = target.insert(partition));
-            givers.remove(&(least, taker));
-            givers.extend([(size - 1, giver), (least + 1, taker)]);
+            givers.remove(&(least, Reverse(taker)));
+            givers.extend([(size - 1, Reverse(giver)), (least + 1, Reverse(taker))]);
             (has_moved, last_topic) = (true, topic);
         }
         has_moved

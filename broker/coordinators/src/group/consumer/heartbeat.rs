@@ -13,7 +13,7 @@ use crate::group::topics::Catalog;
 const JOIN_EPOCH: i32 = 0;
 const LEAVE_EPOCH: i32 = -1;
 /// A static member stops, and keeps its partitions until its session expires.
-const AWAY_EPOCH: i32 = -2;
+pub(super) const AWAY_EPOCH: i32 = -2;
 /// The most different patterns in one group.
 const PATTERNS_MAX: usize = 100;
 

@@ -72,6 +72,8 @@ struct Member {
     subscription: Subscription,
     assignment: Assignment,
     target: Partitions,
+    /// The start of its current session timeout.
+    heard_ms: i64,
     session_deadline_ms: i64,
     /// By when it must have revoked its partitions, or as a classic member joined or synced.
     rebalance_deadline_ms: Option<i64>,
@@ -165,6 +167,7 @@ impl ConsumerGroup {
         self.members.entry(id.to_owned()).or_insert_with(|| {
             self.wakeup_ms = self.wakeup_ms.min(deadline_ms);
             Member {
+                heard_ms: now_ms,
                 session_deadline_ms: deadline_ms,
                 ..Member::default()
             }
@@ -208,6 +211,7 @@ impl ConsumerGroup {
 
     fn restart_session(&mut self, id: &str, timeout_ms: i32, now_ms: i64) {
         if let Some(member) = self.members.get_mut(id) {
+            member.heard_ms = now_ms;
             member.session_deadline_ms = now_ms.saturating_add(timeout_ms.into());
             self.wakeup_ms = self.wakeup_ms.min(member.session_deadline_ms);
         }

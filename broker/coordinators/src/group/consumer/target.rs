@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 
 use super::assignor::{Assignor, Inputs};
-use super::heartbeat::Resolved;
+use super::heartbeat::{AWAY_EPOCH, Resolved};
 use super::records::{ConsumerRecord, Subscription};
 use super::{ConsumerGroup, Member};
 use crate::group::topics::Catalog;
@@ -58,7 +58,14 @@ impl ConsumerGroup {
         // A static member keeps its place in this order when it restarts.
         let mut members = Vec::from_iter(&self.members);
         members.sort_by_key(|(id, member)| stable_id(id, member));
-        let targets = self.assignor().assign(&self.inputs(&members, catalog));
+        let assignor = self.assignor();
+        if assignor == Assignor::Uniform {
+            // Of members with equal loads, the first gain or lose partitions.
+            members.sort_by_key(|(_, member)| {
+                self.next_heartbeat_ms(member, now_ms).unwrap_or(i64::MAX)
+            });
+        }
+        let targets = assignor.assign(&self.inputs(&members, catalog));
         let changed = members
             .iter()
             .zip(targets)
@@ -76,6 +83,14 @@ impl ConsumerGroup {
             );
         }
         self.checked_version = Some(catalog.version());
+    }
+
+    /// The time at which a member will learn of a change. `None` if that is unknown.
+    fn next_heartbeat_ms(&self, member: &Member, now_ms: i64) -> Option<i64> {
+        let due_ms = member.heard_ms + i64::from(self.config.timeouts.heartbeat_interval_ms);
+        let is_regular =
+            member.subscription.classic.is_none() && member.assignment.epoch != AWAY_EPOCH;
+        (is_regular && due_ms >= now_ms).then_some(due_ms)
     }
 
     pub(super) fn used_patterns(&self) -> BTreeSet<&String> {

@@ -178,6 +178,22 @@ fn a_partition_moves_only_after_it_is_revoked() {
 }
 
 #[test]
+fn a_free_partition_goes_to_the_member_whose_heartbeat_is_next() {
+    // A member that has missed its heartbeat may be gone.
+    for (pause_ms, owner, other) in [(1_000, "c", "b"), (6_000, "b", "c")] {
+        let mut rig = Rig::new(1);
+        let epochs = ["a", "c", "b"].map(|id| {
+            rig.pass(pause_ms);
+            (id, rig.beat(full(id, 0, &[])).0)
+        });
+        let epoch = |id| epochs.iter().find(|it| it.0 == id).unwrap().1;
+        rig.beat(unchanged("a", -1));
+        assert_eq!(rig.beat(unchanged(owner, epoch(owner))).1, [0]);
+        assert_eq!(rig.beat(full(other, epoch(other), &[])).1, [0; 0]);
+    }
+}
+
+#[test]
 fn a_member_that_does_not_revoke_in_time_is_fenced() {
     let mut rig = revoking();
     rig.pass(REBALANCE_MS - 1);
