@@ -232,7 +232,7 @@ impl Partners {
         self.pair(join, head, row, progress, context)
     }
 
-    /// Emits the pairs of a row, or takes them back, until the next inbox is full.
+    /// Emits the pairs of a row, or takes them back, until the step is full.
     fn pair(
         &mut self,
         join: &Join,
@@ -258,6 +258,7 @@ impl Partners {
                 break;
             }
             progress.tried += 1;
+            context.pairs_tried += 1;
             let Entry {
                 position,
                 row: other_row,

@@ -43,6 +43,8 @@ use changes::{Changes, Head};
 
 /// The most rows that a node takes in one step, and the most times that it fires.
 const STEP_ROWS: usize = 512;
+/// The most pairs that a join tries in a step. Pairs that fail its condition fill no inbox.
+const STEP_PAIRS: usize = 2_048;
 /// A step ends when the next inbox has grown to this size.
 const INBOX_BYTES: usize = 1 << 20;
 
@@ -137,6 +139,7 @@ struct Context<'c> {
     nulls_bad_values: bool,
     /// Set by a node whose next inbox has filled up in the middle of a row. It gets the row again.
     is_row_unfinished: bool,
+    pairs_tried: usize,
 }
 
 impl TreeOperator {
@@ -202,6 +205,7 @@ impl TreeOperator {
             reporter,
             nulls_bad_values: tree.nulls_bad_values,
             is_row_unfinished: false,
+            pairs_tried: 0,
         };
         if !inbox.is_empty() {
             context.feed(inbox, |head, row, context| stage.take(head, row, context));
@@ -273,7 +277,7 @@ impl Context<'_> {
     }
 
     fn is_full(&self) -> bool {
-        self.out.bytes() >= INBOX_BYTES
+        self.out.bytes() >= INBOX_BYTES || self.pairs_tried >= STEP_PAIRS
     }
 
     /// An empty row with the slots of the node.

@@ -78,6 +78,7 @@ impl TemporalStage {
                 return Ok(());
             }
             progress.tried += 1;
+            context.pairs_tried += 1;
             if !join.residual.is_empty() {
                 let mut pair = context.loaded();
                 pair.load(&node.slots[0], row.bytes);
