@@ -6,7 +6,7 @@ use std::net::TcpStream;
 
 use streamgauge::client::admin::NewTopic;
 use streamgauge::client::{Client, ClientOptions};
-use streamgauge_benches::load::{Connection, batch, produce_request};
+use streamgauge_benches::load::{Connection, batch, order, produce_request};
 use streamgauge_benches::server::{Peer, Server, settle};
 use streamgauge_benches::table::{cell, spread};
 use streamgauge_tests::process::poll;
@@ -60,24 +60,6 @@ async fn main() {
         let (produce, http) = (cell(produce), cell(http));
         println!("| {records} | {produce} | {http} | {ratio:.2} |");
     }
-}
-
-/// About 160 bytes.
-fn order(index: usize) -> Vec<u8> {
-    let (shop, cents) = (
-        ["amber", "birch", "cedar"][index % 3],
-        index * 7919 % 20_000,
-    );
-    let order = serde_json::json!({
-        "order_id": 1_000_000 + index,
-        "shop": shop,
-        "customer": { "id": format!("c-{}", index * 31 % 9973), "country": "NL" },
-        "amount": cents as f64 / 100.0,
-        "items": index % 5 + 1,
-        "status": "paid",
-        "order_time": format!("2026-01-01T12:00:{:02}.{:03}Z", index % 60, index % 1000),
-    });
-    order.to_string().into_bytes()
 }
 
 fn post(server: &Server, topic: &str, records: usize, requests: usize) {

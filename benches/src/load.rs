@@ -34,6 +34,24 @@ pub fn batch(count: usize, timestamp: i64, mut value: impl FnMut(usize) -> Vec<u
     builder.build().expect("a small batch can be built")
 }
 
+/// An order as JSON, of about 160 bytes.
+pub fn order(index: usize) -> Vec<u8> {
+    let (shop, cents) = (
+        ["amber", "birch", "cedar"][index % 3],
+        index * 7919 % 20_000,
+    );
+    let order = serde_json::json!({
+        "order_id": 1_000_000 + index,
+        "shop": shop,
+        "customer": { "id": format!("c-{}", index * 31 % 9973), "country": "NL" },
+        "amount": cents as f64 / 100.0,
+        "items": index % 5 + 1,
+        "status": "paid",
+        "order_time": format!("2026-01-01T12:00:{:02}.{:03}Z", index % 60, index % 1000),
+    });
+    order.to_string().into_bytes()
+}
+
 /// A produce request with acks=all and a single batch.
 pub fn produce_request(topic: &str, partition: i32, batch: &[u8]) -> Vec<u8> {
     let mut body = Vec::with_capacity(batch.len() + 64);

@@ -172,7 +172,7 @@ fn a_query_becomes_a_job_with_an_alert() {
     };
     let broker = Broker::start("page-workbench");
     for arguments in [
-        &["topic", "create", "orders"][..],
+        &["topic", "create", "orders", "--partitions=1"][..],
         &[
             "group",
             "reset-offsets",

@@ -5,6 +5,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 
 use serde_json::json;
+use streamgauge_tests::http::send;
 use streamgauge_tests::process::poll;
 
 use crate::secured::*;
@@ -201,5 +202,125 @@ fn a_job_needs_the_right_to_read_each_topic_that_it_joins() {
     assert!(
         refused.contains("lacks the right Read on Topic:users"),
         "{refused}"
+    );
+}
+
+#[test]
+fn the_workbench_needs_the_rights_of_kafkas_apis() {
+    let secured = Secured::start(
+        "workbench",
+        &["http.viewers=User:wall", "streamgauge.audit.enable=true"],
+    );
+    secured.sh("echo '{\"email\":\"secret\"}' | as admin produce orders");
+    let users = ["alice", "wall"].map(|user| {
+        format!(
+            "Authorization: Bearer {}",
+            secured.token("first", json!({ "sub": user }))
+        )
+    });
+    let job = json!({ "declaration": "{ topic: copy, sql: SELECT * FROM orders }" });
+    let sql = json!({ "sql": "SELECT * FROM orders", "topic": "copy" });
+    let none = json!({});
+    // Each action is refused until alice has the rights beside it. `true` marks a change.
+    for (request, body, rights, is_change) in [
+        (
+            "GET topics/orders/configs",
+            &none,
+            "describe-configs --topic orders",
+            false,
+        ),
+        ("POST queries", &sql, "read --topic orders", false),
+        (
+            "POST topics/orders/records",
+            &json!({ "value": "{\"secret\":1}" }),
+            "write --topic orders",
+            true,
+        ),
+        (
+            "POST groups/g/offsets",
+            &json!({ "to": "0", "topics": ["orders"] }),
+            "read --group g",
+            true,
+        ),
+        (
+            "POST topics",
+            &json!({ "name": "new" }),
+            "create --topic new",
+            true,
+        ),
+        (
+            "POST jobs",
+            &job,
+            "create,describe,write --topic copy",
+            true,
+        ),
+        (
+            "GET jobs/copy/declaration",
+            &none,
+            "describe-configs --topic copy",
+            false,
+        ),
+        (
+            "POST jobs/copy/pause",
+            &none,
+            "alter-configs --topic copy",
+            true,
+        ),
+        ("DELETE jobs/copy", &none, "delete --topic copy", true),
+    ] {
+        let ask = |user: &str, request: &str, body: &serde_json::Value| {
+            let (method, path) = request.split_once(' ').unwrap();
+            let (path, body) = (format!("/api/{path}"), body.to_string());
+            let (status, answer) = send(
+                secured.broker.http_address(),
+                method,
+                &path,
+                &[user],
+                body.as_bytes(),
+            );
+            assert!(
+                status == 200 || !answer.body.contains("secret"),
+                "{}",
+                answer.body
+            );
+            (status, answer.body)
+        };
+        let readings = [
+            "GET topics/orders/fields",
+            "GET topics/orders/records?offset=0",
+            "POST queries/validate",
+            "POST queries/declaration",
+        ];
+        let requests = [
+            &[request][..],
+            if body == &sql { &readings[..] } else { &[] },
+        ]
+        .concat();
+        for request in &requests {
+            let statuses = users.each_ref().map(|user| ask(user, request, body).0);
+            assert_eq!(
+                statuses,
+                [403, if is_change { 403 } else { 200 }],
+                "{request}"
+            );
+        }
+        secured.sh(&format!("as admin acl add alice {rights}"));
+        for request in &requests {
+            let (status, answer) = ask(&users[0], request, body);
+            assert_eq!(status, 200, "{request}: {answer}");
+        }
+    }
+    let changes = poll(TIME_MAX, || {
+        let audit = secured.sh("as admin consume __audit --from-beginning --timeout 1s");
+        let lines = audit.lines().filter(|line| line.contains("http-request"));
+        let lines = Vec::from_iter(lines.map(str::to_owned));
+        lines.last()?.contains("DELETE").then_some(lines)
+    });
+    let changes = changes.expect("the deletion is in the audit");
+    assert_eq!(changes.len(), 6, "{changes:?}");
+    assert!(
+        changes
+            .iter()
+            .all(|it| it.contains("User:alice") && !it.contains("secret"))
     );
 }

@@ -124,6 +124,11 @@ impl Flow {
         self.joins.is_empty() && matches!(self.sink, Sink::Records(_))
     }
 
+    /// True if results have the values of the source's records, in the source's format.
+    pub(crate) fn keeps_values(&self) -> bool {
+        matches!(&self.sink, Sink::Records(selection) if selection.value.is_empty())
+    }
+
     /// True if each record gives at most one result, which has the record's key.
     pub(crate) fn keeps_keys(&self) -> bool {
         self.joins.is_empty()

@@ -3,6 +3,7 @@
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use foldhash::fast::RandomState;
@@ -46,6 +47,8 @@ type Sorted = (Vec<Value<'static>>, Row);
 #[derive(Debug)]
 pub(super) struct Rows {
     pub columns: Option<Vec<String>>,
+    /// The plan, if its results are in the format of its source.
+    undecoded: Option<Arc<Plan>>,
     hidden: Vec<String>,
     order: Vec<OrderKey>,
     has_windows: bool,
@@ -64,7 +67,7 @@ pub(super) struct Rows {
 }
 
 impl Rows {
-    pub fn new(statement: &AdHocStatement, plan: &Plan, rows_max: usize) -> Rows {
+    pub fn new(statement: &AdHocStatement, plan: &Arc<Plan>, rows_max: usize) -> Rows {
         let has_windows = !plan.writes_records() && !plan.writes_table();
         let bounds = WINDOW_BOUNDS.map(str::to_owned).into_iter();
         let bounds = bounds.filter(|_| has_windows && !statement.selects_window);
@@ -72,6 +75,11 @@ impl Rows {
         let is_appended = plan.writes_records() && !plan.writes_upserts() && latest.is_none();
         Rows {
             columns: (statement.columns.clone()).map(|own| bounds.chain(own).collect()),
+            undecoded: plan
+                .flow
+                .as_ref()
+                .is_some_and(|it| it.keeps_values())
+                .then(|| Arc::clone(plan)),
             hidden: statement.hidden.clone(),
             order: statement.order.clone(),
             has_windows,
@@ -231,7 +239,11 @@ impl Rows {
     }
 
     fn row(&self, value: &[u8]) -> Sorted {
-        let text = as_object(value);
+        let decoded = self
+            .undecoded
+            .as_ref()
+            .and_then(|plan| plan.decoder.to_json(value).ok());
+        let text = as_object(decoded.as_deref().map_or(value, str::as_bytes));
         let members = children(&text).unwrap_or_default();
         let find = |name: &str| {
             let found = members.iter().find(|(own, _)| unescaped(own) == name);

@@ -76,6 +76,11 @@ impl Summary {
         }
         self.text.push('.');
         let unreadable = self.tally.unreadable.iter().map(|(reason, records)| {
+            // The rest is about jobs.
+            let advice = remedy(reason)
+                .split("; apply --from")
+                .next()
+                .unwrap_or_default();
             let partition = partitions
                 .get(&records.source)
                 .map(|it| format!(" of {it}"));
@@ -84,7 +89,7 @@ impl Summary {
                 counted(records.count, "record"),
                 records.offset,
                 partition.unwrap_or_default(),
-                remedy(reason).replace("from.format", "the format"),
+                advice.replace("from.format", "the format"),
             )
         });
         let mut texts = Vec::from_iter(unreadable);

@@ -54,7 +54,7 @@ pub(super) async fn describe(
         return Ok(());
     }
     eprintln!(
-        "From the newest {records} records, read as {}; {unreadable} more were unreadable.",
+        "From the newest {records} records, read as {}; {unreadable} unreadable.",
         printable(&format)
     );
     match fields.time {
