@@ -220,20 +220,20 @@ fn the_previous_epoch_counts_only_without_foreign_partitions() {
 #[test]
 fn an_earlier_epoch_commits_only_what_the_member_has_held_since() {
     let mut rig = revoking();
-    assert_eq!(rig.commit("a", 1, 0, 5), 0, "while it revokes");
+    assert_eq!(rig.commit("a", 1, 1, 5), 0, "while it revokes");
     rig.beat(full("a", 1, &[0]));
     rig.fail_over();
     let stale = ErrorCode::StaleMemberEpoch.code();
     assert_eq!(
         [
-            rig.commit("a", 1, 1, 6),
             rig.commit("a", 1, 0, 6),
-            rig.commit("a", 3, 1, 7)
+            rig.commit("a", 1, 1, 6),
+            rig.commit("a", 3, 0, 7)
         ],
         [0, stale, stale]
     );
     assert_eq!(rig.commit("", -1, 0, 8), ErrorCode::UnknownMemberId.code());
-    assert_eq!([rig.offset(0), rig.offset(1)], [Some(5), Some(6)]);
+    assert_eq!([rig.offset(0), rig.offset(1)], [Some(6), Some(5)]);
     let group = &rig.live.consumer_groups[GROUP];
     let in_transaction = |member_id, epoch| {
         let sender = Committer {
@@ -241,7 +241,7 @@ fn an_earlier_epoch_commits_only_what_the_member_has_held_since() {
             instance_id: None,
             epoch,
         };
-        group.check_transactional_commit(&sender, [(TOPIC, 0)].into_iter())
+        group.check_transactional_commit(&sender, [(TOPIC, 1)].into_iter())
     };
     assert_eq!(
         [in_transaction("a", 1), in_transaction("", -1)],
