@@ -21,7 +21,7 @@ const TIME_MAX: Duration = Duration::from_secs(600);
 /// Prints the rows, and then the CPU seconds of the query alone.
 const DUCKDB: &str = "
 import duckdb, json, sys, time
-duckdb.sql('SET threads = 1')
+duckdb.sql('SET threads = 1; SET enable_progress_bar = false')
 started = time.process_time()
 rows = duckdb.execute('WITH orders AS (FROM read_json(?)) ' + sys.argv[2], [sys.argv[1]]).fetchall()
 print(json.dumps([rows, time.process_time() - started]))

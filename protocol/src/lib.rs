@@ -11,10 +11,11 @@ pub mod batch;
 pub mod guard;
 pub mod monitoring;
 
+pub mod newer;
+
 pub mod compression;
 pub mod error;
 pub mod fetch_response;
-pub mod newer;
 pub mod partitioner;
 pub mod versions;
 

@@ -57,6 +57,10 @@ function produceOrders() {
 async function query(page) {
   await page.getByRole('link', { name: 'Query this topic' }).click();
   await sees(page, '.field-list', /amount/);
+  await page.getByLabel('Record format').selectOption('text');
+  await sees(page, '.field-list', /^(?!.*amount).*value/s);
+  await page.getByLabel('Record format').selectOption('');
+  await sees(page, '.field-list', /amount/);
   await button(page, 'Run').click();
   await sees(page, '.outcome td', new RegExp(`^${LONG_ID}$`));
   await sees(page, '.outcome td', /^<b>amber<\/b>$/);

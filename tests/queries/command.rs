@@ -121,6 +121,9 @@ fn a_query_reads_what_it_needs_and_says_what_it_lacks() {
         said.starts_with("sql:2:6: topic 'ordrs' does not exist (did you mean 'orders'?)"),
         "{said}"
     );
+    let counts = "SELECT shop, count(*) FROM orders GROUP BY shop LIMIT 2";
+    let changing = sql(&[counts, "--follow"]).stderr;
+    assert!(changing.contains("need ORDER BY"), "{changing}");
     let piped = on(
         &bootstrap,
         &["sql", "-o", "csv"],

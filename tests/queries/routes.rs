@@ -80,6 +80,35 @@ fn a_saved_query_gives_the_rows_of_its_preview() {
 }
 
 #[test]
+fn a_request_destroys_nothing_by_mistake() {
+    let broker = Broker::start_peer(Peer::Streamgauge, "queries-mistakes", &[]);
+    let address = broker.http_address();
+    fill(&broker.bootstrap(), "orders", "1", 3);
+    fill(&broker.bootstrap(), "plain", "1", 3);
+    let over_plain =
+        json!({ "declaration": "{ topic: plain, sql: SELECT DISTINCT shop FROM orders }" });
+    assert_eq!(post(address, "/api/jobs", &over_plain).0, 409);
+    save(
+        address,
+        "SELECT id FROM orders UNION ALL SELECT id FROM plain ORDER BY 1 LIMIT 2",
+        "ids",
+    );
+    assert_eq!(
+        send(
+            address,
+            "DELETE",
+            "/api/jobs/ids",
+            &[],
+            br#"{"dry_run":true}"#
+        )
+        .0,
+        400
+    );
+    assert_eq!(send(address, "DELETE", "/api/jobs/plain", &[], b"").0, 400);
+    comes_to(address, "SELECT count(*) FROM ids", &json!([[6]]));
+}
+
+#[test]
 fn an_answer_names_the_limit_that_ended_it() {
     let limits = [
         "rows.max=100",

@@ -310,6 +310,17 @@ fn the_workbench_needs_the_rights_of_kafkas_apis() {
             assert_eq!(status, 200, "{request}: {answer}");
         }
     }
+    secured.sh(&format!(
+        "as admin {JOB}; as admin acl add alice read --topic counts"
+    ));
+    let refused = secured.try_sh("as alice sql 'SELECT * FROM counts'").stderr;
+    assert!(refused.contains("also needs DescribeConfigs"), "{refused}");
+    secured.sh("as admin acl remove alice describe-configs --topic orders");
+    assert!(
+        secured
+            .sh("as alice sql 'SELECT * FROM orders'")
+            .contains("secret")
+    );
     let changes = poll(TIME_MAX, || {
         let audit = secured.sh("as admin consume __audit --from-beginning --timeout 1s");
         let lines = audit.lines().filter(|line| line.contains("http-request"));

@@ -44,6 +44,8 @@ pub struct Change {
     pub consequence: Option<String>,
     /// True if a new version takes over from the running one.
     pub hands_over: bool,
+    /// True if the topic exists, and no job makes it.
+    pub takes_plain_topic: bool,
 }
 
 impl Change {
@@ -93,6 +95,17 @@ impl Change {
             let parts = parts_for_new_version(topic, old, &declaration.text, partitions);
             change.consequence = Some(consequence(old, declaration, &parts, from));
             change.hands_over = !parts.is_empty() && from.is_none();
+        } else {
+            change.takes_plain_topic = true;
+            let is_policy = |(name, _): &&(String, _)| name == "cleanup.policy";
+            let policy = change
+                .configs
+                .iter()
+                .find(is_policy)
+                .and_then(|it| it.1.as_ref());
+            change.consequence = policy.map(|policy| {
+                format!("the topic exists without a job; cleanup.policy={policy} will apply to its records too")
+            });
         }
         Ok(change)
     }

@@ -40,7 +40,7 @@ impl Reset<'_> {
         }
         if partitions.is_empty() {
             let reason =
-                format!("group {group} has no committed offsets; name its topics with --topic");
+                format!("group {group} has no committed offsets; name the topics to reset");
             return Err(OperationError::Refused(reason));
         }
         let (mut consumer, mut offsets) = (

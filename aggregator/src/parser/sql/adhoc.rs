@@ -93,11 +93,13 @@ impl AdHocStatement {
         let end = cut(query, &["ORDER", "LIMIT", "OFFSET", "FETCH"]).map(|(body, ..)| body.len());
         let (body, tail) = query.split_at(end.unwrap_or(query.len()));
         let order_by = read.take_tail(tail)?;
-        let (for_query, for_job) = read.rewrite(body, order_by, &terms)?;
+        // ORDER BY may use the names that the columns get.
+        let (for_query, for_job) = read.rewrite(body, order_by, &spliced(&terms, tail, &[]))?;
         read.dropped = match (order_by, read.limit, read.offset) {
             (_, _, 1..) => Some("ORDER BY, LIMIT and OFFSET"),
             ([], Some(_), _) => Some("LIMIT"),
             ([_, ..], None, _) => Some("ORDER BY"),
+            ([_, ..], ..) if cut(body, &OPERATORS).is_some() => Some("ORDER BY and LIMIT"),
             _ => None,
         };
         let top = if read.dropped.is_some() { &[] } else { tail };
@@ -127,7 +129,7 @@ impl AdHocStatement {
         Ok(order_by)
     }
 
-    /// Returns the query with the columns for ORDER BY, and without them. `all` is the whole text.
+    /// Returns the query with the columns for ORDER BY, and without them. `all` is the text around it too.
     fn rewrite(
         &mut self,
         body: &[Term],

@@ -2,6 +2,7 @@
 //! and cuts.
 
 use std::borrow::Cow;
+use std::cell::Cell;
 use std::cmp::Ordering;
 use std::sync::Arc;
 
@@ -51,6 +52,8 @@ pub(super) struct Rows {
     undecoded: Option<Arc<Plan>>,
     hidden: Vec<String>,
     order: Vec<OrderKey>,
+    /// For each key of `order`, whether a row has its column. `None` before the first row.
+    found_keys: Vec<Cell<Option<bool>>>,
     has_windows: bool,
     /// The rows that are still to be skipped, and to be returned after those.
     offset: usize,
@@ -82,6 +85,7 @@ impl Rows {
                 .then(|| Arc::clone(plan)),
             hidden: statement.hidden.clone(),
             order: statement.order.clone(),
+            found_keys: vec![Cell::default(); statement.order.len()],
             has_windows,
             offset: statement.offset,
             limit: statement.limit.unwrap_or(usize::MAX).min(rows_max),
@@ -101,6 +105,18 @@ impl Rows {
 
     pub fn is_sorted(&self) -> bool {
         !self.order.is_empty()
+    }
+
+    /// The columns of ORDER BY that no row has.
+    pub fn missing_keys(&self) -> impl Iterator<Item = &str> {
+        let keys = self.order.iter().zip(&self.found_keys);
+        keys.filter(|(_, found)| found.get() == Some(false))
+            .map(|(key, _)| key.column.as_str())
+    }
+
+    /// True if LIMIT or OFFSET would count the changes of rows.
+    pub fn cuts_changes(&self) -> bool {
+        self.has_upserts() && !self.is_sorted() && (self.limit < usize::MAX || self.offset > 0)
     }
 
     pub fn has_upserts(&self) -> bool {
@@ -197,7 +213,7 @@ impl Rows {
     }
 
     /// The rows that are new or have changed since the last call. With ORDER BY, all rows if any has
-    /// changed.
+    /// changed, or only [`DELETED`] if none is left.
     pub fn take(&mut self) -> Vec<Row> {
         let before = self.taken.replace(Vec::new()).unwrap_or_default();
         if !std::mem::take(&mut self.has_changed) {
@@ -215,7 +231,11 @@ impl Rows {
         self.sort(&mut rows);
         let rows = Vec::from_iter(rows.into_iter().skip(self.offset).map(|(_, row)| row));
         self.taken = Some(rows.clone());
-        if rows == before { Vec::new() } else { rows }
+        match rows.is_empty() {
+            _ if rows == before => Vec::new(),
+            true => vec![deletion(b"{}")],
+            false => rows,
+        }
     }
 
     fn drain(&mut self) -> Vec<Row> {
@@ -264,6 +284,15 @@ impl Rows {
             }
         }
         json.push('}');
+        for (key, found) in self.order.iter().zip(&self.found_keys) {
+            if found.get() != Some(true) {
+                found.set(Some(
+                    members
+                        .iter()
+                        .any(|(name, _)| unescaped(name) == key.column),
+                ));
+            }
+        }
         // As in a job's top-N, a text that spells a time is sorted as that time.
         let keys = self
             .order

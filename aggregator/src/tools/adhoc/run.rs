@@ -164,6 +164,11 @@ impl Run {
         )
     }
 
+    /// True if the query follows rows that change, and has LIMIT or OFFSET without ORDER BY.
+    pub fn cuts_changes(&self) -> bool {
+        self.options.watermarks == Watermarks::Following && self.rows.cuts_changes()
+    }
+
     pub fn is_sorted(&self) -> bool {
         self.rows.is_sorted()
     }
@@ -287,7 +292,8 @@ impl Run {
             return Ok(Step::Done);
         }
         let step = self.flush(now_ms, is_stopped)?;
-        if self.results == 0 && !self.is_interrupted {
+        let has_groups = self.results + self.merger.observed().left_out_by_having > 0;
+        if !has_groups && !self.is_interrupted {
             self.add_empty_total();
         }
         Ok(step.filter(|_| self.is_interrupted).unwrap_or(Step::Done))
@@ -382,6 +388,11 @@ impl Run {
             &self.plan,
             &counts.with(&self.merger.observed()),
         ));
+        warnings.extend(self.rows.missing_keys().map(|column| {
+            Warning::of_declaration(format!(
+                "ORDER BY has no effect for `{column}`, which no row has; add it to SELECT"
+            ))
+        }));
         warnings.sort_by_key(|warning| warning.kind);
         warnings
     }

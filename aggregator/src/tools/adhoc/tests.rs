@@ -109,6 +109,11 @@ fn results_are_named_selected_sorted_and_cut() {
             "{amount_2:20}",
         ),
         ("SELECT shop FROM orders LIMIT 0", ""),
+        ("SELECT count(*) FROM orders HAVING count(*) < 2", ""),
+        (
+            "SELECT sum(amount) FROM orders GROUP BY shop ORDER BY sum_amount DESC LIMIT 1",
+            "{sum_amount:12.5}",
+        ),
         (
             "SELECT DISTINCT shop FROM orders ORDER BY shop DESC",
             "{shop:c} {shop:b} {shop:a}",
@@ -177,6 +182,18 @@ fn stored_records_are_late_only_by_the_rules_of_a_job() {
 }
 
 #[test]
+fn a_sort_key_that_no_row_has_is_reported() {
+    let sql = "SELECT * FROM orders UNION ALL SELECT * FROM orders ORDER BY amount, nope";
+    let mut rig = Rig::new(sql, orders(), EVER, OPTIONS);
+    rig.read();
+    let warnings = rig.run.warnings();
+    assert!(
+        matches!(&warnings[..], [only] if only.text.contains("`nope`")),
+        "{warnings:?}"
+    );
+}
+
+#[test]
 fn limit_ends_the_reading() {
     let mut rig = Rig::new("SELECT shop FROM orders LIMIT 1", orders(), EVER, OPTIONS);
     assert_eq!(rig.read().1.len(), 1);
@@ -234,6 +251,10 @@ fn a_following_query_gives_changed_and_deleted_rows() {
     );
     let rare = "SELECT shop, count(*) FROM orders GROUP BY shop HAVING count(*) < 2";
     assert_eq!(follow(rare), (1, "{shop:c,_deleted:true}".to_owned()));
+    assert_eq!(
+        follow(&format!("{rare} ORDER BY 1")),
+        (1, "{_deleted:true}".to_owned())
+    );
     let top = "SELECT shop FROM orders GROUP BY shop ORDER BY sum(amount) DESC LIMIT 2";
     assert_eq!(follow(top), (2, "{shop:c} {shop:a}".to_owned()));
 }

@@ -70,6 +70,26 @@ impl Default for QueryOptions {
     }
 }
 
+impl QueryOptions {
+    fn check(&self) -> Result<(), &'static str> {
+        if self
+            .from_ms
+            .zip(self.to_ms)
+            .is_some_and(|(from, to)| from >= to)
+        {
+            return Err("the period is empty: its start must be before its end");
+        }
+        match self
+            .format
+            .as_ref()
+            .is_some_and(|it| it.contains(['\n', '\r']))
+        {
+            true => Err("the format must be one line, such as logfmt or {csv: [id, shop]}"),
+            false => Ok(()),
+        }
+    }
+}
+
 /// A query that has begun. Do not use it again after an error.
 pub struct Query<'s> {
     session: &'s mut Session,
@@ -94,6 +114,9 @@ impl<'s> Query<'s> {
         options: QueryOptions,
     ) -> Result<Query<'s>, OperationError> {
         let started = Instant::now();
+        options
+            .check()
+            .map_err(|reason| OperationError::Refused(reason.to_owned()))?;
         let (prepared, plan, scans) = Prepared::new(session, sql, &options).await?;
         let run_options = RunOptions {
             watermarks: options.watermarks,
@@ -102,6 +125,11 @@ impl<'s> Query<'s> {
             memory_bytes_max: options.memory_bytes_max,
         };
         let run = Run::new(&prepared.statement, plan, scans, run_options, now_ms());
+        if run.cuts_changes() {
+            let reason =
+                "the rows of this query change while it follows, so LIMIT and OFFSET need ORDER BY";
+            return Err(OperationError::Refused(reason.to_owned()));
+        }
         Ok(Query {
             session,
             options,

@@ -62,6 +62,7 @@ impl Prepared {
                 }
                 found => found?,
             };
+            session.check_configs(&topic).await?;
             let format = match &options.format {
                 Some(_) if statement.is_script() => {
                     let reason = "a script declares its formats itself, in CREATE TABLE";
@@ -87,7 +88,7 @@ impl Prepared {
         let has_windows = !plan.writes_records() && !plan.writes_table();
         let waits = options.watermarks != Watermarks::Held
             && !statement.is_script()
-            && (has_windows || plan.sends_events());
+            && (has_windows || plan.sends_events() && !plan.is_stateless());
         if waits {
             settings.max_out_of_orderness = Some(MAX_OUT_OF_ORDERNESS);
             declaration = declare(&statement, &settings).await?;

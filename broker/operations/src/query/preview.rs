@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 use streamgauge_aggregator::adhoc::{Fields, Watermarks};
+use streamgauge_aggregator::declaration::Start;
 use streamgauge_aggregator::health::{Warning, WarningKind};
 
 use super::prepare::MAX_OUT_OF_ORDERNESS;
@@ -132,7 +133,19 @@ pub async fn propose(
     if let Some(clauses) = query.statement().dropped_clauses() {
         notes.push(format!("A job does not end, so it has no {clauses}."));
     }
-    if has_period {
+    let declaration = &query.prepared.declaration;
+    if declaration.topic != topic {
+        notes.push(format!(
+            "INSERT INTO names the job '{}'.",
+            declaration.topic
+        ));
+    }
+    if declaration
+        .sources()
+        .any(|source| source.start == Start::Latest)
+    {
+        notes.push("The job skips the stored records of a table with latest-offset.".to_owned());
+    } else if has_period {
         notes.push("The job reads all stored records, not only those of the period.".to_owned());
     }
     if query.prepared.waits {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde::de::IgnoredAny;
+use serde_json::Value;
 use streamgauge_aggregator::decode::{Schemas, WriterSchema, split_schema_id};
 use streamgauge_aggregator::schema::{SchemaText, SchemaType};
 use streamgauge_client::{
@@ -13,6 +14,7 @@ use streamgauge_client::{
 };
 use streamgauge_jobs::schemas::{self, SchemaRegistry};
 use streamgauge_protocol::batch::BatchRecords;
+use streamgauge_protocol::error::ErrorCode;
 
 use crate::ask;
 use crate::error::{OperationError, blocking};
@@ -76,6 +78,33 @@ impl Session {
             logs.push((partition, start..end.max(start)));
         }
         Ok(logs)
+    }
+
+    /// Fails for a derived topic whose declaration cannot be read. A query would take it for a plain
+    /// topic, and count rows that later ones have replaced.
+    pub(super) async fn check_configs(&mut self, topic: &str) -> Result<(), OperationError> {
+        let code = ErrorCode::TopicAuthorizationFailed;
+        match self.client().describe_topic_configs(topic).await {
+            Err(error) if error.code() == Some(code) => {}
+            described => return Ok(described.map(drop)?),
+        }
+        let target = format!("/api/topics/{}", ask::encoded(topic));
+        let described: Value = match ask::call_with(self.client(), "GET", &target, None).await {
+            // Apache Kafka has no derived topics.
+            Err(OperationError::Client(ClientError::Protocol { .. })) => return Ok(()),
+            answer => ask::parse(&answer?)?,
+        };
+        if described["source"].is_null() {
+            return Ok(());
+        }
+        let message =
+            Some("a job makes it, so a query also needs DescribeConfigs on it".to_owned());
+        Err(ClientError::Refused {
+            what: format!("topic {topic}"),
+            code,
+            message,
+        }
+        .into())
     }
 
     /// A topic is JSON unless most of its newest values have a schema id, or none is JSON.

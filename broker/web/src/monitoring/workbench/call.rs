@@ -44,6 +44,16 @@ impl Call {
             .map_err(|error| Problem::bad_request(format!("the body is invalid: {error}")))
     }
 
+    /// A field such as `dry_run` must not be ignored.
+    pub fn check_no_body(&self) -> Result<(), Problem> {
+        match self.question.body.trim_ascii().is_empty() || self.body::<Value>()? == json!({}) {
+            true => Ok(()),
+            false => Err(Problem::bad_request(
+                "this route takes no body, and has no dry run",
+            )),
+        }
+    }
+
     pub async fn client(&self) -> Result<Client, ClientError> {
         let options = ClientOptions {
             client_id: CLIENT_ID.to_owned(),

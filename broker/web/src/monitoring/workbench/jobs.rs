@@ -1,5 +1,6 @@
 //! Shows, applies, pauses and deletes the declarations of jobs, and tests alert rules.
 
+use hyper::StatusCode;
 use serde::Deserialize;
 use serde_json::json;
 use streamgauge_aggregator::declaration::{Declaration, Documents};
@@ -73,6 +74,16 @@ pub(super) async fn apply(call: &Call) -> Result<Answer, Failure> {
     let applying = async {
         for declaration in &declarations {
             let change = Change::plan(&mut client, declaration, None, false).await?;
+            if change.takes_plain_topic {
+                let topic = &declaration.topic;
+                let reason =
+                    format!("topic '{topic}' exists, and no job makes it; choose another name");
+                return Err(Problem {
+                    status: StatusCode::CONFLICT,
+                    reason,
+                }
+                .into());
+            }
             let applied = change.apply(&mut client, dry_run).await?;
             let (topic, done) = (declaration.topic.as_str(), applied.as_str());
             changed.extend((!dry_run && applied != Applied::Unchanged).then_some(topic));
@@ -95,6 +106,7 @@ pub(super) async fn apply(call: &Call) -> Result<Answer, Failure> {
 
 /// `POST /api/jobs/TOPIC/pause` and `resume`
 pub(super) async fn set_paused(call: &Call, is_paused: bool) -> Result<Answer, Failure> {
+    call.check_no_body()?;
     jobs::set_paused(&mut call.client().await?, call.name(), is_paused).await?;
     call.audit();
     Ok(json(&json!({ "is_paused": is_paused }))?)
@@ -102,6 +114,7 @@ pub(super) async fn set_paused(call: &Call, is_paused: bool) -> Result<Answer, F
 
 /// `DELETE /api/jobs/TOPIC`
 pub(super) async fn delete(call: &Call) -> Result<Answer, Failure> {
+    call.check_no_body()?;
     jobs::delete(&mut call.client().await?, call.name()).await?;
     call.audit();
     Ok(json(&json!({ "done": "deleted" }))?)

@@ -24,6 +24,7 @@ import { fetched } from '../request.js';
  * @property {HTMLElement} node
  * @property {() => string[]} names The names of all topics.
  * @property {(sources: string[]) => void} follow Shows the topic that a statement reads.
+ * @property {(format: string) => void} decodeAs An empty format is detected.
  * @property {(sources: string[]) => import('../sql.js').Option[]} fields Those known so far.
  * @property {(sources: string[]) => Promise<string>} timeField
  */
@@ -38,6 +39,7 @@ export function catalog({ onPick, onField }) {
   let names = [];
   /** @type {string[]} */
   let followed = [];
+  let format = '';
   /** @type {Map<string, Promise<Sample>>} */
   const requests = new Map();
   /** @type {Map<string, Sample>} */
@@ -51,11 +53,11 @@ export function catalog({ onPick, onField }) {
 
   /** @param {string} topic */
   function sample(topic) {
-    const request = requests.get(topic) ?? get(api(['topics', topic, 'fields']));
+    const request = requests.get(topic) ?? get(api(['topics', topic, 'fields'], { format }));
     requests.set(topic, request);
     request.then(
-      (found) => samples.set(topic, found),
-      () => requests.delete(topic),
+      (found) => requests.get(topic) === request && samples.set(topic, found),
+      () => requests.get(topic) === request && requests.delete(topic),
     );
     return request;
   }
@@ -64,11 +66,12 @@ export function catalog({ onPick, onField }) {
   async function show(topic) {
     picker.value = topic;
     list.replaceChildren();
+    const asked = format;
     const nodes = await sample(topic).then(
       (found) => [h('ul', {}, found.fields.map(row)), h('p', { class: 'quiet' }, describe(found))],
       (error) => [problem(error)],
     );
-    if (picker.value === topic) list.replaceChildren(...nodes);
+    if (picker.value === topic && format === asked) list.replaceChildren(...nodes);
   }
 
   /** @param {Field} field */
@@ -102,6 +105,14 @@ export function catalog({ onPick, onField }) {
     follow(sources) {
       if (String(sources) === String(followed)) return;
       followed = sources;
+      showFollowed();
+    },
+    decodeAs(chosen) {
+      if (chosen === format) return;
+      format = chosen;
+      requests.clear();
+      samples.clear();
+      if (picker.value) show(picker.value);
       showFollowed();
     },
     fields(sources) {

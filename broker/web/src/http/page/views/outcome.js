@@ -85,7 +85,7 @@ export function outcome() {
     enter(
       limit ? 'cut' : 'done',
       h('p', { class: 'lead' }, title, outdated),
-      h('p', { class: unreadable ? 'trouble' : 'quiet' }, `${read}: ${details}`),
+      h('p', { class: unreadable ? 'trouble' : 'quiet' }, `${read}. ${details}`),
       ...result.warnings.map((warning) => h('p', { class: 'trouble' }, warning)),
     );
     if (!result.rows.length) return;

@@ -131,6 +131,7 @@ export function query(main, { onLeave }) {
     const { view, params } = place();
     if (view !== 'query') return;
     format.value = params.get('format') ?? '';
+    topics.decodeAs(format.value);
     const sql = params.get('sql') ?? draft;
     if (sql !== area.value) editor.set(sql);
     topics.follow(sourcesOf(sql));
@@ -139,6 +140,7 @@ export function query(main, { onLeave }) {
 
   function reformat() {
     set({ format: format.value || null });
+    topics.decodeAs(format.value);
     validation.start();
   }
 
