@@ -69,7 +69,7 @@ fn api_versions_of_an_unknown_version_gets_the_whole_list_in_version_0() {
         wire.request(API_VERSIONS, 0, b"");
         wire.answer().expect("an answer to version 0")
     };
-    for version in [5, 99, i16::MAX, -1] {
+    for version in [6, 99, i16::MAX, -1] {
         let mut wire = Wire::connect(broker.address());
         wire.request(API_VERSIONS, version, b"\x00");
         let answer = wire
