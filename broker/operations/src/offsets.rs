@@ -39,9 +39,10 @@ impl Reset<'_> {
             partitions.extend(committed.keys().cloned());
         }
         if partitions.is_empty() {
-            let reason =
-                format!("group {group} has no committed offsets; name the topics to reset");
-            return Err(OperationError::Refused(reason));
+            return Err(OperationError::Refused(format!(
+                "group {group} has no committed offsets; name the topics to reset (--topic on the \
+                 command line)"
+            )));
         }
         let (mut consumer, mut offsets) = (
             Consumer::new(client, ConsumerOptions::default()),
