@@ -864,7 +864,7 @@ impl World {
     }
 
     /// Reads the logs of the node whose disk may be damaged. Damage in a log that was closed
-    /// cleanly is noticed only by a read, and the replica is replaced then.
+    /// cleanly is noticed only by a read that verifies checksums, and the replica is replaced then.
     fn finds_damage(&self) -> bool {
         let replicas = self.nodes[self.damaged_node].broker();
         let replicas = replicas.map_or_else(Vec::new, |broker| partitions(&broker));
@@ -872,7 +872,7 @@ impl World {
             let view = partition.view();
             let (mut offset, end) = (view.log_start_offset(), view.high_watermark());
             while offset < end {
-                match view.reader().read(offset, 1 << 20, end, true) {
+                match view.reader().checking().read(offset, 1 << 20, end, true) {
                     Ok(read) if read.next_offset > offset => offset = read.next_offset,
                     _ => return true,
                 }
