@@ -11,10 +11,11 @@ use super::rows::{DELETED, Row, Rows};
 use super::scan::{PartitionScan, Scan};
 use crate::compiled::job::Job;
 use crate::compiled::plan::Plan;
-use crate::engine::combine::{BAD_REASONS_MAX, Combiner, CombinerConfig};
+use crate::engine::combine::{BAD_REASONS_MAX, CombineError, Combiner, CombinerConfig};
 use crate::engine::health::{self, Counts, Warning};
 use crate::engine::merge::{MergeError, Merger, MergerConfig, Outputs, ResultRecord};
 use crate::formats::decode::DecodeError;
+use crate::formats::decode::columns::ColumnDecoder;
 use crate::query::declaration::legacy::NEVER_MS;
 use crate::tools::trial::{Unreadable, flush_into, may_be_revised, unreadable_in};
 use crate::windowing::accumulator::Accumulator;
@@ -83,6 +84,8 @@ pub struct Tally {
 pub struct Run {
     plan: Arc<Plan>,
     options: RunOptions,
+    /// `None` if the query reads whole records.
+    decoder: Option<ColumnDecoder>,
     combiner: Combiner<Plan>,
     merger: Merger<Plan>,
     scan: Scan,
@@ -131,7 +134,9 @@ impl Run {
         // The slack lets the batch that passes the limit end, and the windows be reported.
         merger.set_state_bytes_max(options.memory_bytes_max.saturating_mul(2));
         merger.set_memory_bytes_max(options.memory_bytes_max.saturating_mul(2));
+        let decoder = |wanted| ColumnDecoder::new(&plan.source.format, wanted, &plan.schemas);
         Run {
+            decoder: plan.wanted().map(Arc::new).map(decoder),
             rows: Rows::new(&query.0, &plan, options.rows_max),
             plan,
             options,
@@ -223,9 +228,8 @@ impl Run {
         is_stopped: &dyn Fn() -> bool,
     ) -> Result<Option<Step>, String> {
         if let Some(batch) = self.scan.peek(source).map_err(|error| error.to_string())? {
-            let added = self.combiner.has_unread(source);
-            let added = added.and_then(|()| self.combiner.add_batch(source, &batch, now_ms));
-            if !added.map_err(|error| error.to_string())?.complete {
+            let is_complete = self.combine(source, &batch, now_ms);
+            if !is_complete.map_err(|error| error.to_string())? {
                 if let Some(id) = self.combiner.missing_schema() {
                     return Ok(Some(Step::NeedsSchema { id, source, batch }));
                 }
@@ -235,6 +239,20 @@ impl Run {
         }
         self.scan.pop(source);
         Ok(None)
+    }
+
+    /// Returns false if combine has stopped before the end of the batch.
+    fn combine(&mut self, source: i32, batch: &Bytes, now_ms: i64) -> Result<bool, CombineError> {
+        self.combiner.has_unread(source)?;
+        if let Some(decoder) = &mut self.decoder {
+            let columns = decoder.decode(std::slice::from_ref(batch));
+            let places = columns.wanted().columns_of(columns.wanted());
+            if let Some(places) = places.filter(|_| columns.rest().is_empty()) {
+                let added = self.combiner.add_columns(source, &columns, &places, now_ms);
+                return Ok(added?.complete);
+            }
+        }
+        Ok(self.combiner.add_batch(source, batch, now_ms)?.complete)
     }
 
     /// Decides what comes next when no batch is ready.
