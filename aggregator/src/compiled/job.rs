@@ -29,6 +29,9 @@ pub trait Job {
         Default::default()
     }
 
+    /// Shows the bytes that the next records are parts of. This only makes decoding faster.
+    fn begin_batch<'a>(_scratch: &mut Self::Scratch<'a>, _records: &'a [u8]) {}
+
     /// The aggregates, in the order of the accumulators in a row.
     fn functions(&self) -> &[AggregateFunction];
 

@@ -51,6 +51,12 @@ impl Job for Plan {
         }
     }
 
+    fn begin_batch<'a>(scratch: &mut Self::Scratch<'a>, records: &'a [u8]) {
+        for row in scratch.of_flow.rows.iter_mut().chain([&mut scratch.row]) {
+            row.batch = records;
+        }
+    }
+
     fn functions(&self) -> &[AggregateFunction] {
         &self.functions
     }

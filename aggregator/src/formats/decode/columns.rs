@@ -13,7 +13,7 @@ use streamgauge_protocol::batch::{BatchHeader, BatchIter, BatchRecords, RecordRe
 use streamgauge_protocol::compression::Compression;
 
 use super::cell::{Cell, Heap, Heaps};
-use super::layouts::{LOOKAHEAD_BYTES, Sink};
+use super::layouts::{Sink, with_lookahead};
 use super::scalar::Scalar;
 use super::{Decoder, Field, Node, PathStep, Projection, RecordInput, Row, Schemas, text_or_bytes};
 use crate::formats::format::Format;
@@ -323,10 +323,7 @@ impl ColumnDecoder {
             }
             let decoded = match record.value {
                 Some(value) if self.is_json => {
-                    let start = value.as_ptr().addr() - batch.as_ptr().addr();
-                    let padded = batch
-                        .get(start..start + value.len() + LOOKAHEAD_BYTES)
-                        .unwrap_or(value);
+                    let padded = with_lookahead(value, batch);
                     // Unlike a row, the cells have nothing of the record before.
                     row.layouts.note_clearing();
                     if row

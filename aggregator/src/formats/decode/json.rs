@@ -271,8 +271,13 @@ impl<'a, 'p> Scanner<'a, 'p> {
     }
 
     fn member(&mut self, node: &'p Node, name: StringToken) -> Option<&'p Node> {
-        let name = self.content(name);
-        self.needs_search |= node.dotted.iter().any(|(key, _)| **key == *name);
+        let (end, name) = (name.between_quotes.end, self.content(name));
+        if node.dotted.iter().any(|(key, _)| **key == *name) {
+            self.needs_search = true;
+            if let Some(notes) = &mut self.notes {
+                notes.first_dotted.get_or_insert(end);
+            }
+        }
         let (_, child) = node.fields.iter().find(|(field, _)| **field == *name)?;
         self.nodes.get(*child)
     }

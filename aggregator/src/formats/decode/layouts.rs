@@ -3,38 +3,48 @@
 //! Records of one producer differ mostly in their scalars. So the bytes between the scalars (names,
 //! punctuation, white space) are kept from earlier records. The next record is decoded by comparing
 //! these bytes and reading the scalars in between. Where it differs, the scanner decodes the whole
-//! record, and its layout is learned. Layouts that begin alike share their first parts, as in a
-//! tree.
+//! record, and its layout is learned.
+//!
+//! The layouts form an automaton. Two of them join again after the same member if they have had the
+//! same members that somebody reads, and are in the same object. So optional members that nobody
+//! reads add a transition each, and do not multiply the layouts. After a key with dots that somebody
+//! reads, a layout joins no other, because the meaning of that key depends on the whole record.
 //!
 //! This accepts a record only if the scanner would, and gives the same fields:
-//! - Equal bytes after equal values mean what they meant in the record that was learned.
-//! - Every scalar is checked, also if nobody reads it. Arrays, escapes, exponents and long numbers
-//!   are left to the scanner, which then goes on from there.
+//! - Equal bytes in the same [`State`] mean what they meant in the record that was learned.
+//! - Every scalar is checked, also if nobody reads it. Exponents, long numbers, and arrays and
+//!   escapes that somebody reads are left to the scanner, which then goes on from there.
 //! - Errors come from the scanner alone, after it has read the record from its start.
 //! - A path that is missing, or that leads to an object or through one, has the same field in all
 //!   records of a layout. This field is kept with the layout.
 //! - A layout in which a member that somebody reads comes twice is not learned. Neither is one
 //!   in which a key with dots competes with another value for a path, or a record with faults.
 
+use std::collections::BTreeMap;
+use std::ops::Range;
+
 use wide::i8x16;
 
 use super::json::Scanner;
 use super::json_text::Source;
-use super::scalar::{Ahead, Read, Scalar, ahead, scalar, short_scalar};
+use super::scalar::{Ahead, Read, Scalar, ahead, scalar, short_scalar, skip};
 use super::search::Place;
 use super::{Field, Node};
 use crate::types::value::Value;
 
 /// Decoding is fastest if so many bytes follow a record, whatever they are.
-pub(super) const LOOKAHEAD_BYTES: usize = BETWEEN_BYTES_MAX + size_of::<Ahead>();
+const LOOKAHEAD_BYTES: usize = BETWEEN_BYTES_MAX + size_of::<Ahead>();
 /// Longer stretches between two values take several parts.
 const BETWEEN_BYTES_MAX: usize = 31;
 
-/// The most layouts at one time.
-const LAYOUTS_MAX: usize = 16;
+/// The layouts are forgotten when so many were learned, or when they have so many parts.
+const LAYOUTS_MAX: u32 = if cfg!(test) { 16 } else { 128 };
+const PARTS_MAX: usize = 4096;
 /// The most values in a layout, and the most bytes between them.
 const VALUES_MAX: usize = 256;
 const TEXT_BYTES_MAX: usize = 8 * 1024;
+/// A layout pays for its learning if it recognises so many records.
+const USEFUL_RECORDS: u32 = 16;
 /// If layouts do not recur, this many records are scanned before the next is learned.
 const PAUSE_MAX: u32 = 1024;
 
@@ -44,6 +54,10 @@ pub(super) struct Layouts {
     parts: Vec<Part>,
     /// The first part of some layout, or [`NONE`]; the others follow as [`Part::other`].
     first: usize,
+    /// The first of the parts that may follow each state.
+    states: BTreeMap<State, usize>,
+    /// The number of layouts.
+    learned: u32,
     /// The ends of the layouts.
     ends: Vec<End>,
     /// The layout of the row's last record, unless the scanner decoded it.
@@ -53,6 +67,23 @@ pub(super) struct Layouts {
     /// How many records are scanned before the next layout is learned, and how many still are.
     pause: u32,
     pause_left: u32,
+}
+
+/// What decides the meaning of the bytes after a value.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct State {
+    depth: usize,
+    /// The nodes that have had a value, in their order in the projection.
+    nodes: Vec<(usize, Seen)>,
+    /// The last bytes before the value. They only keep the choice of next parts small.
+    before: Vec<u8>,
+}
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Seen {
+    Value,
+    OpenObject,
+    ClosedObject,
 }
 
 /// The position of a part that does not exist.
@@ -99,6 +130,10 @@ pub(super) struct Notes {
     values: Vec<Noted>,
     /// Nodes that had a value.
     nodes: Vec<usize>,
+    /// The objects that have a node.
+    objects: Vec<(usize, Range<usize>)>,
+    /// The position after the first key with dots that leads to a node.
+    pub(super) first_dotted: Option<usize>,
     /// True if the layout cannot be learned.
     is_unfit: bool,
 }
@@ -115,7 +150,7 @@ impl Notes {
     /// Notes a value that is not inside an array.
     pub(super) fn add(
         &mut self,
-        bytes: std::ops::Range<usize>,
+        bytes: Range<usize>,
         is_object: bool,
         node: Option<usize>,
         depth: usize,
@@ -123,6 +158,8 @@ impl Notes {
         if let Some(node) = node {
             self.is_unfit |= self.nodes.contains(&node);
             self.nodes.push(node);
+            self.objects
+                .extend(is_object.then(|| (node, bytes.clone())));
         }
         self.is_unfit |= self.values.len() >= VALUES_MAX;
         if !self.is_unfit && !is_object {
@@ -133,6 +170,27 @@ impl Notes {
                 depth,
             });
         }
+    }
+
+    /// The state after a value. `None` if the layout must join no other from there on.
+    fn state_after(&self, value: &Noted, between: &[u8]) -> Option<State> {
+        if self.first_dotted.is_some_and(|at| at < value.to) {
+            return None;
+        }
+        let values = self.values.iter().take_while(|it| it.from < value.to);
+        let values = values.filter_map(|it| Some((it.node?, Seen::Value)));
+        let objects = self.objects.iter().filter(|(_, it)| it.start < value.to);
+        let objects = objects.map(|(node, bytes)| match bytes.end > value.to {
+            true => (*node, Seen::OpenObject),
+            false => (*node, Seen::ClosedObject),
+        });
+        let mut nodes = Vec::from_iter(values.chain(objects));
+        nodes.sort_unstable();
+        Some(State {
+            depth: value.depth,
+            nodes,
+            before: between[between.len().saturating_sub(BETWEEN_BYTES_MAX)..].to_vec(),
+        })
     }
 
     /// Gives their nodes to the values behind keys with dots, which were noted as unread.
@@ -165,6 +223,8 @@ impl Default for Layouts {
         Layouts {
             parts: Vec::new(),
             first: NONE,
+            states: BTreeMap::new(),
+            learned: 0,
             ends: Vec::new(),
             last: None,
             recognised: 0,
@@ -172,6 +232,14 @@ impl Default for Layouts {
             pause_left: 0,
         }
     }
+}
+
+/// A value with the bytes that follow it, if it is a part of `batch`.
+#[inline]
+pub(super) fn with_lookahead<'a>(value: &'a [u8], batch: &'a [u8]) -> &'a [u8] {
+    let start = value.as_ptr().addr().wrapping_sub(batch.as_ptr().addr());
+    let rest = batch.get(start..).unwrap_or_default();
+    rest.get(..value.len() + LOOKAHEAD_BYTES).unwrap_or(value)
 }
 
 /// Takes the fields of a record.
@@ -249,7 +317,7 @@ impl Layouts {
                 continue;
             };
             let read = match part.then {
-                Then::Unread { .. } => scalar(value, |_| ()),
+                Then::Unread { depth } => skip(value, depth),
                 Then::Slot { slot, .. } => scalar(value, |scalar| sink.put(slot, scalar, fields)),
                 Then::Paths { node, .. } => read_above_paths(value, &nodes[node], fields, sink),
                 Then::More => Read::Value(value),
@@ -331,10 +399,11 @@ impl Layouts {
         let Some(constant) = constant_fields(notes, nodes, fields) else {
             return;
         };
-        if self.ends.len() >= LAYOUTS_MAX {
+        if self.learned >= LAYOUTS_MAX || self.parts.len() >= PARTS_MAX {
             self.forget();
         }
-        let mut parent = None;
+        self.learned += 1;
+        let (mut parent, mut state) = (None, None);
         let mut from = 0;
         for value in &notes.values {
             let depth = value.depth;
@@ -345,56 +414,70 @@ impl Layouts {
                     _ => Then::Paths { node, depth },
                 },
             };
-            parent = Some(self.part_after(parent, &bytes[from..value.from], then));
-            from = value.to;
+            let between = &bytes[from..value.from];
+            parent = Some(self.part_after(parent, state, between, then));
+            (state, from) = (notes.state_after(value, between), value.to);
         }
-        let end = self.ends.len();
-        self.ends.push(End { constant });
-        self.part_after(parent, &bytes[from..], Then::End(end));
+        let new = Then::End(self.ends.len());
+        let last = self.part_after(parent, state, &bytes[from..], new);
+        if self.parts[last].then == new {
+            self.ends.push(End { constant });
+        }
     }
 
-    /// The part with these bytes after `parent`. It is added unless it is there.
-    fn part_after(&mut self, mut parent: Option<usize>, mut between: &[u8], then: Then) -> usize {
+    /// The part with these bytes after `parent`, which leads to `state`. It is added unless it is
+    /// there: as the last choice, since the most frequent layouts tend to be learned first.
+    fn part_after(
+        &mut self,
+        mut parent: Option<usize>,
+        mut state: Option<State>,
+        mut between: &[u8],
+        then: Then,
+    ) -> usize {
         while between.len() > BETWEEN_BYTES_MAX {
             let (first, rest) = between.split_at(BETWEEN_BYTES_MAX);
-            (parent, between) = (Some(self.part_after(parent, first, Then::More)), rest);
+            let part = self.part_after(parent, state.take(), first, Then::More);
+            (parent, between) = (Some(part), rest);
         }
-        let between = Between::new(between);
+        let (between, added) = (Between::new(between), self.parts.len());
         let first = match parent {
-            None => self.first,
-            Some(parent) => self.parts[parent].next,
+            None => &mut self.first,
+            Some(parent) => &mut self.parts[parent].next,
         };
-        let mut place = first;
-        while let Some(part) = self.parts.get(place) {
-            if part.then == then && part.between == between {
+        if *first == NONE {
+            *first = state.map_or(added, |state| *self.states.entry(state).or_insert(added));
+        }
+        let mut place = *first;
+        while let Some(part) = self.parts.get_mut(place) {
+            let are_ends = matches!((part.then, then), (Then::End(_), Then::End(_)));
+            if part.between == between && (part.then == then || are_ends) {
                 return place;
+            }
+            if part.other == NONE {
+                part.other = added;
             }
             place = part.other;
         }
-        let added = self.parts.len();
         self.parts.push(Part {
             between,
             then,
             next: NONE,
-            other: first,
+            other: NONE,
         });
-        match parent {
-            None => self.first = added,
-            Some(parent) => self.parts[parent].next = added,
-        }
         added
     }
 
     /// Makes room for new layouts. If the old ones were of little use, new ones are learned more
     /// rarely.
     fn forget(&mut self) {
-        const USEFUL: u32 = 16 * LAYOUTS_MAX as u32;
-        self.pause = match self.recognised < USEFUL {
-            true => (self.pause * 2).clamp(LAYOUTS_MAX as u32, PAUSE_MAX),
+        self.pause = match self.recognised < USEFUL_RECORDS * self.learned {
+            true => (self.pause * 2).clamp(USEFUL_RECORDS, PAUSE_MAX),
             false => 0,
         };
         self.pause_left = self.pause;
         self.parts.clear();
+        self.states.clear();
+        self.learned = 0;
         self.ends.clear();
         self.first = NONE;
         self.last = None;

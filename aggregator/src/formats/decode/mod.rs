@@ -41,7 +41,7 @@ use crate::types::decimal::{Decimal, DecimalError};
 use crate::types::timestamp::timestamp_text;
 use crate::types::value::{Value, nearest_double};
 use json_text::{Source, holds_json};
-use layouts::{Fields, Layouts, Notes};
+use layouts::{Fields, Layouts, Notes, with_lookahead};
 
 pub use binary::split_schema_id;
 pub(crate) use csv::CSV_HEADER_IN_ANOTHER_ORDER;
@@ -190,6 +190,8 @@ pub struct Row<'a> {
     pub(crate) has_faults: bool,
     /// The JSON of a result in Avro, for alert rules.
     pub(crate) value_as_json: Option<String>,
+    /// The records of the batch, if known. A value is decoded faster if bytes follow it.
+    pub(crate) batch: &'a [u8],
     layouts: Layouts,
     readers: decoder::Readers,
 }
@@ -212,8 +214,12 @@ impl Counter {
     }
 
     /// Returns the count, and resets it.
+    #[inline]
     pub fn take(&self) -> u64 {
-        self.0.swap(0, Ordering::Relaxed)
+        match self.get() {
+            0 => 0,
+            _ => self.0.swap(0, Ordering::Relaxed),
+        }
     }
 }
 
@@ -240,6 +246,7 @@ impl<'a> Row<'a> {
             held_bytes: Counter::default(),
             has_faults: false,
             value_as_json: None,
+            batch: &[],
             layouts: self.layouts.after_clearing(),
             readers: self.readers,
         }
@@ -399,7 +406,7 @@ impl Projection {
         row.has_faults = false;
         if let Some(bytes) = record.value
             && row.layouts.decode(
-                bytes,
+                with_lookahead(bytes, row.batch),
                 bytes.len(),
                 &self.nodes,
                 &mut row.fields,

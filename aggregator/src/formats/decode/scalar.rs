@@ -4,6 +4,8 @@ use std::borrow::Cow;
 
 use wide::i8x16;
 
+use super::JSON_DEPTH_MAX;
+use super::json_text::{Escape, escape};
 use crate::types::decimal::Decimal;
 use crate::types::value::Value;
 
@@ -75,7 +77,7 @@ pub(super) enum Read<'a> {
 pub(super) fn scalar<'a>(bytes: &'a [u8], keep: impl FnOnce(Scalar<'a>)) -> Read<'a> {
     let length = match bytes {
         [b'{' | b' ' | b'\t' | b'\n' | b'\r', ..] => return Read::Other,
-        [b'"', from @ ..] => length_of_any_string(from).map(|length| {
+        [b'"', from @ ..] => length_of_any_string::<false>(from).map(|length| {
             keep(Scalar::Text { from, length });
             length + 2
         }),
@@ -84,6 +86,39 @@ pub(super) fn scalar<'a>(bytes: &'a [u8], keep: impl FnOnce(Scalar<'a>)) -> Read
     length
         .and_then(|length| bytes.get(length..))
         .map_or(Read::Unusual, Read::Value)
+}
+
+/// Like [`scalar`] for a value that nobody reads, which may also be an array of scalars.
+#[inline(always)]
+pub(super) fn skip(bytes: &[u8], depth: usize) -> Read<'_> {
+    match bytes {
+        [b'[', elements @ ..] if depth < JSON_DEPTH_MAX => skip_elements(elements),
+        _ => skip_scalar(bytes),
+    }
+}
+
+/// Strings may have escapes here.
+#[inline(always)]
+fn skip_scalar(bytes: &[u8]) -> Read<'_> {
+    let [b'"', from @ ..] = bytes else {
+        return scalar(bytes, |_| ());
+    };
+    let after = length_of_any_string::<true>(from).and_then(|length| from.get(length + 1..));
+    after.map_or(Read::Unusual, Read::Value)
+}
+
+#[inline(never)]
+fn skip_elements(mut bytes: &[u8]) -> Read<'_> {
+    if let [b']', after @ ..] = bytes {
+        return Read::Value(after);
+    }
+    loop {
+        match skip_scalar(bytes) {
+            Read::Value([b']', after @ ..]) => return Read::Value(after),
+            Read::Value([b',', b' ', next @ ..] | [b',', next @ ..]) => bytes = next,
+            _ => return Read::Unusual,
+        }
+    }
 }
 
 /// Like [`scalar`], but reads only strings of up to 48 bytes of ASCII. Returns the scalar's length.
@@ -116,14 +151,18 @@ fn unquoted<'a>(bytes: &Ahead, keep: impl FnOnce(Scalar<'a>)) -> Option<usize> {
     Some(length)
 }
 
-/// The length of a string without escapes, from behind its opening quote.
+/// The length of a valid string, from behind its opening quote.
 #[inline(never)]
-fn length_of_any_string(bytes: &[u8]) -> Option<usize> {
+fn length_of_any_string<const TAKES_ESCAPES: bool>(bytes: &[u8]) -> Option<usize> {
     let mut length = plain_bytes(ahead(bytes, &mut None));
     let (checked, mut is_ascii) = (length, true);
     loop {
         match *bytes.get(length)? {
             b'"' => break,
+            b'\\' if TAKES_ESCAPES => match escape(&bytes[length + 1..]) {
+                Escape::Valid(_, after) => length += 1 + after,
+                Escape::LoneSurrogate | Escape::Unknown => return None,
+            },
             b'\\' | ..0x20 => return None,
             0x80.. => (length, is_ascii) = (length + 1, false),
             _ => length += plain_bytes(ahead(&bytes[length..], &mut None)),
@@ -261,6 +300,21 @@ mod tests {
                 serde_json::from_slice::<String>(&text).is_ok(),
                 "{byte} at {at}"
             );
+        }
+    }
+
+    #[test]
+    fn only_valid_json_is_skipped() {
+        let valid = r#"["a\n\u00e9\ud83d\ude00\"é", 1.5,true,null]"#.as_bytes();
+        assert!(matches!(skip(valid, 1), Read::Value([])));
+        assert!(matches!(skip(valid, JSON_DEPTH_MAX), Read::Unusual));
+        for (at, byte) in (0..valid.len()).flat_map(|at| (0..=255).map(move |byte| (at, byte))) {
+            let mut text = valid.to_vec();
+            text[at] = byte;
+            if let Read::Value([]) = skip(&text, 1) {
+                let parsed = serde_json::from_slice::<serde_json::Value>(&text);
+                assert!(parsed.is_ok(), "{byte} at {at}");
+            }
         }
     }
 }

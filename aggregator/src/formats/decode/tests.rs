@@ -410,9 +410,20 @@ enum Shape {
 }
 
 impl Shape {
+    /// Leaves out the members for which `is_missing` says so.
+    fn without(&self, is_missing: &mut dyn FnMut() -> bool) -> Shape {
+        let Shape::Object(members) = self else {
+            return self.clone();
+        };
+        let kept = members.iter().filter_map(|(name, member)| {
+            (!is_missing()).then(|| (name.clone(), member.without(is_missing)))
+        });
+        Shape::Object(kept.collect())
+    }
+
     /// Writes the value with scalars from `choices`.
     fn write(&self, space: &str, choices: &mut dyn Iterator<Item = usize>, out: &mut String) {
-        const SCALARS: [&str; 25] = [
+        const SCALARS: [&str; 27] = [
             "null",
             "true",
             "false",
@@ -435,6 +446,8 @@ impl Shape {
             r#"[1,{"a":2}]"#,
             r#"[{"key":"a","value":3},{"key":"b.c","value":{"intValue":"4"}}]"#,
             r#""{}""#,
+            r#"["\u00e9", 2]"#,
+            r#""\ud83d\x""#,
             "NaN",
             "007",
             "1e-45",
@@ -485,6 +498,8 @@ fn any_record_shape() -> impl Strategy<Value = Shape> {
 struct AnyRecord {
     shape: prop::sample::Index,
     scalars: Vec<usize>,
+    /// The members of the shape that the record lacks.
+    missing: Vec<bool>,
     /// A byte that takes the place of another one.
     damage: Option<(prop::sample::Index, u8)>,
     /// True if a new batch begins here.
@@ -495,15 +510,19 @@ fn any_records() -> impl Strategy<Value = Vec<AnyRecord>> {
     let record = (
         any::<prop::sample::Index>(),
         prop::collection::vec(any::<usize>(), 1..6),
+        prop::collection::vec(prop::bool::weighted(0.3), 0..10),
         prop::option::weighted(0.2, (any::<prop::sample::Index>(), any::<u8>())),
         prop::bool::weighted(0.1),
     );
-    let record = record.prop_map(|(shape, scalars, damage, is_next_batch)| AnyRecord {
-        shape,
-        scalars,
-        damage,
-        is_next_batch,
-    });
+    let record = record.prop_map(
+        |(shape, scalars, missing, damage, is_next_batch)| AnyRecord {
+            shape,
+            scalars,
+            missing,
+            damage,
+            is_next_batch,
+        },
+    );
     prop::collection::vec(record, 1..40)
 }
 
@@ -522,6 +541,8 @@ proptest! {
         }
         let text = |record: &AnyRecord| {
             let (shape, space) = record.shape.get(&shapes);
+            let mut missing = record.missing.iter();
+            let shape = shape.without(&mut || missing.next() == Some(&true));
             let mut text = String::new();
             shape.write(space, &mut record.scalars.iter().copied().cycle(), &mut text);
             let mut text = text.into_bytes();
@@ -601,6 +622,31 @@ fn records_are_recognised_by_their_layout() {
     }
     assert!(matches!(row.field(shop), Field::Value(Value::String(shop)) if shop == "b"));
     assert!(matches!(row.field(country), Field::Value(Value::String(country)) if country == "DE"));
+}
+
+#[test]
+fn optional_members_that_nobody_reads_do_not_multiply_the_layouts() {
+    let mut projection = Projection::default();
+    let [first, last] = ["a", "m.z"].map(|text| projection.slot(&path(text)));
+    let text = |bits: usize| {
+        let present = (0..4).filter(|bit| bits >> bit & 1 == 1);
+        let members = String::from_iter(present.map(|bit| format!(r#""k{bit}":"\n","x{bit}":1,"#)));
+        format!(r#"{{"a":{bits},{members}"m":{{"z":{bits}}}}}"#)
+    };
+    // Any two of these four optional pairs follow each other in one of 16 records.
+    let (mut row, texts) = (Row::new(), Vec::from_iter((0..16).map(text)));
+    for (bits, text) in (0..).zip(&texts) {
+        let input = RecordInput {
+            value: Some(text.as_bytes()),
+            ..RecordInput::default()
+        };
+        projection.decode(input, &mut row).unwrap();
+        for slot in [first, last] {
+            assert!(matches!(row.field(slot), Field::Value(Value::Int(it)) if *it == bits));
+        }
+    }
+    // Only 11 of them have a transition that no earlier one had.
+    assert_eq!(row.layouts.recognised(), 5);
 }
 
 /// Prints the decoding rate. Run it with

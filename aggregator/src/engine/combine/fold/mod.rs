@@ -129,6 +129,7 @@ impl<J: Job> Combiner<J> {
         };
         let mut group = Vec::new();
         let mut scratch = J::next_scratch(std::mem::take(&mut self.scratch));
+        J::begin_batch(&mut scratch, records.as_bytes());
         let mut outcome = Ok(true);
         self.sample(&fold, records, now_ms);
         for record in records.iter() {
