@@ -15,7 +15,7 @@ pub const START_MS: i64 = 1_735_689_600_000;
 /// The time of a last event, which ends all windows.
 pub const CLOSING_MS: i64 = START_MS + 10 * 86_400_000;
 pub const IN_FLIGHT: usize = 5;
-const EVENTS_PER_BATCH: usize = 300;
+pub const EVENTS_PER_BATCH: usize = 300;
 
 const PLACES: [(&str, &str, &str); 8] = [
     ("NL", "Utrecht", "EUR"),
@@ -74,10 +74,8 @@ pub struct Event {
 
 impl Stream {
     pub fn event(&self, number: usize) -> Event {
-        const ODD: u64 = 0x9E37_79B9_7F4A_7C15;
         const PRIME: u64 = 2_654_435_761;
-        let hash = (number as u64 + 1).wrapping_mul(ODD);
-        let hash = (hash ^ hash >> 32).wrapping_mul(ODD);
+        let hash = mix(number);
         let choice = if self.is_varied {
             (hash >> 48) as usize
         } else {
@@ -105,7 +103,7 @@ impl Stream {
         START_MS + (number / self.per_ms) as i64
     }
 
-    fn json(&self, number: usize, time_ms: i64) -> Vec<u8> {
+    pub fn json(&self, number: usize, time_ms: i64) -> Vec<u8> {
         let Event {
             shop,
             page,
@@ -146,7 +144,7 @@ impl Stream {
         for (partition, leader) in leaders.iter().enumerate() {
             let starts = (0..count).step_by(EVENTS_PER_BATCH);
             let starts: Vec<_> = starts.skip(partition).step_by(leaders.len()).collect();
-            let mut connection = connect(*leader, partition);
+            let mut connection = connect(*leader, TOPIC, partition);
             for starts in starts.chunks(100) {
                 let requests: Vec<_> = starts
                     .iter()
@@ -164,14 +162,21 @@ impl Stream {
         let last = batch(1, CLOSING_MS, |_| self.json(0, CLOSING_MS));
         for (partition, leader) in leaders.iter().enumerate() {
             let request = produce_request(TOPIC, partition as i32, &last);
-            connect(*leader, partition).produce(TOPIC, [&request[..]], 1);
+            connect(*leader, TOPIC, partition).produce(TOPIC, [&request[..]], 1);
         }
     }
 }
 
-pub fn connect(leader: SocketAddr, partition: usize) -> Connection {
+/// A pseudo-random number.
+pub fn mix(number: usize) -> u64 {
+    const ODD: u64 = 0x9E37_79B9_7F4A_7C15;
+    let hash = (number as u64).wrapping_add(1).wrapping_mul(ODD);
+    (hash ^ hash >> 32).wrapping_mul(ODD)
+}
+
+pub fn connect(leader: SocketAddr, topic: &str, partition: usize) -> Connection {
     let mut connection = Connection::open(leader);
-    let serves = || connection.serves(TOPIC, partition as i32).then_some(());
+    let serves = || connection.serves(topic, partition as i32).then_some(());
     poll(TIME_MAX, serves).expect("the partition is served");
     connection
 }

@@ -175,7 +175,7 @@ pub fn count(jobs: &[Job], stream: Stream, events: usize) -> u64 {
         .sum()
 }
 
-async fn connect(broker: SocketAddr) -> Client {
+pub async fn connect(broker: SocketAddr) -> Client {
     let client = Client::connect(ClientOptions::new(&broker.to_string())).await;
     client.expect("a connection")
 }

@@ -33,7 +33,7 @@ impl Load {
     }
 
     fn send(&self, broker: SocketAddr) {
-        let mut connection = connect(broker, 0);
+        let mut connection = connect(broker, TOPIC, 0);
         let mut due = Instant::now();
         let paced = self.requests.iter().map(|request| {
             due += self.interval;

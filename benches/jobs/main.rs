@@ -1,10 +1,12 @@
-//! What jobs cost a whole broker, beside Apache Flink and another build. `README.md` has the parts
-//! and the variables.
+//! What jobs cost a whole broker, beside Apache Flink, two column engines and another build.
+//! `README.md` has the parts and the variables.
 
 mod backlog;
+mod engines;
 mod events;
 mod jobs;
 mod live;
+mod loads;
 
 use std::path::PathBuf;
 
@@ -12,7 +14,8 @@ use streamgauge_benches::flink::Flink;
 use streamgauge_benches::server::{Peer, Server};
 use streamgauge_benches::table::{cell, spread};
 
-const PARTS: &str = "tumbling,iso,groups,twelve,live,latency,brokers";
+const PARTS: &str = "tumbling,iso,groups,twelve,live,latency,brokers,\
+                     sums,logs,filter,lookup,interval,top,deduplication,running";
 
 /// A column of the results.
 #[derive(Clone, Copy, PartialEq)]
@@ -75,7 +78,10 @@ impl Bench {
             "brokers" => backlog::three_brokers(self).await,
             "live" => live::cpu(self).await,
             "latency" => live::latency(self).await,
-            _ => panic!("the parts are {PARTS}"),
+            _ => match loads::LOADS.iter().find(|load| load.name == part) {
+                Some(load) => engines::compare(self, load).await,
+                None => panic!("the parts are {PARTS}"),
+            },
         }
     }
 
