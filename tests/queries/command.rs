@@ -116,6 +116,16 @@ fn a_query_reads_what_it_needs_and_says_what_it_lacks() {
     ] {
         assert!(said.contains(part), "{said}");
     }
+    on(&bootstrap, &["produce", "orders"], &"oops\n".repeat(50));
+    let counted = sql(&["SELECT count(*) AS n FROM orders"]);
+    assert_eq!(counted.stdout, "{\"n\":40000}\n", "{}", counted.stderr);
+    fill(&bootstrap, "refunds", "1", 3);
+    let join = "SELECT count(*) FROM refunds r JOIN orders o ON r.id = o.id";
+    let said = sql(&[join, "--since", "2199-01-01"]).stderr;
+    assert!(
+        said.contains("each of the topics orders, refunds"),
+        "{said}"
+    );
     let said = sql(&["SELECT id\nFROM ordrs"]).stderr;
     assert!(
         said.starts_with("sql:2:6: topic 'ordrs' does not exist (did you mean 'orders'?)"),

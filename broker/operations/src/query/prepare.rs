@@ -1,6 +1,6 @@
 //! Plans a statement over the topics as they are now, and finds the offsets to read.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use streamgauge_aggregator::adhoc::{AdHoc, FILE, PartitionScan, Settings, Watermarks};
 use streamgauge_aggregator::check::SourceTopic;
@@ -95,7 +95,7 @@ impl Prepared {
             plan = sources.plan(&declaration)?;
         }
         let mut prepared = Prepared {
-            warnings: warnings(&sources, &plan, &declaration),
+            warnings: warnings(&sources, &plan, &declaration, options),
             statement,
             declaration,
             waits,
@@ -172,7 +172,12 @@ async fn declare(statement: &AdHoc, settings: &Settings) -> Result<Declaration, 
 }
 
 /// The warnings that need no records.
-fn warnings(sources: &Sources, plan: &Plan, declaration: &Declaration) -> Vec<Warning> {
+fn warnings(
+    sources: &Sources,
+    plan: &Plan,
+    declaration: &Declaration,
+    options: &QueryOptions,
+) -> Vec<Warning> {
     let mut texts = Vec::from_iter(declaration.warnings.iter().map(|it| it.reason.clone()));
     for (source, time) in plan.inputs() {
         let topic = &*source.topic;
@@ -183,6 +188,15 @@ fn warnings(sources: &Sources, plan: &Plan, declaration: &Declaration) -> Vec<Wa
                  removes them"
             ));
         }
+    }
+    let streams = plan.inputs().into_iter().filter(|(_, time)| time.is_some());
+    let streams = BTreeSet::from_iter(streams.map(|(source, _)| &*source.topic));
+    if streams.len() > 1 && options.from_ms.or(options.to_ms).is_some() {
+        texts.push(format!(
+            "the time range limits each of the topics {}, so a join finds no rows that were \
+             written outside it; to limit one topic only, use WHERE on its time",
+            Vec::from_iter(streams).join(", ")
+        ));
     }
     texts.dedup();
     texts.into_iter().map(Warning::of_declaration).collect()

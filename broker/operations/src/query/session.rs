@@ -107,12 +107,16 @@ impl Session {
         .into())
     }
 
-    /// A topic is JSON unless most of its newest values have a schema id, or none is JSON.
-    pub(super) async fn detect(&mut self, logs: &Logs) -> Result<Detected, OperationError> {
+    /// The kinds of a few values of some partitions, each with its place.
+    async fn sample<'l>(
+        &mut self,
+        logs: &'l Logs,
+        start_of: fn(&Range<i64>) -> i64,
+    ) -> Result<Vec<(&'l TopicPartition, i64, Kind)>, OperationError> {
         let mut values = Vec::new();
         let filled = Vec::from_iter(logs.iter().filter(|(_, offsets)| !offsets.is_empty()));
         for (partition, offsets) in filled.into_iter().take(DETECTION_PARTITIONS) {
-            let start = offsets.start.max(offsets.end - DETECTION_OFFSETS);
+            let start = start_of(offsets);
             self.consumer.unassign_all();
             self.consumer.set_partition_bytes_max(64 << 10);
             self.consumer
@@ -135,6 +139,14 @@ impl Session {
                 );
             }
         }
+        Ok(values)
+    }
+
+    /// A topic is JSON unless most of its newest values have a schema id, or none of its newest and
+    /// oldest values is JSON.
+    pub(super) async fn detect(&mut self, logs: &Logs) -> Result<Detected, OperationError> {
+        let newest = |offsets: &Range<i64>| offsets.start.max(offsets.end - DETECTION_OFFSETS);
+        let values = self.sample(logs, newest).await?;
         let ids = Vec::from_iter(values.iter().filter_map(
             |(partition, offset, kind)| match kind {
                 Kind::Framed(id) => Some((*partition, *offset, *id)),
@@ -154,7 +166,10 @@ impl Session {
                 schema: Some((id, schema)),
             });
         }
-        let is_text = !values.is_empty() && values.iter().all(|(.., kind)| *kind == Kind::Text);
+        let are_text = |values: &[(_, _, Kind)]| values.iter().all(|(.., it)| *it == Kind::Text);
+        let is_text = !values.is_empty()
+            && are_text(&values)
+            && are_text(&self.sample(logs, |offsets| offsets.start).await?);
         Ok(Detected {
             format: if is_text { "text" } else { "json" },
             schema: None,
