@@ -415,10 +415,13 @@ impl Shape {
         let Shape::Object(members) = self else {
             return self.clone();
         };
-        let kept = members.iter().filter_map(|(name, member)| {
-            (!is_missing()).then(|| (name.clone(), member.without(is_missing)))
-        });
-        Shape::Object(kept.collect())
+        let mut kept = Vec::new();
+        for (name, member) in members {
+            if !is_missing() {
+                kept.push((name.clone(), member.without(is_missing)));
+            }
+        }
+        Shape::Object(kept)
     }
 
     /// Writes the value with scalars from `choices`.
