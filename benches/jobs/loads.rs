@@ -1,5 +1,4 @@
-//! One load for each kind of job: its records, and its query for Streamgauge and for the column
-//! engines.
+//! The workloads: input records, and the queries for Streamgauge and for the column engines.
 
 use crate::events::{PLAIN, START_MS, Stream, TOPIC, VARIED, mix};
 
@@ -23,7 +22,7 @@ pub struct Input {
 
 #[derive(Clone, Copy, PartialEq)]
 pub enum Size {
-    /// One record in so many milliseconds.
+    /// A stream with this interval between records, in milliseconds.
     Every(usize),
     /// A table with a row for each of so many shops.
     Table(usize),

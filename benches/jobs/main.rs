@@ -1,4 +1,4 @@
-//! What jobs cost a whole broker, beside Apache Flink, two column engines and another build.
+//! Measures the broker CPU of jobs, beside Apache Flink, two column engines and another build.
 //! `README.md` has the parts and the variables.
 
 mod backlog;

@@ -7,7 +7,7 @@
 //!
 //! The layouts form an automaton. Two of them join again after the same member if they have had the
 //! same members that somebody reads, and are in the same object. So optional members that nobody
-//! reads add a transition each, and do not multiply the layouts. After a key with dots that somebody
+//! reads add a transition each, and do not multiply the layouts. After a key with dots that a job
 //! reads, a layout joins no other, because the meaning of that key depends on the whole record.
 //!
 //! This accepts a record only if the scanner would, and gives the same fields:
@@ -69,7 +69,7 @@ pub(super) struct Layouts {
     pause_left: u32,
 }
 
-/// What decides the meaning of the bytes after a value.
+/// The parser state after a value. It determines the meaning of the bytes that follow.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct State {
     depth: usize,
