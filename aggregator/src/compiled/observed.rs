@@ -94,8 +94,8 @@ impl Observed {
 
     /// Leaves those records to be read one by one whose cells do not tell whether they have a field
     /// that was not seen yet.
-    pub(crate) fn leave_unclear(&self, block: &mut Block<'_>) {
-        let seen = self.seen.first().map_or(&[][..], Vec::as_slice);
+    pub(crate) fn leave_unclear(&self, input: usize, block: &mut Block<'_>) {
+        let seen = self.seen.get(input).map_or(&[][..], Vec::as_slice);
         let slots = block.fields.iter().enumerate();
         for (_, cells) in slots.filter(|(slot, _)| seen.get(*slot) != Some(&true)) {
             for (outcome, cell) in block.outcomes.iter_mut().zip(cells.iter()) {
@@ -106,9 +106,18 @@ impl Observed {
         }
     }
 
-    /// Notes the decoded records at these positions in the columns of the first input.
-    pub(crate) fn note_columns(&mut self, columns: &[Cow<'_, [Cell]>], records: Range<usize>) {
-        let seen = self.count(0, records.len() as u64, columns.len());
+    /// Notes the decoded records at these positions in the columns of an input.
+    #[inline]
+    pub(crate) fn note_columns(
+        &mut self,
+        input: usize,
+        columns: &[Cow<'_, [Cell]>],
+        records: Range<usize>,
+    ) {
+        if records.is_empty() {
+            return;
+        }
+        let seen = self.count(input, records.len() as u64, columns.len());
         for (seen, cells) in seen.iter_mut().zip(columns) {
             let has_value = |cell: &Cell| *cell != Cell::NULL;
             *seen = *seen || cells[records.clone()].iter().any(has_value);

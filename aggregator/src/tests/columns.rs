@@ -8,6 +8,7 @@ use proptest::sample::select;
 use streamgauge_protocol::batch::{BatchBuilder, BatchIter};
 use streamgauge_protocol::compression::Compression;
 
+use crate::compiled::flow::source_id;
 use crate::compiled::plan::Plan;
 use crate::engine::combine::{Combiner, CombinerConfig};
 use crate::engine::merge::{Merger, MergerConfig, Outputs};
@@ -23,7 +24,7 @@ const START_MS: i64 = 1_760_000_000_000;
 const NUMBERS: &[&str] = &[
     "0", "1", "1.0", "2", "2.5", "2.50", "-3.125", "400", "1e2", "0.000000001", "null",
     "9223372036854775807", "999999999999999999", "123456789012345678901234.5",
-    r#""2.5""#, r#"" 400""#, "1e-45",
+    r#""2.5""#, r#"" 400""#, "1e-45", "1.00000000000000000",
 ];
 #[rustfmt::skip]
 const TEXTS: &[&str] = &[
@@ -152,6 +153,28 @@ fn any_declaration() -> impl Strategy<Value = String> {
     })
 }
 
+/// A flow or a tree. The records are those of its last input.
+fn any_job_of_events() -> impl Strategy<Value = String> {
+    const BODIES: &[&str] = &[
+        "<FROM>\nwhere: <WHERE>",
+        "<FROM>\nwhere: <WHERE>\nselect: [a: \"<A>\", o, w, at: _time]",
+        "<FROM>\nselect: [a: \"<A>\", t: _topic]\nkey: [b: \"<B>\"]",
+        "<FROM>\nwhere: <WHERE>\npattern: { by: [a: \"<A>\"], sequence: [x: w > 1, y: b], within: 1s }",
+        "from: { topic: r }\njoin: [{ topic: s, on: r.k = s.k, within: 1s }]\n\
+         where: s.v > s.w and r.b\nselect: [s.o, s.v]",
+        "sql: |\n  SELECT <A> AS a, w, count(*) OVER (PARTITION BY <B> ORDER BY _time) AS n \
+         FROM s WHERE <WHERE>",
+    ];
+    let from = select(&["from: { topic: s }", "from: { topic: s, bad_values: null }"][..]);
+    let parts = (select(BODIES), from, select(TIMES), any_condition());
+    (parts, [select(GROUPS), select(GROUPS)]).prop_map(|((body, from, time, condition), [a, b])| {
+        let body = body.replace("<FROM>", from).replace("<WHERE>", &condition);
+        let body = body.replace("<A>", a).replace("<B>", b);
+        let time = time.lines().next().unwrap();
+        format!("topic: t\ntime: {time}\ndead_letter: {{ topic: d }}\n{body}")
+    })
+}
+
 /// Makes records from a seed. Most of them are sound and on time.
 struct Records {
     seed: u64,
@@ -184,12 +207,36 @@ impl Records {
             let value = match self.below(100) {
                 0..3 => continue,
                 3..6 => OTHERS[self.below(OTHERS.len())],
+                7 => "NaN",
                 6 => &format!("\"{}\"", "z".repeat(500 + self.below(1000))),
                 _ => usual[self.below(usual.len())],
             };
             text += &format!(",\"{name}\":{value}");
         }
         text + "}"
+    }
+
+    fn chunks(seed: u64, decoder: &mut ColumnDecoder) -> [Chunk; 4] {
+        let mut records = Records {
+            seed,
+            time_ms: START_MS,
+            offsets: [0; 2],
+        };
+        [0, 1, 1, 0].map(|partition| {
+            let slices = (0..=records.below(3)).map(|_| {
+                [records.batch(partition), records.batch(partition)]
+                    .concat()
+                    .into()
+            });
+            let slices: Vec<Bytes> = slices.collect();
+            let (columns, is_flushed) = (decoder.decode(&slices), records.below(2) == 0);
+            Chunk {
+                partition: partition as i32,
+                slices,
+                columns,
+                is_flushed,
+            }
+        })
     }
 
     fn batch(&mut self, partition: usize) -> Bytes {
@@ -243,7 +290,8 @@ fn combined(
             ..Scope::default()
         });
     }
-    for partition in 0..2 {
+    let input = plan.inputs().len() - 1;
+    for partition in [0, 1].map(|partition| source_id(input, partition)) {
         combiner.assign_source(partition, 0, 3, START_MS);
         combiner
             .advance_watermark(partition, START_MS - 200)
@@ -257,13 +305,14 @@ fn combined(
         is_flushed,
     } in chunks
     {
+        let partition = source_id(input, *partition);
         let places = columns
             .wanted()
-            .columns_of(&plan.wanted().unwrap())
+            .columns_of(&plan.wanted_of(input).unwrap())
             .unwrap();
         while shares
             && !combiner
-                .add_columns(*partition, columns, &places, START_MS)
+                .add_columns(partition, columns, &places, START_MS)
                 .unwrap()
                 .complete
         {
@@ -277,7 +326,7 @@ fn combined(
             .map(Result::unwrap)
         {
             while !combiner
-                .add_batch(*partition, &batch, START_MS)
+                .add_batch(partition, &batch, START_MS)
                 .unwrap()
                 .complete
             {
@@ -326,9 +375,9 @@ fn merged(plan: &Arc<Plan>, sent: &[PartialBatch]) -> Vec<Outputs> {
 
 fn decoder_for(plans: &[Arc<Plan>]) -> ColumnDecoder {
     let mut wanted = Wanted::default();
-    plans
-        .iter()
-        .for_each(|plan| wanted.add(&plan.wanted().unwrap()));
+    for plan in plans {
+        wanted.add(&plan.wanted_of(plan.inputs().len() - 1).unwrap());
+    }
     ColumnDecoder::new(&plans[0].source.format, Arc::new(wanted), &plans[0].schemas)
 }
 
@@ -344,15 +393,7 @@ proptest! {
     ) {
         let plans = declarations.iter().map(|text| Arc::new(compile("t", text).unwrap()));
         let plans: Vec<_> = plans.collect();
-        let mut decoder = decoder_for(&plans);
-        let mut records = Records { seed, time_ms: START_MS, offsets: [0; 2] };
-        let chunks = [0, 1, 1, 0].map(|partition| {
-            let slices = (0..=records.below(3))
-                .map(|_| [records.batch(partition), records.batch(partition)].concat().into());
-            let slices: Vec<Bytes> = slices.collect();
-            let (columns, is_flushed) = (decoder.decode(&slices), records.below(2) == 0);
-            Chunk { partition: partition as i32, slices, columns, is_flushed }
-        });
+        let chunks = Records::chunks(seed, &mut decoder_for(&plans));
         for plan in &plans {
             // No pane crosses the bounds of a version.
             let is_version = is_version && plan.window.reach_ms() < 1_000;
@@ -370,6 +411,26 @@ proptest! {
             });
             prop_assert_eq!(&bypassed, &folded);
             prop_assert_eq!(in_part, folded);
+        }
+    }
+
+    #[test]
+    fn shared_columns_give_the_events_that_the_batches_give(
+        declarations in prop::collection::vec(any_job_of_events(), 1..3),
+        pending_bytes_max in select(&[3_000, 1 << 20][..]),
+        seed in any::<u64>().no_shrink(),
+    ) {
+        let plans = declarations.iter().map(|text| Arc::new(compile("t", text).unwrap()));
+        let is_shared = |plan: &Arc<Plan>| plan.wanted_of(plan.inputs().len() - 1).is_some();
+        let plans: Vec<_> = plans.filter(is_shared).collect();
+        prop_assume!(!plans.is_empty());
+        let chunks = Records::chunks(seed, &mut decoder_for(&plans));
+        for plan in &plans {
+            let config = CombinerConfig { pending_bytes_max, ..CombinerConfig::new(2, 2) };
+            let [shared, alone] = [true, false].map(|shares| {
+                combined(plan, &chunks, Combiner::new(Arc::clone(plan), config), false, shares)
+            });
+            prop_assert_eq!(shared, alone);
         }
     }
 }

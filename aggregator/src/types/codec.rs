@@ -274,6 +274,7 @@ impl<'a> Reader<'a> {
         u32::try_from(self.unsigned()?).map_err(|_| CodecError::Overflow { what: self.what })
     }
 
+    #[inline(always)]
     pub fn signed32(&mut self) -> Result<i32, CodecError> {
         i32::try_from(self.signed()?).map_err(|_| CodecError::Overflow { what: self.what })
     }

@@ -34,7 +34,7 @@ use crate::partitions::log::{JobLog, LogError};
 use crate::remote::delegation::{Delegation, Turn};
 use crate::safeguards::crashes::Activity;
 use crate::source::schemas;
-use crate::source::shared_reads::{self, JobColumns, SharedReader};
+use crate::source::shared_reads::{self, JobColumns, Readers};
 use crate::source::source_time::{Answer, SourceTimes};
 use crate::spec::{JobContext, JobSpec};
 use crate::state::internal::{StartMark, partials_batch};
@@ -64,8 +64,7 @@ pub struct CombineTask {
     pub start: Arc<StartMark>,
     /// The logs of all source topics, by [`streamgauge_aggregator::flow::source_id`].
     pub sources: BTreeMap<i32, Arc<dyn JobLog>>,
-    /// `None` if the job decodes its records itself.
-    pub reader: Option<SharedReader>,
+    pub readers: Readers,
     /// The internal topic's logs, by partition.
     pub internals: Vec<Arc<dyn JobLog>>,
     pub merges: Vec<MergeHandle>,
@@ -489,7 +488,7 @@ impl<'a> Running<'a> {
             .begin_read(&mut self.combiner, partition, now_ms)
             .map_err(combine_error)?;
         let offset = self.combiner.next_offset(partition).unwrap_or(0);
-        let read = shared_reads::read(&mut self.task.reader, &*source, partition, offset, now_ms);
+        let read = self.task.readers.read(&*source, partition, offset, now_ms);
         let (chunk, decoded) = match read.await {
             Ok(read) => read,
             Err(LogError::OutOfRange { start_offset, .. }) if start_offset > offset => {
@@ -731,9 +730,7 @@ impl<'a> Running<'a> {
 
     fn publish(&mut self, now_ms: i64) {
         self.published_at_ms = now_ms;
-        if let Some(reader) = &self.task.reader {
-            reader.expire(now_ms);
-        }
+        self.task.readers.expire(now_ms);
         self.publish_bad_records();
         let counters = self.combiner.counters();
         let states: BTreeMap<_, _> = self.combiner.source_watermarks().collect();

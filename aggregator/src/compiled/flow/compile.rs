@@ -142,8 +142,10 @@ impl Flow {
             bad_values: Default::default(),
             slots: columns.len(),
             window_slots: [FlowColumn::WindowStart, FlowColumn::WindowEnd].map(slot),
+            shuffle_key: None,
             state_lines: compiler.lines,
         }
+        .with_key_fields()
     }
 }
 
@@ -206,6 +208,8 @@ impl FlowCompiler<'_> {
             within: *within,
             left_key: JoinKey::default(),
             right_key: JoinKey::default(),
+            left_fields: None,
+            right_fields: None,
             is_by_record_key: false,
             residual: Conditions::default(),
             delay_ms,

@@ -249,19 +249,7 @@ impl Flow {
         match &self.sink {
             Sink::Records(selection) if self.is_stateless() => {
                 let value = object(&selection.value, columns)?;
-                let key = key.as_deref().or(record.key);
-                let value = value.as_deref().or(record.value).unwrap_or_default();
-                let mut bytes = key.map_or(0, <[u8]>::len) + value.len();
-                check_row(bytes)?;
-                put_optional_bytes(out, key);
-                put_bytes(out, value);
-                for header in record.headers {
-                    let header = header.map_err(|_| "the headers are damaged")?;
-                    bytes += HEADER_BYTES + header.key.len() + header.value.map_or(0, <[u8]>::len);
-                    check_row(bytes)?;
-                    put_bytes(out, header.key.as_bytes());
-                    put_optional_bytes(out, header.value);
-                }
+                put_result(record, key.as_deref(), value.as_deref(), out)?;
             }
             _ => out.extend_from_slice(part),
         }
@@ -270,6 +258,32 @@ impl Flow {
             key_bytes,
         })
     }
+}
+
+/// Appends the event of a stateless job. Without a key or a value, the result has the record's.
+#[inline]
+pub(super) fn put_result(
+    record: &RecordRef<'_>,
+    key: Option<&[u8]>,
+    value: Option<&[u8]>,
+    out: &mut Vec<u8>,
+) -> Result<(), &'static str> {
+    let (key, value) = (
+        key.or(record.key),
+        value.or(record.value).unwrap_or_default(),
+    );
+    let mut bytes = key.map_or(0, <[u8]>::len) + value.len();
+    check_row(bytes)?;
+    put_optional_bytes(out, key);
+    put_bytes(out, value);
+    for header in record.headers {
+        let header = header.map_err(|_| "the headers are damaged")?;
+        bytes += HEADER_BYTES + header.key.len() + header.value.map_or(0, <[u8]>::len);
+        check_row(bytes)?;
+        put_bytes(out, header.key.as_bytes());
+        put_optional_bytes(out, header.value);
+    }
+    Ok(())
 }
 
 impl Input {

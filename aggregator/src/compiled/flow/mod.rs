@@ -12,8 +12,10 @@
 //! record keeps its event time, so everything after that join goes by a watermark that is held back
 //! by the interval.
 
+mod columns;
 mod compile;
 mod input;
+mod keys;
 pub(crate) mod pattern;
 mod selection;
 pub(crate) mod tuple;
@@ -28,9 +30,11 @@ use crate::types::value::Value;
 use crate::windowing::accumulator::AggregateFunction;
 use crate::windowing::window::{Window, WindowAssigner};
 
+pub(crate) use columns::Events;
 pub(crate) use compile::{is_record_key, naming};
 pub use input::Input;
 pub(crate) use input::{Scratch, TableChange};
+use keys::{KeyFields, ShuffleKey};
 use pattern::Pattern;
 pub(crate) use selection::Selection;
 pub use selection::Written;
@@ -73,6 +77,7 @@ pub struct Flow {
     slots: usize,
     /// The slots of `window_start` and `window_end`.
     window_slots: [Option<usize>; 2],
+    shuffle_key: Option<ShuffleKey>,
     /// The flow's lines of [`super::plan::Plan::state_text`].
     pub(crate) state_lines: Vec<String>,
 }
@@ -84,6 +89,9 @@ pub(crate) struct JoinStage {
     pub within: Within,
     pub left_key: JoinKey,
     pub right_key: JoinKey,
+    /// The same keys, if they are plain fields.
+    pub left_fields: Option<KeyFields>,
+    pub right_fields: Option<KeyFields>,
     /// True if the right key is the key of the records, and nothing else.
     pub is_by_record_key: bool,
     /// The parts of `on` beside the keys.
@@ -137,7 +145,8 @@ impl Flow {
     }
 
     /// True if combine knows the partition of a record's results. Otherwise the job has a single
-    /// internal partition, which writes to all partitions of the derived topic.
+    /// internal partition, which writes to all partitions of the derived topic, unless
+    /// [`super::plan::Plan::is_copartitioned`].
     pub fn is_partitioned(&self) -> bool {
         self.joins.is_empty()
             && !matches!(&self.sink, Sink::Pattern(pattern) if pattern.has_own_key())

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use super::{Flow, Sink, split_source};
+use super::{Flow, Input, Sink, split_source};
 use crate::formats::decode::{Counter, Field, Row, repaired};
 use crate::types::codec::{CodecError, Reader, put_bool, put_optional_bytes, put_unsigned};
 use crate::types::timestamp::timestamp_text;
@@ -28,6 +28,9 @@ const ARRAY: u8 = 9;
 const OUT_OF_RANGE: u8 = 10;
 const NO_CONTAINER: u8 = 11;
 
+/// The memory of a part, beside its columns.
+const PART_BYTES: usize = 32;
+
 /// See the top of this file.
 #[derive(Clone, Debug)]
 pub(crate) struct Tuple {
@@ -40,6 +43,9 @@ pub(crate) struct Tuple {
 }
 
 impl Tuple {
+    /// What [`Tuple::bytes`] counts for a single record, beside its columns.
+    pub const SINGLE_BYTES: usize = size_of::<Tuple>() + PART_BYTES;
+
     pub fn new(position: Position, columns: Arc<[u8]>) -> Tuple {
         let empty = Tuple {
             position,
@@ -51,6 +57,11 @@ impl Tuple {
 
     pub fn time(&self) -> i64 {
         self.position.event_time
+    }
+
+    /// The columns of an input's record, if the tuple has one.
+    pub fn part(&self, input: usize) -> Option<&[u8]> {
+        self.parts.get(input)?.as_deref()
     }
 
     /// Adds the record of a later input.
@@ -73,7 +84,7 @@ impl Tuple {
     /// Approximate memory.
     pub fn bytes(&self) -> usize {
         let parts = self.parts.iter().flatten();
-        size_of::<Tuple>() + parts.map(|part| part.len() + 32).sum::<usize>()
+        size_of::<Tuple>() + parts.map(|part| part.len() + PART_BYTES).sum::<usize>()
     }
 
     pub fn encode(&self, out: &mut Vec<u8>) {
@@ -124,7 +135,7 @@ impl Drop for Columns<'_> {
 
 impl<'a> Columns<'a> {
     /// All columns are NULL at first.
-    pub(super) fn new(flow: &'a Flow) -> Columns<'a> {
+    pub(crate) fn new(flow: &'a Flow) -> Columns<'a> {
         let mut row = Row::new();
         row.fields
             .resize_with(flow.slots, || Field::Value(Value::Null));
@@ -140,13 +151,27 @@ impl<'a> Columns<'a> {
     /// noticed by its checksum before it gets here.
     pub(super) fn load(&mut self, slots: impl Iterator<Item = usize>, mut part: &'a [u8]) {
         for slot in slots {
-            let Some((field, json)) = take_column(&mut part) else {
+            let Some(json) = load_column(&mut part, &mut self.row.fields[slot]) else {
                 return;
             };
             if !json.is_empty() {
                 self.texts.push((slot, json));
             }
-            self.row.fields[slot] = field;
+        }
+    }
+
+    /// Replaces the columns of one input. Without a part they become NULL.
+    #[inline]
+    pub(crate) fn replace(&mut self, input: &Input, part: Option<&'a [u8]>) {
+        self.texts
+            .retain(|(slot, _)| input.slots().all(|own| own != *slot));
+        match part {
+            Some(part) => self.load(input.slots(), part),
+            None => {
+                for slot in input.slots() {
+                    self.row.fields[slot] = Field::Value(Value::Null);
+                }
+            }
         }
     }
 
@@ -201,9 +226,24 @@ impl Flow {
     }
 }
 
-/// Takes a column off the front of a part. Also returns its JSON, unless it is a single value.
-#[inline]
-pub(crate) fn take_column<'a>(part: &mut &'a [u8]) -> Option<(Field<'a>, &'a str)> {
+/// Takes a column off the front of a part, into `field`. Returns its JSON, unless it is a single
+/// value.
+#[inline(always)]
+pub(crate) fn load_column<'a>(part: &mut &'a [u8], field: &mut Field<'a>) -> Option<&'a str> {
+    if Value::decode_usual(
+        part,
+        #[inline(always)]
+        |value| *field = Field::Value(value),
+    ) {
+        return Some("");
+    }
+    let json;
+    (*field, json) = take_column(part)?;
+    Some(json)
+}
+
+#[inline(never)]
+fn take_column<'a>(part: &mut &'a [u8]) -> Option<(Field<'a>, &'a str)> {
     let (tag, rest) = part.split_first()?;
     if !(OBJECT..=NO_CONTAINER).contains(tag) {
         return Some(match Value::decode(part).ok()? {

@@ -1,8 +1,11 @@
 //! The plan over a block of decoded records: the counterpart of `Job::read`.
 
+use std::ops::Range;
+
 use super::Plan;
 use super::arguments::ArgumentColumns;
-use crate::formats::decode::columns::{Block, Wanted};
+use crate::compiled::flow::{Events, split_source};
+use crate::formats::decode::columns::{Block, Columns, Wanted};
 use crate::query::event_time::EventTime;
 use crate::query::expression::{Column, Expression};
 
@@ -16,10 +19,26 @@ pub(crate) struct Readings<'c> {
 }
 
 impl Plan {
-    /// The columns that the job reads; `None` if it needs whole records.
+    /// The columns that the job reads; `None` if it needs whole records, or has several inputs.
     pub fn wanted(&self) -> Option<Wanted> {
+        self.wanted_of(0).filter(|_| self.inputs().len() == 1)
+    }
+
+    /// The columns that the job reads of one of [`Plan::inputs`]; `None` if it needs whole records.
+    pub fn wanted_of(&self, input: usize) -> Option<Wanted> {
+        if self.rules.is_some() || self.latest.is_some() {
+            return None;
+        }
+        match (self.event_inputs(), &self.tree) {
+            (Some(inputs), Some(tree)) => tree.scans.get(input)?.wanted(inputs.get(input)?),
+            (Some(inputs), None) => inputs.get(input)?.wanted(None),
+            (None, _) => self.wanted_for_partials().filter(|_| input == 0),
+        }
+    }
+
+    fn wanted_for_partials(&self) -> Option<Wanted> {
         let projection = self.decoder.projection();
-        if self.reads_whole_records() || projection.reads_headers() {
+        if self.rows.unnests() || self.rows.key.is_some() || projection.reads_headers() {
             return None;
         }
         let time = match &self.event_time {
@@ -36,6 +55,24 @@ impl Plan {
             projection,
             expressions.any(Expression::reads_key),
         ))
+    }
+
+    /// Reads some records of a flow's or a tree's source partition.
+    pub(crate) fn read_events<'c>(
+        &'c self,
+        source: i32,
+        columns: &'c Columns,
+        places: &[usize],
+        records: Range<usize>,
+    ) -> Events<'c> {
+        let (number, partition) = split_source(source);
+        let input = &self.event_inputs().unwrap_or_default()[number];
+        let block = columns.block(&input.source.topic, partition, places, records);
+        match (&self.flow, &self.tree) {
+            (Some(flow), _) => flow.read_block(input, block),
+            (None, Some(tree)) => tree.scans[number].read_block(input, block),
+            (None, None) => unreachable!("only flows and trees have events"),
+        }
     }
 
     pub(crate) fn read_block<'c>(&self, mut block: Block<'c>) -> Readings<'c> {

@@ -375,13 +375,6 @@ impl Plan {
                 .any(reads_dotted_column)
     }
 
-    /// True if the job reads each record by itself, and has no use for shared columns.
-    fn reads_whole_records(&self) -> bool {
-        let has_steps =
-            self.event_inputs().is_some() || self.rules.is_some() || self.latest.is_some();
-        has_steps || self.rows.unnests() || self.rows.key.is_some()
-    }
-
     /// The reader of the rows of an input.
     fn rows(&self, input: usize) -> Option<&Rows> {
         match self.event_inputs() {
@@ -445,6 +438,12 @@ impl Plan {
             Some(flow) => flow.is_partitioned(),
             None => self.latest.is_none() && self.event_inputs().is_none(),
         }
+    }
+
+    /// True if the job's joins can run in an internal partition for each derived one, because their
+    /// key is that of the results. They give the same results in a single internal partition.
+    pub fn is_copartitioned(&self) -> bool {
+        self.latest.is_none() && self.flow.as_ref().is_some_and(|it| it.is_copartitioned())
     }
 
     /// The meaning of the job's state, as text. Two plans with equal text can continue from each

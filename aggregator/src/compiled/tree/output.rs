@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use super::Loaded;
 use crate::compiled::flow::failed_in;
-use crate::formats::decode::{PathStep, children, text_at};
+use crate::formats::decode::{Field, PathStep, children, text_at};
 use crate::query::expression::{Expression, unescaped, value_of};
 use crate::types::bounds::check_row;
 use crate::types::value::{Value, write_json_string};
@@ -92,6 +92,18 @@ impl Output {
         Ok(())
     }
 
+    /// The value of a column, without a copy; `None` if there is more to do.
+    #[inline]
+    fn in_place<'r>(&self, row: &'r Loaded<'_>) -> Option<&'r Value<'r>> {
+        let Output::Column(slot) = self else {
+            return None;
+        };
+        match row.row.field(*slot) {
+            Field::Value(value) => Some(value),
+            _ => None,
+        }
+    }
+
     /// An error says why the row is unreadable.
     pub fn value<'r>(
         &'r self,
@@ -132,7 +144,10 @@ impl Output {
         out: &mut String,
     ) -> Result<(), String> {
         let Output::Object { rest, members } = self else {
-            self.value(row, position)?.write_json(out);
+            match self.in_place(row) {
+                Some(value) => value.write_json(out),
+                None => self.value(row, position)?.write_json(out),
+            }
             return Ok(());
         };
         out.push('{');
@@ -177,7 +192,10 @@ impl Output {
     ) -> Result<(), String> {
         key.clear();
         for output in all {
-            output.value(row, position)?.encode(key);
+            match output.in_place(row) {
+                Some(value) => value.encode(key),
+                None => output.value(row, position)?.encode(key),
+            }
             check_row(key.len())?;
         }
         Ok(())

@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use crate::compiled::flow::tuple::{JsonObject, take_column};
+use crate::compiled::flow::tuple::{JsonObject, load_column};
 use crate::formats::decode::{Field, Row};
 use crate::types::value::{Value, nearest_double};
 
@@ -40,11 +40,23 @@ impl<'a> Loaded<'a> {
         let mut rest = bytes;
         for slot in slots {
             let from = rest;
-            let Some((field, json)) = take_column(&mut rest) else {
+            let Some(json) = load_column(&mut rest, &mut self.row.fields[*slot]) else {
                 return;
             };
-            self.row.fields[*slot] = field;
             self.columns[*slot] = (&from[..from.len() - rest.len()], json);
+        }
+    }
+
+    /// Like [`Loaded::load`], but only for [`Loaded::encoded`]: the values are not decoded.
+    pub fn split(&mut self, slots: &[usize], bytes: &'a [u8]) {
+        self.bytes = bytes;
+        let mut rest = bytes;
+        for slot in slots {
+            let length = Value::encoded_length(rest);
+            let Some(column) = length.and_then(|length| rest.split_off(..length)) else {
+                return;
+            };
+            self.columns[*slot].0 = column;
         }
     }
 
@@ -63,6 +75,7 @@ impl<'a> Loaded<'a> {
     }
 
     /// A column as a value, also an object or an array.
+    #[inline]
     pub fn value(&self, slot: usize) -> Value<'_> {
         match (self.row.field(slot), self.columns[slot].1) {
             (Field::Value(value), _) => value.reborrow(),

@@ -9,7 +9,8 @@ use streamgauge_protocol::batch::RecordRef;
 
 use super::{Edge, Lateness, Tree};
 use crate::compiled::flow::tuple::JsonObject;
-use crate::compiled::flow::{Input, Scratch, failed_in, split_source};
+use crate::compiled::flow::{Events, Input, Scratch, failed_in, split_source};
+use crate::formats::decode::columns::{Block, Wanted};
 use crate::formats::decode::reading::Reading;
 use crate::formats::decode::rows::Unread;
 use crate::formats::decode::{
@@ -116,6 +117,17 @@ impl Tree {
 impl Scan {
     pub fn is_changelog(&self) -> bool {
         !matches!(self.changes, Changes::None)
+    }
+
+    /// See [`Input::wanted`].
+    pub fn wanted(&self, input: &Input) -> Option<Wanted> {
+        input
+            .wanted(self.filter.as_ref())
+            .filter(|_| !self.is_changelog())
+    }
+
+    pub fn read_block<'c>(&self, input: &Input, block: Block<'c>) -> Events<'c> {
+        input.read_block(block, self.filter.as_ref())
     }
 }
 

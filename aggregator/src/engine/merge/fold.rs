@@ -12,7 +12,7 @@ use crate::types::codec::put_signed;
 use crate::types::value::Value;
 use crate::windowing::accumulator::{Accumulator, Position, encode_all};
 use crate::windowing::partial::{RowBytes, RowTime};
-use crate::windowing::window::Window;
+use crate::windowing::window::{Window, WindowAssigner};
 
 /// So many rows are gathered at most before the windows get them.
 const ROWS_MAX: usize = 4096;
@@ -26,6 +26,8 @@ pub(super) struct Fold {
     rows: IndexMap<Vec<u8>, Folded, RandomState>,
     /// Approximate memory of the rows' keys and accumulators.
     bytes: usize,
+    /// The pane of the last record, which is mostly that of the next one.
+    pane: Option<Window>,
     key: Vec<u8>,
     computed: Vec<Value<'static>>,
 }
@@ -46,7 +48,11 @@ impl Fold {
         position: Position,
         row: &Row<'_>,
     ) -> Result<(), String> {
-        let Some(pane) = grouping.windows.pane_at(time) else {
+        let is_session = matches!(grouping.windows, WindowAssigner::Session(_));
+        if is_session || !self.pane.is_some_and(|pane| pane.contains(time)) {
+            self.pane = grouping.windows.pane_at(time).map(|pane| pane.span);
+        }
+        let Some(pane) = self.pane else {
             return Ok(());
         };
         self.key.clear();
@@ -59,10 +65,10 @@ impl Fold {
         }
         let group_bytes = self.key.len();
         check_row(group_bytes + grouping.arguments.read(row, &mut self.computed)?)?;
-        put_signed(&mut self.key, pane.span.start());
+        put_signed(&mut self.key, pane.start());
         let at = self.rows.get_index_of(&self.key).unwrap_or_else(|| {
             let new = Folded {
-                pane: pane.span,
+                pane,
                 group_bytes,
                 accumulators: grouping
                     .functions

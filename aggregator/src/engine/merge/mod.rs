@@ -53,6 +53,7 @@ pub mod operator;
 mod order;
 mod packed;
 mod panes;
+mod queue;
 mod results;
 mod sessions;
 mod shortcut;
@@ -444,14 +445,7 @@ impl<J: Job> Merger<J> {
                     timed.push((order, Step::candidate(candidate)));
                 }
                 Partial::Events(events) => {
-                    for event in events.iter() {
-                        self.counters.rows += 1;
-                        let event = event.map_err(corrupt)?;
-                        match self.is_in_many_windows(&event) {
-                            true => self.steps.push_back(Step::event(&event)),
-                            false => self.add_on_time(&event, &mut outputs).map_err(corrupt)?,
-                        }
-                    }
+                    self.add_events(&events, &mut outputs).map_err(corrupt)?
                 }
                 Partial::Straggler(straggler) => {
                     timed.push((

@@ -12,7 +12,9 @@ use crate::compiled::job::Job;
 use crate::engine::version::Scope;
 use crate::types::codec::CodecError;
 use crate::windowing::accumulator::Position;
-use crate::windowing::partial::{Event, LateCandidate, RowBytes, RowTime, SourceRecord, Straggler};
+use crate::windowing::partial::{
+    Event, Events, LateCandidate, RowBytes, RowTime, SourceRecord, Straggler,
+};
 use crate::windowing::watermark::WATERMARK_MIN;
 use crate::windowing::window::{Window, WindowAssigner};
 
@@ -65,10 +67,6 @@ impl Row {
 }
 
 impl Step {
-    pub fn event(event: &Event<'_>) -> Step {
-        Step::Event(event.position, event.payload.into())
-    }
-
     /// A generous estimate of the state that the step's own row becomes.
     pub fn bytes(&self) -> usize {
         let encoded = match self {
@@ -184,23 +182,41 @@ impl<J: Job> Merger<J> {
         Ok(())
     }
 
-    /// True for the records of a join in overlapping windows, which multiply when they are added.
-    pub(super) fn is_in_many_windows(&self, event: &Event<'_>) -> bool {
-        self.job.flow().is_some_and(|flow| {
-            let overlap = flow
-                .join_windows
-                .as_ref()
-                .is_some_and(WindowAssigner::has_overlaps);
-            overlap && !flow.is_table(event.position.partition)
-        })
+    /// Adds events that combine has found to be on time.
+    pub(super) fn add_events(
+        &mut self,
+        events: &Events<'_>,
+        outputs: &mut Outputs,
+    ) -> Result<(), CodecError> {
+        // The records of a join in overlapping windows multiply when they are added.
+        let overlapping = self.job.flow().filter(|flow| {
+            let windows = flow.join_windows.as_ref();
+            windows.is_some_and(WindowAssigner::has_overlaps)
+        });
+        let (overlapping, late_at) = (overlapping.cloned(), self.late_at());
+        let (mut count, mut late, mut steps) = (0, 0, Vec::new());
+        let (operator, mut results) = self.reporting(outputs);
+        for event in events.iter() {
+            let event = event?;
+            count += 1;
+            match &overlapping {
+                Some(flow) if !flow.is_table(event.position.partition) => {
+                    steps.push(Step::Event(event.position, event.payload.into()))
+                }
+                _ => {
+                    let added = operator.add_event(&event, late_at, &mut results)?;
+                    late += u64::from(added != Added::Counted);
+                }
+            }
+        }
+        self.steps.extend(steps);
+        self.counters.rows += count;
+        self.counters.rows_for_closed_windows += late;
+        Ok(())
     }
 
     /// Adds an event that combine has found to be on time.
-    pub(super) fn add_on_time(
-        &mut self,
-        event: &Event<'_>,
-        outputs: &mut Outputs,
-    ) -> Result<(), CodecError> {
+    fn add_on_time(&mut self, event: &Event<'_>, outputs: &mut Outputs) -> Result<(), CodecError> {
         let added = self.add_event(event, outputs)?;
         self.counters.rows_for_closed_windows += u64::from(added != Added::Counted);
         Ok(())

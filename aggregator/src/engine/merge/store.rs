@@ -10,6 +10,7 @@ use std::hash::BuildHasher;
 
 use foldhash::fast::RandomState;
 use hashbrown::HashTable;
+use smallvec::SmallVec;
 
 use crate::engine::merge::budget::reserve_for;
 use crate::engine::merge::groups::GroupId;
@@ -18,7 +19,7 @@ use crate::engine::merge::unsaved::{Next, Unsaved};
 use crate::types::codec::{CodecError, Reader, put_bool, put_bytes, put_signed, put_unsigned};
 
 /// The memory of a key in the table and among the timers.
-const KEY_OVERHEAD_BYTES: usize = 96;
+const KEY_OVERHEAD_BYTES: usize = 80;
 
 /// The state of one key.
 pub(super) trait Cell: Debug + Default + Send {
@@ -95,7 +96,7 @@ pub(super) struct Store<C> {
 
 #[derive(Debug, Default)]
 struct Slot<C> {
-    key: Box<[u8]>,
+    key: SmallVec<[u8; 23]>,
     serial: u64,
     cell: C,
 }
@@ -116,8 +117,29 @@ pub(super) trait AnyStore<Context> {
 }
 
 impl<C: Cell> Store<C> {
+    /// The memory of a key, beside its bytes and those of its cell.
+    pub const KEY_BYTES: usize = size_of::<Slot<C>>() + KEY_OVERHEAD_BYTES;
+
     pub fn get(&self, key: &[u8]) -> Option<&C> {
         self.find(key).map(|id| &self.slots[id.index()].cell)
+    }
+
+    /// Like [`Store::get`] for each key, but with their cache misses overlapping.
+    pub fn get_all(&self, keys: &[&[u8]]) -> Vec<Option<&C>> {
+        let hashes = Vec::from_iter(keys.iter().map(|key| self.hasher.hash_one(key)));
+        let likely = Vec::from_iter(
+            hashes
+                .iter()
+                .filter_map(|it| self.table.find(*it, |_| true)),
+        );
+        for id in likely {
+            std::hint::black_box(self.slots[id.index()].key.len());
+        }
+        let ids = keys
+            .iter()
+            .zip(hashes)
+            .map(|(key, hash)| self.find_hashed(key, hash));
+        ids.map(|id| Some(&self.slots[id?.index()].cell)).collect()
     }
 
     /// All cells with their keys, in no certain order.
@@ -160,9 +182,15 @@ impl<C: Cell> Store<C> {
         }
     }
 
+    #[inline]
     fn find(&self, key: &[u8]) -> Option<GroupId> {
+        self.find_hashed(key, self.hasher.hash_one(key))
+    }
+
+    #[inline]
+    fn find_hashed(&self, key: &[u8], hash: u64) -> Option<GroupId> {
         let is_it = |id: &GroupId| *self.slots[id.index()].key == *key;
-        self.table.find(self.hasher.hash_one(key), is_it).copied()
+        self.table.find(hash, is_it).copied()
     }
 
     fn insert(&mut self, key: &[u8], serial: u64, cell: C) {
@@ -172,7 +200,7 @@ impl<C: Cell> Store<C> {
             GroupId::from_index(self.slots.len() - 1)
         });
         let slot = Slot {
-            key: key.into(),
+            key: SmallVec::from_slice(key),
             serial,
             cell,
         };
@@ -231,7 +259,7 @@ impl<C: Cell> Store<C> {
 
 impl<C: Cell> Slot<C> {
     fn bytes(&self) -> usize {
-        size_of::<Self>() + KEY_OVERHEAD_BYTES + self.key.len() + self.cell.bytes()
+        Store::<C>::KEY_BYTES + self.key.len() + self.cell.bytes()
     }
 
     fn item(&self) -> Vec<u8> {

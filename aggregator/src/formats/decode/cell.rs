@@ -9,7 +9,7 @@ use std::borrow::Cow;
 
 use super::Field;
 use crate::types::decimal::Decimal;
-use crate::types::value::{Value, nearest_double};
+use crate::types::value::{Value, nearest_double, without_trailing_zeros};
 
 const SHORT_BYTES_MAX: usize = 15;
 /// Longer texts are not kept. This bounds the memory of each cell.
@@ -20,6 +20,7 @@ const NULL: u8 = 16;
 const BOOL: u8 = 17;
 /// The payload is the mantissa, and the extra is the scale.
 const NUMBER: u8 = 18;
+/// The extra is [`ROUNDED`] for a number that the record spells with more digits.
 const DOUBLE: u8 = 19;
 const TIMESTAMP: u8 = 20;
 /// The payload is a position in [`Heap::texts`]. The extra is twice the length, plus the heap.
@@ -30,6 +31,8 @@ const OBJECT: u8 = 23;
 const ARRAY: u8 = 24;
 const INSTANT: u8 = 25;
 const UNDECIDED: u8 = 26;
+
+const ROUNDED: u32 = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Cell([u8; 16]);
@@ -82,6 +85,18 @@ impl Cell {
         self.kind() <= RARE
     }
 
+    /// True for a value that is all there is to know of its field.
+    #[inline]
+    pub fn is_exact(&self) -> bool {
+        self.is_value() && (self.kind(), self.extra()) != (DOUBLE, ROUNDED)
+    }
+
+    /// True if the value has a part in [`Heaps::computed`].
+    #[inline]
+    pub fn is_computed(&self) -> bool {
+        matches!(self.kind(), LONG_TEXT | RARE) && self.extra() & 1 == 1
+    }
+
     /// True if the value has no part in a heap. Equal cells of this kind have equal values.
     #[inline]
     pub fn is_whole(&self) -> bool {
@@ -114,6 +129,16 @@ impl Cell {
     #[inline]
     pub fn number(&self) -> Option<(i64, u32)> {
         (self.kind() == NUMBER).then(|| (self.bits() as i64, self.extra()))
+    }
+
+    /// The same value; a number without trailing zeros.
+    #[inline]
+    pub fn normalized(&self) -> Cell {
+        let Some((mantissa, scale)) = self.number() else {
+            return *self;
+        };
+        let (mantissa, scale) = without_trailing_zeros(mantissa, scale);
+        Cell::of_number(mantissa, scale)
     }
 
     #[inline]
@@ -209,9 +234,10 @@ impl Heap {
             Field::Object => Cell::new(OBJECT, 0, 0),
             Field::Array => Cell::new(ARRAY, 0, 0),
             Field::Instant(time_ms) => Cell::of_instant(*time_ms),
-            Field::NumberOutOfRange(text) => {
-                nearest_double(text).map_or(Cell::UNDECIDED, |double| self.put_value(&double))
-            }
+            Field::NumberOutOfRange(text) => match nearest_double(text) {
+                Some(Value::Double(double)) => Cell::new(DOUBLE, double.to_bits(), ROUNDED),
+                _ => Cell::UNDECIDED,
+            },
             Field::Nested(_) | Field::NoContainer(_) => Cell::UNDECIDED,
         }
     }
@@ -290,6 +316,18 @@ impl<'c> Heaps<'c> {
     #[inline]
     pub fn text<'h>(&'h self, cell: &'h Cell) -> Option<&'h [u8]> {
         self.of(cell).text(cell)
+    }
+
+    /// Like [`Value::encode_typed`]. The cell must have a value.
+    #[inline]
+    pub fn encode_typed(&self, cell: &Cell, out: &mut Vec<u8>) {
+        match (self.text(cell), cell.number()) {
+            (Some(text), _) => crate::types::value::encode_text(text, out),
+            (_, Some((mantissa, scale))) => {
+                crate::types::value::encode_number(mantissa, scale, out)
+            }
+            _ => self.value(cell).unwrap_or(Value::Null).encode_typed(out),
+        }
     }
 
     /// Like [`Value::encode`]. The cell must have a value.

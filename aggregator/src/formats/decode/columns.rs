@@ -89,6 +89,8 @@ pub(crate) struct Head {
     pub timestamp: i64,
     pub is_decoded: bool,
     pub is_large: bool,
+    /// See [`Row::has_faults`].
+    pub has_faults: bool,
 }
 
 /// Some neighbouring records, as one job sees them.
@@ -137,6 +139,37 @@ impl Columns {
     /// The memory that this keeps from being freed, with that of the piece.
     pub fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// The positions of the records with these offsets.
+    pub(crate) fn positions(&self, offsets: Range<i64>) -> Range<usize> {
+        let position = |offset| self.heads.partition_point(|head| head.offset < offset);
+        position(offsets.start)..position(offsets.end)
+    }
+
+    /// Returns a function that finds the record at a position. The positions must not fall.
+    pub(crate) fn cursor<'c>(&'c self) -> impl FnMut(usize) -> RecordRef<'c> {
+        // The end of the batch of the last record, its remaining records, and that record.
+        let mut reading = None;
+        let mut last: Option<RecordRef<'c>> = None;
+        move |at| {
+            let offset = self.heads[at].offset;
+            reading.take_if(|(end, _)| *end <= at);
+            let (_, records) = reading.get_or_insert_with(|| {
+                let batch = self.batches.partition_point(|(end, _)| *end <= at);
+                let (end, records) = &self.batches[batch];
+                (*end, records.iter())
+            });
+            loop {
+                if let Some(record) = last.filter(|record| record.offset == offset) {
+                    return record;
+                }
+                let Some(Ok(record)) = records.next() else {
+                    unreachable!("record {offset} was decoded from this batch");
+                };
+                last = Some(record);
+            }
+        }
     }
 
     pub(crate) fn block<'c>(
@@ -309,6 +342,7 @@ impl ColumnDecoder {
                 timestamp: record.timestamp,
                 is_decoded: true,
                 is_large: is_large(&record),
+                has_faults: false,
             });
             let mut cells = Cells {
                 cells: columns.cells.get_mut(at..).unwrap_or_default(),
@@ -340,6 +374,7 @@ impl ColumnDecoder {
                 cells.note(slot, field);
             }
             columns.heads[at].is_decoded = decoded.is_ok();
+            columns.heads[at].has_faults = row.has_faults;
         }
         Some(())
     }

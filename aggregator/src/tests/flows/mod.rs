@@ -1,11 +1,13 @@
 //! Flows from records to results, through combine and merge.
 
 mod joins;
+mod lookups;
 mod mistakes;
 mod patterns;
 mod random;
 mod rollups;
 mod rows;
+mod shuffle;
 mod sql;
 mod stateless;
 

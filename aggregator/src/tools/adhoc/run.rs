@@ -9,6 +9,7 @@ use streamgauge_protocol::batch::BatchHeader;
 use super::AdHoc;
 use super::rows::{DELETED, Row, Rows};
 use super::scan::{PartitionScan, Scan};
+use crate::compiled::flow::split_source;
 use crate::compiled::job::Job;
 use crate::compiled::plan::Plan;
 use crate::engine::combine::{BAD_REASONS_MAX, CombineError, Combiner, CombinerConfig};
@@ -84,8 +85,8 @@ pub struct Tally {
 pub struct Run {
     plan: Arc<Plan>,
     options: RunOptions,
-    /// `None` if the query reads whole records.
-    decoder: Option<ColumnDecoder>,
+    /// By input, each with the places of its columns; `None` if the query reads whole records.
+    decoders: Vec<Option<(ColumnDecoder, Vec<usize>)>>,
     combiner: Combiner<Plan>,
     merger: Merger<Plan>,
     scan: Scan,
@@ -134,9 +135,20 @@ impl Run {
         // The slack lets the batch that passes the limit end, and the windows be reported.
         merger.set_state_bytes_max(options.memory_bytes_max.saturating_mul(2));
         merger.set_memory_bytes_max(options.memory_bytes_max.saturating_mul(2));
-        let decoder = |wanted| ColumnDecoder::new(&plan.source.format, wanted, &plan.schemas);
+        let decoders = plan
+            .inputs()
+            .into_iter()
+            .enumerate()
+            .map(|(input, (source, _))| {
+                let wanted = Arc::new(plan.wanted_of(input)?);
+                let places = wanted.columns_of(&wanted)?;
+                Some((
+                    ColumnDecoder::new(&source.format, wanted, &plan.schemas),
+                    places,
+                ))
+            });
         Run {
-            decoder: plan.wanted().map(Arc::new).map(decoder),
+            decoders: decoders.collect(),
             rows: Rows::new(&query.0, &plan, options.rows_max),
             plan,
             options,
@@ -244,11 +256,10 @@ impl Run {
     /// Returns false if combine has stopped before the end of the batch.
     fn combine(&mut self, source: i32, batch: &Bytes, now_ms: i64) -> Result<bool, CombineError> {
         self.combiner.has_unread(source)?;
-        if let Some(decoder) = &mut self.decoder {
+        if let Some(Some((decoder, places))) = self.decoders.get_mut(split_source(source).0) {
             let columns = decoder.decode(std::slice::from_ref(batch));
-            let places = columns.wanted().columns_of(columns.wanted());
-            if let Some(places) = places.filter(|_| columns.rest().is_empty()) {
-                let added = self.combiner.add_columns(source, &columns, &places, now_ms);
+            if columns.rest().is_empty() {
+                let added = self.combiner.add_columns(source, &columns, places, now_ms);
                 return Ok(added?.complete);
             }
         }

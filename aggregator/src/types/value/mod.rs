@@ -176,6 +176,7 @@ impl<'a> Value<'a> {
     }
 
     /// The same value borrowing this one's text: no allocation.
+    #[inline]
     pub fn reborrow(&self) -> Value<'_> {
         match self {
             Value::Null => Value::Null,
@@ -275,6 +276,7 @@ impl<'a> Value<'a> {
     }
 
     /// Appends the canonical encoding (see the top of this file).
+    #[inline]
     pub fn encode(&self, out: &mut Vec<u8>) {
         match self {
             Value::Null => out.push(0),
@@ -300,7 +302,25 @@ impl<'a> Value<'a> {
         }
     }
 
+    /// The canonical encoding of a whole number or a text of up to ten bytes, as a little-endian
+    /// number, with its length.
+    #[inline]
+    pub(crate) fn encode_short(&self) -> Option<(u128, usize)> {
+        match self {
+            Value::Int(value) => Some((3 | u128::from(*value as u64) << 8, 9)),
+            Value::String(text) if text.len() <= 10 => {
+                let bytes = text
+                    .bytes()
+                    .rev()
+                    .fold(0, |all, it| all << 8 | u128::from(it));
+                Some((6 | (text.len() as u128) << 8 | bytes << 40, 5 + text.len()))
+            }
+            _ => None,
+        }
+    }
+
     /// Like [`Value::encode`], but a double stays a double.
+    #[inline]
     pub(crate) fn encode_typed(&self, out: &mut Vec<u8>) {
         match self {
             Value::Double(double) => {
@@ -311,7 +331,43 @@ impl<'a> Value<'a> {
         }
     }
 
+    /// Like [`Value::decode`] for the most frequent kinds, but passes the value on where it is made.
+    /// That saves a copy, whose loads would wait for the stores. Returns false for other kinds.
+    #[inline(always)]
+    pub(crate) fn decode_usual(input: &mut &'a [u8], mut keep: impl FnMut(Value<'a>)) -> bool {
+        let Some((tag, mut rest)) = input.split_first() else {
+            return false;
+        };
+        let kept = match tag {
+            3 => take(&mut rest)
+                .map(|it| keep(Value::Int(i64::from_le_bytes(it))))
+                .ok(),
+            4 => take(&mut rest)
+                .ok()
+                .and_then(|[scale, mantissa @ ..]: [u8; 17]| {
+                    let decimal = Decimal::new(i128::from_le_bytes(mantissa), scale.into());
+                    decimal.map(|it| keep(Value::Decimal(it)))
+                }),
+            6 => take_text(&mut rest).map(|it| keep(Value::String(it))).ok(),
+            _ => None,
+        };
+        kept.map(|()| *input = rest).is_some()
+    }
+
+    /// The length of the encoded value at the front of `input`. The columns of `flow/tuple.rs` have
+    /// a length like that of a string.
+    #[inline]
+    pub(crate) fn encoded_length(input: &[u8]) -> Option<usize> {
+        Some(match input.split_first()? {
+            (0..=2, _) => 1,
+            (3 | 5 | 14, _) => 9,
+            (4, _) => 18,
+            (_, rest) => 5 + u32::from_le_bytes(*rest.first_chunk()?) as usize,
+        })
+    }
+
     /// Takes one encoded value off the front of `input`; text borrows from it.
+    #[inline]
     pub fn decode(input: &mut &'a [u8]) -> Result<Value<'a>, ValueCodecError> {
         let [tag] = take(input)?;
         Ok(match tag {
@@ -476,9 +532,29 @@ fn compare_number_with_double(number: Decimal, double: f64) -> Ordering {
     }
 }
 
+#[inline]
 fn encode_int(value: i64, out: &mut Vec<u8>) {
     out.push(3);
     out.extend_from_slice(&value.to_le_bytes());
+}
+
+#[inline]
+pub(crate) fn without_trailing_zeros(mut mantissa: i64, mut scale: u32) -> (i64, u32) {
+    while scale > 0 && mantissa % 10 == 0 {
+        (mantissa, scale) = (mantissa / 10, scale - 1);
+    }
+    (mantissa, scale)
+}
+
+/// Appends the canonical encoding of `mantissa / 10^scale`.
+#[inline]
+pub(crate) fn encode_number(mantissa: i64, scale: u32, out: &mut Vec<u8>) {
+    let (mantissa, scale) = without_trailing_zeros(mantissa, scale);
+    if scale == 0 {
+        return encode_int(mantissa, out);
+    }
+    out.extend_from_slice(&[4, scale as u8]);
+    out.extend_from_slice(&i128::from(mantissa).to_le_bytes());
 }
 
 fn encode_decimal(decimal: Decimal, out: &mut Vec<u8>) {
@@ -504,6 +580,7 @@ fn encode_bytes(tag: u8, bytes: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(bytes);
 }
 
+#[inline]
 fn take<const N: usize>(input: &mut &[u8]) -> Result<[u8; N], ValueCodecError> {
     let (head, tail) = input
         .split_first_chunk::<N>()
@@ -512,13 +589,14 @@ fn take<const N: usize>(input: &mut &[u8]) -> Result<[u8; N], ValueCodecError> {
     Ok(*head)
 }
 
-#[inline]
+#[inline(always)]
 fn take_text<'a>(input: &mut &'a [u8]) -> Result<Cow<'a, str>, ValueCodecError> {
     let text = std::str::from_utf8(take_bytes(input)?);
     text.map(Cow::Borrowed)
         .map_err(|_| ValueCodecError::Invalid("string"))
 }
 
+#[inline]
 fn take_bytes<'a>(input: &mut &'a [u8]) -> Result<&'a [u8], ValueCodecError> {
     let length = u32::from_le_bytes(take(input)?) as usize;
     let (head, tail) = input

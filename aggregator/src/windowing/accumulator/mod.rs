@@ -12,6 +12,7 @@ pub mod average;
 pub mod combined;
 pub mod count;
 pub mod counter;
+mod counts;
 pub mod distinct_sketch;
 pub mod exact;
 pub mod extreme;

@@ -14,12 +14,14 @@ pub struct Position {
 }
 
 impl Position {
+    #[inline(always)]
     pub(crate) fn encode(self, out: &mut Vec<u8>) {
         put_signed(out, self.event_time);
         put_signed(out, i64::from(self.partition));
         put_signed(out, self.offset);
     }
 
+    #[inline(always)]
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Position, CodecError> {
         Ok(Position {
             event_time: reader.signed()?,

@@ -15,20 +15,17 @@
 //!   count of a rare one is taken off all counts, and values without a count left are dropped
 //!   (Misra and Gries). What is frequent stays.
 //!
-//! Values are kept in their canonical encoding, one after another in a single vector, so that a
-//! whole number takes about 35 bytes and no allocation of its own. `1` and `1.0` are one value.
+//! Values are kept in their canonical encoding, so `1` and `1.0` are one value. A whole number takes
+//! about 40 bytes, and no value has an allocation of its own.
 //! Encoding: count of the values, then for each, in the order of the bytes: value bytes, times
 //! unsigned.
 
 use std::collections::BTreeMap;
-use std::hash::BuildHasher;
-
-use foldhash::fast::RandomState;
-use hashbrown::HashTable;
 
 use super::AggregateFunction;
 use super::average::Average;
 use super::combined::write_object;
+use super::counts::Counts;
 use super::function::{LIST_BYTES_MAX, Share};
 use crate::types::codec::{CodecError, Reader, put_bytes, put_unsigned};
 use crate::types::decimal::Decimal;
@@ -37,29 +34,14 @@ use crate::types::value::Value;
 #[derive(Debug, Clone)]
 pub struct Tally {
     function: AggregateFunction,
-    // The seed affects only where an entry lies in the table.
-    hasher: RandomState,
-    table: HashTable<u32>,
-    entries: Vec<Entry>,
-    /// The encoded values in the order of `entries`.
-    bytes: Vec<u8>,
-}
-
-#[derive(Debug, Clone, Copy)]
-struct Entry {
-    /// Where the value ends in `bytes`; it starts where the one before ends.
-    end: usize,
-    times: u64,
+    counts: Counts,
 }
 
 impl Tally {
     pub fn new(function: AggregateFunction) -> Tally {
         Tally {
             function,
-            hasher: RandomState::default(),
-            table: HashTable::new(),
-            entries: Vec::new(),
-            bytes: Vec::new(),
+            counts: Counts::default(),
         }
     }
 
@@ -74,21 +56,19 @@ impl Tally {
         if !value.is_number() && self.function.needs_numbers() {
             return self.add(&value.to_number().unwrap_or(Value::Null));
         }
-        let start = self.bytes.len();
         match self.function {
             AggregateFunction::ApproxPercentile(_) => match value.to_f64() {
-                Some(number) => Value::Double(shortened(number)).encode(&mut self.bytes),
+                Some(number) => self.counts.add(&Value::Double(shortened(number))),
                 None => return,
             },
-            _ => value.encode(&mut self.bytes),
+            _ => self.counts.add(value),
         }
-        self.count_last(start, 1);
         self.drop_rare();
     }
 
     pub fn merge(&mut self, other: &Tally) {
-        for (bytes, times) in other.iter() {
-            self.add_encoded(bytes, times);
+        for (bytes, times) in other.counts.iter() {
+            self.counts.add_encoded(bytes, times);
         }
         self.drop_rare();
     }
@@ -99,7 +79,7 @@ impl Tally {
     fn drop_rare(&mut self) {
         // Twice as many are let in, so that this is rare.
         if let Some(counters) = self.function.counters()
-            && self.entries.len() > 2 * counters
+            && self.counts.len() > 2 * counters
         {
             self.drop_all_but(counters);
         }
@@ -107,17 +87,17 @@ impl Tally {
 
     #[cold]
     fn drop_all_but(&mut self, counters: usize) {
-        let mut counts: Vec<u64> = self.entries.iter().map(|entry| entry.times).collect();
+        let mut counts: Vec<u64> = self.counts.iter().map(|(_, times)| times).collect();
         let (_, rare, _) = counts.select_nth_unstable_by(counters, |left, right| right.cmp(left));
         let rare = *rare;
         let before = std::mem::replace(self, Tally::new(self.function));
-        for (value, times) in before.iter().filter(|(_, times)| *times > rare) {
-            self.add_encoded(value, times - rare);
+        for (value, times) in before.counts.iter().filter(|(_, times)| *times > rare) {
+            self.counts.add_encoded(value, times - rare);
         }
     }
 
     pub fn is_empty(&self) -> bool {
-        self.entries.is_empty()
+        self.counts.len() == 0
     }
 
     /// The result as a single value; NULL for `top_k`, which has a list.
@@ -130,7 +110,7 @@ impl Tally {
             AggregateFunction::Collect => self.multiset(),
             AggregateFunction::SumDistinct => self.each_once().sum().result(),
             AggregateFunction::AvgDistinct => self.each_once().result(),
-            _ => Value::Int(self.entries.len() as i64),
+            _ => Value::Int(self.counts.len() as i64),
         }
     }
 
@@ -144,7 +124,7 @@ impl Tally {
 
     /// The count of each value, by its text. NULL if that takes more than [`LIST_BYTES_MAX`].
     fn multiset(&self) -> Value<'static> {
-        if self.is_empty() || self.entries.len() > LIST_BYTES_MAX {
+        if self.is_empty() || self.counts.len() > LIST_BYTES_MAX {
             return Value::Null;
         }
         let (mut counts, mut key_bytes) = (BTreeMap::<String, u64>::new(), 0);
@@ -228,69 +208,20 @@ impl Tally {
     }
 
     fn values(&self) -> Vec<(Value<'_>, u64)> {
-        let decoded = self.iter().map(|(mut bytes, times)| {
+        let decoded = self.counts.iter().map(|(mut bytes, times)| {
             // These bytes were encoded here, or checked when they were read.
             (Value::decode(&mut bytes).unwrap_or(Value::Null), times)
         });
         decoded.collect()
     }
 
-    fn add_encoded(&mut self, value: &[u8], times: u64) {
-        let start = self.bytes.len();
-        self.bytes.extend_from_slice(value);
-        self.count_last(start, times);
-    }
-
-    /// Counts the value whose encoding was just appended at `start`. The bytes stay only if the
-    /// value is new.
-    fn count_last(&mut self, start: usize, times: u64) {
-        let Tally {
-            hasher,
-            table,
-            entries,
-            bytes,
-            ..
-        } = self;
-        let value = &bytes[start..];
-        let hash = hasher.hash_one(value);
-        let known = table.find(hash, |index| value_at(entries, bytes, *index) == value);
-        if let Some(index) = known {
-            let entry = &mut entries[*index as usize];
-            entry.times = entry.times.saturating_add(times);
-            bytes.truncate(start);
-            return;
-        }
-        let index = entries.len() as u32;
-        entries.push(Entry {
-            end: bytes.len(),
-            times,
-        });
-        table.insert_unique(hash, index, |index| {
-            hasher.hash_one(value_at(entries, bytes, *index))
-        });
-    }
-
-    fn iter(&self) -> impl Iterator<Item = (&[u8], u64)> {
-        self.entries.iter().enumerate().map(|(index, entry)| {
-            let value = value_at(&self.entries, &self.bytes, index as u32);
-            (value, entry.times)
-        })
-    }
-
     pub fn heap_bytes(&self) -> usize {
-        // A slot of the table takes four bytes and one of control, and an eighth stays empty.
-        const SLOT_BYTES: usize = 6;
-        size_of::<Tally>()
-            + self.bytes.capacity()
-            + self.entries.capacity() * size_of::<Entry>()
-            + self.table.capacity() * SLOT_BYTES
+        size_of::<Tally>() + self.counts.heap_bytes()
     }
 
     pub fn encode(&self, out: &mut Vec<u8>) {
-        let mut sorted: Vec<_> = self.iter().collect();
-        sorted.sort_unstable();
-        put_unsigned(out, sorted.len() as u64);
-        for (value, times) in sorted {
+        put_unsigned(out, self.counts.len() as u64);
+        for (value, times) in self.counts.sorted() {
             put_bytes(out, value);
             put_unsigned(out, times);
         }
@@ -300,16 +231,17 @@ impl Tally {
         function: AggregateFunction,
         reader: &mut Reader<'_>,
     ) -> Result<Tally, CodecError> {
-        let mut tally = Tally::new(function);
-        for _ in 0..reader.count()? {
+        let values = reader.count()?;
+        let mut counts = Counts::with_capacity(values);
+        for _ in 0..values {
             let value = reader.bytes()?;
             let mut rest = value;
             if Value::decode(&mut rest).is_err() || !rest.is_empty() {
                 return Err(reader.invalid("a damaged value"));
             }
-            tally.add_encoded(value, reader.unsigned()?);
+            counts.add_encoded(value, reader.unsigned()?);
         }
-        Ok(tally)
+        Ok(Tally { function, counts })
     }
 }
 
@@ -337,10 +269,4 @@ fn shortened(number: f64) -> f64 {
         return number;
     }
     f64::from_bits(number.to_bits() >> dropped << dropped)
-}
-
-fn value_at<'b>(entries: &[Entry], bytes: &'b [u8], index: u32) -> &'b [u8] {
-    let index = index as usize;
-    let start = index.checked_sub(1).map_or(0, |before| entries[before].end);
-    &bytes[start..entries[index].end]
 }

@@ -36,6 +36,7 @@ pub struct Straggler {
 
 impl PartialBatchBuilder {
     /// Adds an event, and returns its size.
+    #[inline]
     pub fn add_event(&mut self, event: &Event<'_>) -> usize {
         let before = self.events.len();
         if before == 0 {
@@ -46,7 +47,10 @@ impl PartialBatchBuilder {
         put_bytes(&mut self.events, event.payload);
         let after = self.events.len();
         if after >= ROWS_RECORD_BYTES {
-            self.records.push(std::mem::take(&mut self.events).into());
+            // Another full record is likely to follow.
+            let next = Vec::with_capacity(ROWS_RECORD_BYTES + 256);
+            self.records
+                .push(std::mem::replace(&mut self.events, next).into());
         }
         after - before
     }

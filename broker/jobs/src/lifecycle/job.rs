@@ -203,10 +203,7 @@ async fn start(
     };
     if spec.duty.reads() && spec.gate != Gate::Shut {
         let combine = CombineTask {
-            reader: spec
-                .inputs
-                .first()
-                .and_then(|input| config.reads.join(input.topic.topic_id, plan)),
+            readers: (config.reads).join_all(spec.inputs.iter().map(|it| it.topic.topic_id), plan),
             job: job.clone(),
             scope: fence.scope,
             watermark_max: steward.watermark_max.subscribe(),
@@ -252,7 +249,7 @@ fn start_merges(
             applied: Arc::default(),
             ..links.clone()
         };
-        let (logs, stop) = (logs.of_merge(partition, &job.plan)?, stop.clone());
+        let (logs, stop) = (logs.of_merge(partition)?, stop.clone());
         let (requests_tx, requests) = mpsc::channel(4);
         let (questions_tx, questions) = mpsc::channel(4);
         askable.push(questions_tx);

@@ -26,6 +26,8 @@ const LEADER_PATIENCE: Duration = Duration::from_secs(1);
 /// The logs that the merge tasks of some internal partitions use.
 pub struct JobLogs {
     partitions: Range<i32>,
+    /// False if a single internal partition writes to all derived ones.
+    is_partitioned: bool,
     pub internals: Vec<Arc<dyn JobLog>>,
     derived: Vec<Arc<dyn JobLog>>,
     late: Vec<Arc<dyn JobLog>>,
@@ -44,10 +46,10 @@ impl JobLogs {
         .flatten()
     }
 
-    pub fn of_merge(&self, partition: i32, plan: &Plan) -> Result<MergeLogs, JobError> {
+    pub fn of_merge(&self, partition: i32) -> Result<MergeLogs, JobError> {
         let [at, index] = [partition - self.partitions.start, partition]
             .map(|number| number.unsigned_abs() as usize);
-        let results = match plan.is_partitioned() {
+        let results = match self.is_partitioned {
             true => self.derived.get(at..=at).unwrap_or_default(),
             false => &self.derived,
         };
@@ -84,7 +86,7 @@ pub struct Opening<'a> {
 impl Opening<'_> {
     pub async fn merge_logs(&self, setup: &MergeSetup, plan: &Plan) -> Result<MergeLogs, JobError> {
         let logs = self.job_logs(&setup.spec, plan, setup.partition..setup.partition + 1);
-        logs.await?.of_merge(setup.partition, plan)
+        logs.await?.of_merge(setup.partition)
     }
 
     pub async fn job_logs(
@@ -93,7 +95,8 @@ impl Opening<'_> {
         plan: &Plan,
         partitions: Range<i32>,
     ) -> Result<JobLogs, JobError> {
-        let of_results = match plan.is_partitioned() {
+        let is_partitioned = plan.is_partitioned() || spec.internal.partitions > 1;
+        let of_results = match is_partitioned {
             true => partitions.clone(),
             false => 0..spec.version.partitions,
         };
@@ -107,6 +110,7 @@ impl Opening<'_> {
                 .side_logs(&plan.dead_letter_topic, spec.dead_letter)
                 .await?,
             partitions,
+            is_partitioned,
         })
     }
 

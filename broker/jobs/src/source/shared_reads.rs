@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use streamgauge_aggregator::declaration::Format;
 use streamgauge_aggregator::decode::columns::{ColumnDecoder, Columns, Wanted};
+use streamgauge_aggregator::flow::split_source;
 use streamgauge_aggregator::plan::Plan;
 use tokio::sync::{Notify, OnceCell};
 use uuid::Uuid;
@@ -37,21 +38,39 @@ const COMPANY_INTERVAL: Duration = Duration::from_millis(100);
 const COMPANY_INTERVALS_MAX: usize = 10;
 const ENTRY_BYTES: usize = 512;
 
-/// Reads the next chunk for a job. The chunk may begin with earlier batches.
-pub async fn read(
-    reader: &mut Option<SharedReader>,
-    log: &dyn JobLog,
-    partition: i32,
-    offset: i64,
-    now_ms: i64,
-) -> Result<(Chunk, Option<JobColumns>), LogError> {
-    match reader {
-        Some(reader) => {
-            reader
-                .read(log, partition, offset, READ_BYTES_MAX, now_ms)
-                .await
+/// The readers of a job, by input; `None` for an input whose records the job decodes itself.
+pub struct Readers(Vec<Option<SharedReader>>);
+
+impl Readers {
+    /// Reads the next chunk of a source partition. The chunk may begin with earlier batches.
+    pub async fn read(
+        &mut self,
+        log: &dyn JobLog,
+        source: i32,
+        offset: i64,
+        now_ms: i64,
+    ) -> Result<(Chunk, Option<JobColumns>), LogError> {
+        let (input, partition) = split_source(source);
+        match self.0.get_mut(input) {
+            Some(Some(reader)) => {
+                reader
+                    .read(log, partition, offset, READ_BYTES_MAX, now_ms)
+                    .await
+            }
+            _ => Ok((log.read(offset, READ_BYTES_MAX).await?, None)),
         }
-        None => Ok((log.read(offset, READ_BYTES_MAX).await?, None)),
+    }
+
+    /// See [`SharedReader::linger`].
+    pub fn linger(self) {
+        self.0.into_iter().flatten().for_each(SharedReader::linger);
+    }
+
+    /// See [`SharedReader::expire`].
+    pub fn expire(&self, now_ms: i64) {
+        if let Some(reader) = self.0.iter().flatten().next() {
+            reader.expire(now_ms);
+        }
     }
 }
 
@@ -133,9 +152,23 @@ impl SharedReads {
         self.lock().bytes_max = bytes.min(KEPT_BYTES_MAX);
     }
 
-    /// `None` for a job that needs whole records.
+    /// The reader of a job's first input; `None` if the job needs whole records of it.
     pub fn join(&self, topic_id: Uuid, plan: &Arc<Plan>) -> Option<SharedReader> {
-        let (wanted, format) = (plan.wanted()?, &plan.source.format);
+        self.join_input(0, topic_id, plan)
+    }
+
+    /// The readers of a job whose inputs are these topics.
+    pub(crate) fn join_all(&self, topics: impl Iterator<Item = Uuid>, plan: &Arc<Plan>) -> Readers {
+        let readers = topics.enumerate();
+        Readers(
+            readers
+                .map(|(input, id)| self.join_input(input, id, plan))
+                .collect(),
+        )
+    }
+
+    fn join_input(&self, input: usize, topic_id: Uuid, plan: &Arc<Plan>) -> Option<SharedReader> {
+        let (wanted, format) = (plan.wanted_of(input)?, &plan.inputs().get(input)?.0.format);
         let mut kept = self.lock();
         let number = kept.next_number();
         let known = kept
@@ -165,6 +198,7 @@ impl SharedReads {
             source,
             number,
             plan: Arc::clone(plan),
+            format: format.clone(),
             wanted,
             decoder: None,
             is_new,
@@ -182,6 +216,7 @@ pub struct SharedReader {
     source: u64,
     number: u64,
     plan: Arc<Plan>,
+    format: Format,
     wanted: Wanted,
     decoder: Option<ColumnDecoder>,
     /// True until the job has read for the first time.
@@ -217,11 +252,7 @@ impl SharedReader {
             self.decoder
                 .take_if(|decoder| *decoder.wanted() != entry.wanted);
             let decoder = self.decoder.get_or_insert_with(|| {
-                ColumnDecoder::new(
-                    &self.plan.source.format,
-                    Arc::clone(&entry.wanted),
-                    &self.plan.schemas,
-                )
+                ColumnDecoder::new(&self.format, Arc::clone(&entry.wanted), &self.plan.schemas)
             });
             let columns = Arc::new(decoder.decode(&chunk.slices));
             Ok((chunk, columns))

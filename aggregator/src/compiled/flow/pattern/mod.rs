@@ -22,7 +22,7 @@ use registers::Registers;
 /// See the top of this file.
 #[derive(Debug)]
 pub(crate) struct Pattern {
-    by: Vec<(String, Expression)>,
+    pub(super) by: Vec<(String, Expression)>,
     steps: Vec<Step>,
     registers: Vec<Register>,
     pub(super) within_ms: Option<i64>,

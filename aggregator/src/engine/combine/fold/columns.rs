@@ -22,7 +22,7 @@ use crate::windowing::partial::RowTime;
 use crate::windowing::window::{Pane, SessionWindows};
 
 /// So many records are evaluated together. Their columns stay in the processor's first cache.
-const BLOCK_RECORDS: usize = if cfg!(test) { 16 } else { 512 };
+pub(super) const BLOCK_RECORDS: usize = if cfg!(test) { 16 } else { 512 };
 
 /// The records of a run that count. Each step of folding is a short loop over all of them.
 #[derive(Default)]
@@ -35,7 +35,7 @@ struct Run {
 
 impl Combiner<Plan> {
     /// Like [`Combiner::add_batch`], for all batches before [`Columns::rest`]. `places` is what
-    /// [`crate::formats::decode::columns::Wanted::columns_of`] gives for this job.
+    /// [`crate::formats::decode::columns::Wanted::columns_of`] gives for [`Plan::wanted_of`] the input.
     pub fn add_columns(
         &mut self,
         source_partition: i32,
@@ -49,7 +49,10 @@ impl Combiner<Plan> {
         if let Some((_, records)) = columns.batches.last() {
             self.sample(&fold, records, now_ms);
         }
-        let complete = self.add_blocks(&mut fold, columns, places);
+        let complete = match self.job.event_inputs() {
+            Some(_) => self.add_event_blocks(&mut fold, columns, places),
+            None => self.add_blocks(&mut fold, columns, places),
+        };
         if complete {
             fold.next_offset = fold
                 .next_offset
@@ -65,15 +68,9 @@ impl Combiner<Plan> {
     fn add_blocks(&mut self, fold: &mut Fold<Plan>, columns: &Columns, places: &[usize]) -> bool {
         let plan = Arc::clone(&self.job);
         let (mut run, mut scratch) = (Run::default(), None);
-        // The end of the batch from which a record was read last, and its remaining records.
-        let mut reading = None;
+        let mut record_at = columns.cursor();
         let mut is_complete = true;
-        let first = columns
-            .heads
-            .partition_point(|head| head.offset < fold.next_offset);
-        let end = columns
-            .heads
-            .partition_point(|head| head.offset < fold.end_offset);
+        let Range { start: first, end } = columns.positions(fold.next_offset..fold.end_offset);
         'blocks: for start in (first..end).step_by(BLOCK_RECORDS) {
             let records = start..end.min(start + BLOCK_RECORDS);
             let mut readings = plan.read_block(columns.block(
@@ -82,7 +79,7 @@ impl Combiner<Plan> {
                 places,
                 records,
             ));
-            self.counters.observed.leave_unclear(&mut readings.block);
+            self.counters.observed.leave_unclear(0, &mut readings.block);
             let mut at = 0;
             while let Some(head) = readings.block.heads.get(at) {
                 if self.is_full() {
@@ -94,17 +91,7 @@ impl Combiner<Plan> {
                     at += taken;
                     continue;
                 }
-                reading.take_if(|(end, _)| *end <= start + at);
-                let (_, records) = reading.get_or_insert_with(|| {
-                    let batch = columns
-                        .batches
-                        .partition_point(|(end, _)| *end <= start + at);
-                    let (end, records) = &columns.batches[batch];
-                    (*end, records.iter().map_while(Result::ok))
-                });
-                let Some(record) = records.find(|record| record.offset == head.offset) else {
-                    unreachable!("record {} was decoded from this batch", head.offset);
-                };
+                let record = record_at(start + at);
                 let scratch = scratch
                     .get_or_insert_with(|| Plan::next_scratch(std::mem::take(&mut self.scratch)));
                 run.group.clear();
@@ -152,7 +139,7 @@ impl Combiner<Plan> {
         self.counters.records_in += (end - from) as u64;
         self.counters
             .observed
-            .note_columns(&readings.block.fields, from..end);
+            .note_columns(0, &readings.block.fields, from..end);
         self.counters.filtered += (end - from - run.records.len()) as u64;
         if fold.sessions.is_none() {
             self.bypass(fold, readings, &mut run.records, &mut run.group);
@@ -361,7 +348,7 @@ impl Run {
 }
 
 impl Fold<Plan> {
-    fn usual_times(&self) -> Range<i64> {
+    pub(super) fn usual_times(&self) -> Range<i64> {
         self.times.start.max(EVENT_TIMES.start)
             ..self.times.end.min(EVENT_TIMES.end).min(self.latest_ms)
     }

@@ -11,7 +11,32 @@ use crate::engine::combine::Combiner;
 use crate::windowing::accumulator::Position;
 use crate::windowing::partial::{Event, Straggler};
 
+impl<J: Job> Fold<J> {
+    /// True if merge holds the partition's events back for the watermark, so that they can be late.
+    pub(super) fn waits(&self) -> bool {
+        let (job, source) = (&self.job, self.source_partition);
+        match job.tree() {
+            Some(tree) => tree.waits(source),
+            None => !job.is_table(source) && job.flow().is_some_and(|flow| !flow.is_stateless()),
+        }
+    }
+}
+
 impl<J: Job> Combiner<J> {
+    #[inline]
+    pub(super) fn partition_of_event(&self, fold: &mut Fold<J>, key: &[u8], payload: &[u8]) -> i32 {
+        let count = self.config.internal_partition_count;
+        if count == 1 {
+            return 0;
+        }
+        let (flow, source) = (fold.job.flow(), fold.source_partition);
+        let of_joins = flow.and_then(|flow| flow.shuffle_key(source, payload, &mut fold.key));
+        match of_joins.unwrap_or(key) {
+            [] => self.partition_of_source(fold),
+            key => partition_for_key(key, count),
+        }
+    }
+
     #[inline(never)]
     pub(super) fn add_event(
         &mut self,
@@ -22,14 +47,7 @@ impl<J: Job> Combiner<J> {
         payload: &[u8],
     ) {
         let is_table = fold.job.is_table(fold.source_partition);
-        let waits = match fold.job.tree() {
-            Some(tree) => tree.waits(fold.source_partition),
-            None => !is_table && fold.job.flow().is_some_and(|flow| !flow.is_stateless()),
-        };
-        let partition = match key {
-            [] => self.partition_of_source(fold),
-            key => partition_for_key(key, self.config.internal_partition_count),
-        };
+        let (waits, partition) = (fold.waits(), self.partition_of_event(fold, key, payload));
         if !EVENT_TIMES.contains(&event_time) {
             return self.add_dead_letter(
                 fold,
@@ -74,9 +92,6 @@ impl<J: Job> Combiner<J> {
         let Some(internal) = self.internals.get_mut(partition as usize) else {
             return;
         };
-        internal.has_data = true;
-        internal.open_panes.have_changed = true;
-        self.counters.rows_out += 1;
         let judged_at = watermark.max(internal.watermark);
         if is_behind(judged_at) {
             let record =
@@ -91,16 +106,35 @@ impl<J: Job> Combiner<J> {
             self.encoded_bytes += encoded.len();
             internal.builder.add_encoded(encoded);
             internal.judged_at = internal.judged_at.max(judged_at);
+            (internal.has_data, internal.open_panes.have_changed) = (true, true);
+            self.counters.rows_out += 1;
             self.counters.late_candidates += 1;
             return;
         }
+        let position = Position {
+            event_time,
+            partition: fold.source_partition,
+            offset: record.offset,
+        };
+        self.send_on_time(fold, partition, position, payload);
+    }
+
+    #[inline]
+    pub(super) fn send_on_time(
+        &mut self,
+        fold: &Fold<J>,
+        partition: i32,
+        position: Position,
+        payload: &[u8],
+    ) {
+        let Some(internal) = self.internals.get_mut(partition as usize) else {
+            return;
+        };
+        (internal.has_data, internal.open_panes.have_changed) = (true, true);
+        self.counters.rows_out += 1;
         self.encoded_bytes += internal.builder.add_event(&Event {
-            position: Position {
-                event_time,
-                partition: fold.source_partition,
-                offset: record.offset,
-            },
-            follows_gap: record.offset > fold.next_offset,
+            position,
+            follows_gap: position.offset > fold.next_offset,
             payload,
         });
     }

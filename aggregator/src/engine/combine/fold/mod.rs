@@ -2,6 +2,7 @@
 
 pub(super) mod bypass;
 mod columns;
+mod event_columns;
 mod events;
 pub(super) mod known_rows;
 mod rows;
@@ -55,6 +56,8 @@ struct Fold<J> {
     end_offset: i64,
     /// The event times that windows of this version of the job hold. No pane crosses these bounds.
     times: Range<i64>,
+    /// Memory for the key of an event.
+    key: String,
 }
 
 /// Windows of other event times could lie outside of what 64 bits hold.
@@ -114,6 +117,7 @@ impl<J: Job> Combiner<J> {
             next_offset: source.next_offset,
             end_offset: self.end_offset(source_partition),
             times: self.scope.times.start..self.scope.last_end_ms,
+            key: String::new(),
         })
     }
 

@@ -33,6 +33,10 @@ struct Kept {
     entries: VecDeque<Entry>,
     /// The position of the first entry that is alone, or the number of entries.
     first_alone: usize,
+    /// The deadline of the first entry and the time of the last one, if there are any. Most tuples
+    /// need no more of the entries, which are rarely in the processor's cache.
+    first_deadline: i64,
+    last_time: i64,
 }
 
 #[derive(Debug)]
@@ -56,12 +60,11 @@ impl Store<Partners> {
         key: &mut Vec<u8>,
         pass_on: &mut impl FnMut(Tuple),
     ) -> Result<(), String> {
-        let (own_key, is_outer) = match side {
-            Side::Left => (&stage.left_key, stage.kind.keeps_left()),
-            Side::Right => (&stage.right_key, stage.kind.keeps_right()),
+        let is_outer = match side {
+            Side::Left => stage.kind.keeps_left(),
+            Side::Right => stage.kind.keeps_right(),
         };
-        key.clear();
-        if !own_key.encode(&flow.columns_of(tuple).row, key)? {
+        if !encode_key(flow, stage, side, tuple, key)? {
             if is_outer {
                 pass_on(tuple.clone());
             }
@@ -97,9 +100,10 @@ impl Store<Partners> {
             let mut outcome = Ok(());
             let mut is_alone = is_outer;
             let others = &mut partners.sides[1 - side as usize];
-            let from = others
-                .entries
-                .partition_point(|other| other.tuple.time() < earliest);
+            let from = match others.last_time < earliest {
+                true => others.entries.len(),
+                false => (others.entries).partition_point(|other| other.tuple.time() < earliest),
+            };
             for other in others
                 .entries
                 .range_mut(from..)
@@ -156,9 +160,33 @@ impl Store<Partners> {
                     side.first_alone = side.first_alone.saturating_sub(1);
                     partners.bytes -= entry.tuple.bytes();
                 }
+                side.first_deadline = side.entries.front().map_or(0, |first| first.deadline);
             }
         });
     }
+}
+
+/// Replaces `key` by that of a tuple. Returns false if a part is NULL.
+pub(super) fn encode_key(
+    flow: &Flow,
+    stage: &JoinStage,
+    side: Side,
+    tuple: &Tuple,
+    key: &mut Vec<u8>,
+) -> Result<bool, String> {
+    let (expressions, fields) = match side {
+        Side::Left => (&stage.left_key, &stage.left_fields),
+        Side::Right => (&stage.right_key, &stage.right_fields),
+    };
+    key.clear();
+    let read = fields
+        .as_ref()
+        .and_then(|it| it.encode(|input| tuple.part(input), key));
+    if let Some(has_key) = read {
+        return Ok(has_key);
+    }
+    key.clear();
+    expressions.encode(&flow.columns_of(tuple).row, key)
 }
 
 /// True if two tuples with equal keys meet the rest of the join's condition.
@@ -172,12 +200,20 @@ impl Partners {
         let Kept {
             entries,
             first_alone,
+            first_deadline,
+            last_time,
         } = &mut self.sides[side as usize];
-        let is_before = |other: &Entry| other.tuple.time() <= entry.tuple.time();
-        let at = match entries.back().is_none_or(is_before) {
+        let time = entry.tuple.time();
+        let at = match entries.is_empty() || *last_time <= time {
             true => entries.len(),
-            false => entries.partition_point(is_before),
+            false => entries.partition_point(|other| other.tuple.time() <= time),
         };
+        if at == 0 {
+            *first_deadline = entry.deadline;
+        }
+        if at == entries.len() {
+            *last_time = time;
+        }
         if at <= *first_alone {
             *first_alone = if entry.is_alone { at } else { *first_alone + 1 };
         }
@@ -206,8 +242,8 @@ impl Cell for Partners {
     type Context = Flow;
 
     fn timers(&self) -> Option<Timers> {
-        let oldest = self.sides.iter().filter_map(|side| side.entries.front());
-        let expiry = oldest.map(|entry| entry.deadline).min()? + self.grace_ms;
+        let oldest = self.sides.iter().filter(|side| !side.entries.is_empty());
+        let expiry = oldest.map(|side| side.first_deadline).min()? + self.grace_ms;
         Some(Timers {
             deadline: self.sides.iter().filter_map(Kept::deadline).min(),
             expiry: Some(expiry),

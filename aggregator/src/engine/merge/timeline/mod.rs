@@ -9,6 +9,7 @@
 //! that come after all still find their partners and their partial matches.
 
 mod join;
+mod lookups;
 mod matches;
 mod operator;
 mod queue;
@@ -18,15 +19,18 @@ use std::sync::Arc;
 
 use super::fold::Fold;
 use super::operator::{Operator, Reporter};
+use super::queue::Queue;
 use super::store::{AnyStore, Store};
-use crate::compiled::flow::tuple::Tuple;
+use crate::compiled::flow::tuple::{Columns, Tuple};
 use crate::compiled::flow::{Flow, Sink, split_source};
 use crate::query::declaration::Within;
+use crate::windowing::accumulator::Position;
 use crate::windowing::watermark::WATERMARK_MIN;
+use crate::windowing::window::Window;
 
 use join::{Partners, Side};
 use matches::{Matches, Search};
-use queue::Moment;
+use queue::Waiting;
 use table::Table;
 
 /// See the top of this file.
@@ -48,12 +52,14 @@ pub(super) struct Timeline {
     head: Option<Vec<u8>>,
     /// Memory for the key of a join.
     key: Vec<u8>,
+    /// See [`Flow::has_only_lookups`].
+    takes_runs: bool,
 }
 
 #[derive(Debug)]
 enum Stage {
     /// The entry, or the place where a pattern waits for what outer joins pass on late.
-    Queue(Store<Moment>),
+    Queue(Queue<Waiting>),
     Join(Store<Partners>),
     Table(Table),
     Pattern(Store<Search>),
@@ -69,16 +75,17 @@ struct Work {
 
 impl Timeline {
     pub fn new(flow: Arc<Flow>, windows: Box<dyn Operator>) -> Timeline {
-        let mut stages = vec![Stage::Queue(Store::default())];
+        let mut stages = vec![Stage::Queue(Queue::default())];
         stages.extend(flow.joins.iter().map(|join| match join.within {
             Within::Table => Stage::Table(Table::default()),
             _ => Stage::Join(Store::default()),
         }));
         if let Sink::Pattern(_) = flow.sink {
-            stages.extend((flow.delay_ms > 0).then(|| Stage::Queue(Store::default())));
+            stages.extend((flow.delay_ms > 0).then(|| Stage::Queue(Queue::default())));
             stages.push(Stage::Pattern(Store::default()));
         }
         Timeline {
+            takes_runs: flow.has_only_lookups(),
             flow,
             stages,
             windows,
@@ -95,13 +102,22 @@ impl Timeline {
     /// had no room for the state.
     fn advance(&mut self, over_at: i64, reporter: &mut dyn Reporter) -> bool {
         let mut steps = 0;
-        while self.matches.write_next(&self.flow, reporter) || self.step(over_at, reporter) {
-            steps += 1;
+        loop {
+            let run = match self.takes_runs && self.work.is_empty() {
+                true => self.look_up_run(over_at, reporter),
+                false => 0,
+            };
+            if run == 0
+                && !self.matches.write_next(&self.flow, reporter)
+                && !self.step(over_at, reporter)
+            {
+                return true;
+            }
+            steps += run.max(1);
             if reporter.is_full(steps) || !reporter.has_room(self.size()) {
                 return false;
             }
         }
-        true
     }
 
     /// Passes a tuple to its stage, or fires a deadline. Returns false if nothing is due.
@@ -142,15 +158,15 @@ impl Timeline {
         };
         match (&mut self.stages[at], &self.flow.sink) {
             (Stage::Queue(entry), _) if at == 0 => {
-                for tuple in entry.pop() {
+                entry.pop_tuples(|tuple| {
                     let (stage, side) = match split_source(tuple.position.partition) {
                         (0, _) => (1, Side::Left),
                         (input, _) => (input, Side::Right),
                     };
                     self.work.push(Work { stage, side, tuple });
-                }
+                });
             }
-            (Stage::Queue(queue), _) => self.work.extend(queue.pop().map(onward)),
+            (Stage::Queue(queue), _) => queue.pop_tuples(|tuple| self.work.push(onward(tuple))),
             (Stage::Join(partners), _) => self.work.extend(partners.pop_alone().map(onward)),
             (Stage::Pattern(searches), Sink::Pattern(pattern)) => {
                 searches.fire(|key, search| {
@@ -201,18 +217,10 @@ impl Timeline {
             (Some(Stage::Pattern(searches)), Sink::Pattern(pattern)) => {
                 return searches.add(flow, pattern, tuple, &mut self.matches);
             }
-            (_, Sink::Records(selection)) => {
-                let written = selection.write(&flow.columns_of(tuple), tuple.time())?;
-                reporter.write_result_of(tuple.position, written)
+            _ => {
+                let (columns, fold) = (flow.columns_of(tuple), &mut self.fold);
+                emit(flow, tuple.position, tuple.window, &columns, fold, reporter)?
             }
-            (_, Sink::Windows(grouping)) => {
-                let time = tuple
-                    .window
-                    .map_or(tuple.time(), |window| window.max_timestamp());
-                self.fold
-                    .add(grouping, time, tuple.position, &flow.columns_of(tuple).row)?
-            }
-            (None, Sink::Pattern(_)) => unreachable!("a pattern is the last stage"),
         }
         Ok(true)
     }
@@ -241,6 +249,29 @@ impl Timeline {
     /// The time of the windows, given that of the job.
     fn delayed(&self, time: i64) -> i64 {
         time.saturating_sub(self.flow.result_delay_ms())
+    }
+}
+
+/// Writes a joined tuple as a record, or folds it into its window.
+#[inline]
+fn emit(
+    flow: &Flow,
+    position: Position,
+    window: Option<Window>,
+    columns: &Columns<'_>,
+    fold: &mut Fold,
+    reporter: &mut dyn Reporter,
+) -> Result<(), String> {
+    match &flow.sink {
+        Sink::Records(selection) => {
+            reporter.write_result_of(position, selection.write(columns, position.event_time)?);
+            Ok(())
+        }
+        Sink::Windows(grouping) => {
+            let time = window.map_or(position.event_time, |window| window.max_timestamp());
+            fold.add(grouping, time, position, &columns.row)
+        }
+        Sink::Pattern(_) => unreachable!("a pattern is the last stage"),
     }
 }
 

@@ -54,11 +54,11 @@ impl Operator for Timeline {
         let Stage::Queue(entry) = &mut self.stages[0] else {
             unreachable!("the first stage is the entry")
         };
-        let mut tuple = Tuple::new(event.position, Arc::from(event.payload));
         let Some(windows) = &flow.join_windows else {
-            entry.push(time, tuple);
+            entry.push_plain(event.position, event.payload);
             return Ok(Added::Counted);
         };
+        let mut tuple = Tuple::new(event.position, Arc::from(event.payload));
         let pane = windows.pane_at(time);
         let mut after = late_at.saturating_add(1);
         while let Some(window) = pane.and_then(|pane| windows.first_ending_after(&pane, after)) {

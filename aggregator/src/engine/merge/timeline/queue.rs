@@ -4,43 +4,58 @@ use smallvec::SmallVec;
 
 use crate::compiled::flow::Flow;
 use crate::compiled::flow::tuple::Tuple;
-use crate::engine::merge::store::{Cell, Store, Timers};
+use crate::engine::merge::queue::{Moment, Queue};
+use crate::engine::merge::store::{Cell, Timers};
 use crate::types::codec::{CodecError, Reader, put_signed, put_unsigned};
+use crate::windowing::accumulator::Position;
 
 /// The tuples that are due in the same millisecond.
 #[derive(Debug, Default)]
-pub(super) struct Moment {
+pub(super) struct Waiting {
     due: i64,
     tuples: SmallVec<[Tuple; 1]>,
     bytes: usize,
 }
 
-impl Store<Moment> {
+impl Queue<Waiting> {
     pub fn push(&mut self, due: i64, tuple: Tuple) {
-        self.update(&due.to_le_bytes(), |moment| {
+        self.update(due, |moment| {
             moment.due = due;
             moment.add(tuple);
         });
     }
 
     /// Takes out the tuples that are due first, in the order of their positions.
-    pub fn pop(&mut self) -> impl Iterator<Item = Tuple> + use<> {
-        let mut moment = self
-            .fire(|_, moment| std::mem::take(moment))
-            .unwrap_or_default();
-        moment.tuples.sort_by_key(|tuple| tuple.position);
-        moment.tuples.into_iter()
+    pub fn pop_tuples(&mut self, mut take: impl FnMut(Tuple)) {
+        if let Some(mut moment) = self.pop(|position, row| take(tuple_of(position, row))) {
+            moment.tuples.sort_by_key(|tuple| tuple.position);
+            moment.tuples.into_iter().for_each(take);
+        }
     }
 }
 
-impl Moment {
+#[inline]
+pub(super) fn tuple_of(position: Position, columns: &[u8]) -> Tuple {
+    Tuple::new(position, columns.into())
+}
+
+impl Waiting {
     fn add(&mut self, tuple: Tuple) {
         self.bytes += tuple.bytes();
         self.tuples.push(tuple);
     }
 }
 
-impl Cell for Moment {
+impl Moment for Waiting {
+    const ROW_BYTES: usize = Tuple::SINGLE_BYTES;
+
+    fn add_plain(&mut self, position: Position, row: &[u8]) {
+        self.due = position.event_time;
+        self.add(tuple_of(position, row));
+    }
+}
+
+impl Cell for Waiting {
     type Context = Flow;
 
     fn timers(&self) -> Option<Timers> {
@@ -62,10 +77,10 @@ impl Cell for Moment {
         }
     }
 
-    fn decode(_: &Flow, reader: &mut Reader<'_>) -> Result<Moment, CodecError> {
-        let mut moment = Moment {
+    fn decode(_: &Flow, reader: &mut Reader<'_>) -> Result<Waiting, CodecError> {
+        let mut moment = Waiting {
             due: reader.signed()?,
-            ..Moment::default()
+            ..Waiting::default()
         };
         for _ in 0..reader.count()? {
             moment.add(Tuple::decode(reader)?);

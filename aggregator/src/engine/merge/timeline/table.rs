@@ -9,9 +9,10 @@
 //! - the table has no event times of its own, and was written only after the tuple's time.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::hint::black_box;
 use std::sync::Arc;
 
-use super::join::is_pair;
+use super::join::{Side, encode_key, is_pair};
 use crate::compiled::flow::tuple::Tuple;
 use crate::compiled::flow::{Flow, JoinStage, TableChange};
 use crate::engine::merge::store::{Cell, Store, Timers};
@@ -110,8 +111,7 @@ impl Table {
         let stage = &flow.joins[input - 1];
         let mut is_found = None;
         let mut is_alone = stage.kind.keeps_left();
-        value.clear();
-        if stage.left_key.encode(&flow.columns_of(tuple).row, value)? {
+        if encode_key(flow, stage, Side::Left, tuple, value)? {
             is_found = Some(false);
             let indexed: Option<Arc<[u8]>> = (!stage.is_by_record_key).then(|| value[..].into());
             let by_index = indexed.iter().flat_map(|value| {
@@ -119,7 +119,7 @@ impl Table {
                 entries.map_while(move |((other, key), _)| (other == value).then_some(&**key))
             });
             let keys = by_index.chain(stage.is_by_record_key.then_some(&value[..]));
-            let versions = keys.filter_map(|key| self.version(key, tuple.time()));
+            let versions = keys.filter_map(|key| self.version(self.rows.get(key)?, tuple.time()));
             let versions = versions.filter(|version| version.indexed == indexed);
             for columns in versions.filter_map(|version| version.columns.clone()) {
                 is_found = Some(true);
@@ -136,8 +136,23 @@ impl Table {
         Ok(is_found)
     }
 
-    fn version(&self, key: &[u8], time: i64) -> Option<&Version> {
-        let row = self.rows.get(key)?;
+    /// The columns of the row with each key, as of each time.
+    pub fn rows_at(&self, keys: &[&[u8]], times: impl Iterator<Item = i64>) -> Vec<Option<&[u8]>> {
+        // The short loops only read into the cache what the next one needs.
+        let rows = self.rows.get_all(keys);
+        for row in rows.iter().flatten() {
+            black_box(row.versions.back().map(|last| last.time));
+        }
+        let found = rows.into_iter().zip(times);
+        let found = found.map(|(row, time)| self.version(row?, time)?.columns.as_deref());
+        let found = Vec::from_iter(found);
+        for columns in found.iter().flatten() {
+            black_box(columns.first().copied());
+        }
+        found
+    }
+
+    fn version<'t>(&self, row: &'t Versions, time: i64) -> Option<&'t Version> {
         let later = row.versions.partition_point(|version| version.time <= time);
         let is_known =
             later > 0 || row.lacks_earlier || self.written_from.is_some_and(|from| time < from);

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use super::changes::Head;
-use super::{Context, Functions, Stage, state_in};
-use crate::compiled::tree::{FirstSeen, Loaded, Output};
+use super::changes::{Changes, Head};
+use super::{Context, Functions, Stage, prefetch, state_in};
+use crate::compiled::tree::{FirstSeen, Loaded, Node, Output};
 use crate::engine::merge::store::{Cell, Store, Timers};
 use crate::types::codec::{CodecError, Reader, put_signed};
 
@@ -54,6 +54,10 @@ impl Stage for FirstSeenStage {
         self.seen
             .expire(context.clock.late_at, |_, seen| seen.0 = None);
         false
+    }
+
+    fn prefetch(&self, node: &Node, inbox: &Changes) {
+        prefetch::cells(&self.seen, &self.distinct.by, node, inbox);
     }
 
     state_in!(Store, seen);

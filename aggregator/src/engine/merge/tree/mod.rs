@@ -17,6 +17,7 @@ mod matches;
 mod operator;
 mod order;
 mod over;
+mod prefetch;
 mod rank;
 mod rows;
 mod sink;
@@ -88,6 +89,14 @@ trait Stage: Debug + Send {
     /// nothing is left.
     fn fire(&mut self, _context: &mut Context<'_>) -> bool {
         false
+    }
+
+    /// Reads into the processor's cache what the first rows of the inbox will need.
+    fn prefetch(&self, _node: &Node, _inbox: &Changes) {}
+
+    /// False if the node only copies columns, so that they need not be decoded.
+    fn reads_values(&self) -> bool {
+        true
     }
 
     fn firing(&self) -> Firing {
@@ -208,7 +217,11 @@ impl TreeOperator {
             pairs_tried: 0,
         };
         if !inbox.is_empty() {
-            context.feed(inbox, |head, row, context| stage.take(head, row, context));
+            stage.prefetch(node, inbox);
+            let reads_values = stage.reads_values();
+            context.feed(inbox, reads_values, |head, row, context| {
+                stage.take(head, row, context)
+            });
             return true;
         }
         for _ in 0..STEP_ROWS {
@@ -252,17 +265,22 @@ impl Clock {
 }
 
 impl Context<'_> {
-    /// Takes the first rows of an inbox, and passes each on with its columns loaded.
+    /// Takes the first rows of an inbox, and passes each on. See [`Stage::reads_values`].
     fn feed(
         &mut self,
         inbox: &mut Changes,
+        reads_values: bool,
         mut take: impl FnMut(Head, &Loaded<'_>, &mut Self) -> Result<(), String>,
     ) {
         let (mut row, mut taken) = (self.loaded(), 0);
         for (head, bytes) in inbox.iter().take(STEP_ROWS) {
-            row.load(&self.node.slots[head.side], bytes);
+            match reads_values {
+                true => row.load(&self.node.slots[head.side], bytes),
+                false => row.split(&self.node.slots[head.side], bytes),
+            }
             // A retraction fails as its insert did, which has been reported.
             if let (Err(reason), false) = (take(head, &row, self), head.is_retraction()) {
+                row.load(&self.node.slots[head.side], bytes);
                 self.reporter.unreadable(reason, self.record(head, &row));
             }
             taken += usize::from(!std::mem::take(&mut self.is_row_unfinished));

@@ -28,9 +28,21 @@ pub(super) struct Key {
 }
 
 impl Ordered {
-    /// A text that spells a time is sorted as that time. Where the latest time comes first, so does
-    /// the latest of its rows.
-    pub fn new(
+    /// What [`Ordered::bytes`] counts beside the row and the keys.
+    pub const OVERHEAD_BYTES: usize = size_of::<Ordered>() + 32;
+
+    pub fn without_keys(position: Position, row: &[u8]) -> Ordered {
+        Ordered {
+            keys: SmallVec::new(),
+            prefers_later: false,
+            position,
+            row: row.into(),
+        }
+    }
+
+    /// The row itself is left empty. A text that spells a time is sorted as that time. Where the
+    /// latest time comes first, so does the latest of its rows.
+    pub fn of_keys(
         keys: &[SortKey],
         prefers_later: bool,
         position: Position,
@@ -56,7 +68,7 @@ impl Ordered {
             prefers_later: prefers_later || keys.first().is_some_and(is_latest_first),
             keys,
             position,
-            row: row.bytes.into(),
+            row: Box::default(),
         })
     }
 
@@ -77,7 +89,7 @@ impl Ordered {
             .keys
             .iter()
             .map(|key| key.value.payload_bytes() + size_of::<Key>());
-        size_of::<Ordered>() + 32 + self.row.len() + keys.sum::<usize>()
+        Ordered::OVERHEAD_BYTES + self.row.len() + keys.sum::<usize>()
     }
 
     pub fn encode(&self, out: &mut Vec<u8>) {

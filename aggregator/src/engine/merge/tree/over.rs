@@ -1,14 +1,13 @@
 //! OVER: adds to each row what the earlier rows of its partition amount to. The rows come in order.
 
 use std::collections::VecDeque;
+use std::hint::black_box;
 use std::sync::Arc;
 
-use smallvec::SmallVec;
-
 use super::changes::{Changes, Head};
-use super::{Context, Functions, Stage, state_in};
+use super::{Context, Functions, Stage, prefetch, state_in};
 use crate::compiled::flow::failed_in;
-use crate::compiled::tree::{Loaded, Output, Over, OverCall};
+use crate::compiled::tree::{Loaded, Node, Output, Over, OverCall};
 use crate::engine::merge::store::{Cell, Store, Timers, put_time, read_time};
 use crate::query::expression::Expression;
 use crate::query::logical::{Firing, Frame, RankFunction};
@@ -29,6 +28,8 @@ pub(super) struct OverStage {
     /// How long a partition is needed after its latest row; `None` for ever.
     kept_ms: Option<i64>,
     key: Vec<u8>,
+    /// Memory for the arguments of a row.
+    arguments: Vec<Kept>,
 }
 
 #[derive(Debug, Default)]
@@ -78,6 +79,7 @@ impl OverStage {
             partitions: Store::default(),
             peers: Changes::default(),
             key: Vec::new(),
+            arguments: Vec::new(),
         }
     }
 
@@ -124,11 +126,10 @@ impl Stage for OverStage {
         }
         let over = &*self.over;
         Output::encode_key(&over.partition_by, row, head.position, &mut self.key)?;
-        let arguments = over
-            .calls
-            .iter()
-            .map(|call| arguments_of(call, row, head.position));
-        let arguments: SmallVec<[Kept; 4]> = arguments.collect::<Result<_, _>>()?;
+        self.arguments.clear();
+        for call in &over.calls {
+            self.arguments.push(arguments_of(call, row, head.position)?);
+        }
         self.partitions.update(&self.key, |partition| {
             // The watermark may not have come between the two rows.
             if partition.expiry.is_some_and(|expiry| head.time() > expiry) {
@@ -150,8 +151,11 @@ impl Stage for OverStage {
             self.peers.write(head, |out| {
                 put_bytes(out, &self.key);
                 put_bytes(out, row.bytes);
-                for ((call, state), kept) in
-                    over.calls.iter().zip(&mut partition.calls).zip(arguments)
+                for ((call, state), kept) in over
+                    .calls
+                    .iter()
+                    .zip(&mut partition.calls)
+                    .zip(self.arguments.drain(..))
                 {
                     state.add(call, kept, is_peer, out);
                 }
@@ -167,6 +171,12 @@ impl Stage for OverStage {
                 partition.calls.clear()
             });
         false
+    }
+
+    fn prefetch(&self, node: &Node, inbox: &Changes) {
+        for partition in prefetch::cells(&self.partitions, &self.over.partition_by, node, inbox) {
+            black_box(partition.calls.first().map(|call| call.running.is_some()));
+        }
     }
 
     fn firing(&self) -> Firing {

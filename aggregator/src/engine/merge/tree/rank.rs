@@ -2,12 +2,13 @@
 //! emitted. The rows behind them are kept only if a retraction can make room for them.
 
 use std::collections::BTreeMap;
+use std::hint::black_box;
 use std::sync::Arc;
 
 use super::changes::{Changes, Head};
 use super::order::Ordered;
-use super::{Context, Functions, Stage, state_in};
-use crate::compiled::tree::{Loaded, Output, Rank};
+use super::{Context, Functions, Stage, prefetch, state_in};
+use crate::compiled::tree::{Loaded, Node, Output, Rank};
 use crate::engine::merge::store::{AnyStore, Cell, Store, Timers};
 use crate::query::logical::{Firing, RankFunction};
 use crate::types::codec::{CodecError, Reader, put_bool, put_signed, put_unsigned};
@@ -57,7 +58,7 @@ impl Stage for RankStage {
             return Ok(());
         }
         Output::encode_key(&rank.partition_by, row, head.position, &mut self.key)?;
-        let mut ordered = Ordered::new(&rank.order_by, rank.prefers_later, head.position, row)?;
+        let mut ordered = Ordered::of_keys(&rank.order_by, rank.prefers_later, head.position, row)?;
         // Rows that can be retracted go when their input lets them go.
         let time_to_live_ms = rank
             .time_to_live_ms
@@ -75,14 +76,21 @@ impl Stage for RankStage {
                     .chain(partition.top.last());
                 ordered.arrive_after(ends.map(|row| &**row));
             }
-            match head.is_retraction() {
-                true => partition.remove(&ordered),
-                false => partition.insert(rank, ordered),
+            let is_excluded = !head.is_retraction() && partition.excludes(rank, &ordered);
+            if !is_excluded {
+                ordered.row = row.bytes.into();
+                match head.is_retraction() {
+                    true => partition.remove(&ordered),
+                    false => partition.insert(rank, ordered),
+                }
             }
             partition.latest = partition.latest.max(time);
             partition.timers = match is_continuous {
                 true => Timers {
-                    deadline: Some(i64::MIN),
+                    deadline: partition
+                        .timers
+                        .deadline
+                        .or((!is_excluded).then_some(i64::MIN)),
                     expiry: time_to_live_ms.map(|ttl| partition.latest.saturating_add(ttl)),
                 },
                 false => Timers {
@@ -115,6 +123,18 @@ impl Stage for RankStage {
         false
     }
 
+    fn prefetch(&self, node: &Node, inbox: &Changes) {
+        let partitions = prefetch::cells(&self.partitions, &self.rank.partition_by, node, inbox);
+        let rows = Vec::from_iter(
+            partitions
+                .iter()
+                .filter_map(|it| it.top.last().map(Arc::as_ref)),
+        );
+        for row in rows {
+            black_box((row.keys.len(), row.position));
+        }
+    }
+
     fn firing(&self) -> Firing {
         self.rank.firing
     }
@@ -123,6 +143,14 @@ impl Stage for RankStage {
 }
 
 impl Partition {
+    /// True if a row with these keys can never be within the limit, so that it changes nothing.
+    fn excludes(&self, rank: &Rank, row: &Ordered) -> bool {
+        let last = rank.limit.checked_sub(1).and_then(|at| self.top.get(at));
+        !rank.takes_retractions
+            && rank.function != RankFunction::DenseRank
+            && last.is_some_and(|last| row.keys > last.keys)
+    }
+
     fn insert(&mut self, rank: &Rank, row: Ordered) {
         self.bytes += row.bytes();
         if self

@@ -7,18 +7,20 @@ use super::changes::Head;
 use super::order::Ordered;
 use super::{Context, Functions, Stage, state_in};
 use crate::compiled::tree::{Loaded, SortKey};
-use crate::engine::merge::store::{AnyStore, Cell, Store, Timers, put_time, read_time};
+use crate::engine::merge::queue::{Moment, Queue};
+use crate::engine::merge::store::{AnyStore, Cell, Timers, put_time, read_time};
 use crate::types::codec::{CodecError, Reader, put_unsigned};
+use crate::windowing::accumulator::Position;
 
 #[derive(Debug)]
 pub(super) struct SortStage {
     keys: Arc<Vec<SortKey>>,
-    moments: Store<Moment>,
+    moments: Queue<Waiting>,
 }
 
 /// The rows of one millisecond. Each has the time of its retraction, if it is one.
 #[derive(Debug, Default)]
-struct Moment {
+struct Waiting {
     rows: Vec<(Ordered, Option<i64>)>,
     bytes: usize,
 }
@@ -27,17 +29,21 @@ impl SortStage {
     pub fn new(keys: &Arc<Vec<SortKey>>) -> SortStage {
         SortStage {
             keys: Arc::clone(keys),
-            moments: Store::default(),
+            moments: Queue::default(),
         }
     }
 }
 
 impl Stage for SortStage {
     fn take(&mut self, head: Head, row: &Loaded<'_>, _: &mut Context<'_>) -> Result<(), String> {
-        let ordered = Ordered::new(&self.keys, false, head.position, row)?;
-        self.moments.update(&head.time().to_le_bytes(), |it| {
-            it.add(ordered, head.retracted_at)
-        });
+        if self.keys.is_empty() && !head.is_retraction() {
+            self.moments.push_plain(head.position, row.bytes);
+            return Ok(());
+        }
+        let mut ordered = Ordered::of_keys(&self.keys, false, head.position, row)?;
+        ordered.row = row.bytes.into();
+        self.moments
+            .update(head.time(), |it| it.add(ordered, head.retracted_at));
         Ok(())
     }
 
@@ -49,10 +55,10 @@ impl Stage for SortStage {
         {
             return false;
         }
-        let mut rows = self
-            .moments
-            .fire(|_, moment| std::mem::take(moment).rows)
-            .unwrap_or_default();
+        let plain = |position, row: &[u8]| context.out.push(Head::insert(position), &[row]);
+        let Some(Waiting { mut rows, .. }) = self.moments.pop(plain) else {
+            return true;
+        };
         // The sort is stable, so the rows of one record, and the revisions of one row, keep their
         // order.
         rows.sort_by(|(one, _), (other, _)| {
@@ -70,10 +76,14 @@ impl Stage for SortStage {
         true
     }
 
+    fn reads_values(&self) -> bool {
+        !self.keys.is_empty()
+    }
+
     state_in!(Store, moments);
 }
 
-impl Moment {
+impl Waiting {
     fn add(&mut self, row: Ordered, retracted_at: Option<i64>) {
         self.bytes += row.bytes();
         if self.rows.is_empty() {
@@ -83,7 +93,15 @@ impl Moment {
     }
 }
 
-impl Cell for Moment {
+impl Moment for Waiting {
+    const ROW_BYTES: usize = Ordered::OVERHEAD_BYTES;
+
+    fn add_plain(&mut self, position: Position, row: &[u8]) {
+        self.add(Ordered::without_keys(position, row), None);
+    }
+}
+
+impl Cell for Waiting {
     type Context = Functions;
 
     fn timers(&self) -> Option<Timers> {
@@ -106,8 +124,8 @@ impl Cell for Moment {
         }
     }
 
-    fn decode(_: &Functions, reader: &mut Reader<'_>) -> Result<Moment, CodecError> {
-        let mut moment = Moment::default();
+    fn decode(_: &Functions, reader: &mut Reader<'_>) -> Result<Waiting, CodecError> {
+        let mut moment = Waiting::default();
         for _ in 0..reader.count()? {
             moment.add(Ordered::decode(reader)?, read_time(reader)?);
         }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::changes::Head;
 use super::{Context, Stage};
-use crate::compiled::tree::{Calc, Loaded, OVERLAP_MAX, Unnest, Windows};
+use crate::compiled::tree::{Calc, Loaded, OVERLAP_MAX, Output, Unnest, Windows};
 use crate::formats::decode::children;
 use crate::query::expression::{unescaped, value_of};
 use crate::types::bounds::{ELEMENTS_MAX, SPLIT_BYTES_MAX, check_row};
@@ -45,6 +45,11 @@ impl Stage for CalcStage {
             }
             Ok(())
         })
+    }
+
+    fn reads_values(&self) -> bool {
+        let is_copy = |output| matches!(output, &Output::Column(_));
+        !(self.calc.filter.is_empty() && self.calc.outputs.iter().all(is_copy))
     }
 }
 

@@ -132,7 +132,7 @@ impl Stage for TemporalStage {
             return false;
         }
         let mut waiting = std::mem::take(&mut self.waiting);
-        context.feed(&mut waiting, |head, row, context| {
+        context.feed(&mut waiting, true, |head, row, context| {
             self.look_up(head, row, context)
         });
         self.waiting = waiting;

@@ -61,10 +61,8 @@ pub(super) async fn answer(host: &Host, request: FoldRequest) -> Result<Vec<u8>,
         .collect::<Option<_>>()
         .ok_or("another broker leads a partition")?;
     let (began, committed) = (Instant::now(), Arc::new(Notify::new()));
-    let mut reader = request
-        .inputs
-        .first()
-        .and_then(|input| host.config.reads.join(input.topic_id, &plan));
+    let topics = request.inputs.iter().map(|input| input.topic_id);
+    let mut readers = host.config.reads.join_all(topics, &plan);
     let (mut bytes, mut read_at_ms) = (0, i64::MIN);
     let has_more = loop {
         logs.values().for_each(|log| log.wake(&committed));
@@ -94,7 +92,7 @@ pub(super) async fn answer(host: &Host, request: FoldRequest) -> Result<Vec<u8>,
         }
         let now_ms = now_ms.saturating_add(began.elapsed().as_millis() as i64);
         read_at_ms = (host.config.clock)();
-        let read = shared_reads::read(&mut reader, &**log, source, offset, read_at_ms).await;
+        let read = readers.read(&**log, source, offset, read_at_ms).await;
         let read = read.map_err(|error| error.to_string())?;
         match fold(host, &plan, &mut digester, (source, offset), read, now_ms).await? {
             Some(read) => bytes += read,
@@ -102,9 +100,7 @@ pub(super) async fn answer(host: &Host, request: FoldRequest) -> Result<Vec<u8>,
         }
         tokio::task::yield_now().await;
     };
-    if let Some(reader) = reader {
-        reader.linger();
-    }
+    readers.linger();
     let mut answer = vec![u8::from(has_more)];
     digester.finish().encode(&mut answer);
     Ok(answer)

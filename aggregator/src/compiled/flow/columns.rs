@@ -1,0 +1,240 @@
+//! Events from a block of decoded records: the counterpart of `input.rs` for the usual records.
+
+use std::borrow::Cow;
+
+use streamgauge_protocol::batch::RecordRef;
+
+use super::input::{InputColumn, put_result};
+use super::{Flow, Input, Sink};
+use crate::formats::decode::cell::{Cell, Heaps};
+use crate::formats::decode::columns::{Block, Outcome, Wanted};
+use crate::formats::decode::reading::Reading;
+use crate::query::event_time::EventTime;
+use crate::query::expression::{Column, Expression};
+use crate::types::bounds::check_row;
+use crate::types::value::{Value, write_json_string};
+
+/// All that combine needs to send the records of a block as events.
+pub(crate) struct Events<'c> {
+    pub block: Block<'c>,
+    times: Vec<i64>,
+    follows_clock: bool,
+    /// The key that chooses the internal partition.
+    key: Option<Object<'c>>,
+    payload: Payload<'c>,
+}
+
+enum Payload<'c> {
+    Columns(Vec<Column<'c>>),
+    /// The result of a stateless job; `None` if it has the record's value.
+    Result(Option<Object<'c>>),
+}
+
+/// The JSON objects of a block.
+struct Object<'c> {
+    /// Each column with the text before it.
+    members: Vec<(String, Column<'c>)>,
+    text: String,
+}
+
+impl Input {
+    /// The columns that the input reads, with those of `filter`; `None` if it needs whole records.
+    pub(crate) fn wanted(&self, filter: Option<&Expression>) -> Option<Wanted> {
+        let projection = self.decoder.projection();
+        let has_steps = self.rows.may_split() || self.rows.key.is_some();
+        if self.is_table || has_steps || projection.reads_headers() {
+            return None;
+        }
+        let mut has_key = filter.is_some_and(Expression::reads_key);
+        if let EventTime::Field { expression, .. } = &self.event_time {
+            has_key |= expression.reads_key();
+        }
+        for (_, column) in &self.columns {
+            has_key |= match column {
+                InputColumn::WholeValue | InputColumn::KeyField(_) => return None,
+                // Such a time depends on the records before.
+                InputColumn::EventTime if self.event_time.follows_clock() => return None,
+                InputColumn::Field { .. } | InputColumn::EventTime => false,
+                InputColumn::Own(own) => own.reads_key(),
+                InputColumn::RawKey => true,
+            };
+        }
+        Some(Wanted::new(projection, has_key))
+    }
+
+    /// Events with the input's columns. `filter` is over the fields of its records.
+    pub(crate) fn read_block<'c>(
+        &self,
+        mut block: Block<'c>,
+        filter: Option<&Expression>,
+    ) -> Events<'c> {
+        let times = self.read_times(&mut block);
+        if let Some(filter) = filter {
+            filter.filter(&mut block);
+        }
+        let columns = self.read_columns(&mut block, &times);
+        self.events(block, times, None, Payload::Columns(columns))
+    }
+
+    fn read_times(&self, block: &mut Block<'_>) -> Vec<i64> {
+        self.decoder.convert_block(block);
+        self.event_time.read_block(block)
+    }
+
+    fn read_columns<'c>(&self, block: &mut Block<'c>, times: &[i64]) -> Vec<Column<'c>> {
+        let columns = self.columns.iter().map(|(_, column)| match column {
+            InputColumn::Field { slot, .. } => block.fields[*slot].clone(),
+            InputColumn::Own(own) => {
+                let cells = own.values(block);
+                // Expressions look for the texts of fields among the decoded ones.
+                block.require(&cells, |cell, _| !cell.is_computed());
+                cells
+            }
+            InputColumn::EventTime => times.iter().map(|it| Cell::of_number(*it, 0)).collect(),
+            InputColumn::RawKey => Cow::Borrowed(block.keys),
+            InputColumn::WholeValue | InputColumn::KeyField(_) => {
+                unreachable!("an input with such a column wants none")
+            }
+        });
+        columns.collect()
+    }
+
+    fn events<'c>(
+        &self,
+        mut block: Block<'c>,
+        times: Vec<i64>,
+        key: Option<Object<'c>>,
+        payload: Payload<'c>,
+    ) -> Events<'c> {
+        if let Payload::Columns(columns) = &payload {
+            for cells in columns {
+                block.require(cells, |cell, _| cell.is_exact());
+            }
+        }
+        Events {
+            block,
+            times,
+            follows_clock: self.event_time.follows_clock(),
+            key,
+            payload,
+        }
+    }
+}
+
+impl Flow {
+    pub(crate) fn read_block<'c>(&self, input: &Input, mut block: Block<'c>) -> Events<'c> {
+        let times = input.read_times(&mut block);
+        let columns = input.read_columns(&mut block, &times);
+        // The flow's expressions go by its own slots, and read only those of this input.
+        let mut by_slot = vec![Column::default(); self.slots];
+        for (slot, cells) in input.slots().zip(&columns) {
+            by_slot[slot] = as_in_events(cells, &mut block);
+        }
+        let of_records = std::mem::replace(&mut block.fields, by_slot);
+        for condition in &input.filter.0 {
+            condition.filter(&mut block);
+        }
+        let mut object = |members: &[_]| Object::new(members, &mut block);
+        let (key, payload) = match &self.sink {
+            Sink::Records(selection) if self.is_stateless() => {
+                let [key, value] = [&selection.key, &selection.value]
+                    .map(|members| (!members.is_empty()).then(|| object(members)));
+                (key, Payload::Result(value))
+            }
+            Sink::Pattern(pattern) if self.is_partitioned() => {
+                (Some(object(&pattern.by)), Payload::Columns(columns))
+            }
+            _ => (None, Payload::Columns(columns)),
+        };
+        block.fields = of_records;
+        input.events(block, times, key, payload)
+    }
+}
+
+/// A column as expressions see it once it has been encoded. That drops trailing zeros, on which the
+/// scale of a quotient depends, and may fail before a filter excludes the record.
+fn as_in_events<'c>(cells: &Column<'c>, block: &mut Block<'_>) -> Column<'c> {
+    block.require(cells, |cell, heaps| {
+        let is_long_decimal = || matches!(heaps.value(cell), Some(Value::Decimal(_)));
+        cell.is_whole() || cell.is_text() || *cell != Cell::UNDECIDED && !is_long_decimal()
+    });
+    match cells.iter().all(|cell| cell.normalized() == *cell) {
+        true => cells.clone(),
+        false => cells.iter().map(Cell::normalized).collect(),
+    }
+}
+
+impl Events<'_> {
+    /// Like `Job::read`. `None` if the record must be read by itself; `out` may then have anything.
+    #[inline]
+    pub fn read<'r>(
+        &mut self,
+        at: usize,
+        record: impl FnOnce() -> RecordRef<'r>,
+        earliest_ms: i64,
+        out: &mut Vec<u8>,
+    ) -> Option<Reading> {
+        let event_time = match self.follows_clock {
+            true => self.times[at].max(earliest_ms),
+            false => self.times[at],
+        };
+        match self.block.outcomes[at] {
+            Outcome::Counts => {}
+            Outcome::Filtered => return Some(Reading::Filtered { event_time }),
+            Outcome::Undecided => return None,
+        }
+        let heaps = &self.block.heaps;
+        let key = self.key.as_mut().map(|key| key.write(at, heaps));
+        out.extend_from_slice(key.unwrap_or_default());
+        let key_bytes = out.len();
+        match &mut self.payload {
+            Payload::Columns(columns) => {
+                for cells in columns {
+                    heaps.encode_typed(&cells[at], out);
+                }
+            }
+            // Such a value is repaired.
+            Payload::Result(None) if self.block.heads[at].has_faults => return None,
+            Payload::Result(value) => {
+                let value = value.as_mut().map(|value| value.write(at, heaps));
+                put_result(&record(), key, value, out).ok()?;
+            }
+        }
+        check_row(out.len()).ok()?;
+        Some(Reading::Event {
+            event_time,
+            key_bytes,
+        })
+    }
+}
+
+impl<'c> Object<'c> {
+    fn new(members: &[(String, Expression)], block: &mut Block<'c>) -> Object<'c> {
+        let members = members.iter().enumerate().map(|(at, (name, expression))| {
+            let mut before = String::from(if at == 0 { "" } else { "," });
+            write_json_string(name, &mut before);
+            before.push(':');
+            let cells = expression.values(block);
+            block.require(&cells, |cell, _| cell.is_exact());
+            (before, cells)
+        });
+        Object {
+            members: members.collect(),
+            text: String::new(),
+        }
+    }
+
+    #[inline]
+    fn write(&mut self, at: usize, heaps: &Heaps<'_>) -> &[u8] {
+        self.text.clear();
+        self.text.push('{');
+        for (before, cells) in &self.members {
+            self.text.push_str(before);
+            if let Some(value) = heaps.value(&cells[at]) {
+                value.write_json(&mut self.text);
+            }
+        }
+        self.text.push('}');
+        self.text.as_bytes()
+    }
+}

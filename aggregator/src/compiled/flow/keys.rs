@@ -1,0 +1,193 @@
+//! Keys that are plain fields, and so can be read from an event without evaluating it: the keys of
+//! joins, and the key by which combine shuffles their events.
+
+use super::tuple::load_column;
+use super::{Flow, JoinKey, Sink, put_as_text, split_source};
+use crate::formats::decode::Field;
+use crate::query::declaration::Within;
+use crate::query::expression::Expression;
+use crate::types::bounds::check_row;
+use crate::types::value::{Value, nearest_double, write_json_string};
+
+/// Says where a field is among the events of a flow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Place {
+    input: usize,
+    column: usize,
+}
+
+/// A [`JoinKey`] of plain fields.
+#[derive(Debug)]
+pub(crate) struct KeyFields(Vec<(Place, bool)>);
+
+/// The columns of the results' key, if the joins pair only records that have equal values in them.
+/// Each has its name, and its position in the events of each input.
+#[derive(Debug)]
+pub(super) struct ShuffleKey(Vec<(String, Vec<usize>)>);
+
+impl KeyFields {
+    /// Like [`JoinKey::encode`], given the columns of each input. `None` if a field has no single
+    /// value, or the key is too large.
+    #[inline]
+    pub fn encode<'p>(
+        &self,
+        part_of: impl Fn(usize) -> Option<&'p [u8]>,
+        out: &mut Vec<u8>,
+    ) -> Option<bool> {
+        for (place, is_text) in &self.0 {
+            let Some(part) = part_of(place.input) else {
+                return Some(false);
+            };
+            match &field_at(part, place.column)? {
+                Field::Value(Value::Null) => return Some(false),
+                Field::Value(value) if *is_text => put_as_text(value, out),
+                Field::Value(value) => value.encode(out),
+                _ => return None,
+            }
+            check_row(out.len()).ok()?;
+        }
+        Some(true)
+    }
+}
+
+#[inline(always)]
+fn field_at(mut part: &[u8], column: usize) -> Option<Field<'_>> {
+    for _ in 0..column {
+        part = part.get(Value::encoded_length(part)?..)?;
+    }
+    let mut field = Field::Value(Value::Null);
+    load_column(&mut part, &mut field)?;
+    Some(field)
+}
+
+impl Flow {
+    /// Completes a flow that was just compiled.
+    pub(super) fn with_key_fields(mut self) -> Flow {
+        for at in 0..self.joins.len() {
+            let join = &self.joins[at];
+            let [left, right] = [&join.left_key, &join.right_key].map(|key| self.key_fields(key));
+            (self.joins[at].left_fields, self.joins[at].right_fields) = (left, right);
+        }
+        self.shuffle_key = self.find_shuffle_key();
+        self
+    }
+
+    /// True if the joins can run in several internal partitions, each of which writes the results
+    /// of its own keys.
+    pub(crate) fn is_copartitioned(&self) -> bool {
+        self.shuffle_key.is_some()
+    }
+
+    /// True if each join looks up fields of the stream by the key of a table, and no pattern follows.
+    pub(crate) fn has_only_lookups(&self) -> bool {
+        let is_of_stream = |fields: &KeyFields| fields.0.iter().all(|(it, _)| it.input == 0);
+        !self.joins.is_empty()
+            && !matches!(self.sink, Sink::Pattern(_))
+            && self.joins.iter().all(|join| {
+                join.within == Within::Table
+                    && join.is_by_record_key
+                    && join.residual.is_empty()
+                    && join.left_fields.as_ref().is_some_and(is_of_stream)
+            })
+    }
+
+    /// The key that all results of an event have, in its canonical spelling: a result may spell a
+    /// double otherwise. `None` unless [`Flow::is_copartitioned`].
+    pub(crate) fn shuffle_key<'t>(
+        &self,
+        source: i32,
+        event: &[u8],
+        text: &'t mut String,
+    ) -> Option<&'t [u8]> {
+        let ShuffleKey(members) = self.shuffle_key.as_ref()?;
+        text.clear();
+        for (name, columns) in members {
+            text.push(if text.is_empty() { '{' } else { ',' });
+            write_json_string(name, text);
+            text.push(':');
+            let value = match field_at(event, *columns.get(split_source(source).0)?) {
+                Some(Field::Value(value)) => Some(value),
+                Some(Field::NumberOutOfRange(digits)) => nearest_double(digits),
+                // The join finds such a key unreadable, or takes it for NULL.
+                _ => None,
+            };
+            match value.unwrap_or(Value::Null) {
+                // A double must be spelled like the decimal that it equals.
+                double @ Value::Double(_) => {
+                    let mut canonical = Vec::new();
+                    double.encode(&mut canonical);
+                    Value::decode(&mut &canonical[..]).ok()?.write_json(text);
+                }
+                value => value.write_json(text),
+            }
+        }
+        text.push('}');
+        Some(text.as_bytes())
+    }
+
+    fn place_of(&self, expression: &Expression) -> Option<Place> {
+        let slot = expression.field_slot()?;
+        self.inputs.iter().enumerate().find_map(|(input, it)| {
+            let column = it.slots().position(|known| known == slot)?;
+            Some(Place { input, column })
+        })
+    }
+
+    fn key_fields(&self, key: &JoinKey) -> Option<KeyFields> {
+        let fields = key.0.iter();
+        let fields = fields.map(|(field, is_text)| Some((self.place_of(field)?, *is_text)));
+        fields.collect::<Option<_>>().map(KeyFields)
+    }
+
+    fn find_shuffle_key(&self) -> Option<ShuffleKey> {
+        if self.joins.is_empty() || self.inputs.iter().any(|input| input.is_table) {
+            return None;
+        }
+        let key: Vec<_> = match &self.sink {
+            Sink::Windows(grouping) => {
+                let columns = grouping.group_by.iter();
+                columns.map(|it| (&it.name, &it.expression)).collect()
+            }
+            Sink::Records(selection) => selection.key.iter().map(|it| (&it.0, &it.1)).collect(),
+            Sink::Pattern(pattern) if pattern.has_own_key() => return None,
+            Sink::Pattern(pattern) => pattern.by.iter().map(|it| (&it.0, &it.1)).collect(),
+        };
+        let members = key.into_iter().map(|(name, expression)| {
+            let columns = self.equal_columns(self.place_of(expression)?)?;
+            Some((name.clone(), columns))
+        });
+        let members: Vec<_> = members.collect::<Option<_>>()?;
+        (!members.is_empty()).then_some(ShuffleKey(members))
+    }
+
+    /// For each input, a column that the joins make equal to this one. `None` unless each join has
+    /// such an equality, and no outer join can put NULL in the place of this column.
+    fn equal_columns(&self, place: Place) -> Option<Vec<usize>> {
+        let (own, later) = self.joins.split_at(place.input);
+        if own.last().is_some_and(|join| join.kind.keeps_left())
+            || later.iter().any(|join| join.kind.keeps_right())
+        {
+            return None;
+        }
+        let (mut equal, mut joins) = (vec![place], Vec::from_iter(&self.joins));
+        while !joins.is_empty() {
+            let (at, next) = joins.iter().enumerate().find_map(|(at, join)| {
+                let mut sides = join.left_key.0.iter().zip(&join.right_key.0);
+                sides.find_map(|((left, is_text), (right, _))| {
+                    let (left, right) = (self.place_of(left)?, self.place_of(right)?);
+                    // As texts, values of different types are equal.
+                    match (is_text, equal.contains(&left), equal.contains(&right)) {
+                        (false, true, false) => Some((at, right)),
+                        (false, false, true) => Some((at, left)),
+                        _ => None,
+                    }
+                })
+            })?;
+            joins.remove(at);
+            equal.push(next);
+        }
+        // There are as many places as inputs, so no input has two.
+        let column = |input| Some(equal.iter().find(|it| it.input == input)?.column);
+        (0..self.inputs.len()).map(column).collect()
+    }
+}

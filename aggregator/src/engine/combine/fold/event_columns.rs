@@ -1,0 +1,107 @@
+//! Sends records that are [decoded already](crate::formats::decode::columns) as events. The events
+//! are the same as from the batches.
+
+use std::sync::Arc;
+
+use super::Fold;
+use super::columns::BLOCK_RECORDS;
+use crate::compiled::flow::split_source;
+use crate::compiled::job::Job;
+use crate::compiled::plan::Plan;
+use crate::engine::combine::Combiner;
+use crate::formats::decode::columns::Columns;
+use crate::formats::decode::reading::Reading;
+use crate::windowing::accumulator::Position;
+
+impl Combiner<Plan> {
+    /// Returns false if the combiner had to stop before the end.
+    pub(super) fn add_event_blocks(
+        &mut self,
+        fold: &mut Fold<Plan>,
+        columns: &Columns,
+        places: &[usize],
+    ) -> bool {
+        let plan = Arc::clone(&self.job);
+        let (input, _) = split_source(fold.source_partition);
+        let unread = columns.positions(fold.next_offset..fold.end_offset);
+        let mut record_at = columns.cursor();
+        let mut scratch = Plan::next_scratch(std::mem::take(&mut self.scratch));
+        let (waits, mut out) = (fold.waits(), Vec::new());
+        for start in unread.clone().step_by(BLOCK_RECORDS) {
+            let block = start..unread.end.min(start + BLOCK_RECORDS);
+            let mut events = plan.read_events(fold.source_partition, columns, places, block);
+            (self.counters.observed).leave_unclear(input, &mut events.block);
+            // The records from `noted` up to `at` were read from the columns.
+            let (mut noted, mut at) = (0, 0);
+            while let Some(head) = events.block.heads.get(at).filter(|_| !self.is_full()) {
+                out.clear();
+                let earliest_ms = fold.state.watermark.saturating_add(1);
+                match events.read(at, || record_at(start + at), earliest_ms, &mut out) {
+                    Some(reading)
+                        if self.add_if_usual(fold, head.offset, &reading, waits, &out) => {}
+                    Some(reading) => {
+                        self.add_reading(fold, &record_at(start + at), reading, &scratch, &out)
+                    }
+                    None => {
+                        let fields = &events.block.fields;
+                        (self.counters.observed).note_columns(input, fields, noted..at);
+                        noted = at + 1;
+                        out.clear();
+                        self.add_record(fold, &record_at(start + at), &mut scratch, &mut out);
+                        if self.missing_schema.is_some() {
+                            break;
+                        }
+                    }
+                }
+                fold.next_offset = head.offset + 1;
+                at += 1;
+            }
+            (self.counters.observed).note_columns(input, &events.block.fields, noted.min(at)..at);
+            if at < events.block.heads.len() {
+                self.scratch = Plan::next_scratch(scratch);
+                return false;
+            }
+        }
+        self.scratch = Plan::next_scratch(scratch);
+        true
+    }
+
+    /// Does what `add_reading` does, but without the record. Returns false, and does nothing, if the
+    /// record may be late or unreadable, or merge may have it already.
+    #[inline]
+    fn add_if_usual(
+        &mut self,
+        fold: &mut Fold<Plan>,
+        offset: i64,
+        reading: &Reading,
+        waits: bool,
+        bytes: &[u8],
+    ) -> bool {
+        let (Reading::Event { event_time, .. } | Reading::Filtered { event_time }) = *reading
+        else {
+            return false;
+        };
+        let is_behind = event_time <= self.watermark.max(self.internal_watermark_max);
+        if !fold.usual_times().contains(&event_time)
+            || offset < fold.covered_max
+            || waits && (is_behind || fold.always_whole)
+        {
+            return false;
+        }
+        self.counters.records_in += 1;
+        self.observe(fold, event_time);
+        let Reading::Event { key_bytes, .. } = *reading else {
+            self.counters.filtered += 1;
+            return true;
+        };
+        let (key, payload) = bytes.split_at(key_bytes);
+        let position = Position {
+            event_time,
+            partition: fold.source_partition,
+            offset,
+        };
+        let partition = self.partition_of_event(fold, key, payload);
+        self.send_on_time(fold, partition, position, payload);
+        true
+    }
+}

@@ -1,0 +1,349 @@
+//! Rows that wait for the watermark, so that they go on in the order of their times.
+//!
+//! Snapshots have a [`Store`] with one cell for each millisecond. Most rows leave before the next
+//! snapshot, so plain rows wait in a write buffer, which is much cheaper. The buffer is flushed into
+//! the store when a snapshot begins. A millisecond is in one of the two, and has the same size in
+//! both, so neither outputs nor the state size depend on when snapshots are taken.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use smallvec::SmallVec;
+
+use super::operator::{Extent, StateSize};
+use super::store::{AnyStore, Cell, Store};
+use crate::types::codec::CodecError;
+use crate::windowing::accumulator::Position;
+
+/// The buffer is divided into spans of this length, with one bit for each millisecond.
+const SPAN_MS: i64 = u128::BITS as i64;
+/// A span gives memory back once it has this much room for rows that have left.
+const SPARE_ROWS_MAX: usize = 1024;
+
+/// The rows that are due in the same millisecond.
+pub(super) trait Moment: Cell {
+    /// What [`Cell::bytes`] counts for a plain row, beside its length.
+    const ROW_BYTES: usize;
+
+    fn add_plain(&mut self, position: Position, row: &[u8]);
+}
+
+/// See the top of this file.
+#[derive(Debug, Default)]
+pub(super) struct Queue<M> {
+    stored: Store<M>,
+    /// By the time divided by [`SPAN_MS`]. None is empty.
+    spans: BTreeMap<i64, Span>,
+    /// The first time in `spans`.
+    first_buffered: Option<i64>,
+    buffered: StateSize,
+}
+
+/// A plain row: it has only its columns, and is due at its event time.
+#[derive(Debug)]
+pub(super) struct Buffered {
+    pub position: Position,
+    pub row: SmallVec<[u8; 64]>,
+}
+
+#[derive(Debug, Default)]
+struct Span {
+    /// The milliseconds that have rows.
+    occupied: u128,
+    rows: VecDeque<Buffered>,
+    is_unsorted: bool,
+    /// The time of the row that left last.
+    released_at: Option<i64>,
+}
+
+fn place_of(time: i64) -> (i64, u128) {
+    (time.div_euclid(SPAN_MS), 1 << time.rem_euclid(SPAN_MS))
+}
+
+/// Finds or adds a span. One that follows the last is likely to get as many rows.
+#[inline]
+fn span_of(spans: &mut BTreeMap<i64, Span>, number: i64) -> &mut Span {
+    let rows = match spans.last_key_value() {
+        Some((last, span)) if last + 1 == number => span.rows.len().min(SPARE_ROWS_MAX),
+        _ => 1,
+    };
+    spans.entry(number).or_insert_with(|| Span {
+        rows: VecDeque::with_capacity(rows),
+        ..Span::default()
+    })
+}
+
+impl<M: Moment> Queue<M> {
+    const MOMENT_BYTES: usize = Store::<M>::KEY_BYTES + size_of::<i64>();
+
+    pub fn push_plain(&mut self, position: Position, row: &[u8]) {
+        let time = position.event_time;
+        let (number, bit) = place_of(time);
+        let is_stored = self.stored.deadline().is_some_and(|first| first <= time)
+            && self.stored.get(&time.to_le_bytes()).is_some();
+        let span = (!is_stored).then(|| span_of(&mut self.spans, number));
+        // Each straggler would have its span sorted again.
+        let Some(span) = span.filter(|span| span.released_at < Some(time)) else {
+            return self.update(time, |moment| moment.add_plain(position, row));
+        };
+        if span.occupied & bit == 0 {
+            span.occupied |= bit;
+            self.buffered.groups += 1;
+            self.buffered.bytes += Self::MOMENT_BYTES;
+            self.first_buffered = Some(self.first_buffered.map_or(time, |first| first.min(time)));
+        }
+        self.buffered.bytes += M::ROW_BYTES + row.len();
+        span.is_unsorted |= span.rows.back().is_some_and(|it| it.position > position);
+        // The row is copied straight to its place.
+        let empty = SmallVec::new();
+        span.rows.push_back(Buffered {
+            position,
+            row: empty,
+        });
+        if let Some(last) = span.rows.back_mut() {
+            last.row.reserve_exact(row.len());
+            last.row.extend_from_slice(row);
+        }
+    }
+
+    /// Changes the moment of a time.
+    pub fn update(&mut self, time: i64, change: impl FnOnce(&mut M)) {
+        let (number, bit) = place_of(time);
+        let span = self.spans.get(&number);
+        if span.is_some_and(|span| span.occupied & bit != 0) {
+            self.flush(number);
+        }
+        self.stored.update(&time.to_le_bytes(), change);
+    }
+
+    /// Takes out the first millisecond. Returns its moment if it was stored. Otherwise `plain` gets
+    /// its rows, in the order of their positions.
+    pub fn pop(&mut self, mut plain: impl FnMut(Position, &[u8])) -> Option<M> {
+        let first = self.deadline()?;
+        if self.first_buffered != Some(first) {
+            return self.stored.fire(|_, moment| std::mem::take(moment));
+        }
+        self.release(|position, row| {
+            let is_due = position.event_time == first;
+            if is_due {
+                plain(position, row);
+            }
+            is_due
+        });
+        None
+    }
+
+    /// The first rows, at most `count`, as far as they are buffered and due at `time`.
+    pub fn first_rows(&mut self, time: i64, count: usize) -> &[Buffered] {
+        let stored = self.stored.deadline();
+        let time = stored.map_or(time, |first| time.min(first.saturating_sub(1)));
+        let Some(span) = self.spans.values_mut().next() else {
+            return &[];
+        };
+        span.sort();
+        let rows = span.rows.make_contiguous();
+        let rows = &rows[..count.min(rows.len())];
+        &rows[..rows.partition_point(|row| row.position.event_time <= time)]
+    }
+
+    /// Removes so many of [`Queue::first_rows`].
+    pub fn discard(&mut self, count: usize) {
+        let mut left = 0..count;
+        self.release(|_, _| left.next().is_some());
+    }
+
+    /// Removes rows of the first span for as long as `takes` returns true.
+    fn release(&mut self, mut takes: impl FnMut(Position, &[u8]) -> bool) {
+        let Some(mut entry) = self.spans.first_entry() else {
+            return;
+        };
+        let span = entry.get_mut();
+        span.sort();
+        while let Some(first) = span.rows.front().filter(|it| takes(it.position, &it.row)) {
+            let time = first.position.event_time;
+            span.released_at = Some(time);
+            self.buffered.bytes -= M::ROW_BYTES + first.row.len();
+            span.rows.pop_front();
+            if span.rows.front().map(|next| next.position.event_time) != Some(time) {
+                span.occupied &= !place_of(time).1;
+                self.buffered.groups -= 1;
+                self.buffered.bytes -= Self::MOMENT_BYTES;
+            }
+        }
+        if let Some(next) = span.rows.front() {
+            self.first_buffered = Some(next.position.event_time);
+            if span.rows.capacity() > 4 * span.rows.len() + SPARE_ROWS_MAX {
+                span.rows.shrink_to_fit();
+            }
+        } else {
+            entry.remove();
+            self.find_first();
+        }
+    }
+
+    /// Moves a span into the store.
+    fn flush(&mut self, number: i64) {
+        let span = self.spans.remove(&number).unwrap_or_default();
+        let moments = span.occupied.count_ones() as usize;
+        self.buffered.groups -= moments;
+        self.buffered.bytes -= moments * Self::MOMENT_BYTES;
+        for Buffered { position, row } in span.rows {
+            self.buffered.bytes -= M::ROW_BYTES + row.len();
+            let key = position.event_time.to_le_bytes();
+            self.stored.update(&key, |it| it.add_plain(position, &row));
+        }
+        self.find_first();
+    }
+
+    fn find_first(&mut self) {
+        let first = self.spans.first_key_value();
+        self.first_buffered = first
+            .map(|(number, span)| number * SPAN_MS + i64::from(span.occupied.trailing_zeros()));
+    }
+}
+
+impl Span {
+    /// The sort is stable, so the rows of one record keep their order.
+    fn sort(&mut self) {
+        if std::mem::take(&mut self.is_unsorted) {
+            self.rows.make_contiguous().sort_by_key(|row| row.position);
+        }
+    }
+}
+
+impl<M: Moment> AnyStore<M::Context> for Queue<M> {
+    fn deadline(&self) -> Option<i64> {
+        let stored = self.stored.deadline();
+        stored.into_iter().chain(self.first_buffered).min()
+    }
+
+    fn expiry(&self) -> Option<i64> {
+        None
+    }
+
+    fn size(&self) -> StateSize {
+        let mut size = self.stored.size();
+        size.groups += self.buffered.groups;
+        size.bytes += self.buffered.bytes;
+        size
+    }
+
+    fn reserved_bytes(&self) -> usize {
+        self.stored.reserved_bytes()
+    }
+
+    fn knows_changes(&self) -> bool {
+        self.stored.knows_changes()
+    }
+
+    fn early_bytes(&self) -> usize {
+        self.stored.early_bytes()
+    }
+
+    fn begin_save(&mut self, extent: Extent) {
+        while let Some(time) = self.first_buffered {
+            self.flush(place_of(time).0);
+        }
+        self.stored.begin_save(extent);
+    }
+
+    fn save(&mut self) -> Option<Vec<u8>> {
+        self.stored.save()
+    }
+
+    fn restore(&mut self, context: &M::Context, item: &[u8]) -> Result<(), CodecError> {
+        self.stored.restore(context, item)
+    }
+
+    fn finish_restore(&mut self) {
+        self.stored.finish_restore();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::engine::merge::store::Timers;
+    use crate::types::codec::Reader;
+
+    type Rows = Vec<(Position, Vec<u8>)>;
+
+    #[derive(Debug, Default)]
+    struct Plain(Rows);
+
+    impl Moment for Plain {
+        const ROW_BYTES: usize = 7;
+
+        fn add_plain(&mut self, position: Position, row: &[u8]) {
+            self.0.push((position, row.to_vec()));
+        }
+    }
+
+    impl Cell for Plain {
+        type Context = ();
+
+        fn timers(&self) -> Option<Timers> {
+            let deadline = Some(self.0.first()?.0.event_time);
+            let expiry = None;
+            Some(Timers { deadline, expiry })
+        }
+
+        fn bytes(&self) -> usize {
+            self.0.iter().map(|(_, row)| 7 + row.len()).sum()
+        }
+
+        fn encode(&self, _: &mut Vec<u8>) {}
+
+        fn decode(_: &(), _: &mut Reader<'_>) -> Result<Plain, CodecError> {
+            Ok(Plain::default())
+        }
+    }
+
+    fn release(queue: &mut Queue<Plain>, time: i64, run: usize) -> Rows {
+        let mut rows = Vec::new();
+        while queue.deadline().is_some_and(|first| first <= time) {
+            let first = queue.first_rows(time, run);
+            rows.extend(first.iter().map(|it| (it.position, it.row.to_vec())));
+            match first.len() {
+                0 => {
+                    let stored = queue.pop(|position, row| rows.push((position, row.to_vec())));
+                    let Plain(mut stored) = stored.unwrap_or_default();
+                    stored.sort_by_key(|(position, _)| *position);
+                    rows.extend(stored);
+                }
+                count => queue.discard(count),
+            }
+        }
+        rows
+    }
+
+    proptest! {
+        #[test]
+        fn the_buffer_changes_neither_the_order_nor_the_size(
+            steps in prop::collection::vec((0..40, -30..30i64, 0..3i64, 0..90usize), 0..400),
+            spread in 1..12i64,
+        ) {
+            let [mut buffering, mut storing] = [(); 2].map(|()| Queue::<Plain>::default());
+            for (kind, time, offset, length) in steps {
+                let position = Position { event_time: time * spread, partition: 0, offset };
+                let (time, row) = (position.event_time, vec![kind as u8; length]);
+                let add = |moment: &mut Plain| moment.add_plain(position, &row);
+                match kind {
+                    0 => buffering.begin_save(Extent::Everything),
+                    1 => buffering.update(time, add),
+                    2..6 => prop_assert_eq!(
+                        release(&mut buffering, time, length % 4),
+                        release(&mut storing, time, 0)
+                    ),
+                    _ => buffering.push_plain(position, &row),
+                }
+                if matches!(kind, 1 | 6..) {
+                    storing.update(time, add);
+                }
+                prop_assert_eq!(buffering.size(), storing.size());
+                prop_assert_eq!(buffering.deadline(), storing.deadline());
+            }
+        }
+    }
+}

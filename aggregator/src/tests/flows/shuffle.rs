@@ -1,0 +1,150 @@
+//! Joins in several internal partitions against the same joins in one.
+
+use std::sync::Arc;
+
+use proptest::prelude::*;
+use proptest::sample::select;
+use streamgauge_protocol::batch::BatchBuilder;
+
+use super::{CONFIG, apply};
+use crate::compiled::flow::source_id;
+use crate::compiled::plan::Plan;
+use crate::engine::combine::{Combiner, CombinerConfig};
+use crate::engine::merge::{Merger, MergerConfig};
+use crate::validation::check::compile;
+
+const KINDS: &[&str] = &["inner", "inner", "left", "right", "full"];
+#[rustfmt::skip]
+const KEYS: &[&str] = &[
+    "1", "1.0", "\"1\"", "2.5", "2.50", "\"a\"", "\"b\"", "\"\\u0061\"", "true", "null", "{}",
+    "1e45", "1.0e45",
+];
+const SINKS: &[&str] = &[
+    "window: { tumbling: 8ms }\naggregate: { n: count(*), ids: sum(c.id) }\ngroup_by: [KEY]",
+    // Times are even. Whether sessions that just touch are merged depends on the watermark's steps.
+    "window: { session: 7ms }\naggregate: { n: count(*) }\ngroup_by: [KEY]",
+    "select: [a: a.id, b: b.id, c: c.id]\nkey: [KEY]",
+    "pattern: { by: [KEY], sequence: [x: true, y: true], within: 9ms }\nselect: [t: _time]",
+];
+
+fn plan(fields: &str) -> Arc<Plan> {
+    let text = format!("topic: t\ntime: {{ max_out_of_orderness: 8ms }}\n{fields}");
+    Arc::new(compile("t", &text).unwrap_or_else(|mistakes| panic!("{mistakes}\n{text}")))
+}
+
+/// An input, a time, a value, and whether a flush follows.
+type Sent = (usize, i64, String, bool);
+
+/// The results in each of three derived partitions, and the offsets of the late records. Results
+/// whose keys have no canonical text may be in any partition, and come fourth.
+fn run(plan: &Arc<Plan>, internals: i32, records: &[Sent]) -> ([Vec<String>; 4], Vec<i64>) {
+    let config = CombinerConfig {
+        empty_cover_interval_ms: 0,
+        ..CombinerConfig::new(internals, 3)
+    };
+    let mut combiner = Combiner::new(Arc::clone(plan), config);
+    let sources = [0, 1, 2].map(|input| source_id(input, 0));
+    for source in sources {
+        combiner.assign_source(source, 0, 0, 0);
+    }
+    let targets = 3 / internals as usize;
+    let merger = |at| Merger::new(Arc::clone(plan), at, 3, MergerConfig { targets, ..CONFIG });
+    let mut mergers = Vec::from_iter((0..internals).map(merger));
+    let (mut results, mut late) = <([Vec<String>; 4], Vec<i64>)>::default();
+    let mut flush = |combiner: &mut Combiner<Plan>| {
+        for batch in combiner.flush(0) {
+            let at = batch.internal_partition as usize;
+            let outputs = apply(&mut mergers[at], &batch.records);
+            late.extend(outputs.late.iter().map(|late| late.record.offset));
+            for it in outputs.results {
+                let key = super::plain(&it.key);
+                let is_canonical = !key.contains("e45") && !key.contains(":{}");
+                let at = if is_canonical { at + it.target } else { 3 };
+                results[at].push(format!("{:?} {:?}", it.key, it.value));
+            }
+        }
+    };
+    for (offset, (input, time, value, flushes)) in (0..).zip(records) {
+        let batch = BatchBuilder::new().base_offset(offset);
+        let batch = batch.record(*time, None, Some(value.as_bytes())).build();
+        let added = combiner.add_batch(sources[*input], &batch.unwrap(), 0);
+        assert!(added.unwrap().complete);
+        if *flushes {
+            flush(&mut combiner);
+        }
+    }
+    for source in sources {
+        combiner.advance_watermark(source, 10_000).unwrap();
+    }
+    flush(&mut combiner);
+    results[3].sort_unstable();
+    late.sort_unstable();
+    (results, late)
+}
+
+proptest! {
+    #[test]
+    fn each_derived_partition_gets_what_a_single_internal_partition_writes_to_it(
+        [first, second] in prop::array::uniform2(select(KINDS)),
+        left in select(&["a", "b"][..]),
+        key in select(&["k: a.k", "k: b.k", "k: c.k", "j: a.j, k: b.k", "k: a.j"][..]),
+        (sink, bad_values) in (select(SINKS), select(&["", ", bad_values: null"][..])),
+        arrivals in prop::collection::vec((0..3usize, 0..24i64, select(KEYS), 0..2, 0..6), 0..150),
+    ) {
+        // Only a key that is a plain field is read without evaluating it.
+        let [shuffled, evaluated] = ["c.k", "coalesce(c.k, c.k)"].map(|right| plan(&format!(
+            "from: {{ topic: a{bad_values} }}\njoin:\n\
+             - {{ topic: b, on: a.k = b.k and b.j = a.j, type: {first}, within: 18ms }}\n\
+             - {{ topic: c, on: '{left}.k = {right} and c.j = a.j', type: {second}, within: 18ms }}\n{}",
+            sink.replace("KEY", key)
+        )));
+        let records = (100..).zip(arrivals).map(|(id, (input, back, k, j, flush))| {
+            (input, 2 * (id / 2 - back), format!(r#"{{"id":{id},"j":{j},"k":{k}}}"#), flush == 0)
+        });
+        let records = Vec::from_iter(records);
+        let internals = if shuffled.is_copartitioned() { 3 } else { 1 };
+        prop_assert_eq!(run(&shuffled, internals, &records), run(&evaluated, 1, &records));
+    }
+}
+
+#[test]
+fn joins_are_partitioned_if_their_key_is_that_of_the_results() {
+    let windows = "window: { tumbling: 1s }\naggregate: { n: count(*) }\ngroup_by";
+    for (join, sink, key, is_copartitioned) in [
+        ("on: a.k = b.id, within: 1s", windows, "a.k", true),
+        ("on: a.k = b.id, within: same window", windows, "b.id", true),
+        (
+            "on: a.k = b.id and a.j = b.j, within: 1s",
+            "key",
+            "a.j",
+            true,
+        ),
+        ("on: a.k = b.id, within: 1s, type: left", "key", "a.k", true),
+        (
+            "on: a.k = b.id, within: 1s, type: left",
+            "key",
+            "b.id",
+            false,
+        ),
+        (
+            "on: a.k = b.id, within: 1s, type: full",
+            "key",
+            "a.k",
+            false,
+        ),
+        ("on: a.k = b.id, within: 1s", windows, "a.k, a.j", false),
+        ("on: a.k = b.id, within: 1s", windows, "", false),
+        ("on: a.k = b._key, within: 1s", "key", "a.k", false),
+        ("on: a.k = lower(b.id), within: 1s", "key", "a.k", false),
+    ] {
+        let fields =
+            format!("from: {{ topic: a }}\njoin: [{{ topic: b, {join} }}]\n{sink}: [{key}]");
+        assert_eq!(
+            plan(&fields).is_copartitioned(),
+            is_copartitioned,
+            "{fields}"
+        );
+    }
+    let lookup = "from: { topic: a }\njoin: [{ table: b, on: a.k = b.id }]\nkey: [a.k]";
+    assert!(!plan(lookup).is_copartitioned());
+}
