@@ -38,7 +38,7 @@ pub fn explain(job: &Declaration, plan: &Plan) -> String {
             },
         );
     }
-    lines.stage(if plan.is_partitioned() {
+    lines.stage(if plan.is_partitioned() || plan.is_copartitioned() {
         "merge, in each partition"
     } else {
         "merge, in one partition"

@@ -62,6 +62,8 @@ pub enum Format {
     JobLimits,
     /// The records of groups of the consumer protocol; the settings of groups in the metadata log.
     ConsumerGroups,
+    /// An internal topic of several partitions for a job with joins.
+    PartitionedJoins,
 }
 
 impl Format {
@@ -76,7 +78,7 @@ impl Format {
             | Self::NewerJobs
             | Self::Journal
             | Self::Witness => 30,
-            Self::Upserts | Self::JobLimits | Self::ConsumerGroups => 31,
+            Self::Upserts | Self::JobLimits | Self::ConsumerGroups | Self::PartitionedJoins => 31,
         }
     }
 }

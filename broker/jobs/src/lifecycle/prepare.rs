@@ -182,12 +182,14 @@ pub async fn prepare(
             "the version before has not ended yet".to_owned(),
         ));
     }
-    let partitions = if plan.is_partitioned() {
+    let shuffles = plan.is_copartitioned() && cluster.may_partition_joins();
+    let partitions = if plan.is_partitioned() || shuffles {
         version.partitions
     } else {
         1
     };
     let internal_name = aggregation_topic(&topic.name, version.number);
+    // A version keeps the internal topic that it has, also once its joins could be partitioned.
     let internal = ensure_topic(
         cluster,
         NewJobTopic {

@@ -490,6 +490,10 @@ impl JobCluster for BrokerCluster {
         self.may_write(Format::Upserts)
     }
 
+    fn may_partition_joins(&self) -> bool {
+        self.may_write(Format::PartitionedJoins)
+    }
+
     fn is_compacted(&self, topic: &str) -> bool {
         self.topic_config(topic)
             .is_some_and(|config| config.cleanup_policy.compact)

@@ -113,6 +113,11 @@ pub trait JobCluster: Send + Sync + 'static {
         false
     }
 
+    /// True if all brokers can run a job with joins in several internal partitions.
+    fn may_partition_joins(&self) -> bool {
+        false
+    }
+
     /// True if the topic's `cleanup.policy` has `compact`.
     fn is_compacted(&self, _topic: &str) -> bool {
         false

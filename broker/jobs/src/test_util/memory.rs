@@ -700,6 +700,10 @@ impl JobCluster for MemoryCluster {
         self.lock().get(topic).is_some_and(|topic| topic.is_paused)
     }
 
+    fn may_partition_joins(&self) -> bool {
+        true
+    }
+
     fn result_bytes_max(&self, _topic: &str) -> Option<usize> {
         Some(self.result_bytes_max.load(Ordering::SeqCst))
     }

@@ -21,10 +21,15 @@ const JOINS: &str = "\
 join:
   - { topic: others, as: o, on: e.k = o.k, within: { after: 200ms }, type: left }
   - { table: names, on: e.k = names.key }";
+/// The key of the results is that of the join, so each derived partition has an internal one.
+const PAIRED: &str = "\
+join: [{ topic: others, as: o, on: e.k = o.k, within: { after: 200ms }, type: left }]
+select: [a: e._time, b: o._time, c: e.k + 10]
+key: [e.k]";
 const WITHIN_MS: i64 = 200;
 
 /// Each job has the columns `a`, `b` and `c`.
-fn jobs() -> [(&'static str, String); 4] {
+fn jobs() -> [(&'static str, String); 5] {
     let pattern = "pattern: { by: [k], sequence: [x: true, not y: true], within: 200ms }";
     [
         (
@@ -42,11 +47,12 @@ fn jobs() -> [(&'static str, String); 4] {
             "filtered",
             "where: k = 1\nselect: [a: _time, b: k, c: 0]".to_owned(),
         ),
+        ("paired", PAIRED.to_owned()),
     ]
 }
 
 /// The results of [`jobs`], given time and key of the records in both topics.
-fn expected([events, others]: &[Vec<(i64, u64)>; 2]) -> [Vec<String>; 4] {
+fn expected([events, others]: &[Vec<(i64, u64)>; 2]) -> [Vec<String>; 5] {
     let mut joined = Vec::new();
     for (time, key) in events {
         let fit = others
@@ -80,7 +86,7 @@ fn expected([events, others]: &[Vec<(i64, u64)>; 2]) -> [Vec<String>; 4] {
         .filter(|event| event.1 == 1)
         .map(row)
         .collect();
-    [joined, counted, last, filtered].map(sorted)
+    [joined.clone(), counted, last, filtered, joined].map(sorted)
 }
 
 fn sorted(rows: Vec<Value>) -> Vec<String> {
@@ -126,12 +132,12 @@ fn history(seed: u64) {
     cluster.create("others", 2, None);
     cluster.create("names", 2, None);
     (0..3).for_each(|key| send(&cluster, "names", key % 2, 0, key));
-    let (kind, partitions) = (seed as usize % 4, 1 + seed as usize / 4 % 3);
+    let (kind, partitions) = (seed as usize % 5, 1 + seed as usize / 5 % 3);
     let (topic, fields) = &jobs()[kind];
     declare(&cluster, topic, partitions, &format!("{FROM}\n{fields}"));
     let sources = ["events", "others"];
     runtime().block_on(async {
-        let brokers = MemoryBrokers::new(Arc::clone(&cluster), 1 + (seed / 12 % 3) as i32, seed);
+        let brokers = MemoryBrokers::new(Arc::clone(&cluster), 1 + (seed / 15 % 3) as i32, seed);
         let mut lives = Lives::start_all(&brokers, &world);
         let random = &mut world.random;
         let mut sent = [Vec::new(), Vec::new()];
@@ -161,7 +167,7 @@ fn history(seed: u64) {
     });
     for (partition, log) in (0..)
         .zip(cluster.partitions(topic))
-        .filter(|_| matches!(*topic, "joined" | "last"))
+        .filter(|_| matches!(*topic, "joined" | "last" | "paired"))
     {
         for record in log.records() {
             assert_eq!(
@@ -175,6 +181,31 @@ fn history(seed: u64) {
 #[test]
 fn flows_are_exact_through_changes_of_leaders_and_lost_answers() {
     seeds().for_each(history);
+}
+
+#[test]
+fn a_join_by_the_key_of_its_results_is_partitioned_unless_it_began_in_one_partition() {
+    for internal_partitions in [3, 1] {
+        let mut world = times::World::new();
+        for topic in ["events", "others"] {
+            world.cluster.create(topic, 1, None);
+            (0..9).for_each(|key| send(&world.cluster, topic, 0, BASE_MS, key));
+            send(&world.cluster, topic, 0, BASE_MS + 600_000, 9);
+        }
+        if internal_partitions == 1 {
+            world.cluster.create("__aggregation-paired", 1, None);
+        }
+        declare(&world.cluster, "paired", 3, &format!("{FROM}\n{PAIRED}"));
+        world.live(|cluster, statuses| async move {
+            wait_until(|| results(&cluster, "paired").len() == 9, &statuses).await;
+            let internals = cluster.partitions("__aggregation-paired");
+            assert_eq!(internals.len(), internal_partitions);
+            for (partition, log) in (0..).zip(cluster.partitions("paired")) {
+                let mut keys = log.records().into_iter().map(|record| record.key.unwrap());
+                assert!(keys.all(|key| partition_for_key(&key, 3) == partition));
+            }
+        });
+    }
 }
 
 #[test]

@@ -479,6 +479,10 @@ impl MemoryBroker {
 }
 
 impl JobCluster for MemoryBroker {
+    fn may_partition_joins(&self) -> bool {
+        true
+    }
+
     fn changes(&self) -> watch::Receiver<u64> {
         self.brokers.cluster.changes()
     }
