@@ -97,7 +97,7 @@ pub async fn many_groups(bench: &mut Bench) {
 }
 
 /// The status of a job's merge tasks, once they have reached a watermark.
-async fn merges_at(server: &Server, topic: &str, watermark_ms: i64) -> Value {
+pub async fn merges_at(server: &Server, topic: &str, watermark_ms: i64) -> Value {
     let begun = Instant::now();
     loop {
         let mut status = status(server, topic);
@@ -115,12 +115,7 @@ pub async fn three_brokers(bench: &mut Bench) {
     let server = filled_server(bench, PLAIN, PARTITIONS).await;
     let cluster = Cluster::start(Peer::Streamgauge).expect("three brokers");
     cluster.create(TOPIC, PARTITIONS, 3, Column::Streamgauge);
-    let mut leaders = cluster.leaders(TOPIC);
-    leaders.sort_unstable();
-    let leaders = leaders
-        .iter()
-        .map(|(_, leader)| cluster.address(*leader as usize));
-    fill(&leaders.collect::<Vec<_>>(), PLAIN, bench.events);
+    fill(&leaders_of(&cluster, TOPIC), PLAIN, bench.events);
     let (count, time) = (bench.events as u64, time_of(PLAIN));
     for round in 0..bench.repeats {
         let run = async |broker| {
@@ -149,6 +144,16 @@ pub async fn three_brokers(bench: &mut Bench) {
         }
         bench.add("one broker against the busiest of three", alone / costs[0]);
     }
+}
+
+/// The address of each partition's leader.
+pub fn leaders_of(cluster: &Cluster, topic: &str) -> Vec<SocketAddr> {
+    let mut leaders = cluster.leaders(topic);
+    leaders.sort_unstable();
+    let leaders = leaders.iter();
+    leaders
+        .map(|(_, leader)| cluster.address(*leader as usize))
+        .collect()
 }
 
 async fn filled_server(bench: &Bench, stream: Stream, partitions: i32) -> Server {

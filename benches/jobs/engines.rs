@@ -1,38 +1,39 @@
-//! Runs a load as a job, and in DuckDB and ClickHouse over the same values in files.
+//! Runs a load as a job, in DuckDB and ClickHouse over the same values in files, and in Flink.
 
 use std::fs::{self, File};
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Instant;
 
-use serde_json::{Value, json};
-use streamgauge::client::{Consumer, ConsumerOptions, TopicPartition};
-use streamgauge_benches::load::produce_request;
+use serde_json::Value;
+use streamgauge_benches::flink::Flink;
 use streamgauge_benches::nexmark::rows;
 use streamgauge_benches::server::{Server, settle};
-use streamgauge_protocol::batch::BatchBuilder;
 use streamgauge_tests::fetch::python_with;
 use streamgauge_tests::process::run;
 
-use crate::events::{self, CLOSING_MS, EVENTS_PER_BATCH, IN_FLIGHT};
-use crate::jobs::{POLL_INTERVAL, TIME_MAX, connect, create};
+use crate::events::{CLOSING_MS, START_MS};
+use crate::jobs::{TIME_MAX, create};
 use crate::loads::{Input, Load, Size};
-use crate::{Bench, Subject};
+use crate::{Bench, Subject, topics};
 
 const ENGINES: [&str; 2] = ["DuckDB", "ClickHouse"];
 
 pub async fn compare(bench: &mut Bench, load: &Load) {
     let server = bench.server();
     for input in load.inputs {
-        fill(&server, input, bench.events).await;
+        create(server.address(), input.topic, 1, &[]).await;
+        topics::fill(&[server.address()], input, bench.events);
+        write_file(&server, input, bench.events);
     }
     settle();
     for round in 0..bench.repeats {
         let answers = ENGINES.map(|engine| in_engine(&server, load, engine));
         let topic = format!("{}_{round}", load.name);
         let count = answers[0].1.lines().count() as i64;
-        let seconds = in_broker(&server, load, &topic, count).await;
+        let before = server.cpu_seconds();
+        topics::run(server.address(), load.sql, &topic, 1, count).await;
+        let seconds = server.cpu_seconds() - before;
         bench.add("CPU s", seconds);
         let faster = answers[0].0.min(answers[1].0);
         bench.add("against the faster engine", seconds / faster);
@@ -42,77 +43,47 @@ pub async fn compare(bench: &mut Bench, load: &Load) {
             }
         }
         if round == 0 {
-            let mut found = rows::read(&server, &topic, count).await;
-            found.retain(|record| record.timestamp < CLOSING_MS);
             for (engine, (_, lines)) in ENGINES.iter().zip(&answers) {
-                let wanted = lines
-                    .lines()
-                    .map(|line| line.parse::<Value>().expect("JSON"));
-                let compared = rows::compare(found.iter().map(rows::value), wanted);
-                compared.unwrap_or_else(|error| panic!("{} in {engine}: {error}", load.name));
+                check(&server, &topic, engine, lines).await;
             }
         }
-        let deleted = connect(server.address()).await.delete_topic(&topic).await;
-        deleted.expect("a deletion");
+        topics::delete(server.address(), &topic).await;
+        if let Some(mut flink) = bench.flink(round) {
+            let seconds = in_flink(&mut flink, &server, load, bench.events).await;
+            bench.add_for(Subject::Flink, "CPU s", seconds);
+            check(&server, "flink", ENGINES[0], &answers[0].1).await;
+        }
     }
+}
+
+/// Checks that a topic has the rows that an engine has written as JSON lines.
+async fn check(server: &Server, topic: &str, engine: &str, lines: &str) {
+    let mut found = rows::read(server, topic, 0).await;
+    // Flink's results have the time at which they were written, if they have no event time.
+    found.retain(|record| topic == "flink" || record.timestamp < CLOSING_MS);
+    let wanted = lines
+        .lines()
+        .map(|line| line.parse::<Value>().expect("JSON"));
+    let compared = rows::compare(found.iter().map(rows::value), wanted);
+    compared.unwrap_or_else(|error| panic!("{topic} against {engine}: {error}"));
 }
 
 fn file(server: &Server, name: &str) -> PathBuf {
     server.data_dir().with_file_name(format!("{name}.json"))
 }
 
-/// Writes the topic and the file. Only the topic gets a last record that ends all windows.
-async fn fill(server: &Server, input: &Input, events: usize) {
-    create(server.address(), input.topic, 1, &[]).await;
-    let mut connection = events::connect(server.address(), input.topic, 0);
+pub fn write_file(server: &Server, input: &Input, events: usize) {
     let mut lines = BufWriter::new(File::create(file(server, input.topic)).expect("a file"));
-    let (count, mut requests) = (input.size.records(events), Vec::new());
-    for first in (0..count).step_by(EVENTS_PER_BATCH) {
-        let mut batch = BatchBuilder::new();
-        for number in first..count.min(first + EVENTS_PER_BATCH) {
-            let (time_ms, key) = (input.size.time_ms(number), input.size.key(number));
-            let mut value = (input.value)(number, time_ms);
-            batch.push(
-                time_ms,
-                key.as_deref().map(str::as_bytes),
-                Some(&value),
-                &[],
-            );
-            value.push(b'\n');
-            lines.write_all(&value).expect("room on the disk");
-        }
-        requests.push(batch);
+    for number in 0..input.size.records(events) {
+        let mut value = (input.value)(number, input.size.time_ms(number));
+        value.push(b'\n');
+        lines.write_all(&value).expect("room on the disk");
     }
     lines.flush().expect("room on the disk");
-    if let Size::Every(_) = input.size {
-        let value = (input.value)(0, CLOSING_MS);
-        requests.push(BatchBuilder::new().record(CLOSING_MS, None, Some(&value)));
-    }
-    let request = |it: BatchBuilder| produce_request(input.topic, 0, &it.build().expect("a batch"));
-    let requests = Vec::from_iter(requests.into_iter().map(request));
-    connection.produce(input.topic, requests.iter().map(Vec::as_slice), IN_FLIGHT);
-}
-
-/// The broker's CPU seconds until the job has written `count` results.
-async fn in_broker(server: &Server, load: &Load, topic: &str, count: i64) -> f64 {
-    let declaration = format!(
-        "topic: {topic}\npartitions: 1\nsql: {}\n\
-         time: {{ field: ts, unit: ms, max_out_of_orderness: 1s, idle_timeout: 1h }}\n",
-        json!(load.sql)
-    );
-    let mut consumer = Consumer::new(connect(server.address()).await, ConsumerOptions::default());
-    let (before, begun) = (server.cpu_seconds(), Instant::now());
-    create(server.address(), topic, 1, &[("aggregation", &declaration)]).await;
-    let partition = TopicPartition::new(topic, 0);
-    while consumer.end_offset(&partition).await.expect("an offset") < count {
-        assert!(begun.elapsed() < TIME_MAX, "{topic} lacks results");
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-    server.cpu_seconds() - before
 }
 
 /// The CPU seconds of the query, and its rows as JSON lines.
-fn in_engine(server: &Server, load: &Load, engine: &str) -> (f64, String) {
+pub fn in_engine(server: &Server, load: &Load, engine: &str) -> (f64, String) {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("jobs");
     let python = python_with("engines", &folder.join("requirements.txt"), engine);
     let (mut command, out) = (
@@ -128,4 +99,49 @@ fn in_engine(server: &Server, load: &Load, engine: &str) -> (f64, String) {
     let lines = fs::read_to_string(&out).expect("a file with results");
     fs::remove_file(out).expect("a file can be removed");
     (seconds.trim().parse().expect("seconds"), lines)
+}
+
+/// The CPU seconds of the job's statement, which writes to the topic `flink`.
+async fn in_flink(flink: &mut Flink, server: &Server, load: &Load, events: usize) -> f64 {
+    // Flink needs a column of its own for the event time.
+    let renamed = [
+        ("(ts", "(t"),
+        (".ts", ".t"),
+        ("BY ts", "BY t"),
+        ("s.key", "s.shop"),
+    ];
+    let select =
+        (renamed.iter()).fold(load.sql.to_owned(), |sql, (old, new)| sql.replace(old, new));
+    let mut run = async |topic, until_ms| {
+        create(server.address(), topic, 1, &[]).await;
+        for input in load.inputs {
+            declare(flink, server, input, until_ms);
+        }
+        flink.run(server, &select, topic)
+    };
+    run("flink_warm_up", START_MS + events as i64 / 4).await;
+    run("flink", CLOSING_MS).await - run("flink_start", START_MS + 1).await
+}
+
+fn declare(flink: &mut Flink, server: &Server, input: &Input, until_ms: i64) {
+    let fields = input.columns.split(", ").filter_map(|column| {
+        Some(match column.split_once(' ')? {
+            ("ts", _) => return None,
+            (name, "Int64") => format!("{name} BIGINT, "),
+            (name, "Double") => format!("{name} DECIMAL(12, 2), "),
+            (name, _) => format!("{name} STRING, "),
+        })
+    });
+    let columns = String::from_iter(fields)
+        + "ts BIGINT, t AS TO_TIMESTAMP_LTZ(ts, 3), WATERMARK FOR t AS t - INTERVAL '1' SECOND";
+    let (topic, address) = (input.topic, server.address());
+    match input.size {
+        Size::Every(_) => flink.source(topic, &columns, &Flink::options(server, topic), until_ms),
+        Size::Table(_) => flink.execute(&format!(
+            "CREATE TABLE IF NOT EXISTS {topic} ({columns}, PRIMARY KEY (shop) NOT ENFORCED) WITH (\
+             'connector' = 'upsert-kafka', 'key.format' = 'raw', 'value.format' = 'json', \
+             'properties.bootstrap.servers' = '{address}', 'topic' = '{topic}', \
+             'scan.bounded.mode' = 'latest-offset')"
+        )),
+    }
 }

@@ -51,7 +51,7 @@ const OF_MANY_SHOPS: Input = Input {
     ..EVENTS
 };
 
-pub const LOADS: [Load; 8] = [
+static LOADS: [Load; 9] = [
     Load {
         name: "sums",
         inputs: &[EVENTS],
@@ -159,7 +159,22 @@ pub const LOADS: [Load; 8] = [
         sql: RUNNING,
         batch_sql: RUNNING,
     },
+    Load {
+        name: "pattern",
+        inputs: &[EVENTS],
+        sql: "SELECT shop, amount FROM events MATCH_RECOGNIZE (PARTITION BY shop ORDER BY ts \
+              MEASURES B.amount AS amount AFTER MATCH SKIP TO NEXT ROW PATTERN (A B) \
+              WITHIN INTERVAL '1' MINUTE DEFINE A AS A.amount < 100, B AS B.amount >= 400)",
+        batch_sql: "SELECT shop, amount FROM (SELECT shop, amount, lag(amount, 1, 100) OVER \
+                    (PARTITION BY shop ORDER BY ts) AS earlier FROM events) \
+                    WHERE earlier < 100 AND amount >= 400",
+    },
 ];
+
+pub fn named(name: &str) -> &'static Load {
+    let load = LOADS.iter().find(|load| load.name == name);
+    load.unwrap_or_else(|| panic!("the parts are {}", crate::PARTS))
+}
 
 const FILTER: &str = "SELECT id, shop, amount * 2 AS doubled FROM events WHERE amount < 250";
 const FIRST: &str = "SELECT shop, amount FROM (SELECT shop, amount, ROW_NUMBER() OVER \

@@ -7,6 +7,8 @@ mod events;
 mod jobs;
 mod live;
 mod loads;
+mod scaling;
+mod topics;
 
 use std::path::PathBuf;
 
@@ -15,7 +17,8 @@ use streamgauge_benches::server::{Peer, Server};
 use streamgauge_benches::table::{cell, spread};
 
 const PARTS: &str = "tumbling,iso,groups,twelve,live,latency,brokers,\
-                     sums,logs,filter,lookup,interval,top,deduplication,running";
+                     sums,logs,filter,lookup,interval,top,deduplication,running,pattern,\
+                     lookup-brokers,interval-brokers,pattern-brokers,state";
 
 /// A column of the results.
 #[derive(Clone, Copy, PartialEq)]
@@ -57,7 +60,7 @@ async fn main() {
         .split(',')
     {
         bench.run(part, Subject::Streamgauge).await;
-        if bench.baseline.is_some() && part != "brokers" {
+        if bench.baseline.is_some() && !part.ends_with("brokers") {
             bench.run(part, Subject::Baseline).await;
         }
         for (row, figures) in bench.rows.drain(..) {
@@ -78,9 +81,10 @@ impl Bench {
             "brokers" => backlog::three_brokers(self).await,
             "live" => live::cpu(self).await,
             "latency" => live::latency(self).await,
-            _ => match loads::LOADS.iter().find(|load| load.name == part) {
-                Some(load) => engines::compare(self, load).await,
-                None => panic!("the parts are {PARTS}"),
+            "state" => scaling::state(self).await,
+            _ => match part.strip_suffix("-brokers") {
+                Some(load) => scaling::three_brokers(self, loads::named(load)).await,
+                None => engines::compare(self, loads::named(part)).await,
             },
         }
     }

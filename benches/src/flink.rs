@@ -69,7 +69,7 @@ impl Flink {
         self.cpu_seconds() - before
     }
 
-    fn execute(&mut self, statement: &str) {
+    pub fn execute(&mut self, statement: &str) {
         let input = self.process.stdin.as_mut().expect("piped");
         writeln!(input, "{}", statement.replace('\n', " ")).expect("Flink runs");
         let mut said = self.said.by_ref().map_while(Result::ok);

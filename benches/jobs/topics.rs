@@ -1,0 +1,76 @@
+//! Fills the topics of a load, and runs its job.
+
+use std::net::SocketAddr;
+use std::time::Instant;
+
+use serde_json::json;
+use streamgauge::client::{Consumer, ConsumerOptions, TopicPartition};
+use streamgauge_benches::load::produce_request;
+use streamgauge_protocol::batch::BatchBuilder;
+
+use crate::events::{self, CLOSING_MS, EVENTS_PER_BATCH, IN_FLIGHT};
+use crate::jobs::{POLL_INTERVAL, TIME_MAX, connect, create};
+use crate::loads::{Input, Size};
+
+/// Writes an input to partitions with these leaders, which take turns. Each partition of a stream
+/// gets a last record that ends all windows.
+pub fn fill(leaders: &[SocketAddr], input: &Input, events: usize) {
+    let count = input.size.records(events);
+    for (partition, leader) in leaders.iter().enumerate() {
+        let firsts = (0..count).step_by(EVENTS_PER_BATCH);
+        let batches = firsts.skip(partition).step_by(leaders.len()).map(|first| {
+            let numbers = first..count.min(first + EVENTS_PER_BATCH);
+            numbers.fold(BatchBuilder::new(), |batch, number| {
+                let (time_ms, key) = (input.size.time_ms(number), input.size.key(number));
+                let value = (input.value)(number, time_ms);
+                batch.record(time_ms, key.as_deref().map(str::as_bytes), Some(&value))
+            })
+        });
+        let closing = matches!(input.size, Size::Every(_)).then(|| {
+            let value = (input.value)(partition, CLOSING_MS);
+            BatchBuilder::new().record(CLOSING_MS, None, Some(&value))
+        });
+        let requests = Vec::from_iter(batches.chain(closing).map(|batch| {
+            produce_request(
+                input.topic,
+                partition as i32,
+                &batch.build().expect("a batch"),
+            )
+        }));
+        let mut connection = events::connect(*leader, input.topic, partition);
+        connection.produce(input.topic, requests.iter().map(Vec::as_slice), IN_FLIGHT);
+    }
+}
+
+pub async fn start(broker: SocketAddr, sql: &str, topic: &str, partitions: i32) {
+    let declaration = format!(
+        "topic: {topic}\npartitions: {partitions}\nsql: {}\n\
+         time: {{ field: ts, unit: ms, max_out_of_orderness: 1s, idle_timeout: 1h }}\n",
+        json!(sql)
+    );
+    create(broker, topic, partitions, &[("aggregation", &declaration)]).await;
+}
+
+/// Starts a job, and waits until it has written `count` results.
+pub async fn run(broker: SocketAddr, sql: &str, topic: &str, partitions: i32, count: i64) {
+    let mut consumer = Consumer::new(connect(broker).await, ConsumerOptions::default());
+    let begun = Instant::now();
+    start(broker, sql, topic, partitions).await;
+    loop {
+        let mut written = 0;
+        for partition in 0..partitions {
+            let partition = TopicPartition::new(topic, partition);
+            written += consumer.end_offset(&partition).await.expect("an offset");
+        }
+        if written >= count {
+            return;
+        }
+        assert!(begun.elapsed() < TIME_MAX, "{topic} lacks results");
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+pub async fn delete(broker: SocketAddr, topic: &str) {
+    let deleted = connect(broker).await.delete_topic(topic).await;
+    deleted.expect("a deletion");
+}
