@@ -78,7 +78,7 @@ impl Flow {
         self.shuffle_key.is_some()
     }
 
-    /// True if each join looks up fields of the stream by the key of a table, and no pattern follows.
+    /// True if each join looks up the stream's fields by a table's key, and no pattern follows.
     pub(crate) fn has_only_lookups(&self) -> bool {
         let is_of_stream = |fields: &KeyFields| fields.0.iter().all(|(it, _)| it.input == 0);
         !self.joins.is_empty()

@@ -43,7 +43,7 @@ pub(crate) struct Tuple {
 }
 
 impl Tuple {
-    /// What [`Tuple::bytes`] counts for a single record, beside its columns.
+    /// The overhead of a single record in [`Tuple::bytes`].
     pub const SINGLE_BYTES: usize = size_of::<Tuple>() + PART_BYTES;
 
     pub fn new(position: Position, columns: Arc<[u8]>) -> Tuple {

@@ -1,9 +1,9 @@
 //! Rows that wait for the watermark, so that they go on in the order of their times.
 //!
 //! Snapshots have a [`Store`] with one cell for each millisecond. Most rows leave before the next
-//! snapshot, so plain rows wait in a write buffer, which is much cheaper. The buffer is flushed into
-//! the store when a snapshot begins. A millisecond is in one of the two, and has the same size in
-//! both, so neither outputs nor the state size depend on when snapshots are taken.
+//! snapshot, so plain rows wait in a much cheaper write buffer, which is flushed into the store
+//! when a snapshot begins. A millisecond is in one of the two, and has the same size in both, so
+//! neither outputs nor the state size depend on when snapshots are taken.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -21,7 +21,7 @@ const SPARE_ROWS_MAX: usize = 1024;
 
 /// The rows that are due in the same millisecond.
 pub(super) trait Moment: Cell {
-    /// What [`Cell::bytes`] counts for a plain row, beside its length.
+    /// The overhead of a plain row in [`Cell::bytes`].
     const ROW_BYTES: usize;
 
     fn add_plain(&mut self, position: Position, row: &[u8]);

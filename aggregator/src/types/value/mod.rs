@@ -331,7 +331,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Like [`Value::decode`] for the most frequent kinds, but passes the value on where it is made.
+    /// Like [`Value::decode`] for the frequent kinds, but passes the value on where it is made.
     /// That saves a copy, whose loads would wait for the stores. Returns false for other kinds.
     #[inline(always)]
     pub(crate) fn decode_usual(input: &mut &'a [u8], mut keep: impl FnMut(Value<'a>)) -> bool {

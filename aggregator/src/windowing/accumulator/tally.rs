@@ -15,8 +15,8 @@
 //!   count of a rare one is taken off all counts, and values without a count left are dropped
 //!   (Misra and Gries). What is frequent stays.
 //!
-//! Values are kept in their canonical encoding, so `1` and `1.0` are one value. A whole number takes
-//! about 40 bytes, and no value has an allocation of its own.
+//! Values are kept in their canonical encoding, so `1` and `1.0` are one value. A whole number
+//! takes about 40 bytes, and no value has an allocation of its own.
 //! Encoding: count of the values, then for each, in the order of the bytes: value bytes, times
 //! unsigned.
 

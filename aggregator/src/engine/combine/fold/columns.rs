@@ -35,7 +35,7 @@ struct Run {
 
 impl Combiner<Plan> {
     /// Like [`Combiner::add_batch`], for all batches before [`Columns::rest`]. `places` is what
-    /// [`crate::formats::decode::columns::Wanted::columns_of`] gives for [`Plan::wanted_of`] the input.
+    /// [`crate::formats::decode::columns::Wanted::columns_of`] gives for this input of the job.
     pub fn add_columns(
         &mut self,
         source_partition: i32,

@@ -66,8 +66,8 @@ impl Combiner<Plan> {
         true
     }
 
-    /// Does what `add_reading` does, but without the record. Returns false, and does nothing, if the
-    /// record may be late or unreadable, or merge may have it already.
+    /// Like `add_reading`, but without the record. Returns false, and does nothing, if the record
+    /// may be late or unreadable, or merge may have it already.
     #[inline]
     fn add_if_usual(
         &mut self,

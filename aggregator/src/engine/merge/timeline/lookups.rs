@@ -1,4 +1,4 @@
-//! The fast path of a flow whose joins all look up fields of the stream in tables, by the rows' keys.
+//! The fast path of a flow whose joins all look up the stream's fields by the keys of tables.
 //!
 //! It takes a run of events at once. Each step of a lookup is a short loop over the run, so the
 //! processor waits for many cache misses together. An event with an unusual key ends the run, and
@@ -15,7 +15,7 @@ use crate::engine::merge::queue::Buffered;
 /// The most events in a run.
 const RUN_EVENTS: usize = if cfg!(test) { 3 } else { 128 };
 
-/// What an event has found in a table.
+/// The outcome of one lookup.
 #[derive(Clone, Copy)]
 enum Found<'t> {
     NullKey,

@@ -28,7 +28,7 @@ pub(super) struct Key {
 }
 
 impl Ordered {
-    /// What [`Ordered::bytes`] counts beside the row and the keys.
+    /// The overhead of a row in [`Ordered::bytes`], without its keys.
     pub const OVERHEAD_BYTES: usize = size_of::<Ordered>() + 32;
 
     pub fn without_keys(position: Position, row: &[u8]) -> Ordered {
