@@ -33,7 +33,7 @@ pub enum FrameError {
     ClientId,
     #[error("api key {0} is not served")]
     UnknownApi(i16),
-    #[error("request header: {0}")]
+    #[error("invalid message: {0}")]
     HeaderTags(#[from] GuardError),
     #[error("{0}: {1}")]
     Codec(&'static str, String),
@@ -152,21 +152,49 @@ pub fn encode_request<R: Request>(
     finish(out)
 }
 
-/// Decodes a response frame (without its size field) into correlation id and body. Use it only for
-/// answers of trusted brokers: the guard does not check the lengths in the body, only the message
-/// crate does.
+/// Checks the frame (without its size field) of the response to an `R` with the guard, then decodes
+/// it into correlation id and body. Allocates at most [`guard::RESPONSE_MEMORY_BYTES_MAX`].
+pub fn decode_checked_response<R: Request>(
+    mut frame: Bytes,
+    version: i16,
+) -> Result<(i32, R::Response), FrameError> {
+    let api = versions::lookup(R::KEY).ok_or(FrameError::UnknownApi(R::KEY))?;
+    // The message crate decodes some further versions, which the layouts do not describe.
+    if !api.serves(version) || version > R::VERSIONS.max {
+        let reason = format!("no response layout for version {version}");
+        return Err(FrameError::Codec(api.name, reason));
+    }
+    let correlation_id = take_response_header::<R::Response>(&mut frame, version)?;
+    guard::check_response(api, version, &frame)?;
+    Ok((correlation_id, decode_response_body(frame, version)?))
+}
+
+/// Like [`decode_checked_response`], but trusts the lengths in the body: a wrong count can abort
+/// the process. Use it only for responses of trusted brokers.
 pub fn decode_response<R: Decodable + HeaderVersion>(
     mut frame: Bytes,
     version: i16,
 ) -> Result<(i32, R), FrameError> {
+    let correlation_id = take_response_header::<R>(&mut frame, version)?;
+    Ok((correlation_id, decode_response_body(frame, version)?))
+}
+
+/// Returns the correlation id and leaves the body.
+fn take_response_header<R: HeaderVersion>(
+    frame: &mut Bytes,
+    version: i16,
+) -> Result<i32, FrameError> {
     let correlation_id = frame.try_get_i32().map_err(|_| FrameError::ShortHeader)?;
     if R::header_version(version) >= 1 {
-        let consumed = guard::check_tags(&frame)?;
+        let consumed = guard::check_tags(frame)?;
         frame.advance(consumed);
     }
-    let body = R::decode(&mut frame, version)
-        .map_err(|error| FrameError::Codec("decoding a response", format!("{error:#}")))?;
-    Ok((correlation_id, body))
+    Ok(correlation_id)
+}
+
+fn decode_response_body<R: Decodable>(mut body: Bytes, version: i16) -> Result<R, FrameError> {
+    R::decode(&mut body, version)
+        .map_err(|error| FrameError::Codec("decoding a response", format!("{error:#}")))
 }
 
 /// Checks a request's body with the guard, then decodes it. `frame` is the rest after

@@ -7,13 +7,14 @@ mod bodies;
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 
-use bodies::layout::Shape;
+use bodies::layout::{SMALL, Shape, response_body};
 use bodies::mutation::{Random, damage};
-use bodies::{records, request, seeds};
+use bodies::{records, request, response, seeds};
 use bytes::Bytes;
 use streamgauge_protocol::batch::validate::{ValidationRules, validate};
 use streamgauge_protocol::batch::{BatchBuilder, TimestampType};
 use streamgauge_protocol::compression::Compression;
+use streamgauge_protocol::guard::check_response;
 
 /// An allocator that counts what each thread allocates.
 struct Counting;
@@ -179,6 +180,44 @@ fn truncated_inflated_and_damaged_frames_take_no_more() {
             let noise = random.size_below(300);
             frame.extend(random.bytes(noise));
             check(&format_args!("{name} of noise"), frame);
+        }
+    }
+}
+
+/// The guard applies its limit to an estimate, so the estimate must never be too low.
+#[test]
+fn a_response_takes_no_more_than_the_guard_estimates() {
+    /// The frame's reference count.
+    const SHARING_BYTES: usize = 64;
+    let mut random = Random(0x0E57_13A7);
+    for (api, version, codec) in response::negotiable() {
+        let check = |body: &[u8]| {
+            let estimate = check_response(api, version, body).unwrap_or(0);
+            let frame = codec.frame(body, version);
+            let mut is_ok = false;
+            let count = counted(|| is_ok = (codec.decode)(frame, version).is_ok());
+            let bound = estimate + if is_ok { SHARING_BYTES } else { CONSTANT_BYTES };
+            let name = api.name;
+            assert!(count.peak <= bound as isize, "{name} {version}: {count:?}");
+        };
+        for (elements, unknown_tags) in [(1, 0), (8, 0), (3, 1), (2, 30)] {
+            let shape = Shape {
+                elements,
+                unknown_tags,
+                ..SMALL
+            };
+            check(&response_body(api, version, shape));
+        }
+        let good = response_body(api, version, SMALL);
+        for at in 0..good.len() {
+            for claim in [&b"\x7f\xff\xff\xff"[..], b"\xff\xff\xff\xff\x07"] {
+                check(&[&good[..at], claim, &good[at..]].concat());
+            }
+        }
+        for _ in 0..FRAMES_OF_NOISE {
+            let mut body = good.clone();
+            damage(&mut body, 0, &mut random);
+            check(&body);
         }
     }
 }

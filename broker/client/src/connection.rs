@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use streamgauge_protocol::codec::Request;
-use streamgauge_protocol::frame::{FRAME_SIZE_BYTES, decode_response, encode_request, frame_bytes};
+use streamgauge_protocol::frame::{
+    FRAME_SIZE_BYTES, decode_checked_response, encode_request, frame_bytes,
+};
 use streamgauge_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use streamgauge_protocol::versions;
 use streamgauge_transport::tls::Stream;
@@ -24,6 +26,8 @@ const RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;
 const CLOSED: &str =
     "the broker has closed the connection; if it needs TLS or a login, use --command-config";
 const READ_BYTES: usize = 64 * 1024;
+/// How much of the announced size of a response is reserved before it arrives.
+const RESERVE_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// A version that every Kafka broker since 0.10 answers.
 const API_VERSIONS_VERSION: i16 = 0;
 
@@ -203,9 +207,11 @@ impl Connection {
             let (correlation_id, frame) = self.encode(version, request)?;
             let frame = self.round_trip(frame).await?;
             let (answered, response) =
-                decode_response(frame, version).map_err(|source| ClientError::Frame {
-                    address: self.address.clone(),
-                    source,
+                decode_checked_response::<R>(frame, version).map_err(|source| {
+                    ClientError::Frame {
+                        address: self.address.clone(),
+                        source,
+                    }
                 })?;
             if answered != correlation_id {
                 return Err(ClientError::Protocol {
@@ -274,12 +280,16 @@ async fn write(stream: &mut Stream, frame: &[u8]) -> io::Result<()> {
     written.and(stream.flush().await)
 }
 
-/// Reads the next `bytes`. Memory grows with what arrives, not with what is announced.
+/// Reads the next `bytes`. Up to [`RESERVE_BYTES_MAX`] take one allocation. Beyond that, the buffer
+/// doubles when it is full, so memory grows with what arrives, not with what is announced.
 async fn read(stream: &mut Stream, input: &mut BytesMut, bytes: usize) -> io::Result<Bytes> {
     while input.len() < bytes {
-        input.reserve(READ_BYTES);
-        if stream.read_buf(input).await? == 0 {
-            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, CLOSED));
+        let end = bytes.min(RESERVE_BYTES_MAX.max(2 * input.len()));
+        input.reserve(READ_BYTES.max(end - input.len()));
+        while input.len() < end {
+            if stream.read_buf(input).await? == 0 {
+                return Err(io::Error::new(io::ErrorKind::UnexpectedEof, CLOSED));
+            }
         }
     }
     Ok(input.split_to(bytes).freeze())
@@ -296,5 +306,62 @@ fn failure(address: &str, source: io::Error) -> ClientError {
             address: address.to_owned(),
             source,
         },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::net::TcpListener;
+
+    /// Returns the address of a server that sends `bytes` to its first client.
+    async fn serve(bytes: Vec<u8>) -> String {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        tokio::spawn(async move {
+            let (mut socket, _) = listener.accept().await?;
+            socket.write_all(&bytes).await?;
+            socket.shutdown().await?;
+            socket.read_to_end(&mut Vec::new()).await
+        });
+        address
+    }
+
+    async fn receiving(bytes: Vec<u8>) -> Stream {
+        Stream::Plain(TcpStream::connect(serve(bytes).await).await.unwrap())
+    }
+
+    #[tokio::test]
+    async fn a_huge_count_in_a_response_is_an_error() {
+        // Size, correlation id, error code, and the count of APIs.
+        let frame = vec![0, 0, 0, 10, 0, 0, 0, 0, 0, 0, 0x7f, 0xff, 0xff, 0xff];
+        let mut connection = Connection {
+            address: "mock".to_owned(),
+            link: Link::Socket(receiving(frame).await, BytesMut::new()),
+            usable_until: None,
+            client_id: String::new(),
+            next_correlation_id: 0,
+            served: HashMap::new(),
+        };
+        let result = connection.negotiate(Duration::from_secs(60)).await;
+        let error = result.unwrap_err().to_string();
+        assert!(error.contains("count 2147483647 does not fit"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn a_response_larger_than_the_reservation_is_read_whole() {
+        let sent = b"abc".repeat(RESERVE_BYTES_MAX / 2);
+        let (mut stream, mut input) = (receiving(sent.clone()).await, BytesMut::new());
+        for part in sent.chunks(sent.len() - 5) {
+            assert!(read(&mut stream, &mut input, part.len()).await.unwrap() == part);
+        }
+    }
+
+    #[tokio::test]
+    async fn the_announced_size_is_reserved_up_to_a_limit() {
+        let (mut stream, mut input) = (receiving(vec![1; 10]).await, BytesMut::new());
+        let result = read(&mut stream, &mut input, RESPONSE_BYTES_MAX).await;
+        assert_eq!(result.unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
+        assert_eq!(input.capacity(), RESERVE_BYTES_MAX);
     }
 }

@@ -1,9 +1,12 @@
-//! Request bodies that fill every field of the guard's layout. A test of the guard checks that the
+//! Message bodies that fill every field of the guard's layout. A test of the guard checks that the
 //! message crate reads them.
 
 use streamgauge_protocol::versions::Api;
 
-// The guard's layouts are private, so their file is included here. The guard's tests have it twice.
+// The guard's layouts are private, so their files are included here. Its tests have them twice.
+#[allow(clippy::duplicate_mod)]
+#[path = "../../src/guard/responses.rs"]
+mod responses;
 #[allow(clippy::duplicate_mod)]
 #[path = "../../src/guard/schema.rs"]
 mod schema;
@@ -33,6 +36,16 @@ pub const SMALL: Shape = Shape {
 /// The body of a request of this API and version.
 pub fn body(api: &Api, version: i16, shape: Shape) -> Vec<u8> {
     let fields = schema::fields(api.key).expect("every served API has a layout");
+    write(fields, api, version, shape)
+}
+
+/// The body of a response of this API and version.
+pub fn response_body(api: &Api, version: i16, shape: Shape) -> Vec<u8> {
+    let fields = responses::fields(api.name).expect("every served API has a response layout");
+    write(fields, api, version, shape)
+}
+
+fn write(fields: &'static [Field], api: &Api, version: i16, shape: Shape) -> Vec<u8> {
     let mut writer = Writer {
         version,
         flexible: api.is_flexible(version),
@@ -76,8 +89,10 @@ impl Writer {
             self.unsigned(value.len());
             self.out.extend(value);
         }
+        // Kafka numbers tags from 0. Using the next ones exposes a tag that only the crate knows.
+        let first_unknown = fields.iter().filter(|field| field.tag.is_some()).count();
         for tag in 0..self.shape.unknown_tags {
-            self.unsigned(100 + tag);
+            self.unsigned(first_unknown + tag);
             self.unsigned(self.shape.tag_bytes);
             self.fill(9, self.shape.tag_bytes);
         }

@@ -6,4 +6,5 @@ pub mod mutation;
 pub mod random;
 pub mod records;
 pub mod request;
+pub mod response;
 pub mod seeds;

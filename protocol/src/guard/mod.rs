@@ -1,13 +1,19 @@
-//! Walks a request's body before the message crate decodes it, and checks that every length fits
+//! Walks a message's body before the message crate decodes it, and checks that every length fits
 //! the bytes that are there.
 //!
 //! The crate calls `Vec::with_capacity` with the count from the wire, so eight hostile bytes would
 //! abort the process. After this walk, decoding allocates no more than a small multiple of the
-//! frame. Bytes after the body are tolerated, as in Kafka.
+//! frame, and for a response at most [`RESPONSE_MEMORY_BYTES_MAX`]. Bytes after the body are
+//! tolerated, as in Kafka.
 
+#[cfg(test)]
+mod response_tests;
+mod responses;
 mod schema;
 #[cfg(test)]
 mod tests;
+
+use kafka_protocol::protocol::StrBytes;
 
 use crate::versions::Api;
 use schema::{Field, Kind};
@@ -22,21 +28,31 @@ const UNKNOWN_TAGS_FREE: usize = 64;
 /// field to each.
 const UNKNOWN_TAG_BODY_BYTES: usize = 16;
 
+/// Most memory that decoding one response may allocate. Texts and records are slices of the frame
+/// and do not count. This is enough for about a million partitions, topics or config entries.
+pub const RESPONSE_MEMORY_BYTES_MAX: usize = 256 << 20;
+/// Upper bound on the size of a decoded structure, apart from untagged structures that it embeds.
+const STRUCTURE_MEMORY_BYTES: usize = 256;
+/// One node of the map in which the message crate keeps unknown tagged fields.
+const UNKNOWN_TAG_MEMORY_BYTES: usize = 408;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum GuardError {
     #[error("length or count {0} does not fit the bytes that remain")]
     Length(i64),
     #[error("a text of {0} bytes, more than 32767")]
     Text(i64),
-    #[error("request ends inside a field")]
+    #[error("message ends inside a field")]
     Truncated,
     #[error("more than {ELEMENTS_MAX} elements")]
     Elements,
+    #[error("decoding could take more than {RESPONSE_MEMORY_BYTES_MAX} bytes of memory")]
+    Memory,
     #[error("a varint is longer than 5 bytes")]
     Varint,
     #[error("tagged field {0} does not fill its size")]
     Tag(u32),
-    #[error("more unknown tagged fields than a request of this size may have")]
+    #[error("more unknown tagged fields than a message of this size may have")]
     UnknownTags,
     #[error("no layout for api key {0}")]
     NoLayout(i16),
@@ -49,11 +65,24 @@ pub fn check_request(api: &Api, version: i16, body: &[u8]) -> Result<(), GuardEr
     let mut walk = Walk {
         version,
         flexible: api.is_flexible(version),
-        elements: 0,
-        unknown_tags_left: unknown_tags_max(body),
+        budget: Budget::of_request(body),
         rest: body,
     };
     walk.structure(fields)
+}
+
+/// Checks the body of a response, and returns an upper bound on the bytes that decoding allocates.
+/// `version` must be served, and the message crate must be able to write its request.
+pub fn check_response(api: &Api, version: i16, body: &[u8]) -> Result<usize, GuardError> {
+    let fields = responses::fields(api.name).ok_or(GuardError::NoLayout(api.key))?;
+    let mut walk = Walk {
+        version,
+        flexible: api.is_flexible(version),
+        budget: Budget::RESPONSE,
+        rest: body,
+    };
+    walk.structure(fields)?;
+    Ok(RESPONSE_MEMORY_BYTES_MAX - walk.budget.memory_bytes)
 }
 
 /// Checks the tagged fields of a header; returns how many bytes they take.
@@ -61,8 +90,7 @@ pub fn check_tags(bytes: &[u8]) -> Result<usize, GuardError> {
     let mut walk = Walk {
         version: 0,
         flexible: true,
-        elements: 0,
-        unknown_tags_left: unknown_tags_max(bytes),
+        budget: Budget::of_request(bytes),
         rest: bytes,
     };
     walk.structure(&[])?;
@@ -72,13 +100,55 @@ pub fn check_tags(bytes: &[u8]) -> Result<usize, GuardError> {
 struct Walk<'a> {
     version: i16,
     flexible: bool,
-    elements: usize,
-    unknown_tags_left: usize,
+    budget: Budget,
     rest: &'a [u8],
 }
 
-fn unknown_tags_max(body: &[u8]) -> usize {
-    UNKNOWN_TAGS_FREE + body.len() / UNKNOWN_TAG_BODY_BYTES
+/// What the rest of a message may still contain.
+struct Budget {
+    elements: usize,
+    unknown_tags: usize,
+    memory_bytes: usize,
+    /// Applies to each text.
+    text_bytes_max: i64,
+}
+
+impl Budget {
+    /// Only memory limits a response: it may list a whole cluster, or hold a long config value.
+    const RESPONSE: Budget = Budget {
+        elements: usize::MAX,
+        unknown_tags: usize::MAX,
+        memory_bytes: RESPONSE_MEMORY_BYTES_MAX,
+        text_bytes_max: i64::MAX,
+    };
+
+    fn of_request(body: &[u8]) -> Budget {
+        Budget {
+            elements: ELEMENTS_MAX,
+            unknown_tags: UNKNOWN_TAGS_FREE + body.len() / UNKNOWN_TAG_BODY_BYTES,
+            memory_bytes: usize::MAX,
+            // Kafka has no longer texts, although the compact encoding could express them.
+            text_bytes_max: i64::from(i16::MAX),
+        }
+    }
+
+    fn spend_elements(&mut self, count: usize) -> Result<(), GuardError> {
+        let left = self.elements.checked_sub(count);
+        self.elements = left.ok_or(GuardError::Elements)?;
+        Ok(())
+    }
+
+    fn spend_unknown_tag(&mut self) -> Result<(), GuardError> {
+        let left = self.unknown_tags.checked_sub(1);
+        self.unknown_tags = left.ok_or(GuardError::UnknownTags)?;
+        self.spend_memory(UNKNOWN_TAG_MEMORY_BYTES)
+    }
+
+    fn spend_memory(&mut self, bytes: usize) -> Result<(), GuardError> {
+        let left = self.memory_bytes.checked_sub(bytes);
+        self.memory_bytes = left.ok_or(GuardError::Memory)?;
+        Ok(())
+    }
 }
 
 impl Walk<'_> {
@@ -105,8 +175,7 @@ impl Walk<'_> {
                 } else {
                     i64::from(i16::from_be_bytes(self.take()?))
                 };
-                // Kafka has no longer texts, although the compact encoding could express them.
-                if length > i64::from(i16::MAX) {
+                if length > self.budget.text_bytes_max {
                     return Err(GuardError::Text(length));
                 }
                 self.skip_length(length)
@@ -115,37 +184,46 @@ impl Walk<'_> {
                 let length = self.length()?;
                 self.skip_length(length)
             }
-            Kind::Array(fields) => self.each(1, |walk| walk.structure(fields)),
-            Kind::Texts => self.each(1, |walk| walk.value(&Kind::Text)),
-            Kind::Numbers(bytes) => self.each(bytes, |walk| walk.skip(bytes)),
-            Kind::Structure(fields) => self.structure(fields),
+            Kind::Array(fields) => {
+                let count = self.count(1, STRUCTURE_MEMORY_BYTES)?;
+                (0..count).try_for_each(|_| self.structure(fields))
+            }
+            Kind::Texts => {
+                let count = self.count(1, size_of::<StrBytes>())?;
+                (0..count).try_for_each(|_| self.value(&Kind::Text))
+            }
+            Kind::Numbers(bytes) => {
+                let count = self.count(bytes, bytes)?;
+                self.skip(count * bytes)
+            }
+            Kind::Structure(fields) => {
+                self.budget.spend_memory(STRUCTURE_MEMORY_BYTES)?;
+                self.structure(fields)
+            }
             Kind::NullableStructure(fields) => match i8::from_be_bytes(self.take()?) {
-                ..0 => Ok(()),
-                _ => self.structure(fields),
+                1 => self.structure(fields),
+                // Unlike Kafka, the message crate reads every other marker as null.
+                _ => Ok(()),
             },
         }
     }
 
-    fn each(
-        &mut self,
-        element_bytes_min: usize,
-        mut element: impl FnMut(&mut Self) -> Result<(), GuardError>,
-    ) -> Result<(), GuardError> {
+    /// Reads the count of an array and charges it to the budget. Both sizes are per element.
+    fn count(&mut self, wire_bytes_min: usize, memory_bytes: usize) -> Result<usize, GuardError> {
         let length = self.length()?;
         // -1 is null. The decoder checks whether null is allowed.
         let count = match usize::try_from(length) {
             Ok(count) => count,
-            Err(_) if length == -1 => return Ok(()),
+            Err(_) if length == -1 => return Ok(0),
             Err(_) => return Err(GuardError::Length(length)),
         };
-        if count > self.rest.len() / element_bytes_min {
+        if count > self.rest.len() / wire_bytes_min {
             return Err(GuardError::Length(length));
         }
-        self.count(count)?;
-        for _ in 0..count {
-            element(self)?;
-        }
-        Ok(())
+        self.budget.spend_elements(count)?;
+        self.budget
+            .spend_memory(count.saturating_mul(memory_bytes))?;
+        Ok(count)
     }
 
     fn tags(&mut self, fields: &'static [Field]) -> Result<(), GuardError> {
@@ -154,7 +232,7 @@ impl Walk<'_> {
         if count as usize > self.rest.len() / 2 {
             return Err(GuardError::Length(i64::from(count)));
         }
-        self.count(count as usize)?;
+        self.budget.spend_elements(count as usize)?;
         for _ in 0..count {
             let tag = self.unsigned()?;
             let size = self.unsigned()?;
@@ -173,23 +251,11 @@ impl Walk<'_> {
                     return Err(GuardError::Tag(tag));
                 }
             } else {
-                self.unknown_tags_left = self
-                    .unknown_tags_left
-                    .checked_sub(1)
-                    .ok_or(GuardError::UnknownTags)?;
+                self.budget.spend_unknown_tag()?;
             }
             self.rest = after;
         }
         Ok(())
-    }
-
-    fn count(&mut self, more: usize) -> Result<(), GuardError> {
-        self.elements = self.elements.saturating_add(more);
-        if self.elements > ELEMENTS_MAX {
-            Err(GuardError::Elements)
-        } else {
-            Ok(())
-        }
     }
 
     /// The length of bytes and arrays.

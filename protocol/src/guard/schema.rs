@@ -22,7 +22,7 @@ pub(super) enum Kind {
     /// An array of numbers of so many bytes each.
     Numbers(usize),
     Structure(&'static [Field]),
-    /// A structure after a byte that is negative for null.
+    /// A structure after a byte that is 1, or else null.
     NullableStructure(&'static [Field]),
 }
 
@@ -31,17 +31,17 @@ impl Field {
         (self.since..=self.until).contains(&version)
     }
 
-    const fn since(mut self, version: i16) -> Field {
+    pub(super) const fn since(mut self, version: i16) -> Field {
         self.since = version;
         self
     }
 
-    const fn until(mut self, version: i16) -> Field {
+    pub(super) const fn until(mut self, version: i16) -> Field {
         self.until = version;
         self
     }
 
-    const fn tag(mut self, tag: u32) -> Field {
+    pub(super) const fn tag(mut self, tag: u32) -> Field {
         self.tag = Some(tag);
         self
     }
@@ -731,34 +731,34 @@ const fn field(kind: Kind) -> Field {
     }
 }
 
-const fn fixed(bytes: usize) -> Field {
+pub(super) const fn fixed(bytes: usize) -> Field {
     field(Kind::Fixed(bytes))
 }
 
-const fn text() -> Field {
+pub(super) const fn text() -> Field {
     field(Kind::Text)
 }
 
-const fn blob() -> Field {
+pub(super) const fn blob() -> Field {
     field(Kind::Blob)
 }
 
-const fn array(fields: &'static [Field]) -> Field {
+pub(super) const fn array(fields: &'static [Field]) -> Field {
     field(Kind::Array(fields))
 }
 
-const fn texts() -> Field {
+pub(super) const fn texts() -> Field {
     field(Kind::Texts)
 }
 
-const fn numbers(bytes: usize) -> Field {
+pub(super) const fn numbers(bytes: usize) -> Field {
     field(Kind::Numbers(bytes))
 }
 
-const fn structure(fields: &'static [Field]) -> Field {
+pub(super) const fn structure(fields: &'static [Field]) -> Field {
     field(Kind::Structure(fields))
 }
 
-const fn nullable(fields: &'static [Field]) -> Field {
+pub(super) const fn nullable(fields: &'static [Field]) -> Field {
     field(Kind::NullableStructure(fields))
 }

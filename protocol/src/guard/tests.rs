@@ -10,7 +10,7 @@ use crate::versions::{APIS, lookup};
 
 // The fuzz targets use the same bodies and request types.
 #[path = "../../fuzz/src/layout.rs"]
-mod layout;
+pub(super) mod layout;
 #[allow(dead_code)]
 #[path = "../../fuzz/src/request.rs"]
 mod request;
