@@ -16,7 +16,7 @@ mod tests;
 use kafka_protocol::protocol::StrBytes;
 
 use crate::versions::Api;
-use schema::{Field, Kind};
+use schema::{Field, Kind, array, blob, fixed, numbers, text, texts};
 
 /// Most array elements and tagged fields, taken together, that one request may have.
 pub const ELEMENTS_MAX: usize = 250_000;
@@ -83,6 +83,36 @@ pub fn check_response(api: &Api, version: i16, body: &[u8]) -> Result<usize, Gua
     };
     walk.structure(fields)?;
     Ok(RESPONSE_MEMORY_BYTES_MAX - walk.budget.memory_bytes)
+}
+
+/// Checks a consumer's subscription after its version (0 to 3). Responses carry it as opaque bytes.
+pub fn check_subscription(version: i16, body: &[u8]) -> Result<(), GuardError> {
+    const FIELDS: &[Field] = &[
+        texts(),                   // topics
+        blob(),                    // user_data
+        TOPIC_PARTITIONS.since(1), // owned_partitions
+        fixed(4).since(2),         // generation_id
+        text().since(3),           // rack_id
+    ];
+    check_embedded(FIELDS, version, body)
+}
+
+/// Like [`check_subscription`], for a consumer's assignment.
+pub fn check_assignment(version: i16, body: &[u8]) -> Result<(), GuardError> {
+    const FIELDS: &[Field] = &[TOPIC_PARTITIONS, blob()];
+    check_embedded(FIELDS, version, body)
+}
+
+const TOPIC_PARTITIONS: Field = array(&[text(), numbers(4)]);
+
+fn check_embedded(fields: &'static [Field], version: i16, body: &[u8]) -> Result<(), GuardError> {
+    let mut walk = Walk {
+        version,
+        flexible: false,
+        budget: Budget::RESPONSE,
+        rest: body,
+    };
+    walk.structure(fields)
 }
 
 /// Checks the tagged fields of a header; returns how many bytes they take.

@@ -90,6 +90,29 @@ fn the_guard_and_the_message_crate_agree_on_which_structures_are_null() {
     }
 }
 
+#[test]
+fn the_layouts_of_the_consumer_protocol_are_the_message_crates() {
+    fn compare(message: &impl Encodable, check: fn(i16, &[u8]) -> Result<(), GuardError>) {
+        for version in 0..=3 {
+            let mut body = Vec::new();
+            message.encode(&mut body, version).unwrap();
+            assert_eq!(check(version, &body), Ok(()));
+            assert!((0..body.len()).all(|length| check(version, &body[..length]).is_err()));
+            let huge = check(version, &i32::MAX.to_be_bytes());
+            assert_eq!(huge, Err(GuardError::Length(0x7fff_ffff)));
+        }
+    }
+    let owned = m::consumer_protocol_subscription::TopicPartition::default();
+    let subscription = m::ConsumerProtocolSubscription::default()
+        .with_topics(vec![StrBytes::from_static_str("orders")])
+        .with_owned_partitions(vec![owned.with_partitions(vec![1, 2])]);
+    compare(&subscription, check_subscription);
+    let assigned = m::consumer_protocol_assignment::TopicPartition::default();
+    let assignment = m::ConsumerProtocolAssignment::default()
+        .with_assigned_partitions(vec![assigned.with_partitions(vec![1, 2])]);
+    compare(&assignment, check_assignment);
+}
+
 fn round_trip<R: Request>(response: &R::Response, version: i16) -> R::Response {
     let frame = encode_response(1, version, response).unwrap();
     let decoded = decode_checked_response::<R>(frame.slice(FRAME_SIZE_BYTES..), version);
