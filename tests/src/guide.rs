@@ -10,7 +10,7 @@ use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::broker::{free_ports, only_streamgauge, streamgauge};
+use crate::broker::{free_ports, only_streamgauge, program, streamgauge};
 use crate::fetch::java;
 
 const BLOCK_TIME_MAX: Duration = Duration::from_secs(120);
@@ -92,9 +92,8 @@ struct Shell {
 impl Shell {
     fn start(directory: &Path, scripts: &Path) -> Self {
         let path = std::env::var("PATH").unwrap_or_default();
-        let mut child = Command::new("bash")
-            // The brokers would take this variable for a setting.
-            .env_remove("STREAMGAUGE_BIN")
+        // The brokers would take the tests' variables for settings.
+        let mut child = program(Path::new("bash"))
             .current_dir(directory)
             .env("PATH", format!("{}:{path}", scripts.display()))
             .stdin(Stdio::piped())
@@ -163,8 +162,17 @@ fn write_script(path: &Path, command: &Command) {
 
 /// Panics if a step of the page does not work.
 pub fn follow(page: &str) {
+    follow_with(page, &[]);
+}
+
+/// Like [`follow`], after replacing texts of the page, such as the address of a server that the
+/// test has started.
+pub fn follow_with(page: &str, replacements: &[(&str, &str)]) {
     let guide = fs::read_to_string(format!("{}/../docs/{page}", env!("CARGO_MANIFEST_DIR")));
-    let guide = guide.expect("the guide is there");
+    let mut guide = guide.expect("the guide is there");
+    for (text, replacement) in replacements {
+        guide = guide.replace(text, replacement);
+    }
     let used = SCRIPTS.iter().filter(|(script, _)| guide.contains(script));
     let used: Vec<_> = used.collect();
     if only_streamgauge("clusters of its own") || (!used.is_empty() && java().is_none()) {

@@ -1,0 +1,178 @@
+//! The source: two brokers of Apache Kafka, of which broker 1 is also the controller.
+//!
+//! Each has a plain listener, one with TLS, SCRAM and ACLs, and one behind a proxy that can be cut.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Child;
+use std::sync::Mutex;
+use std::thread;
+
+use serde_json::json;
+use streamgauge_tests::broker::{
+    empty_directory, format_kafka, free_port, only_streamgauge, streamgauge,
+};
+use streamgauge_tests::fetch::java;
+use streamgauge_tests::link::Link;
+use streamgauge_tests::process::{run, spawn_logged};
+
+use crate::driver::{Client, Driver};
+use crate::local::Local;
+use crate::wait::{TIME_MAX, retry, until, until_equal};
+
+const PROPERTIES: &str = "\
+controller.listener.names=CONTROLLER
+inter.broker.listener.name=PLAIN
+listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAIN:PLAINTEXT,PROXY:PLAINTEXT,SECURE:SASL_SSL
+sasl.enabled.mechanisms=SCRAM-SHA-512
+listener.name.secure.scram-sha-512.sasl.jaas.config=\
+org.apache.kafka.common.security.scram.ScramLoginModule required;
+ssl.keystore.type=PEM
+authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
+super.users=User:ANONYMOUS
+auto.create.topics.enable=false
+auto.leader.rebalance.enable=false
+default.replication.factor=2
+offsets.topic.replication.factor=2
+offsets.topic.num.partitions=2
+transaction.state.log.replication.factor=2
+transaction.state.log.num.partitions=2
+transaction.state.log.min.isr=1
+group.initial.rebalance.delay.ms=0
+broker.heartbeat.interval.ms=500
+replica.fetch.backoff.ms=100
+num.network.threads=1
+log.cleaner.backoff.ms=250
+log.cleaner.dedupe.buffer.size=4000000
+log.retention.ms=-1
+";
+
+pub struct Kafka {
+    /// Connects to the plain listeners.
+    pub source: Client,
+    pub driver: Driver,
+    pub brokers: [KafkaBroker; 2],
+    directory: PathBuf,
+}
+
+impl Kafka {
+    /// Returns `None` if the tests must be skipped.
+    pub fn start() -> Option<Kafka> {
+        if only_streamgauge("links") || java().is_none() {
+            return None;
+        }
+        let directory = empty_directory("e2e", "links-kafka");
+        let mut certs = streamgauge();
+        certs.args(["certs", "--broker", "1", "--broker", "2", "--dir"]);
+        certs.arg(&directory);
+        run(certs, TIME_MAX).expect_success("certs");
+        let driver = Driver::start(&directory.join("driver.log"));
+        let controller = free_port();
+        let brokers = thread::scope(|scope| {
+            let directory = &directory;
+            [1, 2]
+                .map(|id| scope.spawn(move || KafkaBroker::start(directory, id, controller)))
+                .map(|thread| thread.join().expect("Kafka starts"))
+        });
+        let kafka = Kafka {
+            source: driver.client(&format!("{},{}", brokers[0].plain, brokers[1].plain)),
+            driver,
+            brokers,
+            directory,
+        };
+        let count = || retry(|| kafka.source.try_call("count_brokers", json!({})));
+        until(count, |count| count == 2);
+        Some(kafka)
+    }
+
+    pub fn ca_file(&self) -> PathBuf {
+        self.directory.join("ca.pem")
+    }
+
+    /// Starts a Streamgauge whose link `main` has these fields, and returns a client for it too.
+    pub fn link(&self, name: &str, fields: &str) -> (Local, Client) {
+        let local = Local::linked(name, &self.source.bootstrap, fields, &[]);
+        let client = self.driver.client(&local.broker.bootstrap());
+        (local, client)
+    }
+
+    /// Waits until the source has `count` committed records, and the mirror has the same ones.
+    #[track_caller]
+    pub fn await_copy(&self, mirror: &Client, topic: &str, count: usize) {
+        let expected = retry(|| match self.source.read(topic) {
+            records if records.len() == count => Ok(records),
+            records => Err(format!("the source has {} records", records.len())),
+        });
+        until_equal(|| (mirror.read(topic), expected.clone()));
+    }
+}
+
+impl Drop for Kafka {
+    fn drop(&mut self) {
+        self.brokers.iter().for_each(KafkaBroker::kill);
+        if thread::panicking() {
+            eprintln!("Kafka's logs are in {}", self.directory.display());
+        } else {
+            let _ = fs::remove_dir_all(&self.directory);
+        }
+    }
+}
+
+pub struct KafkaBroker {
+    pub plain: String,
+    pub secure: String,
+    pub proxy: Link,
+    directory: PathBuf,
+    child: Mutex<Option<Child>>,
+}
+
+impl KafkaBroker {
+    fn start(parent: &Path, id: i32, controller: u16) -> KafkaBroker {
+        let directory = parent.join(format!("broker-{id}"));
+        fs::create_dir(&directory).unwrap();
+        let [plain, secure] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
+        let (proxy, proxied) = (free_port(), free_port());
+        let direct = format!("PLAIN://{plain},SECURE://{secure}");
+        let mut listeners = format!("{direct},PROXY://127.0.0.1:{proxied}");
+        let mut roles = "broker";
+        if id == 1 {
+            listeners += &format!(",CONTROLLER://127.0.0.1:{controller}");
+            roles = "broker,controller";
+        }
+        let path = directory.display();
+        let properties = format!(
+            "{PROPERTIES}node.id={id}\nprocess.roles={roles}\nlisteners={listeners}\n\
+             advertised.listeners={direct},PROXY://127.0.0.1:{proxy}\n\
+             controller.quorum.voters=1@127.0.0.1:{controller}\n\
+             log.dirs={path}/data\nssl.keystore.location={path}.pem\n"
+        );
+        let java = java().expect("Java is installed");
+        format_kafka(java, &directory, &properties, TIME_MAX);
+        let broker = KafkaBroker {
+            plain,
+            secure,
+            proxy: Link::open(proxy, proxied),
+            directory,
+            child: Mutex::default(),
+        };
+        broker.launch();
+        broker
+    }
+
+    /// Starts the process without waiting for it.
+    pub fn launch(&self) {
+        let mut command = java().expect("Java is installed");
+        command.arg("kafka.Kafka");
+        command.arg(self.directory.join("server.properties"));
+        let child = spawn_logged(command, &self.directory.join("broker.log"));
+        *self.child.lock().unwrap() = Some(child);
+    }
+
+    /// Kills the process as `kill -9` does.
+    pub fn kill(&self) {
+        if let Some(mut child) = self.child.lock().unwrap().take() {
+            let _ = child.kill();
+            let _ = child.wait();
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! Links to another cluster: mirrors, jobs on them, export and migration.
+//!
+//! The scenarios that need Apache Kafka share two of its brokers and one JVM with its clients. They
+//! mostly wait, so one test runs them concurrently. `LINKS_SCENARIO` selects them by a part of
+//! their name, such as `outage`.
+
+mod divergence;
+mod faults;
+mod guide;
+mod login;
+mod malformed;
+mod migration;
+mod outage;
+mod records;
+mod schemas;
+
+mod kafka;
+
+mod driver;
+mod local;
+
+mod wait;
+
+use std::thread;
+use std::time::Instant;
+
+use kafka::Kafka;
+
+type Scenario = (&'static str, fn(&Kafka));
+
+macro_rules! scenarios {
+    ($($function:path,)*) => { &[$((stringify!($function), $function)),*] };
+}
+
+/// Each has topics and groups of its own.
+const CONCURRENT: &[Scenario] = scenarios![
+    divergence::a_recreated_topic_stops_its_mirror,
+    guide::every_step_works,
+    login::a_corrected_password_is_reloaded_and_never_shown,
+    migration::a_group_moves_without_a_gap_or_a_repeat,
+    outage::jobs_wait_for_a_cut_link,
+    records::codecs_and_append_times_are_kept,
+    records::only_committed_records_are_copied,
+    records::compacted_and_trimmed_logs_keep_their_offsets,
+    records::from_latest_skips_only_what_existed_before,
+    records::producers_are_refused,
+];
+
+/// This kills Kafka's brokers, so it runs after the others.
+const DISRUPTIVE: &[Scenario] = scenarios![faults::mirrors_and_exports_survive_kills,];
+
+#[test]
+fn beside_apache_kafka() {
+    let Some(kafka) = Kafka::start() else { return };
+    let failed = [CONCURRENT, DISRUPTIVE].map(|scenarios| run(scenarios, &kafka));
+    let failed = failed.concat();
+    assert!(failed.is_empty(), "failed scenarios: {failed:#?}");
+}
+
+/// Runs the selected scenarios concurrently, and returns the names of those that failed.
+fn run(scenarios: &[Scenario], kafka: &Kafka) -> Vec<&'static str> {
+    let filter = std::env::var("LINKS_SCENARIO").unwrap_or_default();
+    let begun = Instant::now();
+    thread::scope(|scope| {
+        let mut running = Vec::new();
+        for &(name, scenario) in scenarios.iter().filter(|(name, _)| name.contains(&filter)) {
+            let thread = thread::Builder::new().name(name.to_owned());
+            let thread = thread.spawn_scoped(scope, move || {
+                scenario(kafka);
+                println!("{name} passed in {:.0?}", begun.elapsed());
+            });
+            running.push((name, thread.expect("a thread starts")));
+        }
+        running
+            .into_iter()
+            .filter_map(|(name, thread)| thread.join().is_err().then_some(name))
+            .collect()
+    })
+}
