@@ -12,6 +12,7 @@ pub use streamgauge_config as config;
 pub use streamgauge_coordinators::{coordinator, transaction};
 pub use streamgauge_ingest as ingest;
 pub use streamgauge_jobs as jobs;
+pub use streamgauge_links as links;
 pub use streamgauge_node::{login, services, telemetry};
 pub use streamgauge_operations as operations;
 pub use streamgauge_process::{clock, fatal, heap, ids, meters};

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use streamgauge_aggregator::declaration::yaml::{self, Kind, Node as Yaml};
 use streamgauge_cluster::cluster::node::Node;
 use streamgauge_config::AGGREGATION;
+use streamgauge_replica::topics::LINK_ALERTS_TOPIC;
 use uuid::Uuid;
 
 /// A topic whose records are changes of alerts.
@@ -17,7 +18,7 @@ pub struct AlertTopic {
     pub rules: Vec<String>,
 }
 
-/// The topics that declare alert rules, and those of `others` that exist.
+/// The topics that declare alert rules, that of links, and those of `others` that exist.
 pub fn alert_topics(node: &Arc<Node>, others: &[String]) -> Vec<AlertTopic> {
     node.controller.read(|image| {
         let topics = image.topics().filter_map(|topic| {
@@ -25,7 +26,9 @@ pub fn alert_topics(node: &Arc<Node>, others: &[String]) -> Vec<AlertTopic> {
             let rules = declaration.and_then(|text| rules(text));
             let rules = match rules {
                 Some(rules) => rules,
-                None if others.contains(&topic.name) => Vec::new(),
+                None if others.contains(&topic.name) || topic.name == LINK_ALERTS_TOPIC => {
+                    Vec::new()
+                }
                 None => return None,
             };
             Some(AlertTopic {

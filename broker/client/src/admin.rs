@@ -1,5 +1,7 @@
 //! Operations that change and describe topics and groups.
 
+use std::collections::BTreeMap;
+
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use streamgauge_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -13,10 +15,10 @@ use streamgauge_protocol::messages::{
     IncrementalAlterConfigsRequest, ListGroupsRequest, OffsetFetchRequest,
 };
 
-use super::TopicPartition;
 use super::cluster::{ANY_VERSION, Client, name_of, text};
 use super::error::{ClientError, check};
 use super::range_assignor::decode_assignment;
+use super::{CommittedOffset, TopicPartition};
 
 const RESOURCE_TOPIC: i8 = 2;
 /// Later versions name topics by id.
@@ -307,9 +309,19 @@ impl Client {
         &mut self,
         group: &str,
     ) -> Result<Vec<(TopicPartition, i64)>, ClientError> {
+        let committed = self.fetch_offsets(group, true).await?.into_iter();
+        Ok(committed.map(|(id, it)| (id, it.offset)).collect())
+    }
+
+    /// Like [`Client::committed_offsets`]. `require_stable` waits for open transactions to end.
+    pub async fn fetch_offsets(
+        &mut self,
+        group: &str,
+        require_stable: bool,
+    ) -> Result<BTreeMap<TopicPartition, CommittedOffset>, ClientError> {
         let mut retry = self.retry();
         loop {
-            match self.ask_committed(group).await {
+            match self.ask_committed(group, require_stable).await {
                 Ok(offsets) => return Ok(offsets),
                 Err(error) => retry.after(error).await?,
             }
@@ -319,17 +331,18 @@ impl Client {
     async fn ask_committed(
         &mut self,
         group: &str,
-    ) -> Result<Vec<(TopicPartition, i64)>, ClientError> {
+        require_stable: bool,
+    ) -> Result<BTreeMap<TopicPartition, CommittedOffset>, ClientError> {
         let coordinator = self.find_group_coordinator(group).await?;
         let request = OffsetFetchRequest::default()
             .with_group_id(GroupId(text(group)))
             .with_topics(None)
-            .with_require_stable(true);
+            .with_require_stable(require_stable);
         let response = self
             .call_broker(coordinator, &request, OFFSET_FETCH_VERSION_MAX)
             .await?;
         check(response.error_code, || format!("group {group}"), None)?;
-        let mut offsets = Vec::new();
+        let mut offsets = BTreeMap::new();
         for topic in response.topics {
             for partition in topic.partitions {
                 let id = TopicPartition::new(topic.name.as_str(), partition.partition_index);
@@ -339,11 +352,16 @@ impl Client {
                     None,
                 )?;
                 if partition.committed_offset >= 0 {
-                    offsets.push((id, partition.committed_offset));
+                    offsets.insert(
+                        id,
+                        CommittedOffset {
+                            offset: partition.committed_offset,
+                            metadata: partition.metadata.unwrap_or_default().to_string(),
+                        },
+                    );
                 }
             }
         }
-        offsets.sort();
         Ok(offsets)
     }
 

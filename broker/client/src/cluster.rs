@@ -326,12 +326,11 @@ impl Client {
         })
     }
 
-    /// Asks for the brokers and for these topics (`None` means all). Fails if the answer has an
-    /// error for any of the topics.
-    pub(super) async fn refresh(
+    /// Asks for the brokers and for these topics (`None` means all), without retries.
+    pub async fn metadata(
         &mut self,
         topics: Option<&[&str]>,
-    ) -> Result<Vec<TopicMetadata>, ClientError> {
+    ) -> Result<MetadataResponse, ClientError> {
         let asked = topics.map(|topics| {
             let one =
                 |topic: &&str| MetadataRequestTopic::default().with_name(Some(name_of(topic)));
@@ -357,6 +356,15 @@ impl Client {
                 self.connections.remove(&id);
             }
         }
+        Ok(response)
+    }
+
+    /// Updates the leaders of these topics. Fails if the answer has an error for any of them.
+    pub(super) async fn refresh(
+        &mut self,
+        topics: Option<&[&str]>,
+    ) -> Result<Vec<TopicMetadata>, ClientError> {
+        let response = self.metadata(topics).await?;
         let mut found = Vec::with_capacity(response.topics.len());
         for topic in response.topics {
             let name = topic.name.map(|name| name.to_string()).unwrap_or_default();

@@ -9,22 +9,16 @@ use streamgauge_protocol::batch::{BatchError, BatchHeader, BatchIter, BatchRecor
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use streamgauge_protocol::messages::fetch_response::{AbortedTransaction, PartitionData};
-use streamgauge_protocol::messages::list_offsets_request::{
-    ListOffsetsPartition, ListOffsetsTopic,
-};
-use streamgauge_protocol::messages::{
-    BrokerId, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
-};
+use streamgauge_protocol::messages::{BrokerId, FetchRequest, FetchResponse};
 
 use super::TopicPartition;
-use super::cluster::{ANY_VERSION, Client, name_of};
+use super::cluster::{Client, name_of};
 use super::error::{ClientError, check};
+use super::list_offsets::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP};
 use super::retry::Retry;
 
 /// Later versions name topics by id.
 const FETCH_VERSION_MAX: i16 = 12;
-const EARLIEST_TIMESTAMP: i64 = -2;
-const LATEST_TIMESTAMP: i64 = -1;
 /// The answer if no record has the wanted timestamp or a later one.
 const NO_OFFSET: i64 = -1;
 /// The most that one batch may decompress to.
@@ -364,55 +358,15 @@ impl Consumer {
         partition: &TopicPartition,
         timestamp: i64,
     ) -> Result<i64, ClientError> {
-        let mut retry = self.client.retry();
-        loop {
-            match self.ask_offset(partition, timestamp).await {
-                Ok(offset) => return Ok(offset),
-                Err(error) => {
-                    self.client.forget(&partition.topic);
-                    retry.after(error).await?;
-                }
-            }
-        }
-    }
-
-    async fn ask_offset(
-        &mut self,
-        partition: &TopicPartition,
-        timestamp: i64,
-    ) -> Result<i64, ClientError> {
-        let leader = self.client.leader_of(partition).await?;
-        let asked = ListOffsetsPartition::default()
-            .with_partition_index(partition.partition)
-            .with_current_leader_epoch(-1)
-            .with_timestamp(timestamp);
-        let topic = ListOffsetsTopic::default()
-            .with_name(name_of(&partition.topic))
-            .with_partitions(vec![asked]);
-        let request = ListOffsetsRequest::default()
-            .with_replica_id(BrokerId(-1))
-            .with_isolation_level(self.options.reads_committed.into())
-            .with_topics(vec![topic]);
-        let response: ListOffsetsResponse = self
-            .client
-            .call_broker(leader, &request, ANY_VERSION)
-            .await?;
-        let answer = response
-            .topics
-            .iter()
-            .flat_map(|topic| &topic.partitions)
-            .next()
-            .ok_or_else(|| ClientError::Invalid {
-                what: partition.to_string(),
-                reason: "the broker's answer leaves it out".to_owned(),
-            })?;
-        check(answer.error_code, || partition.to_string(), None)?;
-        Ok(answer.offset)
+        let (topic, committed) = (&partition.topic, self.options.reads_committed);
+        let only = partition.partition..partition.partition.saturating_add(1);
+        let offsets = self.client.list_offsets(topic, only, timestamp, committed);
+        Ok(offsets.await?.pop().unwrap_or(NO_OFFSET))
     }
 }
 
 /// The aborted transactions in the answer for one partition.
-struct Aborted {
+pub struct Aborted {
     /// The transactions that have not begun yet, with the next one last.
     ahead: Vec<AbortedTransaction>,
     /// The producers that are within one.
@@ -420,7 +374,7 @@ struct Aborted {
 }
 
 impl Aborted {
-    fn new(mut ahead: Vec<AbortedTransaction>) -> Aborted {
+    pub fn new(mut ahead: Vec<AbortedTransaction>) -> Aborted {
         ahead.sort_by_key(|transaction| std::cmp::Reverse(transaction.first_offset));
         Aborted {
             ahead,
@@ -429,7 +383,7 @@ impl Aborted {
     }
 
     /// True if the batch has aborted records. Ask for every batch, in order.
-    fn has(&mut self, batch: &BatchHeader) -> bool {
+    pub fn has(&mut self, batch: &BatchHeader) -> bool {
         while let Some(begun) = self
             .ahead
             .pop_if(|next| next.first_offset <= batch.last_offset())

@@ -45,7 +45,9 @@ impl ClientError {
             ClientError::Unreachable { .. }
             | ClientError::Io { .. }
             | ClientError::Timeout { .. } => true,
-            ClientError::Refused { code, .. } => code.is_retriable(),
+            ClientError::Refused { code, .. } => {
+                code.is_retriable() || *code == ErrorCode::ConcurrentTransactions
+            }
             ClientError::Unsupported { .. }
             | ClientError::Frame { .. }
             | ClientError::Protocol { .. }

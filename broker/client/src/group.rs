@@ -410,12 +410,23 @@ impl GroupConsumer {
 impl Client {
     /// The broker that coordinates a group.
     pub(super) async fn find_group_coordinator(&mut self, group: &str) -> Result<i32, ClientError> {
-        let request = FindCoordinatorRequest::default().with_key(text(group));
+        self.find_coordinator(0, "group", group).await
+    }
+
+    pub(super) async fn find_coordinator(
+        &mut self,
+        key_type: i8,
+        noun: &str,
+        key: &str,
+    ) -> Result<i32, ClientError> {
+        let request = FindCoordinatorRequest::default()
+            .with_key_type(key_type)
+            .with_key(text(key));
         let response = self
             .call_any(&request, FIND_COORDINATOR_VERSION_MAX)
             .await?;
         let message = response.error_message.map(|message| message.to_string());
-        check(response.error_code, || format!("group {group}"), message)?;
+        check(response.error_code, || format!("{noun} {key}"), message)?;
         let address = format!("{}:{}", response.host, response.port);
         self.learn_broker(response.node_id.0, address);
         Ok(response.node_id.0)

@@ -5,9 +5,9 @@ use streamgauge_protocol::messages::offset_commit_request::{
 };
 use streamgauge_protocol::messages::{DeleteGroupsRequest, GroupId, OffsetCommitRequest};
 
-use super::TopicPartition;
 use super::cluster::{ANY_VERSION, Client, name_of, text};
 use super::error::{ClientError, check};
+use super::{CommittedOffset, TopicPartition};
 
 /// Later versions name topics by id.
 const OFFSET_COMMIT_VERSION_MAX: i16 = 9;
@@ -19,13 +19,28 @@ impl Client {
         group: &str,
         offsets: &[(TopicPartition, i64)],
     ) -> Result<(), ClientError> {
+        let committed = |(id, offset)| {
+            let metadata = String::new();
+            (id, CommittedOffset { offset, metadata })
+        };
+        let offsets = Vec::from_iter(offsets.iter().cloned().map(committed));
+        self.commit_offsets(group, &offsets).await
+    }
+
+    /// Like [`Client::set_offsets`], with metadata.
+    pub async fn commit_offsets(
+        &mut self,
+        group: &str,
+        offsets: &[(TopicPartition, CommittedOffset)],
+    ) -> Result<(), ClientError> {
         let topics = offsets
             .chunk_by(|one, next| one.0.topic == next.0.topic)
             .map(|offsets| {
-                let partitions = offsets.iter().map(|(id, offset)| {
+                let partitions = offsets.iter().map(|(id, committed)| {
                     OffsetCommitRequestPartition::default()
                         .with_partition_index(id.partition)
-                        .with_committed_offset(*offset)
+                        .with_committed_offset(committed.offset)
+                        .with_committed_metadata(Some(text(&committed.metadata)))
                 });
                 OffsetCommitRequestTopic::default()
                     .with_name(name_of(offsets.first().map_or("", |it| &it.0.topic)))

@@ -1,11 +1,12 @@
-//! A small Kafka client for the command line, the demonstration and checks. It speaks Kafka's
-//! protocol and nothing else.
+//! A small Kafka client for the command line, links, the demonstration and checks. It speaks
+//! Kafka's protocol and nothing else.
 //!
 //! `connection` is one socket. `cluster` finds the broker for a request, and retries. `producer`,
 //! `consumer`, `group` and `admin` are the operations. Everything takes `&mut self`: to do two
 //! things at once, open two clients.
 
 mod group_admin;
+pub mod transaction;
 
 pub mod admin;
 pub mod group;
@@ -15,6 +16,8 @@ pub mod consumer;
 mod monitoring;
 pub mod producer;
 mod range_assignor;
+
+pub mod list_offsets;
 
 // These import each other.
 pub mod cluster;
@@ -34,6 +37,13 @@ pub use producer::{Acks, Producer, ProducerOptions, ProducerRecord};
 pub use range_assignor::decode_assignment;
 pub use security::ClientSecurity;
 pub use transport::Transport;
+
+/// An offset that a group has committed, with the consumer's metadata.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CommittedOffset {
+    pub offset: i64,
+    pub metadata: String,
+}
 
 /// A partition of a topic.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use streamgauge_protocol::codec::{Decodable, Encodable};
+use streamgauge_protocol::guard;
 use streamgauge_protocol::messages::consumer_protocol_assignment::TopicPartition as AssignedTopic;
 use streamgauge_protocol::messages::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
 
@@ -63,6 +64,7 @@ pub(super) fn encode_subscription(topics: &[String]) -> Option<Bytes> {
 /// A member's topics; `None` for bytes that are no subscription.
 pub(super) fn decode_subscription(mut bytes: Bytes) -> Option<Vec<String>> {
     let version = bytes.try_get_i16().ok()?.min(VERSION_MAX);
+    guard::check_subscription(version, &bytes).ok()?;
     let subscription = ConsumerProtocolSubscription::decode(&mut bytes, version).ok()?;
     let topics = subscription.topics.iter().map(ToString::to_string);
     Some(topics.collect())
@@ -93,6 +95,7 @@ pub fn decode_assignment(mut bytes: Bytes) -> Option<Vec<TopicPartition>> {
         return Some(Vec::new());
     }
     let version = bytes.try_get_i16().ok()?.min(VERSION_MAX);
+    guard::check_assignment(version, &bytes).ok()?;
     let assignment = ConsumerProtocolAssignment::decode(&mut bytes, version).ok()?;
     let mut partitions = Vec::new();
     for topic in assignment.assigned_partitions {
@@ -106,6 +109,12 @@ pub fn decode_assignment(mut bytes: Bytes) -> Option<Vec<TopicPartition>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_assignment_with_an_absurd_count_is_not_decoded() {
+        let bytes = Bytes::from_static(&[0, 0, 0x7f, 0xff, 0xff, 0xff]);
+        assert_eq!(decode_assignment(bytes), None);
+    }
 
     #[test]
     fn ranges_are_those_of_kafkas_javadoc() {

@@ -389,6 +389,9 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
     unset("streamgauge.jwks.proxy.url", Password, Any,
         "The HTTP proxy for sasl.oauthbearer.jwks.endpoint.url, as http://user:password@host:port. \
          The credentials are optional."),
+    unset("streamgauge.links.file", String, NotEmpty,
+        "The YAML file that defines links to other Kafka clusters. It must be the same on all \
+         brokers, and is reloaded when it changes."),
     setting("streamgauge.log.filter", String, "info", NotEmpty,
         "The log filter: a level, target=level pairs, or both, separated by commas."),
     setting("streamgauge.log.format", String, "text", OneOf(&["text", "json"]),
@@ -399,6 +402,9 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
     setting("streamgauge.metrics.partitions", Boolean, "true", Any,
         "Whether /metrics includes per-partition series. If false, topics and consumer groups \
          report only their sums."),
+    unset("streamgauge.mirror", String, NotEmpty,
+        "Topics of another Kafka cluster to mirror, as host:port/topic,topic. Defines the link \
+         main without a file."),
     unset("streamgauge.peer.certs.dir", String, NotEmpty,
         "A directory created by `streamgauge certs`. Enables mutual TLS between brokers; set it \
          on all brokers."),

@@ -40,6 +40,8 @@ pub struct TopicConfig {
     /// How long a record is safe from compaction.
     pub min_compaction_lag_ms: i64,
     pub min_insync_replicas: i32,
+    /// The link that alone may write the topic. This is no setting: it comes from the metadata.
+    pub mirror_link: Option<String>,
     /// -1: no limit.
     pub retention_bytes: i64,
     /// -1: no limit.
@@ -194,6 +196,7 @@ impl TopicConfig {
             min_cleanable_dirty_ratio: read.double("min.cleanable.dirty.ratio")?,
             min_compaction_lag_ms: read.long("min.compaction.lag.ms")?,
             min_insync_replicas: read.int("min.insync.replicas")?,
+            mirror_link: None,
             retention_bytes: read.long("retention.bytes")?,
             retention_ms: read.long("retention.ms")?,
             segment_bytes: read.int("segment.bytes")?,

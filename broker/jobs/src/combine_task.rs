@@ -33,6 +33,7 @@ use crate::merge::merge_links::{MergeHandle, MergeState, states};
 use crate::partitions::log::{JobLog, LogError};
 use crate::remote::delegation::{Delegation, Turn};
 use crate::safeguards::crashes::Activity;
+use crate::source::mirrors::Mirrors;
 use crate::source::schemas;
 use crate::source::shared_reads::{self, JobColumns, Readers};
 use crate::source::source_time::{Answer, SourceTimes};
@@ -99,6 +100,7 @@ struct Running<'a> {
     result_bytes_max: Option<usize>,
     settings: watch::Receiver<u64>,
     delegation: Delegation,
+    mirrors: Mirrors,
     epochs: Vec<i32>,
     in_flight: FuturesOrdered<BoxFuture<'static, Result<usize, LogError>>>,
     in_flight_bytes: usize,
@@ -193,6 +195,7 @@ impl<'a> Running<'a> {
             result_bytes_max: None,
             settings,
             delegation: Delegation::new(task.job.clone(), Arc::clone(&task.spec)),
+            mirrors: Mirrors::new(&task.job, &task.sources),
             task,
             combiner,
             epochs,
@@ -270,6 +273,7 @@ impl<'a> Running<'a> {
                     self.take_time(answer)?;
                 }
                 Some(()) = self.delegation.next_answer() => {}
+                () = self.mirrors.follow() => {}
                 () = std::future::ready(()), if progressed => {}
                 Ok(()) = self.task.awaited.changed() => {}
                 () = shared_reads::more_records(&notify, read_at_ms, now_ms), if !held_back => {}
@@ -405,6 +409,8 @@ impl<'a> Running<'a> {
     /// have been read to their ends.
     async fn read_next(&mut self) -> Result<bool, JobError> {
         let now_ms = (self.task.clock)();
+        let lagging = self.mirrors.update(&mut self.combiner, now_ms);
+        self.task.pauses.set_of_link(lagging);
         let mut available = Vec::new();
         for (&partition, source) in &self.task.sources {
             let next_offset = self.combiner.next_offset(partition).unwrap_or(0);

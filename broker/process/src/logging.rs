@@ -30,6 +30,7 @@ const PREFIXES: &[(&str, &str)] = &[
         "streamgauge::jobs::pauses",
     ),
     ("streamgauge_jobs", "streamgauge::jobs"),
+    ("streamgauge_links", "streamgauge::links"),
     ("streamgauge_node", "streamgauge"),
     ("streamgauge_operations", "streamgauge::operations"),
     ("streamgauge_process", "streamgauge"),

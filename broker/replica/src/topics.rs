@@ -13,6 +13,7 @@ use uuid::Uuid;
 
 use crate::shard::changes::Changes;
 use crate::shard::handle::PartitionHandle;
+use crate::shard::mirror::read_only;
 use crate::shard::view::PartitionKey;
 
 /// Topics that the brokers keep for themselves (`Topic.INTERNAL_TOPICS`).
@@ -21,6 +22,8 @@ pub const TRANSACTION_STATE_TOPIC: &str = "__transaction_state";
 
 /// The topic of the notifier, which tells people of alerts.
 pub const ALERT_STATE_TOPIC: &str = "__alert_state";
+/// The alerts of links to other clusters.
+pub const LINK_ALERTS_TOPIC: &str = "__link_alerts";
 
 /// The topic of logins, refusals and changes.
 pub const AUDIT_TOPIC: &str = "__audit";
@@ -59,6 +62,7 @@ pub fn is_internal(topic: &str) -> bool {
     topic == GROUP_METADATA_TOPIC
         || topic == TRANSACTION_STATE_TOPIC
         || topic == ALERT_STATE_TOPIC
+        || topic == LINK_ALERTS_TOPIC
         || topic == AUDIT_TOPIC
         || job_of(topic).is_some()
 }
@@ -126,6 +130,14 @@ impl TopicHandle {
 
     pub fn is_internal(&self) -> bool {
         is_internal(&self.name)
+    }
+
+    /// Fails with the reason if the topic is a mirror.
+    pub fn check_writable(&self) -> Result<(), String> {
+        match &self.config.load().mirror_link {
+            Some(link) => Err(read_only(&self.name, link)),
+            None => Ok(()),
+        }
     }
 
     pub fn partition_count(&self) -> i32 {

@@ -22,6 +22,7 @@ mod export;
 mod group;
 mod job;
 mod life;
+mod link;
 mod manual;
 mod notes;
 mod produce;
@@ -95,6 +96,9 @@ enum Command {
     /// List and silence alerts, and test receivers.
     #[command(subcommand)]
     Alert(alert::AlertCommand),
+    /// Show the links to other Kafka clusters, and promote mirrors.
+    #[command(subcommand)]
+    Link(link::LinkCommand),
     /// List, show and delete the dashboards of the web UI.
     #[command(subcommand)]
     Dashboard(dashboard::DashboardCommand),
@@ -229,6 +233,7 @@ fn run(command: Command) -> Result<(), CommandError> {
         Command::Group(command) => on_threads(None, group::run(command)),
         Command::Job(command) => on_threads(None, job::run(command)),
         Command::Alert(command) => on_threads(None, alert::run(command)),
+        Command::Link(command) => on_threads(None, link::run(command)),
         Command::Dashboard(command) => on_threads(None, dashboard::run(command)),
         Command::Api { target, connect } => on_threads(None, async {
             ask::print_json(&ask::get(&connect, &target).await?)

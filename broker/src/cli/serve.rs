@@ -47,6 +47,10 @@ pub(super) struct ServeArgs {
     /// --peers. Sets streamgauge.peer.listener.
     #[arg(long, value_name = "HOST:PORT")]
     peer_listen: Option<String>,
+    /// Mirror topics of another Kafka cluster, such as kafka-1:9092/orders,clicks. Sets
+    /// streamgauge.mirror.
+    #[arg(long, value_name = "HOST:PORT/TOPIC,…")]
+    mirror: Option<String>,
     /// A broker setting, such as num.partitions=4. Can be repeated.
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
     set: Vec<(String, String)>,
@@ -116,6 +120,9 @@ pub(super) fn load(args: &ServeArgs) -> Result<BrokerConfig, CommandError> {
     }
     if let Some(address) = &args.peer_listen {
         loader.flag("--peer-listen", "streamgauge.peer.listener", address);
+    }
+    if let Some(topics) = &args.mirror {
+        loader.flag("--mirror", "streamgauge.mirror", topics);
     }
     match args.log_format {
         Some(LogFormatArg::Text) => loader.flag("--log-format", "streamgauge.log.format", "text"),

@@ -4,6 +4,7 @@ pub mod builder;
 pub mod control;
 pub mod header;
 pub mod iter;
+pub mod mirror;
 pub mod records;
 pub mod retain;
 pub mod stamped;

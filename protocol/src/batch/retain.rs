@@ -67,7 +67,7 @@ pub fn without_transaction(batch: &[u8]) -> Result<Bytes, BatchError> {
     Ok(changed.freeze())
 }
 
-fn put_record(out: &mut BytesMut, header: &BatchHeader, record: &RecordRef<'_>) {
+pub(super) fn put_record(out: &mut BytesMut, header: &BatchHeader, record: &RecordRef<'_>) {
     let timestamp_delta = record.timestamp.wrapping_sub(header.base_timestamp);
     let offset_delta = record.offset.wrapping_sub(header.base_offset);
     let (count, headers) = (

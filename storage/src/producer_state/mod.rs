@@ -90,6 +90,8 @@ pub enum AppendOrigin {
     Marker {
         transaction_version: i8,
     },
+    /// A link that copies another cluster's batch. The batch keeps its offsets and timestamps.
+    Mirror,
 }
 
 /// The decision on a batch that is to be appended.

@@ -13,6 +13,9 @@
 //! A record that arrives within the grace period after a later one is therefore judged as if its
 //! partition had never been idle. A job without idle partitions does not wait at all.
 //!
+//! **Mirrors.** A copy of another cluster's partition may lack records that the original has. Its
+//! idle timeout and grace period end only when the copy is known to be complete up to that time.
+//!
 //! Merge knows nothing of this. While an idle partition holds the watermark back, its covers show
 //! it as active, with the combiner's watermark.
 
@@ -135,6 +138,22 @@ impl Grace {
 }
 
 impl Source {
+    /// Lets the job's watermark pass `watermark`, once the partition is complete up to now.
+    fn release(&mut self, watermark: i64, now_ms: i64) {
+        // A later time is from before the clock was set back.
+        let earlier = self
+            .next_idle_to
+            .take()
+            .filter(|(_, at_ms)| *at_ms <= now_ms);
+        for (watermark, at_ms) in earlier.into_iter().chain([(watermark, now_ms)]) {
+            if at_ms <= self.complete_at_ms {
+                self.idle_to = self.idle_to.max(watermark);
+            } else if watermark > self.idle_to {
+                self.next_idle_to.get_or_insert((watermark, at_ms));
+            }
+        }
+    }
+
     /// The partition keeps the job's watermark at or below this.
     pub(super) fn watermark_max(&self) -> i64 {
         match self.state.idle {
@@ -192,15 +211,34 @@ impl<J: Job> Combiner<J> {
             .sources
             .get_mut(&source_partition)
             .ok_or(CombineError::NotAssigned(source_partition))?;
-        let quiet_ms = now_ms.saturating_sub(source.active_at_ms);
+        let quiet_ms = now_ms
+            .min(source.complete_at_ms)
+            .saturating_sub(source.active_at_ms);
         let timeout_ms = self.job.idle_timeout_ms();
         if is_table || timeout_ms.is_some_and(|timeout_ms| quiet_ms >= timeout_ms) {
             source.state.idle = true;
             source.is_quiet = true;
-            source.idle_to = source.idle_to.max(self.grace.released.watermark);
+            source.release(self.grace.released.watermark, now_ms);
             self.advance_watermark_of_job();
         }
         Ok(())
+    }
+
+    /// For a mirror: its log has all records that the source had at this time. `i64::MAX` says that
+    /// the partition is no mirror.
+    pub fn set_complete_at(&mut self, source_partition: i32, time_ms: i64) {
+        let Some(source) = self.sources.get_mut(&source_partition) else {
+            return;
+        };
+        if self.job.is_table(source_partition) {
+            // Rows may be on their way, so a mirrored table holds back the watermark too.
+            source.idle_to = match (time_ms, source.idle_to) {
+                (i64::MAX, _) => i64::MAX,
+                (_, i64::MAX) => self.watermark,
+                (_, idle_to) => idle_to,
+            };
+        }
+        source.complete_at_ms = time_ms;
     }
 
     /// When to call [`Combiner::caught_up`] again because a grace period ends; `None` if no idle

@@ -212,6 +212,10 @@ struct Source {
     active_at_ms: i64,
     /// While the partition is idle, the watermark may pass its own up to here.
     idle_to: i64,
+    /// See [`Combiner::set_complete_at`].
+    complete_at_ms: i64,
+    /// The next value of `idle_to`, and the time that `complete_at_ms` must reach first.
+    next_idle_to: Option<(i64, i64)>,
     /// The highest offset up to which any internal partition has covered this source.
     covered_max: i64,
     /// True while merge may not be waiting for this partition: see "Lateness".
@@ -374,6 +378,8 @@ impl<J: Job> Combiner<J> {
             state,
             active_at_ms: now_ms,
             idle_to: self.first_idle_to(source_partition),
+            complete_at_ms: i64::MAX,
+            next_idle_to: None,
             covered_max,
             unconfirmed: true,
             is_quiet: false,
@@ -656,7 +662,10 @@ impl<J: Job> Combiner<J> {
         match all_quiet {
             _ if !self.reports_early || !self.job.reports_by_clock() => None,
             true => Some(
-                now_ms
+                self.sources
+                    .values()
+                    .map(|source| source.complete_at_ms)
+                    .fold(now_ms, i64::min)
                     .saturating_sub(self.job.max_out_of_orderness_ms())
                     .saturating_sub(1),
             ),

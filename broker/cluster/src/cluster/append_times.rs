@@ -10,6 +10,9 @@ use crate::controller::image::Image;
 /// `None` if the topic does not exist.
 pub fn has_append_times(image: &Image, config: &BrokerConfig, topic: &str) -> Option<bool> {
     let topic = image.topic(topic)?;
+    if image.mirror_link(topic.topic_id).is_some() {
+        return Some(false);
+    }
     let layers = BrokerLayers::new(image, config.node_id, &config.settings);
     let (config, _) = TopicConfig::resolve_valid(&topic.configs, &layers);
     Some(config.message_timestamp_type == TimestampType::LogAppendTime)
@@ -20,6 +23,14 @@ pub fn without_append_times(source: &str) -> String {
     format!(
         "time: append needs message.timestamp.type=LogAppendTime on the source topic '{source}'; \
          to set it: streamgauge topic alter {source} --config message.timestamp.type=LogAppendTime"
+    )
+}
+
+/// Like [`without_append_times`], for a source topic that is a mirror.
+pub fn of_mirror(source: &str) -> String {
+    format!(
+        "time: append is not possible on the mirror '{source}', whose records keep the timestamps \
+         of the source cluster; use time: record"
     )
 }
 
@@ -38,7 +49,10 @@ pub fn check_source_times(
         if matches!(time, Some(EventTime::Append))
             && has_append_times(image, config, &source.topic) == Some(false)
         {
-            return Err(without_append_times(&source.topic));
+            return Err(match image.check_not_mirror(&source.topic) {
+                Ok(()) => without_append_times(&source.topic),
+                Err(_) => of_mirror(&source.topic),
+            });
         }
     }
     Ok(())

@@ -30,6 +30,7 @@ use crate::controller::command::{self, Command, CommandAnswer};
 use crate::controller::decide::{Placement, Refusal};
 use crate::controller::image::{BrokerAddress, BrokerInfo, Image, Topic};
 use crate::controller::levels::{Format, Levels};
+use crate::controller::mirrors;
 
 /// How long a broker waits for its own image to show a change that the controller has made for it.
 const APPLY_PATIENCE: Duration = Duration::from_secs(5);
@@ -405,6 +406,18 @@ impl Node {
                 Some((_, Err(refusal))) => CommandAnswer::refused(refusal),
                 _ => CommandAnswer::Done,
             };
+        }
+        if let Command::Mirror { topic_id, change } = command {
+            let node = Arc::clone(self);
+            let decide = move |image: &Image| {
+                let placement = node.placement(image);
+                match mirrors::decide(image, &placement, node.ignores_case, topic_id, change) {
+                    Ok(records) => (records, CommandAnswer::Done),
+                    Err(refusal) => (Vec::new(), CommandAnswer::refused(refusal)),
+                }
+            };
+            let decided = self.write_for(&Caller::broker(), decide).await;
+            return decided.unwrap_or_else(CommandAnswer::refused);
         }
         let decided = self
             .controller

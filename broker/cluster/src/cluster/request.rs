@@ -19,6 +19,7 @@
 //!          14 │ a caller, JSON │ 0 │ as 2  to the controller
 //!          15 │ a question, JSON           to a replica of `_schemas`: `registry`
 //!          16 │ work for a job, JSON       to the leader of its partitions: `jobs::guest`
+//!          17 │ nothing                    to any broker, about its part of the links: `links`
 //! answer    status u8 │ metadata offset i64 │ the command's answer, JSON, or the Kafka response
 //! ```
 //!
@@ -50,6 +51,7 @@ const LEVELS: u8 = 13;
 const KAFKA_OF: u8 = 14;
 const REGISTRY: u8 = 15;
 const JOB_WORK: u8 = 16;
+const LINKS: u8 = 17;
 
 const DONE: u8 = 0;
 const NOT_DONE: u8 = 1;
@@ -110,6 +112,7 @@ pub enum ClusterRequest {
     Registry(Bytes),
     /// See [`crate::controller::levels`].
     Levels,
+    Links,
 }
 
 /// Why a request of another broker is not served.
@@ -158,6 +161,7 @@ impl ClusterRequest {
             }
             Self::CatchUp => bytes.put_u8(CATCH_UP),
             Self::Levels => bytes.put_u8(LEVELS),
+            Self::Links => bytes.put_u8(LINKS),
             Self::Relay(request) => {
                 bytes.put_u8(RELAY);
                 bytes.extend_from_slice(request);
@@ -224,6 +228,7 @@ impl ClusterRequest {
             REGISTRY => Self::Registry(bytes),
             LAG => Self::Lag(bytes),
             LEVELS => Self::Levels,
+            LINKS => Self::Links,
             _ => return Err(UnreadableRequest::Kind),
         })
     }

@@ -12,6 +12,7 @@ use super::decide::{NewTopic, Refusal};
 use super::image::{BrokerInfo, Image};
 use super::job_steps;
 use super::levels;
+use super::mirrors::MirrorChange;
 use super::reassign;
 use super::record::MetadataRecord;
 
@@ -61,6 +62,12 @@ pub enum Command {
         topic_id: Uuid,
         partition: i32,
         broker: i32,
+    },
+    /// Creates or changes a mirror.
+    Mirror {
+        #[serde(with = "base64")]
+        topic_id: Uuid,
+        change: MirrorChange,
     },
     /// Asks for the cluster's id.
     TellCluster,
@@ -114,11 +121,11 @@ impl CommandAnswer {
     }
 }
 
-/// Decides about all commands except `CreateTopic`, which also depends on the brokers'
+/// Decides about all commands except `CreateTopic` and `Mirror`, which also depend on the brokers'
 /// configuration.
 pub fn decide(image: &Image, command: Command) -> (Vec<MetadataRecord>, CommandAnswer) {
     match command {
-        Command::CreateTopic(_) => (Vec::new(), CommandAnswer::Done),
+        Command::CreateTopic(_) | Command::Mirror { .. } => (Vec::new(), CommandAnswer::Done),
         Command::DeleteTopic { topic_id } => {
             let removed = image
                 .topic_by_id(topic_id)

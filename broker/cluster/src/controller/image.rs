@@ -16,6 +16,7 @@ use uuid::Uuid;
 use super::assignment::Moved;
 use super::legacy_jobs;
 use super::levels::{self, Format, Levels};
+use super::mirrors::Mirror;
 use super::record::MetadataRecord;
 
 /// A topic as the metadata log declares it.
@@ -127,6 +128,8 @@ pub struct Image {
     owners: BTreeMap<Uuid, Arc<Caller>>,
     /// By derived topic. A job that has only ever had one version has no entry.
     job_versions: BTreeMap<Uuid, Arc<Versions>>,
+    /// By topic, including those that have been promoted.
+    mirrors: BTreeMap<Uuid, Arc<Mirror>>,
 }
 
 /// A part of the image, as snapshots hold it; see [`super::snapshot`].
@@ -174,6 +177,11 @@ pub enum Piece {
         #[serde(with = "base64")]
         topic_id: Uuid,
         versions: Versions,
+    },
+    Mirror {
+        #[serde(with = "base64")]
+        topic_id: Uuid,
+        mirror: Mirror,
     },
     Policy(Change),
     /// The last piece.
@@ -286,6 +294,9 @@ impl Image {
             MetadataRecord::JobVersions { topic_id, versions } => {
                 self.add(Piece::JobVersions { topic_id, versions })
             }
+            MetadataRecord::Mirror { topic_id, mirror } => {
+                self.add(Piece::Mirror { topic_id, mirror })
+            }
             MetadataRecord::Policy { changes } => {
                 for change in changes {
                     self.add(Piece::Policy(change));
@@ -293,6 +304,7 @@ impl Image {
             }
             MetadataRecord::TopicRemoved { topic_id } => {
                 self.owners.remove(&topic_id);
+                self.mirrors.remove(&topic_id);
                 self.job_versions.remove(&topic_id);
                 if let Some(name) = self.names.remove(&topic_id) {
                     self.topics.remove(&name);
@@ -363,7 +375,12 @@ impl Image {
             policy,
             owners,
             job_versions,
+            mirrors,
         } = self;
+        let mirrors = mirrors.iter().map(|(topic_id, mirror)| Piece::Mirror {
+            topic_id: *topic_id,
+            mirror: Mirror::clone(mirror),
+        });
         let job_versions = job_versions
             .iter()
             .map(|(topic_id, versions)| Piece::JobVersions {
@@ -421,6 +438,7 @@ impl Image {
             .chain(groups)
             .chain(owners)
             .chain(job_versions)
+            .chain(mirrors)
             .chain(policy.changes().map(Piece::Policy))
             .chain(std::iter::once(Piece::End))
     }
@@ -466,6 +484,9 @@ impl Image {
                 drop(self.job_versions.insert(topic_id, Arc::new(versions)))
             }
             Piece::Owner { topic_id, owner } => drop(self.owners.insert(topic_id, Arc::new(owner))),
+            Piece::Mirror { topic_id, mirror } => {
+                drop(self.mirrors.insert(topic_id, Arc::new(mirror)))
+            }
             Piece::Policy(change) => Arc::make_mut(&mut self.policy).apply(change),
             Piece::End => {}
         }
@@ -564,6 +585,16 @@ impl Image {
 
     pub fn versions_of(&self, topic_id: Uuid) -> Option<&Arc<Versions>> {
         self.job_versions.get(&topic_id)
+    }
+
+    pub fn mirror(&self, topic_id: Uuid) -> Option<&Arc<Mirror>> {
+        self.mirrors.get(&topic_id)
+    }
+
+    /// All topics that are or were mirrors.
+    pub fn mirrors(&self) -> impl Iterator<Item = (&Arc<Topic>, &Arc<Mirror>)> {
+        let mirrors = self.mirrors.iter();
+        mirrors.filter_map(|(id, mirror)| Some((self.topic_by_id(*id)?, mirror)))
     }
 
     pub fn next_producer_id(&self) -> i64 {

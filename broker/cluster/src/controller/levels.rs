@@ -11,7 +11,7 @@
 //! |---|---|---|
 //! | 29 | 4.2-IV1 | everything before there were levels |
 //! | 30 | 4.3-IV0 | metadata snapshots, compaction, client metrics, security, witnesses, journals |
-//! | 31 | 4.4-IV0 | revised results, more formats and functions, limits on results; KIP-848 groups |
+//! | 31 | 4.4-IV0 | revised results, more formats and functions, limits on results; KIP-848; links |
 
 use std::collections::BTreeMap;
 
@@ -64,6 +64,8 @@ pub enum Format {
     ConsumerGroups,
     /// An internal topic of several partitions for a job with joins.
     PartitionedJoins,
+    /// Mirrors in the metadata log, and the requests between brokers about links.
+    Links,
 }
 
 impl Format {
@@ -78,7 +80,11 @@ impl Format {
             | Self::NewerJobs
             | Self::Journal
             | Self::Witness => 30,
-            Self::Upserts | Self::JobLimits | Self::ConsumerGroups | Self::PartitionedJoins => 31,
+            Self::Upserts
+            | Self::JobLimits
+            | Self::ConsumerGroups
+            | Self::PartitionedJoins
+            | Self::Links => 31,
         }
     }
 }

@@ -17,6 +17,7 @@ pub mod image;
 pub mod job_steps;
 mod legacy_jobs;
 pub mod levels;
+pub mod mirrors;
 pub mod namesakes;
 mod opening;
 pub mod reassign;

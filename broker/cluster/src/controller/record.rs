@@ -15,6 +15,7 @@ use streamgauge_security::policy::Change;
 use uuid::Uuid;
 
 use super::image::{BrokerInfo, Piece};
+use super::mirrors::Mirror;
 
 /// One change of the cluster's metadata.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -121,6 +122,12 @@ pub enum MetadataRecord {
         #[serde(with = "base64")]
         topic_id: Uuid,
         owner: Caller,
+    },
+    /// The source and the state of a mirror. The first such record precedes that of the topic.
+    Mirror {
+        #[serde(with = "base64")]
+        topic_id: Uuid,
+        mirror: Mirror,
     },
     /// Changes of ACLs, users and quotas, which take effect together.
     Policy { changes: Vec<Change> },

@@ -10,7 +10,7 @@ use streamgauge_aggregator::job::Emission;
 use streamgauge_aggregator::plan::{EventTime, Plan};
 use streamgauge_aggregator::version::{Duty, Step, Version};
 use streamgauge_aggregator::watermark::UNORDERED;
-use streamgauge_cluster::cluster::append_times::without_append_times;
+use streamgauge_cluster::cluster::append_times::{of_mirror, without_append_times};
 use streamgauge_process::logging;
 use streamgauge_replica::topics::{AGGREGATION_TOPIC_PREFIX, aggregation_topic, job_of};
 use tokio::sync::watch;
@@ -453,6 +453,9 @@ impl Supervisor {
                 let is_lacking =
                     self.cluster.topic(source).is_some() && !self.cluster.has_append_times(source);
                 return match is_lacking {
+                    true if self.cluster.mirror_link(source).is_some() => {
+                        Err(NotYet::Waiting(of_mirror(source)))
+                    }
                     true => Err(NotYet::Waiting(without_append_times(source))),
                     false => Ok(TimeSpec::Append),
                 };

@@ -26,6 +26,7 @@ use streamgauge_replica::shard::event::{
     Acks, AppendError, DeleteRecordsError, TimeBound, TimeBoundError,
 };
 use streamgauge_replica::shard::handle::PartitionHandle;
+use streamgauge_replica::shard::mirror::SourceEnd;
 use streamgauge_replica::shard::read;
 use streamgauge_replica::shard::view::PartitionKey;
 use streamgauge_storage::log::ReadError;
@@ -139,6 +140,10 @@ impl JobLog for PartitionHandle {
     fn derived_times(&self) -> Option<Arc<DerivedTimes>> {
         let view = self.view();
         view.is_serving().then(|| Arc::clone(view.derived_times()))
+    }
+
+    fn source_end(&self) -> BoxFuture<'static, Option<SourceEnd>> {
+        Box::pin(std::future::ready(self.view().source_end()))
     }
 
     fn wake(&self, waiter: &Arc<Notify>) {
@@ -463,6 +468,15 @@ impl JobCluster for BrokerCluster {
             .controller
             .read(|image| has_append_times(image, &node.config, topic));
         found == Some(true)
+    }
+
+    fn mirror_link(&self, topic: &str) -> Option<String> {
+        self.node
+            .topics
+            .by_name(topic)?
+            .config()
+            .mirror_link
+            .clone()
     }
 
     fn log(&self, topic_id: Uuid, partition: i32) -> Option<Arc<dyn JobLog>> {

@@ -48,6 +48,11 @@ pub trait JobCluster: Send + Sync + 'static {
     /// True if a topic's records get the time of their append.
     fn has_append_times(&self, topic: &str) -> bool;
 
+    /// The link that fills a topic, if it is a mirror.
+    fn mirror_link(&self, _topic: &str) -> Option<String> {
+        None
+    }
+
     /// The log of a partition; `None` if the partition does not exist.
     fn log(&self, topic_id: Uuid, partition: i32) -> Option<Arc<dyn JobLog>>;
 

@@ -17,6 +17,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use streamgauge_replica::shard::derived_times::{DerivedTime, DerivedTimes};
 use streamgauge_replica::shard::event::TimeBound;
+use streamgauge_replica::shard::mirror::SourceEnd;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::JoinHandle;
 
@@ -344,6 +345,18 @@ impl JobLog for ClusterLog {
 
     fn derived_times(&self) -> Option<Arc<DerivedTimes>> {
         self.shared.led_here()?.derived_times()
+    }
+
+    fn source_end(&self) -> BoxFuture<'static, Option<SourceEnd>> {
+        let shared = Arc::clone(&self.shared);
+        Box::pin(async move {
+            if let Some(here) = shared.led_here() {
+                return here.source_end().await;
+            }
+            let asked_at = tokio::time::Instant::now();
+            let answer = shared.ask(&Operation::SourceEnd, PATIENCE).await.ok()?;
+            partition_request::source_end(answer, asked_at)
+        })
     }
 
     fn check(&self) -> Result<(), LogError> {

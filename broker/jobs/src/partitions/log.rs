@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use streamgauge_replica::shard::derived_times::{DerivedTime, DerivedTimes};
 use streamgauge_replica::shard::event::TimeBound;
+use streamgauge_replica::shard::mirror::SourceEnd;
 use thiserror::Error;
 use tokio::sync::Notify;
 
@@ -68,6 +69,11 @@ pub trait JobLog: Send + Sync + 'static {
     /// Where a job that runs here reports what others ask with [`JobLog::derived_time`]. `None`
     /// unless this broker leads the partition.
     fn derived_times(&self) -> Option<Arc<DerivedTimes>>;
+
+    /// For a mirror: the end of the source partition, if the leader knows it and answers.
+    fn source_end(&self) -> BoxFuture<'static, Option<SourceEnd>> {
+        Box::pin(std::future::ready(None))
+    }
 
     /// Fails if something behind the log has ended, so that the log shows no more changes. It must
     /// then be opened anew.

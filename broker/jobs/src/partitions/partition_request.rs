@@ -9,6 +9,8 @@
 //!   5 read          offset i64 │ bytes at most u32
 //!   6 time bound    wanted time i64
 //!   7 derived time  derived partition i32 │ wanted time i64
+//!   8 offset at     time i64
+//!   9 source end
 //! answer    status u8 (0 done, 1 not the leader, 2 out of range, 3 failed) │ …
 //!   append          base offset i64 …
 //!   last sequence   known u8 │ sequence i32
@@ -17,6 +19,7 @@
 //!   time bound      end offset i64 │ time i64
 //!   derived time    end offset i64 │ time i64 │ quiet u8 │ watermark i64 │ reported i64
 //!   offset at       offset i64
+//!   source end      offset i64 │ age, ms u64      or nothing
 //!   out of range    log start i64
 //!   failed          text
 //! ```
@@ -30,8 +33,10 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use streamgauge_cluster::cluster::node::Node;
 use streamgauge_replica::shard::derived_times::DerivedTime;
 use streamgauge_replica::shard::event::TimeBound;
+use streamgauge_replica::shard::mirror::SourceEnd;
 use streamgauge_replica::shard::view::PartitionKey;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::log::{Chunk, JobLog, LogError};
@@ -44,6 +49,7 @@ const READ: u8 = 5;
 const TIME_BOUND: u8 = 6;
 const DERIVED_TIME: u8 = 7;
 const OFFSET_AT: u8 = 8;
+const SOURCE_END: u8 = 9;
 
 const DONE: u8 = 0;
 const NOT_LEADER: u8 = 1;
@@ -82,6 +88,8 @@ pub enum Operation {
         derived_partition: i32,
         wanted_ms: i64,
     },
+    /// See [`JobLog::source_end`].
+    SourceEnd,
     /// See [`JobLog::offset_at`].
     OffsetAt {
         time_ms: i64,
@@ -161,6 +169,7 @@ pub fn encode(key: PartitionKey, operation: &Operation) -> Bytes {
             bytes.put_i32(*derived_partition);
             bytes.put_i64(*wanted_ms);
         }
+        Operation::SourceEnd => bytes.put_u8(SOURCE_END),
         Operation::OffsetAt { time_ms } => {
             bytes.put_u8(OFFSET_AT);
             bytes.put_i64(*time_ms);
@@ -211,6 +220,7 @@ pub fn decode(mut bytes: Bytes) -> Option<(PartitionKey, Operation)> {
             derived_partition: bytes.try_get_i32().ok()?,
             wanted_ms: bytes.try_get_i64().ok()?,
         },
+        SOURCE_END => Operation::SourceEnd,
         OFFSET_AT => Operation::OffsetAt {
             time_ms: bytes.try_get_i64().ok()?,
         },
@@ -311,6 +321,12 @@ async fn answer_to(
             answer.put_u8(u8::from(time.is_quiet));
             answer.put_i64(time.watermark_ms);
             answer.put_i64(time.reported_ms);
+        }
+        Operation::SourceEnd => {
+            if let Some(end) = log.source_end().await {
+                answer.put_i64(end.offset);
+                answer.put_u64(end.at.elapsed().as_millis().try_into().unwrap_or(u64::MAX));
+            }
         }
         Operation::OffsetAt { time_ms } => answer.put_i64(log.offset_at(time_ms).await?),
     }
@@ -418,6 +434,14 @@ pub fn derived_time(answer: Bytes) -> Result<DerivedTime, LogError> {
         reported_ms: later(),
         is_quiet,
     })
+}
+
+/// The age counts from `asked_at`, so that the brokers' clocks need not agree.
+pub fn source_end(answer: Bytes, asked_at: Instant) -> Option<SourceEnd> {
+    let mut body = body(answer, -1).ok()?;
+    let offset = body.try_get_i64().ok()?;
+    let at = asked_at.checked_sub(Duration::from_millis(body.try_get_u64().ok()?))?;
+    Some(SourceEnd { offset, at })
 }
 
 pub fn offset_at(answer: Bytes) -> Result<i64, LogError> {

@@ -48,6 +48,12 @@ impl Pauses {
         self.set(NO_PARTITION, reason);
     }
 
+    /// Notes that the job waits for a link, or with `None` that its mirrors are up to date.
+    pub(crate) fn set_of_link(&self, reason: Option<String>) {
+        // Other reasons come first, since they need an operator.
+        self.set(i32::MAX, reason);
+    }
+
     /// Shows that the job runs, unless a merge task pauses already.
     pub fn show_running(&self) {
         self.show(|_| {});

@@ -33,6 +33,7 @@ use streamgauge_coordinators::group::service::GroupCoordinator;
 use streamgauge_coordinators::transaction::service::TransactionCoordinator;
 use streamgauge_jobs::StatusRegistry;
 use streamgauge_jobs::schemas::SchemaRegistry;
+use streamgauge_links::Links;
 use streamgauge_process::meters::Meters;
 use streamgauge_registry::Registry;
 use streamgauge_replica::cleaner::Cleaner;
@@ -65,6 +66,7 @@ pub struct Broker {
     pub results: Results,
     /// The schemas of the cluster.
     pub registry: Arc<Registry>,
+    pub links: Arc<Links>,
     pub fetch_sessions: FetchSessions,
     /// The registry with the schemas of records: the external one, if there is one.
     pub schemas: Arc<dyn SchemaRegistry>,

@@ -152,6 +152,21 @@ impl PartitionHandle {
         })
     }
 
+    /// Appends a batch of another cluster to a mirror. Fails with `PredecessorRefused` unless the
+    /// batch begins at the log's end.
+    pub fn append_mirrored(&self, batch: Bytes, wait_ms_max: i64) -> PendingAppend {
+        self.send(|reply| Append {
+            batch,
+            acks: Acks::All,
+            origin: AppendOrigin::Mirror,
+            guard: None,
+            leader_epoch: None,
+            wait_ms_max,
+            held: None,
+            reply,
+        })
+    }
+
     fn send(&self, append: impl FnOnce(AppendReply) -> Append) -> PendingAppend {
         let (reply, answer) = oneshot::channel();
         self.shard.send(Event::Append(self.id, append(reply)));

@@ -20,6 +20,7 @@ mod damage_tests;
 pub mod derived_times;
 pub mod event;
 pub mod handle;
+pub mod mirror;
 pub mod partition;
 pub mod read;
 #[cfg(test)]

@@ -15,6 +15,7 @@ use uuid::Uuid;
 
 use super::changes::Changes;
 use super::derived_times::DerivedTimes;
+use super::mirror::SourceEnd;
 
 /// Names a partition by its topic's id and its index. A recreated topic has another id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -64,6 +65,7 @@ pub struct PartitionView {
     waiters: Waiters,
     /// Unused but for the first partition of an aggregation's internal topic.
     derived_times: Arc<DerivedTimes>,
+    source_end: Mutex<Option<SourceEnd>>,
     /// Is told of every change except those of positions.
     changes: Arc<Changes>,
 }
@@ -100,6 +102,7 @@ impl PartitionView {
             appended: AppendCounts::default(),
             waiters: Waiters::default(),
             derived_times: Arc::default(),
+            source_end: Mutex::default(),
             changes,
         }
     }
@@ -229,6 +232,21 @@ impl PartitionView {
     /// of its internal topic.
     pub fn derived_times(&self) -> &Arc<DerivedTimes> {
         &self.derived_times
+    }
+
+    /// On the leader of a mirror: the end that the last fetch from the source has found.
+    pub fn source_end(&self) -> Option<SourceEnd> {
+        *self
+            .source_end
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn publish_source_end(&self, end: SourceEnd) {
+        *self
+            .source_end
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = Some(end);
     }
 
     pub fn is_deleted(&self) -> bool {

@@ -280,6 +280,9 @@ fn check(
     check_job_level(image, new)?;
     let declaration = |configs: &ConfigMap| configs.get(AGGREGATION).cloned();
     let (old, new) = (declaration(old), declaration(new));
+    if new.as_ref().is_some_and(|text| !text.trim().is_empty()) {
+        image.check_not_mirror(topic)?;
+    }
     streamgauge_aggregator::check::check_aggregation(
         topic,
         old.as_deref(),

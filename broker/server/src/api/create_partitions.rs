@@ -83,6 +83,9 @@ fn decide(
             format!("Topic '{}' is internal and cannot be changed.", topic.name),
         ));
     }
+    image
+        .check_not_mirror(&topic.name)
+        .map_err(|reason| Refusal::new(ErrorCode::PolicyViolation, reason))?;
     let declared = topic.configs.get(AGGREGATION).map(String::as_str);
     check_partition_growth(&topic.name, declared)
         .map_err(|reason| Refusal::new(ErrorCode::InvalidPartitions, reason))?;

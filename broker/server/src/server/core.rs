@@ -260,6 +260,7 @@ pub async fn start(
         notifier: Notifier::new(receivers, Arc::new(clock::now_ms)),
         results: Results::new(Arc::new(BrokerCluster::new(Arc::clone(&node)))),
         registry: Arc::clone(&registry),
+        links: Arc::default(),
         fetch_sessions: FetchSessions::new(config.max_incremental_fetch_session_cache_slots),
         auto_creations: Default::default(),
         schemas: match external_registry {

@@ -16,6 +16,7 @@ use streamgauge_config::security::ListenerSecurity;
 use streamgauge_config::{BrokerConfig, Listener, advice, local_hostname};
 use streamgauge_jobs::crashes::CrashDetector;
 use streamgauge_jobs::{self as jobs, BrokerCluster, JobsHandle};
+use streamgauge_links as links;
 use streamgauge_node::login::Gate;
 use streamgauge_node::services::Broker;
 use streamgauge_node::services::lag_history::LagHistory;
@@ -27,6 +28,7 @@ use streamgauge_replica::shard::core::ShardSettings;
 use streamgauge_replica::shard::event::Event;
 use streamgauge_replica::shard::handle::ShardHandle;
 use streamgauge_replica::shard::runner::{self, Outbound, Pools};
+use streamgauge_security::Caller;
 use streamgauge_storage::StorageError;
 use streamgauge_storage::checkpoint::{CheckpointError, MetaProperties};
 use streamgauge_storage::disk::Disk;
@@ -65,6 +67,9 @@ pub enum ServeError {
     /// One line for each mistake.
     #[error("mistakes in alert.receivers.file:\n{0}")]
     Receivers(String),
+    /// One line for each validation error.
+    #[error("{0}")]
+    Links(String),
     #[error("{part}: {reason}")]
     Security { part: String, reason: String },
     #[error("no listener is configured")]
@@ -203,6 +208,7 @@ async fn start_guarded(
         None => Receivers::none(page_url.clone()),
     };
 
+    let link_configs = links::config::load(&config).map_err(ServeError::Links)?;
     let peer_socket = match config.peer_bind_address() {
         Some(address) => {
             let failed = |source| ServeError::Listen {
@@ -287,6 +293,13 @@ async fn start_guarded(
     tasks.push(tokio::spawn(sampler::run(Arc::clone(&broker))));
     let recalling = jobs::status::recall::run(Arc::clone(&broker.node), Arc::clone(&broker.jobs));
     tasks.push(tokio::spawn(recalling));
+    let linking = links::run(
+        Arc::clone(&broker.links),
+        link_configs,
+        Arc::clone(&broker.node),
+        (broker.transport)(&broker, Caller::broker()),
+    );
+    tasks.push(failures.spawn("the supervisor of links", linking));
     if let Some(path) = config.alert_receivers_file.clone() {
         let broker = Arc::clone(&broker);
         tasks.push(

@@ -58,6 +58,7 @@ static ASSETS: &[Asset] = assets![
     "views/fields.js",
     "views/groups.js",
     "views/jobs.js",
+    "views/links.js",
     "views/list.js",
     "views/offsets.js",
     "views/outcome.js",

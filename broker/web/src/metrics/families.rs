@@ -146,6 +146,13 @@ families! {
         RECEIVER_FAILING: Gauge "streamgauge_alert_receiver_failing" ["receiver"] "1 from a failed notification until the receiver works again, and while a firing alert names a receiver that is not configured. `alert list` prints the reason.";
         RECEIVER_FAILURES: Counter "streamgauge_alert_receiver_failures" ["receiver"] "Failed attempts to notify the receiver since this broker began to send the notifications.";
     }
+    /// Links
+    links {
+        LINK_FAILING: Gauge "streamgauge_link_failing" ["link"] "1 while the link has an error on this broker, or a stopped mirror. `link describe` prints the reason.";
+        LINK_ERRORS: Counter "streamgauge_link_errors" ["link"] "Errors of the link on this broker. An error that repeats counts once.";
+        LINK_MIRROR_LAG: Gauge "streamgauge_link_mirror_lag" ["link", "topic"] "The offsets left to copy in the partitions that this broker leads. Absent while the source does not answer.";
+        LINK_EXPORT_LAG: Gauge "streamgauge_link_export_lag" ["link", "topic"] "The offsets left to export. Absent while the export fails.";
+    }
     /// Broker health
     health {
         BUILD_INFO: Gauge "streamgauge_build_info" ["version"] "Always 1. The label is the version of the broker.";

@@ -9,6 +9,7 @@ pub mod families;
 mod groups;
 mod health;
 mod jobs;
+mod links;
 pub mod process;
 mod receivers;
 pub mod sampler;
@@ -112,6 +113,7 @@ fn write(
 
     jobs::write(&mut text, broker.jobs.all(), now_ms);
     receivers::write(&mut text, receivers);
+    links::write(&mut text, broker);
     health::write(&mut text, broker);
     let (reporting, left_out) = broker.telemetry.reporting(now_ms);
     clients::write(&mut text, &reporting, left_out);

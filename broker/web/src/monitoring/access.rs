@@ -109,9 +109,12 @@ pub fn authorize(
                 None => need(Read, Resource::Topic(topic)),
             }
         }
-        ["metrics"] | ["api", "summary" | "brokers" | "groups" | "dashboards", ..] => {
-            need(Describe, Resource::Cluster)
-        }
+        ["metrics"]
+        | [
+            "api",
+            "summary" | "brokers" | "groups" | "dashboards" | "links",
+            ..,
+        ] => need(Describe, Resource::Cluster),
         // Alerts and queries draw on any derived topic.
         _ => {
             need(Describe, Resource::Cluster)?;

@@ -16,6 +16,7 @@ mod dashboards;
 mod derived;
 mod groups;
 mod jobs;
+pub mod links;
 mod listing;
 mod marks;
 mod prometheus;
@@ -160,6 +161,11 @@ async fn route(broker: &Arc<Broker>, rights: &Rights, question: &Question) -> An
         ("GET", ["api", "groups"]) => groups::list(broker, question).await,
         ("GET", ["api", "groups", name]) => groups::describe(broker, question, name).await,
         ("GET", ["api", "jobs"]) => jobs::list(broker, rights, question).await,
+        ("GET", ["api", "links"]) => links::list(broker, question).await,
+        ("GET", ["api", "links", name]) => links::describe(broker, name).await,
+        ("POST", ["api", "mirrors", topic, "promote"]) => {
+            links::promote(broker, question, topic).await
+        }
         ("GET", ["api", "summary"]) => summary::summary(broker, question).await,
         ("GET", ["api", "brokers"]) => brokers::brokers(broker, question).await,
         ("GET", ["api", "jobs", topic]) => jobs::describe(broker, topic).await,

@@ -158,3 +158,29 @@ fn after_a_restart_idle_partitions_get_the_whole_idle_timeout() {
     assert_eq!(watermark_at(&mut combiner, IDLE_TIMEOUT_MS - 1), 49);
     assert_eq!(watermark_at(&mut combiner, IDLE_TIMEOUT_MS), 899);
 }
+
+#[test]
+fn an_idle_mirror_holds_the_watermark_until_it_is_known_to_be_complete() {
+    let mut combiner = idle_combiner();
+    combiner.set_complete_at(1, WAKE_MS);
+    add_at(&mut combiner, 0, &[900], WAKE_MS);
+    assert_eq!(watermark_at(&mut combiner, WAKE_MS + 1_000), 49);
+    add_at(&mut combiner, 0, &[1_900], WAKE_MS + 1_000);
+    assert_eq!(watermark_at(&mut combiner, WAKE_MS + 3_000), 49);
+    combiner.set_complete_at(1, WAKE_MS + 1_000);
+    assert_eq!(watermark_at(&mut combiner, WAKE_MS + 3_001), 899);
+    combiner.set_complete_at(1, i64::MAX);
+    assert_eq!(watermark_at(&mut combiner, WAKE_MS + 3_002), 1_899);
+}
+
+#[test]
+fn the_clock_goes_only_as_far_as_all_mirrors_are_complete() {
+    let mut combiner = idle_combiner();
+    add_at(&mut combiner, 1, &[900], WAKE_MS);
+    let idle_ms = WAKE_MS + IDLE_TIMEOUT_MS;
+    for (complete_ms, expected) in [(idle_ms - 1, None), (idle_ms, Some(idle_ms - 1))] {
+        combiner.set_complete_at(1, complete_ms);
+        watermark_at(&mut combiner, 9 * WAKE_MS);
+        assert_eq!(combiner.over_by_clock(9 * WAKE_MS), expected);
+    }
+}

@@ -47,6 +47,8 @@ fn has_effects(step: &Step) -> bool {
             MetadataRecord::Topic { .. }
                 | MetadataRecord::PartitionsAdded { .. }
                 | MetadataRecord::TopicRemoved { .. }
+                // A promoted topic must not be a mirror again after a restart.
+                | MetadataRecord::Mirror { .. }
                 | MetadataRecord::PartitionReassigning { .. }
                 | MetadataRecord::PartitionReassigned { .. }
         ),
@@ -253,7 +255,8 @@ impl Applier {
             _ => None,
         };
         let reconfigured = match &record {
-            MetadataRecord::TopicConfigs { topic_id, .. } => Some(*topic_id),
+            MetadataRecord::TopicConfigs { topic_id, .. }
+            | MetadataRecord::Mirror { topic_id, .. } => Some(*topic_id),
             _ => None,
         };
         let all_reconfigured = matches!(record, MetadataRecord::BrokerConfigs { .. });
@@ -548,13 +551,17 @@ impl Applier {
     /// with a warning, and all others stay in force.
     fn topic_config(&self, topic: &Topic) -> Arc<TopicConfig> {
         let config = &self.placed.config;
-        let (resolved, refused) = self.image.read(|image| {
+        let (mut resolved, refused) = self.image.read(|image| {
             let layers = BrokerLayers::new(image, config.node_id, &config.settings);
             TopicConfig::resolve_valid(&topic.configs, &layers)
         });
         for error in refused {
             logging::warn!(topic = %topic.name, %error, "a topic's setting is ignored");
         }
+        resolved.mirror_link = self.image.read(|image| {
+            let image = self.incoming.as_ref().unwrap_or(image);
+            image.mirror_link(topic.topic_id).map(str::to_owned)
+        });
         Arc::new(resolved)
     }
 }

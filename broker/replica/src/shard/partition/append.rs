@@ -16,6 +16,7 @@ use streamgauge_storage::producer_state::{
 use super::{EARLIER_FAILURE, Life, Partition, Pending};
 use crate::replication::group::{GroupError, RaftGroup};
 use crate::shard::event::{Acks, Append, AppendError, Appended};
+use crate::shard::mirror::read_only;
 
 impl Partition {
     /// Takes one batch, gives it its offset and epoch, and proposes it. The answer comes at once if
@@ -95,6 +96,7 @@ impl Partition {
         }
         let leader_epoch = group.term().leader_epoch();
         let append_time = match self.config.message_timestamp_type {
+            _ if self.config.mirror_link.is_some() => None,
             TimestampType::LogAppendTime => Some(self.append_times.next(group.log(), now_ms)),
             TimestampType::CreateTime => None,
         };
@@ -115,6 +117,18 @@ impl Partition {
             leader_epoch,
         };
         let base_offset = self.next_offset;
+        match (&self.config.mirror_link, origin) {
+            (Some(_), AppendOrigin::Mirror) if header.base_offset == base_offset => {}
+            (_, AppendOrigin::Mirror) => return Err(AppendError::PredecessorRefused),
+            // The transaction has no records here, and its marker must not take an offset.
+            (Some(_), AppendOrigin::Marker { .. }) => {
+                return Ok(Proposed::Done(placed(base_offset, base_offset - 1)));
+            }
+            (Some(link), _) => {
+                return Err(AppendError::InvalidRecord(read_only(&self.topic, link)));
+            }
+            (None, _) => {}
+        }
         let placed_header = BatchHeader {
             base_offset,
             partition_leader_epoch: leader_epoch,

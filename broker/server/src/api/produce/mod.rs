@@ -222,6 +222,9 @@ fn send_part(
             format!("Cannot append to internal topic {}", topic.name),
         ));
     }
+    topic
+        .check_writable()
+        .map_err(|reason| Failure::saying(ErrorCode::PolicyViolation, reason))?;
     let partition = topic.open_partition(data.index).map_err(Failure::new)?;
     let batch = data.records.filter(|records| !records.is_empty());
     let batch = batch.ok_or_else(|| {

@@ -44,6 +44,7 @@ impl Writer<'_> {
             Some(topic) => topic,
             None => self.create(&body).await?,
         };
+        topic.check_writable().map_err(Rejection::invalid)?;
         let any = Producer::any_partition(&self.broker.node, &topic);
         let (config, count) = (topic.config(), topic.partition_count());
         let (batches, memory) = self.convert(&body, &config, count, any).await?;

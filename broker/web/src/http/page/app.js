@@ -14,8 +14,9 @@ import { groups } from './views/groups.js';
 import { topics } from './views/topics.js';
 import { brokers } from './views/brokers.js';
 import { query } from './views/query.js';
+import { links } from './views/links.js';
 
-const views = { overview, jobs, alerts, groups, topics, brokers, query };
+const views = { overview, jobs, alerts, groups, topics, brokers, query, links };
 const names = {
   overview: 'Overview',
   jobs: 'Jobs',
@@ -24,6 +25,7 @@ const names = {
   topics: 'Topics',
   brokers: 'Brokers',
   query: 'Query',
+  links: 'Links',
 };
 
 // ---- the bar on top

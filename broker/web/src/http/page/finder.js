@@ -81,7 +81,7 @@ export const finder = {
 };
 
 const KEYS = [
-  ['1 – 7', 'sections'],
+  ['1 – 8', 'sections'],
   ['/', 'find a job, topic or group'],
   ['Space', 'pause, or back to live'],
   ['[  ]', 'shorter or longer range'],

@@ -1,0 +1,259 @@
+//! Writes records and a group's offsets in one transaction.
+//!
+//! No request with an unknown outcome is retried. After an error, the caller starts a new producer
+//! with the same id, which fences this one and ends its transaction, and reads the offsets again.
+
+use std::collections::{BTreeMap, HashMap};
+
+use bytes::Bytes;
+use streamgauge_protocol::batch::{BatchBuilder, Header};
+use streamgauge_protocol::codec::Request;
+use streamgauge_protocol::error::ErrorCode;
+use streamgauge_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
+use streamgauge_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use streamgauge_protocol::messages::txn_offset_commit_request::{
+    TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
+};
+use streamgauge_protocol::messages::{
+    AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, EndTxnRequest, GroupId,
+    InitProducerIdRequest, ProduceRequest, ProducerId, TransactionalId, TxnOffsetCommitRequest,
+};
+
+use super::TopicPartition;
+use super::cluster::{Client, name_of, text};
+use super::consumer::ConsumedRecord;
+use super::error::{ClientError, check};
+
+/// Later versions belong to the second transaction protocol (KIP-890), which older brokers lack.
+const TRANSACTION_VERSION_MAX: i16 = 3;
+const PRODUCE_VERSION_MAX: i16 = 9;
+const TRANSACTION_TIMEOUT_MS: i32 = 60_000;
+/// Only a single record makes a larger batch.
+const BATCH_BYTES_MAX: usize = 256 << 10;
+
+#[derive(Debug)]
+pub struct TransactionalProducer {
+    client: Client,
+    /// Also the name of the group that has the offsets.
+    id: TransactionalId,
+    producer_id: ProducerId,
+    epoch: i16,
+    /// By [`Coordinator`].
+    coordinators: [Option<i32>; 2],
+    sequences: HashMap<TopicPartition, i32>,
+}
+
+/// The key types of FindCoordinator.
+#[derive(Clone, Copy)]
+enum Coordinator {
+    Group = 0,
+    Transaction = 1,
+}
+
+impl TransactionalProducer {
+    /// Fences earlier producers with this id, and waits until their transaction has ended.
+    pub async fn start(client: Client, id: &str) -> Result<Self, ClientError> {
+        let mut producer = TransactionalProducer {
+            client,
+            id: TransactionalId(text(id)),
+            producer_id: ProducerId(-1),
+            epoch: -1,
+            coordinators: [None; 2],
+            sequences: HashMap::new(),
+        };
+        let request = InitProducerIdRequest::default()
+            .with_transactional_id(Some(producer.id.clone()))
+            .with_transaction_timeout_ms(TRANSACTION_TIMEOUT_MS);
+        let response = producer
+            .call(Coordinator::Transaction, &request, |it| it.error_code)
+            .await?;
+        (producer.producer_id, producer.epoch) = (response.producer_id, response.producer_epoch);
+        Ok(producer)
+    }
+
+    pub fn client(&mut self) -> &mut Client {
+        &mut self.client
+    }
+
+    /// Writes records to partitions of a topic, and commits offsets for partitions of that topic.
+    pub async fn commit(
+        &mut self,
+        topic: &str,
+        records: &BTreeMap<i32, Vec<ConsumedRecord>>,
+        offsets: &[(i32, i64)],
+    ) -> Result<(), ClientError> {
+        if !records.is_empty() {
+            self.add_partitions(topic, records.keys().copied().collect())
+                .await?;
+        }
+        for (index, records) in records {
+            let (partition, mut rest) = (TopicPartition::new(topic, *index), records.as_slice());
+            while !rest.is_empty() {
+                let batch = self.next_batch(&partition, &mut rest)?;
+                self.produce(&partition, batch).await?;
+            }
+        }
+        self.add_offsets(topic, offsets).await?;
+        let request = EndTxnRequest::default()
+            .with_transactional_id(self.id.clone())
+            .with_producer_id(self.producer_id)
+            .with_producer_epoch(self.epoch)
+            .with_committed(true);
+        self.call(Coordinator::Transaction, &request, |it| it.error_code)
+            .await?;
+        Ok(())
+    }
+
+    async fn add_partitions(&mut self, topic: &str, indexes: Vec<i32>) -> Result<(), ClientError> {
+        let topic = AddPartitionsToTxnTopic::default()
+            .with_name(name_of(topic))
+            .with_partitions(indexes);
+        let request = AddPartitionsToTxnRequest::default()
+            .with_v3_and_below_transactional_id(self.id.clone())
+            .with_v3_and_below_producer_id(self.producer_id)
+            .with_v3_and_below_producer_epoch(self.epoch)
+            .with_v3_and_below_topics(vec![topic]);
+        let calling = self.call(Coordinator::Transaction, &request, |response| {
+            let topics = response.results_by_topic_v3_and_below.iter();
+            let partitions = topics.flat_map(|topic| &topic.results_by_partition);
+            first_error(partitions.map(|it| it.partition_error_code))
+        });
+        calling.await.map(drop)
+    }
+
+    /// Takes records off the front of `rest`.
+    fn next_batch(
+        &mut self,
+        partition: &TopicPartition,
+        rest: &mut &[ConsumedRecord],
+    ) -> Result<Bytes, ClientError> {
+        let invalid = |error: &dyn std::error::Error| ClientError::Invalid {
+            what: partition.to_string(),
+            reason: error.to_string(),
+        };
+        let sequence = self.sequences.entry(partition.clone()).or_default();
+        let mut batch = BatchBuilder::new()
+            .producer(self.producer_id.0, self.epoch, *sequence)
+            .transactional();
+        while let [record, later @ ..] = *rest {
+            let (key, value) = (record.key.as_deref(), record.value.as_deref());
+            let mut bytes = key.map_or(0, <[u8]>::len) + value.map_or(0, <[u8]>::len);
+            let mut headers = Vec::with_capacity(record.headers.len());
+            for header in &record.headers {
+                let key = str::from_utf8(&header.key).map_err(|error| invalid(&error))?;
+                let value = header.value.as_deref();
+                bytes += key.len() + value.map_or(0, <[u8]>::len);
+                headers.push(Header { key, value });
+            }
+            if batch.records_count() > 0 && batch.size_in_bytes() + bytes > BATCH_BYTES_MAX {
+                break;
+            }
+            batch.push(record.timestamp, key, value, &headers);
+            *sequence = sequence.checked_add(1).unwrap_or(0);
+            *rest = later;
+        }
+        batch.build().map_err(|error| invalid(&error))
+    }
+
+    async fn produce(
+        &mut self,
+        partition: &TopicPartition,
+        batch: Bytes,
+    ) -> Result<(), ClientError> {
+        let data = PartitionProduceData::default()
+            .with_index(partition.partition)
+            .with_records(Some(batch));
+        let topic = TopicProduceData::default()
+            .with_name(name_of(&partition.topic))
+            .with_partition_data(vec![data]);
+        let request = ProduceRequest::default()
+            .with_transactional_id(Some(self.id.clone()))
+            .with_acks(-1)
+            .with_timeout_ms(TRANSACTION_TIMEOUT_MS / 2)
+            .with_topic_data(vec![topic]);
+        let leader = self.client.leader_of(partition).await?;
+        let response = self
+            .client
+            .call_broker(leader, &request, PRODUCE_VERSION_MAX)
+            .await?;
+        let answers = response
+            .responses
+            .iter()
+            .flat_map(|it| &it.partition_responses);
+        let message = answers.clone().find_map(|it| it.error_message.as_deref());
+        let code = first_error(answers.map(|it| it.error_code));
+        check(code, || partition.to_string(), message.map(str::to_owned))
+    }
+
+    async fn add_offsets(
+        &mut self,
+        topic: &str,
+        offsets: &[(i32, i64)],
+    ) -> Result<(), ClientError> {
+        let group = GroupId(self.id.0.clone());
+        let request = AddOffsetsToTxnRequest::default()
+            .with_transactional_id(self.id.clone())
+            .with_producer_id(self.producer_id)
+            .with_producer_epoch(self.epoch)
+            .with_group_id(group.clone());
+        self.call(Coordinator::Transaction, &request, |it| it.error_code)
+            .await?;
+        let partitions = offsets.iter().map(|(index, offset)| {
+            TxnOffsetCommitRequestPartition::default()
+                .with_partition_index(*index)
+                .with_committed_offset(*offset)
+        });
+        let topic = TxnOffsetCommitRequestTopic::default()
+            .with_name(name_of(topic))
+            .with_partitions(partitions.collect());
+        let request = TxnOffsetCommitRequest::default()
+            .with_transactional_id(self.id.clone())
+            .with_producer_id(self.producer_id)
+            .with_producer_epoch(self.epoch)
+            .with_group_id(group)
+            .with_topics(vec![topic]);
+        let calling = self.call(Coordinator::Group, &request, |response| {
+            let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+            first_error(partitions.map(|it| it.error_code))
+        });
+        calling.await.map(drop)
+    }
+
+    /// Retries while the coordinator is busy or moves.
+    async fn call<R: Request>(
+        &mut self,
+        kind: Coordinator,
+        request: &R,
+        code_of: fn(&R::Response) -> i16,
+    ) -> Result<R::Response, ClientError> {
+        const NOUN: &str = "transactional id";
+        let (known, id) = (&mut self.coordinators[kind as usize], self.id.as_str());
+        let mut retry = self.client.retry();
+        loop {
+            let Some(broker) = *known else {
+                match self.client.find_coordinator(kind as i8, NOUN, id).await {
+                    Ok(broker) => *known = Some(broker),
+                    Err(error) => retry.after(error).await?,
+                }
+                continue;
+            };
+            let response = self
+                .client
+                .call_broker(broker, request, TRANSACTION_VERSION_MAX)
+                .await?;
+            let Err(error) = check(code_of(&response), || format!("{NOUN} {id}"), None) else {
+                return Ok(response);
+            };
+            if error.code() != Some(ErrorCode::ConcurrentTransactions) {
+                *known = None;
+            }
+            retry.after(error).await?;
+        }
+    }
+}
+
+/// A response without any partition is an error too.
+fn first_error(codes: impl Iterator<Item = i16>) -> i16 {
+    let first = codes.min_by_key(|code| *code == 0);
+    first.unwrap_or(ErrorCode::UnknownServerError.code())
+}

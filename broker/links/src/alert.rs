@@ -1,0 +1,196 @@
+//! Raises the alert `LinkDown`. Its changes go to `__link_alerts`, which the notifier reads like
+//! any other alert topic.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::{Map, Value, json};
+use streamgauge_aggregator::alert::change::{ALERT, Change, State as AlertState, Time};
+use streamgauge_cluster::cluster::node::Node;
+use streamgauge_process::{clock, logging};
+use streamgauge_protocol::batch::{BatchBuilder, BatchIter, BatchRecords};
+use streamgauge_replica::shard::event::Acks;
+use streamgauge_replica::shard::read;
+use streamgauge_replica::shard::view::PartitionView;
+use streamgauge_replica::topics::LINK_ALERTS_TOPIC;
+use tokio::time::sleep;
+
+use crate::config::LinkConfig;
+use crate::link::{Error, Links};
+use crate::status::{self, LinkStatus, State};
+
+const NAME: &str = "LinkDown";
+const LINK: &str = "link";
+const INTERVAL: Duration = Duration::from_secs(1);
+const ALERT_AFTER: Duration = Duration::from_secs(30);
+/// A firing alert is written again after this time, as those of rules are.
+const REPEAT_AFTER_MS: i64 = 3_600_000;
+const READ_BYTES_MAX: usize = 1 << 20;
+
+/// The alert of one link.
+#[derive(Default)]
+struct Alert {
+    failing_since_ms: Option<i64>,
+    firing: Option<Change>,
+}
+
+impl Alert {
+    /// The change to write, if any. `status` is `None` for a link that has been removed.
+    fn evaluate(
+        &mut self,
+        status: Option<&LinkStatus>,
+        config: Option<&LinkConfig>,
+        now_ms: i64,
+    ) -> Option<Change> {
+        let now = Time::new(now_ms);
+        let Some(status) = status.filter(|it| it.state > State::Running) else {
+            self.failing_since_ms = None;
+            return Some(Change {
+                state: AlertState::Resolved,
+                window_start: now,
+                window_end: now,
+                reason: status.is_none().then(|| "the link was removed".to_owned()),
+                ..self.firing.take()?
+            });
+        };
+        // After a restart, a link is not known to work or to fail.
+        if status.state == State::Starting {
+            return None;
+        }
+        let since_ms = *self.failing_since_ms.get_or_insert(now_ms);
+        let delay = config.and_then(|it| it.alert_after).unwrap_or(ALERT_AFTER);
+        let before = self.firing.as_ref();
+        let notify = config.map(|it| &it.notify).or(before.map(|it| &it.notify));
+        let is_due = match before {
+            Some(it) => {
+                now_ms - it.window_end.milliseconds() >= REPEAT_AFTER_MS
+                    || notify != Some(&it.notify)
+            }
+            None => u128::try_from(now_ms - since_ms).is_ok_and(|ms| ms >= delay.as_millis()),
+        };
+        if !is_due {
+            return None;
+        }
+        let (name, error) = (&status.name, status.errors.first().map_or("", |it| it));
+        let summary =
+            format!("Link {name} is down: {error}. See: streamgauge link describe {name}");
+        let labels = [(LINK, name.as_str()), ("severity", "critical")];
+        self.firing = Some(Change {
+            alert: NAME.to_owned(),
+            state: AlertState::Firing,
+            labels: labels
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                .into(),
+            annotations: [("summary".to_owned(), summary)].into(),
+            value: Value::Null,
+            values: Map::new(),
+            expr: String::new(),
+            source: String::new(),
+            window_start: now,
+            window_end: now,
+            since: before.map_or(Time::new(since_ms), |it| it.since),
+            fired_at: before.map_or(Some(now), |it| it.fired_at),
+            reason: None,
+            notify: notify.cloned().unwrap_or_default(),
+            group: BTreeMap::new(),
+        });
+        self.firing.clone()
+    }
+}
+
+pub async fn run(node: Arc<Node>, links: Arc<Links>) {
+    let Err(error) = write_changes(&node, &links).await;
+    logging::warn!(%error, "the alerts of links cannot be written");
+    // The supervisor starts this again.
+    sleep(5 * INTERVAL).await;
+}
+
+async fn write_changes(node: &Node, links: &Links) -> Result<Infallible, Error> {
+    let log = node
+        .topics
+        .by_name(LINK_ALERTS_TOPIC)
+        .and_then(|it| it.partition(0));
+    let log = log.ok_or("their topic was deleted")?;
+    let mut alerts = restore(log.view()).await?;
+    loop {
+        sleep(INTERVAL).await;
+        let statuses = status::gather(node, links).await;
+        alerts.retain(|_, it| it.firing.is_some() || it.failing_since_ms.is_some());
+        for status in &statuses {
+            alerts.entry(status.name.clone()).or_default();
+        }
+        for (name, alert) in &mut alerts {
+            let status = statuses.iter().find(|it| it.name == *name);
+            let before = alert
+                .firing
+                .as_ref()
+                .map_or(AlertState::Inactive, |it| it.state);
+            let (link, now_ms) = (links.get(name), clock::now_ms());
+            if let Some(change) = alert.evaluate(status, link.as_ref().map(|it| &it.config), now_ms)
+            {
+                let (key, value) = (
+                    json!({ ALERT: NAME, LINK: name }).to_string(),
+                    change.write(before),
+                );
+                let batch = BatchBuilder::new().record(
+                    now_ms,
+                    Some(key.as_bytes()),
+                    Some(value.as_bytes()),
+                );
+                log.append(batch.build()?, Acks::All).answer().await?;
+            }
+        }
+    }
+}
+
+/// The alerts as the last leader has left them.
+async fn restore(view: &PartitionView) -> Result<BTreeMap<String, Alert>, Error> {
+    let mut alerts = BTreeMap::<String, Alert>::new();
+    let (mut offset, end) = (view.log_start_offset(), view.high_watermark());
+    while offset < end {
+        let read = read::read(view.reader(), offset, READ_BYTES_MAX, end, true).await?;
+        offset = read.next_offset.max(offset + 1);
+        for batch in read.slices.into_iter().flat_map(BatchIter::new) {
+            for record in BatchRecords::open(&batch?.1, READ_BYTES_MAX)?.iter() {
+                if let Ok(Some(change)) = Change::read(None, record?.value) {
+                    let link = change.label(LINK).unwrap_or_default().to_owned();
+                    alerts.entry(link).or_default().firing =
+                        change.state.is_firing().then_some(change);
+                }
+            }
+        }
+    }
+    Ok(alerts)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_alert_fires_after_a_lasting_failure_and_resolves_only_when_the_link_runs() {
+        let mut alert = Alert::default();
+        for (seconds, state, expected) in [
+            (0, Some(State::Failing), None),
+            (20, Some(State::Running), None),
+            (30, Some(State::Failing), None),
+            (60, Some(State::Failing), Some(AlertState::Firing)),
+            (61, Some(State::Starting), None),
+            (62, Some(State::Stopped), None),
+            (3660, Some(State::Stopped), Some(AlertState::Firing)),
+            (3661, Some(State::Running), Some(AlertState::Resolved)),
+            (3662, Some(State::Failing), None),
+            (3692, Some(State::Failing), Some(AlertState::Firing)),
+            (3693, None, Some(AlertState::Resolved)),
+        ] {
+            let status = state.map(|state| LinkStatus {
+                state,
+                ..LinkStatus::default()
+            });
+            let change = alert.evaluate(status.as_ref(), None, seconds * 1000);
+            assert_eq!(change.map(|it| it.state), expected, "at {seconds} s");
+        }
+    }
+}

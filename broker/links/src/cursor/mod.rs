@@ -1,0 +1,214 @@
+//! The position of a mirror in its source partition. Turns fetch responses into batches that
+//! continue the local log, without I/O.
+//!
+//! A log has no holes, so batches without records take the offsets of markers, of aborted records
+//! and of those that compaction or retention has removed.
+//!
+//! A source may lose its last records and give their offsets to others while the link is down. So
+//! a new cursor fetches the last local batch again, and compares its records with the source's.
+
+#[cfg(test)]
+mod tests;
+
+use bytes::Bytes;
+use streamgauge_client::consumer::Aborted;
+use streamgauge_protocol::batch::header::parse_verified;
+use streamgauge_protocol::batch::mirror::{padding, suffix, without_producer};
+use streamgauge_protocol::batch::validate::UNPACK_BYTES_MAX;
+use streamgauge_protocol::batch::{BatchError, BatchHeader, BatchIter, BatchRecords};
+use streamgauge_protocol::messages::fetch_response::PartitionData;
+
+/// Larger batches do not fit the queues between brokers.
+const BATCH_BYTES_MAX: usize = 30 << 20;
+/// Bounds the padding, which takes a segment for every 2^31 offsets.
+const OFFSET_MAX: i64 = 1 << 44;
+
+/// After an error, the cursor must not be used again.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum CursorError {
+    /// The source's log does not continue the mirror's.
+    #[error("{0}")]
+    Diverged(String),
+    /// The response cannot be copied. A retry may succeed.
+    #[error("{0}")]
+    Invalid(String),
+}
+
+impl From<BatchError> for CursorError {
+    fn from(error: BatchError) -> CursorError {
+        CursorError::Invalid(match error {
+            BatchError::Magic(0 | 1) => {
+                "the source has records in a format from before Kafka 0.11; \
+                                         mirror the topic with from: latest"
+                    .to_owned()
+            }
+            error => format!("the source sent an invalid batch: {error}"),
+        })
+    }
+}
+
+pub struct Cursor {
+    next_offset: i64,
+    /// The last local batch with records, until it has been compared with the source.
+    unverified: Option<(BatchHeader, Bytes)>,
+}
+
+impl Cursor {
+    pub fn new(next_offset: i64, last_batch: Option<Bytes>) -> Cursor {
+        let unverified =
+            last_batch.and_then(|batch| Some((BatchHeader::parse(&batch).ok()?, batch)));
+        Cursor {
+            next_offset,
+            unverified,
+        }
+    }
+
+    pub fn next_offset(&self) -> i64 {
+        self.next_offset
+    }
+
+    pub fn is_resuming(&self) -> bool {
+        self.unverified.is_some()
+    }
+
+    pub fn fetch_offset(&self) -> i64 {
+        self.unverified
+            .as_ref()
+            .map_or(self.next_offset, |(header, _)| header.last_offset())
+    }
+
+    /// Takes the response to a `read_committed` fetch at [`Cursor::fetch_offset`].
+    pub fn take(&mut self, data: &PartitionData) -> Result<Vec<Bytes>, CursorError> {
+        let mut aborted = Aborted::new(data.aborted_transactions.clone().unwrap_or_default());
+        let (mut batches, mut read_to) = (Vec::new(), self.next_offset);
+        for batch in BatchIter::new(data.records.clone().unwrap_or_default()) {
+            let checked = match batch {
+                // Brokers cut a response at its byte limit.
+                Err(BatchError::Truncated { .. }) => break,
+                Err(error) => Err(error.into()),
+                Ok((_, batch)) => check(&batch).map(|header| (header, batch)),
+            };
+            let (header, batch) = match checked {
+                // The next fetch begins with this batch, and fails.
+                Err(_) if !batches.is_empty() => break,
+                checked => checked?,
+            };
+            let is_visible = !aborted.has(&header) && !header.is_control();
+            if let Some(local) = self
+                .unverified
+                .take_if(|(local, _)| header.last_offset() >= local.last_offset())
+            {
+                compare(&local, &header, is_visible.then_some(&batch))?;
+            }
+            read_to = read_to.max(header.next_offset());
+            if !is_visible || header.records_count == 0 || header.next_offset() <= self.next_offset
+            {
+                continue;
+            }
+            batches.extend(self.pad_to(header.base_offset)?);
+            let batch = match self.next_offset - header.base_offset {
+                0 => batch,
+                // DeleteRecords can move a log's start into a batch.
+                skipped => suffix(
+                    &BatchRecords::open(&batch, UNPACK_BYTES_MAX)?,
+                    skipped as i32,
+                )?,
+            };
+            batches.push(without_producer(batch)?);
+            self.next_offset = header.next_offset();
+        }
+        if data.high_watermark <= self.fetch_offset() {
+            // If the source's log really ends there, the next fetch is out of range.
+            self.unverified = None;
+        }
+        batches.extend(self.pad_to(read_to)?);
+        Ok(batches)
+    }
+
+    /// Takes the start and the end of the source's log after OFFSET_OUT_OF_RANGE.
+    pub fn out_of_range(&mut self, start: i64, end: i64) -> Result<Vec<Bytes>, CursorError> {
+        if (0..self.next_offset).contains(&end) {
+            return Err(CursorError::Diverged(format!(
+                "the source's end went back to offset {end}, and the mirror ends at {}",
+                self.next_offset
+            )));
+        }
+        if start <= self.fetch_offset() {
+            return Err(CursorError::Invalid(format!(
+                "the source rejects offset {}, although its log goes from {start} to {end}",
+                self.fetch_offset()
+            )));
+        }
+        self.unverified = None;
+        self.pad_to(start)
+    }
+
+    pub fn pad_to(&mut self, offset: i64) -> Result<Vec<Bytes>, CursorError> {
+        if offset > OFFSET_MAX {
+            return Err(CursorError::Invalid(format!(
+                "offset {offset} is above the limit of 2^44"
+            )));
+        }
+        let mut batches = Vec::new();
+        while self.next_offset < offset {
+            let count = i32::try_from(offset - self.next_offset).unwrap_or(i32::MAX);
+            batches.push(padding(self.next_offset, count)?);
+            self.next_offset += i64::from(count);
+        }
+        Ok(batches)
+    }
+}
+
+/// Checks all that the log relies on. Compaction leaves fewer records than offsets.
+fn check(batch: &Bytes) -> Result<BatchHeader, CursorError> {
+    let header = parse_verified(batch)?;
+    header.compression()?;
+    let problem = if batch.len() > BATCH_BYTES_MAX {
+        "is larger than the limit of 30 MiB"
+    } else if header.base_offset > OFFSET_MAX {
+        "is above the limit of 2^44"
+    } else if header.base_offset < 0
+        || header.is_internal()
+        || !(0..i32::MAX).contains(&header.last_offset_delta)
+        || !(0..=header.last_offset_delta + 1).contains(&header.records_count)
+    {
+        "has an invalid header"
+    } else {
+        return Ok(header);
+    };
+    Err(CursorError::Invalid(format!(
+        "the batch at offset {} {problem}",
+        header.base_offset
+    )))
+}
+
+/// Compares the offsets that both batches have. Compaction may have removed any record on either
+/// side. `visible` is `None` for a marker or an aborted batch.
+fn compare(
+    (local_header, local): &(BatchHeader, Bytes),
+    header: &BatchHeader,
+    visible: Option<&Bytes>,
+) -> Result<(), CursorError> {
+    if header.base_offset > local_header.last_offset() {
+        return Ok(());
+    }
+    let diverged = |offset| {
+        CursorError::Diverged(format!(
+            "the source's end went back, and it now has another record at offset {offset}"
+        ))
+    };
+    let source = visible.ok_or_else(|| diverged(local_header.last_offset()))?;
+    let source = BatchRecords::open(source, UNPACK_BYTES_MAX)?;
+    let local = BatchRecords::open(local, UNPACK_BYTES_MAX)?;
+    let mut theirs = source.iter().map_while(Result::ok).peekable();
+    for ours in local.iter().map_while(Result::ok) {
+        while let Some(it) = theirs.next_if(|it| it.offset <= ours.offset) {
+            if it.offset == ours.offset
+                && (it.timestamp, it.key, it.value) != (ours.timestamp, ours.key, ours.value)
+            {
+                return Err(diverged(it.offset));
+            }
+        }
+    }
+    Ok(())
+}

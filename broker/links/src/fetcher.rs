@@ -1,0 +1,407 @@
+//! Fetches mirrored partitions from one broker of the source, and appends their batches.
+//!
+//! The next fetch is under way while the batches of the last one commit. The shard rejects a batch
+//! that does not continue its log, so after any error a partition simply starts again from its
+//! high watermark.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use streamgauge_client::connection::Connection;
+use streamgauge_client::list_offsets::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP};
+use streamgauge_client::{Client, ClientError};
+use streamgauge_protocol::batch::BatchIter;
+use streamgauge_protocol::codec::StrBytes;
+use streamgauge_protocol::error::{ErrorCode, ParseResponseErrorCode};
+use streamgauge_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use streamgauge_protocol::messages::fetch_response::PartitionData;
+use streamgauge_protocol::messages::{FetchRequest, FetchResponse, TopicName};
+use streamgauge_replica::shard::event::AppendError;
+use streamgauge_replica::shard::handle::{PartitionHandle, PendingAppend};
+use streamgauge_replica::shard::mirror::SourceEnd;
+use streamgauge_replica::shard::read;
+use streamgauge_replica::shard::view::{PartitionKey, PartitionView};
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep, timeout};
+use uuid::Uuid;
+
+use crate::board::Failure;
+use crate::cursor::{Cursor, CursorError};
+use crate::link::{Error, Link, Mirrored, RETRY_BACKOFF, offset_of, refusal};
+
+/// Jobs learn this often that a quiet mirror is complete.
+const FETCH_WAIT_MS: i32 = 250;
+const FETCH_BYTES_MAX: i32 = 8 << 20;
+const PARTITION_BYTES_MAX: i32 = 2 << 20;
+const FETCH_TIMEOUT: Duration = Duration::from_secs(30);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
+/// With older metadata nothing is appended, since the source may have more partitions by now.
+const METADATA_AGE_MAX: Duration = Duration::from_secs(3);
+/// How many batches without records may follow the one that is compared with the source.
+const TAIL_BATCHES_MAX: usize = 64;
+
+pub struct Assignment {
+    /// When the source was asked for its metadata.
+    pub at: Instant,
+    /// By address. The partitions of a topic are adjacent.
+    pub by_leader: BTreeMap<String, Vec<Assigned>>,
+}
+
+pub struct Assigned {
+    pub mirrored: Mirrored,
+    pub source_topic_id: Uuid,
+    pub source_epoch: i32,
+    pub handle: PartitionHandle,
+}
+
+impl Assigned {
+    fn key(&self) -> PartitionKey {
+        self.handle.view().key()
+    }
+
+    fn topic(&self) -> &str {
+        &self.mirrored.topic.name
+    }
+
+    fn append(&self, batches: Vec<Bytes>) -> Vec<PendingAppend> {
+        let wait_ms = COMMIT_TIMEOUT.as_millis() as i64;
+        batches
+            .into_iter()
+            .map(|batch| self.handle.append_mirrored(batch, wait_ms))
+            .collect()
+    }
+}
+
+#[derive(Default)]
+struct Partition {
+    /// `None` after an error.
+    cursor: Option<Cursor>,
+    /// The leader epochs, here and on the source, in which the cursor is valid.
+    epochs: (i32, i32),
+    uncommitted: Vec<PendingAppend>,
+    failure: Option<Failure>,
+    retry_at: Option<Instant>,
+}
+
+impl Partition {
+    fn fail(&mut self, assigned: &Assigned, error: Error) {
+        *self = Partition {
+            failure: Some(Failure::of_topic(assigned.topic(), error)),
+            retry_at: Some(Instant::now() + RETRY_BACKOFF),
+            ..Partition::default()
+        };
+    }
+}
+
+struct Fetcher {
+    link: Arc<Link>,
+    address: String,
+    assignments: watch::Receiver<Arc<Assignment>>,
+    connection: Option<Connection>,
+    /// Looks up offsets. It connects when a fetch is first out of range.
+    client: Option<Client>,
+    partitions: HashMap<PartitionKey, Partition>,
+    /// The position of the partition that comes first in the next request.
+    first: usize,
+}
+
+pub async fn run(link: Arc<Link>, address: String, assignments: watch::Receiver<Arc<Assignment>>) {
+    let reporter = link.board.reporter();
+    let mut fetcher = Fetcher {
+        link,
+        address,
+        assignments,
+        connection: None,
+        client: None,
+        partitions: HashMap::new(),
+        first: 0,
+    };
+    loop {
+        if let Err(error) = fetcher.round().await {
+            reporter.fail(Failure::of_link(error));
+            fetcher.partitions.clear();
+            sleep(RETRY_BACKOFF).await;
+            continue;
+        }
+        let partitions = fetcher.partitions.values();
+        reporter.set(partitions.filter_map(|it| it.failure.clone()).collect());
+    }
+}
+
+impl Fetcher {
+    async fn round(&mut self) -> Result<(), Error> {
+        let assignment = Arc::clone(&self.assignments.borrow());
+        let all = assignment
+            .by_leader
+            .get(&self.address)
+            .map_or(&[][..], Vec::as_slice);
+        let wanted = self.prepare(all).await;
+        if wanted.is_empty() {
+            sleep(RETRY_BACKOFF).await;
+            return Ok(());
+        }
+        let asked_at = Instant::now();
+        let response = self.fetch(&wanted).await?;
+        if let Some(code) = response.error_code.err() {
+            return Err(refusal(code).into());
+        }
+        let is_fresh = |it: &Arc<Assignment>| it.at.elapsed() < METADATA_AGE_MAX;
+        drop(self.assignments.wait_for(is_fresh).await?);
+        // A response has either the id or the name of a topic.
+        let mut answers = HashMap::new();
+        for topic in &response.responses {
+            for data in &topic.partitions {
+                answers.insert(
+                    (topic.topic_id, topic.topic.as_str(), data.partition_index),
+                    data,
+                );
+            }
+        }
+        let mut served = 0;
+        for (position, (assigned, _)) in wanted.into_iter().enumerate() {
+            let key = assigned.key();
+            let data = answers.get(&(assigned.source_topic_id, "", key.index));
+            let Some(data) =
+                data.or_else(|| answers.get(&(Uuid::nil(), assigned.topic(), key.index)))
+            else {
+                continue;
+            };
+            if data.records.as_ref().is_some_and(|it| !it.is_empty()) {
+                served = position + 1;
+            }
+            let mut partition = self.partitions.remove(&key).unwrap_or_default();
+            if let Err(error) = self.take(assigned, &mut partition, data, asked_at).await {
+                partition.fail(assigned, error);
+            }
+            self.partitions.insert(key, partition);
+        }
+        // The source fills a response in order, and only the first partition with records may
+        // exceed the limits. So the next request starts after the last one served, or one later.
+        self.first += if served == all.len() { 1 } else { served };
+        Ok(())
+    }
+
+    /// The partitions to fetch, with their offsets.
+    async fn prepare<'a>(&mut self, all: &'a [Assigned]) -> Vec<(&'a Assigned, i64)> {
+        let mut before = std::mem::take(&mut self.partitions);
+        let mut wanted = Vec::with_capacity(all.len());
+        self.first %= all.len().max(1);
+        for assigned in all.iter().cycle().skip(self.first).take(all.len()) {
+            let view = assigned.handle.view();
+            if !view.is_serving() {
+                continue;
+            }
+            let mut partition = before.remove(&view.key()).unwrap_or_default();
+            let epochs = (view.leader_epoch(), assigned.source_epoch);
+            let is_due = partition.retry_at.is_none_or(|at| at <= Instant::now());
+            if is_due && (partition.cursor.is_none() || partition.epochs != epochs) {
+                drop(committed(std::mem::take(&mut partition.uncommitted)).await);
+                match open(assigned).await {
+                    Ok(cursor) => (partition.cursor, partition.epochs) = (Some(cursor), epochs),
+                    Err(error) => partition.fail(assigned, error),
+                }
+            }
+            wanted.extend(
+                partition
+                    .cursor
+                    .as_ref()
+                    .map(|it| (assigned, it.fetch_offset())),
+            );
+            self.partitions.insert(view.key(), partition);
+        }
+        wanted
+    }
+
+    async fn fetch(&mut self, wanted: &[(&Assigned, i64)]) -> Result<FetchResponse, ClientError> {
+        let topics = wanted.chunk_by(|one, next| one.0.key().topic_id == next.0.key().topic_id);
+        let topics = topics.filter_map(|of_topic| {
+            let (first, _) = of_topic.first()?;
+            let partitions = of_topic.iter().map(|(assigned, offset)| {
+                FetchPartition::default()
+                    .with_partition(assigned.key().index)
+                    .with_current_leader_epoch(assigned.source_epoch)
+                    .with_fetch_offset(*offset)
+                    .with_partition_max_bytes(PARTITION_BYTES_MAX)
+            });
+            let topic = FetchTopic::default()
+                .with_topic(TopicName(StrBytes::from_string(first.topic().to_owned())))
+                .with_topic_id(first.source_topic_id);
+            Some(topic.with_partitions(partitions.collect()))
+        });
+        let request = FetchRequest::default()
+            .with_max_wait_ms(FETCH_WAIT_MS)
+            .with_min_bytes(1)
+            .with_max_bytes(FETCH_BYTES_MAX)
+            .with_isolation_level(1)
+            .with_topics(topics.collect());
+        // Version 13 names topics by id, so it cannot read one that was created again.
+        let has_ids = wanted.iter().all(|(it, _)| !it.source_topic_id.is_nil());
+        let mut connection = match self.connection.take().filter(Connection::is_in_session) {
+            Some(connection) => connection,
+            None => Connection::open(&self.address, &self.link.options()).await?,
+        };
+        let response = connection
+            .call(&request, if has_ids { 13 } else { 12 }, FETCH_TIMEOUT)
+            .await?;
+        self.connection = Some(connection);
+        Ok(response)
+    }
+
+    async fn take(
+        &mut self,
+        assigned: &Assigned,
+        partition: &mut Partition,
+        data: &PartitionData,
+        asked_at: Instant,
+    ) -> Result<(), Error> {
+        let has_appended = !partition.uncommitted.is_empty();
+        committed(std::mem::take(&mut partition.uncommitted)).await?;
+        let Some(mut cursor) = partition.cursor.take() else {
+            return Ok(());
+        };
+        let (index, was_verified) = (data.partition_index, !cursor.is_resuming());
+        let batches = match data.error_code.err() {
+            None if was_verified => cursor.take(data),
+            None => {
+                // This decompresses batches.
+                let data = data.clone();
+                let batches;
+                (cursor, batches) = spawn_blocking(move || {
+                    let batches = cursor.take(&data);
+                    (cursor, batches)
+                })
+                .await?;
+                batches
+            }
+            Some(ErrorCode::OffsetOutOfRange) => self.out_of_range(assigned, &mut cursor).await?,
+            Some(code) => return Err(refusal(code).into()),
+        };
+        partition.uncommitted = match batches {
+            Ok(batches) => assigned.append(batches),
+            Err(CursorError::Invalid(reason)) => {
+                return Err(format!("partition {index}: {reason}").into());
+            }
+            Err(CursorError::Diverged(cause)) => {
+                let cause = format!("partition {index}: {cause}");
+                return Err(self
+                    .link
+                    .stop_mirror(&assigned.mirrored.topic, &cause)
+                    .await
+                    .into());
+            }
+        };
+        if data.error_code == 0 && !cursor.is_resuming() {
+            self.warn_of_missed_tombstones(assigned);
+            let end = SourceEnd {
+                offset: data.high_watermark,
+                at: asked_at,
+            };
+            assigned.handle.view().publish_source_end(end);
+        }
+        // A retry that gets only as far as the last one must not look like a recovery.
+        let is_at_end =
+            partition.uncommitted.is_empty() && cursor.fetch_offset() >= data.last_stable_offset;
+        if has_appended || was_verified && is_at_end {
+            partition.failure = None;
+        }
+        partition.cursor = Some(cursor);
+        Ok(())
+    }
+
+    async fn out_of_range(
+        &mut self,
+        assigned: &Assigned,
+        cursor: &mut Cursor,
+    ) -> Result<Result<Vec<Bytes>, CursorError>, Error> {
+        let (topic, index) = (assigned.topic(), assigned.key().index);
+        let client = match &mut self.client {
+            Some(client) => client,
+            none => none.insert(self.link.connect().await?),
+        };
+        let start = client
+            .list_offsets(topic, index..index + 1, EARLIEST_TIMESTAMP, false)
+            .await?;
+        let end = client
+            .list_offsets(topic, index..index + 1, LATEST_TIMESTAMP, false)
+            .await?;
+        let (start, end) = offset_of(&start, 0)
+            .zip(offset_of(&end, 0))
+            .ok_or("it has no offsets")?;
+        if start > cursor.next_offset() {
+            let lost = format!(
+                "the source deleted offsets {} to {} of partition {index} before they were copied",
+                cursor.next_offset(),
+                start - 1
+            );
+            self.link.board.note(&Failure::of_topic(topic, lost));
+        }
+        Ok(cursor.out_of_range(start, end))
+    }
+
+    fn warn_of_missed_tombstones(&self, assigned: &Assigned) {
+        let outage = assigned
+            .handle
+            .view()
+            .source_end()
+            .map(|end| end.at.elapsed());
+        if let Some(outage) = outage.filter(|outage| *outage > FETCH_TIMEOUT)
+            && let Some(topic) = self.link.node.topics.by_id(assigned.key().topic_id)
+            && topic.config().cleanup_policy.compact
+            && outage.as_millis() as i64 > topic.config().delete_retention_ms
+        {
+            let warning = "this broker has not fetched it for longer than delete.retention.ms; if \
+                           the link was down, delete the mirror, as it may have missed tombstones";
+            self.link
+                .board
+                .note(&Failure::of_topic(assigned.topic(), warning));
+        }
+    }
+}
+
+async fn committed(appends: Vec<PendingAppend>) -> Result<(), Error> {
+    for append in appends {
+        append.answer().await.map_err(|error| match error {
+            AppendError::PredecessorRefused => "earlier records are not committed yet".to_owned(),
+            error => format!("the mirror cannot be written: {error}"),
+        })?;
+    }
+    Ok(())
+}
+
+/// A cursor at the end of the local log. A new log is first moved to the mirror's start offset.
+async fn open(assigned: &Assigned) -> Result<Cursor, Error> {
+    let view = assigned.handle.view();
+    let start = offset_of(&assigned.mirrored.mirror.start_offsets, view.key().index).unwrap_or(0);
+    if view.log_start_offset() < start {
+        let padding = Cursor::new(view.high_watermark(), None).pad_to(start)?;
+        committed(assigned.append(padding)).await?;
+        timeout(COMMIT_TIMEOUT, assigned.handle.delete_records(start)).await??;
+    }
+    let end = view.high_watermark();
+    Ok(Cursor::new(end, last_batch(view, end).await?))
+}
+
+/// The last batch with records below `end`.
+async fn last_batch(view: &PartitionView, mut end: i64) -> Result<Option<Bytes>, Error> {
+    for _ in 0..TAIL_BATCHES_MAX {
+        if end <= view.log_start_offset() {
+            break;
+        }
+        let read = read::read(view.reader(), end - 1, 1, end, true).await?;
+        match read
+            .slices
+            .into_iter()
+            .flat_map(BatchIter::new)
+            .next()
+            .transpose()?
+        {
+            Some((header, batch)) if header.records_count > 0 => return Ok(Some(batch)),
+            Some((header, _)) => end = header.base_offset,
+            None => break,
+        }
+    }
+    Ok(None)
+}

@@ -1,0 +1,34 @@
+//! Links to other Kafka clusters: mirrors of their topics, copies of their groups' offsets, and
+//! exports of local topics.
+//!
+//! | work | runs on | its position is |
+//! |---|---|---|
+//! | `discovery`, `offsets`, `promotion` | the controller | in the metadata and the groups |
+//! | `assignment`, `fetcher` | the leader of each mirrored partition | the end of the local log |
+//! | `export` | the leader of the topic's first partition | a group's offsets on the source |
+//! | `alert` | the leader of `__link_alerts` | in that topic |
+//!
+//! Any task can therefore be aborted at any point, and another broker can take over.
+
+mod supervisor;
+
+mod alert;
+mod assignment;
+mod discovery;
+mod export;
+mod promotion;
+
+mod fetcher;
+mod offsets;
+pub mod status;
+
+mod cursor;
+mod link;
+
+mod board;
+pub mod config;
+mod tasks;
+
+pub use link::Links;
+pub use promotion::{Promotion, promote};
+pub use supervisor::run;

@@ -1,0 +1,186 @@
+//! The links of this broker, with the clients and the metadata that their tasks share.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use streamgauge_client::{Client, ClientError, ClientOptions, Transport};
+use streamgauge_cluster::cluster::node::Node;
+use streamgauge_cluster::controller::command::Command;
+use streamgauge_cluster::controller::image::Topic;
+use streamgauge_cluster::controller::mirrors::{Mirror, MirrorChange, MirrorState};
+use streamgauge_protocol::error::{ErrorCode, ParseResponseErrorCode};
+use streamgauge_protocol::messages::MetadataResponse;
+use streamgauge_protocol::messages::metadata_response::MetadataResponseTopic;
+use uuid::Uuid;
+
+use crate::board::{Board, Failure, Reporter, lock};
+use crate::config::LinkConfig;
+
+/// Errors are only shown and retried, so their types do not matter.
+pub type Error = Box<dyn std::error::Error + Send + Sync>;
+
+pub const RETRY_BACKOFF: Duration = Duration::from_millis(500);
+
+/// The links that are configured on this broker.
+#[derive(Default)]
+pub struct Links {
+    pub(crate) by_name: Mutex<BTreeMap<String, Arc<Link>>>,
+    pub(crate) problem: Mutex<Option<String>>,
+}
+
+impl Links {
+    pub(crate) fn get(&self, name: &str) -> Option<Arc<Link>> {
+        lock(&self.by_name).get(name).cloned()
+    }
+
+    /// The errors that keep the links file from being reloaded.
+    pub fn problem(&self) -> Option<String> {
+        lock(&self.problem).clone()
+    }
+}
+
+pub struct Link {
+    pub name: String,
+    pub config: LinkConfig,
+    pub node: Arc<Node>,
+    /// Reaches this cluster's Kafka APIs.
+    pub transport: Arc<dyn Transport>,
+    pub board: Arc<Board>,
+    /// Held while offsets are copied, so that an older copy cannot follow that of a promotion.
+    pub copying_offsets: tokio::sync::Mutex<()>,
+}
+
+impl Link {
+    pub fn options(&self) -> ClientOptions {
+        ClientOptions {
+            client_id: format!("streamgauge-link-{}", self.name),
+            security: self.config.security.clone(),
+            request_timeout: Duration::from_secs(10),
+            operation_timeout: Duration::from_secs(3),
+            ..ClientOptions::new(&self.config.bootstrap_servers)
+        }
+    }
+
+    pub async fn connect(&self) -> Result<Client, ClientError> {
+        Client::connect(self.options()).await
+    }
+
+    /// Retries until the source answers. The client then reconnects by itself.
+    pub async fn connect_patiently(&self, reporter: &Reporter) -> Client {
+        loop {
+            match self.connect().await {
+                Ok(client) => return client,
+                Err(error) => reporter.fail(Failure::of_link(error)),
+            }
+            tokio::time::sleep(4 * RETRY_BACKOFF).await;
+        }
+    }
+
+    pub async fn connect_locally(&self) -> Result<Client, ClientError> {
+        Client::connect_through(Arc::clone(&self.transport), self.options()).await
+    }
+
+    pub fn active_mirrors(&self) -> Vec<Mirrored> {
+        let mut mirrors = Mirrored::all(&self.node);
+        mirrors.retain(|it| it.mirror.link == self.name && it.mirror.state == MirrorState::Active);
+        mirrors
+    }
+
+    /// Stops a mirror for good. If the controller cannot be reached, the next round tries again.
+    pub async fn stop_mirror(&self, topic: &Topic, cause: &str) -> String {
+        let reason = format!(
+            "{cause}; the mirror has stopped and keeps its records. Delete it to mirror the topic \
+             again, or run: streamgauge link promote {} --force",
+            topic.name
+        );
+        let stopped = MirrorChange::State(MirrorState::Stopped {
+            reason: reason.clone(),
+        });
+        drop(change_mirror(&self.node, topic.topic_id, stopped).await);
+        reason
+    }
+
+    /// Checks that a topic in the source's metadata is still the one that the mirror copies.
+    pub async fn check_source<'m>(
+        &self,
+        mirrored: &Mirrored,
+        metadata: &MetadataResponse,
+        found: Option<&'m MetadataResponseTopic>,
+    ) -> Result<&'m MetadataResponseTopic, Error> {
+        let Mirrored { topic, mirror } = mirrored;
+        let cluster_id = metadata.cluster_id.as_deref().unwrap_or_default();
+        if cluster_id != mirror.source_cluster_id {
+            return Err(format!(
+                "it mirrors cluster {}, but bootstrap.servers leads to cluster {cluster_id}; \
+                 correct the address, or delete the mirror",
+                mirror.source_cluster_id
+            )
+            .into());
+        }
+        let found = found.ok_or("the source's metadata leaves it out")?;
+        match found.error_code.err() {
+            None => {}
+            Some(ErrorCode::UnknownTopicOrPartition) => {
+                return Err(
+                    "it no longer exists on the source; delete the mirror, or promote it \
+                            with --force"
+                        .into(),
+                );
+            }
+            Some(code) => return Err(refusal(code).into()),
+        }
+        let ids = [mirror.source_topic_id, found.topic_id];
+        if mirror.source_topic_id != found.topic_id && !ids.contains(&Uuid::nil()) {
+            let cause = "it was deleted and created again on the source";
+            return Err(self.stop_mirror(topic, cause).await.into());
+        }
+        Ok(found)
+    }
+}
+
+/// A topic that is or was a mirror.
+#[derive(Clone)]
+pub struct Mirrored {
+    pub topic: Arc<Topic>,
+    pub mirror: Arc<Mirror>,
+}
+
+impl Mirrored {
+    pub fn all(node: &Node) -> Vec<Mirrored> {
+        node.controller.read(|image| {
+            let mirrors = image.mirrors().map(|(topic, mirror)| Mirrored {
+                topic: Arc::clone(topic),
+                mirror: Arc::clone(mirror),
+            });
+            mirrors.collect()
+        })
+    }
+}
+
+pub async fn change_mirror(
+    node: &Arc<Node>,
+    topic_id: Uuid,
+    change: MirrorChange,
+) -> Result<(), String> {
+    let done = node.command(Command::Mirror { topic_id, change }).await;
+    done.map(drop).map_err(|refusal| refusal.message)
+}
+
+/// The message for an error code of the source.
+pub fn refusal(code: ErrorCode) -> String {
+    match code {
+        ErrorCode::TopicAuthorizationFailed => {
+            format!("the source answers {code:?}; grant the link's user Read on the topic")
+        }
+        _ => format!("the source answers {code:?}"),
+    }
+}
+
+pub fn count<T>(partitions: &[T]) -> i32 {
+    i32::try_from(partitions.len()).unwrap_or(i32::MAX)
+}
+
+pub fn offset_of(offsets: &[i64], partition: i32) -> Option<i64> {
+    offsets.get(usize::try_from(partition).ok()?).copied()
+}

@@ -1,0 +1,139 @@
+//! Makes a mirror an ordinary topic, once nothing is left to copy.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use streamgauge_client::list_offsets::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP};
+use streamgauge_cluster::cluster::node::Node;
+use streamgauge_cluster::controller::mirrors::{MirrorChange, MirrorState};
+use streamgauge_process::logging;
+use tokio::time::{sleep, timeout};
+
+use crate::link::{Error, Link, Links, Mirrored, change_mirror, count, offset_of};
+use crate::offsets::{self, Copied, Ends};
+
+/// How long the source's end must stand still.
+const QUIET_TIME: Duration = Duration::from_secs(2);
+/// Less than the request timeout of clients.
+const ATTEMPT_TIME_MAX: Duration = Duration::from_secs(20);
+
+/// The outcome of one attempt.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Promotion {
+    pub promoted: bool,
+    pub waiting_for: Option<String>,
+}
+
+/// Must run on the controller. Fails if further attempts cannot succeed.
+pub async fn promote(
+    node: &Arc<Node>,
+    links: &Links,
+    topic: &str,
+    force: bool,
+) -> Result<Promotion, String> {
+    let mirrored = Mirrored::all(node)
+        .into_iter()
+        .find(|it| it.topic.name == topic);
+    let mirrored = mirrored.ok_or_else(|| format!("there is no mirror '{topic}'"))?;
+    let outcome = match &mirrored.mirror.state {
+        MirrorState::Promoted { .. } => Ok(()),
+        _ if force => open_for_producers(node, &mirrored, None).await,
+        MirrorState::Stopped { reason } => return Err(format!("topic '{topic}': {reason}")),
+        MirrorState::Active => {
+            let name = &mirrored.mirror.link;
+            let missing = || format!("link '{name}' is not configured; restore it, or use --force");
+            let link = links.get(name).ok_or_else(missing)?;
+            let attempt = timeout(ATTEMPT_TIME_MAX, attempt(&link, &mirrored)).await;
+            attempt.unwrap_or_else(|_| Err("the source does not answer in time".into()))
+        }
+    };
+    Ok(Promotion {
+        promoted: outcome.is_ok(),
+        waiting_for: outcome.err().map(|reason| reason.to_string()),
+    })
+}
+
+async fn attempt(link: &Link, mirrored: &Mirrored) -> Result<(), Error> {
+    let (mut source, mut local) = (link.connect().await?, link.connect_locally().await?);
+    let topic = mirrored.topic.name.as_str();
+    let metadata = source.metadata(Some(&[topic])).await?;
+    let found = link
+        .check_source(mirrored, &metadata, metadata.topics.first())
+        .await?;
+    let all = || 0..count(&found.partitions);
+    // The high watermark includes open transactions.
+    let ends = source
+        .list_offsets(topic, all(), LATEST_TIMESTAMP, false)
+        .await?;
+    sleep(QUIET_TIME).await;
+    let local_ends = local
+        .list_offsets(topic, all(), LATEST_TIMESTAMP, false)
+        .await?;
+    if let Some((index, (end, here))) = ends
+        .iter()
+        .zip(&local_ends)
+        .enumerate()
+        .find(|(_, (end, here))| here < end)
+    {
+        return Err(format!(
+            "partition {index} is at offset {here} of {end}; the link lags, or a transaction is open"
+        ).into());
+    }
+    let starts = source
+        .list_offsets(topic, all(), EARLIEST_TIMESTAMP, false)
+        .await?;
+    let local_starts = local
+        .list_offsets(topic, all(), EARLIEST_TIMESTAMP, false)
+        .await?;
+    let copied_ends = Ends::from([(topic.to_owned(), ends.clone())]);
+
+    let _copying = link.copying_offsets.lock().await;
+    for group in offsets::matching_groups(link, &mut source).await? {
+        let members = source.describe_group(&group).await?.members;
+        let assigned = Vec::from_iter(members.iter().flat_map(|member| &member.partitions));
+        let is_rebalancing = !members.is_empty() && assigned.is_empty();
+        let is_assigned = assigned.iter().any(|id| id.topic == topic);
+        // Only a group without members is sure to end its transactions.
+        let mut committed = source.fetch_offsets(&group, members.is_empty()).await?;
+        committed.retain(|id, _| id.topic == topic);
+        if is_assigned || is_rebalancing && !committed.is_empty() {
+            return Err(
+                format!("group '{group}' still reads the topic on the source; stop it").into(),
+            );
+        }
+        for (id, committed) in &committed {
+            let next = offset_of(&starts, id.partition).max(Some(committed.offset));
+            if next < offset_of(&local_starts, id.partition) {
+                return Err(format!(
+                    "group '{group}' has yet to read records of {id} from before the mirror's \
+                     start; let it read them on the source"
+                )
+                .into());
+            }
+        }
+        if offsets::copy(&mut local, &group, committed, &copied_ends).await? != Copied::Done {
+            return Err(offsets::has_members_here(&group).into());
+        }
+    }
+    if local_ends != ends
+        || source
+            .list_offsets(topic, all(), LATEST_TIMESTAMP, false)
+            .await?
+            != ends
+    {
+        return Err("the topic still gets records on the source; stop its producers".into());
+    }
+    open_for_producers(&link.node, mirrored, Some(ends)).await
+}
+
+async fn open_for_producers(
+    node: &Arc<Node>,
+    mirrored: &Mirrored,
+    source_ends: Option<Vec<i64>>,
+) -> Result<(), Error> {
+    let promoted = MirrorChange::State(MirrorState::Promoted { source_ends });
+    change_mirror(node, mirrored.topic.topic_id, promoted).await?;
+    logging::info!(topic = mirrored.topic.name, "promoted a mirror");
+    Ok(())
+}

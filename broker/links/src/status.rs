@@ -1,0 +1,301 @@
+//! The status of the cluster's links, put together from the part that each broker runs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use streamgauge_cluster::cluster::ClusterRequest;
+use streamgauge_cluster::cluster::node::Node;
+use streamgauge_cluster::controller::mirrors::MirrorState;
+
+pub use crate::board::LastError;
+use crate::board::{Failure, Report, lock};
+use crate::link::{Links, Mirrored, count};
+
+const PEER_TIMEOUT: Duration = Duration::from_secs(2);
+/// A partition fails if the source has not answered for it in this time.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
+/// The most errors that a status lists.
+const ERRORS_MAX: usize = 20;
+
+/// In the order of severity.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum State {
+    Promoted,
+    Running,
+    #[default]
+    Starting,
+    Failing,
+    Stopped,
+}
+
+impl std::fmt::Display for State {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.serialize(formatter)
+    }
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct LinkStatus {
+    pub name: String,
+    /// The bootstrap servers; empty if only mirrors are left of the link.
+    pub source: String,
+    pub state: State,
+    pub lag: Option<i64>,
+    pub errors: Vec<String>,
+    pub warnings: Vec<String>,
+    pub last_error: Option<LastError>,
+    pub mirrors: Vec<TopicStatus>,
+    pub exports: Vec<TopicStatus>,
+    pub groups: Vec<String>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct TopicStatus {
+    pub topic: String,
+    pub state: State,
+    pub lag: Option<i64>,
+    #[serde(default)]
+    pub partitions: Vec<PartitionStatus>,
+}
+
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub struct PartitionStatus {
+    pub partition: i32,
+    pub end_offset: Option<i64>,
+    pub source_end_offset: Option<i64>,
+}
+
+impl PartitionStatus {
+    fn lag(&self) -> Option<i64> {
+        Some(
+            self.source_end_offset?
+                .saturating_sub(self.end_offset?)
+                .max(0),
+        )
+    }
+}
+
+/// One broker's part of a link.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Part {
+    reports: Vec<Report>,
+    /// The mirrored partitions that the broker leads, by topic.
+    partitions: BTreeMap<String, Vec<PartitionStatus>>,
+    last_error: Option<LastError>,
+    pub errors_count: u64,
+}
+
+impl Part {
+    fn failures(&self) -> impl Iterator<Item = &Failure> {
+        self.reports.iter().flat_map(|report| &report.failures)
+    }
+
+    pub fn is_failing(&self) -> bool {
+        self.failures().next().is_some()
+    }
+
+    pub fn mirror_lags(&self) -> impl Iterator<Item = (&str, i64)> {
+        let topics = self.partitions.iter();
+        topics.filter_map(|(topic, all)| {
+            Some((&**topic, total(all.iter().map(PartitionStatus::lag))?))
+        })
+    }
+
+    pub fn export_lags(&self) -> impl Iterator<Item = (&str, i64)> {
+        let lags = self
+            .reports
+            .iter()
+            .filter_map(|report| report.export_lag.as_ref());
+        lags.map(|(topic, lag)| (&**topic, *lag))
+    }
+}
+
+/// `None` if any lag is unknown.
+fn total(mut lags: impl Iterator<Item = Option<i64>>) -> Option<i64> {
+    lags.try_fold(0, |sum: i64, lag| Some(sum.saturating_add(lag?)))
+}
+
+/// This broker's parts, by link.
+pub fn here(node: &Node, links: &Links) -> BTreeMap<String, Part> {
+    let configured = lock(&links.by_name).clone();
+    let too_old = node.controller.read(|image| image.check_link_level()).err();
+    let mut parts = BTreeMap::new();
+    for (name, link) in &configured {
+        let (mut reports, (errors_count, last_error)) = (link.board.reports(), link.board.errors());
+        reports.push(too_old.iter().map(Failure::of_link).collect());
+        parts.insert(
+            name.clone(),
+            Part {
+                reports,
+                last_error,
+                errors_count,
+                ..Part::default()
+            },
+        );
+    }
+    for Mirrored { topic, mirror } in Mirrored::all(node) {
+        let mut failure = match &mirror.state {
+            MirrorState::Promoted { .. } => continue,
+            MirrorState::Stopped { reason } => Some(reason.clone()),
+            MirrorState::Active if configured.contains_key(&mirror.link) => None,
+            MirrorState::Active => Some(format!(
+                "its link is not configured on broker {}; restore the link, delete the mirror, or \
+                 promote it with --force",
+                node.id()
+            )),
+        };
+        let part: &mut Part = parts.entry(mirror.link.clone()).or_default();
+        let handles = node.topics.by_id(topic.topic_id).map(|it| it.handles());
+        for view in handles
+            .iter()
+            .flatten()
+            .map(|it| it.view())
+            .filter(|it| it.is_serving())
+        {
+            let mut source_end = view.source_end();
+            if source_end
+                .take_if(|end| end.at.elapsed() > SILENCE_MAX)
+                .is_some()
+                && !part.is_failing()
+            {
+                failure.get_or_insert_with(|| "the source does not answer fetches".to_owned());
+            }
+            part.partitions
+                .entry(topic.name.clone())
+                .or_default()
+                .push(PartitionStatus {
+                    partition: view.key().index,
+                    end_offset: Some(view.high_watermark()),
+                    source_end_offset: source_end.map(|end| end.offset),
+                });
+        }
+        part.reports
+            .extend(failure.map(|it| Report::from_iter([Failure::of_topic(&topic.name, it)])));
+    }
+    parts
+}
+
+/// Answers [`ClusterRequest::Links`].
+pub fn serve(node: &Node, links: &Links) -> Bytes {
+    serde_json::to_vec(&here(node, links))
+        .unwrap_or_default()
+        .into()
+}
+
+/// All links of the cluster, in the order of their names.
+pub async fn gather(node: &Node, links: &Links) -> Vec<LinkStatus> {
+    let others = node
+        .controller
+        .read(|image| image.check_link_level().map(|()| image.broker_ids()));
+    let mut others = others.unwrap_or_default();
+    others.retain(|other| *other != node.id() && node.cluster.is_there(*other));
+    let answers = join_all(others.into_iter().map(|other| async move {
+        let answer = node
+            .cluster
+            .ask(other, &ClusterRequest::Links, PEER_TIMEOUT)
+            .await;
+        serde_json::from_slice::<BTreeMap<String, Part>>(&answer.ok()?).ok()
+    }));
+    let mut merged = BTreeMap::<String, Part>::new();
+    for (name, part) in answers
+        .await
+        .into_iter()
+        .flatten()
+        .chain([here(node, links)])
+        .flatten()
+    {
+        let all = merged.entry(name).or_default();
+        all.reports.extend(part.reports);
+        all.last_error = all.last_error.take().max(part.last_error);
+        for (topic, partitions) in part.partitions {
+            all.partitions.entry(topic).or_default().extend(partitions);
+        }
+    }
+    merged
+        .into_iter()
+        .map(|(name, all)| summarize(node, links, name, &all))
+        .collect()
+}
+
+fn summarize(node: &Node, links: &Links, name: String, all: &Part) -> LinkStatus {
+    let link = links.get(&name);
+    let failing = BTreeSet::from_iter(all.failures().map(|it| it.topic.as_deref()));
+    let state_of = |topic: &str, lag: Option<i64>| match lag {
+        _ if failing.contains(&Some(topic)) => State::Failing,
+        Some(_) => State::Running,
+        None if failing.is_empty() => State::Starting,
+        None => State::Failing,
+    };
+    let mirrors = Mirrored::all(node)
+        .into_iter()
+        .filter(|it| it.mirror.link == name);
+    let mut mirrors = Vec::from_iter(mirrors.map(|Mirrored { topic, mirror }| {
+        let indexes = (0..count(&topic.partitions)).filter(|_| !mirror.is_promoted());
+        let unknown = indexes.map(|partition| PartitionStatus {
+            partition,
+            ..Default::default()
+        });
+        let known = all
+            .partitions
+            .get(&topic.name)
+            .into_iter()
+            .flatten()
+            .copied();
+        let partitions = BTreeMap::from_iter(unknown.chain(known).map(|it| (it.partition, it)));
+        let lag = total(partitions.values().map(PartitionStatus::lag));
+        TopicStatus {
+            topic: topic.name.clone(),
+            state: match mirror.state {
+                MirrorState::Active => state_of(&topic.name, lag),
+                MirrorState::Stopped { .. } => State::Stopped,
+                MirrorState::Promoted { .. } => State::Promoted,
+            },
+            lag,
+            partitions: partitions.into_values().collect(),
+        }
+    }));
+    mirrors.sort_by(|one, other| one.topic.cmp(&other.topic));
+    let exports = link.iter().flat_map(|link| &link.config.export);
+    let exports = exports.filter(|topic| node.topics.by_name(topic).is_some());
+    let exports = Vec::from_iter(exports.map(|topic| {
+        let lag = all
+            .export_lags()
+            .find(|(it, _)| it == topic)
+            .map(|(_, lag)| lag);
+        TopicStatus {
+            topic: topic.clone(),
+            state: state_of(topic, lag),
+            lag,
+            partitions: Vec::new(),
+        }
+    }));
+    let (reports, topics) = (|| all.reports.iter(), || mirrors.iter().chain(&exports));
+    let has_discovered = reports().any(|it| it.has_discovered);
+    let own_state = match has_discovered {
+        _ if all.is_failing() => State::Failing,
+        true => State::Running,
+        false => State::Starting,
+    };
+    let errors = BTreeSet::from_iter(all.failures())
+        .into_iter()
+        .take(ERRORS_MAX);
+    LinkStatus {
+        source: link
+            .map(|it| it.config.bootstrap_servers.clone())
+            .unwrap_or_default(),
+        state: topics().map(|it| it.state).fold(own_state, State::max),
+        lag: total(topics().map(|it| it.lag)).filter(|_| has_discovered),
+        errors: errors.map(|it| it.message.clone()).collect(),
+        warnings: reports().flat_map(|it| it.warnings.clone()).collect(),
+        last_error: all.last_error.clone(),
+        groups: reports().flat_map(|it| it.groups.clone()).collect(),
+        name,
+        mirrors,
+        exports,
+    }
+}

@@ -1,0 +1,31 @@
+//! This broker's part of each link.
+
+use streamgauge_links::status;
+use streamgauge_node::services::Broker;
+
+use super::families as f;
+use super::text::Text;
+
+pub fn write(text: &mut Text<'_>, broker: &Broker) {
+    let parts = status::here(&broker.node, &broker.links);
+    text.family(&f::LINK_FAILING);
+    for (link, part) in &parts {
+        text.value(&[link.as_str().into()], part.is_failing());
+    }
+    text.family(&f::LINK_ERRORS);
+    for (link, part) in &parts {
+        text.value(&[link.as_str().into()], part.errors_count);
+    }
+    text.family(&f::LINK_MIRROR_LAG);
+    for (link, part) in &parts {
+        for (topic, lag) in part.mirror_lags() {
+            text.value(&[link.as_str().into(), topic.into()], lag);
+        }
+    }
+    text.family(&f::LINK_EXPORT_LAG);
+    for (link, part) in &parts {
+        for (topic, lag) in part.export_lags() {
+            text.value(&[link.as_str().into(), topic.into()], lag);
+        }
+    }
+}
