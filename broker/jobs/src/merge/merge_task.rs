@@ -754,7 +754,7 @@ impl Running {
         self.publish_time();
         let counters = self.merger.counters();
         let size = self.merger.state_size();
-        let status = MergeStatus {
+        let mut status = MergeStatus {
             broker: Some(self.task.broker_id),
             watermark_ms: self.merger.watermark(),
             reported_to_ms: self
@@ -773,6 +773,12 @@ impl Running {
             observed: self.merger.observed(),
         };
         self.task.links.status.update(|job| {
+            if !self.merger.is_done() {
+                // The merger's times are ahead of its results.
+                let shown = job.merges.get(&self.task.internal_partition);
+                status.watermark_ms = shown.map_or(i64::MIN, |it| it.watermark_ms);
+                status.reported_to_ms = shown.map_or(i64::MIN, |it| it.reported_to_ms);
+            }
             job.merges.insert(self.task.internal_partition, status);
         });
         self.task.links.published.notify_one();

@@ -202,3 +202,28 @@ fn jobs_that_wait_for_memory_do_not_grow_when_they_are_restored() {
         });
     }
 }
+
+#[test]
+fn the_status_shows_a_window_as_reported_only_after_its_last_result() {
+    const GROUPS: u64 = 20_000;
+    let mut world = world(
+        "from: { topic: in }\ntime: { idle_timeout: 1h }\ngroup_by: [k]\nwindow: { tumbling: 1s }\n\
+         aggregate: { n: count(*) }",
+    );
+    send(&world.cluster, 0, (0..GROUPS).map(|k| json!({ "k": k })));
+    send(&world.cluster, 5_000, [json!({ "k": 0 })]);
+    world.live(|_, statuses| async move {
+        for turn in 0.. {
+            let mut merges = statuses.job("out").unwrap_or_default().merges.into_values();
+            if let Some(merge) = merges.find(|it| it.watermark_ms.max(it.reported_to_ms) > BASE_MS)
+            {
+                return assert_eq!(merge.results, GROUPS);
+            }
+            // The merge task yields between portions. Only a sleep moves the test's clock.
+            match turn % 1_000 {
+                0 => tokio::time::sleep(Duration::from_millis(1)).await,
+                _ => tokio::task::yield_now().await,
+            }
+        }
+    });
+}
