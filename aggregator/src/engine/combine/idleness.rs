@@ -241,6 +241,18 @@ impl<J: Job> Combiner<J> {
         source.complete_at_ms = time_ms;
     }
 
+    /// The latest time at which all partitions are known to have been idle together.
+    pub(super) fn quiet_until(&self, now_ms: i64) -> Option<i64> {
+        let complete_at = self.sources.values().map(|source| source.complete_at_ms);
+        let complete_at_ms = complete_at.min().unwrap_or(i64::MAX);
+        let timeout_ms = self.job.idle_timeout_ms().unwrap_or(0);
+        let are_quiet = self.sources.iter().all(|(partition, source)| {
+            let idle_at_ms = source.active_at_ms.saturating_add(timeout_ms);
+            source.is_quiet && (idle_at_ms <= complete_at_ms || self.job.is_table(*partition))
+        });
+        are_quiet.then_some(now_ms.min(complete_at_ms))
+    }
+
     /// When to call [`Combiner::caught_up`] again because a grace period ends; `None` if no idle
     /// partition waits for that.
     pub fn grace_ends_at_ms(&self) -> Option<i64> {

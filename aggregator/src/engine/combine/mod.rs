@@ -658,18 +658,14 @@ impl<J: Job> Combiner<J> {
     /// The time up to which windows are over by the clock; `None` unless all source partitions are
     /// quiet, or the job that makes their records has gone by the clock.
     fn over_by_clock(&self, now_ms: i64) -> Option<i64> {
-        let all_quiet = self.is_sole() && self.sources.values().all(|source| source.is_quiet);
-        match all_quiet {
+        match self.quiet_until(now_ms).filter(|_| self.is_sole()) {
             _ if !self.reports_early || !self.job.reports_by_clock() => None,
-            true => Some(
-                self.sources
-                    .values()
-                    .map(|source| source.complete_at_ms)
-                    .fold(now_ms, i64::min)
+            Some(time_ms) => Some(
+                time_ms
                     .saturating_sub(self.job.max_out_of_orderness_ms())
                     .saturating_sub(1),
             ),
-            false => self.reported_to().filter(|time| *time > self.watermark),
+            None => self.reported_to().filter(|time| *time > self.watermark),
         }
     }
 

@@ -184,3 +184,15 @@ fn the_clock_goes_only_as_far_as_all_mirrors_are_complete() {
         assert_eq!(combiner.over_by_clock(9 * WAKE_MS), expected);
     }
 }
+
+#[test]
+fn the_clock_waits_for_a_mirror_that_was_cut_off_before_the_last_record_of_another() {
+    let mut combiner = idle_combiner();
+    add_at(&mut combiner, 0, &[900], WAKE_MS + 1);
+    let idle_ms = WAKE_MS + 1 + IDLE_TIMEOUT_MS;
+    for (complete_ms, expected) in [(WAKE_MS, None), (idle_ms, Some(idle_ms - 1))] {
+        combiner.set_complete_at(1, complete_ms);
+        watermark_at(&mut combiner, 9 * WAKE_MS);
+        assert_eq!(combiner.over_by_clock(9 * WAKE_MS), expected);
+    }
+}
