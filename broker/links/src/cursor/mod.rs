@@ -84,7 +84,7 @@ impl Cursor {
         for batch in BatchIter::new(data.records.clone().unwrap_or_default()) {
             let checked = match batch {
                 // Brokers cut a response at its byte limit.
-                Err(BatchError::Truncated { .. }) => break,
+                Err(BatchError::Truncated { needed, .. }) if needed <= BATCH_BYTES_MAX => break,
                 Err(error) => Err(error.into()),
                 Ok((_, batch)) => check(&batch).map(|header| (header, batch)),
             };

@@ -159,8 +159,10 @@ fn copying_ends_before_an_invalid_batch() {
     let valid = batch(BatchBuilder::new(), 0..1, b"v");
     let mut corrupt = batch(BatchBuilder::new(), 1..2, b"v").to_vec();
     corrupt[65] ^= 1;
+    let mut endless = corrupt.clone();
+    endless[8] = 0x7f;
     let invalid = [padding(1, 0), padding(-5, 9), padding(i64::MAX, 2)].map(Result::unwrap);
-    for invalid in invalid.into_iter().chain([corrupt.into()]) {
+    for invalid in invalid.into_iter().chain([corrupt.into(), endless.into()]) {
         let mut cursor = Cursor::new(0, None);
         let both = [valid.clone(), invalid.clone()].concat();
         assert_eq!(cursor.take(&response(both)), Ok(vec![valid.clone()]));
