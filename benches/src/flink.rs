@@ -1,22 +1,20 @@
 //! Apache Flink in a process of its own, and the CPU that it takes; see `Statements.java`.
 
-use std::fs;
 use std::io::{BufRead, BufReader, Lines, Write};
 use std::process::{Child, ChildStdout, Stdio};
 
 use streamgauge_tests::fetch;
 use streamgauge_tests::process::spawn;
 
-use crate::server::{Server, cpu_seconds_in, cpu_seconds_of};
+use crate::server::{KEEP_JIT_THREADS, Server, cpu_seconds_without_jit};
 
 /// The cost of starting a job in Flink varies by almost this much.
 pub const MEASURABLE_SECONDS_MIN: f64 = 0.3;
 
-/// These replace the options with which tests make Java start fast. Compiler threads must stay, so
-/// that their CPU can be left out.
+/// These replace the options with which tests make Java start fast.
 const JVM_OPTIONS: [&str; 4] = [
     "-XX:TieredStopAtLevel=4",
-    "-XX:-UseDynamicNumberOfCompilerThreads",
+    KEEP_JIT_THREADS,
     "-Xms3g",
     "-Xmx3g",
 ];
@@ -81,12 +79,7 @@ impl Flink {
 
     /// The time of all threads but Java's compilers, which a job that runs for long hardly needs.
     fn cpu_seconds(&self) -> f64 {
-        let threads =
-            fs::read_dir(format!("/proc/{}/task", self.process.id())).expect("Flink runs");
-        let stats =
-            threads.filter_map(|thread| fs::read_to_string(thread.ok()?.path().join("stat")).ok());
-        let compilers = stats.filter(|stat| stat.contains(" CompilerThre"));
-        cpu_seconds_of(self.process.id()) - compilers.map(|stat| cpu_seconds_in(&stat)).sum::<f64>()
+        cpu_seconds_without_jit(self.process.id())
     }
 }
 

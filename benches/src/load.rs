@@ -21,6 +21,8 @@ use tokio_rustls::rustls::{ClientConfig, ClientConnection, StreamOwned};
 
 const PRODUCE: (i16, i16) = (0, 7);
 const FETCH: (i16, i16) = (1, 4);
+const LIST_OFFSETS: (i16, i16) = (2, 1);
+const INIT_PRODUCER_ID: (i16, i16) = (22, 1);
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(30);
 const FETCH_BYTES_MAX: i32 = 1 << 20;
 const FETCH_WAIT_MAX_MS: i32 = 500;
@@ -192,6 +194,38 @@ impl Connection {
         self.fetch_once(topic, partition, 0, 0).0 == 0
     }
 
+    /// The batches of one fetch from `offset`, which waits briefly for new records.
+    pub fn fetch_batches(&mut self, topic: &str, partition: i32, offset: i64) -> Bytes {
+        let (error, records) = self.fetch_once(topic, partition, offset, FETCH_WAIT_MAX_MS);
+        assert_eq!(error, 0, "a fetch request failed");
+        Bytes::copy_from_slice(records)
+    }
+
+    /// The high watermark, or `None` if the broker does not serve the partition.
+    pub fn end_offset(&mut self, topic: &str, partition: i32) -> Option<i64> {
+        let mut body = (-1_i32).to_be_bytes().to_vec();
+        put_partition(&mut body, topic, partition);
+        body.extend((-1_i64).to_be_bytes());
+        let answer = self.request(LIST_OFFSETS, &body);
+        // The response ends with error, timestamp and offset.
+        let at = answer.len() - (2 + 8 + 8);
+        (i16_at(answer, at) == 0).then(|| i64_at(answer, at + 2 + 8))
+    }
+
+    /// An id for an idempotent producer, with epoch 0, or `None` if the broker has none yet.
+    pub fn new_producer_id(&mut self) -> Option<i64> {
+        // The length of the transactional id and the timeout are both -1.
+        let answer = self.request(INIT_PRODUCER_ID, &[0xff; 2 + 4]);
+        // Before the error: correlation, throttle time.
+        (i16_at(answer, 8) == 0).then(|| i64_at(answer, 10))
+    }
+
+    fn request(&mut self, (key, version): (i16, i16), body: &[u8]) -> &[u8] {
+        let request = frame(key, version, 0, body);
+        self.stream.write_all(&request).expect("a request is taken");
+        self.read_answer()
+    }
+
     fn fetch_once(
         &mut self,
         topic: &str,
@@ -208,12 +242,10 @@ impl Connection {
         put_partition(&mut body, topic, partition);
         body.extend(offset.to_be_bytes());
         body.extend(FETCH_BYTES_MAX.to_be_bytes());
-        let request = frame(FETCH.0, FETCH.1, 0, &body);
-        self.stream.write_all(&request).expect("a request is taken");
+        let answer = self.request(FETCH, &body);
         // Before the error: correlation, throttle time, topics, name, partitions, index. After it:
         // high watermark, last stable offset.
         let at = 4 + 4 + 4 + 2 + topic.len() + 4 + 4;
-        let answer = self.read_answer();
         // There are no aborted transactions, so their count is 0 or -1.
         (i16_at(answer, at), &answer[at + 2 + 8 + 8 + 4 + 4..])
     }

@@ -10,7 +10,7 @@ use streamgauge_tests::fetch::kafka_jars;
 use streamgauge_tests::process::status_bytes;
 
 /// Options of the broker's JVM in `kafka-server-start.sh` and `kafka-run-class.sh`.
-const KAFKA_JVM_OPTIONS: [&str; 6] = [
+pub const KAFKA_JVM_OPTIONS: [&str; 6] = [
     "-Xmx1G",
     "-Xms1G",
     "-server",
@@ -18,6 +18,8 @@ const KAFKA_JVM_OPTIONS: [&str; 6] = [
     "-XX:MaxGCPauseMillis=20",
     "-XX:InitiatingHeapOccupancyPercent=35",
 ];
+/// Keeps a JVM's compiler threads from exiting, so that their CPU time can be subtracted.
+pub const KEEP_JIT_THREADS: &str = "-XX:-UseDynamicNumberOfCompilerThreads";
 /// The unit of times in `/proc/PID/stat`: `USER_HZ` is 100 on every architecture that Linux runs on
 /// today.
 const TICKS_PER_SECOND: f64 = 100.0;
@@ -142,6 +144,19 @@ impl Server {
         Some(Server { peer, broker })
     }
 
+    /// Starts one of several independent Kafka brokers, with [`KEEP_JIT_THREADS`].
+    pub fn start_kafka(name: &str) -> Option<Server> {
+        kafka_jars()?;
+        let program = Box::new(|| {
+            let mut java = kafka_java();
+            java.arg(KEEP_JIT_THREADS);
+            java
+        });
+        let (peer, directory) = (Peer::Kafka, empty_directory("benches", name));
+        let broker = Broker::start_in(directory, broker::Peer::Kafka, program, Vec::new());
+        Some(Server { peer, broker })
+    }
+
     pub fn kill(&mut self) {
         self.broker.kill();
     }
@@ -209,6 +224,15 @@ pub fn cpu_seconds_of(process_id: u32) -> f64 {
     let stat =
         fs::read_to_string(format!("/proc/{process_id}/stat")).expect("the broker is running");
     cpu_seconds_in(&stat)
+}
+
+/// The same without Java's compiler threads, if there are any. A JVM needs [`KEEP_JIT_THREADS`].
+pub fn cpu_seconds_without_jit(process_id: u32) -> f64 {
+    let threads = fs::read_dir(format!("/proc/{process_id}/task")).expect("the process is running");
+    let stats =
+        threads.filter_map(|thread| fs::read_to_string(thread.ok()?.path().join("stat")).ok());
+    let compilers = stats.filter(|stat| stat.contains(" CompilerThre"));
+    cpu_seconds_of(process_id) - compilers.map(|stat| cpu_seconds_in(&stat)).sum::<f64>()
 }
 
 /// User and system time in the file `stat` of a process or a thread.

@@ -49,6 +49,17 @@ impl Table {
         text
     }
 
+    /// The same for only one peer, whose figures are in [`Column::Kafka`].
+    pub fn markdown_beside(&self, peer: &str) -> String {
+        let mut text = format!("| | Streamgauge | {peer} | ratio |\n|---|---|---|---|\n");
+        for row in &self.rows {
+            let [ours, theirs, _] = Column::ALL.map(|column| self.of(row, column));
+            let cells = [cell(ours), cell(theirs), ratio(ours, theirs)].join(" | ");
+            let _ = writeln!(text, "| {row} | {cells} |");
+        }
+        text
+    }
+
     /// All repeats of all figures.
     pub fn json(&self) -> Value {
         let rows = self.rows.iter().map(|row| {
