@@ -195,7 +195,7 @@ impl<'a> Running<'a> {
             result_bytes_max: None,
             settings,
             delegation: Delegation::new(task.job.clone(), Arc::clone(&task.spec)),
-            mirrors: Mirrors::new(&task.job, &task.sources),
+            mirrors: Mirrors::new(&task.plan, &task.job.cluster, &task.sources),
             task,
             combiner,
             epochs,
@@ -449,6 +449,7 @@ impl<'a> Running<'a> {
                 .map_err(combine_error)?;
         }
         available.retain(|partition| self.delegation.turn(*partition) != Turn::Held);
+        available.retain(|partition| self.mirrors.may_read(&self.combiner, *partition));
         let Some(partition) = self.combiner.pick(&available) else {
             return Ok(false);
         };

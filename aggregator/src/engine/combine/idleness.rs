@@ -241,6 +241,15 @@ impl<J: Job> Combiner<J> {
         source.complete_at_ms = time_ms;
     }
 
+    /// Call this when the logs of mirrored tables have all rows that preceded the records read.
+    pub fn release_tables(&mut self) {
+        for (partition, source) in &mut self.sources {
+            if self.job.is_table(*partition) {
+                source.idle_to = source.idle_to.max(self.grace.greatest);
+            }
+        }
+    }
+
     /// The latest time at which all partitions are known to have been idle together.
     pub(super) fn quiet_until(&self, now_ms: i64) -> Option<i64> {
         let complete_at = self.sources.values().map(|source| source.complete_at_ms);

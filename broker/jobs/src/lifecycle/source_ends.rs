@@ -19,7 +19,8 @@ const PATIENCE: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 const REQUESTS_IN_FLIGHT_MAX: usize = 32;
 
-/// The last stable offset of each partition, for those of the topics that exist.
+/// The last stable offset of each partition, for those of the topics that exist. A mirror that
+/// lags has the end of its source instead.
 pub async fn source_ends(cluster: &dyn JobCluster, topics: BTreeSet<String>) -> Offsets {
     let mut ends = Offsets::default();
     for name in topics {
@@ -27,8 +28,15 @@ pub async fn source_ends(cluster: &dyn JobCluster, topics: BTreeSet<String>) -> 
             continue;
         };
         let deadline = Instant::now() + PATIENCE;
+        let is_mirror = cluster.mirror_link(&name).is_some();
         let offsets: Vec<i64> = stream::iter(0..topic.partitions)
-            .map(|partition| end_by(cluster.reader(topic.topic_id, partition), deadline))
+            .map(|partition| {
+                end_by(
+                    cluster.reader(topic.topic_id, partition),
+                    is_mirror,
+                    deadline,
+                )
+            })
             .buffered(REQUESTS_IN_FLIGHT_MAX)
             .collect()
             .await;
@@ -44,9 +52,14 @@ pub async fn source_ends(cluster: &dyn JobCluster, topics: BTreeSet<String>) -> 
     ends
 }
 
-async fn end_by(reader: PartitionReader, deadline: Instant) -> i64 {
+async fn end_by(reader: PartitionReader, is_mirror: bool, deadline: Instant) -> i64 {
     loop {
         match end(&reader).await {
+            Ok(offset) if is_mirror => match reader.source_end().await {
+                Some(source) => return offset.max(source.offset),
+                None if Instant::now() >= deadline => return offset,
+                None => tokio::time::sleep(RETRY_INTERVAL).await,
+            },
             Ok(offset) => return offset,
             Err(_) if Instant::now() >= deadline => return UNKNOWN_END,
             Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,

@@ -119,7 +119,12 @@ async fn first_offset(
             // Topics and partitions that were created after the declaration begin at 0.
             let declared = spec.version.latest.as_ref();
             let ends = declared.map(|ends| ends.of_inputs(&spec.input_ids(), Some(&Vec::new())));
-            ends.and_then(|ends| ends.of(source)).unwrap_or(i64::MAX)
+            let end = ends.and_then(|ends| ends.of(source)).unwrap_or(i64::MAX);
+            if end > log.stable_offset() && end < i64::MAX && log.source_end().await.is_some() {
+                // A mirror has yet to copy the records before the start.
+                return Ok(end);
+            }
+            end
         }
         Position::Offset(offset) if input == 0 => *offset,
         Position::Offsets(offsets) if input == 0 => offsets

@@ -349,14 +349,7 @@ impl JobLog for ClusterLog {
 
     fn source_end(&self) -> BoxFuture<'static, Option<SourceEnd>> {
         let shared = Arc::clone(&self.shared);
-        Box::pin(async move {
-            if let Some(here) = shared.led_here() {
-                return here.source_end().await;
-            }
-            let asked_at = tokio::time::Instant::now();
-            let answer = shared.ask(&Operation::SourceEnd, PATIENCE).await.ok()?;
-            partition_request::source_end(answer, asked_at)
-        })
+        Box::pin(async move { shared.reader.source_end().await })
     }
 
     fn check(&self) -> Result<(), LogError> {

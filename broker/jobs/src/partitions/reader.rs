@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use streamgauge_replica::shard::derived_times::DerivedTime;
+use streamgauge_replica::shard::mirror::SourceEnd;
 
 use super::cluster_log::PartitionPlace;
 use super::log::{Chunk, JobLog, LogError};
@@ -48,6 +49,16 @@ impl PartitionReader {
     ) -> Result<Bytes, LogError> {
         let leader = self.place.leader().ok_or(LogError::NotLeader)?;
         self.place.ask(leader, operation, time_max).await
+    }
+
+    /// See [`JobLog::source_end`].
+    pub(crate) async fn source_end(&self) -> Option<SourceEnd> {
+        if let Some(here) = self.led_here() {
+            return here.source_end().await;
+        }
+        let asked_at = tokio::time::Instant::now();
+        let answer = self.ask(&Operation::SourceEnd, PATIENCE).await.ok()?;
+        partition_request::source_end(answer, asked_at)
     }
 
     async fn read_there(&self, offset: i64, bytes_max: usize) -> Result<Chunk, LogError> {

@@ -1,5 +1,8 @@
 //! Tracks up to which time the mirrors among a job's sources are complete, so that the job does not
 //! take a link that lags for a quiet stream.
+//!
+//! A record is looked up in a mirrored table only once the table is complete up to its arrival. It
+//! waits for that in its topic, where it takes no memory.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,13 +12,13 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use streamgauge_aggregator::combine::Combiner;
 use streamgauge_aggregator::flow::split_source;
+use streamgauge_aggregator::job::Job;
 use streamgauge_aggregator::plan::Plan;
 use streamgauge_replica::shard::mirror::SourceEnd;
 use tokio::time::{Instant, sleep_until};
 
 use crate::partitions::cluster::JobCluster;
 use crate::partitions::log::JobLog;
-use crate::spec::JobContext;
 
 const POLL_INTERVAL_MS: u64 = 250;
 /// A mirror that is further behind ends its partition's idleness. The jobs that read this one's
@@ -27,10 +30,22 @@ pub struct Mirrors {
     partitions: BTreeMap<i32, Mirrored>,
     polls: FuturesUnordered<BoxFuture<'static, (i32, Option<SourceEnd>)>>,
     started_at: Instant,
+    /// The partitions that are no tables; empty unless a table is a mirror.
+    streams: BTreeMap<i32, Stream>,
+    /// When [`Stream::end`] was taken.
+    ends_at: Instant,
+}
+
+struct Stream {
+    log: Arc<dyn JobLog>,
+    readable_to: i64,
+    /// The next value of `readable_to`.
+    end: i64,
 }
 
 struct Mirrored {
     topic: String,
+    is_table: bool,
     /// `None` after a promotion.
     link: Option<String>,
     log: Arc<dyn JobLog>,
@@ -40,24 +55,42 @@ struct Mirrored {
 }
 
 impl Mirrors {
-    pub fn new(job: &JobContext, sources: &BTreeMap<i32, Arc<dyn JobLog>>) -> Mirrors {
-        let topics = job.plan.source_topics();
+    pub fn new(
+        plan: &Plan,
+        cluster: &Arc<dyn JobCluster>,
+        sources: &BTreeMap<i32, Arc<dyn JobLog>>,
+    ) -> Mirrors {
+        let topics = plan.source_topics();
         let partitions = sources.iter().filter_map(|(source, log)| {
             let topic = *topics.get(split_source(*source).0)?;
             let mirrored = Mirrored {
-                link: Some(job.cluster.mirror_link(topic)?),
+                link: Some(cluster.mirror_link(topic)?),
                 topic: topic.to_owned(),
+                is_table: plan.is_table(*source),
                 log: Arc::clone(log),
                 awaited: None,
                 complete_at: None,
             };
             Some((*source, mirrored))
         });
+        let streams = sources
+            .iter()
+            .filter(|(source, _)| !plan.is_table(**source));
+        let streams = streams.map(|(source, log)| {
+            let stream = Stream {
+                log: Arc::clone(log),
+                readable_to: 0,
+                end: log.stable_offset(),
+            };
+            (*source, stream)
+        });
         let mirrors = Mirrors {
-            cluster: Arc::clone(&job.cluster),
+            cluster: Arc::clone(cluster),
             partitions: partitions.collect(),
             polls: FuturesUnordered::new(),
             started_at: Instant::now(),
+            streams: streams.collect(),
+            ends_at: Instant::now(),
         };
         mirrors
             .partitions
@@ -79,14 +112,18 @@ impl Mirrors {
         }));
     }
 
-    /// Polls the leaders of the mirrors. Never returns, and is safe to cancel.
+    /// Polls the leaders of the mirrors. Returns after a poll of a table, and is safe to cancel.
     pub async fn follow(&mut self) {
         while let Some((source, end)) = self.polls.next().await {
             if let Some(mirrored) = self.partitions.get_mut(&source) {
                 mirrored.link = self.cluster.mirror_link(&mirrored.topic);
                 mirrored.awaited = mirrored.awaited.or(end);
+                let is_table = mirrored.is_table;
                 if mirrored.link.is_some() {
                     self.poll(source);
+                }
+                if is_table {
+                    return;
                 }
             }
         }
@@ -113,11 +150,40 @@ impl Mirrors {
                 lagging.get_or_insert((link, &mirrored.topic));
             }
         }
-        lagging.map(|(link, topic)| {
+        let reason = lagging.map(|(link, topic)| {
             format!(
                 "link '{link}' lags or is down, so topic '{topic}' may lack records; see: \
                  streamgauge link describe {link}"
             )
-        })
+        });
+        self.admit_records(combiner);
+        reason
+    }
+
+    fn admit_records(&mut self, combiner: &mut Combiner<Plan>) {
+        let tables = self
+            .partitions
+            .values()
+            .filter(|it| it.is_table && it.link.is_some());
+        let Some(complete_at) = tables.map(|table| table.complete_at).min() else {
+            return self.streams.clear();
+        };
+        if complete_at >= Some(self.ends_at) {
+            for stream in self.streams.values_mut() {
+                stream.readable_to = std::mem::replace(&mut stream.end, stream.log.stable_offset());
+            }
+            self.ends_at = Instant::now();
+        }
+        // A read can go past `readable_to`. The tables then hold back the watermark.
+        let mut streams = self.streams.iter();
+        if streams.all(|(source, it)| combiner.next_offset(*source) <= Some(it.readable_to)) {
+            combiner.release_tables();
+        }
+    }
+
+    /// False while the next record of a partition waits for a mirrored table.
+    pub fn may_read(&self, combiner: &Combiner<Plan>, source: i32) -> bool {
+        let stream = self.streams.get(&source);
+        stream.is_none_or(|it| combiner.next_offset(source) < Some(it.readable_to))
     }
 }
