@@ -5,8 +5,10 @@
 //! their name, such as `outage`.
 
 mod divergence;
+mod export;
 mod faults;
 mod guide;
+mod lag;
 mod login;
 mod malformed;
 mod migration;
@@ -35,9 +37,13 @@ macro_rules! scenarios {
 /// Each has topics and groups of its own.
 const CONCURRENT: &[Scenario] = scenarios![
     divergence::a_recreated_topic_stops_its_mirror,
+    export::batches_shrink_to_the_limit_of_the_target,
+    export::a_busy_partition_does_not_starve_the_next,
     guide::every_step_works,
+    lag::lookups_wait_and_latest_is_the_end_of_the_source,
     login::a_corrected_password_is_reloaded_and_never_shown,
     migration::a_group_moves_without_a_gap_or_a_repeat,
+    migration::a_promotion_waits_for_offsets_that_still_move,
     outage::jobs_wait_for_a_cut_link,
     records::codecs_and_append_times_are_kept,
     records::only_committed_records_are_copied,

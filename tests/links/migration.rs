@@ -1,10 +1,11 @@
 //! A Java consumer group and a producer move from Apache Kafka to a promoted mirror.
 
 use serde_json::json;
+use streamgauge::client::{Client, ClientOptions, CommittedOffset, TopicPartition};
 
 use crate::driver::numbered;
 use crate::kafka::Kafka;
-use crate::local::by_topic;
+use crate::local::{by_topic, command};
 use crate::wait::until;
 
 const TOPIC: &str = "invoices";
@@ -59,4 +60,36 @@ pub fn a_group_moves_without_a_gap_or_a_repeat(kafka: &Kafka) {
         link["state"] == "failing" && link["errors"].to_string().contains(TOPIC)
     });
     assert_eq!(consumed, here.read(TOPIC));
+}
+
+/// Flink's consumers, for example, commit offsets without joining their group.
+#[tokio::main(flavor = "current_thread")]
+pub async fn a_promotion_waits_for_offsets_that_still_move(kafka: &Kafka) {
+    let (source, topic) = (&kafka.source, "assigned");
+    source.create_topic(topic, &[&[1]], json!({}));
+    let (local, _) = kafka.link(topic, "mirror: [assigned], groups: assigned");
+    local.await_mirror(topic, "running", 0);
+    let mut client = Client::connect(ClientOptions::new(&source.bootstrap))
+        .await
+        .unwrap();
+    let mut commit = async |offset| {
+        let committed = CommittedOffset {
+            offset,
+            metadata: String::new(),
+        };
+        client
+            .commit_offsets(topic, &[(TopicPartition::new(topic, 0), committed)])
+            .await
+            .unwrap();
+    };
+    commit(0).await;
+    let bootstrap = local.broker.bootstrap();
+    let promoting =
+        std::thread::spawn(move || command(&bootstrap, "link promote assigned --timeout 1s", ""));
+    for offset in (1..).take_while(|_| !promoting.is_finished()) {
+        commit(offset).await;
+    }
+    let finished = promoting.join().unwrap();
+    let output = finished.stdout + &finished.stderr;
+    assert!(output.contains("group 'assigned' still reads"), "{output}");
 }

@@ -137,7 +137,7 @@ pub fn from_latest_skips_only_what_existed_before(kafka: &Kafka) {
     source.create_topic(old, &[&[1]], json!({}));
     source.create_topic("not-latest-old", &[&[1]], json!({}));
     source.write(old, &numbered(0, 0..10));
-    let (local, here) = kafka.link("latest", "mirror: [{ topics: 'latest-.*', from: latest }]");
+    let (mut local, here) = kafka.link("latest", "mirror: [{ topics: 'latest-.*', from: latest }]");
     local.await_mirror(old, "running", 10);
 
     source.create_topic(new, &[&[2]], json!({}));
@@ -148,6 +148,12 @@ pub fn from_latest_skips_only_what_existed_before(kafka: &Kafka) {
     until_equal(|| (here.read(old), source.read(old).split_off(10)));
     assert_eq!(here.read(old).len(), 10);
     assert!(!local.run("topic list", "").contains("not-latest-old"));
+
+    local.broker.kill();
+    source.create_topic("latest-newer", &[&[1]], json!({}));
+    source.write("latest-newer", &numbered(0, 0..5));
+    local.broker.restart();
+    kafka.await_copy(&here, "latest-newer", 5);
 }
 
 pub fn producers_are_refused(kafka: &Kafka) {

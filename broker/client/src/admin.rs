@@ -334,6 +334,11 @@ impl Client {
         require_stable: bool,
     ) -> Result<BTreeMap<TopicPartition, CommittedOffset>, ClientError> {
         let coordinator = self.find_group_coordinator(group).await?;
+        if require_stable {
+            let api = "stable offsets (Kafka 2.5 or later)";
+            self.require_version::<OffsetFetchRequest>(coordinator, 7, api)
+                .await?;
+        }
         let request = OffsetFetchRequest::default()
             .with_group_id(GroupId(text(group)))
             .with_topics(None)

@@ -230,9 +230,28 @@ impl Client {
     ) -> Result<R::Response, ClientError> {
         let time_max = self.options.request_timeout;
         let mut connection = self.take(broker).await?;
-        let response = connection.call(request, version_max, time_max).await?;
+        let response = connection.call(request, version_max, time_max).await;
+        // An unsupported request is not sent.
+        if matches!(response, Ok(_) | Err(ClientError::Unsupported { .. })) {
+            self.connections.insert(broker, connection);
+        }
+        response
+    }
+
+    /// Fails unless a broker serves this version of a request. `api` names what needs it.
+    pub(super) async fn require_version<R: Request>(
+        &mut self,
+        broker: i32,
+        version: i16,
+        api: &'static str,
+    ) -> Result<(), ClientError> {
+        let connection = self.take(broker).await?;
+        let is_served = connection.version_of::<R>(version)?.1 == version;
         self.connections.insert(broker, connection);
-        Ok(response)
+        let address = format!("broker {broker}");
+        is_served
+            .then_some(())
+            .ok_or(ClientError::Unsupported { address, api })
     }
 
     /// Sends each request to its broker, and waits for all answers together. All brokers must be

@@ -164,7 +164,10 @@ impl Connection {
         sent.map_err(|source| failure(&self.address, source))
     }
 
-    fn version_of<R: Request>(&self, version_max: i16) -> Result<(&'static str, i16), ClientError> {
+    pub(super) fn version_of<R: Request>(
+        &self,
+        version_max: i16,
+    ) -> Result<(&'static str, i16), ClientError> {
         let Some(api) = versions::lookup(R::KEY) else {
             return Err(ClientError::Unsupported {
                 address: self.address.clone(),

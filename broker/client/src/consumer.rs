@@ -121,6 +121,7 @@ pub struct Consumer {
     /// Next offset by partition.
     positions: BTreeMap<TopicPartition, i64>,
     retry: Option<Retry>,
+    fetches: usize,
 }
 
 impl Consumer {
@@ -130,6 +131,7 @@ impl Consumer {
             options,
             positions: BTreeMap::new(),
             retry: None,
+            fetches: 0,
         }
     }
 
@@ -254,7 +256,16 @@ impl Consumer {
             }
         }
         let wait_ms = i32::try_from(wait.as_millis()).unwrap_or(i32::MAX);
-        let requests = topics.into_iter().map(|(leader, topics)| {
+        let turn = self.fetches;
+        self.fetches += 1;
+        let requests = topics.into_iter().map(|(leader, mut topics)| {
+            // Only the first partition with records may exceed the byte limits, so they take turns.
+            let count = topics.len();
+            topics.rotate_left(turn % count);
+            for FetchTopic { partitions, .. } in &mut topics {
+                let first = turn / count % partitions.len();
+                partitions.rotate_left(first);
+            }
             let request = FetchRequest::default()
                 .with_replica_id(BrokerId(-1))
                 .with_max_wait_ms(wait_ms)

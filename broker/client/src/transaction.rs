@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, HashMap};
 use bytes::Bytes;
 use streamgauge_protocol::batch::{BatchBuilder, Header};
 use streamgauge_protocol::codec::Request;
+use streamgauge_protocol::compression::Compression;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use streamgauge_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
@@ -41,6 +42,8 @@ pub struct TransactionalProducer {
     /// By [`Coordinator`].
     coordinators: [Option<i32>; 2],
     sequences: HashMap<TopicPartition, i32>,
+    /// Shrinks until batches fit the topic's `max.message.bytes`.
+    batch_bytes_max: usize,
 }
 
 /// The key types of FindCoordinator.
@@ -60,6 +63,7 @@ impl TransactionalProducer {
             epoch: -1,
             coordinators: [None; 2],
             sequences: HashMap::new(),
+            batch_bytes_max: BATCH_BYTES_MAX,
         };
         let request = InitProducerIdRequest::default()
             .with_transactional_id(Some(producer.id.clone()))
@@ -89,8 +93,17 @@ impl TransactionalProducer {
         for (index, records) in records {
             let (partition, mut rest) = (TopicPartition::new(topic, *index), records.as_slice());
             while !rest.is_empty() {
-                let batch = self.next_batch(&partition, &mut rest)?;
-                self.produce(&partition, batch).await?;
+                let (batch, count) = self.next_batch(&partition, rest)?;
+                match self.produce(&partition, batch).await {
+                    Err(error) if error.code() == Some(ErrorCode::MessageTooLarge) && count > 1 => {
+                        self.batch_bytes_max /= 2;
+                        continue;
+                    }
+                    produced => produced?,
+                }
+                let sequence = self.sequences.entry(partition.clone()).or_default();
+                *sequence = sequence.wrapping_add(count as i32) & i32::MAX;
+                rest = rest.get(count..).unwrap_or_default();
             }
         }
         self.add_offsets(topic, offsets).await?;
@@ -121,21 +134,22 @@ impl TransactionalProducer {
         calling.await.map(drop)
     }
 
-    /// Takes records off the front of `rest`.
+    /// A batch of the first records, and their number.
     fn next_batch(
-        &mut self,
+        &self,
         partition: &TopicPartition,
-        rest: &mut &[ConsumedRecord],
-    ) -> Result<Bytes, ClientError> {
+        records: &[ConsumedRecord],
+    ) -> Result<(Bytes, usize), ClientError> {
         let invalid = |error: &dyn std::error::Error| ClientError::Invalid {
             what: partition.to_string(),
             reason: error.to_string(),
         };
-        let sequence = self.sequences.entry(partition.clone()).or_default();
+        let sequence = self.sequences.get(partition).unwrap_or(&0);
         let mut batch = BatchBuilder::new()
+            .compression(Compression::Lz4)
             .producer(self.producer_id.0, self.epoch, *sequence)
             .transactional();
-        while let [record, later @ ..] = *rest {
+        for record in records {
             let (key, value) = (record.key.as_deref(), record.value.as_deref());
             let mut bytes = key.map_or(0, <[u8]>::len) + value.map_or(0, <[u8]>::len);
             let mut headers = Vec::with_capacity(record.headers.len());
@@ -145,14 +159,13 @@ impl TransactionalProducer {
                 bytes += key.len() + value.map_or(0, <[u8]>::len);
                 headers.push(Header { key, value });
             }
-            if batch.records_count() > 0 && batch.size_in_bytes() + bytes > BATCH_BYTES_MAX {
+            if batch.records_count() > 0 && batch.size_in_bytes() + bytes > self.batch_bytes_max {
                 break;
             }
             batch.push(record.timestamp, key, value, &headers);
-            *sequence = sequence.checked_add(1).unwrap_or(0);
-            *rest = later;
         }
-        batch.build().map_err(|error| invalid(&error))
+        let count = batch.records_count() as usize;
+        Ok((batch.build().map_err(|error| invalid(&error))?, count))
     }
 
     async fn produce(

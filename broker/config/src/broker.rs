@@ -165,6 +165,20 @@ impl BrokerConfig {
         }
     }
 
+    pub fn links_file(&self) -> Option<PathBuf> {
+        Some(
+            self.settings
+                .value("streamgauge.links.file")?
+                .to_string()
+                .into(),
+        )
+    }
+
+    /// The value of `serve --mirror`.
+    pub fn mirror(&self) -> Option<String> {
+        Some(self.settings.value("streamgauge.mirror")?.to_string())
+    }
+
     /// The address at which the broker listens for other brokers.
     pub fn peer_bind_address(&self) -> Option<&str> {
         self.settings

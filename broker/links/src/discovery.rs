@@ -16,7 +16,7 @@ use streamgauge_replica::topics::LINK_ALERTS_TOPIC;
 
 use crate::board::{Failure, Report};
 use crate::config::MirrorRule;
-use crate::link::{Error, Link, RETRY_BACKOFF, change_mirror, count, refusal};
+use crate::link::{Error, Link, Mirrored, RETRY_BACKOFF, change_mirror, count, refusal};
 
 const INTERVAL: Duration = Duration::from_secs(4);
 
@@ -36,7 +36,8 @@ struct Discovery<'l> {
     link: &'l Link,
     source: Client,
     cluster_id: String,
-    /// The topics of the first listing. `from: latest` applies only to these.
+    /// `from: latest` applies only to these topics of the first listing. A pattern that has a mirror
+    /// is older than this task, so its other topics were created after it.
     first_topics: Option<BTreeSet<String>>,
 }
 
@@ -104,8 +105,16 @@ impl Discovery<'_> {
             Some((name, topic, config.rule_for(name)?))
         }));
         let names = || matched.iter().map(|(name, ..)| *name);
-        self.first_topics
-            .get_or_insert_with(|| names().map(str::to_owned).collect());
+        self.first_topics.get_or_insert_with(|| {
+            let mut mirrors = Mirrored::all(node);
+            mirrors.retain(|it| it.mirror.link == self.link.name);
+            let patterns = config.mirror.iter().flat_map(|rule| &rule.topics);
+            let new = patterns
+                .filter(|pattern| !mirrors.iter().any(|it| pattern.matches(&it.topic.name)));
+            new.flat_map(|pattern| names().filter(|name| pattern.matches(name)))
+                .map(str::to_owned)
+                .collect()
+        });
         let mut report = Report {
             has_discovered: true,
             warnings: config.warnings.clone(),

@@ -40,6 +40,8 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(30);
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// With older metadata nothing is appended, since the source may have more partitions by now.
 const METADATA_AGE_MAX: Duration = Duration::from_secs(3);
+/// Kafka's default of `transaction.max.timeout.ms`.
+const TRANSACTION_TIME_MAX: Duration = Duration::from_secs(900);
 /// How many batches without records may follow the one that is compared with the source.
 const TAIL_BATCHES_MAX: usize = 64;
 
@@ -84,9 +86,26 @@ struct Partition {
     uncommitted: Vec<PendingAppend>,
     failure: Option<Failure>,
     retry_at: Option<Instant>,
+    /// The first offset of the source's oldest open transaction, and when it was first seen.
+    open_transaction: Option<(i64, Instant)>,
 }
 
 impl Partition {
+    /// The error for a transaction that has held back the mirror for too long.
+    fn hanging_transaction(&mut self, data: &PartitionData, now: Instant) -> Option<String> {
+        let offset = data.last_stable_offset;
+        let known = self.open_transaction.filter(|(known, _)| *known == offset);
+        let is_open = (0..data.high_watermark).contains(&offset);
+        self.open_transaction = is_open.then(|| known.unwrap_or((offset, now)));
+        (now - self.open_transaction?.1 > TRANSACTION_TIME_MAX).then(|| {
+            format!(
+                "partition {}: a transaction has been open at offset {offset} for over 15 minutes; \
+             look for it on the source with kafka-transactions.sh find-hanging",
+                data.partition_index
+            )
+        })
+    }
+
     fn fail(&mut self, assigned: &Assigned, error: Error) {
         *self = Partition {
             failure: Some(Failure::of_topic(assigned.topic(), error)),
@@ -307,6 +326,9 @@ impl Fetcher {
         if has_appended || was_verified && is_at_end {
             partition.failure = None;
         }
+        if let Some(error) = partition.hanging_transaction(data, asked_at) {
+            partition.failure = Some(Failure::of_topic(assigned.topic(), error));
+        }
         partition.cursor = Some(cursor);
         Ok(())
     }
@@ -404,4 +426,28 @@ async fn last_batch(view: &PartitionView, mut end: i64) -> Result<Option<Bytes>,
         }
     }
     Ok(None)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_transaction_that_stays_open_is_an_error() {
+        let (mut partition, start) = (Partition::default(), Instant::now());
+        for (minutes, stable, hangs) in [
+            (0, 3, false),
+            (16, 5, false),
+            (30, 5, false),
+            (32, 5, true),
+            (33, 9, false),
+            (60, 9, false),
+        ] {
+            let data = PartitionData::default()
+                .with_high_watermark(9)
+                .with_last_stable_offset(stable);
+            let error = partition.hanging_transaction(&data, start + Duration::from_mins(minutes));
+            assert_eq!(error.is_some(), hangs, "after {minutes} minutes");
+        }
+    }
 }

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use streamgauge_client::admin::ListedGroup;
 use streamgauge_client::list_offsets::LATEST_TIMESTAMP;
 use streamgauge_client::{Client, ClientError, CommittedOffset, TopicPartition};
 use streamgauge_protocol::error::ErrorCode;
@@ -69,14 +70,14 @@ async fn round(link: &Link, source: &mut Client) -> Result<Report, Error> {
     }
     let groups = matching_groups(link, source).await?;
     for pattern in &link.config.groups {
-        if !groups.iter().any(|group| pattern.matches(group)) {
+        if !groups.iter().any(|it| pattern.matches(&it.group)) {
             let text = &pattern.text;
             report.warnings.push(format!(
                 "'{text}' matches no group that the link may describe"
             ));
         }
     }
-    for group in groups {
+    for ListedGroup { group, .. } in groups {
         let copying = async {
             let committed = source.fetch_offsets(&group, false).await?;
             copy(&mut local, &group, committed, &ends).await
@@ -94,7 +95,10 @@ pub fn has_members_here(group: &str) -> String {
     format!("group '{group}' has members here, so its offsets cannot be copied; stop them")
 }
 
-pub async fn matching_groups(link: &Link, source: &mut Client) -> Result<Vec<String>, ClientError> {
+pub async fn matching_groups(
+    link: &Link,
+    source: &mut Client,
+) -> Result<Vec<ListedGroup>, ClientError> {
     let patterns = &link.config.groups;
     if patterns.is_empty() {
         return Ok(Vec::new());
@@ -102,9 +106,8 @@ pub async fn matching_groups(link: &Link, source: &mut Client) -> Result<Vec<Str
     // Share groups and those of Kafka Connect's workers have no offsets.
     let groups = source.list_groups().await?.into_iter();
     let groups = groups.filter(|it| matches!(&*it.protocol_type, "" | "consumer" | "streams"));
-    let groups = groups.map(|it| it.group);
     Ok(groups
-        .filter(|group| patterns.iter().any(|it| it.matches(group)))
+        .filter(|listed| patterns.iter().any(|it| it.matches(&listed.group)))
         .collect())
 }
 

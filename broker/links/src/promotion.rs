@@ -1,19 +1,21 @@
 //! Makes a mirror an ordinary topic, once nothing is left to copy.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use streamgauge_client::list_offsets::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP};
+use streamgauge_client::{Client, ClientError};
 use streamgauge_cluster::cluster::node::Node;
 use streamgauge_cluster::controller::mirrors::{MirrorChange, MirrorState};
 use streamgauge_process::logging;
 use tokio::time::{sleep, timeout};
 
 use crate::link::{Error, Link, Links, Mirrored, change_mirror, count, offset_of};
-use crate::offsets::{self, Copied, Ends};
+use crate::offsets::{self, Copied, Ends, Offsets};
 
-/// How long the source's end must stand still.
+/// How long the source's end and its groups' offsets must stand still.
 const QUIET_TIME: Duration = Duration::from_secs(2);
 /// Less than the request timeout of clients.
 const ATTEMPT_TIME_MAX: Duration = Duration::from_secs(20);
@@ -66,6 +68,7 @@ async fn attempt(link: &Link, mirrored: &Mirrored) -> Result<(), Error> {
     let ends = source
         .list_offsets(topic, all(), LATEST_TIMESTAMP, false)
         .await?;
+    let earlier = offsets_of_stopped_groups(link, &mut source, topic).await?;
     sleep(QUIET_TIME).await;
     let local_ends = local
         .list_offsets(topic, all(), LATEST_TIMESTAMP, false)
@@ -89,18 +92,10 @@ async fn attempt(link: &Link, mirrored: &Mirrored) -> Result<(), Error> {
     let copied_ends = Ends::from([(topic.to_owned(), ends.clone())]);
 
     let _copying = link.copying_offsets.lock().await;
-    for group in offsets::matching_groups(link, &mut source).await? {
-        let members = source.describe_group(&group).await?.members;
-        let assigned = Vec::from_iter(members.iter().flat_map(|member| &member.partitions));
-        let is_rebalancing = !members.is_empty() && assigned.is_empty();
-        let is_assigned = assigned.iter().any(|id| id.topic == topic);
-        // Only a group without members is sure to end its transactions.
-        let mut committed = source.fetch_offsets(&group, members.is_empty()).await?;
-        committed.retain(|id, _| id.topic == topic);
-        if is_assigned || is_rebalancing && !committed.is_empty() {
-            return Err(
-                format!("group '{group}' still reads the topic on the source; stop it").into(),
-            );
+    for (group, committed) in offsets_of_stopped_groups(link, &mut source, topic).await? {
+        // Consumers that assign their own partitions are no members.
+        if earlier.get(&group) != Some(&committed) {
+            return Err(still_reads(&group));
         }
         for (id, committed) in &committed {
             let next = offset_of(&starts, id.partition).max(Some(committed.offset));
@@ -125,6 +120,48 @@ async fn attempt(link: &Link, mirrored: &Mirrored) -> Result<(), Error> {
         return Err("the topic still gets records on the source; stop its producers".into());
     }
     open_for_producers(&link.node, mirrored, Some(ends)).await
+}
+
+/// The committed offsets for a topic, by group. Fails if a member may still read the topic.
+async fn offsets_of_stopped_groups(
+    link: &Link,
+    source: &mut Client,
+    topic: &str,
+) -> Result<BTreeMap<String, Offsets>, Error> {
+    let mut all = BTreeMap::new();
+    for listed in offsets::matching_groups(link, source).await? {
+        let group = listed.group;
+        let (has_members, assigned) = match (&*listed.state, &*listed.protocol_type) {
+            ("Empty", _) => (false, Vec::new()),
+            // Only an API of their own describes these groups (KIP-1071).
+            (_, "streams") => (true, Vec::new()),
+            _ => {
+                let members = source.describe_group(&group).await?.members;
+                (
+                    !members.is_empty(),
+                    members.into_iter().flat_map(|it| it.partitions).collect(),
+                )
+            }
+        };
+        // Only a group without members is sure to end its transactions.
+        let mut committed = match source.fetch_offsets(&group, !has_members).await {
+            Err(ClientError::Unsupported { .. }) => source.fetch_offsets(&group, false).await?,
+            committed => committed?,
+        };
+        committed.retain(|id, _| id.topic == topic);
+        let may_be_assigned = has_members && assigned.is_empty() && !committed.is_empty();
+        if may_be_assigned || assigned.iter().any(|id| id.topic == topic) {
+            return Err(still_reads(&group));
+        }
+        if !committed.is_empty() {
+            all.insert(group, committed);
+        }
+    }
+    Ok(all)
+}
+
+fn still_reads(group: &str) -> Error {
+    format!("group '{group}' still reads the topic on the source; stop it").into()
 }
 
 async fn open_for_producers(

@@ -5,7 +5,6 @@ mod file;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::time::Duration;
 
 use regex::Regex;
@@ -78,12 +77,11 @@ impl LinkConfig {
 
 /// Reads files, so it blocks. The error has a line for each validation error.
 pub fn load(config: &BrokerConfig) -> Result<LinkConfigs, String> {
-    let setting = |name| config.settings.value(name).map(|value| value.to_string());
-    let mut links = match setting("streamgauge.links.file") {
-        Some(path) => file::load(Path::new(&path))?,
+    let mut links = match config.links_file() {
+        Some(path) => file::load(&path)?,
         None => LinkConfigs::new(),
     };
-    if let Some(text) = setting("streamgauge.mirror") {
+    if let Some(text) = config.mirror() {
         let link = short_form(&text).map_err(|reason| format!("--mirror: {reason}"))?;
         if links.insert(SHORT_FORM_LINK.to_owned(), link).is_some() {
             return Err(format!(

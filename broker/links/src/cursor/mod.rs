@@ -51,6 +51,8 @@ pub struct Cursor {
     next_offset: i64,
     /// The last local batch with records, until it has been compared with the source.
     unverified: Option<(BatchHeader, Bytes)>,
+    /// True if the next fetch only tests whether the source's log reaches `next_offset`.
+    is_probing: bool,
 }
 
 impl Cursor {
@@ -60,6 +62,7 @@ impl Cursor {
         Cursor {
             next_offset,
             unverified,
+            is_probing: false,
         }
     }
 
@@ -74,11 +77,15 @@ impl Cursor {
     pub fn fetch_offset(&self) -> i64 {
         self.unverified
             .as_ref()
+            .filter(|_| !self.is_probing)
             .map_or(self.next_offset, |(header, _)| header.last_offset())
     }
 
     /// Takes the response to a `read_committed` fetch at [`Cursor::fetch_offset`].
     pub fn take(&mut self, data: &PartitionData) -> Result<Vec<Bytes>, CursorError> {
+        if std::mem::take(&mut self.is_probing) {
+            return Ok(Vec::new());
+        }
         let mut aborted = Aborted::new(data.aborted_transactions.clone().unwrap_or_default());
         let (mut batches, mut read_to) = (Vec::new(), self.next_offset);
         for batch in BatchIter::new(data.records.clone().unwrap_or_default()) {
@@ -117,10 +124,8 @@ impl Cursor {
             batches.push(without_producer(batch)?);
             self.next_offset = header.next_offset();
         }
-        if data.high_watermark <= self.fetch_offset() {
-            // If the source's log really ends there, the next fetch is out of range.
-            self.unverified = None;
-        }
+        // The high watermark of a new leader may trail its log's end.
+        self.is_probing = self.is_resuming() && data.high_watermark <= self.fetch_offset();
         batches.extend(self.pad_to(read_to)?);
         Ok(batches)
     }
@@ -139,7 +144,7 @@ impl Cursor {
                 self.fetch_offset()
             )));
         }
-        self.unverified = None;
+        *self = Cursor::new(self.next_offset, None);
         self.pad_to(start)
     }
 

@@ -172,3 +172,17 @@ fn copying_ends_before_an_invalid_batch() {
         ));
     }
 }
+
+#[test]
+fn a_source_that_grows_again_between_two_fetches_is_still_compared() {
+    let mut cursor = Cursor::new(5, Some(batch(BatchBuilder::new(), 2..5, b"old")));
+    assert_eq!(
+        cursor.take(&response("").with_high_watermark(4)),
+        Ok(Vec::new())
+    );
+    assert_eq!(cursor.fetch_offset(), 5);
+    let grown = response(batch(BatchBuilder::new(), 4..9, b"new"));
+    assert_eq!(cursor.take(&grown), Ok(Vec::new()));
+    assert_eq!(cursor.fetch_offset(), 4);
+    assert!(matches!(cursor.take(&grown), Err(CursorError::Diverged(_))));
+}
