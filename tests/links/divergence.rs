@@ -97,7 +97,13 @@ fn a_source_that_is_restored_from_a_backup_stops_the_mirrors_that_were_ahead() {
     let refused = killed.try_run("link promote shrunk --timeout 1s", "");
     assert_eq!(refused.status.code(), Some(1), "{}", refused.stdout);
     source.broker.kill();
-    killed.run("link promote shrunk --force", "");
+    let forced = killed.try_run("link promote shrunk --force", "");
+    assert!(
+        forced.stderr.contains("no consumer offsets"),
+        "{}",
+        forced.stderr
+    );
+    forced.expect_success("link promote");
     killed.run("produce shrunk", "own\n");
     let values = killed.run("consume shrunk --from-beginning -n 5", "");
     assert_eq!(values, "a\nb\nc\nd\nown\n");

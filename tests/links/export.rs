@@ -1,4 +1,4 @@
-//! Exports of records that meet the byte limits of either cluster.
+//! Exports, with the byte limits of both clusters and the configs of the target topic.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use streamgauge::client::{
 
 use crate::driver::numbered;
 use crate::kafka::Kafka;
-use crate::wait::until_equal;
+use crate::wait::{retry, until_equal};
 
 pub fn batches_shrink_to_the_limit_of_the_target(kafka: &Kafka) {
     let topic = "narrow";
@@ -49,4 +49,12 @@ pub async fn a_busy_partition_does_not_starve_the_next(kafka: &Kafka) {
         consumer.poll(Duration::ZERO).await.unwrap();
         assert_eq!(consumer.position(partition), Some(1));
     }
+}
+
+pub fn a_new_target_has_the_retention_of_the_topic(kafka: &Kafka) {
+    let topic = "kept";
+    let (_local, here) = kafka.link(topic, "export: [kept]");
+    here.create_topic(topic, &[&[1]], json!({ "retention.ms": -1 }));
+    let configs = retry(|| kafka.source.try_call("configs", json!({ "topic": topic })));
+    assert_eq!(configs["retention.ms"], "-1");
 }

@@ -39,6 +39,7 @@ const CONCURRENT: &[Scenario] = scenarios![
     divergence::a_recreated_topic_stops_its_mirror,
     export::batches_shrink_to_the_limit_of_the_target,
     export::a_busy_partition_does_not_starve_the_next,
+    export::a_new_target_has_the_retention_of_the_topic,
     guide::every_step_works,
     lag::lookups_wait_and_latest_is_the_end_of_the_source,
     login::a_corrected_password_is_reloaded_and_never_shown,

@@ -9,7 +9,7 @@ import { workbench } from './workbench.mjs';
 
 const [what, address, screenshots, executablePath, modules] = process.argv.slice(2);
 const { chromium } = createRequire(join(modules, 'x'))('playwright-core');
-const SECTIONS = ['Overview', 'Jobs', 'Alerts', 'Groups', 'Topics', 'Brokers', 'Query'];
+const SECTIONS = ['Overview', 'Jobs', 'Alerts', 'Groups', 'Topics', 'Brokers', 'Query', 'Links'];
 
 const browser = await chromium.launch({
   executablePath,
@@ -120,6 +120,20 @@ const checks = {
     await until(page, says, ['.warnings', /no record has amout; did you mean amount\?/]);
     await looksWell(page, 'a job with a warning');
     await shoot(page, 'warning');
+  },
+
+  async links() {
+    const page = await open([1440, 900], {}, '#/alerts');
+    await until(page, says, ['.alert', /LinkDown.*link lost.*down, records may be missing/]);
+    await shoot(page, 'link-alert');
+    await page.locator('.alert a', { hasText: 'link lost' }).click();
+    await until(page, says, ['.answer', /^The link is failing/]);
+    await until(page, says, ['.problem', /has no receiver '<b>ops'/]);
+    await looksWell(page, 'a failing link');
+    await page.goto(`${address}#/links/main`);
+    await until(page, says, ['.answer', /^The link is running.*The lag is 0/]);
+    await page.getByRole('link', { name: 'orders' }).click();
+    await until(page, says, ['.figures', /read-only mirror ofmain/]);
   },
 
   async table() {

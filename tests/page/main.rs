@@ -128,6 +128,33 @@ fn jobs_that_see_nothing_do_not_look_healthy() {
     visit("blind", &page, &browser, &modules);
 }
 
+#[test]
+fn a_failing_link_is_an_alert_that_leads_to_its_errors() {
+    if only_streamgauge("the page") {
+        return;
+    }
+    let (Some(browser), Some(modules)) = (chromium(), node_modules()) else {
+        return;
+    };
+    let source = Broker::start("page-link-source");
+    let mut command = streamgauge();
+    command.args(["topic", "create", "orders", "-b", &source.bootstrap()]);
+    run(command, TIME_MAX).expect_success("topic create");
+    let links = format!(
+        "links:
+  main: {{ bootstrap.servers: '{}', mirror: orders }}
+  lost: {{ bootstrap.servers: '127.0.0.1:{}', mirror: x, notify: <b>ops, alert_after: 1s }}",
+        source.bootstrap(),
+        free_port()
+    );
+    let file = tempfile::NamedTempFile::new().expect("a temporary file");
+    std::fs::write(&file, links).expect("the file is written");
+    let setting = format!("streamgauge.links.file={}", file.path().display());
+    let broker = Broker::start_with("page-link", &[&setting, "http.listeners=127.0.0.1:0"]);
+    let page = format!("http://{}/", broker.http_address());
+    visit("links", &page, &browser, &modules);
+}
+
 const STOCK: &str = "\
 topic: stock-levels
 from: { topic: moves }

@@ -34,6 +34,8 @@ const READ_BYTES_MAX: usize = 1 << 20;
 struct Alert {
     failing_since_ms: Option<i64>,
     firing: Option<Change>,
+    /// The last configured receivers. Mirrors fail if their link is removed from the file.
+    notify: Option<Vec<String>>,
 }
 
 impl Alert {
@@ -45,6 +47,7 @@ impl Alert {
         now_ms: i64,
     ) -> Option<Change> {
         let now = Time::new(now_ms);
+        self.notify = config.map(|it| it.notify.clone()).or(self.notify.take());
         let Some(status) = status.filter(|it| it.state > State::Running) else {
             self.failing_since_ms = None;
             return Some(Change {
@@ -62,7 +65,7 @@ impl Alert {
         let since_ms = *self.failing_since_ms.get_or_insert(now_ms);
         let delay = config.and_then(|it| it.alert_after).unwrap_or(ALERT_AFTER);
         let before = self.firing.as_ref();
-        let notify = config.map(|it| &it.notify).or(before.map(|it| &it.notify));
+        let notify = self.notify.as_ref().or(before.map(|it| &it.notify));
         let is_due = match before {
             Some(it) => {
                 now_ms - it.window_end.milliseconds() >= REPEAT_AFTER_MS
@@ -117,7 +120,9 @@ async fn write_changes(node: &Node, links: &Links) -> Result<Infallible, Error> 
     loop {
         sleep(INTERVAL).await;
         let statuses = status::gather(node, links).await;
-        alerts.retain(|_, it| it.firing.is_some() || it.failing_since_ms.is_some());
+        alerts.retain(|name, alert| {
+            alert.firing.is_some() || statuses.iter().any(|it| it.name == *name)
+        });
         for status in &statuses {
             alerts.entry(status.name.clone()).or_default();
         }
@@ -168,6 +173,23 @@ async fn restore(view: &PartitionView) -> Result<BTreeMap<String, Alert>, Error>
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_receivers_of_a_removed_link_are_notified_about_its_mirrors() {
+        let config = LinkConfig {
+            notify: vec!["ops".to_owned()],
+            ..LinkConfig::default()
+        };
+        let status = |state| LinkStatus {
+            state,
+            ..LinkStatus::default()
+        };
+        let mut alert = Alert::default();
+        alert.evaluate(Some(&status(State::Running)), Some(&config), 0);
+        alert.evaluate(Some(&status(State::Failing)), None, 1);
+        let change = alert.evaluate(Some(&status(State::Failing)), None, 60_000);
+        assert_eq!(change.unwrap().notify, ["ops"]);
+    }
 
     #[test]
     fn the_alert_fires_after_a_lasting_failure_and_resolves_only_when_the_link_runs() {

@@ -23,7 +23,10 @@ pub struct Failure {
 
 impl Failure {
     pub fn of_link(error: impl ToString) -> Failure {
-        let mut message = error.to_string();
+        // The client's remedies are meant for commands.
+        let mut message = error
+            .to_string()
+            .replace("--command-config", "command.config in a links file");
         message.truncate(message.floor_char_boundary(MESSAGE_BYTES_MAX));
         Failure {
             topic: None,

@@ -123,7 +123,8 @@ impl Discovery<'_> {
         for pattern in config.mirror.iter().flat_map(|rule| &rule.topics) {
             if !names().any(|name| pattern.matches(name)) {
                 report.warnings.push(format!(
-                    "'{}' matches no source topic that the link may mirror",
+                    "the regular expression '{}' matches no source topic; exported and internal \
+                     topics are left out, as are those that the link's user may not describe",
                     pattern.text
                 ));
             }
@@ -159,7 +160,14 @@ impl Discovery<'_> {
         let Some((topic, mirror)) = local else {
             return self.create(name, found, rule).await;
         };
-        let mirror = mirror.filter(|it| it.link == self.link.name).ok_or(
+        if let Some(other) = mirror.as_ref().filter(|it| it.link != self.link.name) {
+            let name = &other.link;
+            return Err(format!(
+                "it belongs to link '{name}'; use that name, or narrow the pattern"
+            )
+            .into());
+        }
+        let mirror = mirror.ok_or(
             "a local topic has this name and is no mirror of this link; delete it, or narrow the \
              pattern",
         )?;
@@ -185,7 +193,7 @@ impl Discovery<'_> {
                     return Err(format!(
                         "the source got records after the promotion, and they are not here. Move \
                          their producer, copy them, and take the topic out of the link. The \
-                         partitions ended at {before:?}"
+                         end offsets were {before:?}"
                     )
                     .into());
                 }

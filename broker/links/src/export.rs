@@ -158,7 +158,12 @@ async fn prepare_target(
         Err(error) => return Err(error.into()),
     }
     let configs = local.describe_topic_configs(topic).await?.into_iter();
-    let configs = configs.filter(|it| matches!(&*it.name, "cleanup.policy" | "max.message.bytes"));
+    let configs = configs.filter(|it| {
+        matches!(
+            &*it.name,
+            "cleanup.policy" | "max.message.bytes" | "retention.ms"
+        )
+    });
     let mut new = NewTopic {
         name: topic.to_owned(),
         partitions: Some(partitions),

@@ -34,6 +34,12 @@ impl Links {
         lock(&self.by_name).get(name).cloned()
     }
 
+    /// The receivers of a link's alert.
+    pub fn receivers(&self, name: &str) -> Vec<String> {
+        self.get(name)
+            .map_or_else(Vec::new, |link| link.config.notify.clone())
+    }
+
     /// The errors that keep the links file from being reloaded.
     pub fn problem(&self) -> Option<String> {
         lock(&self.problem).clone()

@@ -25,6 +25,7 @@ const ATTEMPT_TIME_MAX: Duration = Duration::from_secs(20);
 pub struct Promotion {
     pub promoted: bool,
     pub waiting_for: Option<String>,
+    pub warning: Option<String>,
 }
 
 /// Must run on the controller. Fails if further attempts cannot succeed.
@@ -37,7 +38,9 @@ pub async fn promote(
     let mirrored = Mirrored::all(node)
         .into_iter()
         .find(|it| it.topic.name == topic);
-    let mirrored = mirrored.ok_or_else(|| format!("there is no mirror '{topic}'"))?;
+    let mirrored = mirrored.ok_or_else(|| {
+        format!("there is no mirror '{topic}'; name a topic that `link describe` lists")
+    })?;
     let outcome = match &mirrored.mirror.state {
         MirrorState::Promoted { .. } => Ok(()),
         _ if force => open_for_producers(node, &mirrored, None).await,
@@ -50,7 +53,17 @@ pub async fn promote(
             attempt.unwrap_or_else(|_| Err("the source does not answer in time".into()))
         }
     };
+    let without_groups = links
+        .get(&mirrored.mirror.link)
+        .filter(|it| it.config.groups.is_empty());
     Ok(Promotion {
+        warning: without_groups.map(|link| {
+            format!(
+                "link '{}' has no `groups`, so no consumer offsets were copied; to set them, use: \
+             streamgauge group reset-offsets",
+                link.name
+            )
+        }),
         promoted: outcome.is_ok(),
         waiting_for: outcome.err().map(|reason| reason.to_string()),
     })

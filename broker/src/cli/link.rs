@@ -152,7 +152,11 @@ async fn promote(args: &PromoteArgs) -> Result<(), CommandError> {
         let mut shown = String::new();
         loop {
             let answer = ask::call_with(&mut client, "POST", &target, None).await?;
-            let Some(reason) = ask::parse::<Promotion>(&answer)?.waiting_for else {
+            let promotion: Promotion = ask::parse(&answer)?;
+            let Some(reason) = promotion.waiting_for else {
+                if let Some(warning) = promotion.warning {
+                    eprintln!("warning: {}", printable(&warning));
+                }
                 break;
             };
             if args

@@ -17,7 +17,8 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 const LINKS_MAX: usize = 100;
 
 pub fn load(path: &Path) -> Result<LinkConfigs, String> {
-    let text = read_text(path)?;
+    // Text that is pasted from a web page has no-break spaces.
+    let text = read_text(path)?.replace('\u{a0}', " ");
     let mut parser = Parser {
         path,
         errors: Vec::new(),
@@ -108,7 +109,10 @@ impl Parser<'_> {
                 "export" => {
                     for topic in list(node)? {
                         if check_topic_name(topic).is_err() || is_internal(topic) {
-                            return Err(format!("'{topic}' is not the name of an ordinary topic"));
+                            return Err(format!(
+                                "'{topic}' is not the name of an ordinary topic; export takes no \
+                                 patterns"
+                            ));
                         }
                         link.export.insert(topic.to_owned());
                     }
@@ -124,6 +128,10 @@ impl Parser<'_> {
         });
         if is_valid && link.bootstrap_servers.is_empty() {
             return Err("bootstrap.servers is missing".to_owned());
+        }
+        if link.mirror.is_empty() && link.export.is_empty() {
+            link.warnings
+                .push("the link has neither `mirror` nor `export`".to_owned());
         }
         link.digest = hasher.finish();
         Ok(link)

@@ -53,6 +53,7 @@ fn a_new_password_changes_the_link_and_another_encoding_does_not() {
     for file in [
         utf16,
         windows.into_bytes(),
+        FILE.replace(' ', "\u{a0}").into_bytes(),
         [b"# \xe4\n", FILE.as_bytes()].concat(),
     ] {
         assert_eq!(load_with(file, "one").unwrap().digest, digest);

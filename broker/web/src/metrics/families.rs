@@ -149,7 +149,7 @@ families! {
     /// Links
     links {
         LINK_FAILING: Gauge "streamgauge_link_failing" ["link"] "1 while the link has an error on this broker, or a stopped mirror. `link describe` prints the reason.";
-        LINK_ERRORS: Counter "streamgauge_link_errors" ["link"] "Errors of the link on this broker. An error that repeats counts once.";
+        LINK_ERRORS: Counter "streamgauge_link_errors" ["link"] "Errors of the link on this broker. A retry with the same error does not count.";
         LINK_MIRROR_LAG: Gauge "streamgauge_link_mirror_lag" ["link", "topic"] "The offsets left to copy in the partitions that this broker leads. Absent while the source does not answer.";
         LINK_EXPORT_LAG: Gauge "streamgauge_link_export_lag" ["link", "topic"] "The offsets left to export. Absent while the export fails.";
     }

@@ -22,9 +22,24 @@ pub struct LinkList {
     pub problem: Option<String>,
 }
 
+async fn statuses(broker: &Broker) -> Vec<LinkStatus> {
+    let mut all = gather(&broker.node, &broker.links).await;
+    let known = broker.notifier.receivers();
+    for link in &mut all {
+        for name in broker.links.receivers(&link.name) {
+            if !known.by_name.contains_key(&name) {
+                link.warnings.push(format!(
+                    "notify: alert.receivers.file has no receiver '{name}'"
+                ));
+            }
+        }
+    }
+    all
+}
+
 /// `GET /api/links`
 pub(super) async fn list(broker: &Broker, question: &Question) -> Result<Answer, Problem> {
-    let mut all = gather(&broker.node, &broker.links).await;
+    let mut all = statuses(broker).await;
     all.sort_by_key(|link| Reverse(link.state));
     json(&LinkList {
         links: Wanted::of(question)?.take(all, |link| &link.name),
@@ -34,7 +49,7 @@ pub(super) async fn list(broker: &Broker, question: &Question) -> Result<Answer,
 
 /// `GET /api/links/NAME`
 pub(super) async fn describe(broker: &Broker, name: &str) -> Result<Answer, Problem> {
-    let mut all = gather(&broker.node, &broker.links).await.into_iter();
+    let mut all = statuses(broker).await.into_iter();
     let missing = || {
         Problem::not_found(format!(
             "there is no link '{name}'; see: streamgauge link list"
@@ -77,6 +92,7 @@ pub(super) async fn promote(
     }
     json(&Promotion {
         promoted: false,
+        warning: None,
         waiting_for: Some("the controller does not answer".to_owned()),
     })
 }

@@ -43,6 +43,8 @@ struct TopicLine {
     is_compacted: bool,
     /// The topic that a derived one is made from.
     source: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    mirror_link: Option<String>,
     description: Option<String>,
     /// True if the last result of each key is a current row, which `results` lists.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -116,6 +118,10 @@ fn line(broker: &Broker, topic: &TopicHandle, led: &HashMap<String, Led>) -> Top
             false => -1,
         },
         is_compacted: config.cleanup_policy.compact,
+        mirror_link: broker
+            .node
+            .controller
+            .read(|image| image.mirror_link(topic.topic_id).map(str::to_owned)),
         source: derived
             .as_ref()
             .map(|derived| derived.plan.source.topic.clone()),

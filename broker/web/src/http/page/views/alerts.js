@@ -8,6 +8,11 @@ import { link } from '../state.js';
 
 const HISTORY_HOURS = 6;
 const CHANGES_SHOWN = 30;
+const LINK_ALERTS = '__link_alerts';
+
+/** @param {{ topic: string, labels: Record<string, string> }} a */
+const originOf = (a) =>
+  a.topic === LINK_ALERTS ? link('links', a.labels.link) : link('jobs', a.topic);
 
 const labelsOf = (labels) =>
   Object.entries(labels)
@@ -20,6 +25,7 @@ function limitOf(a) {
   const past = ['resolved', 'recovering'].includes(a.state) && !a.anomaly ? 'no longer ' : '';
   if (a.is_blind) return past ? 'no longer blind' : 'unreadable or late';
   if (a.reason && a.value == null) return a.reason;
+  if (a.topic === LINK_ALERTS) return past ? 'running again' : 'records may be missing';
   if (a.limit == null) return past + a.expr;
   const limit = formatFor(a.aggregate)(a.limit);
   const side = { '>': 'above', '<': 'below' }[a.op?.[0]] ?? 'limit';
@@ -60,11 +66,11 @@ export function alertRow() {
     row.alert = a;
     const state = a.silenced ? 'silenced' : a.state;
     if (row.dataset.state !== state) ((row.dataset.state = state), sign.replaceChildren(icon(state, state)));
-    what.href = link('jobs', a.topic);
+    what.href = originOf(a);
     text(name, a.alert);
     text(whose, labelsOf(a.labels));
     what.title = a.summary || a.expr;
-    text(value, valueOf(a));
+    text(value, a.topic === LINK_ALERTS ? 'down' : valueOf(a));
     text(limit, `, ${limitOf(a)}`);
     text(since, `${state === 'firing' ? 'for' : `${state} for`} ${duration(now() - a.from)}`);
     button.hidden = !!a.silenced;
@@ -250,7 +256,7 @@ function history(node) {
           { 'data-state': c.state },
           h('td', {}, second(c.t)),
           h('td', {}, icon(c.state === 'resolved' ? 'fine' : c.state), h('span', {}, c.state)),
-          h('td', {}, h('a', { href: link('jobs', c.topic) }, c.alert)),
+          h('td', {}, h('a', { href: originOf(c) }, c.alert)),
           h('td', {}, labelsOf(c.labels)),
           h(
             'td',

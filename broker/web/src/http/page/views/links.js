@@ -30,6 +30,9 @@ const ANSWERS = {
   stopped: 'A mirror has stopped.',
 };
 
+/** @param {Link} [link] */
+const hasErrors = (link) => Boolean(link?.errors.length);
+
 /**
  * @param {HTMLElement} main
  * @param {{ on: Function, name: string }} context
@@ -40,7 +43,7 @@ export function links(main, context) {
     title: 'Links',
     emptyText: 'To mirror topics of another Kafka, start the broker with --mirror HOST:PORT/TOPIC.',
     figure: (/** @type {Link} */ link) => link.state,
-    warn: (/** @type {Link=} */ link) => Boolean(link?.errors.length),
+    warn: hasErrors,
     action: undefined,
     detail: (/** @type {HTMLElement} */ node, /** @type {string} */ name) =>
       node.append(

@@ -102,6 +102,10 @@ function head(node, chart, rows, context) {
       ...Object.entries(values).map(([key, value]) => figure(key, String(value))),
       ...(t.source ? [figure('derived from', h('a', { href: link('topics', t.source) }, t.source))] : []),
     );
+    if (t.mirror_link) {
+      const origin = h('a', { href: link('links', t.mirror_link) }, t.mirror_link);
+      figures.append(figure('read-only mirror of', origin));
+    }
     if (t.has_rows && !rows.firstChild) rows.append(currentRows(t.name, context));
     if (t.source && !hasAsked) {
       hasAsked = true;
