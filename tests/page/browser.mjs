@@ -129,9 +129,9 @@ const checks = {
     await page.locator('.alert a', { hasText: 'link lost' }).click();
     await until(page, says, ['.answer', /^The link is failing/]);
     await until(page, says, ['.problem', /has no receiver '<b>ops'/]);
-    await looksWell(page, 'a failing link');
     await page.goto(`${address}#/links/main`);
     await until(page, says, ['.answer', /^The link is running.*The lag is 0/]);
+    await looksWell(page, 'a link');
     await page.getByRole('link', { name: 'orders' }).click();
     await until(page, says, ['.figures', /read-only mirror ofmain/]);
   },

@@ -136,7 +136,7 @@ fn a_failing_link_is_an_alert_that_leads_to_its_errors() {
     let (Some(browser), Some(modules)) = (chromium(), node_modules()) else {
         return;
     };
-    let source = Broker::start("page-link-source");
+    let source = Broker::start_with("page-link-source", &["http.listeners=127.0.0.1:0"]);
     let mut command = streamgauge();
     command.args(["topic", "create", "orders", "-b", &source.bootstrap()]);
     run(command, TIME_MAX).expect_success("topic create");
