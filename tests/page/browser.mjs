@@ -125,6 +125,7 @@ const checks = {
   async links() {
     const page = await open([1440, 900], {}, '#/alerts');
     await until(page, says, ['.alert', /LinkDown.*link lost.*down, records may be missing/]);
+    await until(page, says, ['.changes', /firingLinkDown/]);
     await shoot(page, 'link-alert');
     await page.locator('.alert a', { hasText: 'link lost' }).click();
     await until(page, says, ['.answer', /^The link is failing/]);

@@ -207,7 +207,7 @@ function history(node) {
   );
   return ({ from, to, lanes: items, changes }) => {
     const at = (t) => `${(Math.max(0, t - from) / (to - from)) * 100}%`;
-    if (!items.length) return node.replaceChildren();
+    node.hidden = !items.length;
     keyed(
       lanes,
       items,
