@@ -328,17 +328,18 @@ impl Client {
         }
     }
 
+    /// False for brokers before Kafka 2.5, to which `require_stable` is not sent.
+    pub(super) async fn has_stable_offsets(&mut self, broker: i32) -> Result<bool, ClientError> {
+        self.serves::<OffsetFetchRequest>(broker, 7).await
+    }
+
     async fn ask_committed(
         &mut self,
         group: &str,
         require_stable: bool,
     ) -> Result<BTreeMap<TopicPartition, CommittedOffset>, ClientError> {
         let coordinator = self.find_group_coordinator(group).await?;
-        if require_stable {
-            let api = "stable offsets (Kafka 2.5 or later)";
-            self.require_version::<OffsetFetchRequest>(coordinator, 7, api)
-                .await?;
-        }
+        let require_stable = require_stable && self.has_stable_offsets(coordinator).await?;
         let request = OffsetFetchRequest::default()
             .with_group_id(GroupId(text(group)))
             .with_topics(None)

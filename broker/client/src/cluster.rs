@@ -238,20 +238,15 @@ impl Client {
         response
     }
 
-    /// Fails unless a broker serves this version of a request. `api` names what needs it.
-    pub(super) async fn require_version<R: Request>(
+    pub(super) async fn serves<R: Request>(
         &mut self,
         broker: i32,
         version: i16,
-        api: &'static str,
-    ) -> Result<(), ClientError> {
+    ) -> Result<bool, ClientError> {
         let connection = self.take(broker).await?;
-        let is_served = connection.version_of::<R>(version)?.1 == version;
+        let (_, served) = connection.version_of::<R>(version)?;
         self.connections.insert(broker, connection);
-        let address = format!("broker {broker}");
-        is_served
-            .then_some(())
-            .ok_or(ClientError::Unsupported { address, api })
+        Ok(served == version)
     }
 
     /// Sends each request to its broker, and waits for all answers together. All brokers must be

@@ -72,6 +72,14 @@ impl TransactionalProducer {
             .call(Coordinator::Transaction, &request, |it| it.error_code)
             .await?;
         (producer.producer_id, producer.epoch) = (response.producer_id, response.producer_epoch);
+        if let Some(broker) = producer.coordinators[Coordinator::Transaction as usize]
+            && !producer.client.has_stable_offsets(broker).await?
+        {
+            return Err(ClientError::Invalid {
+                what: format!("broker {broker}"),
+                reason: "exactly-once delivery needs Kafka 2.5 or later".to_owned(),
+            });
+        }
         Ok(producer)
     }
 

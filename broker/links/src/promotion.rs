@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use streamgauge_client::Client;
 use streamgauge_client::list_offsets::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP};
-use streamgauge_client::{Client, ClientError};
 use streamgauge_cluster::cluster::node::Node;
 use streamgauge_cluster::controller::mirrors::{MirrorChange, MirrorState};
 use streamgauge_process::logging;
@@ -157,10 +157,7 @@ async fn offsets_of_stopped_groups(
             }
         };
         // Only a group without members is sure to end its transactions.
-        let mut committed = match source.fetch_offsets(&group, !has_members).await {
-            Err(ClientError::Unsupported { .. }) => source.fetch_offsets(&group, false).await?,
-            committed => committed?,
-        };
+        let mut committed = source.fetch_offsets(&group, !has_members).await?;
         committed.retain(|id, _| id.topic == topic);
         let may_be_assigned = has_members && assigned.is_empty() && !committed.is_empty();
         if may_be_assigned || assigned.iter().any(|id| id.topic == topic) {
