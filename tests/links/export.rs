@@ -54,7 +54,7 @@ pub async fn a_busy_partition_does_not_starve_the_next(kafka: &Kafka) {
 pub fn a_new_target_has_the_retention_of_the_topic(kafka: &Kafka) {
     let topic = "kept";
     let (_local, here) = kafka.link(topic, "export: [kept]");
-    here.create_topic(topic, &[&[1]], json!({ "retention.ms": -1 }));
+    here.create_topic(topic, &[&[1]], json!({ "retention.ms": 987_654 }));
     let configs = retry(|| kafka.source.try_call("configs", json!({ "topic": topic })));
-    assert_eq!(configs["retention.ms"], "-1");
+    assert_eq!(configs["retention.ms"], "987654");
 }
