@@ -172,7 +172,7 @@ impl TransactionalProducer {
             }
             batch.push(record.timestamp, key, value, &headers);
         }
-        let count = batch.records_count() as usize;
+        let count = batch.records_count();
         Ok((batch.build().map_err(|error| invalid(&error))?, count))
     }
 

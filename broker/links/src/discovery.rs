@@ -36,7 +36,7 @@ struct Discovery<'l> {
     link: &'l Link,
     source: Client,
     cluster_id: String,
-    /// `from: latest` applies only to these topics of the first listing. A pattern that has a mirror
+    /// `from: latest` applies only to these topics of the first listing. A pattern with a mirror
     /// is older than this task, so its other topics were created after it.
     first_topics: Option<BTreeSet<String>>,
 }

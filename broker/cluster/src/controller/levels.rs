@@ -11,7 +11,7 @@
 //! |---|---|---|
 //! | 29 | 4.2-IV1 | everything before there were levels |
 //! | 30 | 4.3-IV0 | metadata snapshots, compaction, client metrics, security, witnesses, journals |
-//! | 31 | 4.4-IV0 | revised results, more formats and functions, limits on results; KIP-848; links |
+//! | 31 | 4.4-IV0 | revised results, more formats and functions, result limits; KIP-848; links |
 
 use std::collections::BTreeMap;
 
