@@ -27,7 +27,7 @@ const BATCH_BYTES: usize = 64 << 10;
 const RECORD_BYTES: [usize; 2] = [1_024, 100];
 const STEADY_RECORDS_PER_SECOND: usize = 500;
 
-/// One way from the source to a target. Each has its own topics, so the other is idle meanwhile.
+/// A route from the source to a target. Each has its own topics, so the other is idle meanwhile.
 struct Route<'a> {
     target: &'a Server,
     /// The process that fetches from the source; for a link, the target itself.

@@ -79,7 +79,7 @@ impl PartitionStatus {
     }
 }
 
-/// One broker's part of a link.
+/// The status of a link's tasks on one broker.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Part {

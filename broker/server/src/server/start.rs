@@ -67,7 +67,7 @@ pub enum ServeError {
     /// One line for each mistake.
     #[error("mistakes in alert.receivers.file:\n{0}")]
     Receivers(String),
-    /// One line for each validation error.
+    /// The validation errors, one per line.
     #[error("{0}")]
     Links(String),
     #[error("{part}: {reason}")]
