@@ -165,11 +165,23 @@ pub fn follow(page: &str) {
     follow_with(page, &[]);
 }
 
+/// Like [`follow`], for pages that continue each other in one shell.
+pub fn follow_all(pages: &[&str]) {
+    run(pages.iter().copied().map(read).collect(), &[]);
+}
+
 /// Like [`follow`], after replacing texts of the page, such as the address of a server that the
 /// test has started.
 pub fn follow_with(page: &str, replacements: &[(&str, &str)]) {
+    run(read(page), replacements);
+}
+
+fn read(page: &str) -> String {
     let guide = fs::read_to_string(format!("{}/../docs/{page}", env!("CARGO_MANIFEST_DIR")));
-    let mut guide = guide.expect("the guide is there");
+    guide.expect("the guide is there")
+}
+
+fn run(mut guide: String, replacements: &[(&str, &str)]) {
     for (text, replacement) in replacements {
         guide = guide.replace(text, replacement);
     }
