@@ -4,7 +4,6 @@ mod layers;
 mod links;
 mod log_targets;
 mod planted;
-mod public_paths;
 
 use std::fs;
 use std::path::{Path, PathBuf};
