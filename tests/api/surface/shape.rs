@@ -239,7 +239,7 @@ fn text(tokens: impl ToTokens) -> String {
     let is_word = |c: char| c.is_alphanumeric() || "_'".contains(c);
     let mut text = String::new();
     for token in spaced.split_whitespace() {
-        let follows_word = text.ends_with(is_word) && token.starts_with(is_word);
+        let follows_word = text.ends_with(is_word) && token.starts_with(|c| is_word(c) || c == '[');
         let follows_sign = text.ends_with([',', ';', ':', '=', '+']) && !text.ends_with("::");
         let is_operator = ["->", "=", "+", "where"].contains(&token);
         let follows_keyword = text.ends_with("->") || text.ends_with("&mut");
