@@ -43,14 +43,27 @@ fn damaged_frames_of_every_api_and_version_are_errors_and_no_panic() {
 
 #[test]
 fn frames_of_noise_are_errors_and_no_panic() {
+    /// Key, version, correlation id and client id.
+    const HEADER_BYTES: usize = 14;
     let mut random = Random(SEED);
     for seed in seeds::frames() {
+        let name = format!("{} {}", seed.api.name, seed.version);
+        let header = &seed.frame[..HEADER_BYTES];
+        let decode = |noise: &[u8]| decode_frame(&[header, noise].concat());
+        // Bytes after a body are tolerated, so a request without fields accepts any noise.
+        let has_fields = seed.frame.len() > HEADER_BYTES;
+        let mut refused = 0;
         for _ in 0..100 {
-            let mut frame = seed.frame[..14].to_vec();
-            let noise = random.size_below(200);
-            frame.extend(random.bytes(noise));
-            let _ = decode_frame(&frame);
+            let length = random.size_below(200);
+            let noise = random.bytes(length);
+            refused += usize::from(decode(&noise).is_err());
+            // Here every varint is too long, and every other length is below -1.
+            let invalid = Vec::from_iter(noise.iter().map(|byte| (byte | 0x80).min(0xfe)));
+            assert_eq!(decode(&invalid).is_err(), has_fields, "{name}: {invalid:?}");
         }
+        // Noise can begin with a valid request by chance.
+        let expected = if has_fields { 98..=100 } else { 0..=0 };
+        assert!(expected.contains(&refused), "{name}: {refused} refused");
     }
 }
 

@@ -3,6 +3,7 @@
 mod allocator;
 mod job;
 mod random;
+mod statements;
 
 use std::sync::Arc;
 

@@ -81,26 +81,6 @@ fn other_fields_of_the_declaration_work_with_a_statement() {
     ));
 }
 
-#[test]
-fn hostile_statements_are_refused_within_bounds() {
-    for statement in [
-        "(".repeat(60_000),
-        format!("SELECT {}", "a,".repeat(30_000)),
-        format!("SELECT {}COUNT(*) AS n FROM s {GROUP}", "(".repeat(30_000)),
-        format!(
-            "SELECT {}COUNT(*) AS n FROM s {GROUP}",
-            "NOT ".repeat(10_000)
-        ),
-        format!(
-            "SELECT COUNT(*) AS n FROM s GROUP BY {}TUMBLE(t, INTERVAL '1' DAY)",
-            "a.b, ".repeat(9_000)
-        ),
-        "x".repeat(100_000),
-    ] {
-        refusal(&statement, "");
-    }
-}
-
 proptest! {
     #[test]
     fn no_order_of_words_stops_the_reader(picks in vec(0..WORDS.len(), 0..60)) {

@@ -1,0 +1,48 @@
+//! The parser refuses hostile SQL with bounded memory, stack and error text.
+
+use std::thread;
+
+use streamgauge_aggregator::declaration::Declaration;
+
+use crate::{MIB, allocator};
+
+/// A statement of 64 KiB can have as many tokens, and the parser holds a few copies of them.
+const PEAK_BYTES_MAX: usize = 32 * MIB;
+/// A quarter of the stack of tokio's threads. An overflow aborts the test program.
+const STACK_BYTES: usize = MIB / 2;
+/// An error neither quotes the whole statement nor is repeated for each of its parts.
+const ERROR_BYTES_MAX: usize = 1_000;
+
+/// The text of all errors in a statement, and the most memory that the parser held.
+fn refusal(statement: &str) -> (String, usize) {
+    let text = format!("topic: t\nsql: |\n  {statement}\n");
+    let parse = move || allocator::peak_of(|| Declaration::parse_all(&text, "t.yaml").err());
+    let parser = thread::Builder::new().stack_size(STACK_BYTES).spawn(parse);
+    let (errors, peak_bytes) = parser.unwrap().join().unwrap();
+    let errors = errors.unwrap_or_else(|| panic!("accepted: {statement:.80}"));
+    (errors.iter().map(ToString::to_string).collect(), peak_bytes)
+}
+
+#[test]
+fn hostile_statements_are_refused_within_bounds() {
+    let window = "TUMBLE(t, INTERVAL '1' MINUTE)";
+    let count = |before: String| format!("SELECT {before}COUNT(*) AS n FROM s GROUP BY {window}");
+    let keys = "a.b, ".repeat(9_000);
+    for (statement, reason) in [
+        ("(".repeat(60_000), "expected one query"),
+        (format!("SELECT {}", "a,".repeat(30_000)), "expected FROM"),
+        (count("(".repeat(30_000)), "nested more than"),
+        (count("NOT ".repeat(10_000)), "longer than 4096 bytes"),
+        (
+            format!("SELECT COUNT(*) AS n FROM s GROUP BY {keys}{window}"),
+            "more than 100 columns",
+        ),
+        ("x".repeat(100_000), "longer than 65536 bytes"),
+    ] {
+        let (error, peak_bytes) = refusal(&statement);
+        let said = format!("{statement:.60}: {peak_bytes} bytes, {error:.300}");
+        assert!(error.contains(reason), "{said}");
+        assert!(error.len() <= ERROR_BYTES_MAX, "{said}");
+        assert!(peak_bytes <= PEAK_BYTES_MAX, "{said}");
+    }
+}
