@@ -5,6 +5,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use streamgauge::controller::levels::KNOWN;
 use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::messages::update_features_request::FeatureUpdateKey;
 use streamgauge_protocol::messages::{ApiVersionsRequest, UpdateFeaturesRequest};
@@ -64,7 +65,8 @@ fn an_upgrade_under_load_shows_clients_no_error() {
         let compacted = compacted(&cluster);
         assert_eq!(compacted, 0, "the old version could not read that");
     }
-    let newest = poll(STEP_TIME_MAX, || raise(&cluster, before + 1));
+    // The old release may have the newest level already. The request then changes nothing.
+    let newest = poll(STEP_TIME_MAX, || raise(&cluster, KNOWN.max));
     assert!(newest.is_some(), "the level stays at {before}");
     go_on(&mut case);
     // All can also start with the new formats in their logs.

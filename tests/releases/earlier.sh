@@ -31,10 +31,11 @@ keep)
   case ${level:?tests/releases/commits does not name this commit} in
   legacy) set -- legacy::keep ;;
   29) set -- keep ;;
-  *) set -- keep features::keep ;;
+  30) set -- keep features::keep ;;
+  *) set -- keep features::keep operators::keep groups::keep links::keep ;;
   esac
   STREAMGAUGE_BIN=$STREAMGAUGE_OLD_BIN STREAMGAUGE_KEPT_LEVEL=$level \
-    cargo test --workspace --test releases -- --ignored --nocapture --exact "$@"
+    cargo test --workspace --test releases -- --ignored --nocapture --test-threads 1 --exact "$@"
   ls -l tests/releases/"$level"*
   ;;
 esac

@@ -13,8 +13,8 @@ use streamgauge_tests::http::get_json;
 use streamgauge_tests::process::poll;
 use streamgauge_tests::wire::Wire;
 
-use crate::scenario::Scenario;
-use crate::{TIME_MAX, levels, say};
+use crate::scenario::{Scenario, all_records};
+use crate::{TIME_MAX, levels_from, say};
 
 const FIRST_LEVEL: i16 = 30;
 
@@ -81,7 +81,7 @@ fn scenario(level: i16) -> Scenario {
     Scenario {
         name: format!("{level}-features"),
         settings: &SETTINGS,
-        topics: &TOPICS,
+        outputs: |broker| all_records(broker, &TOPICS),
         first: |broker| {
             for topic in ["events", "payments", "readings"] {
                 say(broker, &format!("topic create {topic}"), "");
@@ -234,7 +234,7 @@ fn all_that_a_release_can_store_goes_on_as_if_there_were_no_upgrade() {
     if only_streamgauge("data of its earlier versions") {
         return;
     }
-    for level in levels().into_iter().filter(|level| *level >= FIRST_LEVEL) {
+    for level in levels_from(FIRST_LEVEL) {
         scenario(level).upgrade(check_the_rest);
     }
 }

@@ -3,7 +3,7 @@
 use streamgauge_tests::broker::{Broker, only_streamgauge};
 use streamgauge_tests::process::poll;
 
-use crate::scenario::{Scenario, records};
+use crate::scenario::{Scenario, all_records, records};
 use crate::{TIME_MAX, raise_level, say};
 
 const SETTINGS: [&str; 5] = [
@@ -100,7 +100,7 @@ fn scenario() -> Scenario {
     Scenario {
         name: "legacy".to_owned(),
         settings: &SETTINGS,
-        topics: &TOPICS,
+        outputs: |broker| all_records(broker, &TOPICS),
         first: |broker| {
             say(broker, "topic create sales", "");
             say(

@@ -1,9 +1,14 @@
 //! Data of earlier releases: each release leaves a small data directory here, and this version must
 //! open it and find everything. [`keep`] writes such a directory, and `earlier.sh` runs it with the
-//! release's own program. [`legacy`] and [`features`] do the same for jobs of every kind.
+//! release's own program. [`legacy`], [`features`] and [`operators`] do the same for jobs of every
+//! kind, [`groups`] for consumer groups and [`links`] for mirrors and exports.
 
 mod features;
+mod groups;
 mod legacy;
+mod links;
+mod operators;
+mod reader;
 mod scenario;
 
 use std::path::{Path, PathBuf};
@@ -57,7 +62,7 @@ const ORDERS: [(&str, u32); 4] = [
     ("2026-01-01T00:01:10Z", 5),
     ("2026-01-01T00:01:20Z", 6),
 ];
-/// From level 30 on, the directory also has a rollup that has counted a revision twice.
+/// From level 30 on, the directory also has a rollup. Level 30 has counted a revision twice.
 const ROLLUP: &str = "\
 topic: minutes
 from: { topic: sales }
@@ -120,12 +125,18 @@ fn values(broker: &Broker, topic: &str, count: usize) -> Vec<Value> {
     values
 }
 
-fn tar(arguments: &[&str], file: &Path, directory: &Path) {
+/// Writes the data directory of a broker that has ended as an archive.
+fn pack(broker: &Broker, archive: &Path) {
     let mut tar = Command::new("tar");
-    tar.args(arguments).arg(file).arg("-C").arg(directory);
-    if arguments.contains(&"-czSf") {
-        tar.arg(".");
-    }
+    tar.args(["--sort=name", "-czSf"]).arg(archive);
+    tar.arg("-C").arg(broker.data_dir()).arg(".");
+    run(tar, TIME_MAX).expect_success("tar");
+}
+
+fn unpack(archive: &Path, data_dir: &Path) {
+    fs::create_dir_all(data_dir).expect("a directory");
+    let mut tar = Command::new("tar");
+    tar.arg("-xzf").arg(archive).arg("-C").arg(data_dir);
     run(tar, TIME_MAX).expect_success("tar");
 }
 
@@ -141,6 +152,11 @@ fn levels() -> Vec<i16> {
         .lines()
         .map(|line| line.split(' ').next()?.parse().ok());
     levels.flatten().collect()
+}
+
+/// The levels of the releases from `first` on.
+fn levels_from(first: i16) -> impl Iterator<Item = i16> {
+    levels().into_iter().filter(move |level| *level >= first)
 }
 
 /// The level of the release whose data is to be written.
@@ -181,7 +197,7 @@ fn keep() {
     }
     values(&broker, "hours", 1);
     broker.stop();
-    tar(&["-czSf"], &kept, &broker.data_dir());
+    pack(&broker, &kept);
 }
 
 #[test]
@@ -194,13 +210,14 @@ fn what_earlier_releases_have_written_is_there() {
         let kept = here().join(format!("{level}.tar.gz"));
         let name = format!("releases-{level}");
         let mut broker = Broker::start_prepared(Peer::Streamgauge, &name, &SETTINGS, |data| {
-            fs::create_dir_all(data).expect("a directory");
-            tar(&["-xzf"], &kept, data);
+            unpack(&kept, data);
         });
         // Then once more, from what this version has made of it.
         check(&broker);
-        if level == 30 {
-            check_rollup(&broker);
+        match level {
+            29 => {}
+            30 => check_rollup_of_level_30(&broker),
+            _ => check_rollup(&broker),
         }
         broker.stop();
         broker.restart();
@@ -235,8 +252,15 @@ fn check(broker: &Broker) {
     assert_eq!(resolved["since"], firing["since"]);
 }
 
-/// The rollup goes on as it was. Once the level allows it, a new version corrects it.
 fn check_rollup(broker: &Broker) {
+    sell(broker, ("06:00:00", 2));
+    let hours = values(broker, "hours", 2);
+    let totals: Vec<_> = hours.iter().map(|hour| &hour["total"]).collect();
+    assert_eq!(totals, [80, 1]);
+}
+
+/// The rollup goes on as it was. Once the level allows it, a new version corrects it.
+fn check_rollup_of_level_30(broker: &Broker) {
     assert_eq!(values(broker, "hours", 1)[0]["total"], 90);
     let is_warned = || {
         say(broker, "job describe hours", "")

@@ -6,66 +6,70 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use streamgauge_tests::broker::{Broker, Peer};
 use streamgauge_tests::process::poll;
 
-use crate::{TIME_MAX, here, say, tar};
+use crate::{TIME_MAX, here, pack, say, unpack};
 
-const ENDINGS: [&str; 2] = ["stopped", "killed"];
+pub const ENDINGS: [&str; 2] = ["stopped", "killed"];
 
-/// Reads in a row that must agree before the outputs of a release count as complete.
-const STEADY_READS: usize = 3;
+/// The outputs of a release count as complete once they have not changed for this long. Only `keep`
+/// waits in this way, because a test knows which outputs to wait for.
+const STEADY_TIME: Duration = Duration::from_secs(3);
 
 pub struct Scenario {
     pub name: String,
     pub settings: &'static [&'static str],
-    /// The output topics to compare.
-    pub topics: &'static [&'static str],
+    /// Reads the outputs to compare, as lines.
+    pub outputs: fn(&Broker) -> String,
     /// Runs before a restart, so its state is in checkpoints.
     pub first: fn(&Broker),
     /// Runs before the upgrade. After SIGKILL, its state is only in partial aggregates.
     pub second: fn(&Broker),
     /// Runs after the upgrade.
-    pub rest: fn(&Broker),
+    pub rest: fn(&mut Broker),
 }
 
 impl Scenario {
     /// Writes the files, with the program under test as the release.
     pub fn keep(&self) {
         let outputs = ENDINGS.map(|ending| {
-            let mut broker = Broker::start_with("releases-keep", self.settings);
+            let name = format!("releases-keep-{}", self.name);
+            let mut broker = Broker::start_with(&name, self.settings);
             (self.first)(&broker);
-            self.steady_outputs(&broker);
+            steady(&broker, self.outputs);
             broker.stop();
             broker.restart();
             (self.second)(&broker);
-            self.steady_outputs(&broker);
-            match ending {
-                "stopped" => broker.stop(),
-                _ => broker.kill(),
-            }
-            tar(&["-czSf"], &self.archive(ending), &broker.data_dir());
+            steady(&broker, self.outputs);
+            end(&mut broker, ending);
+            pack(&broker, &self.archive(ending));
             broker.restart();
-            (self.rest)(&broker);
-            self.steady_outputs(&broker)
+            (self.rest)(&mut broker);
+            steady(&broker, self.outputs)
         });
-        assert_eq!(outputs[0], outputs[1], "the scenario is not deterministic");
-        fs::write(self.expected(), &outputs[0]).expect("the outputs can be written");
+        let [stopped, killed] = &outputs;
+        assert!(
+            stopped == killed,
+            "the scenario is not deterministic; stopped:\n{}\nkilled:\n{}",
+            only_in(stopped, killed),
+            only_in(killed, stopped),
+        );
+        fs::write(self.expected(), stopped).expect("the outputs can be written");
     }
 
     /// Upgrades each directory. `check` runs once the outputs are complete.
     pub fn upgrade(&self, check: impl Fn(&Broker)) {
         for ending in ENDINGS {
-            let unpack = |data: &Path| {
-                fs::create_dir_all(data).expect("a directory");
-                tar(&["-xzf"], &self.archive(ending), data);
-            };
+            println!("{}, {ending}", self.name);
+            let unpack = |data: &Path| unpack(&self.archive(ending), data);
             let name = format!("releases-{}-{ending}", self.name);
             let settings = [self.settings, &["http.listeners=127.0.0.1:0"]].concat();
             let mut broker = Broker::start_prepared(Peer::Streamgauge, &name, &settings, unpack);
-            (self.rest)(&broker);
+            (self.rest)(&mut broker);
             self.expect_outputs(&broker);
             // From a log that has both formats, and then from this version's checkpoints.
             broker.kill_and_restart();
@@ -83,7 +87,7 @@ impl Scenario {
         let (mut jobs, mut outputs) = (String::new(), String::new());
         let done = poll(TIME_MAX, || {
             jobs = say(broker, "job list", "");
-            outputs = self.outputs(broker);
+            outputs = (self.outputs)(broker);
             let mut states = jobs
                 .lines()
                 .skip(1)
@@ -91,10 +95,6 @@ impl Scenario {
             let all_run = states.all(|state| matches!(state, Some("running" | "paused")));
             (all_run && outputs == expected).then_some(())
         });
-        let only_in = |one: &str, other: &str| {
-            let lines = one.lines().filter(|line| !other.contains(line));
-            lines.collect::<Vec<_>>().join("\n")
-        };
         assert!(
             done.is_some(),
             "{jobs}\n{} of {} outputs; missing:\n{}\nunexpected:\n{}",
@@ -105,38 +105,6 @@ impl Scenario {
         );
     }
 
-    fn steady_outputs(&self, broker: &Broker) -> String {
-        let (mut last, mut reads) = (String::new(), 0);
-        let steady = poll(TIME_MAX, || {
-            let outputs = self.outputs(broker);
-            reads = if outputs == last { reads + 1 } else { 1 };
-            last = outputs;
-            (reads == STEADY_READS).then_some(())
-        });
-        assert!(steady.is_some(), "the outputs keep changing");
-        last
-    }
-
-    /// Topics that do not exist yet have no outputs.
-    fn outputs(&self, broker: &Broker) -> String {
-        let listed = say(broker, "topic list", "");
-        let exists = |topic: &&str| listed.split_whitespace().any(|word| word == *topic);
-        std::thread::scope(|scope| {
-            let read = |topic| scope.spawn(move || records(broker, topic));
-            let readers: Vec<_> = self
-                .topics
-                .iter()
-                .copied()
-                .filter(exists)
-                .map(read)
-                .collect();
-            let lines = readers.into_iter();
-            lines
-                .flat_map(|lines| lines.join().expect("the records"))
-                .collect()
-        })
-    }
-
     fn archive(&self, ending: &str) -> PathBuf {
         here().join(format!("{}-{ending}.tar.gz", self.name))
     }
@@ -144,6 +112,55 @@ impl Scenario {
     fn expected(&self) -> PathBuf {
         here().join(format!("{}.expected", self.name))
     }
+}
+
+/// Ends a broker in one of the [`ENDINGS`].
+pub fn end(broker: &mut Broker, ending: &str) {
+    match ending {
+        "stopped" => broker.stop(),
+        _ => broker.kill(),
+    }
+}
+
+/// Returns the outputs once they have stopped changing.
+pub fn steady(broker: &Broker, outputs: fn(&Broker) -> String) -> String {
+    let (mut last, mut since) = (outputs(broker), Instant::now());
+    let steady = poll(TIME_MAX, || {
+        let is_long_enough = since.elapsed() >= STEADY_TIME;
+        let read = outputs(broker);
+        if read != last {
+            (last, since) = (read, Instant::now());
+            return None;
+        }
+        is_long_enough.then_some(())
+    });
+    assert!(steady.is_some(), "the outputs keep changing");
+    last
+}
+
+/// The lines of `one` that `other` lacks, or has less often.
+fn only_in(one: &str, other: &str) -> String {
+    let mut lines: Vec<&str> = one.lines().collect();
+    for line in other.lines() {
+        if let Some(at) = lines.iter().position(|it| *it == line) {
+            lines.remove(at);
+        }
+    }
+    lines.join("\n")
+}
+
+/// The [`records`] of several topics. A topic that does not exist yet has none.
+pub fn all_records(broker: &Broker, topics: &[&str]) -> String {
+    let listed = say(broker, "topic list", "");
+    let exists = |topic: &&str| listed.split_whitespace().any(|word| word == *topic);
+    std::thread::scope(|scope| {
+        let read = |topic| scope.spawn(move || records(broker, topic));
+        let readers: Vec<_> = topics.iter().copied().filter(exists).map(read).collect();
+        let lines = readers.into_iter();
+        lines
+            .flat_map(|lines| lines.join().expect("the records"))
+            .collect()
+    })
 }
 
 /// A line for each record of a topic, by partition and in its order.

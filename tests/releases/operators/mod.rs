@@ -1,0 +1,124 @@
+//! Open state in every operator of the job engine, from level 31 on.
+//!
+//! The YAML files beside this one declare the jobs, and `inputs.txt` has their records in four
+//! phases. The release reads the first two, and the version under test the others. The results of
+//! each job depend on state that the release has written.
+
+mod inputs;
+mod outputs;
+
+use streamgauge_tests::broker::{Broker, only_streamgauge};
+use streamgauge_tests::http::get_json;
+use streamgauge_tests::process::poll;
+
+use crate::scenario::{Scenario, steady};
+use crate::{TIME_MAX, kept_level, levels_from, say};
+
+const FIRST_LEVEL: i16 = 31;
+
+/// No record is deleted or compacted, however old the directories get.
+const SETTINGS: [&str; 7] = [
+    "streamgauge.shards=1",
+    "num.partitions=1",
+    "offsets.topic.num.partitions=1",
+    "log.retention.ms=-1",
+    "log.cleaner.enable=false",
+    "streamgauge.aggregation.combine.interval.ms=20",
+    "http.listeners=127.0.0.1:0",
+];
+
+/// The `description` of each job says how its outputs are compared; see [`outputs`].
+const JOBS: [&str; 7] = [
+    include_str!("windows.yaml"),
+    include_str!("joins.yaml"),
+    include_str!("rollups.yaml"),
+    include_str!("tables.yaml"),
+    include_str!("ranks.yaml"),
+    include_str!("trees.yaml"),
+    ALERTS,
+];
+const ALERTS: &str = include_str!("alerts.yaml");
+
+/// This rule is added after the upgrade. It fires for rows that only the job's state has.
+const NEW_RULE: &str = "  - { alert: Plenty, expr: level > 40 }\n";
+
+fn scenario(level: i16) -> Scenario {
+    Scenario {
+        name: format!("{level}-operators"),
+        settings: &SETTINGS,
+        outputs: read_outputs,
+        first: |broker| {
+            inputs::create_topics(broker);
+            for jobs in JOBS {
+                say(broker, "apply -f -", jobs);
+            }
+            produce_in_order(broker, "first");
+        },
+        second: |broker| {
+            produce_in_order(broker, "second");
+            steady(broker, read_outputs);
+            // A version that lost the state must not be able to compute it again.
+            inputs::delete_records(broker);
+        },
+        // The last records meet the state after a replay of both versions' logs, and after this
+        // version has written it as a checkpoint of its own.
+        rest: |broker| {
+            produce(broker, "third");
+            wait_until_read(broker);
+            broker.kill_and_restart();
+            wait_until_read(broker);
+            broker.stop();
+            broker.restart();
+            produce(broker, "fourth");
+            say(broker, "apply -f -", &format!("{ALERTS}{NEW_RULE}"));
+        },
+    }
+}
+
+fn read_outputs(broker: &Broker) -> String {
+    outputs::read(broker, &JOBS)
+}
+
+fn produce(broker: &Broker, phase: &str) {
+    for batch in inputs::batches(phase) {
+        batch.produce(broker);
+    }
+}
+
+/// A lookup by processing time needs its table before its stream.
+fn produce_in_order(broker: &Broker, phase: &str) {
+    for batch in inputs::batches(phase) {
+        batch.produce(broker);
+        wait_until_read(broker);
+    }
+}
+
+/// Waits until all jobs run and report no lag.
+fn wait_until_read(broker: &Broker) {
+    let mut behind = Vec::new();
+    let done = poll(TIME_MAX, || {
+        let jobs = get_json(broker.http_address(), "/api/jobs");
+        behind = jobs["items"].as_array().expect("a list").clone();
+        behind.retain(|job| {
+            job["state"] != "running" || job["lag"] != 0 || job["lag_unknown"] == true
+        });
+        behind.is_empty().then_some(())
+    });
+    assert!(done.is_some(), "these jobs are behind: {behind:#?}");
+}
+
+#[test]
+#[ignore = "earlier.sh runs this with the program of a release"]
+fn keep() {
+    scenario(kept_level()).keep();
+}
+
+#[test]
+fn every_operator_continues_from_its_state() {
+    if only_streamgauge("data of its earlier versions") {
+        return;
+    }
+    for level in levels_from(FIRST_LEVEL) {
+        scenario(level).upgrade(|_| ());
+    }
+}
