@@ -10,6 +10,7 @@ mod issuer;
 mod parsers;
 mod quotas;
 mod registry;
+mod routes;
 mod secured;
 mod table;
 

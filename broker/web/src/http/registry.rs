@@ -5,11 +5,11 @@ use hyper::body::Incoming;
 use hyper::header::ACCEPT;
 use hyper::{HeaderMap, Request, StatusCode};
 use streamgauge_node::services::Broker;
-use streamgauge_registry::{self as registry, Error};
+use streamgauge_registry::{self as registry, Code, Error};
 use streamgauge_security::Caller;
 
 use super::read_question;
-use crate::monitoring::{Answer, JSON, Problem};
+use crate::monitoring::{Answer, JSON, Problem, Question, check_may_change, is_viewer};
 
 const V1: &str = "application/vnd.schemaregistry.v1+json";
 const CONTENT_TYPES: [&str; 3] = [V1, "application/vnd.schemaregistry+json", JSON];
@@ -26,6 +26,12 @@ pub(super) async fn answer(
         Ok(question) => question,
         Err(problem) => return refusal(problem),
     };
+    let content_type = content_type(&headers);
+    if is_change(&question)
+        && let Err(problem) = check_may_change(broker, caller)
+    {
+        return failure(&Error::new(Code::Forbidden, problem.reason), content_type);
+    }
     let Ok(body) = String::from_utf8(question.body.into()) else {
         return refusal(Problem::bad_request("the body is not UTF-8"));
     };
@@ -35,15 +41,9 @@ pub(super) async fn answer(
         parameters: question.parameters,
         body,
         caller: caller.clone(),
-        is_viewer: broker
-            .node
-            .config
-            .security
-            .http_viewers
-            .contains(&caller.principal),
+        is_viewer: is_viewer(broker, caller),
         accepts_unknown: headers.contains_key(ACCEPTS_UNKNOWN),
     };
-    let content_type = content_type(&headers);
     match broker.registry.answer(request).await {
         Ok(body) => Answer {
             status: StatusCode::OK,
@@ -52,6 +52,15 @@ pub(super) async fn answer(
         },
         Err(error) => failure(&error, content_type),
     }
+}
+
+/// Lookups and compatibility tests use POST too, and change nothing.
+fn is_change(question: &Question) -> bool {
+    let path: Vec<&str> = question.path.iter().map(String::as_str).collect();
+    !matches!(
+        (question.method.as_str(), path.as_slice()),
+        ("GET", _) | ("POST", ["subjects", _] | ["compatibility", ..])
+    )
 }
 
 /// Answers a request that has not reached the registry.

@@ -2,7 +2,8 @@
 //!
 //! Viewers (`http.viewers`) see everything and change nothing. For all others the ACLs count, and a
 //! question needs the rights that a Kafka client would need to find the answer. A question that has
-//! no line here needs the most.
+//! no line here needs the most. [`check_may_change`] comes before the ACLs, on every HTTP route that
+//! changes something.
 
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use hyper::{Method, StatusCode};
 use streamgauge_aggregator::check::parse;
 use streamgauge_node::services::Broker;
 use streamgauge_security::Operation::{Alter, Describe, Read};
-use streamgauge_security::{Caller, Operation, Resource, Rights};
+use streamgauge_security::{Caller, Operation, Principal, Resource, Rights};
 
 use super::workbench::Route;
 use super::{Problem, Question};
@@ -30,13 +31,37 @@ pub(super) fn reader(broker: &Broker, caller: &Arc<Caller>) -> Arc<Caller> {
     }
 }
 
-fn is_viewer(broker: &Broker, caller: &Caller) -> bool {
+pub(crate) fn is_viewer(broker: &Broker, caller: &Caller) -> bool {
     broker
         .node
         .config
         .security
         .http_viewers
         .contains(&caller.principal)
+}
+
+/// Refuses the callers who may change nothing over HTTP, whatever the ACLs say.
+pub(crate) fn check_may_change(broker: &Broker, caller: &Caller) -> Result<(), Problem> {
+    let principal = &caller.principal;
+    if is_viewer(broker, caller) {
+        let reason = format!("{principal} is a viewer, and may change nothing");
+        return Err(forbidden(reason));
+    }
+    // A page that is open to all must not become a way around the logins of the Kafka listeners.
+    let mut listeners = broker.node.config.security.listeners.iter();
+    if *principal == Principal::anonymous() && !listeners.any(|open| open.admits_strangers()) {
+        let reason = "writing records, like any change, needs a login, as on the Kafka \
+                      listeners; without an authorizer, that also needs http.login.required=true";
+        return Err(forbidden(reason.to_owned()));
+    }
+    Ok(())
+}
+
+fn forbidden(reason: String) -> Problem {
+    Problem {
+        status: StatusCode::FORBIDDEN,
+        reason,
+    }
 }
 
 /// Whether the question changes something. Prometheus' API takes queries by POST, too.
@@ -54,15 +79,8 @@ pub fn authorize(
     caller: &Arc<Caller>,
     question: &Question,
 ) -> Result<(), Problem> {
-    let forbidden = |reason| Problem {
-        status: StatusCode::FORBIDDEN,
-        reason,
-    };
-    if is_change(question) && is_viewer(broker, caller) {
-        return Err(forbidden(format!(
-            "{} is a viewer, and may change nothing",
-            caller.principal
-        )));
+    if is_change(question) {
+        check_may_change(broker, caller)?;
     }
     let rights = rights_to_see(broker, caller);
     // The Kafka APIs that the workbench calls check the rights themselves.

@@ -34,6 +34,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use access::authorize;
+pub(crate) use access::{check_may_change, is_viewer};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use hyper::StatusCode;

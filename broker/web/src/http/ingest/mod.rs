@@ -21,11 +21,11 @@ use streamgauge_node::services::account::Account;
 use streamgauge_node::services::produce::Producer;
 use streamgauge_replica::topics::is_internal;
 use streamgauge_security::quota::Quota;
-use streamgauge_security::{Caller, Operation, Principal, Resource, Rights};
+use streamgauge_security::{Caller, Operation, Resource, Rights};
 use tokio::sync::Mutex;
 
 use super::Body;
-use crate::monitoring::Problem;
+use crate::monitoring::{Problem, check_may_change};
 use memory::{Memory, Upload};
 use response::Rejection;
 use writer::Writer;
@@ -93,18 +93,7 @@ impl Ingest {
 
 fn authorize(broker: &Broker, rights: &Rights, topic: &str) -> Result<(), Rejection> {
     let forbidden = |reason: String| Rejection::new(StatusCode::FORBIDDEN, reason);
-    let (security, principal) = (&broker.node.config.security, &rights.caller().principal);
-    if security.http_viewers.contains(principal) {
-        let reason = format!("{principal} is a viewer, and may change nothing");
-        return Err(forbidden(reason));
-    }
-    // A page that is open to all must not become a way around the logins of the Kafka listeners.
-    let mut listeners = security.listeners.iter();
-    if *principal == Principal::anonymous() && !listeners.any(|open| open.admits_strangers()) {
-        let reason = "writing records needs a login, as on the Kafka listeners; without an \
-                      authorizer, that also needs http.login.required=true";
-        return Err(forbidden(reason.to_owned()));
-    }
+    check_may_change(broker, rights.caller())?;
     check_topic_name(topic).map_err(|refusal| Rejection::invalid(refusal.message))?;
     let (operation, resource) = (Operation::Write, Resource::Topic(topic));
     let allowed = rights.check(operation, resource);
