@@ -78,6 +78,7 @@ fn damage_one_of(replicas: u8) {
     cluster.wait_until_in_sync(TOPIC, TIME_MAX);
     cluster.wait_until_moved(TIME_MAX);
     produce(&cluster, 1_000);
+    cluster.wait_until_caught_up(TOPIC, TIME_MAX);
     for id in NODES {
         cluster.stop(id);
     }

@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use streamgauge_tests::cluster::{Cluster, NODES};
+use streamgauge_tests::process::poll;
+use streamgauge_tests::replica;
 use streamgauge_tests::small_disk::{mount, unmount, where_disks_can_be_mounted};
 
 use crate::faults::{ALL, Fault, send_through};
@@ -32,4 +34,28 @@ fn a_history_through_full_disks_is_true() {
             unmount(&cluster.data_dir(id));
         }
     });
+}
+
+/// The check at the end of a history must not compare the logs while such a follower catches up.
+#[test]
+fn a_follower_that_lags_while_listed_as_in_sync_is_waited_for() {
+    const TOPIC: &str = "lagging";
+    const WAIT_MAX: Duration = Duration::from_secs(40);
+    let mut cluster = Cluster::start("cluster-lagging");
+    cluster.create_topic(TOPIC, 1);
+    cluster.wait_until_in_sync(TOPIC, WAIT_MAX);
+    let leader = cluster.leader(TOPIC, 0);
+    let follower = leader % 3 + 1;
+    cluster.slow_down(follower, Duration::from_millis(500));
+    let written = poll(WAIT_MAX, || {
+        cluster.write(cluster.leader(TOPIC, 0), TOPIC, 0)?.ok()
+    });
+    assert!(written.is_some());
+    cluster.wait_until_caught_up(TOPIC, WAIT_MAX);
+    let records = [follower, leader].map(|id| {
+        cluster.kill(id);
+        replica::records(&cluster.data_dir(id).join(format!("{TOPIC}-0")))
+    });
+    assert!(!records[0].is_empty());
+    assert_eq!(records[0], records[1]);
 }

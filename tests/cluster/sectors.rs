@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use streamgauge_tests::broker::streamgauge;
 use streamgauge_tests::cluster::Cluster;
-use streamgauge_tests::fetch::debian;
+use streamgauge_tests::fetch::{debian, report_skipped};
 use streamgauge_tests::process::{poll, run, run_with_input};
 use streamgauge_tests::{replica, small_disk};
 
@@ -43,7 +43,7 @@ fn a_history_through_unreadable_sectors_is_true() {
 fn on_btrfs(name: &str, test: fn(Cluster, &Path)) {
     let has_btrfs = fs::read_to_string("/proc/filesystems").is_ok_and(|all| all.contains("btrfs"));
     if !has_btrfs || File::open("/dev/loop-control").is_err() {
-        eprintln!("\n!!! SKIPPED: unreadable sectors need root, loop devices and btrfs !!!\n");
+        report_skipped("unreadable sectors need root, loop devices and btrfs");
         return;
     }
     let Some(tools) = debian("btrfs-progs") else {

@@ -213,10 +213,6 @@ impl Workload {
             "the clients ended with {status}; they noted {:#?}",
             &notes[notes.len().saturating_sub(20)..]
         );
-        cluster.wait_until_in_sync(TOPIC, OUTAGE_MAX);
-        for id in cluster.ids() {
-            cluster.stop(id);
-        }
         let (logs, producer_epoch) = same_logs(cluster);
         let found = match self.clients.use_transactions() {
             true => transactions::anomalies(&history),
@@ -268,9 +264,13 @@ impl Said {
     }
 }
 
-/// Reads the logs, which must be the same on all replicas. Also returns the last epoch of any
-/// producer.
-fn same_logs(cluster: &Cluster) -> (BTreeMap<i32, PartitionLog>, i16) {
+/// Stops the brokers and reads the logs, which must be the same on all replicas. Also returns the
+/// last epoch of any producer.
+fn same_logs(cluster: &mut Cluster) -> (BTreeMap<i32, PartitionLog>, i16) {
+    cluster.wait_until_caught_up(TOPIC, OUTAGE_MAX);
+    for id in cluster.ids() {
+        cluster.stop(id);
+    }
     let mut last_epoch = 0;
     let mut logs = BTreeMap::new();
     for partition in 0..PARTITIONS {

@@ -5,7 +5,6 @@ use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
@@ -13,6 +12,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::fetch::{java, profile_dir, target_dir};
 use crate::http;
+pub use crate::ports::{free_port, free_ports};
 use crate::process::{poll, run, spawn_logged, status_bytes, wait};
 
 const START_TIME_MAX: Duration = Duration::from_secs(60);
@@ -415,26 +415,4 @@ pub fn format_kafka(mut java: Command, directory: &Path, properties: &str, time_
         .args(["-t", "AAAAAAAAAAAAAAAAAAAAAQ", "-c"])
         .arg(path);
     run(java, time_max).expect_success("formatting Kafka's directory");
-}
-
-/// A port that nothing listens on. It is below the range from which the kernel takes ports for
-/// outgoing connections, so it is still free when a killed broker starts again.
-pub fn free_port() -> u16 {
-    free_ports(1)
-}
-
-/// The first of `count` such ports in a row.
-pub fn free_ports(count: u16) -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let start = (std::process::id() % 600) as u16 * 20;
-    for _ in 0..12_000 {
-        let first = 20_000 + (start + NEXT.fetch_add(count, Ordering::Relaxed)) % 12_000;
-        // Listening there for a moment would tell as much, but a process that another test starts
-        // in that moment would inherit the socket, and keep the port until it runs its program.
-        let is_free = |port| TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_err();
-        if (first..first + count).all(is_free) {
-            return first;
-        }
-    }
-    panic!("no free port between 20000 and 32000");
 }

@@ -1,12 +1,11 @@
 //! Three broker processes that form a cluster, and the faults that a test can cause in it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
+use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ExitStatus};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -23,6 +22,7 @@ use streamgauge_protocol::messages::{
 };
 
 use crate::broker::{empty_directory, free_port, program, sets_listeners, streamgauge};
+use crate::fetch::{lock, target_dir};
 use crate::http;
 use crate::link::Link;
 use crate::process::{connected_ports, poll, spawn_logged, wait};
@@ -69,7 +69,8 @@ struct Node {
 /// The brokers 1, 2 and 3, with a link in each direction between any two. They are killed when this
 /// is dropped.
 ///
-/// Only one cluster runs at a time: three brokers and their clients keep a small machine busy.
+/// Only one cluster runs at a time, across all suites: three brokers and their clients keep a small
+/// machine busy.
 pub struct Cluster {
     /// The number of replicas with which topics are created and are in sync; 3 at first.
     pub replication_factor: u8,
@@ -78,7 +79,7 @@ pub struct Cluster {
     nodes: BTreeMap<i32, Node>,
     /// By dialling broker and dialled broker.
     links: BTreeMap<(i32, i32), Link>,
-    _turn: MutexGuard<'static, ()>,
+    _turn: File,
 }
 
 impl Cluster {
@@ -127,9 +128,7 @@ impl Cluster {
     }
 
     fn new(name: &str, settings: &[&str], program: Option<&Path>) -> Cluster {
-        static TURN: Mutex<()> = Mutex::new(());
-        // A failed test drops its cluster before it releases the lock.
-        let turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+        let turn = lock(&target_dir().join("e2e"), "cluster");
         let directory = empty_directory("e2e", name);
         let nodes: BTreeMap<i32, Node> = NODES
             .into_iter()
@@ -446,7 +445,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until all replicas of a topic hold all that is committed.
+    /// Waits until all replicas of a topic are listed as in sync.
     pub fn wait_until_in_sync(&self, topic: &str, time_max: Duration) {
         let mut last = Vec::new();
         let in_sync = poll(time_max, || {
@@ -460,6 +459,36 @@ impl Cluster {
             in_sync.is_some(),
             "not in sync after {time_max:?}: {last:?}"
         );
+    }
+
+    /// Waits until the replicas of each partition have the same log end offset. A follower that
+    /// lags, as after a full disk, stays listed as in sync for several seconds.
+    pub fn wait_until_caught_up(&self, topic: &str, time_max: Duration) {
+        self.wait_until_in_sync(topic, time_max);
+        let mut ends: Vec<Vec<Option<i64>>> = Vec::new();
+        let caught_up = poll(time_max, || {
+            let ends_of = |partition: MetadataResponsePartition| {
+                let replicas = partition.replica_nodes.iter();
+                let end = |id: i32| self.log_end_offset(id, topic, partition.partition_index);
+                replicas.map(|id| end(id.0)).collect()
+            };
+            ends = self.partitions(topic).into_iter().map(ends_of).collect();
+            let are_equal =
+                |ends: &Vec<Option<i64>>| ends.iter().all(|end| end.is_some() && *end == ends[0]);
+            (!ends.is_empty() && ends.iter().all(are_equal)).then_some(())
+        });
+        assert!(
+            caught_up.is_some(),
+            "the log end offsets of {topic} differ after {time_max:?}: {ends:?}"
+        );
+    }
+
+    fn log_end_offset(&self, id: i32, topic: &str, partition: i32) -> Option<i64> {
+        let series =
+            format!("kafka_log_log_logendoffset{{topic=\"{topic}\",partition=\"{partition}\"}} ");
+        let metrics = http::get(self.http_address(id), "/metrics", &[]).body;
+        let value = metrics.lines().find_map(|line| line.strip_prefix(&series));
+        value?.parse().ok()
     }
 
     /// Deletes a topic, and waits until no running broker has it any more.

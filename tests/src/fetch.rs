@@ -5,6 +5,7 @@
 //! runtime is missing on this machine, the tests say so loudly, and fail under `CI`.
 
 use std::fs::{self, File};
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -243,10 +244,17 @@ pub fn missing<T>(runtime: &str, needed_by: &str) -> Option<T> {
         std::env::var_os("CI").is_none(),
         "{runtime} is missing, and {needed_by} need it"
     );
-    eprintln!(
-        "\n!!! SKIPPED: {runtime} is missing on this machine, so {needed_by} were not tested !!!\n"
-    );
+    report_skipped(&format!(
+        "{runtime} is missing on this machine, so {needed_by} were not tested"
+    ));
     None
+}
+
+/// Prints the line by which `tests/steps.sh` knows that a test was skipped.
+pub fn report_skipped(reason: &str) {
+    // The test harness would swallow `eprintln!`, since the test passes.
+    let line = format!("\n!!! SKIPPED: {reason} !!!\n");
+    let _ = std::io::stderr().write_all(line.as_bytes());
 }
 
 pub fn on_path(program: &str) -> bool {
@@ -270,9 +278,7 @@ fn cached(name: &str, pin: &Path, fill: impl FnOnce(&Path)) -> PathBuf {
 fn cached_as(name: &str, wanted: &[u8], fill: impl FnOnce(&Path)) -> PathBuf {
     let cache = std::env::var_os("STREAMGAUGE_TEST_CACHE")
         .map_or_else(|| target_dir().join("e2e-cache"), PathBuf::from);
-    fs::create_dir_all(&cache).expect("the cache directory can be made");
-    let lock = File::create(cache.join(format!("{name}.lock"))).expect("the lock file can be made");
-    flock(&lock, FlockOperation::LockExclusive).expect("the lock file can be locked");
+    let _lock = lock(&cache, name);
     let (directory, stamp) = (cache.join(name), cache.join(format!("{name}.pin")));
     if fs::read(&stamp).is_ok_and(|have| have == wanted) {
         return directory;
@@ -281,4 +287,13 @@ fn cached_as(name: &str, wanted: &[u8], fill: impl FnOnce(&Path)) -> PathBuf {
     fill(&directory);
     fs::write(&stamp, wanted).expect("the stamp can be written");
     directory
+}
+
+/// Waits for a lock that excludes other threads and processes until the file is dropped.
+pub(crate) fn lock(directory: &Path, name: &str) -> File {
+    fs::create_dir_all(directory).expect("the directory of the lock can be made");
+    let file = File::create(directory.join(format!("{name}.lock")));
+    let file = file.expect("the lock file can be made");
+    flock(&file, FlockOperation::LockExclusive).expect("the lock file can be locked");
+    file
 }

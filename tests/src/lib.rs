@@ -33,6 +33,7 @@ pub mod transactions;
 
 pub mod history;
 pub mod link;
+mod ports;
 pub mod process;
 pub mod random;
 pub mod replica;
