@@ -1,19 +1,23 @@
 #!/usr/bin/env bash
-# Runs the tests that `cargo test --workspace` leaves out: the suites with `test = false` in
-# tests/Cargo.toml, the tests of the packages, and more seeds of both simulators.
+# Runs the long suites: the targets with `test = false` in tests/Cargo.toml, and the tests of the
+# packages.
 #
-#   long.sh            runs them all
+#   long.sh            runs the core of each, which is all but the tests in tests/outside-core
+#   long.sh --all      runs every test: also `cargo test --workspace`, the ignored tests, more seeds
+#                      of the simulators, the rolling upgrade and a few planted bugs
 #   long.sh --check    only reports the programs that are missing
 #
 # They need Java 17 with Maven, Python 3, Node 20, Go, kcat, OpenSSL 3, curl and Chromium, and root
 # or `unshare -rm` for the full disks. tests/packaging/run.sh needs more. The first run downloads
 # clients, Kafka and Flink into target/e2e-cache. A test whose program is missing is skipped, or
 # fails if CI is set.
-set -euo pipefail
-cd "$(dirname "$0")/.."
+set -uo pipefail
+cd "$(dirname "$0")/.." || exit
 
+all=false
 case "${1-}" in
   '' | --check) ;;
+  --all) all=true ;;
   *)
     sed -n '2,/^set /s/^# \{0,1\}//p' tests/long.sh >&2
     exit 2
@@ -43,42 +47,76 @@ while read -r what; do
   missing+=("$what, for the packages")
 done < <(tests/packaging/run.sh --check)
 
-report_missing() {
-  if [ ${#missing[@]} = 0 ]; then return; fi
+if [ ${#missing[@]} -gt 0 ]; then
   echo 'These are missing, so the tests that need them cannot run:' >&2
   printf '  %s\n' "${missing[@]}" >&2
-}
-report_missing
+fi
 if [ "${1-}" = --check ]; then exit $((${#missing[@]} > 0)); fi
-trap report_missing EXIT
 
-suites=()
-while read -r suite; do
-  suites+=(--test "$suite")
-done < <(awk -F'"' '/^name = / { name = $2 } /^test = false/ { print name }' tests/Cargo.toml)
+source tests/steps.sh
+if $all; then STEP_TIME_MAX=60m; fi
+target=${CARGO_TARGET_DIR:-$PWD/target}
+program=${STREAMGAUGE_BIN:-$target/debug/streamgauge}
+suites=$(awk -F'"' '/^name = / { name = $2 } /^test = false/ { print name }' tests/Cargo.toml)
 
-# The seeds that follow those of `cargo test`.
-simulate() {
-  local status=0
-  SIMULATION_FIRST=64 SIMULATION_SEEDS=236 \
-    nice -n 19 cargo test --workspace --test simulation whatever_fails || status=$?
-  SIMULATION_FIRST=24 SIMULATION_SEEDS=36 \
-    nice -n 19 cargo test --workspace --test simulation-brokers whatever_fails || status=$?
-  return $status
+run_suite() {
+  local filter options=()
+  if [ "$1" = packaging ]; then
+    step packaging tests/packaging/run.sh "$program"
+    return
+  fi
+  if ! $all; then
+    while read -r _ filter; do options+=(--skip "$filter"); done < <(grep "^$1 " tests/outside-core)
+  fi
+  # With the program named, no test calls Cargo.
+  step "$1" env STREAMGAUGE_BIN="$program" cargo test --workspace --test "$1" -- "${options[@]}"
 }
 
-cargo test --workspace --no-run "${suites[@]}" --test simulation --test simulation-brokers
-# The suites wait about half of their time. The simulators are deterministic, so they can use it.
-simulated=$(mktemp)
-simulate >"$simulated" 2>&1 &
-simulators=$!
+# Runs the suites that no other worker has taken.
+work() {
+  for suite in packaging $suites; do
+    if mkdir "$STEPS_DIR/$suite.taken" 2>/dev/null; then run_suite "$suite"; fi
+  done
+}
 
-status=0
-cargo test --workspace --no-fail-fast "${suites[@]}" || status=$?
-# The suites above have built the binary.
-tests/packaging/run.sh "${STREAMGAUGE_BIN:-${CARGO_TARGET_DIR:-target}/debug/streamgauge}" ||
-  status=$?
-wait $simulators || status=$?
-cat "$simulated"
-rm "$simulated"
-exit $status
+# The simulators are deterministic, so they can use the time in which the suites wait.
+simulate() {
+  step shards-more-seeds env SIMULATION_FIRST=16 SIMULATION_SEEDS=284 \
+    nice -n 19 cargo test --workspace --test simulation -- whatever_fails
+  step brokers-more-seeds env SIMULATION_FIRST=8 SIMULATION_SEEDS=52 \
+    nice -n 19 cargo test --workspace --test simulation-brokers -- whatever_fails
+}
+
+run_ignored() {
+  local jars=${STREAMGAUGE_TEST_CACHE:-$target/e2e-cache}/kafka
+  # The suites have fetched Kafka's log tool, if there is Java.
+  if [ -d "$jars" ] || [ -n "${STEPS_DRY_RUN-}" ]; then
+    step ignored env STREAMGAUGE_KAFKA_LIBS="$jars" \
+      cargo test --workspace --no-fail-fast -- --ignored
+  else
+    skip ignored "Kafka's log tool needs Java 17 and Maven"
+  fi
+}
+
+# With the examples, the program's dependencies have the features that the tests give them.
+if ! step build-program cargo build --workspace --bins --examples; then
+  skip long-suites 'the program does not compile'
+  finish
+  exit
+fi
+step build-suites cargo build --workspace --keep-going --test '*'
+
+# The suites wait about half of their time. A lock in src/cluster.rs allows one cluster at a time.
+work &
+work &
+if $all; then
+  step cargo-test env JOBS_SEEDS=60 cargo test --workspace --no-fail-fast
+  simulate
+  wait
+  run_ignored &
+  # These two build the broker again, each in a directory of its own.
+  step upgrade tests/releases/earlier.sh upgrade &
+  step planted-bugs nice -n 19 tests/simulation/planted-bugs.sh \
+    acknowledged-before-sync duplicates-appended brokers/markers-tried-once
+fi
+finish

@@ -26,7 +26,7 @@ bugs=(answered-before-commit high-watermark-past-commit serves-before-first-comm
 [ $# = 0 ] || bugs=("$@")
 
 cd "$root"
-cargo test --quiet -p streamgauge-tests --test cluster --no-run
+cargo test --quiet --workspace --test cluster --no-run
 copy=$(mktemp -d)
 trap 'git -C "$root" worktree remove --force "$copy/tree"; rm -rf "$copy"' EXIT
 # Include uncommitted changes.
@@ -51,7 +51,7 @@ for bug in "${bugs[@]}"; do
   begun=$SECONDS said=''
   for ((run = 1; run <= runs; run++)); do
     if ! STREAMGAUGE_BIN=$broker RUST_BACKTRACE=0 CLUSTER_SECONDS=$seconds CLUSTER_SEED=$run \
-      timeout $((seconds + 600)) cargo test --quiet -p streamgauge-tests --test cluster -- \
+      timeout $((seconds + 600)) cargo test --quiet --workspace --test cluster -- \
       --exact "${histories[(run - 1) % ${#histories[@]}]}" --nocapture >"$copy/run" 2>&1; then
       cp "$copy/run" "$target/$bug.out"
       # The reason, and the anomalies in it.

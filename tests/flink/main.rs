@@ -308,7 +308,7 @@ fn report(job: &Job, stream: &Stream, ours: &Results, theirs: &Results) -> Optio
     }
     _ = write!(
         text,
-        "\nTo repeat this: FLINK_SEED={} cargo test -p streamgauge-tests --test flink -- --nocapture\n",
+        "\nTo repeat this: FLINK_SEED={} cargo test --workspace --test flink -- --nocapture\n",
         job.seed
     );
     Some(text)

@@ -1,9 +1,12 @@
-//! The layout of the repository: which way imports run, and what must survive a move of files.
+//! The layout of the repository: which way imports run, what must survive a move of files, and
+//! which script runs each test.
 
 mod layers;
 mod links;
 mod log_targets;
 mod planted;
+mod scripts;
+mod steps;
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -35,8 +35,8 @@ for bug in "${bugs[@]}"; do
   case $bug in
     jobs/*) target=(-p streamgauge-jobs --lib) filter=tests::trees ;;
     groups/*) target=(-p streamgauge-coordinators --lib) filter=consumer::simulation ;;
-    brokers/*) target=(-p streamgauge-tests --test simulation-brokers) filter=whatever_fails ;;
-    *) target=(-p streamgauge-tests --test simulation) filter=whatever_fails ;;
+    brokers/*) target=(--workspace --test simulation-brokers) filter=whatever_fails ;;
+    *) target=(--workspace --test simulation) filter=whatever_fails ;;
   esac
   if ! cargo test --quiet "${target[@]}" --no-run >"$copy/build" 2>&1; then
     cat "$copy/build" >&2

@@ -30,8 +30,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tally::{Ended, Tally};
 use world::{World, watch_panics};
 
-/// tests/long.sh runs the seeds that follow these.
-const SEEDS: u64 = 24;
+/// `tests/long.sh --all` runs the seeds that follow these.
+const SEEDS: u64 = 8;
 
 /// How long faults happen in a run, in simulated milliseconds.
 const TROUBLE_MS: u64 = 40_000;
@@ -134,7 +134,7 @@ fn whatever_fails_promises_are_kept() {
     let sum = sum.into_inner().expect("no run has failed");
     println!("{seeds} seeds: {sum:?}");
     assert!(
-        seeds < 20 || sum.compactions > seeds,
+        seeds < SEEDS || sum.compactions > seeds,
         "compaction hardly ran"
     );
 }

@@ -19,8 +19,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use world::World;
 
-/// tests/long.sh runs the seeds that follow these.
-const SEEDS: u64 = 64;
+/// `tests/long.sh --all` runs the seeds that follow these.
+const SEEDS: u64 = 16;
 const STEPS: u64 = 300;
 
 fn number_from_environment(name: &str) -> Option<u64> {
@@ -159,7 +159,7 @@ fn whatever_fails_promises_are_kept() {
     let sum = sum.into_inner().expect("adding does not fail");
     println!("{seeds} seeds: {sum:?}");
     assert!(
-        seeds < 50 || is_aimed_only() || is_pairs_only() || sum.compacted > seeds,
+        seeds < SEEDS || is_aimed_only() || is_pairs_only() || sum.compacted > seeds,
         "compaction hardly ran"
     );
 }

@@ -211,13 +211,13 @@ fn history(seed: u64) {
     world.check();
 }
 
-/// A quick run has time for 60 histories; JOBS_SEEDS=5000 runs more, JOBS_SEED=17 runs a single
-/// one.
+/// A quick run has time for 28 histories, and `tests/long.sh --all` for 60. JOBS_SEEDS=5000 runs
+/// more, and JOBS_SEED=17 a single one.
 pub(super) fn seeds() -> std::ops::Range<u64> {
     let number = |name| std::env::var(name).ok().map(|text| text.parse().unwrap());
     match number("JOBS_SEED") {
         Some(seed) => seed..seed + 1,
-        None => 0..number("JOBS_SEEDS").unwrap_or(60),
+        None => 0..number("JOBS_SEEDS").unwrap_or(28),
     }
 }
 
