@@ -75,8 +75,10 @@ aggregate: { n: count(*), total: sum(amount) }
 topic: last-arrival
 description: final rows
 sql: |
-  SELECT who, id FROM orders
-  QUALIFY ROW_NUMBER() OVER (PARTITION BY who ORDER BY PROCTIME() DESC) = 1
+  SELECT shop, COUNT(*) AS customers, SUM(id) AS ids FROM (
+    SELECT shop, id FROM orders
+    QUALIFY ROW_NUMBER() OVER (PARTITION BY who ORDER BY PROCTIME() DESC) = 1)
+  GROUP BY shop
 ---
 topic: earliest-row
 description: final rows

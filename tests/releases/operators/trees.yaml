@@ -49,7 +49,7 @@ sql: |
 topic: scalar-subquery
 description: final rows
 sql: |
-  SELECT o.id FROM orders o WHERE o.amount > (SELECT AVG(amount) FROM orders)
+  SELECT o.id FROM orders o WHERE o.amount > (SELECT SUM(amount) / 10 FROM orders)
 ---
 topic: lateral
 description: final rows
