@@ -127,10 +127,25 @@ async fn serve_until_told(config: BrokerConfig, failures: &Failures) -> Result<(
         running = start_guarded(config, failures) => running?,
         () = told_to_stop() => return Ok(()),
     };
+    // The warning is the last line of the start, where the user looks for the address.
+    if let Some(warning) = port_warning(&running.broker.node.config, &running.http_addresses) {
+        logging::warn!("{warning}");
+    }
     told_to_stop().await;
     logging::info!("stopping");
     running.stop().await;
     Ok(())
+}
+
+/// Names both ports if the HTTP listener did not get its default port.
+fn port_warning(config: &BrokerConfig, bound: &[SocketAddr]) -> Option<String> {
+    let (wanted, taken) = (config.http_listeners.first()?.port, bound.first()?.port());
+    (wanted != 0 && wanted != taken).then(|| {
+        format!(
+            "port {wanted} is in use, so the web UI and the HTTP API are on port {taken}; \
+             set http.listeners to choose a port"
+        )
+    })
 }
 
 /// Returns when the process gets SIGINT or SIGTERM.
@@ -610,6 +625,7 @@ fn resolve(listener: &Listener) -> io::Result<SocketAddr> {
 
 #[cfg(test)]
 mod tests {
+    use streamgauge_config::ConfigLoader;
     use streamgauge_storage::disk::real::RealDisk;
 
     use super::*;
@@ -627,5 +643,27 @@ mod tests {
         assert_eq!(count(3), 3);
         assert_eq!(count(1), 3);
         assert_eq!(count(8), 3);
+    }
+
+    #[tokio::test]
+    async fn a_default_http_port_that_is_in_use_is_reported_with_its_replacement() {
+        let other = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let default = other.local_addr().unwrap();
+        let mut config = ConfigLoader::new().finish("localhost").unwrap();
+        config.http_listeners[0].port = default.port();
+        let bound = http::listen(&config).await.unwrap()[0]
+            .local_addr()
+            .unwrap();
+        let warning = port_warning(&config, &[bound]).unwrap();
+        let expected = format!(
+            "port {} is in use, so the web UI and the HTTP API are on port {};",
+            default.port(),
+            bound.port()
+        );
+        assert!(warning.starts_with(&expected), "{warning}");
+
+        assert_eq!(port_warning(&config, &[default]), None);
+        config.http_listeners[0].port = 0;
+        assert_eq!(port_warning(&config, &[bound]), None);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io;
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
@@ -16,9 +16,6 @@ use crate::cli::terminal::print;
 
 /// How far the ports between brokers are above the ports for clients.
 const PEER_PORT_DISTANCE: u16 = 100;
-
-/// The default port for HTTP.
-const PAGE_PORT: u16 = 9644;
 
 const START_TIME_MAX: Duration = Duration::from_secs(60);
 const STOP_TIME_MAX: Duration = Duration::from_secs(30);
@@ -36,15 +33,16 @@ struct Node {
 pub(super) struct Brokers {
     nodes: Vec<Node>,
     /// Where the first broker serves the page.
-    page: String,
+    page: SocketAddr,
 }
 
 impl Brokers {
     /// Starts the brokers and waits until each one serves clients. Clients reach them at `listen`
-    /// and the ports after it.
+    /// and the ports after it. The first broker serves the page on `page_port` if that is free.
     pub(super) async fn start(
         count: u16,
         listen: &str,
+        page_port: u16,
         directory: &Path,
     ) -> Result<Self, CommandError> {
         let (host, first) = host_and_port(listen)?;
@@ -59,12 +57,13 @@ impl Brokers {
             peers.push(format!("{id}@{host}:{peer_port}"));
         }
         let peers = peers.join(",");
-        let pages = free_addresses(count).map_err(CommandError::io("finding a free port"))?;
+        let pages = free_addresses(count, page_port);
+        let pages = pages.map_err(CommandError::io("finding a free port"))?;
         let mut brokers = Self {
             nodes: Vec::new(),
-            page: pages.first().cloned().unwrap_or_default(),
+            page: pages[0],
         };
-        for (id, page) in (1..=count).zip(&pages) {
+        for (id, page) in (1..=count).zip(pages) {
             let address = format!("{host}:{}", port(id - 1)?);
             let node = start_node(id, count, address, &peers, page, directory)?;
             brokers.nodes.push(node);
@@ -80,8 +79,8 @@ impl Brokers {
     }
 
     /// The address of the page.
-    pub(super) fn page(&self) -> &str {
-        &self.page
+    pub(super) fn page(&self) -> SocketAddr {
+        self.page
     }
 
     /// A line for each broker: its address, its process and its log.
@@ -173,18 +172,15 @@ fn host_and_port(listen: &str) -> Result<(&str, u16), CommandError> {
         .ok_or_else(|| CommandError::Refused(format!("--listen {listen} is not host:port")))
 }
 
-/// Local addresses that nobody listens on. The first one has the page's usual port if that is free.
-fn free_addresses(count: u16) -> io::Result<Vec<String>> {
+/// Local addresses that nobody listens on. The first one has `first_port` if that is free.
+fn free_addresses(count: u16, first_port: u16) -> io::Result<Vec<SocketAddr>> {
     let sockets = (0..count).map(|_| {
-        let usual = TcpListener::bind((Ipv4Addr::LOCALHOST, PAGE_PORT));
+        let usual = TcpListener::bind((Ipv4Addr::LOCALHOST, first_port));
         usual.or_else(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)))
     });
     // All are open at once, so that they differ.
     let sockets: Vec<TcpListener> = sockets.collect::<io::Result<_>>()?;
-    let addresses = sockets
-        .iter()
-        .map(|socket| Ok(socket.local_addr()?.to_string()));
-    addresses.collect()
+    sockets.iter().map(TcpListener::local_addr).collect()
 }
 
 fn start_node(
@@ -192,7 +188,7 @@ fn start_node(
     count: u16,
     address: String,
     peers: &str,
-    page: &str,
+    page: SocketAddr,
     directory: &Path,
 ) -> Result<Node, CommandError> {
     let directory = directory.join(format!("broker-{id}"));

@@ -11,7 +11,7 @@ mod events;
 mod held_log;
 mod show;
 
-use std::fmt::Display;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
@@ -125,14 +125,16 @@ async fn run_logged(args: &DemoArgs, log: &HeldLog) -> Result<(), CommandError> 
         let mut stopped = std::pin::pin!(async { drop(stopped.await) });
         return run_several(args, log, stopped.as_mut()).await;
     }
-    let running = server::start(config(args)?)
+    let config = config(args)?;
+    let page_port = page_port(&config);
+    let running = server::start(config)
         .await
         .map_err(|error| CommandError::Refused(error.to_string()))?;
     let address = running.address.to_string();
     let page = running.http_addresses.first();
     let place = format!(
         "{}a broker listens on {address}, its data is in {}\n",
-        page.map_or_else(String::new, page_line),
+        page.map_or_else(String::new, |page| page_lines(*page, page_port)),
         args.data_dir
     );
     let result = tokio::select! {
@@ -151,15 +153,16 @@ async fn run_several(
     stopped: impl Future<Output = ()>,
 ) -> Result<(), CommandError> {
     let directory = Path::new(&args.data_dir);
+    let page_port = page_port(&config(args)?);
     let mut stopped = std::pin::pin!(stopped);
     let mut brokers = tokio::select! {
-        brokers = Brokers::start(args.brokers, &args.listen, directory) => brokers?,
+        brokers = Brokers::start(args.brokers, &args.listen, page_port, directory) => brokers?,
         () = &mut stopped => return Ok(()),
     };
     let address = brokers.bootstrap();
     let place = format!(
         "{}{} brokers form a cluster, every topic is on all of them; kill one and watch:\n{}",
-        page_line(&brokers.page()),
+        page_lines(brokers.page(), page_port),
         args.brokers,
         brokers.describe()
     );
@@ -173,8 +176,19 @@ async fn run_several(
     result
 }
 
-fn page_line(address: &impl Display) -> String {
-    format!("watch the shop at http://{address}\n\n")
+/// The port that the web UI should have; 0 for any.
+fn page_port(config: &BrokerConfig) -> u16 {
+    config.http_listeners.first().map_or(0, |first| first.port)
+}
+
+/// The demo's first lines: the address of the web UI, and the reason if its port is another one.
+fn page_lines(address: SocketAddr, wanted: u16) -> String {
+    let taken = address.port();
+    let reason = match wanted == 0 || wanted == taken {
+        true => String::new(),
+        false => format!("port {wanted} is in use, so the web UI is on port {taken}\n"),
+    };
+    format!("watch the shop at http://{address}\n{reason}\n")
 }
 
 fn config(args: &DemoArgs) -> Result<BrokerConfig, CommandError> {
@@ -434,6 +448,27 @@ mod tests {
         }
         assert_eq!(embedded, EXAMPLES.len());
         assert_eq!(declarations().len(), EXAMPLES.len());
+    }
+
+    #[test]
+    fn the_port_of_the_web_ui_is_explained_only_if_it_is_not_the_wanted_one() {
+        let address = SocketAddr::from(([127, 0, 0, 1], 34001));
+        let first = "watch the shop at http://127.0.0.1:34001\n";
+        assert_eq!(page_lines(address, 34001), format!("{first}\n"));
+        assert_eq!(page_lines(address, 0), format!("{first}\n"));
+        assert_eq!(
+            page_lines(address, 34000),
+            format!("{first}port 34000 is in use, so the web UI is on port 34001\n\n")
+        );
+    }
+
+    #[test]
+    fn no_rule_names_a_receiver_because_the_demo_has_none() {
+        for declaration in declarations() {
+            let of_rules = declaration.rules.iter().flat_map(|rule| &rule.notify);
+            let receivers = of_rules.flatten().chain(&declaration.notify);
+            assert_eq!(receivers.count(), 0, "{}", declaration.topic);
+        }
     }
 
     #[test]

@@ -64,7 +64,8 @@ const FORM: &str = "application/x-www-form-urlencoded";
 
 type Body = UnsyncBoxBody<Bytes, Infallible>;
 
-/// Opens the listeners. If the port of the default is taken, another one is used.
+/// Opens the listeners. If the default port is in use, it binds a free one, and the caller reports
+/// that.
 pub async fn listen(config: &BrokerConfig) -> Result<Vec<TcpListener>, (String, io::Error)> {
     let mut listeners = Vec::new();
     for listener in &config.http_listeners {
@@ -77,7 +78,6 @@ pub async fn listen(config: &BrokerConfig) -> Result<Vec<TcpListener>, (String, 
             && error.kind() == io::ErrorKind::AddrInUse
             && config.http_port_may_change
         {
-            logging::warn!(%listener, "the port of the page is taken; another one is used");
             bound = TcpListener::bind((host, 0)).await;
         }
         listeners.push(bound.map_err(|error| (listener.to_string(), error))?);
