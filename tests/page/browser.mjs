@@ -89,6 +89,7 @@ const checks = {
     await laptop.goto(`${address}#/`);
     await until(laptop, isFiring, 'true', 90_000);
     await shoot(laptop, 'firing');
+    check(await laptop.locator('.undelivered').isHidden(), 'the demo has a failing receiver');
     // The banner follows the results, and does not keep the value at which the alert fired.
     const fired = await laptop.locator('.alerts-now .alert .value b').first().textContent();
     await until(laptop, (fired) => document.querySelector('.alerts-now .alert .value b')?.textContent !== fired, fired);
@@ -165,6 +166,9 @@ const checks = {
     await until(phone, says, ['.rows', /1 row\./]);
     await looksWell(phone, 'a table on a phone');
     await shoot(phone, 'table-phone');
+    await page.goto(`${address}#/?from=1000000000000&to=1000000900000`);
+    await page.getByRole('button', { name: 'Go to the results' }).click();
+    await until(page, says, ['.panel .beside', /^current rowsbolt40/]);
   },
 
   workbench: () => workbench({ address, complaints, open, shoot, check, until, looksWell, says }),

@@ -44,6 +44,7 @@ fn the_demo_is_live_and_an_alert_fires_and_resolves() {
     demo.args(["demo", "--past", "2m", "--data-dir"])
         .arg(directory.path())
         .args(["--listen", &format!("127.0.0.1:{}", free_port())])
+        .env("STREAMGAUGE_HTTP_LISTENERS", "127.0.0.1:0")
         .stdout(Stdio::piped());
     let mut demo = spawn(demo);
     let page = page_of(&mut demo);

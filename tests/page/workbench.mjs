@@ -27,6 +27,7 @@ export async function workbench(helpers) {
   await topicActions(page);
   await resetOffsets(page);
   await cutAndCancelled(page);
+  await resultsOutsideTheRange(page);
   // The browser logs the refusals that the test provokes.
   const others = kit.complaints.filter((words) => !/status of 4\d\d/.test(words));
   kit.complaints.splice(0, Infinity, ...others);
@@ -221,4 +222,58 @@ async function cutAndCancelled(page) {
   await button(page, 'Cancel').click();
   await aborted;
   await sees(page, '.outcome', /^The query was cancelled\.$/);
+}
+
+const OLD_JOB = `topic: old-sales
+from: { topic: archive }
+time: { field: time, idle_timeout: 1s }
+group_by: [shop]
+window: { tumbling: 1m }
+aggregate: { revenue: sum(amount) }
+`;
+const OLD_DASHBOARD = 'dashboard: old\ncharts: [{ topic: old-sales, groups: amb }]\n';
+
+async function post(path, body) {
+  const headers = { 'content-type': 'application/json' };
+  const request = { method: 'POST', headers, body: JSON.stringify(body) };
+  const response = await fetch(`${kit.address}api/${path}`, request);
+  kit.check(response.ok, `${path}: ${await response.text()}`);
+}
+
+/** Amber has a sale three days ago, and birch one two days ago. */
+async function resultsOutsideTheRange(page) {
+  const sale = (days, shop, amount) =>
+    produce('archive', [JSON.stringify({ time: Date.now() - days * 86_400_000, shop, amount })]);
+  await sale(3, 'amber', 7);
+  await post('jobs', { declaration: OLD_JOB });
+  await post('dashboards', { declaration: OLD_DASHBOARD });
+
+  // The backtest follows results that arrive while its dialog is open.
+  await page.goto(`${kit.address}#/jobs/old-sales`);
+  await button(page, 'Add an alert').click();
+  await page.getByLabel('Threshold').fill('100');
+  await sees(page, '.backtest', /would not have fired/);
+  await sale(2, 'birch', 500);
+  await sees(page, '.backtest', /would have fired once.*birch/);
+  await page.keyboard.press('Escape');
+  await closed(page);
+
+  const future = `from=${Date.now() + 3_600_000}&to=${Date.now() + 7_200_000}`;
+  const views = {
+    job: ['#/jobs/old-sales', 'birch'],
+    overview: ['#/', 'birch'],
+    dashboard: ['#/?board=old', 'amber'],
+    earlier: ['#/jobs/old-sales?from=1000000000000&to=1000000900000', 'birch'],
+    later: [`#/jobs/old-sales?${future}`, 'birch'],
+  };
+  for (const [name, [hash, shop]] of Object.entries(views)) {
+    await page.goto(kit.address + hash);
+    const panel = page.locator('.panel', { hasText: 'old-sales' });
+    await panel.getByText('No results in this time range').waitFor();
+    await look(page, `outside-${name}`);
+    await panel.getByRole('button', { name: 'Go to the results' }).click();
+    await panel.locator('.legend li', { hasText: shop }).waitFor();
+    await panel.locator('.outside').waitFor({ state: 'hidden' });
+    await look(page, `outside-${name}-found`);
+  }
 }

@@ -62,6 +62,7 @@ static ASSETS: &[Asset] = assets![
     "views/list.js",
     "views/offsets.js",
     "views/outcome.js",
+    "views/outside.js",
     "views/overview.js",
     "views/panel.js",
     "views/plot.js",

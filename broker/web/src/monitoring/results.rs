@@ -57,13 +57,15 @@ pub(super) async fn list(
     question: &Question,
 ) -> Result<Answer, Problem> {
     const PARAMETERS: [&str; 5] = ["from", "to", "order", "limit", "cursor"];
-    const OF_ROWS: [&str; 6] = ["from", "to", "order", "match", "limit", "cursor"];
+    const WITH_MATCH: [&str; 6] = ["from", "to", "order", "match", "limit", "cursor"];
     let topic = broker.results.topic(topic)?;
     let now_ms = clock::now_ms();
-    let filter = match topic.is_table() {
+    // For windows, a group column of this name takes precedence, as in earlier releases.
+    let has_match = topic.is_table() || topic.group_columns().all(|name| name != "match");
+    let filter = match has_match {
         true => GroupFilter {
             part: question.parameter("match").map(str::to_owned),
-            ..filter(&topic, question, &OF_ROWS)?
+            ..filter(&topic, question, &WITH_MATCH)?
         },
         false => filter(&topic, question, &PARAMETERS)?,
     };

@@ -1,4 +1,4 @@
-// Requests that are made once, as opposed to those that `live.js` keeps current.
+// Requests that the page makes itself, as opposed to those that `live.js` keeps current.
 
 import { reasonOf } from './dialog.js';
 import { h, icon } from './dom.js';
@@ -6,6 +6,9 @@ import { get } from './live.js';
 import { skeleton } from './part.js';
 
 const TYPING_PAUSE_MS = 300;
+const REPEAT_PAUSE_MS_MIN = 2000;
+/** A repeated task pauses this many times as long as it ran, so that a costly one is rare. */
+const REPEAT_PAUSE_FACTOR = 10;
 
 /**
  * A part of the page that shows one response. `reload` requests it again.
@@ -52,4 +55,19 @@ export function debounced(task, onError) {
     timer = setTimeout(run, TYPING_PAUSE_MS);
   }
   return { start, stop };
+}
+
+/**
+ * Runs a task again and again while the tab is visible, until it fails or the signal aborts.
+ * @param {() => Promise<void>} task
+ * @param {AbortSignal} signal
+ * @returns {Promise<void>}
+ */
+export async function repeat(task, signal) {
+  while (!signal.aborted) {
+    const began = performance.now();
+    if (!document.hidden) await task();
+    const pause = Math.max(REPEAT_PAUSE_MS_MIN, REPEAT_PAUSE_FACTOR * (performance.now() - began));
+    await new Promise((resolve) => setTimeout(resolve, pause));
+  }
 }

@@ -72,7 +72,7 @@ function alertsNow(node, on) {
     const quiet = !rules
       ? 'No rule watches anything yet.'
       : loud.length
-        ? `${plural(Math.max(0, others), 'other rule is', 'other rules are')} quiet.`
+        ? others > 0 ? `${plural(others, 'other rule is', 'other rules are')} quiet.` : ''
         : marked.length
           ? `${calm}, but rules over ${marked.length > 1 ? 'these jobs' : 'this job'} may miss what they watch for.`
           : last
@@ -160,7 +160,9 @@ function freshness(node) {
   note.before(line);
   return ({ jobs, behind_line }) => {
     const [worst] = jobs;
-    text(value, worst ? duration(worst.behind) : '–');
+    // Minutes with seconds would wrap, and move the charts.
+    const rounded = (ms) => (ms < 60_000 ? ms : Math.round(ms / 60_000) * 60_000);
+    text(value, worst ? duration(rounded(worst.behind)) : '–');
     text(unit, worst ? 'behind' : '');
     line.update(behind_line);
     content(note, worst?.topic ?? '', (topic) =>

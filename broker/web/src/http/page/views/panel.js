@@ -8,6 +8,7 @@ import { markOf, TROUBLED_JOBS } from '../health.js';
 import { api, get, refresh } from '../live.js';
 import { part } from '../part.js';
 import { link, range, span, zoom } from '../state.js';
+import { outsideNotice } from './outside.js';
 import { openWindow } from './window.js';
 
 const BEHIND_MS_MAX = 30_000;
@@ -42,6 +43,8 @@ export function topicPanel(topic, { on, onLeave }, { isAlone = false } = {}) {
     ),
   );
   const body = h('div', {});
+  const outside = outsideNotice(topic);
+  onLeave(outside.stop);
   const filter =
     isAlone &&
     topic.group_by.length > 0 &&
@@ -97,7 +100,7 @@ export function topicPanel(topic, { on, onLeave }, { isAlone = false } = {}) {
     const when = h('p', { class: 'when' });
     const list = h('ol', { class: 'legend' });
     const more = h('a', { class: 'quiet' });
-    node.append(plot, h('div', { class: 'beside' }, when, list, more));
+    node.append(plot, outside.node, h('div', { class: 'beside' }, when, list, more));
     const slots = [];
     let hovered = null;
     let chart = null;
@@ -201,6 +204,7 @@ export function topicPanel(topic, { on, onLeave }, { isAlone = false } = {}) {
       const { from, to } = range();
       chart.draw(data, from, to);
       legend();
+      outside.update(data, match);
       sign.hidden = !data.firing?.some((span) => span.ongoing);
       corner();
     };
@@ -210,6 +214,7 @@ export function topicPanel(topic, { on, onLeave }, { isAlone = false } = {}) {
   panel.see = (yes) => {
     if (isSeen === yes) return;
     isSeen = yes;
+    outside.stop();
     start();
     refresh();
   };

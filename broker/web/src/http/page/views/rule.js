@@ -4,7 +4,7 @@ import { labelled, reasonOf, select } from '../dialog.js';
 import { h } from '../dom.js';
 import { day, duration, formatFor, moment, number, plural, yaml } from '../format.js';
 import { api, post } from '../live.js';
-import { debounced } from '../request.js';
+import { debounced, repeat } from '../request.js';
 import { identifier } from '../sql.js';
 import { range } from '../state.js';
 import { freeName, openApplication } from './apply.js';
@@ -91,18 +91,27 @@ export function addAlert(job, { columns, alerts }, onApplied) {
     backtest.start();
   }
 
-  /** @param {AbortSignal} signal */
-  async function test(signal) {
+  /**
+   * Repeats the backtest, because a job that was just created is still emitting its results.
+   * @param {AbortSignal} signal
+   */
+  function test(signal) {
     // The period includes what the chart shows.
     const from = Math.round(Math.min(range().from, Date.now() - BACKTEST_MS));
     const body = { declaration: dialog.declaration(), from };
-    try {
-      past.replaceChildren(
-        ...describe(await post(api(['alerts', 'test']), body, { signal }), column.value),
-      );
-    } finally {
-      if (!signal.aborted) past.ariaBusy = null;
-    }
+    let shown = '';
+    return repeat(async () => {
+      try {
+        /** @type {Backtest} */
+        const report = await post(api(['alerts', 'test']), body, { signal });
+        // Screen readers announce each change, so a duration that grows does not count as one.
+        const outcome = JSON.stringify([report.results, report.rules.map((rule) => rule.alerts)]);
+        if (outcome !== shown) past.replaceChildren(...describe(report, column.value));
+        shown = outcome;
+      } finally {
+        if (!signal.aborted) past.ariaBusy = null;
+      }
+    }, signal);
   }
 
   dialog.form.closed.addEventListener('abort', backtest.stop);

@@ -1,0 +1,119 @@
+// Tells the reader of an empty chart where its results are, and offers to go there.
+
+import { h, text } from '../dom.js';
+import { period } from '../format.js';
+import { api, get } from '../live.js';
+import { debounced, repeat } from '../request.js';
+import { range, zoom } from '../state.js';
+
+/** @typedef {{ from: number, to: number }} Period */
+
+/**
+ * @typedef {object} Chart
+ * @property {number} step
+ * @property {number[]} starts
+ * @property {number[]} open
+ * @property {{ values: ?number[], open: ?number[] }[]} groups
+ */
+
+/** The range that the button selects has at most this many windows, unless it was longer. */
+const WINDOWS_MAX = 60;
+/** The share of that range which is added on each side. */
+const MARGIN = 0.1;
+
+/**
+ * A notice to lay over a plot. It requests results only while the chart is empty.
+ * @param {{ topic: string, group_by: string[], is_table?: boolean }} topic
+ * @returns {{ node: HTMLElement, update: (chart: Chart, match: string) => void, stop: () => void }}
+ */
+export function outsideNotice({ topic, group_by, is_table }) {
+  const words = h('p', {});
+  const go = h('button', { onclick: goThere }, 'Go to the results');
+  const node = h('div', { class: 'outside', role: 'status', hidden: true }, words, go);
+  // The chart reports the broker's errors, so the notice only withdraws.
+  const search = debounced((signal) => repeat(() => find(signal), signal), stop);
+  /** @type {?string} The group filter of the running search. */
+  let sought = null;
+  /** @type {?{ oldest: Period, newest: Period }} The first and the last window with a result. */
+  let extent = null;
+  let hasRows = false;
+
+  /** @param {AbortSignal} signal */
+  async function find(signal) {
+    // A group column named `match` takes the place of the parameter.
+    const match = group_by.includes('match') && !is_table ? null : sought;
+    /** @param {?string} order */
+    const first = async (order) =>
+      (await get(api(['topics', topic, 'results'], { match, order, limit: 1 }))).results[0];
+    const newest = await first(null);
+    const oldest = newest && !is_table && (await first('oldest'));
+    if (signal.aborted) return;
+    hasRows = !!newest && !!is_table;
+    extent = oldest ? { oldest: windowOf(oldest), newest: windowOf(newest) } : null;
+    draw();
+  }
+
+  function draw() {
+    const { from, to } = range();
+    const isOutside = !!extent && (extent.newest.to <= from || extent.newest.to > to);
+    node.hidden = !isOutside && !hasRows;
+    if (node.hidden) return;
+    const where = extent
+      ? `There are results for ${period(extent.oldest.from, extent.newest.to)}.`
+      : 'The table has rows now.';
+    text(words, `No results in this time range. ${where}`);
+  }
+
+  function goThere() {
+    if (!extent) return zoom(null);
+    const { oldest, newest } = extent;
+    const shown = range();
+    const length = Math.max(shown.to - shown.from, WINDOWS_MAX * (newest.to - newest.from));
+    const from = Math.max(oldest.from, newest.to - length);
+    const margin = (newest.to - from) * MARGIN;
+    zoom(Math.max(1, from - margin), newest.to + margin);
+  }
+
+  function stop() {
+    search.stop();
+    sought = extent = null;
+    hasRows = false;
+    node.hidden = true;
+  }
+
+  return {
+    node,
+    stop,
+    update(chart, match) {
+      const { from, fixed } = range();
+      // A live chart of a table has the current rows, however old they are.
+      if (hasValues(chart, from) || (is_table && !fixed)) return stop();
+      if (match === sought) return draw();
+      stop();
+      sought = match;
+      search.start();
+    },
+  };
+}
+
+/**
+ * A chart may also have the last window before its range, which is not drawn.
+ * @param {Chart} chart
+ * @param {number} from
+ * @returns {boolean}
+ */
+function hasValues({ step, starts, open, groups }, from) {
+  const isDrawn = [...starts, ...open].map((start) => start + step > from);
+  return groups.some((group) =>
+    [group.values, group.open].flat().some((value, i) => value != null && isDrawn[i]),
+  );
+}
+
+/**
+ * @param {{ window_start: string, window_end: string }} result
+ * @returns {Period}
+ */
+const windowOf = ({ window_start, window_end }) => ({
+  from: Date.parse(window_start),
+  to: Date.parse(window_end),
+});
