@@ -11,7 +11,7 @@
 #
 #   streamgauge topic create readings --partitions 1
 #   streamgauge apply -f examples/energy-per-hour.yaml
-#   streamgauge produce readings < examples/data/readings.csv
+#   examples/recent.sh -w 3600 examples/data/readings.csv | streamgauge produce readings
 #   streamgauge consume energy-per-hour --from-beginning --decode
 topic: energy-per-hour
 description: Measured energy per site and hour.

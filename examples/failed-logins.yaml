@@ -12,7 +12,7 @@
 #
 #   streamgauge topic create logins --partitions 2
 #   streamgauge apply -f examples/failed-logins.yaml
-#   streamgauge produce logins < examples/data/logins.jsonl
+#   examples/recent.sh examples/data/logins.jsonl | streamgauge produce logins
 #   streamgauge consume failed-logins --from-beginning
 topic: failed-logins
 description: Addresses with ten or more failed logins within five minutes.

@@ -9,7 +9,7 @@
 #
 #   streamgauge topic create orders --partitions 4
 #   streamgauge apply -f examples/orders-per-minute.yaml
-#   streamgauge produce orders < examples/data/orders.jsonl
+#   examples/recent.sh examples/data/orders.jsonl | streamgauge produce orders
 #   streamgauge consume orders-per-minute --from-beginning --key-separator ' '
 topic: orders-per-minute
 partitions: 4

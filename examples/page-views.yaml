@@ -8,8 +8,7 @@
 #
 #   streamgauge topic create views --partitions 2
 #   streamgauge apply -f examples/page-views.yaml
-#   echo '{"page":"/shoes","visitor":"v17","seconds":12.5,"bot":false,"viewed_at":'$(date +%s%3N)'}' |
-#     streamgauge produce views
+#   examples/recent.sh examples/data/views.jsonl | streamgauge produce views
 #   streamgauge consume page-views --from-beginning
 topic: page-views
 description: Views by people, and how long they stayed, per page and ten seconds.

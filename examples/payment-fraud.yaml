@@ -13,7 +13,7 @@
 #
 #   streamgauge topic create payments --partitions 2
 #   streamgauge apply -f examples/payment-fraud.yaml
-#   streamgauge produce payments < examples/data/payments.jsonl
+#   examples/recent.sh examples/data/payments.jsonl | streamgauge produce payments
 #   streamgauge consume payment-fraud --from-beginning
 topic: payment-fraud
 description: Cards that were used in several countries, or declined often, within ten minutes.

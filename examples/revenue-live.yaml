@@ -9,9 +9,9 @@
 #   streamgauge topic create orders --partitions 4
 #   streamgauge apply -f examples/revenue-live.yaml
 #   while sleep 0.1; do
-#     echo '{"shop":"amber","customer":{"country":"NL"},"amount":19.90,"status":"paid","order_time":"'$(date -u +%FT%T.%3NZ)'"}'
+#     echo '{"shop":"amber","amount":19.90,"status":"paid","order_time":'$(date +%s)'}'
 #   done | streamgauge produce orders
-#   streamgauge consume revenue-live
+#   streamgauge consume revenue-live       # in a second terminal
 topic: revenue-live
 description: Paid orders and revenue per shop, every five seconds.
 from: { topic: orders, format: json }

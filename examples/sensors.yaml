@@ -11,7 +11,7 @@
 #
 #   streamgauge topic create measurements --partitions 2
 #   streamgauge apply -f examples/sensors.yaml
-#   streamgauge produce measurements < examples/data/measurements.jsonl
+#   examples/recent.sh examples/data/measurements.jsonl | streamgauge produce measurements
 #   streamgauge consume sensors --from-beginning
 topic: sensors
 description: Temperatures per sensor and minute; no measurements mean a silent sensor.

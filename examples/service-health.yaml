@@ -5,12 +5,12 @@
 #   {"time":"2026-01-01T12:00:03.041000000Z","service":"checkout","name":"POST /pay",
 #    "kind":"server","duration_ms":41.0,"status":"unset","attributes":{…},"resource":{…},…}
 #
-# To try it:
+# To try it (if the broker says that port 9644 is in use, give curl the port that it names):
 #
 #   streamgauge serve --set streamgauge.ingest.otlp.traces.topic=spans &
 #   streamgauge topic create spans
 #   streamgauge apply -f examples/service-health.yaml examples/dashboards/services.yaml
-#   curl --json @examples/data/otlp-spans.jsonl localhost:9644/v1/traces
+#   examples/recent.sh examples/data/otlp-spans.jsonl | curl --json @- localhost:9644/v1/traces
 #   streamgauge consume service-health --from-beginning
 topic: service-health
 description: Requests, errors and latency per service and minute, from spans.

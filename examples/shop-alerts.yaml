@@ -7,7 +7,7 @@
 #
 #   streamgauge topic create orders --partitions 4
 #   streamgauge apply -f examples/orders-per-minute.yaml examples/shop-alerts.yaml
-#   streamgauge produce orders < examples/data/orders.jsonl
+#   examples/recent.sh examples/data/orders.jsonl | streamgauge produce orders
 #   streamgauge consume shop-alerts --from-beginning
 topic: shop-alerts
 description: Shops that take too little or nothing, or have fewer orders than usual.
@@ -32,4 +32,4 @@ rules:
     for: 5m
     annotations:
       summary: "{{ $value }} orders in {{ $labels.shop }}, and {{ $values.usual }} are usual"
-notify: [ops]
+# notify: [ops]                          # needs a receiver, as in settings/receivers.yaml

@@ -32,4 +32,4 @@ rules:
     labels: { severity: page }
     annotations:
       summary: "No request has come to {{ $labels.service }} for a while"
-notify: [ops]
+# notify: [ops]                          # needs a receiver, as in settings/receivers.yaml

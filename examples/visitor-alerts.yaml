@@ -6,7 +6,7 @@
 #
 #   streamgauge topic create views --partitions 2
 #   streamgauge apply -f examples/page-views.yaml examples/visitor-alerts.yaml
-#   streamgauge produce views < examples/data/views.jsonl
+#   examples/recent.sh examples/data/views.jsonl | streamgauge produce views
 #   streamgauge consume visitor-alerts --from-beginning
 topic: visitor-alerts
 description: Pages that nobody views any more, as when a link is broken.
@@ -18,4 +18,4 @@ rules:
     labels: { severity: ticket }
     annotations:
       summary: "Nobody has viewed {{ $labels.page }} for five minutes"
-notify: [ops]
+# notify: [ops]                          # needs a receiver, as in settings/receivers.yaml

@@ -12,7 +12,7 @@
 #
 #   streamgauge topic create views --partitions 2
 #   streamgauge apply -f examples/visitor-sessions.yaml
-#   streamgauge produce views < examples/data/views.jsonl
+#   examples/recent.sh examples/data/views.jsonl | streamgauge produce views
 #   streamgauge consume visitor-sessions --from-beginning
 topic: visitor-sessions
 description: Visits with their pages and their basket.

@@ -10,6 +10,12 @@
 #   streamgauge produce cloudtrail < examples/data/cloudtrail.jsonl
 #   streamgauge consume aws-calls --from-beginning
 #   streamgauge consume aws-alerts --from-beginning
+#
+# The sample has fixed times. The job waits 15 minutes for stragglers, so for recent results in the
+# web UI, produce it as of 15 minutes ago:
+#
+#   t=$(($(date +%s) - 900))
+#   examples/recent.sh -w 300 -n $t examples/data/cloudtrail.jsonl | streamgauge produce cloudtrail
 topic: aws-calls
 from: { topic: cloudtrail, unnest: Records }
 time: { field: eventTime, max_out_of_orderness: 15m }

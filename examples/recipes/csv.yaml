@@ -10,6 +10,10 @@
 #   streamgauge produce trips < examples/data/trips.csv
 #   streamgauge consume trips-per-hour --from-beginning
 #   streamgauge consume trip-alerts --from-beginning
+#
+# The sample has fixed times. To see it in the web UI at the present time, produce it like this:
+#
+#   examples/recent.sh -w 3600 examples/data/trips.csv | streamgauge produce trips
 topic: trips-per-hour
 from:
   topic: trips

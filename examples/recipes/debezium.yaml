@@ -11,6 +11,10 @@
 #   streamgauge produce db.public.orders < examples/data/debezium-orders.jsonl
 #   streamgauge consume order-changes --from-beginning
 #   streamgauge consume order-change-alerts --from-beginning
+#
+# The sample has fixed times. To see it in the web UI at the present time, produce it like this:
+#
+#   examples/recent.sh examples/data/debezium-orders.jsonl | streamgauge produce db.public.orders
 topic: order-changes
 from: { topic: db.public.orders, format: connect_json }
 time:

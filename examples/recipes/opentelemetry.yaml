@@ -10,6 +10,10 @@
 #   streamgauge produce otlp-logs < examples/data/otlp-logs.jsonl
 #   streamgauge consume otlp-errors --from-beginning
 #   streamgauge consume otlp-alerts --from-beginning
+#
+# The sample has fixed times. To see it in the web UI at the present time, produce it like this:
+#
+#   examples/recent.sh examples/data/otlp-logs.jsonl | streamgauge produce otlp-logs
 topic: otlp-errors
 from: { topic: otlp-logs, unnest: resourceLogs.scopeLogs.logRecords }
 time:

@@ -1,6 +1,7 @@
 //! `streamgauge demo`: the first command that a newcomer runs.
 
 use std::io::{BufRead, BufReader};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::process::Stdio;
 use std::sync::Mutex;
 use std::time::Duration;
@@ -8,13 +9,14 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 
 use streamgauge_tests::broker::{free_port, free_ports, only_streamgauge, streamgauge};
+use streamgauge_tests::http::get_json;
 use streamgauge_tests::process::{run, spawn, wait};
 
 const TIME_MAX: Duration = Duration::from_secs(90);
 
-/// A demo of three brokers takes the default HTTP port if it is free. It fails if another demo binds
-/// that port between the check and its first broker's start.
+/// One demo keeps a small machine busy.
 static ONE_DEMO: Mutex<()> = Mutex::new(());
+const HTTP_LISTENERS: &str = "STREAMGAUGE_HTTP_LISTENERS";
 
 #[test]
 fn the_demo_shows_results_and_goes_on_where_it_was() {
@@ -35,6 +37,7 @@ fn the_demo_shows_results_and_goes_on_where_it_was() {
             &format!("127.0.0.1:{}", free_port()),
         ]);
         demo.arg("--data-dir").arg(directory.path());
+        demo.env(HTTP_LISTENERS, "127.0.0.1:0");
         let said = run(demo, TIME_MAX).expect_success(&format!("the {round} demo"));
         let results = said
             .lines()
@@ -57,6 +60,7 @@ fn the_demo_begins_with_the_address_of_the_page_and_logs_no_colours_into_a_file(
     demo.args(["demo", "--duration", "3s", "--past", "30s", "--data-dir"])
         .arg(directory.path().join("data"))
         .args(["--listen", &format!("127.0.0.1:{}", free_port())])
+        .env(HTTP_LISTENERS, "127.0.0.1:0")
         .stdout(output.try_clone().expect("a second handle"))
         .stderr(output);
     let status = wait(&mut spawn(demo), TIME_MAX);
@@ -66,7 +70,7 @@ fn the_demo_begins_with_the_address_of_the_page_and_logs_no_colours_into_a_file(
     assert!(!said.contains('\u{1b}'), "{said}");
 }
 
-/// The demo kills one of its brokers on the way, says so, and goes on.
+/// The test kills one of the brokers on the way. The demo says so, and goes on.
 #[test]
 fn the_demo_of_three_brokers_outlives_one_of_them() {
     if only_streamgauge("the demo") {
@@ -76,6 +80,8 @@ fn the_demo_of_three_brokers_outlives_one_of_them() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     // The ports between the brokers are 100 above those for clients.
     let port = free_ports(103);
+    let other_program = TcpListener::bind((Ipv4Addr::LOCALHOST, free_port())).expect("a port");
+    let in_use = other_program.local_addr().expect("an address");
     for round in ["first", "second"] {
         let mut demo = streamgauge();
         demo.args([
@@ -89,6 +95,7 @@ fn the_demo_of_three_brokers_outlives_one_of_them() {
         ]);
         demo.args(["--listen", &format!("127.0.0.1:{port}")]);
         demo.arg("--data-dir").arg(directory.path());
+        demo.env(HTTP_LISTENERS, in_use.to_string());
         demo.stdout(Stdio::piped());
         let mut demo = spawn(demo);
         let output = BufReader::new(demo.stdout.take().expect("piped"));
@@ -96,6 +103,11 @@ fn the_demo_of_three_brokers_outlives_one_of_them() {
         for line in output.lines().map_while(Result::ok) {
             let is_result = line.contains("revenue=") || line.contains("requests=");
             if is_result && !killed {
+                let page = page_of(&said);
+                expect_no_missing_receiver(page);
+                let (wanted, taken) = (in_use.port(), page.port());
+                let reason = format!("port {wanted} is in use, so the web UI is on port {taken}");
+                assert_eq!(said[1], reason);
                 kill_second_broker(&said);
                 killed = true;
             }
@@ -112,6 +124,22 @@ fn the_demo_of_three_brokers_outlives_one_of_them() {
             results > 0,
             "the {round} demo showed no results after the kill:\n{said}"
         );
+    }
+}
+
+fn page_of(said: &[String]) -> SocketAddr {
+    let address = said[0].strip_prefix("watch the shop at http://");
+    let address = address.and_then(|address| address.parse().ok());
+    address.expect("the demo begins with the address of the page")
+}
+
+/// A rule that names a receiver makes it fail at its first alert, since the demo defines none.
+fn expect_no_missing_receiver(page: SocketAddr) {
+    for job in ["shop-alerts", "visitor-alerts", "system-alerts"] {
+        let declared = get_json(page, &format!("/api/jobs/{job}/declaration"));
+        let text = declared["declaration"].as_str().expect("a declaration");
+        let is_notify = |line: &str| line.trim_start().starts_with("notify:");
+        assert!(!text.lines().any(is_notify), "{text}");
     }
 }
 

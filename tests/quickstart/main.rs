@@ -1,9 +1,7 @@
-//! What a new user runs first, end to end: the demo, README's tour and the tutorial.
+//! What a new user runs first, end to end: the demo, README's tour, the tutorial and the examples.
 
 mod demo;
+mod examples;
 mod tour;
-
-#[test]
-fn the_tutorial_works_as_written() {
-    streamgauge_tests::guide::follow("tutorial.md");
-}
+mod tutorial;
+mod web_ui;

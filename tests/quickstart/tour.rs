@@ -1,13 +1,14 @@
-//! README's tour: its commands, as they are written there, end with a result.
+//! README's tour: its commands, as written, end with a result that the web UI shows.
 
-use std::net::TcpStream;
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use streamgauge_tests::broker::{free_port, only_streamgauge, streamgauge};
-use streamgauge_tests::fetch::{missing, on_path};
 use streamgauge_tests::process::{poll, run, spawn};
+
+use crate::web_ui::{DEFAULT_RANGE, expect_chart};
 
 const README: &str = include_str!("../../README.md");
 const TIME_MAX: Duration = Duration::from_secs(90);
@@ -38,9 +39,6 @@ fn the_tour_shows_the_result_of_its_only_order() {
     if only_streamgauge("derived topics") {
         return;
     }
-    if !on_path("curl") && missing::<()>("curl", "the commands of the tour").is_none() {
-        return;
-    }
     let tour = tour();
     let [build, serve, commands @ ..] = &tour[..] else {
         panic!("{tour:?}");
@@ -48,7 +46,8 @@ fn the_tour_shows_the_result_of_its_only_order() {
     assert!(build.starts_with("cargo build"), "{build}");
     let serve = serve.split(" &").next().unwrap_or_default();
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let (port, http_port) = (free_port(), free_port().to_string());
+    let port = free_port();
+    let http = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
     let mut broker = streamgauge();
     for word in serve.split_whitespace().skip(1) {
         match word {
@@ -56,24 +55,26 @@ fn the_tour_shows_the_result_of_its_only_order() {
             word => broker.arg(word.replace("9092", &port.to_string())),
         };
     }
-    broker.env(
-        "STREAMGAUGE_HTTP_LISTENERS",
-        format!("127.0.0.1:{http_port}"),
-    );
+    broker.env("STREAMGAUGE_HTTP_LISTENERS", http.to_string());
     let mut broker = spawn(broker);
     let listens = poll(TIME_MAX, || TcpStream::connect(("127.0.0.1", port)).ok());
     assert!(listens.is_some(), "{serve}: nothing listens");
 
-    let commands = commands.join("\n").replace("9644", &http_port);
+    let commands = commands.join("\n");
+    // The broker takes another HTTP port if the default is in use by another program.
+    assert!(
+        !commands.contains("9644"),
+        "the tour writes to a fixed port"
+    );
     let mut shell = Command::new("bash");
     shell
         .args(["-c", &format!("{PRELUDE}{commands}")])
-        .env("no_proxy", "*")
         .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(".."))
         .env("PROGRAM", streamgauge().get_program())
         .env("STREAMGAUGE_BOOTSTRAP_SERVER", format!("127.0.0.1:{port}"));
     let said = run(shell, TIME_MAX).expect_success("the tour");
     assert!(said.contains(r#""orders":1,"revenue":19.9"#), "{said}");
+    expect_chart(http, "orders-per-minute", "revenue", DEFAULT_RANGE, 19.9);
     broker.kill().expect("the broker can be killed");
     broker.wait().expect("the broker can be reaped");
 }

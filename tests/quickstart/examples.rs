@@ -1,0 +1,131 @@
+//! The examples at the present time: `examples/recent.sh`, and the commands that use it.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use streamgauge_tests::broker::{Broker, only_streamgauge, program, streamgauge};
+use streamgauge_tests::process::run;
+
+use crate::web_ui::{DEFAULT_RANGE, expect_chart};
+
+const TIME_MAX: Duration = Duration::from_secs(120);
+
+/// An example, a column of its first job, and the sum of that column's chart.
+const CHARTS: [(&str, &str, f64); 9] = [
+    ("orders-per-minute", "orders", 24.0),
+    ("page-views", "views", 10.0),
+    ("visitor-sessions", "pages", 9.0),
+    ("sensors", "measurements", 13.0),
+    ("recipes/debezium", "created", 4.0),
+    ("recipes/ecs", "lines", 6.0),
+    ("recipes/nginx", "requests", 7.0),
+    ("recipes/opentelemetry", "logs", 6.0),
+    ("recipes/telegraf", "samples", 7.0),
+];
+/// The same for jobs with hourly windows or a long wait. These need more than the default range.
+const OLDER_CHARTS: [(&str, &str, f64); 4] = [
+    ("energy-per-hour", "readings", 5.0),
+    ("purchases-by-campaign", "revenue", 115.0),
+    ("recipes/cloudtrail", "calls", 6.0),
+    ("recipes/csv", "trips", 5.0),
+];
+const LONG_RANGE: Duration = Duration::from_secs(6 * 3600);
+
+fn root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
+}
+
+fn read(path: impl AsRef<Path>) -> String {
+    fs::read_to_string(root().join(path)).expect("a file of the repository")
+}
+
+#[test]
+fn the_commands_of_the_examples_give_charts_of_the_present() {
+    if only_streamgauge("derived topics") {
+        return;
+    }
+    let broker = Broker::start_with("recent-examples", &["http.listeners=127.0.0.1:0"]);
+    let mut script = "set -euo pipefail\nstreamgauge() { \"$PROGRAM\" \"$@\"; }\n".to_owned();
+    // Some examples share their source topic.
+    let mut known = BTreeSet::new();
+    for (example, ..) in CHARTS.iter().chain(&OLDER_CHARTS) {
+        let text = read(format!("examples/{example}.yaml"));
+        let lines = text.lines().filter_map(|line| line.strip_prefix("#   "));
+        for line in lines.filter(|line| is_run(line) && known.insert(line.to_string())) {
+            script.push_str(&format!("{line}\n"));
+        }
+    }
+    let mut shell = program(Path::new("bash"));
+    shell
+        .args(["-c", &script])
+        .current_dir(root())
+        .env("PROGRAM", streamgauge().get_program())
+        .env("STREAMGAUGE_BOOTSTRAP_SERVER", broker.bootstrap());
+    run(shell, TIME_MAX).expect_success(&script);
+    for (charts, range) in [(&CHARTS[..], DEFAULT_RANGE), (&OLDER_CHARTS, LONG_RANGE)] {
+        for (example, column, sum) in charts {
+            let text = read(format!("examples/{example}.yaml"));
+            let topic = text.lines().find_map(|line| line.strip_prefix("topic: "));
+            let topic = topic.expect("a declaration");
+            expect_chart(broker.http_address(), topic, column, range, *sum);
+        }
+    }
+}
+
+/// False for sample records, for `consume`, and for commands that send a sample with fixed times.
+fn is_run(line: &str) -> bool {
+    let has_fixed_times = line.contains(" < ") && !line.ends_with("customers.txt");
+    let is_left_out = has_fixed_times || line.contains(" consume ");
+    let commands = ["streamgauge ", "examples/recent.sh ", "now=", "t="];
+    !is_left_out && commands.iter().any(|command| line.starts_with(command))
+}
+
+#[test]
+fn samples_move_by_whole_windows_across_days_months_and_years() {
+    /// 2028-03-01T00:00:30Z, just after a leap day.
+    const MARCH: &str = "1835481630";
+    /// 2027-01-01T00:01:00Z.
+    const NEW_YEAR: &str = "1798761660";
+    for (sample, window, now, expected) in [
+        ("orders.jsonl", "60", MARCH, "2028-02-29T23:59:56.180Z"),
+        ("orders.jsonl", "60", NEW_YEAR, "2026-12-31T23:58:07.102Z"),
+        ("orders.jsonl", "60", NEW_YEAR, "2027-01-01T00:00:56.180Z"),
+        ("readings.csv", "3600", MARCH, "2028-02-29T23:15:00Z;"),
+        (
+            "nginx-access.log",
+            "60",
+            MARCH,
+            "[01/Mar/2028:00:59:50 +0100]",
+        ),
+        ("trips.csv", "3600", MARCH, "01/03/2028 05:05,Harbour"),
+        ("views.jsonl", "60", MARCH, ":1835481579000}"),
+        ("telegraf.txt", "60", MARCH, " 1835481570000000000\n"),
+    ] {
+        let sample = format!("examples/data/{sample}");
+        let mut recent = Command::new(root().join("examples/recent.sh"));
+        recent
+            .args(["-w", window, "-n", now, &sample])
+            .current_dir(root());
+        let moved = run(recent, TIME_MAX).expect_success(&sample);
+        assert!(moved.contains(expected), "no {expected} in\n{moved}");
+        assert_eq!(moved.len(), read(&sample).len(), "{moved}");
+    }
+}
+
+/// `date +%s` is the only form that GNU and BSD both have for arithmetic on times.
+#[test]
+fn first_steps_use_date_in_a_portable_way() {
+    let mut files = vec![root().join("README.md"), root().join("docs/tutorial.md")];
+    for folder in ["examples", "examples/recipes"] {
+        let entries = fs::read_dir(root().join(folder)).expect("a folder");
+        files.extend(entries.map(|entry| entry.expect("an entry").path()));
+    }
+    for file in files.iter().filter(|file| file.is_file()) {
+        for call in read(file).split("$(date ").skip(1) {
+            assert!(call.starts_with("+%s)"), "{}", file.display());
+        }
+    }
+}
