@@ -6,6 +6,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
@@ -61,24 +62,32 @@ impl Scenario {
         fs::write(self.expected(), stopped).expect("the outputs can be written");
     }
 
-    /// Upgrades each directory. `check` runs once the outputs are complete.
-    pub fn upgrade(&self, check: impl Fn(&Broker)) {
-        for ending in ENDINGS {
-            println!("{}, {ending}", self.name);
-            let unpack = |data: &Path| unpack(&self.archive(ending), data);
-            let name = format!("releases-{}-{ending}", self.name);
-            let settings = [self.settings, &["http.listeners=127.0.0.1:0"]].concat();
-            let mut broker = Broker::start_prepared(Peer::Streamgauge, &name, &settings, unpack);
-            (self.rest)(&mut broker);
-            self.expect_outputs(&broker);
-            // From a log that has both formats, and then from this version's checkpoints.
-            broker.kill_and_restart();
-            self.expect_outputs(&broker);
-            broker.stop();
-            broker.restart();
-            self.expect_outputs(&broker);
-            check(&broker);
-        }
+    /// Upgrades both directories side by side. `check` runs once the outputs are complete.
+    pub fn upgrade(&self, check: impl Fn(&Broker) + Sync) {
+        thread::scope(|scope| {
+            for ending in ENDINGS {
+                let check = &check;
+                let named = thread::Builder::new().name(format!("{}-{ending}", self.name));
+                let upgrade = named.spawn_scoped(scope, move || self.upgrade_from(ending, check));
+                upgrade.expect("a thread");
+            }
+        });
+    }
+
+    fn upgrade_from(&self, ending: &str, check: impl Fn(&Broker)) {
+        let unpack = |data: &Path| unpack(&self.archive(ending), data);
+        let name = format!("releases-{}-{ending}", self.name);
+        let settings = [self.settings, &["http.listeners=127.0.0.1:0"]].concat();
+        let mut broker = Broker::start_prepared(Peer::Streamgauge, &name, &settings, unpack);
+        (self.rest)(&mut broker);
+        self.expect_outputs(&broker);
+        // From a log that has both formats, and then from this version's checkpoints.
+        broker.kill_and_restart();
+        self.expect_outputs(&broker);
+        broker.stop();
+        broker.restart();
+        self.expect_outputs(&broker);
+        check(&broker);
     }
 
     /// Waits until no job is behind and the outputs are those of the release.
@@ -153,7 +162,7 @@ fn only_in(one: &str, other: &str) -> String {
 pub fn all_records(broker: &Broker, topics: &[&str]) -> String {
     let listed = say(broker, "topic list", "");
     let exists = |topic: &&str| listed.split_whitespace().any(|word| word == *topic);
-    std::thread::scope(|scope| {
+    thread::scope(|scope| {
         let read = |topic| scope.spawn(move || records(broker, topic));
         let readers: Vec<_> = topics.iter().copied().filter(exists).map(read).collect();
         let lines = readers.into_iter();
