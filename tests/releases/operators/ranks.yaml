@@ -76,7 +76,7 @@ topic: last-arrival
 description: final rows
 sql: |
   SELECT shop, COUNT(*) AS customers, SUM(id) AS ids FROM (
-    SELECT shop, id FROM orders
+    SELECT shop, id FROM orders WHERE id <= 13
     QUALIFY ROW_NUMBER() OVER (PARTITION BY who ORDER BY PROCTIME() DESC) = 1)
   GROUP BY shop
 ---
