@@ -5,10 +5,11 @@
 #
 # To try it:
 #
+#   now=$(date +%s)
 #   streamgauge topic create clicks
-#   streamgauge produce clicks < examples/data/clicks.jsonl
+#   examples/recent.sh -w 3600 -n $now examples/data/clicks.jsonl | streamgauge produce clicks
 #   streamgauge topic create purchases
-#   streamgauge produce purchases < examples/data/purchases.jsonl
+#   examples/recent.sh -w 3600 -n $now examples/data/purchases.jsonl | streamgauge produce purchases
 #   streamgauge apply -f examples/abandoned-baskets.yaml
 #   streamgauge consume abandoned-baskets --from-beginning
 topic: abandoned-baskets

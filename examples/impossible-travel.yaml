@@ -6,7 +6,7 @@
 # To try it:
 #
 #   streamgauge topic create card-events
-#   streamgauge produce card-events < examples/data/card-events.jsonl
+#   examples/recent.sh examples/data/card-events.jsonl | streamgauge produce card-events
 #   streamgauge apply -f examples/impossible-travel.yaml
 #   streamgauge consume impossible-travel --from-beginning
 topic: impossible-travel

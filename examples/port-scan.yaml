@@ -6,7 +6,7 @@
 # To try it:
 #
 #   streamgauge topic create connections
-#   streamgauge produce connections < examples/data/connections.jsonl
+#   examples/recent.sh examples/data/connections.jsonl | streamgauge produce connections
 #   streamgauge apply -f examples/port-scan.yaml
 #   streamgauge consume port-scan --from-beginning
 topic: port-scan

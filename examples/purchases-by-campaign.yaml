@@ -5,21 +5,15 @@
 #
 # To try it:
 #
+#   now=$(date +%s)
 #   streamgauge topic create customers --config cleanup.policy=compact
 #   streamgauge produce customers --key-separator = < examples/data/customers.txt
 #   streamgauge topic create clicks
-#   streamgauge produce clicks < examples/data/clicks.jsonl
+#   examples/recent.sh -w 3600 -n $now examples/data/clicks.jsonl | streamgauge produce clicks
 #   streamgauge topic create purchases
-#   streamgauge produce purchases < examples/data/purchases.jsonl
+#   examples/recent.sh -w 3600 -n $now examples/data/purchases.jsonl | streamgauge produce purchases
 #   streamgauge apply -f examples/purchases-by-campaign.yaml
 #   streamgauge consume purchases-by-campaign --from-beginning
-#
-# The samples have fixed times. To see them in the web UI at the present time, produce them like
-# this:
-#
-#   now=$(date +%s)
-#   examples/recent.sh -w 3600 -n $now examples/data/clicks.jsonl | streamgauge produce clicks
-#   examples/recent.sh -w 3600 -n $now examples/data/purchases.jsonl | streamgauge produce purchases
 topic: purchases-by-campaign
 description: Purchases of each hour, by the campaign that led to them and by country.
 from: { topic: clicks, as: c }

@@ -5,13 +5,13 @@
 #
 # To try it:
 #
-#   streamgauge topic create readings
-#   streamgauge produce readings < examples/data/readings.jsonl
+#   streamgauge topic create temperatures
+#   examples/recent.sh examples/data/readings.jsonl | streamgauge produce temperatures
 #   streamgauge apply -f examples/stuck-sensor.yaml
 #   streamgauge consume stuck-sensor --from-beginning
 topic: stuck-sensor
 description: Sensors that sent the same value five times in a row.
-from: { topic: readings }
+from: { topic: temperatures }
 time: { field: time, max_out_of_orderness: 5s, idle_timeout: 5s }
 pattern:
   by: [sensor]

@@ -3,19 +3,14 @@
 # A record is one log file, whose events are in the list Records. They are in no order, and files
 # come minutes after their events, so the job waits long for stragglers.
 #
-# To try it:
+# To try it, with a sample that ends 15 minutes ago, so that the wait is over:
 #
 #   streamgauge topic create cloudtrail --partitions 1
 #   streamgauge apply -f examples/recipes/cloudtrail.yaml
-#   streamgauge produce cloudtrail < examples/data/cloudtrail.jsonl
-#   streamgauge consume aws-calls --from-beginning
-#   streamgauge consume aws-alerts --from-beginning
-#
-# The sample has fixed times. The job waits 15 minutes for stragglers, so for recent results in the
-# web UI, produce it as of 15 minutes ago:
-#
 #   t=$(($(date +%s) - 900))
 #   examples/recent.sh -w 300 -n $t examples/data/cloudtrail.jsonl | streamgauge produce cloudtrail
+#   streamgauge consume aws-calls --from-beginning
+#   streamgauge consume aws-alerts --from-beginning
 topic: aws-calls
 from: { topic: cloudtrail, unnest: Records }
 time: { field: eventTime, max_out_of_orderness: 15m }

@@ -7,13 +7,9 @@
 #
 #   streamgauge topic create trips --partitions 1
 #   streamgauge apply -f examples/recipes/csv.yaml
-#   streamgauge produce trips < examples/data/trips.csv
+#   examples/recent.sh -w 3600 examples/data/trips.csv | streamgauge produce trips
 #   streamgauge consume trips-per-hour --from-beginning
 #   streamgauge consume trip-alerts --from-beginning
-#
-# The sample has fixed times. To see it in the web UI at the present time, produce it like this:
-#
-#   examples/recent.sh -w 3600 examples/data/trips.csv | streamgauge produce trips
 topic: trips-per-hour
 from:
   topic: trips

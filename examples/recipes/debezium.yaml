@@ -8,13 +8,9 @@
 #
 #   streamgauge topic create db.public.orders --partitions 1
 #   streamgauge apply -f examples/recipes/debezium.yaml
-#   streamgauge produce db.public.orders < examples/data/debezium-orders.jsonl
+#   examples/recent.sh examples/data/debezium-orders.jsonl | streamgauge produce db.public.orders
 #   streamgauge consume order-changes --from-beginning
 #   streamgauge consume order-change-alerts --from-beginning
-#
-# The sample has fixed times. To see it in the web UI at the present time, produce it like this:
-#
-#   examples/recent.sh examples/data/debezium-orders.jsonl | streamgauge produce db.public.orders
 topic: order-changes
 from: { topic: db.public.orders, format: connect_json }
 time:

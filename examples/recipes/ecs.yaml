@@ -7,13 +7,9 @@
 #
 #   streamgauge topic create ecs-logs --partitions 1
 #   streamgauge apply -f examples/recipes/ecs.yaml
-#   streamgauge produce ecs-logs < examples/data/ecs-logs.jsonl
+#   examples/recent.sh examples/data/ecs-logs.jsonl | streamgauge produce ecs-logs
 #   streamgauge consume ecs-errors --from-beginning
 #   streamgauge consume ecs-alerts --from-beginning
-#
-# The sample has fixed times. To see it in the web UI at the present time, produce it like this:
-#
-#   examples/recent.sh examples/data/ecs-logs.jsonl | streamgauge produce ecs-logs
 topic: ecs-errors
 from: { topic: ecs-logs }
 time: { field: "`@timestamp`", max_out_of_orderness: 5s }

@@ -6,13 +6,9 @@
 #
 #   streamgauge topic create nginx-access --partitions 1
 #   streamgauge apply -f examples/recipes/nginx.yaml
-#   streamgauge produce nginx-access < examples/data/nginx-access.log
+#   examples/recent.sh examples/data/nginx-access.log | streamgauge produce nginx-access
 #   streamgauge consume nginx-requests --from-beginning
 #   streamgauge consume nginx-alerts --from-beginning
-#
-# The sample has fixed times. To see it in the web UI at the present time, produce it like this:
-#
-#   examples/recent.sh examples/data/nginx-access.log | streamgauge produce nginx-access
 topic: nginx-requests
 from: { topic: nginx-access, format: access_log }
 time: { field: time, max_out_of_orderness: 5s }

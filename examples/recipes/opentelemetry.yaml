@@ -7,13 +7,9 @@
 #
 #   streamgauge topic create otlp-logs --partitions 1
 #   streamgauge apply -f examples/recipes/opentelemetry.yaml
-#   streamgauge produce otlp-logs < examples/data/otlp-logs.jsonl
+#   examples/recent.sh examples/data/otlp-logs.jsonl | streamgauge produce otlp-logs
 #   streamgauge consume otlp-errors --from-beginning
 #   streamgauge consume otlp-alerts --from-beginning
-#
-# The sample has fixed times. To see it in the web UI at the present time, produce it like this:
-#
-#   examples/recent.sh examples/data/otlp-logs.jsonl | streamgauge produce otlp-logs
 topic: otlp-errors
 from: { topic: otlp-logs, unnest: resourceLogs.scopeLogs.logRecords }
 time:

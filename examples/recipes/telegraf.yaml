@@ -6,13 +6,9 @@
 #
 #   streamgauge topic create telegraf --partitions 1
 #   streamgauge apply -f examples/recipes/telegraf.yaml
-#   streamgauge produce telegraf < examples/data/telegraf.txt
+#   examples/recent.sh examples/data/telegraf.txt | streamgauge produce telegraf
 #   streamgauge consume host-cpu --from-beginning
 #   streamgauge consume host-alerts --from-beginning
-#
-# The sample has fixed times. To see it in the web UI at the present time, produce it like this:
-#
-#   examples/recent.sh examples/data/telegraf.txt | streamgauge produce telegraf
 topic: host-cpu
 from: { topic: telegraf, format: influx }
 time: { field: time, max_out_of_orderness: 20s }   # Telegraf sends every 10 s

@@ -1,5 +1,5 @@
 # Who is told of alerts. Start each broker with `--set alert.receivers.file=receivers.yaml`, and test
-# a receiver with `streamgauge alert test-receiver ops`. docs/jobs/alerts.md explains every setting.
+# a receiver with `streamgauge alert test-receiver ops`. docs/jobs/notifications.md explains the settings.
 
 receivers:
   oncall:                                   # a rule names it: `notify: [oncall]`

@@ -1,12 +1,13 @@
 //! The examples with joins and patterns. Each runs the commands in its first lines.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use streamgauge_tests::broker::{Broker, only_streamgauge, streamgauge};
-use streamgauge_tests::process::{poll, run_with_input};
+use streamgauge_tests::broker::{Broker, only_streamgauge};
+use streamgauge_tests::process::poll;
+
+use crate::example_commands;
 
 const TIME_MAX: Duration = Duration::from_secs(90);
 
@@ -46,31 +47,13 @@ fn each_join_and_pattern_among_the_examples_finds_what_its_data_holds() {
         return;
     }
     let broker = Broker::start("flow-examples");
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let read = |file: &str| std::fs::read_to_string(root.join(file)).expect("an example");
-    let run = |line: &str| {
-        let (arguments, input) = line
-            .split_once(" < ")
-            .map_or((line, String::new()), |(arguments, file)| {
-                (arguments, read(file))
-            });
-        let mut command = streamgauge();
-        command
-            .current_dir(&root)
-            .args(arguments.split(' '))
-            .args(["-b", &broker.bootstrap()]);
-        run_with_input(command, input.as_bytes(), TIME_MAX).expect_success(line)
-    };
+    let run = |line: &str| example_commands::run(&broker, line);
     // Some examples share their topics.
     let mut done = BTreeSet::new();
     for (name, _) in expected() {
-        let text = read(&format!("examples/{name}.yaml"));
-        for line in text
-            .lines()
-            .filter_map(|line| line.strip_prefix("#   streamgauge "))
-        {
-            if !line.starts_with("consume") && done.insert(line.to_owned()) {
-                run(line);
+        for line in example_commands::commands(name) {
+            if !line.starts_with("consume") && done.insert(line.clone()) {
+                run(&line);
             }
         }
     }

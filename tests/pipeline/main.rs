@@ -4,6 +4,7 @@ mod alerts;
 mod cli;
 mod clocks;
 mod declarations_dir;
+mod example_commands;
 mod examples;
 mod flows;
 mod full_state;

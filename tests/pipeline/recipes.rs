@@ -2,12 +2,13 @@
 //! in the first lines of its recipe.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use streamgauge_tests::broker::{Broker, only_streamgauge, streamgauge};
-use streamgauge_tests::process::{poll, run_with_input};
+use streamgauge_tests::broker::{Broker, only_streamgauge};
+use streamgauge_tests::process::poll;
+
+use crate::example_commands;
 
 const TIME_MAX: Duration = Duration::from_secs(90);
 
@@ -18,25 +19,8 @@ fn check(recipe: &str, columns: &[&str], results: Value, alert: [&str; 3]) {
         return;
     }
     let broker = Broker::start(&format!("recipe-{recipe}"));
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let read = |file: &str| std::fs::read_to_string(root.join(file)).expect("an example");
-    let run = |line: &str| {
-        let (arguments, file) = line.split_once(" < ").unwrap_or((line, ""));
-        let input = if file.is_empty() {
-            String::new()
-        } else {
-            read(file)
-        };
-        let mut command = streamgauge();
-        command.current_dir(&root).args(arguments.split(' '));
-        command.args(["-b", &broker.bootstrap()]);
-        run_with_input(command, input.as_bytes(), TIME_MAX).expect_success(line)
-    };
-    let text = read(&format!("examples/recipes/{recipe}.yaml"));
-    let lines = text
-        .lines()
-        .filter_map(|line| line.strip_prefix("#   streamgauge "));
-    let lines: Vec<&str> = lines.collect();
+    let run = |line: &str| example_commands::run(&broker, line);
+    let lines = example_commands::commands(&format!("recipes/{recipe}"));
     let [steps @ .., consume_results, consume_alerts] = lines.as_slice() else {
         panic!("{recipe} does not say how to try it");
     };

@@ -32,6 +32,15 @@ const OLDER_CHARTS: [(&str, &str, f64); 4] = [
     ("recipes/cloudtrail", "calls", 6.0),
     ("recipes/csv", "trips", 5.0),
 ];
+/// Examples whose result is one record, which has no chart.
+const MATCHES: [&str; 6] = [
+    "abandoned-baskets",
+    "card-tested",
+    "card-velocity",
+    "impossible-travel",
+    "port-scan",
+    "stuck-sensor",
+];
 const LONG_RANGE: Duration = Duration::from_secs(6 * 3600);
 
 fn root() -> PathBuf {
@@ -51,12 +60,18 @@ fn the_commands_of_the_examples_give_charts_of_the_present() {
     let mut script = "set -euo pipefail\nstreamgauge() { \"$PROGRAM\" \"$@\"; }\n".to_owned();
     // Some examples share their source topic.
     let mut known = BTreeSet::new();
-    for (example, ..) in CHARTS.iter().chain(&OLDER_CHARTS) {
+    let charts = CHARTS.iter().chain(&OLDER_CHARTS);
+    for example in charts.map(|(example, ..)| *example).chain(MATCHES) {
         let text = read(format!("examples/{example}.yaml"));
         let lines = text.lines().filter_map(|line| line.strip_prefix("#   "));
         for line in lines.filter(|line| is_run(line) && known.insert(line.to_string())) {
             script.push_str(&format!("{line}\n"));
         }
+    }
+    for topic in MATCHES {
+        script.push_str(&format!(
+            "streamgauge consume {topic} --from-beginning -n 1\n"
+        ));
     }
     let mut shell = program(Path::new("bash"));
     shell
@@ -64,7 +79,10 @@ fn the_commands_of_the_examples_give_charts_of_the_present() {
         .current_dir(root())
         .env("PROGRAM", streamgauge().get_program())
         .env("STREAMGAUGE_BOOTSTRAP_SERVER", broker.bootstrap());
-    run(shell, TIME_MAX).expect_success(&script);
+    let output = run(shell, TIME_MAX).expect_success(&script);
+    let matches = output.lines().filter(|line| line.starts_with('{'));
+    assert_eq!(matches.count(), MATCHES.len(), "{output}");
+    assert!(!output.contains("2026-01-01T"), "a fixed time in {output}");
     for (charts, range) in [(&CHARTS[..], DEFAULT_RANGE), (&OLDER_CHARTS, LONG_RANGE)] {
         for (example, column, sum) in charts {
             let text = read(format!("examples/{example}.yaml"));
@@ -75,12 +93,10 @@ fn the_commands_of_the_examples_give_charts_of_the_present() {
     }
 }
 
-/// False for sample records, for `consume`, and for commands that send a sample with fixed times.
+/// False for sample records, and for `consume`, which does not end.
 fn is_run(line: &str) -> bool {
-    let has_fixed_times = line.contains(" < ") && !line.ends_with("customers.txt");
-    let is_left_out = has_fixed_times || line.contains(" consume ");
     let commands = ["streamgauge ", "examples/recent.sh ", "now=", "t="];
-    !is_left_out && commands.iter().any(|command| line.starts_with(command))
+    !line.contains(" consume ") && commands.iter().any(|command| line.starts_with(command))
 }
 
 #[test]
