@@ -51,10 +51,12 @@ def package(pattern):
     return path
 
 
-def http_status(address, path, host=None, port=9644):
+def http_status(address, path, host=None, port=9644, scheme="http"):
     header = ["--header", f"Host: {host}"] if host else []
     options = ["--silent", "--noproxy", "*", "--max-time", 2, "--output", os.devnull, *header]
-    url = f"http://{address}:{port}{path}"
+    # The kubelet does not verify certificates either.
+    options += ["--insecure"] if scheme == "https" else []
+    url = f"{scheme}://{address}:{port}{path}"
     return int(run("curl", *options, "--write-out", "%{http_code}", url, check=False).stdout)
 
 
@@ -82,10 +84,12 @@ def create_network():
 
 
 def register(name, address):
+    """Without an address, the name no longer resolves."""
     lines = [line for line in HOSTS.read_text().splitlines() if line.split()[1] != name]
+    lines += [f"{address} {name}"] if address else []
     # Written in place and without truncating first, because running brokers read the file.
     with HOSTS.open("r+") as hosts:
-        hosts.write("".join(f"{line}\n" for line in [*lines, f"{address} {name}"]))
+        hosts.write("".join(f"{line}\n" for line in lines))
         hosts.truncate()
 
 
@@ -106,7 +110,9 @@ class Container:
         script = 'hostname "$1" && mount -t proc proc "$2/proc" && shift 2 && exec "$@"'
         namespaces = ["unshare", "--mount", "--uts", "--pid", "--kill-child"]
         setup = ["sh", "-c", script, "sh", name.split(".")[0], self.root]
-        with open(self.directory / "out", "w") as out, open(self.directory / "err", "w") as err:
+        with open(self.directory / "out", "a") as out, open(self.directory / "err", "a") as err:
+            # An engine also gives the container's output to its user.
+            os.fchown(err.fileno(), *map(int, self.config["User"].split(":")))
             self.process = subprocess.Popen(
                 [*self.network, *namespaces, *setup, *self.chroot(command or self.config["Cmd"])],
                 stdin=subprocess.DEVNULL,
@@ -144,6 +150,12 @@ class Container:
 
     def exec(self, *command, **options):
         return run(*self.network, *self.chroot(command), **options)
+
+    def spawn(self, command):
+        """Starts a command in all namespaces of the container, as the kubelet starts a hook."""
+        [pid] = run("pgrep", "--parent", self.process.pid).stdout.split()
+        enter = ["nsenter", f"--target={pid}", "--net", "--mount", "--uts", "--pid"]
+        return subprocess.Popen([*enter, *self.chroot(command)], stdin=subprocess.DEVNULL)
 
     def stdout(self):
         return (self.directory / "out").read_text()

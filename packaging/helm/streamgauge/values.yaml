@@ -7,12 +7,24 @@ image:
 imagePullSecrets: []
 
 # The number of brokers. Before you lower it, reassign the partitions of the last brokers.
+# Change it here, not with `kubectl scale`: a stopping broker waits for this many pods.
 replicas: 3
 # The number of brokers that found the cluster and vote on its metadata. It can never change.
 founders: 3
 
-# Broker settings, by their flat names. The chart sets node.id, log.dirs, listeners,
-# advertised.listeners and the peer addresses itself, and adds its names to http.allowed.hosts.
+# The broker of a deleted pod keeps running until all other brokers are ready, so that an update
+# cannot stop a majority. It is killed after this time, a week. It gives up after 30 s if no broker
+# is ready, if all running pods are being deleted, or if it is unready and the majority is ready.
+# The pod's log names the brokers that it waits for, and the command that stops it anyway. If the
+# update is what repairs an unready pod, delete that pod. If a broker hangs, use `delete --force`.
+gracePeriodSeconds: 604800
+# Pods of a chart without gracePeriodSeconds do not wait, so their upgrade is refused while only
+# some of them are ready. This setting allows it.
+skipUpgradeCheck: false
+
+# Broker settings, flat or nested. A nested one, as from `--set config.num.partitions=3`, overrides
+# a flat one. The chart sets node.id, log.dirs, listeners, advertised.listeners and the peer
+# addresses itself, and adds its names to http.allowed.hosts.
 # With three or more founders, topics default to three replicas and min.insync.replicas=2.
 config:
   listener.security.protocol.map: CLIENT:PLAINTEXT

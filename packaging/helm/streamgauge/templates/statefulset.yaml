@@ -4,11 +4,10 @@
   {{- fail "founders must be between 1 and replicas; for one broker, set both to 1" }}
 {{- end }}
 {{- $image := required "set image.repository; no image is published" .Values.image.repository }}
-{{- $http := get .Values.config "http.listeners" }}
-{{- if not (has $http (list "0.0.0.0:9644" "https://0.0.0.0:9644")) }}
-  {{- fail "config: the probes need http.listeners to be 0.0.0.0:9644 or https://0.0.0.0:9644" }}
+{{- if and .Release.IsUpgrade (not .Values.skipUpgradeCheck) }}
+  {{- include "streamgauge.checkUpgrade" . }}
 {{- end }}
-{{- $scheme := ternary "HTTPS" "HTTP" (hasPrefix "https:" $http) -}}
+{{- $scheme := include "streamgauge.scheme" . -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -31,7 +30,8 @@ spec:
     spec:
       enableServiceLinks: false
       automountServiceAccountToken: false
-      terminationGracePeriodSeconds: 60
+      {{- /* `helm upgrade --reuse-values` does not read new defaults from values.yaml. */}}
+      terminationGracePeriodSeconds: {{ int .Values.gracePeriodSeconds | default 604800 }}
       imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
       nodeSelector: {{ toJson .Values.nodeSelector }}
       tolerations: {{ toJson .Values.tolerations }}
@@ -66,6 +66,19 @@ spec:
               set -- "$@" --set "advertised.listeners=CLIENT://$host:9092"
               if [ "$id" -gt {{ $founders }} ]; then set -- "$@" --peer-listen "$host:9093"; fi
               exec streamgauge serve --kafka-env "$@"
+          lifecycle:
+            preStop:
+              exec:
+                command:
+                  - bash
+                  - -c
+                  - |
+                    {{- .Files.Get "files/pre-stop.sh" | trim | nindent 20 }}
+                  - pre-stop.sh
+                  - {{ include "streamgauge.domain" . }}
+                  - {{ $name }}-ready.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+                  - {{ quote $founders }}
+                  - "30"
           env:
             - name: POD_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
@@ -80,10 +93,13 @@ spec:
             httpGet: { path: /healthz, port: http, scheme: {{ $scheme }} }
             periodSeconds: 2
             failureThreshold: 1800
+            terminationGracePeriodSeconds: 60
           livenessProbe:
             httpGet: { path: /healthz, port: http, scheme: {{ $scheme }} }
             timeoutSeconds: 5
             failureThreshold: 6
+            # A broker that hangs is killed without the pod's long grace period.
+            terminationGracePeriodSeconds: 60
           readinessProbe:
             httpGet: { path: /readyz, port: http, scheme: {{ $scheme }} }
             periodSeconds: 2
