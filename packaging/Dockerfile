@@ -5,8 +5,11 @@
 # build.sh builds only the last stage, and supplies its own `compiled` and `base`.
 
 FROM docker.io/library/rust:1-trixie AS compiled
+RUN apt-get update && apt-get install -y --no-install-recommends python3 \
+ && cargo install --locked cargo-deny@0.19.0
 WORKDIR /src
 COPY . .
+RUN packaging/notices.py >/THIRD-PARTY-NOTICES
 RUN cargo build --locked --profile dist && strip -o /streamgauge target/dist/streamgauge
 
 FROM docker.io/library/debian:trixie-slim AS base
@@ -15,6 +18,7 @@ RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates
 
 FROM base
 COPY --from=compiled /streamgauge /usr/bin/streamgauge
+COPY --from=compiled /THIRD-PARTY-NOTICES /usr/share/doc/streamgauge/
 COPY LICENSE /usr/share/doc/streamgauge/copyright
 COPY packaging/image/ /usr/lib/streamgauge/
 RUN /usr/lib/streamgauge/setup

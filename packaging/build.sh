@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds the release files for this machine's architecture, and SHA256SUMS.
 #
-#   build.sh [--binary FILE] [--out DIR] [--base FILE] [archive] [deb] [image]
+#   build.sh [--binary FILE] [--out DIR] [--base FILE] [--notices FILE] [archive] [deb] [image]
 #
 #   archive         a .tar.gz with the stripped binary, and the debug symbols as a second file
 #   deb             a Debian package
@@ -9,6 +9,7 @@
 #   --binary FILE   packages FILE instead of running `cargo build --locked --profile dist`
 #   --out DIR       the output directory; by default target/packages
 #   --base FILE     keeps the image's Debian base in FILE, and reuses it if it exists
+#   --notices FILE  ships FILE instead of running notices.py, which needs cargo and cargo-deny
 #
 # Without `archive`, `deb` or `image`, it builds all three.
 set -euo pipefail
@@ -35,12 +36,26 @@ check_tools() {
   [ -n "$binary" ] || command -v cargo >/dev/null ||
     die 'cargo is missing; install Rust, or pass --binary FILE'
   need objcopy binutils
-  if [[ ${formats[*]} == *deb* ]]; then need dpkg-shlibdeps dpkg-dev; fi
+  [ -n "$notices" ] || need python3 python3
+  if [[ ${formats[*]} == *deb* ]]; then
+    need dpkg-shlibdeps dpkg-dev
+    local form='^[^<>]+ <[^<>@ ]+@[^<>@ ]+>$'
+    [[ $maintainer =~ $form ]] || die 'DEB_MAINTAINER must have the form: Name <address>'
+  fi
   if [[ ${formats[*]} == *image* ]]; then
     [ "$(id -u)" = 0 ] || die 'the image needs root; use sudo, or build only: archive deb'
     [ -f "$base" ] || need mmdebstrap 'mmdebstrap debian-archive-keyring'
     need buildah buildah
     need jq jq
+  fi
+}
+
+collect_notices() {
+  if [ -z "$notices" ]; then
+    "$packaging/notices.py" >"$work/THIRD-PARTY-NOTICES"
+  else
+    [ -s "$notices" ] || die "$notices does not exist, or is empty"
+    install -m 644 "$notices" "$work/THIRD-PARTY-NOTICES"
   fi
 }
 
@@ -62,7 +77,7 @@ collect_files() {
 
 build_archive() {
   cp -al "$files" "$work/$name"
-  install -m 644 "$repository/LICENSE" "$work/$name"
+  install -m 644 "$repository/LICENSE" "$work/THIRD-PARTY-NOTICES" "$work/$name"
   tar -C "$work" --sort=name --owner=root:0 --group=root:0 -czf "$results/$name.tar.gz" "$name"
   install -m 644 "$work/$name.debug" "$results"
   [[ $(readelf --sections "$binary") == *.debug_line* ]] ||
@@ -79,7 +94,9 @@ build_deb() {
   echo /etc/streamgauge/streamgauge.yaml >"$root/DEBIAN/conffiles"
   mkdir -p "$doc"
   gzip -9n <"$repository/CHANGELOG.md" >"$doc/NEWS.gz"
-  echo 'Streamgauge is licensed under /usr/share/common-licenses/Apache-2.0.' >"$doc/copyright"
+  # Slim systems install no other file of this directory, so the notices are part of this one.
+  printf '%s\n\n' 'Streamgauge is licensed under /usr/share/common-licenses/Apache-2.0.' |
+    cat - "$work/THIRD-PARTY-NOTICES" >"$doc/copyright"
   (cd "$root" && find usr -type f -exec md5sum {} + >DEBIAN/md5sums)
 
   # dpkg-shlibdeps runs only in a source tree, for which an empty control file is enough.
@@ -90,7 +107,7 @@ build_deb() {
   cat "$packaging/deb/control" - >"$root/DEBIAN/control" <<END
 Version: $deb_version
 Architecture: $architecture
-Maintainer: ${DEB_MAINTAINER:-Streamgauge maintainers}
+Maintainer: $maintainer
 Installed-Size: $(du -sk "$root" | cut -f1)
 Depends: ${libraries#shlibs:Depends=}, adduser
 END
@@ -103,14 +120,14 @@ build_image() {
   local buildah=(buildah --root "$work/storage" --runroot "$work/run" --storage-driver vfs)
   [ -f "$base" ] || build_base
 
-  # scratch_image NAME FILE: an image with only FILE, which is unpacked if it is a tar file.
+  # scratch_image NAME FILE...: an image with only these files. A tar file is unpacked.
   scratch_image() {
     container=$("${buildah[@]}" from scratch)
-    "${buildah[@]}" add --quiet "$container" "$2" /
+    "${buildah[@]}" add --quiet "$container" "${@:2}" /
     "${buildah[@]}" commit --quiet --rm "$container" "localhost/$1" >/dev/null
   }
   scratch_image base "$base"
-  scratch_image compiled "$files/bin/streamgauge"
+  scratch_image compiled "$files/bin/streamgauge" "$work/THIRD-PARTY-NOTICES"
   sed -n '/^FROM base$/,$p' "$packaging/Dockerfile" >"$work/Dockerfile"
   "${buildah[@]}" build --quiet --isolation chroot --pull-never \
     --label "org.opencontainers.image.version=$version" --tag localhost/image \
@@ -142,11 +159,13 @@ build_base() {
   mv "$base.part" "$base"
 }
 
-binary='' base='' out=$repository/target/packages formats=()
+binary='' base='' notices='' out=$repository/target/packages formats=()
+# Debian requires an address. The project has none, and .invalid is reserved for such cases.
+maintainer=${DEB_MAINTAINER:-Streamgauge maintainers <maintainers@streamgauge.invalid>}
 while [ $# -gt 0 ]; do
   case $1 in
     archive | deb | image) formats+=("$1") ;;
-    --binary | --out | --base)
+    --binary | --out | --base | --notices)
       [ -n "${2-}" ] || usage
       printf -v "${1#--}" %s "$2"
       shift
@@ -164,7 +183,11 @@ case $(uname -sm) in
 esac
 check_tools
 
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
 if [ -z "$binary" ]; then
+  # A missing tool or licence is reported before the long build.
+  collect_notices
   (cd "$repository" && cargo build --locked --profile dist --target-dir target)
   binary=$repository/target/dist/streamgauge
 fi
@@ -176,11 +199,10 @@ version=${BASH_REMATCH[1]}
 name=streamgauge-$version-linux-$architecture
 
 mkdir -p "$out"
-work=$(mktemp -d)
-trap 'rm -rf "$work"' EXIT
 files=$work/files results=$work/results base=${base:-$work/base.tar}
 mkdir "$results"
 
+[ -f "$work/THIRD-PARTY-NOTICES" ] || collect_notices
 collect_files
 for format in archive deb image; do
   if [[ ${formats[*]} == *$format* ]]; then "build_$format"; fi

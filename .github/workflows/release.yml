@@ -23,7 +23,9 @@ jobs:
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
-      - run: apt-get update && apt-get install -y --no-install-recommends buildah jq mmdebstrap
+      - run: apt-get update
+      - run: apt-get install -y --no-install-recommends buildah jq mmdebstrap python3
+      - run: cargo install --locked cargo-deny@0.19.0
       - run: packaging/build.sh
         env:
           DEB_MAINTAINER: ${{ vars.DEB_MAINTAINER }}

@@ -19,11 +19,11 @@ PATH=$PATH:$cache/tools/bin:/usr/libexec/docker/cli-plugins:/usr/sbin
 has() { command -v "$1" >/dev/null; }
 
 missing() {
-  for program in buildah curl dpkg-shlibdeps ip jq kcat mmdebstrap objcopy pgrep python3 \
-    systemd-analyze umoci; do
+  for program in buildah cargo curl dpkg-shlibdeps ip jq kcat mmdebstrap objcopy openssl pgrep \
+    python3 systemd-analyze umoci; do
     has $program || echo $program
   done
-  for program in helm docker-compose; do
+  for program in helm docker-compose cargo-deny; do
     has $program || has micromamba || echo "$program or micromamba"
   done
   unshare --net --mount true 2>/dev/null || echo root
@@ -39,9 +39,9 @@ if [ -n "$(missing)" ]; then
   exit
 fi
 
-if ! has helm || ! has docker-compose; then
+if ! has helm || ! has docker-compose || ! has cargo-deny; then
   micromamba create --quiet --yes --prefix "$cache/tools" --override-channels -c conda-forge \
-    kubernetes-helm=4 docker-compose=5
+    kubernetes-helm=4 docker-compose=5 cargo-deny=0.19
 fi
 export PYTHONPATH=$cache/python PYTHONDONTWRITEBYTECODE=1
 python3 -c 'import yaml' 2>/dev/null ||

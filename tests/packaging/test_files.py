@@ -1,9 +1,10 @@
-"""The archive, the Debian package and the errors of build.sh."""
+"""The archive, the Debian package, the notices and the errors of build.sh."""
 
 import os
+import re
 import unittest
 
-from containers import PACKAGES, PACKAGING, WORK, package, run
+from containers import PACKAGES, PACKAGING, WORK, image, package, run
 
 SHARED = [
     "bin/streamgauge",
@@ -13,6 +14,24 @@ SHARED = [
     "share/man/man1/streamgauge.1.gz",
     "share/man/man1/streamgauge-serve.1.gz",
 ]
+# The words with which each licence grants its rights.
+GRANT = re.compile(
+    "Permission is hereby granted, free of charge"
+    "|hereby grants to You a perpetual"
+    "|Redistribution and use in source and binary forms"
+    "|Permission to use, copy, modify, and(/or)? distribute"
+    "|Permission is granted to anyone to use this software"
+)
+
+
+def texts_by_component(notices):
+    texts = {}
+    for section in notices.split(f"\n{'=' * 100}\n")[1:]:
+        components, text = section.split(f"\n{'-' * 100}\n", 1)
+        for component in components.splitlines():
+            name = component.split(" (")[0]
+            texts[name] = f"{texts.get(name, '')} {' '.join(text.split())}"
+    return texts
 
 
 class Files(unittest.TestCase):
@@ -51,12 +70,51 @@ class Files(unittest.TestCase):
         verified = run("systemd-analyze", "verify", "--man=no", moved)
         self.assertNotIn("streamgauge", verified.stderr)
 
+    def test_the_deb_names_its_maintainer_with_an_address(self):
+        maintainer = run("dpkg-deb", "--field", package("*.deb"), "Maintainer").stdout
+        self.assertRegex(maintainer, r"^[^<>]+ <\S+@\S+>$")
+        command = [PACKAGING / "build.sh", "--binary", "/bin/true", "deb"]
+        result = run("env", "DEB_MAINTAINER=Someone", *command, check=False)
+        self.assertIn("Name <address>", result.stderr)
+
+    def test_every_package_has_the_licence_of_every_crate(self):
+        image()
+        doc = "usr/share/doc/streamgauge"
+        notices = (WORK / "rootfs" / doc / "THIRD-PARTY-NOTICES").read_text()
+        archived = run("tar", "-xOf", package("*.tar.gz"), "--wildcards", "*/THIRD-PARTY-NOTICES")
+        self.assertTrue(archived.stdout == notices, "the archive has other notices")
+        extract = f'dpkg-deb --fsys-tarfile "$0" | tar -xO ./{doc}/copyright'
+        in_deb = run("sh", "-c", extract, package("*.deb")).stdout
+        self.assertTrue(in_deb.endswith(notices), "the Debian package has other notices")
+
+        texts = texts_by_component(notices)
+        options = ["--frozen", "--package=streamgauge", "--edges=normal", "--prefix=none"]
+        tree = run("env", "-C", PACKAGING.parent, "cargo", "tree", *options).stdout
+        crates = {it for it in re.findall(r"(?m)^(\S+) v(\S+)", tree) if "streamgauge" not in it[0]}
+        self.assertGreater(len(crates), 100)
+        for name, version in crates:
+            text = texts.get(f"{name} {version}", "")
+            self.assertTrue(GRANT.search(text), f"{name} {version} has no licence text")
+
+        # These hold the rights to vendored code.
+        for component, holder in [
+            ("zstd-sys ", "Meta Platforms"),
+            ("libmimalloc-sys ", "Microsoft Corporation"),
+            ("ring ", "Brian Smith"),
+            ("ring ", "fiat-crypto authors"),
+            ("regex-syntax ", "Unicode, Inc."),
+            ("uPlot", "Leon Sorokin"),
+        ]:
+            found = [name for name, text in texts.items() if holder in text]
+            self.assertTrue(any(name.startswith(component) for name in found), holder)
+
     def test_build_sh_says_what_is_wrong(self):
         for arguments, message in [
             (["rpm"], "build.sh [--binary FILE]"),
             (["--binary"], "build.sh [--binary FILE]"),
             (["--binary", WORK / "absent"], "absent does not exist"),
             (["--binary", "/bin/true"], "is not streamgauge"),
+            (["--notices", WORK / "absent"], "absent does not exist, or is empty"),
         ]:
             result = run(PACKAGING / "build.sh", *arguments, check=False)
             self.assertNotEqual(result.returncode, 0)
