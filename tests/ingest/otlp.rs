@@ -162,6 +162,44 @@ fn rare_points_are_the_same_in_both_encodings() {
 }
 
 #[test]
+fn the_good_items_of_a_request_are_stored_and_the_others_are_reported() {
+    let (Some(python), Some(broker)) = (python("partial.py"), start("otlp-partial")) else {
+        return;
+    };
+    export(&broker, python, &[]);
+    for (topic, count) in [("logs", 399 + 24), ("spans", 24), ("metrics", 20)] {
+        let stored = flat(&broker, topic, count).into_iter();
+        let numbers = Vec::from_iter(stored.map(|item| item["attributes"]["n"].clone()));
+        assert_eq!(numbers, Vec::from_iter(0..count), "{topic}");
+    }
+    let log = fs::read_to_string(broker.scratch_dir().join("broker.log")).unwrap();
+    let lines = Vec::from_iter(log.lines().filter(|line| line.contains("were rejected")));
+    assert!((3..35).contains(&lines.len()), "not one per request: {log}");
+    for part in ["WARN", "topic=logs", "items=1", "max.message.bytes"] {
+        assert!(lines[0].contains(part), "{log}");
+    }
+}
+
+#[test]
+fn unknown_names_are_ignored_but_a_malformed_request_stores_nothing() {
+    let Some(broker) = start("otlp-malformed") else {
+        return;
+    };
+    let json = ["Content-Type: application/json"];
+    let post = |body: &str| post(broker.http_address(), "/v1/logs", &json, body);
+    assert_eq!(post(r#"{"later":1}"#), (200, json!({})));
+    let logs = |records: &str| {
+        format!(r#"{{"resourceLogs":[{{"scopeLogs":[{{"logRecords":[{records}]}}]}}]}}"#)
+    };
+    for body in [&logs("{},{"), &logs("{},1"), r#"{"resourceSpans":[]}"#] {
+        assert_eq!(post(body).0, 400, "{body}");
+    }
+    let later = logs(r#"{"later":[{}],"body":{"later":1,"intValue":7}}"#);
+    assert_eq!(post(&later), (200, json!({})));
+    assert_eq!(flat(&broker, "logs", 1)[0]["body"], 7);
+}
+
+#[test]
 fn the_example_turns_spans_into_rates_and_an_alert() {
     let Some(broker) = start("otlp-example") else {
         return;

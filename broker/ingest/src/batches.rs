@@ -92,7 +92,18 @@ impl<'a> Batcher<'a> {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.open.is_empty()
+        self.bytes == 0
+    }
+
+    pub fn needs_keys(&self) -> bool {
+        self.destination.rules.compacted
+    }
+
+    /// Counts a rejected record towards the limit of all batches, which thus also bounds the work
+    /// that a request can cause without storing anything.
+    pub fn count_discarded(&mut self, bytes: usize) -> Result<(), Error> {
+        self.bytes += bytes.min(self.destination.rules.batch_bytes_max);
+        self.check_size(0)
     }
 
     /// Fails if a record of at least this size cannot be added.
@@ -109,7 +120,8 @@ impl<'a> Batcher<'a> {
         }
     }
 
-    /// Adds a record. The caller puts its position in front of an error.
+    /// Adds a record. The caller puts its position in front of an error. After
+    /// [`Error::TooLarge`], the batches are intact and further records can be added.
     pub fn push(&mut self, record: &Record<'_>) -> Result<(), Error> {
         let Destination { rules, now_ms, .. } = self.destination;
         let bytes = record.key.map_or(0, <[u8]>::len) + record.value.map_or(0, <[u8]>::len);
@@ -137,10 +149,22 @@ impl<'a> Batcher<'a> {
             before = 0;
         }
         batch.push(timestamp.unwrap_or(*now_ms), record.key, record.value, &[]);
-        if batch.size_in_bytes() > rules.batch_bytes_max {
+        let size = batch.size_in_bytes();
+        if size > rules.batch_bytes_max {
+            // A record that does not fit was given a batch of its own above.
+            self.open.remove(&partition);
             return Err(too_large(rules.batch_bytes_max));
         }
-        self.bytes += batch.size_in_bytes() - before;
+        // Compression can enlarge a record, and only this one must fail if it then does not fit.
+        if rules.compression.is_some()
+            && batch.records_count() == 1
+            && size > rules.batch_bytes_max / 2
+            && let Some(alone) = self.open.remove(&partition)
+        {
+            let added = self.closed.add(partition, alone, self.destination);
+            added.map_err(|_| too_large(rules.batch_bytes_max))?;
+        }
+        self.bytes += size - before;
         if self.keeps_order {
             self.closed.order.push(partition);
         }
@@ -192,6 +216,7 @@ impl Batches {
 
 fn too_large(limit: usize) -> Error {
     Error::TooLarge(format!(
-        "makes a record larger than the topic's max.message.bytes ({limit})"
+        "makes a record larger than the topic's max.message.bytes ({limit}); shorten it, or raise \
+         that setting"
     ))
 }

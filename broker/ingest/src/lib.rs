@@ -1,6 +1,8 @@
 //! Converts the body of an HTTP request to record batches. No sockets, clocks or metadata.
 //!
 //! A body is converted completely before anything is appended, so an invalid one writes nothing.
+//! Only OTLP can accept a part of a request, with [`decode_partially`].
+//!
 //! No format is parsed into a tree: the memory of a conversion is that of the decompressed body
 //! and of its batches, and both have a limit.
 
@@ -50,6 +52,7 @@ pub enum Format {
 }
 
 /// Converts a body. Without a `codec`, gzip and zstd are recognised by their magic numbers.
+/// One record that cannot be stored fails the whole body.
 pub fn decode(
     body: &[u8],
     codec: Option<Compression>,
@@ -57,11 +60,27 @@ pub fn decode(
     destination: &Destination,
     decompressed_bytes_max: usize,
 ) -> Result<Batches, Error> {
+    match decode_partially(body, codec, format, destination, decompressed_bytes_max)? {
+        (batches, None) => Ok(batches),
+        (_, Some(rejected)) => Err(rejected.cause),
+    }
+}
+
+/// Like [`decode`], but leaves out the items of an OTLP request that cannot be stored, and reports
+/// them.
+pub fn decode_partially(
+    body: &[u8],
+    codec: Option<Compression>,
+    format: &Format,
+    destination: &Destination,
+    decompressed_bytes_max: usize,
+) -> Result<(Batches, Option<otlp::Rejected>), Error> {
     let body = decompressed(body, codec, decompressed_bytes_max)?;
     if let Some(archive) = detect_archive(&body) {
         return Err(Error::Invalid(format!("the body {archive}")));
     }
     let mut batcher = Batcher::new(destination, decompressed_bytes_max * EXPANSION_MAX);
+    let mut rejected = None;
     match format {
         Format::JsonLines { key, is_declared } => {
             let body = text::decode(body, decompressed_bytes_max)?;
@@ -76,15 +95,19 @@ pub fn decode(
             let body = text::decode(body, decompressed_bytes_max)?;
             rest_proxy::read(text::utf8(&body)?, *embedded, &mut batcher)?;
         }
-        Format::Otlp(signal, otlp::Encoding::Protobuf) => otlp::read(&body, *signal, &mut batcher)?,
+        Format::Otlp(signal, otlp::Encoding::Protobuf) => {
+            otlp::read(&body, *signal, &mut batcher, &mut rejected)?;
+        }
         Format::Otlp(signal, otlp::Encoding::Json) => {
             let json = text::decode(body, decompressed_bytes_max)?;
-            let message = otlp::from_json(text::utf8(&json)?, *signal, decompressed_bytes_max)?;
+            let message;
+            (message, rejected) =
+                otlp::from_json(text::utf8(&json)?, *signal, decompressed_bytes_max)?;
             drop(json);
-            otlp::read(&message, *signal, &mut batcher)?;
+            otlp::read(&message, *signal, &mut batcher, &mut rejected)?;
         }
     }
-    batcher.finish()
+    Ok((batcher.finish()?, rejected))
 }
 
 /// The codec whose magic number begins the bytes. No text and no OTLP message begins with one.

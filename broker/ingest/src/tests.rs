@@ -287,13 +287,16 @@ fn what_is_not_otlp_of_the_routes_signal_is_rejected() {
     let invalid = "the body is not valid OTLP JSON:";
     let missing = format!("{invalid} missing field `resourceSpans`");
     assert_rejected(&trace_json, &request, &missing);
-    let id = format!("{invalid} traceId cannot be \"abc\" at line 1");
-    assert_rejected(&log_json, logs(json!([{ "traceId": "abc" }])), &id);
-    assert_rejected(&log_json, logs(json!([{ "body": "a" }])), invalid);
+    let id = "log record 1 has \"abc\" as its traceId; send 32 hexadecimal digits";
+    assert_rejected(&log_json, logs(json!([{ "traceId": "abc" }])), id);
+    let body = "log record 1 has a string as its body; send an object with members such as";
+    assert_rejected(&log_json, logs(json!([{ "body": "a" }])), body);
+    assert_rejected(&log_json, logs(json!([{}, "a"])), invalid);
+    assert!(store(&log_json, r#"{"later":1}"#).is_empty());
     assert!(store(&log_json, "{}").is_empty());
     assert_eq!(store(&log_json, format!("{request}\n{request}\n")).len(), 2);
 
-    let protobuf = otlp::from_json(&request, Signal::Logs, LIMIT).unwrap();
+    let (protobuf, _) = otlp::from_json(&request, Signal::Logs, LIMIT).unwrap();
     let [log, trace, metric] = SIGNALS.map(|signal| Format::Otlp(signal, Encoding::Protobuf));
     assert_eq!(store(&log, &protobuf).len(), 1);
     assert_rejected(&trace, &protobuf, "span 1 is not valid OTLP protobuf");
@@ -302,6 +305,116 @@ fn what_is_not_otlp_of_the_routes_signal_is_rejected() {
     let wrap = |inner, _| json!({ "arrayValue": { "values": [inner] } });
     let deep = logs(json!([{}, { "body": (0..33).fold(json!({}), wrap) }]));
     assert_rejected(&log_json, deep, "log record 2 has a value that is nested");
+}
+
+/// The number of records that an OTLP request in JSON stores and loses, and the cause.
+fn outcome(signal: Signal, request: &str) -> (i32, usize, String) {
+    let format = Format::Otlp(signal, Encoding::Json);
+    let (batches, rejected) =
+        decode_partially(request.as_bytes(), None, &format, &topic(), LIMIT).unwrap();
+    let batches = batches.by_partition.values().flatten();
+    let (lost, cause) = rejected
+        .map(|it| (it.items, it.cause.to_string()))
+        .unwrap_or_default();
+    (batches.map(|batch| batch.records).sum(), lost, cause)
+}
+
+#[test]
+fn json_nests_as_deeply_as_protobuf_and_a_deeper_value_costs_only_its_item() {
+    for (open, close) in [
+        (r#"{"arrayValue":{"values":["#, "]}}"),
+        (r#"{"kvlistValue":{"values":[{"key":"k","value":"#, "}]}}"),
+    ] {
+        for (depth, expected) in [(32, (2, 0)), (33, (1, 1)), (10_000, (1, 1))] {
+            let value = format!("{}{{}}{}", open.repeat(depth), close.repeat(depth));
+            let request = logs(json!([{ "body": "?" }, {}])).replace("\"?\"", &value);
+            let (stored, lost, cause) = outcome(Signal::Logs, &request);
+            assert_eq!((stored, lost), expected, "{depth}: {cause}");
+            assert_eq!(cause.contains("32 levels deep"), lost > 0);
+        }
+    }
+}
+
+#[test]
+fn a_json_value_that_does_not_fit_its_field_rejects_the_items_that_have_it() {
+    // The faulty members follow the items, which are converted by then.
+    let request = r#"{"resourceMetrics":[{"scopeMetrics":[{"metrics":[{"sum":{"dataPoints":[{},
+        {"asInt":1}],"isMonotonic":true},"unit":"s"},{"gauge":{"dataPoints":[{}]}}],
+        "scope":{"name":"a"}},{"metrics":[{"gauge":{"dataPoints":[{}]}}]}],
+        "resource":{"attributes":[]}},{"scopeMetrics":[{"metrics":[{"gauge":{"dataPoints":[{}]}}]}]}
+        ]}"#;
+    for (good, bad, lost, cause) in [
+        (":1}", ":1e30}", 1, "data point 2 has 1e30 as its asInt"),
+        ("true", "2", 2, "the metric of data point 1 has 2 as"),
+        ("\"s\"", "{}", 2, "the metric of data point 1 has {} as"),
+        ("\"a\"", "1", 3, "the scope of data point 1 has 1 as"),
+        ("[]", "[1]", 4, "the resource of data point 1 has a number"),
+    ] {
+        let found = outcome(Signal::Metrics, &request.replace(good, bad));
+        assert_eq!((found.0, found.1), (5 - lost as i32, lost), "{cause}");
+        assert!(found.2.starts_with(cause), "{found:?}");
+    }
+    let twice = request.replace(":1}", ":0.5}").replace("[]", "[1]");
+    assert_eq!(outcome(Signal::Metrics, &twice).1, 4);
+}
+
+#[test]
+fn a_record_near_the_size_limit_is_stored_or_rejected_alone() {
+    let format = Format::Otlp(Signal::Logs, Encoding::Json);
+    let mut state = 1_u64;
+    let mut letter = || {
+        state = state
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1);
+        char::from(b'0' + (state >> 33) as u8 % 43)
+    };
+    let noise: String = (0..2000).map(|_| letter()).collect();
+    for compression in [None, Some(Compression::Lz4), Some(Compression::Snappy)] {
+        let mut to = topic();
+        to.rules.compression = compression;
+        let mut rejections = 0;
+        for length in 1800..1900 {
+            let body = logs(json!([{}, { "body": { "stringValue": noise[..length] } }, {}]));
+            let (batches, rejected) =
+                decode_partially(body.as_bytes(), None, &format, &to, LIMIT).unwrap();
+            let mut items = rejected.map_or(0, |rejected| rejected.items);
+            assert!(items <= 1);
+            rejections += items;
+            for batch in &batches.by_partition[&2] {
+                validate(batch.bytes.clone(), &to.rules, NOW_MS).unwrap();
+                items += batch.records as usize;
+            }
+            assert_eq!(items, 3);
+        }
+        assert!((1..100).contains(&rejections));
+    }
+}
+
+#[test]
+fn rejected_items_count_towards_the_limit_of_a_request() {
+    // The resource fits, but no span with it does.
+    let resource = json!({ "attributes": [{ "key": "x".repeat(1950) }] });
+    let spans = json!([{ "spans": vec![json!({}); 3000] }]);
+    let request = json!({ "resourceSpans": [{ "resource": resource, "scopeSpans": spans }] });
+    let traces = Format::Otlp(Signal::Traces, Encoding::Json);
+    assert_rejected(&traces, request.to_string(), "the records of the body take");
+}
+
+#[test]
+fn a_compacted_topic_rejects_a_span_without_a_key_and_any_request_with_logs() {
+    let mut to = topic();
+    to.rules.compacted = true;
+    let decode = |signal, body: String| {
+        let format = Format::Otlp(signal, Encoding::Json);
+        decode_partially(body.as_bytes(), None, &format, &to, LIMIT)
+    };
+    let spans = json!([{ "spans": [{ "traceId": "1".repeat(32) }, {}] }]);
+    let request = json!({ "resourceSpans": [{ "scopeSpans": spans }] });
+    let (batches, rejected) = decode(Signal::Traces, request.to_string()).unwrap();
+    assert_eq!(batches.by_partition.len(), 1);
+    let cause = rejected.unwrap().cause.to_string();
+    assert!(cause.starts_with("span 2 has no trace id"), "{cause}");
+    assert!(decode(Signal::Logs, logs(json!([{}]))).is_err());
 }
 
 const SAMPLES: [&str; 3] = [
@@ -330,7 +443,7 @@ proptest! {
         changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..4),
     ) {
         let (sample, signal) = (SAMPLES[signal], SIGNALS[signal]);
-        let protobuf = otlp::from_json(sample, signal, LIMIT).unwrap();
+        let (protobuf, _) = otlp::from_json(sample, signal, LIMIT).unwrap();
         for (format, mut body) in [
             (Format::Otlp(signal, Encoding::Protobuf), protobuf),
             (Format::Otlp(signal, Encoding::Json), sample.into()),

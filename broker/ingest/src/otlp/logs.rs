@@ -1,8 +1,8 @@
 //! A `LogRecord` as a flat record without a key.
 
+use super::rejected::Fault;
 use super::wire::Message;
 use super::writer::{Origin, Writer};
-use crate::Error;
 
 /// Each name stands for four severity numbers, from 1.
 pub(super) const SEVERITIES: [&str; 6] = ["TRACE", "DEBUG", "INFO", "WARN", "ERROR", "FATAL"];
@@ -11,7 +11,7 @@ pub(super) fn read(
     log: &Message<'_>,
     origin: &Origin<'_>,
     out: &mut Writer<'_, '_>,
-) -> Result<(), Error> {
+) -> Result<(), Fault> {
     let time_ns = match log.number(1)? {
         // The time at which the SDK or the Collector observed the record.
         0 => log.number(11)?,

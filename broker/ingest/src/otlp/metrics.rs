@@ -1,11 +1,12 @@
 //! Each data point of a `Metric` as a flat record. The key identifies the series, so that its
 //! points stay in order.
 
+use super::rejected::Fault;
 use super::wire::{FIXED_64, Message, VARINT};
 use super::writer::{Origin, Writer, hash_of};
 use crate::Error;
 
-type Result = std::result::Result<(), Error>;
+type Result<E = Fault> = std::result::Result<(), E>;
 
 pub(super) const TEMPORALITIES: [&str; 3] = ["unspecified", "delta", "cumulative"];
 
@@ -39,7 +40,11 @@ const TYPES: [Type; 5] = [
         write_values: summary },
 ];
 
-pub(super) fn read(metric: &Message<'_>, origin: &Origin<'_>, out: &mut Writer<'_, '_>) -> Result {
+pub(super) fn read(
+    metric: &Message<'_>,
+    origin: &Origin<'_>,
+    out: &mut Writer<'_, '_>,
+) -> Result<Error> {
     let name = metric.bytes(1)?;
     let Some(kind) = TYPES.iter().find(|kind| metric.get(kind.field).is_some()) else {
         return Ok(());
@@ -47,25 +52,27 @@ pub(super) fn read(metric: &Message<'_>, origin: &Origin<'_>, out: &mut Writer<'
     let data = metric.message(kind.field)?;
     for point in data.messages(1) {
         let point = point?;
-        let timestamp = out.begin(point.number(3)?, origin)?;
-        out.text("name", name)?;
-        out.field("type", kind.name);
-        if point.number(kind.flags)? & NO_RECORDED_VALUE == 0 {
-            (kind.write_values)(&point, out)?;
-        }
-        out.text("unit", metric.bytes(3)?)?;
-        if kind.has_temporality {
-            out.field("temporality", TEMPORALITIES.get(data.number(2)? as usize));
-        }
-        if kind.field == SUM {
-            out.field("monotonic", data.number(3)? != 0);
-        }
-        out.time("start_time", point.number(2)?);
-        let attributes = out.attributes(&point, kind.attributes)?;
-        let series = [attributes, origin.resource_hash, hash_of(origin.scope)];
-        let series = hash_of(series.map(u64::to_be_bytes).as_flattened());
-        let key = format!("{}/{series:016x}", String::from_utf8_lossy(name));
-        out.finish(origin, timestamp, Some(key.as_bytes()))?;
+        out.item(origin, |out| {
+            let timestamp = out.begin(point.number(3)?, origin)?;
+            out.text("name", name)?;
+            out.field("type", kind.name);
+            if point.number(kind.flags)? & NO_RECORDED_VALUE == 0 {
+                (kind.write_values)(&point, out)?;
+            }
+            out.text("unit", metric.bytes(3)?)?;
+            if kind.has_temporality {
+                out.field("temporality", TEMPORALITIES.get(data.number(2)? as usize));
+            }
+            if kind.field == SUM {
+                out.field("monotonic", data.number(3)? != 0);
+            }
+            out.time("start_time", point.number(2)?);
+            let attributes = out.attributes(&point, kind.attributes)?;
+            let series = [attributes, origin.resource_hash, origin.scope_hash];
+            let series = hash_of(series.map(u64::to_be_bytes).as_flattened());
+            let key = format!("{}/{series:016x}", String::from_utf8_lossy(name));
+            out.finish(origin, timestamp, Some(key.as_bytes()))
+        })?;
     }
     Ok(())
 }

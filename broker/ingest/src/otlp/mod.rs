@@ -9,24 +9,29 @@
 //! ```
 //!
 //! A request in JSON is first converted to protobuf, so both encodings give the same records.
-//! `docs/jobs/ingest.md` lists the fields of the records.
+//! `docs/jobs/ingest.md` lists the fields of the records, and `rejected` says which errors cost one
+//! item and which the request.
 
 mod logs;
 mod metrics;
 mod spans;
 
 mod json;
+mod scalars;
 mod schema;
 mod writer;
+
+mod rejected;
 
 pub mod wire;
 
 use crate::Error;
 use crate::batches::Batcher;
 use wire::Message;
-use writer::{Origin, Writer};
+use writer::Writer;
 
 pub(crate) use json::from_json;
+pub use rejected::Rejected;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Signal {
@@ -35,38 +40,54 @@ pub enum Signal {
     Metrics,
 }
 
+impl Signal {
+    /// What becomes a record.
+    fn item(self) -> &'static str {
+        match self {
+            Signal::Logs => "log record",
+            Signal::Traces => "span",
+            Signal::Metrics => "data point",
+        }
+    }
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Encoding {
     Protobuf,
     Json,
 }
 
-pub(crate) fn read(request: &[u8], signal: Signal, batcher: &mut Batcher<'_>) -> Result<(), Error> {
-    let mut writer = Writer::new(batcher);
-    read_groups(request, signal, &mut writer).map_err(|error| {
-        let item = match signal {
-            Signal::Logs => "log record",
-            Signal::Traces => "span",
-            Signal::Metrics => "data point",
-        };
-        error.at(format_args!("{item} {}", writer.records() + 1))
-    })
+/// Adds a record for each item of a request, or else adds the item to `rejected`.
+pub(crate) fn read(
+    request: &[u8],
+    signal: Signal,
+    batcher: &mut Batcher<'_>,
+    rejected: &mut Option<Rejected>,
+) -> Result<(), Error> {
+    if signal == Signal::Logs && batcher.needs_keys() {
+        let reason = "log records have no key, but the topic is compacted; set its cleanup.policy \
+                      to delete";
+        return Err(Error::Invalid(reason.to_owned()));
+    }
+    let mut writer = Writer::new(batcher, signal, rejected);
+    read_groups(request, signal, &mut writer)
+        .map_err(|error| error.at(format_args!("{} {}", signal.item(), writer.position())))
 }
 
 fn read_groups(request: &[u8], signal: Signal, writer: &mut Writer<'_, '_>) -> Result<(), Error> {
-    let read_item = match signal {
-        Signal::Logs => logs::read,
-        Signal::Traces => spans::read,
-        Signal::Metrics => metrics::read,
-    };
     for group in Message::parse(request)?.messages(1) {
         let group = group?;
-        let mut origin: Origin = writer.origin(&group.message(1)?)?;
+        let mut origin = writer.origin(&group.message(1)?)?;
         for group in group.messages(2) {
             let group = group?;
-            origin.scope = group.message(1)?.bytes(1)?;
+            writer.set_scope(&mut origin, group.message(1)?.bytes(1)?)?;
             for item in group.messages(2) {
-                read_item(&item?, &origin, writer)?;
+                let (item, origin) = (&item?, &origin);
+                match signal {
+                    Signal::Logs => writer.item(origin, |out| logs::read(item, origin, out))?,
+                    Signal::Traces => writer.item(origin, |out| spans::read(item, origin, out))?,
+                    Signal::Metrics => metrics::read(item, origin, writer)?,
+                }
             }
         }
     }

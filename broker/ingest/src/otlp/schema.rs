@@ -8,6 +8,11 @@ pub(super) type Field = (&'static str, u32, Type);
 
 #[derive(Clone, Copy)]
 pub(super) enum Type {
+    /// A message that contains items, with its name in errors.
+    Group(&'static str, &'static [Field]),
+    /// A log record, span or data point.
+    Item(&'static [Field]),
+    /// Any other message.
     Nested(&'static [Field]),
     /// An `AnyValue`. It contains itself, which a constant cannot.
     Any,
@@ -29,17 +34,51 @@ pub(super) enum Type {
 
 use Type::*;
 
+impl Type {
+    /// The fields of a message. A scalar has none.
+    pub fn fields(self) -> Option<&'static [Field]> {
+        match self {
+            Group(_, fields) | Item(fields) | Nested(fields) => Some(fields),
+            Any => Some(ANY_VALUE),
+            _ => None,
+        }
+    }
+
+    /// What a sender must write in JSON.
+    pub fn expected(self) -> String {
+        let text = match self {
+            Group(_, fields) | Item(fields) | Nested(fields) => return object_with(fields),
+            Any => return object_with(ANY_VALUE),
+            Id(bytes) => return format!("{} hexadecimal digits", 2 * bytes),
+            Text => "a string",
+            Base64 => "a string in base64",
+            Bool => "true or false",
+            Enum(_) | Severity => "the number of an enum value",
+            Int64 | Sfixed64 => "a signed 64-bit integer",
+            Uint64 | Fixed64 => "an unsigned 64-bit integer",
+            Sint32 => "a signed 32-bit integer",
+            Double => "a number",
+        };
+        text.to_owned()
+    }
+}
+
+fn object_with(fields: &[Field]) -> String {
+    let names = Vec::from_iter(fields.iter().map(|(name, ..)| *name).take(3));
+    format!("an object with members such as {}", names.join(", "))
+}
+
 #[rustfmt::skip]
 pub(super) fn request(signal: Signal) -> &'static [Field] {
     const RESOURCE: Field = ("resource", 1, Nested(&[attributes(1)]));
     const SCOPE: Field = ("scope", 1, Nested(&[("name", 1, Text)]));
-    const LOGS: Field = ("scopeLogs", 2, Nested(&[SCOPE, ("logRecords", 2, Nested(LOG))]));
-    const SPANS: Field = ("scopeSpans", 2, Nested(&[SCOPE, ("spans", 2, Nested(SPAN))]));
-    const METRICS: Field = ("scopeMetrics", 2, Nested(&[SCOPE, ("metrics", 2, Nested(METRIC))]));
+    const LOGS: Field = ("scopeLogs", 2, Group("scope", &[SCOPE, ("logRecords", 2, Item(LOG))]));
+    const SPANS: Field = ("scopeSpans", 2, Group("scope", &[SCOPE, ("spans", 2, Item(SPAN))]));
+    const METRICS: Field = ("scopeMetrics", 2, Group("scope", &[SCOPE, ("metrics", 2, METRIC)]));
     match signal {
-        Signal::Logs => &[("resourceLogs", 1, Nested(&[RESOURCE, LOGS]))],
-        Signal::Traces => &[("resourceSpans", 1, Nested(&[RESOURCE, SPANS]))],
-        Signal::Metrics => &[("resourceMetrics", 1, Nested(&[RESOURCE, METRICS]))],
+        Signal::Logs => &[("resourceLogs", 1, Group("resource", &[RESOURCE, LOGS]))],
+        Signal::Traces => &[("resourceSpans", 1, Group("resource", &[RESOURCE, SPANS]))],
+        Signal::Metrics => &[("resourceMetrics", 1, Group("resource", &[RESOURCE, METRICS]))],
     }
 }
 
@@ -49,7 +88,7 @@ const fn attributes(number: u32) -> Field {
     ("attributes", number, KEY_VALUE)
 }
 
-pub(super) const ANY_VALUE: &[Field] = &[
+const ANY_VALUE: &[Field] = &[
     ("stringValue", 1, Text),
     ("boolValue", 2, Bool),
     ("intValue", 3, Int64),
@@ -88,18 +127,18 @@ const SPAN: &[Field] = &[
 ];
 
 #[rustfmt::skip]
-const METRIC: &[Field] = &[
+const METRIC: Type = Group("metric", &[
     ("name", 1, Text),
     ("unit", 3, Text),
-    ("gauge", 5, Nested(&[points(NUMBER)])),
-    ("sum", 7, Nested(&[points(NUMBER), TEMPORALITY, ("isMonotonic", 3, Bool)])),
-    ("histogram", 9, Nested(&[points(HISTOGRAM), TEMPORALITY])),
-    ("exponentialHistogram", 10, Nested(&[points(EXPONENTIAL_HISTOGRAM), TEMPORALITY])),
-    ("summary", 11, Nested(&[points(SUMMARY)])),
-];
+    ("gauge", 5, Group("metric", &[points(NUMBER)])),
+    ("sum", 7, Group("metric", &[points(NUMBER), TEMPORALITY, ("isMonotonic", 3, Bool)])),
+    ("histogram", 9, Group("metric", &[points(HISTOGRAM), TEMPORALITY])),
+    ("exponentialHistogram", 10, Group("metric", &[points(EXPONENTIAL_HISTOGRAM), TEMPORALITY])),
+    ("summary", 11, Group("metric", &[points(SUMMARY)])),
+]);
 
 const fn points(fields: &'static [Field]) -> Field {
-    ("dataPoints", 1, Nested(fields))
+    ("dataPoints", 1, Item(fields))
 }
 
 const fn flags(number: u32) -> Field {

@@ -3,9 +3,9 @@
 //! The record's time is the span's end. A span is exported when it ends, so with its start as the
 //! event time, the slowest spans would be the late records.
 
+use super::rejected::Fault;
 use super::wire::Message;
 use super::writer::{Origin, Writer, hex_id};
-use crate::Error;
 
 pub(super) const KINDS: [&str; 6] = [
     "unspecified",
@@ -21,7 +21,7 @@ pub(super) fn read(
     span: &Message<'_>,
     origin: &Origin<'_>,
     out: &mut Writer<'_, '_>,
-) -> Result<(), Error> {
+) -> Result<(), Fault> {
     let (start_ns, end_ns) = (span.number(7)?, span.number(8)?);
     let timestamp = out.begin(end_ns.max(start_ns), origin)?;
     out.text("name", span.bytes(5)?)?;

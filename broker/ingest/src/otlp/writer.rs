@@ -6,62 +6,112 @@ use base64::Engine;
 use crc_fast::{CrcAlgorithm, checksum};
 use serde::Serialize;
 
+use super::Signal;
+use super::rejected::{Fault, Place, Rejected};
 use super::wire::{Message, Value};
 use crate::Error;
 use crate::batches::{Batcher, Record};
 use crate::json::BASE64;
 
 /// The deepest nesting of lists and maps in an attribute or a log body.
-const DEPTH_MAX: usize = 32;
+pub(super) const DEPTH_MAX: usize = 32;
 
-type Result<T = ()> = std::result::Result<T, Error>;
+type Result<T = (), E = Fault> = std::result::Result<T, E>;
 
 /// The fields that all records of one resource and scope share.
+#[derive(Default)]
 pub(super) struct Origin<'b> {
     /// The attribute `service.name`.
     service: &'b [u8],
-    pub scope: &'b [u8],
     /// The resource's attributes as a JSON object.
     resource: Vec<u8>,
     pub resource_hash: u64,
+    resource_error: Option<Error>,
+    scope: &'b [u8],
+    pub scope_hash: u64,
+    scope_error: Option<Error>,
 }
 
 /// Every value is followed by a comma, which the end of its container replaces.
 pub(super) struct Writer<'w, 'd> {
     batcher: &'w mut Batcher<'d>,
+    signal: Signal,
+    rejected: &'w mut Option<Rejected>,
     out: Vec<u8>,
-    records: usize,
+    /// The items so far, whether they were stored or rejected.
+    items: usize,
 }
 
 impl<'w, 'd> Writer<'w, 'd> {
-    pub fn new(batcher: &'w mut Batcher<'d>) -> Writer<'w, 'd> {
+    pub fn new(
+        batcher: &'w mut Batcher<'d>,
+        signal: Signal,
+        rejected: &'w mut Option<Rejected>,
+    ) -> Writer<'w, 'd> {
         Writer {
             batcher,
+            signal,
+            rejected,
             out: Vec::new(),
-            records: 0,
+            items: 0,
         }
     }
 
-    pub fn records(&self) -> usize {
-        self.records
+    /// The number of the current item, from 1.
+    pub fn position(&self) -> usize {
+        self.items + 1
     }
 
-    pub fn origin<'b>(&mut self, resource: &Message<'b>) -> Result<Origin<'b>> {
-        let mut service: &[u8] = &[];
+    pub fn origin<'b>(&mut self, resource: &Message<'b>) -> Result<Origin<'b>, Error> {
+        let mut origin = Origin::default();
         for attribute in resource.messages(1) {
             let attribute = attribute?;
             if attribute.bytes(1)? == b"service.name" {
-                service = attribute.message(2)?.bytes(1)?;
+                origin.service = attribute.message(2)?.bytes(1)?;
             }
         }
         self.out.clear();
-        let resource_hash = self.map(resource, 1, 0)?;
-        Ok(Origin {
-            service,
-            scope: &[],
-            resource: self.out.clone(),
-            resource_hash,
-        })
+        let written = self.map(resource, 1, 0).and_then(|hash| {
+            self.batcher.check_size(self.out.len())?;
+            (origin.resource, origin.resource_hash) = (self.out.clone(), hash);
+            Ok(())
+        });
+        origin.resource_error = Fault::split(written)?;
+        Ok(origin)
+    }
+
+    pub fn set_scope<'b>(&self, origin: &mut Origin<'b>, name: &'b [u8]) -> Result<(), Error> {
+        (origin.scope, origin.scope_hash) = (name, hash_of(name));
+        let fits = self.batcher.check_size(name.len());
+        origin.scope_error = Fault::split(fits.map_err(Fault::from))?;
+        Ok(())
+    }
+
+    /// Adds the record that `write` makes of an item, or else rejects the item.
+    pub fn item(
+        &mut self,
+        origin: &Origin<'_>,
+        write: impl FnOnce(&mut Self) -> Result,
+    ) -> Result<(), Error> {
+        if let Some(error) = &origin.resource_error {
+            self.reject(Some("resource"), error);
+        } else if let Some(error) = &origin.scope_error {
+            self.reject(Some("scope"), error);
+        } else if let Some(error) = Fault::split(write(self))? {
+            self.batcher.count_discarded(self.out.len())?;
+            self.reject(None, &error);
+        }
+        self.items += 1;
+        Ok(())
+    }
+
+    fn reject(&mut self, shared: Option<&'static str>, error: &Error) {
+        let place = Place {
+            signal: self.signal,
+            position: self.position(),
+            shared,
+        };
+        Rejected::add(self.rejected, 1, &place, error);
     }
 
     /// Begins a record, and returns its timestamp. A time of 0 is unknown, and becomes the time of
@@ -79,6 +129,12 @@ impl<'w, 'd> Writer<'w, 'd> {
     }
 
     pub fn finish(&mut self, origin: &Origin<'_>, timestamp: i64, key: Option<&[u8]>) -> Result {
+        if key.is_none() && self.batcher.needs_keys() {
+            return Err(Fault::invalid_item(
+                "has no trace id, which a compacted topic needs as the key; send one, or set the \
+                 topic's cleanup.policy to delete",
+            ));
+        }
         self.text("scope", origin.scope)?;
         self.name("resource");
         self.out.extend_from_slice(&origin.resource);
@@ -89,7 +145,6 @@ impl<'w, 'd> Writer<'w, 'd> {
             timestamp: Some(timestamp),
             ..Record::of(&self.out)
         })?;
-        self.records += 1;
         Ok(())
     }
 
@@ -157,9 +212,9 @@ impl<'w, 'd> Writer<'w, 'd> {
         Ok(())
     }
 
-    pub fn array<T, E: Into<Error>>(
+    pub fn array<T, E: Into<Fault>>(
         &mut self,
-        elements: impl Iterator<Item = std::result::Result<T, E>>,
+        elements: impl Iterator<Item = Result<T, E>>,
         mut write: impl FnMut(&mut Self, T) -> Result,
     ) -> Result {
         self.out.push(b'[');
@@ -197,8 +252,10 @@ impl<'w, 'd> Writer<'w, 'd> {
     /// Writes an `AnyValue`. Bytes become base64.
     pub fn any(&mut self, value: &Message<'_>, depth: usize) -> Result {
         if depth > DEPTH_MAX {
-            let reason = format!("has a value that is nested more than {DEPTH_MAX} levels deep");
-            return Err(Error::Invalid(reason));
+            return Err(Fault::invalid_item(format!(
+                "has a value that is nested more than {DEPTH_MAX} levels deep; flatten it, or \
+                 send it as a string"
+            )));
         }
         match (1..=7).find_map(|field| Some((field, value.get(field)?))) {
             Some((1, Value::Bytes(text))) => self.string(text)?,
@@ -232,8 +289,9 @@ pub(super) fn hash_of(bytes: &[u8]) -> u64 {
 
 pub(super) fn hex_id(id: &[u8]) -> Result<Option<String>> {
     if id.len() > 16 {
-        let reason = "has a trace or span id of more than 16 bytes";
-        return Err(Error::Invalid(reason.to_owned()));
+        return Err(Fault::invalid_item(
+            "has an id of more than 16 bytes; send 16 bytes as a trace id, and 8 as a span id",
+        ));
     }
     let number = (id.iter()).fold(0u128, |number, byte| number << 8 | u128::from(*byte));
     Ok((number != 0).then(|| format!("{number:0digits$x}", digits = 2 * id.len())))

@@ -15,6 +15,7 @@ use hyper::body::{Body, Incoming};
 use hyper::header::EXPECT;
 use hyper::{HeaderMap, StatusCode};
 use streamgauge_config::ingest::IngestConfig;
+use streamgauge_ingest::otlp::Rejected;
 use streamgauge_ingest::{Batches, EXPANSION_MAX, Error, detect_codec};
 use streamgauge_replica::shard::event::Held;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -33,6 +34,9 @@ const DISCARD_TIME_MAX: Duration = Duration::from_secs(5);
 const ESTIMATE_BYTES_MIN: usize = 1 << 20;
 const SMALL_BODY_BYTES: usize = 16 << 10;
 const MEDIUM_BODY_BYTES: usize = 1 << 20;
+
+/// The records of a body, and the OTLP items that were left out.
+pub(super) type Converted = (Batches, Option<Rejected>);
 
 pub(super) struct Memory {
     body_bytes_max: usize,
@@ -146,8 +150,8 @@ impl Memory {
     pub async fn convert(
         &self,
         body: &Arc<Received>,
-        convert: impl Fn(&[u8], usize) -> Result<Batches, Error> + Send + Sync + 'static,
-    ) -> Result<(Batches, Held), Rejection> {
+        convert: impl Fn(&[u8], usize) -> Result<Converted, Error> + Send + Sync + 'static,
+    ) -> Result<(Converted, Held), Rejection> {
         let convert = Arc::new(convert);
         let ratio = detect_codec(&body.bytes).map_or(4, |_| 32);
         let estimate = (ratio * body.bytes.len()).max(ESTIMATE_BYTES_MIN);
@@ -160,9 +164,9 @@ impl Memory {
             let failed = |_| Rejection::new(StatusCode::INTERNAL_SERVER_ERROR, "internal error");
             let (converted, mut reserved) = converting.await.map_err(failed)?;
             match converted {
-                Ok(batches) => {
+                Ok((batches, rejected)) => {
                     let kept = reserved.split(units(batches.bytes) as usize);
-                    return Ok((batches, Arc::new(kept.unwrap_or(reserved))));
+                    return Ok(((batches, rejected), Arc::new(kept.unwrap_or(reserved))));
                 }
                 Err(Error::Decompressed { .. } | Error::Expanded { .. })
                     if limit < self.decompressed_bytes_max =>

@@ -2,8 +2,10 @@
 //!
 //! A request is authorized and throttled as Produce is. Its body is received and converted to
 //! batches before the first one is appended, and the response waits for all commits. A 4xx status
-//! therefore means that nothing was written. After a 503, any part may have been.
+//! therefore means that nothing was written. After a 503, any part may have been. Only OTLP can
+//! succeed in part: its response then counts the items that were rejected.
 
+mod losses;
 mod memory;
 mod response;
 mod route;
@@ -39,6 +41,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 pub(super) struct Ingest {
     memory: Memory,
+    losses: losses::Losses,
     producer: Producer,
     /// Held while a topic is created, so that its first requests create it once.
     creating: Mutex<()>,
@@ -48,6 +51,7 @@ impl Ingest {
     pub fn new(config: &IngestConfig) -> Ingest {
         Ingest {
             memory: Memory::new(config),
+            losses: Default::default(),
             producer: Producer::default(),
             creating: Mutex::default(),
         }

@@ -13,7 +13,7 @@ use hyper::header::{ALLOW, HeaderValue, RETRY_AFTER};
 use hyper::{Response, StatusCode};
 use serde_json::{Value, json};
 use streamgauge_ingest::Error;
-use streamgauge_ingest::otlp::{self, Encoding};
+use streamgauge_ingest::otlp::{self, Encoding, Rejected};
 
 use super::super::{Body, respond_with};
 use super::route::{PROTOBUF, Route};
@@ -30,6 +30,8 @@ pub(super) struct Written {
     pub offsets: BTreeMap<i32, Vec<Range<i64>>>,
     /// The partition of each record of a REST Proxy request.
     pub order: Vec<i32>,
+    /// The items of an OTLP request that were left out.
+    pub rejected: Option<Rejected>,
 }
 
 #[derive(Debug)]
@@ -106,9 +108,17 @@ impl Route {
         let (content_type, body) = match self {
             Route::Lines => (JSON, line(&summary(&written))),
             Route::RestProxy => (REST_PROXY, offsets(written)),
-            // An export response without `partial_success`.
-            Route::Otlp(_, Encoding::Json) => (JSON, line(&json!({}))),
-            Route::Otlp(_, Encoding::Protobuf) => (PROTOBUF, whole(Vec::new())),
+            Route::Otlp(signal, encoding) => {
+                let (content_type, complete) = match encoding {
+                    Encoding::Json => (JSON, "{}\n"),
+                    Encoding::Protobuf => (PROTOBUF, ""),
+                };
+                let partial = written.rejected.map(|it| it.response(*signal, *encoding));
+                (
+                    content_type,
+                    whole(partial.unwrap_or_else(|| complete.into())),
+                )
+            }
         };
         respond_with(StatusCode::OK, content_type, body)
     }

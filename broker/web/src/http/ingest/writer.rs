@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use streamgauge_config::{BrokerLayers, TopicConfig};
-use streamgauge_ingest::{Batches, Destination, Error, decode};
+use streamgauge_ingest::{Batches, Destination, Error, decode_partially};
 use streamgauge_node::services::Broker;
 use streamgauge_node::services::account::Account;
 use streamgauge_node::services::produce::{Producer, validation_rules};
@@ -18,7 +18,7 @@ use streamgauge_security::{Operation, Rights};
 use tokio::time::Instant;
 
 use super::Ingest;
-use super::memory::{Received, Upload};
+use super::memory::{Converted, Received, Upload};
 use super::response::{Rejection, Written};
 use super::route::Wanted;
 
@@ -47,12 +47,19 @@ impl Writer<'_> {
         topic.check_writable().map_err(Rejection::invalid)?;
         let any = Producer::any_partition(&self.broker.node, &topic);
         let (config, count) = (topic.config(), topic.partition_count());
-        let (batches, memory) = self.convert(&body, &config, count, any).await?;
+        let ((batches, rejected), memory) = self.convert(&body, &config, count, any).await?;
         drop(body);
         // A compressed body counts with the size that it has in the log.
         let growth = batches.bytes.saturating_sub(sent_bytes);
         self.account.charge(Quota::ProducedBytes, growth as f64);
-        self.append(&topic, batches, &memory).await
+        let written = self.append(&topic, batches, &memory).await?;
+        if let Some(rejected) = &rejected {
+            self.ingest.losses.report(&topic.name, rejected.clone());
+        }
+        Ok(Written {
+            rejected,
+            ..written
+        })
     }
 
     fn topic(&self) -> Option<Arc<TopicHandle>> {
@@ -110,7 +117,7 @@ impl Writer<'_> {
         config: &TopicConfig,
         partition_count: i32,
         any_partition: i32,
-    ) -> Result<(Batches, Held), Rejection> {
+    ) -> Result<(Converted, Held), Rejection> {
         let (wanted, account) = (self.wanted.clone(), self.account.clone());
         let partition = wanted.partition.unwrap_or(any_partition);
         if !(0..partition_count).contains(&partition) {
@@ -126,7 +133,8 @@ impl Writer<'_> {
             now_ms: clock::now_ms(),
         };
         let convert = move |body: &[u8], bytes_max| {
-            account.timed(|| decode(body, wanted.codec, &wanted.format, &destination, bytes_max))
+            let Wanted { codec, format, .. } = &wanted;
+            account.timed(|| decode_partially(body, *codec, format, &destination, bytes_max))
         };
         self.ingest.memory.convert(body, convert).await
     }
@@ -156,6 +164,7 @@ impl Writer<'_> {
             topic: Arc::clone(&topic.name),
             offsets: Default::default(),
             order: batches.order,
+            rejected: None,
         };
         while let Some((index, ranges)) = appends.next().await {
             let ranges = ranges.map_err(|reason| {
