@@ -1,5 +1,6 @@
 //! A broker that is configured as Kafka is: by its file, its variables and its admin APIs.
 
+use std::ffi::OsString;
 use std::fs;
 use std::time::Duration;
 
@@ -14,8 +15,9 @@ use streamgauge_protocol::messages::{
     IncrementalAlterConfigsRequest, ListTransactionsRequest,
 };
 use streamgauge_tests::broker::{
-    Broker, empty_directory, free_ports, only_streamgauge, streamgauge,
+    Broker, Peer, empty_directory, free_ports, only_streamgauge, streamgauge,
 };
+use streamgauge_tests::fetch::{clients_dir, java};
 use streamgauge_tests::process::{poll, run, spawn_logged};
 use streamgauge_tests::requests::{self, text};
 use streamgauge_tests::wire::Wire;
@@ -119,6 +121,55 @@ fn three_brokers_form_a_cluster_from_kafkas_file_and_variables() {
         broker.wait().unwrap();
     }
     assert!(checks.is_ok());
+}
+
+/// Starts a broker with a `server.properties`, and with these variables set to the file's path.
+fn start_with_file(name: &str, properties: &str, mut variables: Vec<OsString>) -> Broker {
+    let directory = empty_directory("e2e", name);
+    let file = directory.join("server.properties");
+    fs::write(&file, properties).unwrap();
+    variables.push("STREAMGAUGE_CONFIG".into());
+    let program = Box::new(move || {
+        let mut command = streamgauge();
+        command.envs(variables.iter().map(|variable| (variable, &file)));
+        command
+    });
+    let settings = vec!["http.listeners=127.0.0.1:0".to_owned()];
+    Broker::start_in(directory, Peer::Streamgauge, program, settings)
+}
+
+#[test]
+fn a_broker_starts_with_all_of_kafkas_defaults_and_with_removed_settings() {
+    let Some(mut java) = java().filter(|_| !only_streamgauge("ignored settings")) else {
+        return;
+    };
+    java.arg(clients_dir().join("java/Defaults.java"));
+    let defaults = run(java, TIME_MAX).expect_success("Defaults.java");
+    assert!(defaults.lines().count() > 250, "{defaults}");
+    let removed = "inter.broker.protocol.version=3.9\nlog.message.format.version=2.8\n";
+    let broker = start_with_file("kafka-defaults", &(defaults + removed), Vec::new());
+    let mut wire = Wire::connect(broker.address());
+    assert!(wire.ask(12, &requests::metadata(None)).is_some());
+    let log = fs::read_to_string(broker.scratch_dir().join("broker.log")).unwrap();
+    let warning = log.lines().find(|line| line.contains("are ignored"));
+    for name in ["inter.broker.protocol.version", "ssl.keymanager.algorithm"] {
+        assert!(warning.is_some_and(|line| line.contains(name)), "{log}");
+    }
+}
+
+#[test]
+fn the_variables_of_other_commands_do_not_prevent_a_start() {
+    if only_streamgauge("the command line") {
+        return;
+    }
+    let (mut commands, mut variables) = (vec![streamgauge::cli::command()], Vec::new());
+    while let Some(command) = commands.pop() {
+        let names = command.get_arguments().filter_map(clap::Arg::get_env);
+        variables.extend(names.map(OsString::from));
+        commands.extend(command.get_subcommands().cloned());
+    }
+    assert!(variables.contains(&"STREAMGAUGE_SCHEMA_REGISTRY".into()));
+    start_with_file("command-variables", "node.id=1", variables).assert_alive();
 }
 
 #[test]

@@ -27,6 +27,8 @@ const ENVIRONMENT_OF_COMMAND_LINE: &[&str] = &[
     "STREAMGAUGE_CONFIG",
     "STREAMGAUGE_BOOTSTRAP_SERVER",
     "STREAMGAUGE_COMMAND_CONFIG",
+    "STREAMGAUGE_SCHEMA_REGISTRY",
+    "STREAMGAUGE_SCHEMA_REGISTRY_LOGIN",
 ];
 
 /// Collects settings; later calls win over earlier ones.
@@ -93,7 +95,9 @@ impl ConfigLoader {
                 path: path.to_owned(),
                 line: property.line,
             };
-            match property.has_usual_name() || find(&property.name).is_some() {
+            let is_known = find(&property.name).is_some()
+                || kafka::may_ignore(&property.name, &property.value);
+            match property.has_usual_name() || is_known {
                 true => self.set(&property.name, &property.value, origin),
                 false => self.problems.push(ConfigProblem::Syntax {
                     origin,
@@ -149,7 +153,8 @@ impl ConfigLoader {
             }
             let plain = rest.to_ascii_lowercase().replace('_', ".");
             let own = format!("streamgauge.{plain}");
-            let key = if find(&plain).is_none() && find(&own).is_some() {
+            // `STREAMGAUGE_PORT` is a guess at a setting of ours, and not Kafka's removed `port`.
+            let key = if find(&plain).is_none() && find(&own).is_some() || plain == "port" {
                 own
             } else {
                 plain
@@ -232,13 +237,14 @@ impl ConfigLoader {
     }
 
     fn set(&mut self, key: &str, value: &str, origin: Origin) {
-        if kafka::may_ignore(key, value) {
+        // Kafka's defaults do not apply to flags like `--peers`, where an empty value is a mistake.
+        let is_own_flag = matches!(&origin, Origin::Flag { name } if name != "--set");
+        if kafka::may_ignore(key, value) && !(is_own_flag && find(key).is_some()) {
             let text = value.to_owned();
-            self.kafka
-                .0
-                .insert(key.to_owned(), StaticValue { text, origin });
-            return;
+            let value = StaticValue { text, origin };
+            return self.kafka.insert(key, value, &mut self.settings);
         }
+        self.kafka.remove(key);
         if let Some((_, reason)) = WITHOUT_MEANING.iter().find(|(name, _)| *name == key) {
             self.problems.push(ConfigProblem::Conflict {
                 origin: Some(origin),

@@ -255,7 +255,7 @@ impl Reader<'_> {
         if has_sasl && mechanisms.is_empty() {
             self.conflict(
                 Some("listeners"),
-                format!("listener {name} needs sasl.enabled.mechanisms"),
+                format!("listener {name} needs sasl.enabled.mechanisms other than GSSAPI"),
             );
         }
         let takes_tokens = mechanisms.contains_key(&Mechanism::OauthBearer);

@@ -1,6 +1,8 @@
 //! Support for Kafka's configuration: its settings that Streamgauge does not have, its controller
 //! listener, and the variables of its container images.
 
+mod ignored;
+
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
@@ -10,11 +12,9 @@ use super::broker::Listener;
 use super::broker_table::broker_definition;
 use super::load::ConfigProblem;
 use super::security::is_public;
-use super::settings::{Origin, StaticSettings, StaticValue};
+use super::settings::{Origin, StaticSettings, StaticValue, scope_of};
 
-/// The broker settings of Kafka 4.0 to 4.4 that Streamgauge does not have, except those about
-/// security: to ignore one of them could leave a broker unprotected.
-pub(super) const IGNORED: &str = include_str!("ignored.txt");
+pub(super) use ignored::{IGNORED, is_critical, may_ignore};
 
 const VOTERS: &str = "controller.quorum.voters";
 const BOOTSTRAP_SERVERS: &str = "controller.quorum.bootstrap.servers";
@@ -22,21 +22,9 @@ const CONTROLLER_NAMES: &str = "controller.listener.names";
 const INTER_BROKER_NAME: &str = "inter.broker.listener.name";
 const ROLES: &str = "process.roles";
 const PEER_LISTENER: &str = "streamgauge.peer.listener";
+const MECHANISMS: &str = "sasl.enabled.mechanisms";
+const ZOOKEEPER: &str = "zookeeper.connect";
 const PLAINTEXT: &str = "PLAINTEXT";
-
-/// Whether Kafka has this setting, and a broker can run without it.
-pub(super) fn may_ignore(name: &str, value: &str) -> bool {
-    IGNORED.lines().any(|ignored| ignored == name)
-        || name == "security.inter.broker.protocol" && value.trim() == PLAINTEXT
-}
-
-/// Whether a broker that ignored this unknown setting could be unprotected, or miss its cluster.
-pub(super) fn is_critical(name: &str) -> bool {
-    const STEMS: &str = "acl auth delegation jaas keystore password policy principal providers \
-                         quorum sasl security ssl tls truststore users zookeeper";
-    let mut words = name.split(['.', '_', '-']);
-    words.any(|word| STEMS.split(' ').any(|stem| word.starts_with(stem)))
-}
 
 /// The setting that a variable of Kafka's or Bitnami's image stands for.
 pub(super) fn setting_of(variable: &str) -> Option<String> {
@@ -59,7 +47,7 @@ pub(super) fn is_service_link(variable: &str, value: &str) -> bool {
 
 /// The settings for which [`may_ignore`] holds.
 #[derive(Debug, Default)]
-pub(super) struct KafkaSettings(pub BTreeMap<String, StaticValue>);
+pub(super) struct KafkaSettings(BTreeMap<String, StaticValue>);
 
 /// Kafka's controller listener, as it is bound and as it is advertised.
 struct ControllerListener {
@@ -73,6 +61,24 @@ impl KafkaSettings {
     pub fn ignored(&self) -> impl Iterator<Item = &str> {
         let names = self.0.keys().map(String::as_str);
         names.filter(|name| ![CONTROLLER_NAMES, BOOTSTRAP_SERVERS, ROLES].contains(name))
+    }
+
+    /// Records a setting for which [`may_ignore`] holds.
+    pub fn insert(&mut self, name: &str, value: StaticValue, settings: &mut StaticSettings) {
+        // A listener that is meant to use Kerberos must not fall back to other mechanisms.
+        if let Some(prefix) = name.strip_suffix(MECHANISMS) {
+            let settings = match prefix.strip_prefix("listener.name.") {
+                Some(listener) => settings.scope(scope_of(listener.trim_end_matches('.'))),
+                None => settings,
+            };
+            set(settings, MECHANISMS, "", value.origin.clone());
+        }
+        self.0.insert(name.to_owned(), value);
+    }
+
+    /// Forgets an ignored value, because a later one has replaced it.
+    pub fn remove(&mut self, name: &str) {
+        self.0.remove(name);
     }
 
     /// Turns the controller listener into the peer listener. Returns the address to bind for it, if
@@ -179,6 +185,15 @@ impl KafkaSettings {
         if let Some(controller) = controller.filter(|controller| controller.port != 0) {
             let voter = format!("{}@{}", text(settings, "node.id"), controller.address());
             self.set(settings, VOTERS, &voter);
+        } else if !self.list(ZOOKEEPER).is_empty() {
+            // Each broker of the cluster would otherwise found one of its own.
+            return Err(ConfigProblem::Conflict {
+                origin: self.origin(ZOOKEEPER),
+                reason: format!(
+                    "unknown setting {ZOOKEEPER}: brokers find each other without ZooKeeper; set \
+                     {VOTERS}, or remove it for a single broker"
+                ),
+            });
         }
         Ok(())
     }

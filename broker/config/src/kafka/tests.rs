@@ -1,4 +1,4 @@
-use super::IGNORED;
+use super::ignored::{DEFAULTS, IGNORED, REMOVED};
 use crate::{BrokerConfig, ConfigLoader, advice, broker_definition};
 
 /// The settings of a combined node, as Kafka 4 ships them.
@@ -52,6 +52,7 @@ fn the_ignored_settings_are_none_of_ours() {
     assert_eq!(
         IGNORED
             .lines()
+            .chain(REMOVED.lines())
             .find_map(broker_definition)
             .map(|it| it.name),
         None
@@ -74,6 +75,53 @@ fn the_file_of_a_combined_node_starts_a_cluster_of_one() {
         "these Kafka settings have no meaning here and are ignored: inter.broker.listener.name, \
          num.io.threads, share.coordinator.state.topic.min.isr"
     );
+}
+
+#[test]
+fn removed_settings_and_kafkas_defaults_are_ignored_and_named() {
+    let removed = REMOVED.lines().map(|name| format!("{name}=1"));
+    let others = [
+        "zookeeper.connect=z:2181",
+        "zookeeper.clientCnxnSocket=a.B",
+        "ssl.allow.dn.changes=False",
+        "listener.name.a.plain.sasl.login.refresh.window.factor=0.80",
+    ];
+    for line in removed.chain(DEFAULTS.lines().chain(others).map(str::to_owned)) {
+        let config = load(&line).unwrap();
+        let (name, _) = line.split_once('=').unwrap();
+        assert!(warning(&config, "Kafka").contains(name), "{line}");
+        assert_eq!(config.voters(), [1]);
+    }
+    let mut replaced = ConfigLoader::new();
+    replaced.file("server.properties", "node.id=-1");
+    replaced.flag("--node-id", "node.id", "1");
+    assert_eq!(advice::on_broker(&finish(replaced).unwrap()), [""; 0]);
+    let config = of_variables("KAFKA_SSL_KEYMANAGER_ALGORITHM=SunX509", true).unwrap();
+    assert!(warning(&config, "Kafka").ends_with("ssl.keymanager.algorithm"));
+}
+
+#[test]
+fn a_value_other_than_kafkas_default_is_refused() {
+    for (name, default) in DEFAULTS.lines().filter_map(|line| line.split_once('=')) {
+        for prefix in ["", "listener.name.plaintext."] {
+            let line = format!("{prefix}{name}={default}2");
+            assert!(load(&line).is_err(), "{line}");
+        }
+    }
+    let mut loader = ConfigLoader::new();
+    loader.flag("--peers", "controller.quorum.voters", "");
+    assert!(finish(loader).is_err());
+}
+
+#[test]
+fn a_listener_that_would_use_kerberos_is_refused() {
+    let sasl = "listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:SASL_PLAINTEXT";
+    let (all, own) = ("sasl.enabled.mechanisms", "listener.name.plaintext.");
+    for prefix in ["", own] {
+        let error = load(&format!("{sasl}\n{prefix}{all}=GSSAPI")).map(drop);
+        assert!(error.is_err_and(|error| error.contains("other than GSSAPI")));
+    }
+    assert!(load(&format!("{sasl}\n{all}=GSSAPI\n{own}{all}=PLAIN")).is_ok());
 }
 
 #[test]
