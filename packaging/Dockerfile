@@ -5,8 +5,7 @@
 # build.sh builds only the last stage, and supplies its own `compiled` and `base`.
 
 FROM docker.io/library/rust:1-trixie AS compiled
-RUN apt-get update && apt-get install -y --no-install-recommends python3 \
- && cargo install --locked cargo-deny@0.19.0
+RUN apt-get update && apt-get install -y --no-install-recommends python3
 WORKDIR /src
 COPY . .
 RUN packaging/notices.py >/THIRD-PARTY-NOTICES

@@ -9,7 +9,7 @@
 #   --binary FILE   packages FILE instead of running `cargo build --locked --profile dist`
 #   --out DIR       the output directory; by default target/packages
 #   --base FILE     keeps the image's Debian base in FILE, and reuses it if it exists
-#   --notices FILE  ships FILE instead of running notices.py, which needs cargo and cargo-deny
+#   --notices FILE  ships FILE instead of running notices.py, which needs cargo and Python 3
 #
 # Without `archive`, `deb` or `image`, it builds all three.
 set -euo pipefail

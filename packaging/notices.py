@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Prints the licences and notices of the third-party code in the binary.
 
-cargo-deny lists the crates for this machine's platform, and checks their licences against
-deny.toml. The texts are the files that each crate ships, including those of its vendored code.
+Cargo lists the crates for this machine's platform. The texts are the files that each crate ships,
+including those of its vendored code.
 """
 
 import json
@@ -50,12 +50,10 @@ def notices() -> Iterator[tuple[str, Path]]:
 
 def third_party_crates() -> list[Crate]:
     host = output("rustc", "--print", "host-tuple").strip()
-    deny = ["cargo-deny", "--locked", "--manifest-path", "broker/Cargo.toml"]
-    deny += ["--exclude-dev", "--target", host]
-    output(*deny, "check", "licenses")
-    listed = json.loads(output(*deny, "list", "--format=json", "--layout=crate"))
-    wanted = {tuple(key.split()[:2]) for key in listed}
-    metadata = output("cargo", "metadata", "--locked", "--format-version=1")
+    options = ["--locked", "--package=streamgauge", "--edges=no-dev", "--prefix=none"]
+    wanted = set(re.findall(r"(?m)^(\S+) v(\S+)", output("cargo", "tree", *options)))
+    options = ["--locked", "--format-version=1", f"--filter-platform={host}"]
+    metadata = output("cargo", "metadata", *options)
     crates = json.loads(metadata)["packages"]
     return [it for it in crates if it["source"] and (it["name"], it["version"]) in wanted]
 
@@ -86,7 +84,7 @@ def output(*command: str) -> str:
     try:
         result = subprocess.run(command, cwd=REPOSITORY, capture_output=True, encoding="utf-8")
     except FileNotFoundError:
-        remedy = "install Rust, then run: cargo install --locked cargo-deny@0.19.0"
+        remedy = "install Rust, or pass --notices FILE to build.sh"
         sys.exit(f"notices.py: {command[0]} is missing; {remedy}")
     if result.returncode != 0:
         sys.exit(f"{result.stderr}notices.py: {command[0]} failed")

@@ -25,7 +25,6 @@ jobs:
       - uses: actions/checkout@v4
       - run: apt-get update
       - run: apt-get install -y --no-install-recommends buildah jq mmdebstrap python3
-      - run: cargo install --locked cargo-deny@0.19.0
       - run: packaging/build.sh
         env:
           DEB_MAINTAINER: ${{ vars.DEB_MAINTAINER }}

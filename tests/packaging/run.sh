@@ -23,7 +23,7 @@ missing() {
     python3 systemd-analyze umoci; do
     has $program || echo $program
   done
-  for program in helm docker-compose cargo-deny; do
+  for program in helm docker-compose; do
     has $program || has micromamba || echo "$program or micromamba"
   done
   unshare --net --mount true 2>/dev/null || echo root
@@ -39,9 +39,9 @@ if [ -n "$(missing)" ]; then
   exit
 fi
 
-if ! has helm || ! has docker-compose || ! has cargo-deny; then
+if ! has helm || ! has docker-compose; then
   micromamba create --quiet --yes --prefix "$cache/tools" --override-channels -c conda-forge \
-    kubernetes-helm=4 docker-compose=5 cargo-deny=0.19
+    kubernetes-helm=4 docker-compose=5
 fi
 export PYTHONPATH=$cache/python PYTHONDONTWRITEBYTECODE=1
 python3 -c 'import yaml' 2>/dev/null ||
