@@ -13,6 +13,7 @@ mod jobs;
 mod life;
 mod limits;
 mod recipes;
+mod recompute;
 mod results;
 mod rollups;
 mod seed_case;

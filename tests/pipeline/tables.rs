@@ -15,7 +15,7 @@ having: n <> 0
 
 impl Store {
     /// Waits for the rows of a table, given without the header and with single spaces.
-    fn expect_rows(&self, topic: &str, expected: &str) {
+    pub fn expect_rows(&self, topic: &str, expected: &str) {
         self.wait_for(expected, || {
             let text = self.run(&format!("topic rows {topic}"), "").stdout;
             let rows = text.lines().skip(1);
@@ -24,7 +24,7 @@ impl Store {
         });
     }
 
-    fn refusal(&self, line: &str, input: &str) -> String {
+    pub fn refusal(&self, line: &str, input: &str) -> String {
         let finished = self.run(line, input);
         assert!(!finished.status.success(), "{}", finished.stdout);
         finished.stderr

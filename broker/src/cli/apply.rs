@@ -16,6 +16,7 @@ use streamgauge_jobs::declared::{Declared, scripts_in_directories};
 use streamgauge_operations::jobs::{Applied, Change};
 
 use super::error::CommandError;
+use super::recompute::{Advice, Spared, spared_jobs};
 use super::statement::StatementArgs;
 use super::terminal::print;
 use super::{ConnectArgs, ask, diagnosis, life, notes};
@@ -39,10 +40,12 @@ pub(super) struct ApplyArgs {
     dry_run: bool,
     /// Also recompute the results from this position: earliest, latest, a time, a duration such as
     /// 2h, an offset, or per-partition offsets such as 0:120,1:90. Alerts are not recomputed.
+    /// With several declarations, an unchanged job whose source has lost its beginning is skipped.
     #[arg(long, value_name = "POSITION", value_parser = life::position)]
     from: Option<Position>,
-    /// Recompute even if a downstream job that does not support revisions, such as a join, would
-    /// receive the results twice. Not needed for rollups, filters and alert rules.
+    /// Recompute even an unchanged job whose source has lost its beginning, and even if a
+    /// downstream job that does not support revisions, such as a join, would receive the results
+    /// twice. Rollups, filters and alert rules support revisions.
     #[arg(long, requires = "from")]
     force: bool,
     /// Also delete the derived topics and dashboards that the files do not declare. The results in
@@ -54,37 +57,56 @@ pub(super) struct ApplyArgs {
 }
 
 pub(super) async fn run(args: &ApplyArgs) -> Result<(), CommandError> {
-    let Documents {
-        declarations,
-        dashboards,
-    } = match args.statement.declaration()? {
-        Some(declaration) => Documents {
-            declarations: vec![declaration],
-            ..Documents::default()
-        },
-        None => read_documents(&args.files)?,
+    let (advice, documents) = match args.statement.declaration()? {
+        Some(declaration) => {
+            let documents = Documents {
+                declarations: vec![declaration],
+                ..Documents::default()
+            };
+            (Advice::default(), documents)
+        }
+        None => {
+            let declared = Declared::read(&args.files);
+            (Advice::new(&declared.declarations), documents_of(declared)?)
+        }
     };
+    let (declarations, dashboards) = (documents.declarations, documents.dashboards);
     let mut client = args.connect.connect_briefly().await?;
+    let mut spared = match &args.from {
+        Some(from) if declarations.len() > 1 && !args.force => {
+            spared_jobs(&mut client, &declarations, from).await
+        }
+        _ => Spared::new(),
+    };
     let mut refused = false;
     let mut taken = Vec::new();
     for declaration in &declarations {
-        match apply(
-            &mut client,
-            declaration,
-            args.from.as_ref(),
-            args.force,
-            args.dry_run,
-        )
-        .await
-        {
+        let topic = &declaration.topic;
+        let from = match spared.remove(topic) {
+            None => args.from.as_ref(),
+            Some(Ok(note)) => {
+                eprintln!("{topic}: {note}");
+                None
+            }
+            Some(Err(error)) => {
+                eprintln!("{topic}: {error}");
+                refused = true;
+                continue;
+            }
+        };
+        let (force, dry_run) = (args.force, args.dry_run);
+        match apply(&mut client, declaration, from, force, dry_run, &advice).await {
             Ok(applied) => {
                 taken.push(declaration);
                 let dry = if args.dry_run { " (dry run)" } else { "" };
                 let applied = applied.as_str();
-                print(&format!("{}: {applied}{dry}\n", declaration.topic))?;
+                print(&format!("{topic}: {applied}{dry}\n"))?;
             }
             Err(error) => {
-                eprintln!("{}: {error}", declaration.topic);
+                eprintln!(
+                    "{topic}: {}",
+                    advice.complete(topic, &error.to_string(), from)
+                );
                 refused = true;
             }
         }
@@ -111,7 +133,7 @@ pub(super) async fn run(args: &ApplyArgs) -> Result<(), CommandError> {
             notes::tell_of_source(&mut client, topic, declaration, source).await?;
         }
     }
-    diagnosis::after_apply(&args.connect, &mut client, &declarations, &taken).await;
+    diagnosis::after_apply(&args.connect, &mut client, &declarations, &taken, &advice).await;
     if refused {
         return Err(CommandError::Told);
     }
@@ -150,7 +172,10 @@ pub(super) async fn apply_dashboard(
 
 /// Everything that the files at `paths` declare. Every mistake of every file goes to stderr.
 pub(super) fn read_documents(paths: &[PathBuf]) -> Result<Documents, CommandError> {
-    let declared = Declared::read(paths);
+    documents_of(Declared::read(paths))
+}
+
+fn documents_of(declared: Declared) -> Result<Documents, CommandError> {
     for mistake in &declared.mistakes {
         eprintln!("{mistake}");
     }
@@ -176,11 +201,12 @@ pub(super) async fn apply(
     from: Option<&Position>,
     force: bool,
     dry_run: bool,
+    advice: &Advice,
 ) -> Result<Applied, ClientError> {
     let topic = &declaration.topic;
     let change = Change::plan(client, declaration, from, force).await?;
     if let Some(consequence) = &change.consequence {
-        eprintln!("{topic}: {consequence}");
+        eprintln!("{topic}: {}", advice.complete(topic, consequence, from));
     }
     let before = match change.hands_over && !dry_run {
         true => life::newest_version(client, topic).await,

@@ -16,6 +16,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::ConnectArgs;
 use super::error::CommandError;
+use super::recompute::Advice;
 use super::sample::{self, Bounds};
 use super::terminal::printable;
 
@@ -149,6 +150,7 @@ pub(super) async fn after_apply(
     client: &mut Client,
     declared: &[Declaration],
     taken: &[&Declaration],
+    advice: &Advice,
 ) {
     let sources = Sources::look_up(client, declared).await;
     let mut trials = Trials::default();
@@ -161,7 +163,10 @@ pub(super) async fn after_apply(
         }
         let trial = trials.try_quickly(connect, &sources, job);
         // The user may not be allowed to read the source. The job itself warns in any case.
-        if let Ok(Ok(warnings)) = timeout_at(end.min(now + TRIAL_TIME_MAX), trial).await {
+        if let Ok(Ok(mut warnings)) = timeout_at(end.min(now + TRIAL_TIME_MAX), trial).await {
+            for warning in &mut warnings {
+                warning.text = advice.complete(&job.topic, &warning.text, None);
+            }
             warn(&job.topic, &warnings);
         }
     }

@@ -32,6 +32,7 @@ use tracing_subscriber::EnvFilter;
 use super::apply::{apply, apply_dashboard};
 use super::error::CommandError;
 use super::produce::now_ms;
+use super::recompute::Advice;
 use super::serve::{environment, finish, listener};
 use super::terminal::{log_through, print, stop_signal};
 use brokers::Brokers;
@@ -223,7 +224,8 @@ async fn show_all(
             create_if_missing(&mut client, &side.topic, 1).await?;
             shown.push(side.topic.clone());
         }
-        if apply(&mut client, declaration, None, false, false).await? == Applied::Created {
+        let advice = Advice::default();
+        if apply(&mut client, declaration, None, false, false, &advice).await? == Applied::Created {
             new += 1;
         }
         shown.push(declaration.topic.clone());

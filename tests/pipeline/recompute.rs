@@ -1,0 +1,203 @@
+//! `apply --from` with several declarations recomputes no job that would lose results by it.
+
+use std::fs;
+
+use streamgauge_protocol::batch::BatchBuilder;
+use streamgauge_protocol::messages::DeleteRecordsRequest;
+use streamgauge_protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsTopic,
+};
+use streamgauge_tests::broker::{Broker, only_streamgauge};
+use streamgauge_tests::process::Finished;
+use streamgauge_tests::requests::{produce, text};
+use streamgauge_tests::wire::Wire;
+
+use crate::table_readers::Store;
+
+fn table(topic: &str, source: &str) -> String {
+    format!(
+        "topic: {topic}\npartitions: 1\nfrom: {{ topic: {source} }}\ngroup_by: [item]\n\
+         aggregate: {{ n: sum(n) }}\nconfigs: {{ cleanup.policy: 'compact,delete' }}\n"
+    )
+}
+
+/// A broker with one record in each of the topics `moves` and `whole`, and a directory of jobs.
+struct Jobs(Store);
+
+impl Jobs {
+    fn open(name: &str) -> Jobs {
+        let store = Store(Broker::start(name));
+        for topic in ["moves", "whole"] {
+            store.succeed(&format!("topic create {topic} --partitions 1"), "");
+            store.succeed(&format!("produce {topic}"), "{\"item\":\"nut\",\"n\":5}\n");
+        }
+        Jobs(store)
+    }
+
+    fn path(&self, file: &str) -> String {
+        self.0.0.scratch_dir().join(file).display().to_string()
+    }
+
+    fn write(&self, file: &str, text: &str) {
+        fs::write(self.path(file), text).unwrap();
+    }
+
+    /// Applies a file, or the directory for "".
+    fn apply(&self, file: &str, flags: &str) -> Finished {
+        let line = format!("apply -f {} {flags}", self.path(file));
+        self.0.run(line.trim(), "")
+    }
+
+    /// Expects success and this output, and returns the jobs that are named as left alone.
+    fn spared(&self, file: &str, flags: &str, expected: &str) -> Vec<String> {
+        let applied = self.apply(file, flags);
+        let lines = applied.stderr.lines();
+        let named = lines.filter_map(|line| line.split_once(": not recomputed"));
+        let named = named.map(|(topic, _)| topic.to_owned()).collect();
+        let said = applied.expect_success("apply");
+        assert_eq!(Vec::from_iter(said.lines()).join(", "), expected);
+        named
+    }
+
+    fn expire_first_record(&self, topic: &str) {
+        let partition = DeleteRecordsPartition::default().with_offset(1);
+        let topic = DeleteRecordsTopic::default()
+            .with_name(text(topic))
+            .with_partitions(vec![partition]);
+        let request = DeleteRecordsRequest::default()
+            .with_topics(vec![topic])
+            .with_timeout_ms(60_000);
+        let answer = Wire::connect(self.0.0.address()).ask(1, &request).unwrap();
+        assert_eq!(answer.topics[0].partitions[0].low_watermark, 1);
+    }
+}
+
+#[test]
+fn an_unchanged_table_keeps_the_rows_of_expired_records_unless_forced() {
+    if only_streamgauge("jobs") {
+        return;
+    }
+    let jobs = Jobs::open("recompute-tables");
+    for (topic, source) in [("a", "moves"), ("b", "whole"), ("c", "whole"), ("d", "b")] {
+        jobs.write(&format!("{topic}.yaml"), &table(topic, source));
+    }
+    jobs.apply("", "").expect_success("apply");
+    for topic in ["a", "d"] {
+        jobs.0.expect_rows(topic, "nut 5");
+    }
+    jobs.expire_first_record("moves");
+    jobs.expire_first_record("b");
+
+    jobs.write(
+        "b.yaml",
+        &table("b", "whole").replace("sum(n)", "sum(n * 2)"),
+    );
+    let advice = format!(
+        "streamgauge apply -f {} --from earliest",
+        jobs.path("b.yaml")
+    );
+    let refusal = jobs.apply("", "").stderr;
+    assert!(refusal.contains(&advice), "{refusal}");
+
+    let outcome = "a: unchanged, b: changed, c: changed, d: unchanged";
+    let dry = outcome.replace("changed", "changed (dry run)");
+    assert_eq!(
+        jobs.spared("", "--from earliest --dry-run", &dry),
+        ["a", "d"]
+    );
+    assert_eq!(jobs.spared("", "--from earliest", outcome), ["a", "d"]);
+    // A job over a recomputed table follows it without a reset.
+    jobs.0.expect_rows("d", "nut 10");
+
+    // A change that keeps the state is made, and is no reason to recompute.
+    jobs.write(
+        "a.yaml",
+        &format!("{}description: Stock\n", table("a", "moves")),
+    );
+    let outcome = "a: changed, b: changed, c: changed, d: unchanged";
+    assert_eq!(jobs.spared("", "--from 1h", outcome), ["a", "d"]);
+    jobs.0.record(&[("nut", 1)]);
+    jobs.0.expect_rows("a", "nut 6");
+
+    let outcome = "a: changed, b: changed, c: changed, d: changed";
+    assert!(
+        jobs.spared("", "--from earliest --force", outcome)
+            .is_empty()
+    );
+    jobs.0.expect_rows("a", "nut 1");
+    assert!(
+        jobs.spared("a.yaml", "--from earliest", "a: changed")
+            .is_empty()
+    );
+}
+
+#[test]
+fn any_source_of_a_union_join_or_pattern_counts_also_in_a_script() {
+    if only_streamgauge("jobs") {
+        return;
+    }
+    let jobs = Jobs::open("recompute-script");
+    let script = "\
+        CREATE TABLE m (item STRING, n INT) WITH ('connector' = 'kafka', 'topic-pattern' = 'mov.*',
+          'format' = 'json');
+        INSERT INTO a SELECT item, SUM(n) AS n FROM m GROUP BY item;
+        INSERT INTO b SELECT item, COUNT(*) AS n FROM whole GROUP BY item;
+        INSERT INTO c SELECT item, COUNT(*) AS n
+          FROM (SELECT item FROM whole UNION ALL SELECT item FROM moves) GROUP BY item;
+        INSERT INTO d SELECT w.item, COUNT(*) AS n
+          FROM whole w JOIN moves v ON w.item = v.item GROUP BY w.item;";
+    jobs.write("all.sql", script);
+    jobs.apply("all.sql", "").expect_success("apply");
+    let rows = [("a", "nut 5"), ("c", "nut 2"), ("d", "nut 1")];
+    for (topic, rows) in rows {
+        jobs.0.expect_rows(topic, rows);
+    }
+    jobs.expire_first_record("moves");
+
+    let edited = script.replace("COUNT(*) AS n FROM whole", "COUNT(*) + 1 AS n FROM whole");
+    jobs.write("all.sql", &edited);
+    let applied = jobs.apply("all.sql", "--from earliest");
+    for (topic, _) in rows {
+        let note =
+            format!("{topic}: not recomputed, because source 'moves' has lost its beginning");
+        assert!(applied.stderr.contains(&note), "{}", applied.stderr);
+    }
+    applied.expect_success("apply --from");
+    jobs.0.expect_rows("b", "nut 2");
+    jobs.0.record(&[("nut", 1)]);
+    for (topic, rows) in [("a", "nut 6"), ("c", "nut 3"), ("d", "nut 2")] {
+        jobs.0.expect_rows(topic, rows);
+    }
+}
+
+#[test]
+fn windows_are_recomputed_from_a_time_that_the_source_retains() {
+    if only_streamgauge("jobs") {
+        return;
+    }
+    let jobs = Jobs::open("recompute-windows");
+    // 2025-10-09T08:53:20Z
+    let old = BatchBuilder::new().record(1_760_000_000_000, None, Some(b"{\"n\":1}"));
+    let request = produce("moves", 0, old.build().unwrap());
+    Wire::connect(jobs.0.0.address()).ask(9, &request).unwrap();
+    jobs.0.record(&[("nut", 1)]);
+    jobs.expire_first_record("moves");
+    let windows = format!(
+        "{}time: record\nwindow: {{ tumbling: 1m }}\n",
+        table("a", "moves")
+    );
+    jobs.write("a.yaml", &windows);
+    jobs.write("b.yaml", &table("b", "gone"));
+    jobs.apply("", "").expect_success("apply");
+
+    let (kept, recomputed) = ("a: unchanged, b: unchanged", "a: changed, b: unchanged");
+    assert_eq!(jobs.spared("", "--from earliest", kept), ["a", "b"]);
+    assert_eq!(
+        jobs.spared("", "--from 2025-10-09T08:53:30Z", kept),
+        ["a", "b"]
+    );
+    assert_eq!(
+        jobs.spared("", "--from 2025-10-09T09:00:00Z", recomputed),
+        ["b"]
+    );
+}
