@@ -4,6 +4,7 @@ mod compaction;
 mod full_disk;
 mod lost_shard;
 mod names;
+mod rewind;
 mod state_topics;
 
 use std::io::{BufRead, BufReader};

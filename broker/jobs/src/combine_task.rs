@@ -8,8 +8,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
-use futures_util::stream::{FuturesOrdered, StreamExt};
+use futures_util::future::{BoxFuture, FutureExt};
+use futures_util::stream::{self, FuturesOrdered, StreamExt};
 use streamgauge_aggregator::combine::due::Due;
 use streamgauge_aggregator::combine::{Added, CombineError, Combiner, CombinerConfig};
 use streamgauge_aggregator::flow::split_source;
@@ -34,10 +34,11 @@ use crate::partitions::log::{JobLog, LogError};
 use crate::remote::delegation::{Delegation, Turn};
 use crate::safeguards::crashes::Activity;
 use crate::source::mirrors::Mirrors;
+use crate::source::rewind::{Progress, SourcePartition};
 use crate::source::schemas;
 use crate::source::shared_reads::{self, JobColumns, Readers};
 use crate::source::source_time::{Answer, SourceTimes};
-use crate::spec::{JobContext, JobSpec};
+use crate::spec::{JobContext, JobSpec, begin_anew};
 use crate::state::internal::{StartMark, partials_batch};
 use crate::status::pauses::Pauses;
 
@@ -53,6 +54,8 @@ const QUIET_TICK_MS: i64 = 250;
 const SMALL_BATCH_BYTES_MAX: usize = 32 << 20;
 /// The longest wait for the clock.
 const WAIT_MS_MAX: i64 = 1_000;
+/// How many source partitions are checked for a rewind at a time.
+const CHECKS_IN_FLIGHT_MAX: usize = 32;
 
 /// Everything that a combine task is given.
 pub struct CombineTask {
@@ -102,6 +105,8 @@ struct Running<'a> {
     delegation: Delegation,
     mirrors: Mirrors,
     epochs: Vec<i32>,
+    /// The high watermarks of the sources when they were last looked at.
+    ends: Vec<i64>,
     in_flight: FuturesOrdered<BoxFuture<'static, Result<usize, LogError>>>,
     in_flight_bytes: usize,
     flushed_at_ms: i64,
@@ -122,12 +127,19 @@ impl CombineTask {
     /// Runs until it is told to stop. Starts anew by itself where that solves the problem.
     pub async fn run(mut self) -> Result<(), JobError> {
         let mut stop = self.stop.clone();
+        let mut is_job_start = true;
         loop {
             let states = tokio::select! {
                 biased;
                 _ = stop.wait_for(|stop| *stop) => return Ok(()),
                 states = states(&self.merges) => states?,
             };
+            tokio::select! {
+                biased;
+                _ = stop.wait_for(|stop| *stop) => return Ok(()),
+                checked = self.check_sources(&states, is_job_start) => checked?,
+            }
+            is_job_start = false;
             // Refusals up to now concern the previous combiner.
             self.refusals.mark_unchanged();
             let mut running = Running::start(&mut self, states)?;
@@ -151,6 +163,49 @@ impl CombineTask {
                 () = tokio::time::sleep(Duration::from_millis(100)) => {}
             }
         }
+    }
+
+    /// Fails if a source partition is older than the state. This must precede the first flush,
+    /// whose covers replace the leader epochs that show it.
+    fn check_sources(
+        &self,
+        states: &[MergeState],
+        is_job_start: bool,
+    ) -> BoxFuture<'_, Result<(), JobError>> {
+        let (topics, mut checks) = (self.plan.source_topics(), Vec::new());
+        let covers = states.iter().map(|state| state.covers.iter().copied());
+        let covers = Vec::from_iter(covers.map(BTreeMap::from_iter));
+        for (&source, log) in &self.sources {
+            let input = split_source(source).0;
+            let (Some(&topic), Some(spec)) = (topics.get(input), self.spec.inputs.get(input))
+            else {
+                continue;
+            };
+            let covers = covers.iter().filter_map(|of| of.get(&source).copied());
+            let partition = SourcePartition {
+                topic,
+                topic_id: spec.topic.topic_id,
+                source,
+                log: Arc::clone(log),
+                progress: Progress::new(self.start.start_offset(source), covers),
+            };
+            checks.push(
+                partition
+                    .find_rewind(&*self.job.cluster, is_job_start)
+                    .boxed(),
+            );
+        }
+        let remedy = begin_anew(&self.spec, &self.plan);
+        let checks = stream::iter(checks).buffer_unordered(CHECKS_IN_FLIGHT_MAX);
+        let mut checks = checks.boxed();
+        Box::pin(async move {
+            while let Some(rewind) = checks.next().await {
+                if let Some(cause) = rewind? {
+                    return Err(JobError::Permanent(format!("{cause}; {remedy}")));
+                }
+            }
+            Ok(())
+        })
     }
 }
 
@@ -196,6 +251,7 @@ impl<'a> Running<'a> {
             settings,
             delegation: Delegation::new(task.job.clone(), Arc::clone(&task.spec)),
             mirrors: Mirrors::new(&task.plan, &task.job.cluster, &task.sources),
+            ends: vec![0; epochs.len()],
             task,
             combiner,
             epochs,
@@ -228,7 +284,7 @@ impl<'a> Running<'a> {
             for source in self.task.sources.values() {
                 source.wake(&notify);
             }
-            if let Some(reason) = self.lost_leadership() {
+            if let Some(reason) = self.lost_leadership().or_else(|| self.receded_end()) {
                 return Ok(End::StartAnew(reason));
             }
             let held_back = self.is_held_back();
@@ -388,6 +444,16 @@ impl<'a> Running<'a> {
             (now != *epoch).then(|| {
                 format!("source partition {partition} is in leader epoch {now} after {epoch}")
             })
+        })
+    }
+
+    /// A partition that was restored while the job ran may come back in the same leader epoch.
+    fn receded_end(&mut self) -> Option<String> {
+        let mut sources = self.task.sources.iter().zip(&mut self.ends);
+        sources.find_map(|((partition, source), end)| {
+            let before = std::mem::replace(end, source.high_watermark());
+            (*end < before)
+                .then(|| format!("source partition {partition} ends at {end} after {before}"))
         })
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use streamgauge_aggregator::declaration::Limits;
-use streamgauge_aggregator::plan::Plan;
+use streamgauge_aggregator::plan::{EventTime, Plan};
 use streamgauge_aggregator::version::{Duty, Gate, Version};
 use streamgauge_replica::topics::aggregation_topic;
 
@@ -54,6 +54,18 @@ impl JobSpec {
             .map(|input| input.topic.topic_id.to_string())
             .collect()
     }
+}
+
+/// The remedy for a job that cannot go on from its state.
+pub(crate) fn begin_anew(spec: &JobSpec, plan: &Plan) -> String {
+    let name = &spec.name;
+    let from = match (&plan.rules, &plan.event_time) {
+        // Alert rules cannot be reset.
+        (Some(_), _) => return format!("to begin anew, delete topic '{name}' and apply it again"),
+        (None, EventTime::Processing) => "latest",
+        (None, _) => "earliest",
+    };
+    format!("to begin anew: streamgauge job reset {name} --from {from}")
 }
 
 /// A compiled job with the broker on which it runs.

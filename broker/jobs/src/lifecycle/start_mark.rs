@@ -14,7 +14,7 @@ use streamgauge_aggregator::version::{Begin, Offsets, Position, flow_reach_ms};
 use crate::config::Clock;
 use crate::error::JobError;
 use crate::partitions::log::JobLog;
-use crate::spec::JobSpec;
+use crate::spec::{JobSpec, begin_anew};
 use crate::state::internal::{JoinedStart, StartMark};
 use crate::state::scan::{Found, scan};
 
@@ -182,18 +182,6 @@ fn continued(spec: &JobSpec, plan: &Plan, mark: &StartMark) -> Result<StartMark,
         levels: Levels::KNOWN,
         ..mark
     })
-}
-
-/// The remedy for a job that cannot go on from its state.
-fn begin_anew(spec: &JobSpec, plan: &Plan) -> String {
-    let name = &spec.name;
-    let from = match (&plan.rules, &plan.event_time) {
-        // Alert rules cannot be reset.
-        (Some(_), _) => return format!("to begin anew, delete topic '{name}' and apply it again"),
-        (None, EventTime::Processing) => "latest",
-        (None, _) => "earliest",
-    };
-    format!("to begin anew: streamgauge job reset {name} --from {from}")
 }
 
 /// Rules over windows and rules over a table have different state and different clocks.

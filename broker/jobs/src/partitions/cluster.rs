@@ -53,6 +53,11 @@ pub trait JobCluster: Send + Sync + 'static {
         None
     }
 
+    /// True if a partition is known to have a single replica, so that its leader cannot be deposed.
+    fn has_one_replica(&self, _topic_id: Uuid, _partition: i32) -> bool {
+        false
+    }
+
     /// The log of a partition; `None` if the partition does not exist.
     fn log(&self, topic_id: Uuid, partition: i32) -> Option<Arc<dyn JobLog>>;
 

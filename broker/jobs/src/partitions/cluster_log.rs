@@ -154,21 +154,8 @@ impl Shared {
         self.appended_end.fetch_max(end, Ordering::AcqRel);
     }
 
-    /// The current positions of the leader's log.
-    async fn fresh(&self) -> Result<Positions, LogError> {
-        if let Some(replica) = self.led_here() {
-            return Ok(Positions::of(&*replica));
-        }
-        let question = Operation::Positions {
-            high_watermark: -1,
-            leader_epoch: -1,
-            wait_ms: 0,
-        };
-        partition_request::positions(self.ask(&question, PATIENCE).await?)
-    }
-
     async fn catch_up(&self) -> Result<(), LogError> {
-        let goal = self.fresh().await?;
+        let goal = self.reader.positions().await?;
         let changed = Arc::new(Notify::new());
         loop {
             let Some(replica) = self.local() else {

@@ -12,7 +12,7 @@ use streamgauge_replica::shard::mirror::SourceEnd;
 
 use super::cluster_log::PartitionPlace;
 use super::log::{Chunk, JobLog, LogError};
-use super::partition_request::{self, Operation};
+use super::partition_request::{self, Operation, Positions};
 
 pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
 
@@ -49,6 +49,19 @@ impl PartitionReader {
     ) -> Result<Bytes, LogError> {
         let leader = self.place.leader().ok_or(LogError::NotLeader)?;
         self.place.ask(leader, operation, time_max).await
+    }
+
+    /// The current positions of the leader's log. A follower may lack acknowledged records.
+    pub(crate) async fn positions(&self) -> Result<Positions, LogError> {
+        if let Some(here) = self.led_here() {
+            return Ok(Positions::of(&*here));
+        }
+        let request = Operation::Positions {
+            high_watermark: -1,
+            leader_epoch: -1,
+            wait_ms: 0,
+        };
+        partition_request::positions(self.ask(&request, PATIENCE).await?)
     }
 
     /// See [`JobLog::source_end`].

@@ -1,6 +1,8 @@
-//! What combine needs of source topics: shared reads, event time bounds and schemas.
+//! What combine needs of source topics: shared reads, event time bounds, schemas and a check for
+//! rewinds.
 
 pub(crate) mod mirrors;
+pub(crate) mod rewind;
 pub mod schemas;
 pub mod shared_reads;
 pub mod source_time;

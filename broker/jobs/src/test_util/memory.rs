@@ -96,6 +96,16 @@ impl MemoryLog {
         inner.notify();
     }
 
+    /// Loses all but the first `kept` batches, like a restore from an old copy.
+    #[cfg(test)]
+    pub(crate) fn rewind(&self, kept: usize) {
+        let mut inner = self.lock();
+        inner.committed.truncate(kept);
+        let last = inner.committed.last();
+        inner.committed_end = last.map_or(0, |(header, _)| header.last_offset() + 1);
+        inner.end = inner.committed_end;
+    }
+
     /// Crashes the log. Only the first `kept` of the unanswered appends survive.
     pub fn crash(&self, kept: usize) {
         self.settle(kept);

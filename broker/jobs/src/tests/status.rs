@@ -19,6 +19,27 @@ async fn status_when(statuses: &StatusRegistry, so: impl Fn(&JobStatus) -> bool)
 }
 
 #[test]
+fn a_running_job_fails_when_its_source_goes_back() {
+    let world = World::new(1, 2, 2);
+    world.send(1, [0]);
+    world.send(1, [10, 20]);
+    let source = world.cluster.partition("events", 1);
+    world.live(|statuses, _, _| async move {
+        let has_merged =
+            |job: &JobStatus| job.merges.values().any(|it| it.reported_to_ms > BASE_MS);
+        status_when(&statuses, has_merged).await;
+        source.rewind(1);
+        let job = status_when(&statuses, |job| job.state == JobState::Failed).await;
+        assert_eq!(
+            job.reason.unwrap(),
+            "partition 1 of source topic 'events' is older than the job's state, as after an \
+             inconsistent restore or streamgauge recover: the job's offset 3 is past the \
+             partition's end offset 1; to begin anew: streamgauge job reset sums --from earliest"
+        );
+    });
+}
+
+#[test]
 fn a_job_says_which_partition_has_no_leader() {
     let world = World::new(1, 3, 1);
     let cluster = Arc::clone(&world.cluster);
