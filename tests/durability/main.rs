@@ -1,5 +1,6 @@
 //! Acknowledged records survive `kill -9`, exactly once and in order.
 
+mod backup;
 mod compaction;
 mod full_disk;
 mod lost_shard;
