@@ -371,7 +371,7 @@ impl<'a> Running<'a> {
         if !self.task.times.are_known() {
             return Ok(());
         }
-        let reached_ms = self.combiner.watermark();
+        let reached_ms = self.reached_ms();
         let of_window = self.combiner.first_end().map(|end| end.saturating_sub(1));
         let mut targets = Vec::from_iter(of_window);
         targets.extend(wanted_ms);
@@ -384,13 +384,21 @@ impl<'a> Running<'a> {
         self.time_due_ms = times
             .advance(&mut self.combiner, sources, &targets, now_ms)
             .map_err(combine_error)?;
-        let reached_ms = self.combiner.watermark();
+        let reached_ms = self.reached_ms();
         let is_reached = targets.iter().any(|target| *target <= reached_ms);
         if is_reached && self.combiner.due() == Due::Nothing {
             // Another job waits for this time. Nothing else would pass it on before the next tick.
             self.flushed_at_ms = i64::MIN;
         }
         Ok(())
+    }
+
+    /// The watermark that a flush would give merge. The combiner's own is higher if it has passed
+    /// an idle partition that became active again before the flush.
+    fn reached_ms(&self) -> i64 {
+        let sources = self.combiner.source_watermarks().map(|(_, state)| state);
+        let least_ms = least_active(sources).unwrap_or(i64::MAX);
+        least_ms.min(self.combiner.watermark())
     }
 
     /// A version that ends at offsets reports all its windows once it is there.

@@ -300,6 +300,41 @@ fn a_job_over_results_reports_by_the_watermark_of_the_job_that_makes_them() {
     });
 }
 
+/// A busy broker may let the watermark pass an idle partition, and read new results before it has
+/// flushed. Merge then sees that partition as active, with its old watermark.
+#[test]
+fn a_rollup_reports_all_windows_whenever_its_empty_partition_stops_being_idle() {
+    const HOUR_MS: i64 = 3_600_000;
+    for seed in super::brokers::seeds() {
+        let (mut world, mut random) = (World::new(), Random(seed));
+        world.cluster.create("sales", 1, None);
+        for (topic, source, window, aggregate) in [
+            ("minutes", "sales", "1m", "count(*)"),
+            ("hours", "minutes", "1h", "sum(n)"),
+        ] {
+            let text = declaration(topic, source, "{ idle_timeout: 100ms }", window, aggregate);
+            world.cluster.create(topic, 2, Some(&text));
+        }
+        let ahead_ms = Arc::clone(&world.ahead_ms);
+        world.live(|cluster, statuses| async move {
+            wait_until_running(&statuses, &["minutes", "hours"]).await;
+            for sent in 1..=12 {
+                let time_ms = BASE_MS - (100 - 2 * sent) * HOUR_MS;
+                let record = BatchBuilder::new().record(time_ms, None, Some(b"{}"));
+                let log = cluster.partition("sales", 0);
+                log.append_committed(record.build().unwrap());
+                tokio::time::sleep(Duration::from_millis(random.below(600))).await;
+                // The broker stands still for a moment.
+                ahead_ms.fetch_add(random.below(200) as i64, Ordering::SeqCst);
+                if sent % 3 == 0 {
+                    let total = || results(&cluster, "hours").len() as i64;
+                    wait_until(|| total() == sent, &statuses).await;
+                }
+            }
+        });
+    }
+}
+
 #[test]
 fn a_job_waits_while_its_source_has_no_append_times_and_says_how_to_set_them() {
     let mut world = World::new();
