@@ -479,12 +479,8 @@ impl JobCluster for BrokerCluster {
             .clone()
     }
 
-    fn has_one_replica(&self, topic_id: Uuid, partition: i32) -> bool {
-        let replicas = self.node.controller.read(|image| {
-            let partitions = &image.topic_by_id(topic_id)?.partitions;
-            Some(partitions.get(usize::try_from(partition).ok()?)?.len())
-        });
-        replicas == Some(1)
+    fn has_one_broker(&self) -> bool {
+        self.node.controller.read(|image| image.broker_ids().len()) == 1
     }
 
     fn log(&self, topic_id: Uuid, partition: i32) -> Option<Arc<dyn JobLog>> {

@@ -53,8 +53,8 @@ pub trait JobCluster: Send + Sync + 'static {
         None
     }
 
-    /// True if a partition is known to have a single replica, so that its leader cannot be deposed.
-    fn has_one_replica(&self, _topic_id: Uuid, _partition: i32) -> bool {
+    /// True if this broker is known to be the only one, so that no leader can be deposed.
+    fn has_one_broker(&self) -> bool {
         false
     }
 

@@ -30,8 +30,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const CONFIRMATION_POLLS: usize = 100;
 /// After this many failed attempts, the job restarts and waits for a leader.
 const ATTEMPTS_MAX: usize = 50;
-/// Combine may read the records of a new leader before it learns of the election, so the state of
-/// a replicated partition may lag by a few epochs. `recover` skips 1,000.
+/// Combine may read the records of a new leader before it learns of the election, so in a cluster
+/// the state may lag by a few epochs. `recover` skips 1,000.
 const EPOCH_LAG_MAX: i32 = 100;
 
 /// How far a job's state has got in a source partition.
@@ -59,6 +59,10 @@ impl Progress {
 
     /// Says how a log with these positions is older than the state, if it is.
     fn excess_over(&self, log: Positions) -> Option<String> {
+        // A replica that has started on a full disk serves reads without an epoch.
+        if log.leader_epoch < 0 {
+            return None;
+        }
         if log.high_watermark < self.offset {
             return Some(format!(
                 "the job's offset {} is past the partition's end offset {}",
@@ -103,13 +107,13 @@ impl SourcePartition<'_> {
             return Ok(None);
         }
         let partition = split_source(self.source).1;
-        let has_one_replica = cluster.has_one_replica(self.topic_id, partition);
+        let has_one_broker = cluster.has_one_broker();
         let check = Check {
             log: &*self.log,
             leader: cluster.reader(self.topic_id, partition),
             progress: self.progress,
-            may_be_deposed: !has_one_replica,
-            epoch_lag_max: match has_one_replica && is_job_start {
+            may_be_deposed: !has_one_broker,
+            epoch_lag_max: match has_one_broker && is_job_start {
                 true => 0,
                 false => EPOCH_LAG_MAX,
             },
@@ -119,8 +123,8 @@ impl SourcePartition<'_> {
         let evidence = evidence.map_err(|error| JobError::retry(&name, error))?;
         Ok(evidence.map(|evidence| {
             format!(
-                "{name} is older than the job's state, as after an inconsistent restore or \
-                 streamgauge recover: {evidence}"
+                "{name} is older than the job's state, as after an inconsistent restore, \
+                 streamgauge recover, or a power failure with deferred syncs: {evidence}"
             )
         }))
     }
@@ -269,6 +273,17 @@ mod tests {
         check.epoch_lag_max = 0;
         log.delete_records(2).await.unwrap();
         assert_eq!(check.run().await, Ok(None));
+    }
+
+    #[tokio::test]
+    async fn a_replica_without_an_epoch_is_no_rewind() {
+        let (log, leader) = partition(&[1]);
+        let positions = Positions {
+            leader_epoch: -1,
+            ..Positions::of(&log)
+        };
+        let progress = check(&log, leader, 1, 1).progress;
+        assert_eq!(progress.excess_over(positions), None);
     }
 
     #[tokio::test(start_paused = true)]

@@ -33,7 +33,8 @@ fn a_running_job_fails_when_its_source_goes_back() {
         assert_eq!(
             job.reason.unwrap(),
             "partition 1 of source topic 'events' is older than the job's state, as after an \
-             inconsistent restore or streamgauge recover: the job's offset 3 is past the \
+             inconsistent restore, streamgauge recover, or a power failure with deferred syncs: \
+             the job's offset 3 is past the \
              partition's end offset 1; to begin anew: streamgauge job reset sums --from earliest"
         );
     });
