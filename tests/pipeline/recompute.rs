@@ -200,4 +200,5 @@ fn windows_are_recomputed_from_a_time_that_the_source_retains() {
         jobs.spared("", "--from 2025-10-09T09:00:00Z", recomputed),
         ["b"]
     );
+    assert_eq!(jobs.spared("", "--from latest", recomputed), ["b"]);
 }

@@ -40,10 +40,11 @@ pub(super) struct ApplyArgs {
     dry_run: bool,
     /// Also recompute the results from this position: earliest, latest, a time, a duration such as
     /// 2h, an offset, or per-partition offsets such as 0:120,1:90. Alerts are not recomputed.
-    /// With several declarations, an unchanged job whose source has lost its beginning is skipped.
+    /// With several declarations, a job that can keep its state is not recomputed if its source has
+    /// lost its beginning.
     #[arg(long, value_name = "POSITION", value_parser = life::position)]
     from: Option<Position>,
-    /// Recompute even an unchanged job whose source has lost its beginning, and even if a
+    /// Recompute even a job whose source has lost its beginning, and even if a
     /// downstream job that does not support revisions, such as a join, would receive the results
     /// twice. Rollups, filters and alert rules support revisions.
     #[arg(long, requires = "from")]

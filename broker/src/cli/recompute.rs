@@ -78,8 +78,10 @@ impl Check<'_> {
             let needed_from_ms = plan
                 .as_ref()
                 .and_then(|plan| needed_from_ms(plan, topic, self.from));
+            let needs_no_record = *self.from == Position::Latest && needed_from_ms.is_some();
             match lacks_records(client, topic, needed_from_ms).await {
                 Ok(false) => {}
+                Ok(true) if needs_no_record => {}
                 Ok(true) => return Ok(Some(format!("source '{topic}' has lost its beginning"))),
                 Err(error) if !is_unknown_topic(&error) => return Err(error.into()),
                 Err(_) if self.declarations.iter().any(|it| it.topic == *topic) => {}
@@ -112,8 +114,10 @@ fn is_unknown_topic(error: &ClientError) -> bool {
 /// The timestamp before which a reset needs no records of a source. `None` if it discards state or
 /// results that may depend on any record.
 fn needed_from_ms(plan: &Plan, topic: &str, from: &Position) -> Option<i64> {
-    let Position::Time(time_ms) = from else {
-        return None;
+    let time_ms = match from {
+        Position::Time(time_ms) => *time_ms,
+        Position::Latest => i64::MAX,
+        Position::Earliest | Position::Offset(_) | Position::Offsets(_) => return None,
     };
     if plan.has_unbounded_state() {
         return None;
@@ -126,7 +130,7 @@ fn needed_from_ms(plan: &Plan, topic: &str, from: &Position) -> Option<i64> {
         }
     }
     let reaches_ms = [plan.window.reach_ms(), flow_reach_ms(plan), ahead_ms];
-    Some(reaches_ms.into_iter().fold(*time_ms, i64::saturating_sub))
+    Some(reaches_ms.into_iter().fold(time_ms, i64::saturating_sub))
 }
 
 /// True if a partition has lost its beginning, and retains no record from before `needed_from_ms`.
