@@ -187,7 +187,11 @@ fn unknown_names_are_ignored_but_a_malformed_request_stores_nothing() {
     };
     let json = ["Content-Type: application/json"];
     let post = |body: &str| post(broker.http_address(), "/v1/logs", &json, body);
-    assert_eq!(post(r#"{"later":1}"#), (200, json!({})));
+    assert_eq!(post(r#"{"later":1,"resourceLogs":[]}"#), (200, json!({})));
+    let message = "the body has no resourceLogs, and is ignored; send OTLP's JSON";
+    let warning = json!({ "rejectedLogRecords": "0", "errorMessage": message });
+    let answer = (200, json!({ "partialSuccess": warning }));
+    assert_eq!(post(r#"{"later":1}"#), answer);
     let logs = |records: &str| {
         format!(r#"{{"resourceLogs":[{{"scopeLogs":[{{"logRecords":[{records}]}}]}}]}}"#)
     };

@@ -92,7 +92,7 @@ provider.shutdown()
 for signal, request_type, response_type, add, noun, counter in SIGNALS:
     numbers = itertools.count(399 if signal == "logs" else 0)
 
-    def add_good(items):
+    def add_good(items, numbers=numbers):
         items.add().attributes.add(key="n").value.int_value = next(numbers)
 
     for (place, spoil, remedy), is_json in itertools.product(FAULTS, [False, True]):

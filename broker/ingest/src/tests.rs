@@ -292,7 +292,7 @@ fn what_is_not_otlp_of_the_routes_signal_is_rejected() {
     let body = "log record 1 has a string as its body; send an object with members such as";
     assert_rejected(&log_json, logs(json!([{ "body": "a" }])), body);
     assert_rejected(&log_json, logs(json!([{}, "a"])), invalid);
-    assert!(store(&log_json, r#"{"later":1}"#).is_empty());
+    assert_rejected(&log_json, r#"{"later":1}"#, "the body has no resourceLogs");
     assert!(store(&log_json, "{}").is_empty());
     assert_eq!(store(&log_json, format!("{request}\n{request}\n")).len(), 2);
 

@@ -38,6 +38,7 @@ pub(crate) fn from_json(
         items: 0,
         error: None,
         rejected: None,
+        has_unknown_request: false,
     };
     let mut input = serde_json::Deserializer::from_str(json);
     // The Collector's file exporter writes a request per line. In protobuf, they merge into one.
@@ -58,7 +59,7 @@ pub(crate) fn from_json(
                 let reason = format!("the body is not valid OTLP JSON: {reason}");
                 return Err(Error::Invalid(reason));
             }
-            Ok(()) if input.end().is_ok() => return Ok((out.bytes, out.rejected)),
+            Ok(()) if input.end().is_ok() => return Ok(out.finish()),
             Ok(()) => {}
         }
     }
@@ -73,9 +74,22 @@ struct Output {
     /// The first error in the innermost item or group that is being converted.
     error: Option<Error>,
     rejected: Option<Rejected>,
+    /// A request had members, and none of them was known.
+    has_unknown_request: bool,
 }
 
 impl Output {
+    /// OTLP ignores unknown names. A sender that uses no other gets a warning, with no items.
+    fn finish(self) -> (Vec<u8>, Option<Rejected>) {
+        let own = schema::request(self.signal).first();
+        let warning = own.filter(|_| self.has_unknown_request).map(|(name, ..)| {
+            let reason = format!("the body has no {name}, and is ignored; send OTLP's JSON");
+            let cause = Error::Invalid(reason);
+            Rejected { items: 0, cause }
+        });
+        (self.bytes, self.rejected.or(warning))
+    }
+
     fn check<E: de::Error>(&self) -> Result<(), E> {
         match self.bytes.len() > self.bytes_max {
             true => Err(E::custom("too large")),
@@ -120,8 +134,9 @@ impl<'de> Visitor<'de> for Request<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(mut self, mut members: A) -> Result<(), A::Error> {
-        let (mut has_own, mut has_other) = (false, false);
+        let (mut has_any, mut has_own, mut has_other) = (false, false, false);
         while let Some(name) = members.next_key::<&RawValue>()? {
+            has_any = true;
             let name = content(name.get());
             for signal in [Signal::Logs, Signal::Traces, Signal::Metrics] {
                 let is_named = find(schema::request(signal), &name).is_some();
@@ -130,6 +145,7 @@ impl<'de> Visitor<'de> for Request<'_> {
             }
             self.0.put_member(&name, &mut members)?;
         }
+        self.0.out.has_unknown_request |= has_any && !has_own;
         match schema::request(self.0.out.signal) {
             // The sender has the route of another signal. Skipping it would lose data silently.
             [(name, ..), ..] if has_other && !has_own => Err(de::Error::missing_field(name)),

@@ -16,6 +16,7 @@ use crate::Error;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Rejected {
+    /// Zero if the request has nothing that OTLP knows.
     pub items: usize,
     /// The position of one of them, why it was rejected, and the remedy.
     pub cause: Error,
@@ -92,7 +93,7 @@ impl Rejected {
     pub fn response(&self, signal: Signal, encoding: Encoding) -> Vec<u8> {
         let Rejected { items, cause } = self;
         let message = match items {
-            1 => cause.to_string(),
+            0 | 1 => cause.to_string(),
             _ => format!(
                 "{items} {}s were rejected; for example, {cause}",
                 signal.item()
