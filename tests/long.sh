@@ -55,7 +55,8 @@ if [ "${1-}" = --check ]; then exit $((${#missing[@]} > 0)); fi
 
 source tests/steps.sh
 if $all; then STEP_TIME_MAX=60m; fi
-target=${CARGO_TARGET_DIR:-$PWD/target}
+# Tests run in another directory.
+target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 program=${STREAMGAUGE_BIN:-$target/debug/streamgauge}
 suites=$(awk -F'"' '/^name = / { name = $2 } /^test = false/ { print name }' tests/Cargo.toml)
 
@@ -75,7 +76,11 @@ run_suite() {
 # Runs the suites that no other worker has taken.
 work() {
   for suite in packaging $suites; do
-    if mkdir "$STEPS_DIR/$suite.taken" 2>/dev/null; then run_suite "$suite"; fi
+    if mkdir "$STEPS_DIR/$suite.taken" 2>/dev/null; then
+      run_suite "$suite"
+    elif [ ! -d "$STEPS_DIR/$suite.taken" ]; then
+      abort "cannot write to $STEPS_DIR"
+    fi
   done
 }
 

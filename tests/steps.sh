@@ -21,9 +21,8 @@ step() {
   # A test that runs these scripts must not add to this table.
   timeout --verbose --kill-after=30s "${STEP_TIME_MAX:-30m}" env -u STEPS_DIR "${@:2}" \
     >"$log" 2>&1 </dev/null &
-  echo $! >"$STEPS_DIR/$name.pid"
+  echo $! >"$STEPS_DIR/$name.pid" || abort "cannot write to $STEPS_DIR"
   wait $! || status=$?
-  rm "$STEPS_DIR/$name.pid"
   if [ $status != 0 ]; then
     result=FAILED
   elif grep -q '^!!! SKIPPED' "$log"; then
@@ -31,6 +30,7 @@ step() {
     if grep -q '^test result: ok' "$log"; then result='partly skipped'; fi
   fi
   record "$name" $((SECONDS - begun)) "$result"
+  rm "$STEPS_DIR/$name.pid"
   return $status
 }
 
@@ -53,7 +53,14 @@ record() {
     cat "$STEPS_DIR/$1.log"
     echo "--- $1 $3 after $2 s"
     printf '%-22s %7s  %s\n' "$@" >&3
-  } 3>>"$STEPS_DIR/table"
+  } 3>>"$STEPS_DIR/table" || abort "cannot write to $STEPS_DIR"
+}
+
+# abort REASON: ends the script, also from a step in the background.
+abort() {
+  echo "$0: $1" >&2
+  kill $$
+  exit 1
 }
 
 # Waits for the steps in the background. The outermost script then prints the table, and fails if a
@@ -62,6 +69,9 @@ finish() {
   local name result failed=0
   wait
   $owns_table || return 0
+  for name in "$STEPS_DIR"/*.pid; do
+    if [ -e "$name" ]; then fail "$(basename "$name" .pid)" 'its result was lost'; fi
+  done
   while read -r name _ result; do
     case $result in
       FAILED)

@@ -59,6 +59,21 @@ fn a_failure_fails_the_run_and_hides_no_other_step() {
 }
 
 #[test]
+fn a_lost_result_fails_the_run() {
+    let killed = run_steps(
+        "mkfifo pipe
+         step lost cat pipe &
+         until [ -s \"$STEPS_DIR/lost.pid\" ]; do sleep 0.01; done
+         kill -9 $!",
+    );
+    assert!(!killed.status.success());
+    assert_eq!(table(&killed), ["lost FAILED", "total 1 FAILED"]);
+    let full = run_steps("rm \"$STEPS_DIR/table\"; mkdir \"$_\"; step full false & wait");
+    assert!(!full.status.success());
+    assert!(full.stderr.contains("cannot write"), "{}", full.stderr);
+}
+
+#[test]
 fn a_step_that_could_not_run_is_skipped_and_not_passed() {
     let finished = run_steps(
         "step offline echo '!!! SKIPPED: no database !!!'
