@@ -21,15 +21,6 @@ fn plan(text: &str) -> Plan {
     Plan::compile(&declarations[0]).unwrap()
 }
 
-fn refusal(statement: &str, other: &str) -> String {
-    let mistakes = match Declaration::parse_all(&declaration(statement, other), "t.yaml") {
-        Ok(_) => panic!("taken: {statement}"),
-        Err(mistakes) => mistakes,
-    };
-    let lines: Vec<String> = mistakes.iter().map(ToString::to_string).collect();
-    lines.join("\n")
-}
-
 /// docs/jobs/sql.md promises that a running job may change from one form to the other.
 #[test]
 fn the_two_forms_on_the_page_for_users_are_one_job() {
