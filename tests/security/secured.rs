@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 use base64::Engine;
@@ -11,7 +10,7 @@ use serde_json::{Value, json};
 use streamgauge_protocol::messages::{
     MetadataRequest, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
 };
-use streamgauge_tests::broker::{Broker, Peer, free_port, streamgauge};
+use streamgauge_tests::broker::{Broker, Peer, free_port, program, streamgauge};
 use streamgauge_tests::process::{Finished, run};
 pub use streamgauge_tests::requests::text;
 use streamgauge_tests::wire::Wire;
@@ -134,11 +133,10 @@ pub fn shell(dir: &Path, bootstrap: &str, commands: &str) -> Finished {
             ssl.keystore.location=client-$1.pem >$1.properties
           streamgauge "${@:2}" -b $BOOTSTRAP --command-config $1.properties
         }"#;
-    let mut command = Command::new("bash");
+    let mut command = program(Path::new("bash"));
     command
         .env("PROGRAM", streamgauge().get_program())
-        .env("BOOTSTRAP", bootstrap)
-        .env_remove("STREAMGAUGE_BIN");
+        .env("BOOTSTRAP", bootstrap);
     command
         .current_dir(dir)
         .arg("-ec")
