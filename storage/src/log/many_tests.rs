@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Instant;
 
+use rustix::process::{Resource, getrlimit};
 use streamgauge_protocol::batch::{BatchBuilder, BatchHeader, BatchIter, StampedBatch};
 
 use super::*;
@@ -41,7 +42,10 @@ fn sync(log: &mut Log) {
 #[test]
 #[ignore = "a measurement"]
 fn ten_thousand_logs_are_made_and_opened() {
-    const LOGS: usize = 10_000;
+    // A log that was opened again holds two files.
+    let files_max = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    let count = (files_max.saturating_sub(100) / 2).min(10_000) as usize;
+    println!("{count} logs, with a limit of {files_max} open files");
     let temporary = tempfile::tempdir_in(".").unwrap();
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
     let directory = |number: usize| temporary.path().join(format!("t-{number}"));
@@ -50,7 +54,7 @@ fn ten_thousand_logs_are_made_and_opened() {
     let begun = Instant::now();
     let mut logs: Vec<Log> = Vec::new();
     let mut creating = std::time::Duration::ZERO;
-    for number in 0..LOGS {
+    for number in 0..count {
         let (config, start) = (LogConfig::default(), LogStart::of_new_partition());
         let one = Instant::now();
         let log = Log::create(
@@ -83,7 +87,7 @@ fn ten_thousand_logs_are_made_and_opened() {
 
     let open = |what: &str| {
         let begun = Instant::now();
-        let logs: Vec<Log> = (0..LOGS)
+        let logs: Vec<Log> = (0..count)
             .map(|number| {
                 let config = LogConfig::default();
                 Log::open(Arc::clone(&disk), &directory(number), config, 0)
