@@ -12,6 +12,7 @@
 //! | 29 | 4.2-IV1 | everything before there were levels |
 //! | 30 | 4.3-IV0 | metadata snapshots, compaction, client metrics, security, witnesses, journals |
 //! | 31 | 4.4-IV0 | revised results, more formats and functions, result limits; KIP-848; links |
+//! | 32 | 4.4-IV1 | see the variants of [`Format`] |
 
 use std::collections::BTreeMap;
 
@@ -28,7 +29,7 @@ pub const METADATA_VERSION: &str = "metadata.version";
 /// The levels that this program knows.
 pub const KNOWN: Levels = Levels {
     min: FIRST,
-    max: 31,
+    max: 32,
 };
 
 /// The level of clusters that have never set one.
