@@ -9,7 +9,9 @@
 //! block:  length i32 │ raw snappy block
 //! ```
 
-use std::io::{self, Read, Write};
+use std::io::{self, BufRead, Read, Write};
+
+use zstd::zstd_safe::{self, CParameter};
 
 /// Codec of a batch's records, by its number in the batch's attributes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -70,7 +72,20 @@ const XERIAL_BLOCK_BYTES: usize = 32 * 1024;
 /// A snappy copy element turns 3 bytes into 64 at most.
 const SNAPPY_EXPANSION_MAX: usize = 22;
 /// zstd's own limit for decoders; the highest level that Kafka allows (22) needs it.
-const ZSTD_WINDOW_LOG_MAX: u32 = 27;
+const ZSTD_WINDOW_BYTES_MAX: u64 = 1 << 27;
+/// A streaming decoder allocates the window that a frame asks for. Levels up to 19 need no more.
+const ZSTD_STREAM_WINDOW_LOG_MAX: u32 = 23;
+/// `ZSTD_error_dstSize_tooSmall`, as functions return it.
+const ZSTD_BUFFER_TOO_SMALL: usize = 70usize.wrapping_neg();
+/// Higher levels would take up to 700 MiB for an encoder. With these parameters they take 30.
+const ZSTD_UNBOUNDED_LEVEL_MAX: i32 = 9;
+const ZSTD_BOUNDS: [CParameter; 3] = [
+    CParameter::WindowLog(22),
+    CParameter::HashLog(21),
+    CParameter::ChainLog(22),
+];
+
+pub(crate) type Decoder<'a> = Box<dyn Read + Send + Sync + 'a>;
 
 /// A buffer that grows by doubling takes up to four times its content. Larger output is measured
 /// first, and then unpacked again into a buffer of its size.
@@ -88,24 +103,80 @@ pub fn decompress(
             limit: bytes_max,
         }),
         Compression::None => Ok(input.to_vec()),
-        Compression::Gzip => {
-            let open = || Ok(flate2::read::MultiGzDecoder::new(input));
-            read_limited(codec, open, input.len(), bytes_max)
-        }
         Compression::Snappy => decompress_snappy(input, bytes_max),
-        Compression::Lz4 => {
-            let open = || Ok(lz4_flex::frame::FrameDecoder::new(input));
-            read_limited(codec, open, input.len(), bytes_max)
-        }
+        _ => match stream(codec, input)? {
+            Some(decoder) => read_limited(codec, decoder, input, bytes_max),
+            None => decompress_zstd_at_once(input, bytes_max),
+        },
+    }
+}
+
+/// A decoder that takes up to 13 MiB, if there is one for this input. `input` must offer all its
+/// bytes at once.
+pub(crate) fn stream<'a>(
+    codec: Compression,
+    mut input: impl BufRead + Send + Sync + 'a,
+) -> Result<Option<Decoder<'a>>, CompressionError> {
+    let malformed = |error: io::Error| malformed(codec, &error);
+    Ok(Some(match codec {
+        Compression::None | Compression::Snappy => return Ok(None),
+        Compression::Gzip => Box::new(flate2::bufread::MultiGzDecoder::new(input)),
+        Compression::Lz4 => Box::new(lz4_flex::frame::FrameDecoder::new(input)),
         Compression::Zstd => {
-            let open = || {
-                let mut decoder = zstd::stream::read::Decoder::with_buffer(input)?;
-                decoder.window_log_max(ZSTD_WINDOW_LOG_MAX)?;
-                Ok(decoder)
-            };
-            read_limited(codec, open, input.len(), bytes_max)
+            let window_bytes = zstd_window_bytes(input.fill_buf().map_err(malformed)?);
+            if (1 + (1 << ZSTD_STREAM_WINDOW_LOG_MAX)..=ZSTD_WINDOW_BYTES_MAX)
+                .contains(&window_bytes)
+            {
+                return Ok(None);
+            }
+            let mut decoder = zstd::Decoder::with_buffer(input).map_err(malformed)?;
+            let limited = decoder.window_log_max(ZSTD_STREAM_WINDOW_LOG_MAX);
+            limited.map_err(malformed)?;
+            Box::new(decoder)
+        }
+    }))
+}
+
+/// The largest window that a frame asks for (RFC 8878, 3.1.1.1). Decoders find malformed frames.
+fn zstd_window_bytes(mut input: &[u8]) -> u64 {
+    const SINGLE_SEGMENT: u8 = 0x20;
+    let mut largest = 0;
+    while let Ok(length @ 1..) = zstd_safe::find_frame_compressed_size(input) {
+        if let [0x28, 0xb5, 0x2f, 0xfd, descriptor, window, ..] = *input {
+            let content_bytes = || zstd_safe::get_frame_content_size(input).ok().flatten();
+            largest = largest.max(match descriptor & SINGLE_SEGMENT {
+                0 => (128u64 << (window >> 3)) * u64::from(8 + (window & 7)),
+                _ => content_bytes().unwrap_or(0),
+            });
+        }
+        input = input.get(length..).unwrap_or_default();
+    }
+    largest
+}
+
+/// The output serves as the window. Its size is unknown, so it doubles until it suffices.
+fn decompress_zstd_at_once(input: &[u8], bytes_max: usize) -> Result<Vec<u8>, CompressionError> {
+    let (codec, limit) = (Compression::Zstd, bytes_max);
+    let mut room = bytes_max.min(64 << 10);
+    loop {
+        let mut out = Vec::with_capacity(room);
+        match zstd_safe::decompress(&mut out, input) {
+            Ok(_) => return Ok(out),
+            Err(ZSTD_BUFFER_TOO_SMALL) if room < limit => room = limit.min(2 * room),
+            Err(ZSTD_BUFFER_TOO_SMALL) => return Err(CompressionError::TooLarge { codec, limit }),
+            Err(code) => return Err(malformed(codec, &zstd_safe::get_error_name(code))),
         }
     }
+}
+
+pub(crate) fn malformed(codec: Compression, reason: &dyn std::fmt::Display) -> CompressionError {
+    let reason = reason.to_string();
+    CompressionError::Malformed { codec, reason }
+}
+
+pub(crate) fn failed(codec: Compression, error: &io::Error) -> CompressionError {
+    let reason = error.to_string();
+    CompressionError::Compress { codec, reason }
 }
 
 /// Packs `input` in the form that Kafka's own clients read, at the codec's own level.
@@ -119,52 +190,111 @@ pub fn compress_at(
     level: Option<i32>,
     input: &[u8],
 ) -> Result<Vec<u8>, CompressionError> {
-    let failed = |reason: String| CompressionError::Compress { codec, reason };
-    match codec {
-        Compression::None => Ok(input.to_vec()),
-        Compression::Gzip => {
-            let level = level
-                .and_then(|level| u32::try_from(level).ok())
-                .map_or_else(flate2::Compression::default, flate2::Compression::new);
-            let mut encoder = flate2::write::GzEncoder::new(Vec::new(), level);
-            encoder
-                .write_all(input)
-                .and_then(|()| encoder.finish())
-                .map_err(|error| failed(error.to_string()))
-        }
-        Compression::Snappy => compress_snappy(input),
-        Compression::Lz4 => {
-            // Independent 64 KiB blocks without content checksum are what Kafka's own Java codec
-            // writes.
-            let frame = lz4_flex::frame::FrameInfo::new()
-                .block_size(lz4_flex::frame::BlockSize::Max64KB)
-                .block_mode(lz4_flex::frame::BlockMode::Independent);
-            let mut encoder = lz4_flex::frame::FrameEncoder::with_frame_info(frame, Vec::new());
-            encoder
-                .write_all(input)
-                .map_err(|error| failed(error.to_string()))?;
-            encoder.finish().map_err(|error| failed(error.to_string()))
-        }
-        Compression::Zstd => {
-            let level = level.unwrap_or(zstd::DEFAULT_COMPRESSION_LEVEL);
-            zstd::stream::encode_all(input, level).map_err(|error| failed(error.to_string()))
+    let encode = || {
+        let mut encoder = Encoder::new(codec, level, Vec::new())?;
+        encoder.write_all(input)?;
+        encoder.finish()
+    };
+    encode().map_err(|error| failed(codec, &error))
+}
+
+/// Compresses a stream.
+pub(crate) enum Encoder<W: Write> {
+    None(W),
+    Gzip(flate2::write::GzEncoder<W>),
+    /// With the input of the next block.
+    Snappy(W, Box<snap::raw::Encoder>, Vec<u8>),
+    Lz4(Box<lz4_flex::frame::FrameEncoder<W>>),
+    Zstd(zstd::Encoder<'static, W>),
+}
+
+impl<W: Write> Encoder<W> {
+    pub fn new(codec: Compression, level: Option<i32>, mut out: W) -> io::Result<Encoder<W>> {
+        Ok(match codec {
+            Compression::None => Encoder::None(out),
+            Compression::Gzip => {
+                let level = level
+                    .and_then(|level| u32::try_from(level).ok())
+                    .map_or_else(flate2::Compression::default, flate2::Compression::new);
+                Encoder::Gzip(flate2::write::GzEncoder::new(out, level))
+            }
+            Compression::Snappy => {
+                out.write_all(XERIAL_MAGIC)?;
+                out.write_all(&[1i32.to_be_bytes(); 2].concat())?;
+                Encoder::Snappy(out, Box::new(snap::raw::Encoder::new()), Vec::new())
+            }
+            Compression::Lz4 => {
+                // Independent 64 KiB blocks without content checksum are what Kafka's own Java
+                // codec writes.
+                let frame = lz4_flex::frame::FrameInfo::new()
+                    .block_size(lz4_flex::frame::BlockSize::Max64KB)
+                    .block_mode(lz4_flex::frame::BlockMode::Independent);
+                let encoder = lz4_flex::frame::FrameEncoder::with_frame_info(frame, out);
+                Encoder::Lz4(Box::new(encoder))
+            }
+            Compression::Zstd => {
+                let level = level.unwrap_or(zstd::DEFAULT_COMPRESSION_LEVEL);
+                let mut encoder = zstd::Encoder::new(out, level)?;
+                if level > ZSTD_UNBOUNDED_LEVEL_MAX {
+                    for bound in ZSTD_BOUNDS {
+                        encoder.set_parameter(bound)?;
+                    }
+                }
+                Encoder::Zstd(encoder)
+            }
+        })
+    }
+
+    pub fn finish(self) -> io::Result<W> {
+        match self {
+            Encoder::None(out) => Ok(out),
+            Encoder::Gzip(encoder) => encoder.finish(),
+            Encoder::Snappy(mut out, mut encoder, block) => {
+                if !block.is_empty() {
+                    write_snappy_block(&mut out, &mut encoder, &block)?;
+                }
+                Ok(out)
+            }
+            Encoder::Lz4(encoder) => Ok(encoder.finish()?),
+            Encoder::Zstd(encoder) => encoder.finish(),
         }
     }
 }
 
-fn read_limited<D: Read>(
+impl<W: Write> Write for Encoder<W> {
+    fn write(&mut self, input: &[u8]) -> io::Result<usize> {
+        match self {
+            Encoder::None(out) => out.write(input),
+            Encoder::Gzip(encoder) => encoder.write(input),
+            Encoder::Snappy(out, encoder, block) => {
+                let taken = input.len().min(XERIAL_BLOCK_BYTES - block.len());
+                block.extend_from_slice(&input[..taken]);
+                if block.len() == XERIAL_BLOCK_BYTES {
+                    write_snappy_block(out, encoder, block)?;
+                    block.clear();
+                }
+                Ok(taken)
+            }
+            Encoder::Lz4(encoder) => encoder.write(input),
+            Encoder::Zstd(encoder) => encoder.write(input),
+        }
+    }
+
+    /// Only [`Encoder::finish`] ends a block.
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+fn read_limited(
     codec: Compression,
-    open: impl Fn() -> io::Result<D>,
-    input_bytes: usize,
+    decoder: Decoder<'_>,
+    input: &[u8],
     bytes_max: usize,
 ) -> Result<Vec<u8>, CompressionError> {
-    let malformed = |error: io::Error| CompressionError::Malformed {
-        codec,
-        reason: error.to_string(),
-    };
-    let mut decoder = open()
-        .map_err(malformed)?
-        .take((bytes_max as u64).saturating_add(1));
+    let malformed = |error: io::Error| malformed(codec, &error);
+    let input_bytes = input.len();
+    let mut decoder = decoder.take((bytes_max as u64).saturating_add(1));
     let grown_max = GROWN_BYTES_MAX.max(input_bytes.saturating_mul(3));
     let mut out = Vec::with_capacity(input_bytes.saturating_mul(3).min(bytes_max));
     let mut beginning = decoder.by_ref().take(grown_max as u64);
@@ -181,17 +311,49 @@ fn read_limited<D: Read>(
     if length > out.len() {
         drop((out, decoder));
         out = vec![0; length];
-        let read = open().and_then(|mut decoder| decoder.read_exact(&mut out));
-        read.map_err(malformed)?;
+        if let Some(mut decoder) = stream(codec, input)? {
+            decoder.read_exact(&mut out).map_err(malformed)?;
+        }
     }
     Ok(out)
 }
 
 fn decompress_snappy(input: &[u8], bytes_max: usize) -> Result<Vec<u8>, CompressionError> {
-    let mut out = Vec::new();
+    let mut length = 0usize;
+    for_snappy_blocks(input, |block| {
+        let claimed = snap::raw::decompress_len(block);
+        let claimed = claimed.map_err(|error| malformed_snappy(&error.to_string()))?;
+        if claimed > block.len().saturating_mul(SNAPPY_EXPANSION_MAX) {
+            return Err(malformed_snappy(
+                "block claims more than its bytes can hold",
+            ));
+        }
+        length += claimed;
+        Ok(())
+    })?;
+    if length > bytes_max {
+        return Err(CompressionError::TooLarge {
+            codec: Compression::Snappy,
+            limit: bytes_max,
+        });
+    }
+    let (mut out, mut written) = (vec![0; length], 0);
+    for_snappy_blocks(input, |block| {
+        written += snap::raw::Decoder::new()
+            .decompress(block, &mut out[written..])
+            .map_err(|error| malformed_snappy(&error.to_string()))?;
+        Ok(())
+    })?;
+    out.truncate(written);
+    Ok(out)
+}
+
+fn for_snappy_blocks(
+    input: &[u8],
+    mut take: impl FnMut(&[u8]) -> Result<(), CompressionError>,
+) -> Result<(), CompressionError> {
     if !input.starts_with(XERIAL_MAGIC) {
-        append_snappy_block(&mut out, input, bytes_max)?;
-        return Ok(out);
+        return take(input);
     }
     let Some(mut rest) = input.get(XERIAL_HEADER_BYTES..) else {
         return Err(malformed_snappy("xerial header is cut off"));
@@ -204,63 +366,24 @@ fn decompress_snappy(input: &[u8], bytes_max: usize) -> Result<Vec<u8>, Compress
         let Some((block, after)) = after.split_at_checked(length) else {
             return Err(malformed_snappy("xerial block is cut off"));
         };
-        append_snappy_block(&mut out, block, bytes_max)?;
+        take(block)?;
         rest = after;
     }
-    Ok(out)
-}
-
-fn append_snappy_block(
-    out: &mut Vec<u8>,
-    block: &[u8],
-    bytes_max: usize,
-) -> Result<(), CompressionError> {
-    let claimed =
-        snap::raw::decompress_len(block).map_err(|error| malformed_snappy(&error.to_string()))?;
-    if claimed > block.len().saturating_mul(SNAPPY_EXPANSION_MAX) {
-        return Err(malformed_snappy(
-            "block claims more than its bytes can hold",
-        ));
-    }
-    if claimed > bytes_max - out.len() {
-        return Err(CompressionError::TooLarge {
-            codec: Compression::Snappy,
-            limit: bytes_max,
-        });
-    }
-    let start = out.len();
-    out.resize(start + claimed, 0);
-    let written = snap::raw::Decoder::new()
-        .decompress(block, &mut out[start..])
-        .map_err(|error| malformed_snappy(&error.to_string()))?;
-    out.truncate(start + written);
     Ok(())
 }
 
-fn compress_snappy(input: &[u8]) -> Result<Vec<u8>, CompressionError> {
-    let mut out = Vec::with_capacity(XERIAL_HEADER_BYTES + input.len() / 2);
-    out.extend_from_slice(XERIAL_MAGIC);
-    out.extend_from_slice(&1i32.to_be_bytes());
-    out.extend_from_slice(&1i32.to_be_bytes());
-    let mut encoder = snap::raw::Encoder::new();
-    for block in input.chunks(XERIAL_BLOCK_BYTES) {
-        let packed = encoder
-            .compress_vec(block)
-            .map_err(|error| CompressionError::Compress {
-                codec: Compression::Snappy,
-                reason: error.to_string(),
-            })?;
-        out.extend_from_slice(&(packed.len() as u32).to_be_bytes());
-        out.extend_from_slice(&packed);
-    }
-    Ok(out)
+fn write_snappy_block(
+    out: &mut impl Write,
+    encoder: &mut snap::raw::Encoder,
+    block: &[u8],
+) -> io::Result<()> {
+    let packed = encoder.compress_vec(block)?;
+    out.write_all(&(packed.len() as u32).to_be_bytes())?;
+    out.write_all(&packed)
 }
 
 fn malformed_snappy(reason: &str) -> CompressionError {
-    CompressionError::Malformed {
-        codec: Compression::Snappy,
-        reason: reason.to_owned(),
-    }
+    malformed(Compression::Snappy, &reason)
 }
 
 #[cfg(test)]

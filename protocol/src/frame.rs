@@ -10,6 +10,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
 
 use crate::guard::{self, GuardError};
+use crate::memory;
 use crate::versions::{self, Api};
 
 /// The size field in front of every frame.
@@ -165,7 +166,13 @@ pub fn decode_checked_response<R: Request>(
         return Err(FrameError::Codec(api.name, reason));
     }
     let correlation_id = take_response_header::<R::Response>(&mut frame, version)?;
-    guard::check_response(api, version, &frame)?;
+    let decoded_bytes = guard::check_response(api, version, &frame)?;
+    if decoded_bytes > memory::UNRESERVED_BYTES_MAX {
+        let reserved = memory::BUDGET.try_reserve(decoded_bytes);
+        let reserved = reserved.map_err(|error| FrameError::Codec(api.name, error.to_string()))?;
+        // The texts of the response are slices of the frame.
+        frame = memory::attach(frame, reserved);
+    }
     Ok((correlation_id, decode_response_body(frame, version)?))
 }
 

@@ -1,4 +1,5 @@
-//! Kafka's wire protocol: frames, versions, guards and record batches. Pure: no I/O, no clock.
+//! Kafka's wire protocol: frames, versions, guards and record batches, and the budget of the
+//! memory that reading them takes. No I/O.
 
 // Tests share files with the fuzz targets, which know the crate by its name.
 #[cfg(test)]
@@ -16,6 +17,7 @@ pub mod newer;
 pub mod compression;
 pub mod error;
 pub mod fetch_response;
+pub mod memory;
 pub mod partitioner;
 pub mod versions;
 

@@ -209,7 +209,7 @@ impl BatchBuilder {
 /// Compresses `records` at that level, sets codec bits, length and checksum of `header`, and joins
 /// both. All other fields stay as they are.
 pub(crate) fn assemble(
-    mut header: BatchHeader,
+    header: BatchHeader,
     codec: Compression,
     level: Option<i32>,
     records: &[u8],
@@ -222,6 +222,15 @@ pub(crate) fn assemble(
             &compressed
         }
     };
+    assemble_block(header, codec, block)
+}
+
+/// Like [`assemble`], for records that are compressed already.
+pub(super) fn assemble_block(
+    mut header: BatchHeader,
+    codec: Compression,
+    block: &[u8],
+) -> Result<Bytes, BatchError> {
     let size = BATCH_HEADER_BYTES + block.len();
     header.attributes =
         header.attributes & !super::header::ATTRIBUTE_COMPRESSION_MASK | codec.code();

@@ -5,7 +5,9 @@ pub mod control;
 pub mod header;
 pub mod iter;
 pub mod mirror;
+pub mod pieces;
 pub mod records;
+pub mod repack;
 pub mod retain;
 pub mod stamped;
 pub mod validate;
@@ -14,6 +16,7 @@ pub use builder::BatchBuilder;
 pub use control::{TransactionMarker, TransactionResult};
 pub use header::{BATCH_HEADER_BYTES, BATCH_PREFIX_BYTES, BatchHeader, NO_SEQUENCE, TimestampType};
 pub use iter::BatchIter;
+pub use pieces::{Pieces, ReadError};
 pub use records::{BatchRecords, Header, HeaderView, RecordRef, RecordView};
 pub use stamped::{GAP_KIND, StampedBatch};
 

@@ -12,6 +12,7 @@
 
 use bytes::Bytes;
 
+use super::builder::assemble_block;
 use super::header::{BATCH_HEADER_BYTES, BatchHeader, TimestampType};
 use super::{BatchError, RecordError};
 use crate::compression::{self, Compression};
@@ -28,6 +29,9 @@ impl BatchRecords {
     /// `decompressed_bytes_max` bytes. An uncompressed batch is not copied. The checksum is not
     /// verified: validation does that, and so do the readers of logs.
     /// An internal frame has no records.
+    ///
+    /// The memory is not part of any budget. For batches that clients or other clusters have
+    /// written, use [`super::Pieces`].
     pub fn open(batch: &Bytes, decompressed_bytes_max: usize) -> Result<BatchRecords, BatchError> {
         let header = BatchHeader::parse(batch)?;
         if batch.len() < header.size_in_bytes() {
@@ -48,6 +52,15 @@ impl BatchRecords {
             codec => compression::decompress(codec, &block, decompressed_bytes_max)?.into(),
         };
         Ok(BatchRecords { header, records })
+    }
+
+    pub(super) fn new(header: BatchHeader, records: Bytes) -> BatchRecords {
+        BatchRecords { header, records }
+    }
+
+    /// Copies the records into an uncompressed batch.
+    pub fn to_batch(&self) -> Result<Bytes, BatchError> {
+        assemble_block(self.header, Compression::None, &self.records)
     }
 
     pub fn header(&self) -> &BatchHeader {
@@ -281,6 +294,22 @@ impl<'a> Iterator for RecordIter<'a> {
         }
         Some(record)
     }
+}
+
+/// The size of the record that `bytes` begin with, by its length field and including it.
+pub(super) fn record_bytes(bytes: &[u8]) -> Option<usize> {
+    let mut reader = Reader { rest: bytes };
+    let length = usize::try_from(reader.varint().ok()?).ok()?;
+    Some(bytes.len() - reader.rest.len() + length)
+}
+
+/// The offset delta of the record that `bytes` begin with.
+pub(super) fn offset_delta_of(bytes: &[u8]) -> Option<i32> {
+    let mut reader = Reader { rest: bytes };
+    reader.varint().ok()?;
+    reader.take(1).ok()?;
+    reader.varlong().ok()?;
+    reader.varint().ok()
 }
 
 #[derive(Debug, Clone, Copy)]

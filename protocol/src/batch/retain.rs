@@ -68,6 +68,15 @@ pub fn without_transaction(batch: &[u8]) -> Result<Bytes, BatchError> {
 }
 
 pub(super) fn put_record(out: &mut BytesMut, header: &BatchHeader, record: &RecordRef<'_>) {
+    put_record_start(out, header, record);
+    put_nullable(out, record.key);
+    put_nullable(out, record.value);
+    put_varint(out, record.headers.declared_count() as i64);
+    out.put_slice(record.headers.as_bytes());
+}
+
+/// Writes the fields before the key.
+pub(super) fn put_record_start(out: &mut BytesMut, header: &BatchHeader, record: &RecordRef<'_>) {
     let timestamp_delta = record.timestamp.wrapping_sub(header.base_timestamp);
     let offset_delta = record.offset.wrapping_sub(header.base_offset);
     let (count, headers) = (
@@ -85,10 +94,6 @@ pub(super) fn put_record(out: &mut BytesMut, header: &BatchHeader, record: &Reco
     out.put_i8(0);
     put_varint(out, timestamp_delta);
     put_varint(out, offset_delta);
-    put_nullable(out, record.key);
-    put_nullable(out, record.value);
-    put_varint(out, count);
-    out.put_slice(headers);
 }
 
 #[cfg(test)]

@@ -5,14 +5,16 @@ use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
 
-use super::builder::{assemble, write_crc};
+use super::builder::{assemble_block, write_crc};
 use super::header::{
     ATTRIBUTE_LOG_APPEND_TIME, BATCH_HEADER_BYTES, BatchHeader, TimestampType, parse_verified,
 };
 use super::records::RecordIter;
-use super::{BatchError, BatchRecords, RecordError};
+use super::repack::BlockWriter;
+use super::{BatchError, Pieces, ReadError, RecordError};
 use crate::compression::{Compression, CompressionError};
 use crate::error::ErrorCode;
+use crate::memory::{Shortage, Wait};
 
 /// First Produce version whose batches may use zstd (KIP-110).
 const PRODUCE_ZSTD_VERSION_MIN: i16 = 7;
@@ -105,18 +107,92 @@ impl ValidationError {
 }
 
 /// Checks one batch. The caller has made sure that the request's `records` field holds no other.
+/// A lack of memory makes it invalid; [`validate_waiting`] tells the two apart.
 pub fn validate(
     batch: Bytes,
     rules: &ValidationRules,
     now_ms: i64,
 ) -> Result<ValidatedBatch, ValidationError> {
+    validate_waiting(&batch, rules, now_ms, Wait::Never)
+        .unwrap_or_else(|shortage| Err(ValidationError::Invalid(shortage.to_string())))
+}
+
+/// Like [`validate`]. The outer error says that there is no memory to find out.
+pub fn validate_waiting(
+    batch: &Bytes,
+    rules: &ValidationRules,
+    now_ms: i64,
+    wait: Wait,
+) -> Result<Result<ValidatedBatch, ValidationError>, Shortage> {
+    let checked = check_frame(batch, rules).map_err(Fault::Invalid);
+    let opened = checked.and_then(|()| {
+        let opened = Pieces::open_up_to(batch, unpacked_bytes_max(rules), wait);
+        opened.map_err(|error| Fault::of(error, rules))
+    });
+    Fault::split(opened.and_then(|pieces| accept(batch, pieces, rules, now_ms)))
+}
+
+/// Like [`validate`], for a thread that must not block. `None` if the batch decompresses to more
+/// than a few megabytes, or has to wait for memory.
+pub fn validate_quickly(
+    batch: &Bytes,
+    rules: &ValidationRules,
+    now_ms: i64,
+) -> Option<Result<ValidatedBatch, ValidationError>> {
+    if let Err(error) = check_frame(batch, rules) {
+        return Some(Err(error));
+    }
+    let opened = Pieces::open_quickly(batch, unpacked_bytes_max(rules)).transpose()?;
+    let opened = opened.map_err(|error| Fault::of(error, rules));
+    Fault::split(opened.and_then(|pieces| accept(batch, pieces, rules, now_ms))).ok()
+}
+
+enum Fault {
+    Invalid(ValidationError),
+    Memory(Shortage),
+}
+
+impl Fault {
+    fn of(error: ReadError, rules: &ValidationRules) -> Fault {
+        match error {
+            ReadError::Memory(shortage) => Fault::Memory(shortage),
+            ReadError::Batch(BatchError::Compression(CompressionError::TooLarge {
+                limit, ..
+            })) => Fault::Invalid(ValidationError::TooLarge {
+                bytes: limit,
+                limit: rules.batch_bytes_max,
+            }),
+            ReadError::Batch(error) => Fault::corrupt(error),
+        }
+    }
+
+    fn corrupt(error: BatchError) -> Fault {
+        Fault::Invalid(ValidationError::Corrupt(error))
+    }
+
+    fn split<T>(outcome: Result<T, Fault>) -> Result<Result<T, ValidationError>, Shortage> {
+        match outcome {
+            Ok(value) => Ok(Ok(value)),
+            Err(Fault::Invalid(error)) => Ok(Err(error)),
+            Err(Fault::Memory(shortage)) => Err(shortage),
+        }
+    }
+}
+
+fn unpacked_bytes_max(rules: &ValidationRules) -> usize {
+    let bytes = rules.batch_bytes_max.saturating_mul(UNPACK_RATIO_MAX);
+    bytes.min(UNPACK_BYTES_MAX)
+}
+
+/// Checks what needs no decompression.
+fn check_frame(batch: &Bytes, rules: &ValidationRules) -> Result<(), ValidationError> {
     if batch.len() > rules.batch_bytes_max {
         return Err(ValidationError::TooLarge {
             bytes: batch.len(),
             limit: rules.batch_bytes_max,
         });
     }
-    let header = parse_verified(&batch).map_err(|error| match error {
+    let header = parse_verified(batch).map_err(|error| match error {
         BatchError::Magic(magic) => ValidationError::Magic(magic),
         error => ValidationError::Corrupt(error),
     })?;
@@ -127,21 +203,20 @@ pub fn validate(
     if codec == Compression::Zstd && rules.produce_version < PRODUCE_ZSTD_VERSION_MIN {
         return Err(ValidationError::ZstdVersion);
     }
+    Ok(())
+}
 
-    let unpacked_bytes_max = rules
-        .batch_bytes_max
-        .saturating_mul(UNPACK_RATIO_MAX)
-        .min(UNPACK_BYTES_MAX);
-    let records = BatchRecords::open(&batch, unpacked_bytes_max).map_err(|error| match error {
-        BatchError::Compression(CompressionError::TooLarge { limit, .. }) => {
-            ValidationError::TooLarge {
-                bytes: limit,
-                limit: rules.batch_bytes_max,
-            }
-        }
-        error => ValidationError::Corrupt(error),
-    })?;
-    let (max_timestamp, max_delta) = check_records(&header, records.as_bytes(), rules, now_ms)?;
+/// Checks the records, and applies the topic's codec and timestamp type.
+fn accept(
+    batch: &Bytes,
+    mut pieces: Pieces,
+    rules: &ValidationRules,
+    now_ms: i64,
+) -> Result<ValidatedBatch, Fault> {
+    let header = *pieces.header();
+    let codec = header.compression().map_err(Fault::corrupt)?;
+    let checked = check_records(&mut pieces, rules, now_ms);
+    let (max_timestamp, max_delta) = checked.map_err(Fault::Invalid)?;
 
     let append_time = rules.timestamp_type == TimestampType::LogAppendTime;
     // With append time all records have the same timestamp; the last one counts as the record that
@@ -158,24 +233,28 @@ pub fn validate(
             if append_time {
                 header.attributes |= ATTRIBUTE_LOG_APPEND_TIME;
             }
-            let level = rules.compression_level;
-            let batch = assemble(header, wanted, level, records.as_bytes())
-                .map_err(ValidationError::Corrupt)?;
-            if batch.len() > rules.batch_bytes_max {
-                return Err(ValidationError::TooLarge {
-                    bytes: batch.len(),
-                    limit: rules.batch_bytes_max,
-                });
+            let mut recompress = || {
+                let level = rules.compression_level;
+                let mut writer = BlockWriter::new(wanted, level, rules.batch_bytes_max)?;
+                pieces.rewind()?;
+                for piece in &mut pieces {
+                    writer.write(piece?.as_bytes())?;
+                }
+                writer.finish()
+            };
+            let block = recompress().map_err(|error| Fault::of(error, rules))?;
+            let (bytes, limit) = (BATCH_HEADER_BYTES + block.length, rules.batch_bytes_max);
+            if bytes > limit {
+                return Err(Fault::Invalid(ValidationError::TooLarge { bytes, limit }));
             }
-            batch
+            assemble_block(header, wanted, &block.bytes).map_err(Fault::corrupt)?
         }
         _ if append_time || header.max_timestamp != max_timestamp => {
-            with_timestamps(&batch, rules.timestamp_type, max_timestamp)
-                .map_err(ValidationError::Corrupt)?
+            with_timestamps(batch, rules.timestamp_type, max_timestamp).map_err(Fault::corrupt)?
         }
-        _ => batch,
+        _ => batch.clone(),
     };
-    let header = BatchHeader::parse(&rewritten).map_err(ValidationError::Corrupt)?;
+    let header = BatchHeader::parse(&rewritten).map_err(Fault::corrupt)?;
     Ok(ValidatedBatch {
         batch: rewritten,
         header,
@@ -249,52 +328,55 @@ fn check_header(header: &BatchHeader, bytes: usize) -> Result<(), ValidationErro
 /// Walks every record. Returns the greatest timestamp and the offset delta of the first record that
 /// has it.
 fn check_records(
-    header: &BatchHeader,
-    records: &[u8],
+    pieces: &mut Pieces,
     rules: &ValidationRules,
     now_ms: i64,
 ) -> Result<(i64, i32), ValidationError> {
-    // The producer's base offset means nothing here; with 0, a record's offset is its delta.
-    // Attributes of 0 mean CreateTime, since the producer's timestamps are to be checked.
-    let plain = BatchHeader {
-        base_offset: 0,
-        attributes: 0,
-        ..*header
-    };
     let oldest = now_ms.saturating_sub(rules.timestamp_before_max_ms);
     let newest = now_ms.saturating_add(rules.timestamp_after_max_ms);
     let check_times = rules.timestamp_type == TimestampType::CreateTime;
     let (mut max_timestamp, mut max_delta) = (i64::MIN, 0);
     let (mut keyless, mut untimely) = (BTreeMap::new(), BTreeMap::new());
     let malformed = |error: RecordError| ValidationError::Invalid(error.to_string());
-    for (index, record) in (0i32..).zip(RecordIter::new(&plain, records)) {
-        let record = record.map_err(malformed)?;
-        if record.offset != i64::from(index) {
-            return Err(ValidationError::Invalid(format!(
-                "record {index} has offset delta {}",
-                record.offset
-            )));
-        }
-        for header in record.headers {
-            header.map_err(malformed)?;
-        }
-        if rules.compacted && record.key.is_none() && keyless.len() < RECORD_ERRORS_MAX {
-            keyless.insert(
-                index,
-                "Compacted topic cannot accept message without key.".to_owned(),
-            );
-        }
-        let timestamp = record.timestamp;
-        // -1 is "no timestamp", which Kafka lets pass.
-        let timely = timestamp == -1 || (oldest..=newest).contains(&timestamp);
-        if check_times && !timely && untimely.len() < RECORD_ERRORS_MAX {
-            untimely.insert(
-                index,
-                format!("Timestamp {timestamp} is not between {oldest} and {newest}."),
-            );
-        }
-        if timestamp > max_timestamp {
-            (max_timestamp, max_delta) = (timestamp, index);
+    let mut indexes = 0i32..;
+    for piece in pieces {
+        let piece = piece.map_err(ValidationError::Corrupt)?;
+        // The producer's base offset means nothing here; with 0, a record's offset is its delta.
+        // Attributes of 0 mean CreateTime, since the producer's timestamps are to be checked.
+        let plain = BatchHeader {
+            base_offset: 0,
+            attributes: 0,
+            ..*piece.header()
+        };
+        for (record, index) in RecordIter::new(&plain, piece.as_bytes()).zip(&mut indexes) {
+            let record = record.map_err(malformed)?;
+            if record.offset != i64::from(index) {
+                return Err(ValidationError::Invalid(format!(
+                    "record {index} has offset delta {}",
+                    record.offset
+                )));
+            }
+            for header in record.headers {
+                header.map_err(malformed)?;
+            }
+            if rules.compacted && record.key.is_none() && keyless.len() < RECORD_ERRORS_MAX {
+                keyless.insert(
+                    index,
+                    "Compacted topic cannot accept message without key.".to_owned(),
+                );
+            }
+            let timestamp = record.timestamp;
+            // -1 is "no timestamp", which Kafka lets pass.
+            let timely = timestamp == -1 || (oldest..=newest).contains(&timestamp);
+            if check_times && !timely && untimely.len() < RECORD_ERRORS_MAX {
+                untimely.insert(
+                    index,
+                    format!("Timestamp {timestamp} is not between {oldest} and {newest}."),
+                );
+            }
+            if timestamp > max_timestamp {
+                (max_timestamp, max_delta) = (timestamp, index);
+            }
         }
     }
     if !keyless.is_empty() {
@@ -310,6 +392,7 @@ fn check_records(
 mod tests {
     use super::*;
     use crate::batch::BatchBuilder;
+    use crate::batch::BatchRecords;
 
     const RULES: ValidationRules = ValidationRules {
         batch_bytes_max: 1 << 20,
