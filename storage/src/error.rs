@@ -67,6 +67,14 @@ pub(crate) fn is_loss(error: &io::Error) -> bool {
 }
 
 impl StorageError {
+    /// True if the disk or the memory had no room, which can change.
+    pub fn lacks_room(&self) -> bool {
+        match self {
+            Self::Io { source, .. } => source.kind() == io::ErrorKind::OutOfMemory,
+            error => matches!(error, Self::DiskFull { .. }),
+        }
+    }
+
     /// Names what was done to which file. A full disk and damage get their own variants.
     pub(crate) fn io(action: &'static str, path: &Path, source: io::Error) -> Self {
         if let Some(damage) = Corruption::within(&source) {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use streamgauge_protocol::batch::validate::UNPACK_BYTES_MAX;
-use streamgauge_protocol::batch::{BATCH_PREFIX_BYTES, BatchRecords};
+use streamgauge_protocol::batch::{BATCH_PREFIX_BYTES, Pieces};
+use streamgauge_protocol::memory::Wait;
 
 use super::Shared;
 use crate::error::Corruption;
@@ -350,17 +350,18 @@ fn record_where(
     wanted: impl Fn(i64, i64) -> bool,
 ) -> io::Result<Option<TimestampOffset>> {
     let unreadable = |error: String| io::Error::new(io::ErrorKind::InvalidData, error);
-    // A batch that produce has accepted must not stop a time query.
-    let records = BatchRecords::open(&frame.bytes(), UNPACK_BYTES_MAX)
-        .map_err(|error| unreadable(error.to_string()))?;
-    for record in records.iter() {
-        let record = record.map_err(|error| unreadable(error.to_string()))?;
-        if wanted(record.offset, record.timestamp) {
-            return Ok(Some(TimestampOffset {
-                timestamp: record.timestamp,
-                offset: record.offset,
-                leader_epoch: frame.header.partition_leader_epoch,
-            }));
+    let pieces = Pieces::open(&frame.bytes(), Wait::Bounded);
+    for piece in pieces.map_err(|error| unreadable(error.to_string()))? {
+        let piece = piece.map_err(|error| unreadable(error.to_string()))?;
+        for record in piece.iter() {
+            let record = record.map_err(|error| unreadable(error.to_string()))?;
+            if wanted(record.offset, record.timestamp) {
+                return Ok(Some(TimestampOffset {
+                    timestamp: record.timestamp,
+                    offset: record.offset,
+                    leader_epoch: frame.header.partition_leader_epoch,
+                }));
+            }
         }
     }
     Ok(None)

@@ -206,7 +206,7 @@ impl Cleaner {
             // The log has changed since it was chosen, for instance because it was deleted, or it
             // takes no writes now.
             Ok(None) => drop(self.logs().passed_over.insert(key)),
-            Err(error @ StorageError::DiskFull { .. }) => {
+            Err(error) if error.lacks_room() => {
                 logging::warn!(partition = %candidate, %error, "the log could not be compacted");
                 // Another log may need less room, and leave more of it.
                 self.logs().passed_over.insert(key);

@@ -31,7 +31,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use streamgauge_protocol::batch::{BATCH_PREFIX_BYTES, BatchError};
+use streamgauge_protocol::batch::{self, BATCH_PREFIX_BYTES};
 
 use super::append::{ENTRIES_MAX, RELATIVE_OFFSET_MAX};
 use super::{Log, LogReader, Shared};
@@ -425,10 +425,16 @@ fn unread(segment: &Segment, error: io::Error) -> StorageError {
 
 /// The error for a frame whose records cannot be read or compressed. If the frame is as it was
 /// written, all replicas have it like that, and it is no damage.
-fn unreadable(segment: &Segment, frame: &Frame, error: &BatchError) -> StorageError {
+fn unreadable(segment: &Segment, frame: &Frame, error: &batch::ReadError) -> StorageError {
     let bytes = frame.bytes();
     let body = bytes.get(BATCH_PREFIX_BYTES..).unwrap_or_default();
     let (path, position) = (segment.path("log"), frame.position);
+    if let batch::ReadError::Memory(shortage) = error
+        && shortage.is_temporary()
+    {
+        let source = std::io::Error::new(std::io::ErrorKind::OutOfMemory, *shortage);
+        return StorageError::io("compact", &path, source);
+    }
     match frame.header.verify_crc(body) {
         Ok(()) => StorageError::NotCompacted {
             path,

@@ -21,11 +21,12 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
-use streamgauge_protocol::batch::retain::{emptied, retain, without_transaction};
-use streamgauge_protocol::batch::validate::UNPACK_BYTES_MAX;
+use streamgauge_protocol::batch::repack::retain;
+use streamgauge_protocol::batch::retain::{emptied, without_transaction};
 use streamgauge_protocol::batch::{
-    BATCH_HEADER_BYTES, BatchError, BatchHeader, BatchRecords, GAP_KIND, RecordRef,
+    BATCH_HEADER_BYTES, BatchHeader, GAP_KIND, Pieces, ReadError, RecordRef,
 };
+use streamgauge_protocol::memory::Wait;
 
 use super::keys::Keys;
 use super::{Bounds, CompactionSettings};
@@ -112,23 +113,25 @@ impl Rules {
         id: FrameId,
         header: &BatchHeader,
         batch: &Bytes,
-    ) -> Result<bool, BatchError> {
+    ) -> Result<bool, ReadError> {
         if header.is_internal() {
             if self.fate(batch) == InternalFate::SaysTime {
                 self.last_time = Some(id);
             }
         } else if !header.is_control() && header.records_count > 0 && !self.is_aborted(header) {
-            for record in BatchRecords::open(batch, UNPACK_BYTES_MAX)?.iter() {
-                let record = record?;
-                let Some(key) = record.key else {
-                    continue;
-                };
-                while !self.keys.put(key, record.offset) {
-                    if self.has_keys {
-                        return Ok(false);
+            for piece in Pieces::open(batch, Wait::Forever)? {
+                for record in piece?.iter() {
+                    let record = record?;
+                    let Some(key) = record.key else {
+                        continue;
+                    };
+                    while !self.keys.put(key, record.offset) {
+                        if self.has_keys {
+                            return Ok(false);
+                        }
+                        // Without this, one large batch would end all compaction.
+                        self.keys.grow();
                     }
-                    // Without this, one large batch would end all compaction.
-                    self.keys.grow();
                 }
             }
             self.has_keys = true;
@@ -149,7 +152,7 @@ impl Rules {
         id: FrameId,
         header: &BatchHeader,
         batch: &Bytes,
-    ) -> Result<Left, BatchError> {
+    ) -> Result<Left, ReadError> {
         if header.base_offset >= self.known_to {
             return Ok(Left::All);
         }
@@ -185,11 +188,11 @@ impl Rules {
         header: &BatchHeader,
         batch: &Bytes,
         must_stay: bool,
-    ) -> Result<Left, BatchError> {
+    ) -> Result<Left, ReadError> {
         if !header.has_delete_horizon() {
-            let records = BatchRecords::open(batch, UNPACK_BYTES_MAX)?;
-            let is_kept = vec![true; records.iter().count()];
-            return retain(&records, Some(self.horizon_ms()), &is_kept).map(Left::Part);
+            let pieces = Pieces::open(batch, Wait::Forever)?;
+            let is_kept = vec![true; usize::try_from(header.records_count).unwrap_or(0)];
+            return retain(pieces, Some(self.horizon_ms()), &is_kept).map(Left::Part);
         }
         Ok(match must_stay || !self.may_expire(header) {
             true => Left::All,
@@ -209,7 +212,7 @@ impl Rules {
         header: &BatchHeader,
         batch: &Bytes,
         must_stay: bool,
-    ) -> Result<Left, BatchError> {
+    ) -> Result<Left, ReadError> {
         let left = self.judge_keys(header, batch, must_stay)?;
         let has_ended = |marker: &i64| *marker > header.base_offset;
         if !header.is_transactional() || !self.ended.get(&header.producer_id).is_some_and(has_ended)
@@ -228,26 +231,28 @@ impl Rules {
         header: &BatchHeader,
         batch: &Bytes,
         must_stay: bool,
-    ) -> Result<Left, BatchError> {
+    ) -> Result<Left, ReadError> {
         if header.records_count == 0 {
             return Ok(match must_stay {
                 true => Left::All,
                 false => Left::Nothing,
             });
         }
-        let records = BatchRecords::open(batch, UNPACK_BYTES_MAX)?;
+        let mut pieces = Pieces::open(batch, Wait::Forever)?;
         let is_aborted = self.is_aborted(header);
         let deletions_stay = !self.may_expire(header);
         let (mut is_kept, mut has_deletion) = (Vec::new(), false);
-        for record in records.iter() {
-            let record = record?;
-            let stays = !is_aborted && self.stays(&record, deletions_stay);
-            has_deletion |= stays && record.value.is_none();
-            is_kept.push(stays);
+        for piece in &mut pieces {
+            for record in piece?.iter() {
+                let record = record?;
+                let stays = !is_aborted && self.stays(&record, deletions_stay);
+                has_deletion |= stays && record.value.is_none();
+                is_kept.push(stays);
+            }
         }
         if !is_kept.contains(&true) {
             return match must_stay {
-                true => emptied(header).map(Left::Part),
+                true => Ok(Left::Part(emptied(header)?)),
                 false => Ok(Left::Nothing),
             };
         }
@@ -256,7 +261,8 @@ impl Rules {
             return Ok(Left::All);
         }
         let horizon_ms = needs_horizon.then(|| self.horizon_ms());
-        retain(&records, horizon_ms, &is_kept).map(Left::Part)
+        pieces.rewind()?;
+        retain(pieces, horizon_ms, &is_kept).map(Left::Part)
     }
 
     fn stays(&self, record: &RecordRef<'_>, deletions_stay: bool) -> bool {
