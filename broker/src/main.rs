@@ -2,9 +2,15 @@
 
 use std::process::ExitCode;
 
+use rustix::process::{Resource, getrlimit};
+
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    let is_limited = |resource| getrlimit(resource).current.is_some();
+    if is_limited(Resource::Data) || is_limited(Resource::As) {
+        streamgauge::heap::save_address_space();
+    }
     streamgauge::cli::main()
 }

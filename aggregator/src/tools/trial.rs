@@ -97,7 +97,7 @@ impl Trial {
     }
 
     fn flush(&mut self) -> Result<(), String> {
-        let take = |outputs: Outputs| {
+        let take = |outputs: Outputs, _: &Merger<Plan>| {
             self.outputs.results.extend(outputs.results);
             self.outputs.late.extend(outputs.late);
             self.outputs.dead_letters.extend(outputs.dead_letters);
@@ -113,7 +113,7 @@ pub(super) fn flush_into(
     combiner: &mut Combiner<Plan>,
     merger: &mut Merger<Plan>,
     now_ms: i64,
-    mut take: impl FnMut(Outputs) -> bool,
+    mut take: impl FnMut(Outputs, &Merger<Plan>) -> bool,
 ) -> Result<(), MergeError> {
     // There is one internal partition, and so at most one batch.
     let Some(batch) = combiner.flush(now_ms).pop() else {
@@ -122,7 +122,7 @@ pub(super) fn flush_into(
     let values: Vec<&[u8]> = batch.records.iter().map(|record| &record[..]).collect();
     let offset = merger.next_offset();
     let mut outputs = merger.apply(offset, offset + 1, &values)?;
-    while take(outputs) && !merger.is_done() {
+    while take(outputs, merger) && !merger.is_done() {
         outputs = merger.go_on()?;
     }
     Ok(())

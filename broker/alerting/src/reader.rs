@@ -14,7 +14,7 @@ use streamgauge_jobs::BrokerCluster;
 use streamgauge_jobs::cluster::JobCluster;
 use streamgauge_jobs::log::{Chunk, JobLog, LogError};
 use streamgauge_process::logging;
-use streamgauge_protocol::batch::{BatchIter, BatchRecords};
+use streamgauge_protocol::batch::{BatchIter, Pieces};
 use tokio::sync::{Notify, mpsc, watch};
 use uuid::Uuid;
 
@@ -27,7 +27,8 @@ use super::state::Event;
 use super::topics::{AlertTopic, alert_topics};
 
 const READ_BYTES_MAX: usize = 1 << 20;
-const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
+/// Bounds the records of one read after decompression. The rest is read again.
+const DECOMPRESSED_BYTES_MAX: usize = 8 << 20;
 /// How long to wait after an error.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Partitions that could not be opened are tried again at this interval.
@@ -196,7 +197,7 @@ impl Reader {
             if source.next_offset >= source.log.stable_offset() {
                 continue;
             }
-            let chunk = match source.log.read(source.next_offset, READ_BYTES_MAX).await {
+            let mut chunk = match source.log.read(source.next_offset, READ_BYTES_MAX).await {
                 Ok(chunk) => chunk,
                 Err(LogError::OutOfRange { start_offset, .. })
                     if start_offset > source.next_offset =>
@@ -215,7 +216,7 @@ impl Reader {
                 continue;
             }
             has_read = true;
-            let changes = changes(&source.topic, &chunk, source.next_offset);
+            let changes = changes(&source.topic, &mut chunk, source.next_offset).await;
             {
                 let mut history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
                 for (_, change) in &changes {
@@ -245,8 +246,10 @@ impl Reader {
     }
 }
 
-/// The changes in a piece of an alert topic, from an offset on.
-fn changes(topic: &str, chunk: &Chunk, from: i64) -> Vec<(i64, Change)> {
+/// The changes in a piece of an alert topic, from an offset on. If they are too many, the chunk
+/// ends earlier.
+async fn changes(topic: &str, chunk: &mut Chunk, from: i64) -> Vec<(i64, Change)> {
+    let mut bytes = 0;
     let mut changes = Vec::new();
     let mut unreadable = 0;
     let mut note = |offset: i64, reason: &dyn std::fmt::Display| {
@@ -267,27 +270,37 @@ fn changes(topic: &str, chunk: &Chunk, from: i64) -> Vec<(i64, Change)> {
             if header.is_control() || header.is_internal() {
                 continue;
             }
-            let records = match BatchRecords::open(&batch, DECOMPRESSED_BYTES_MAX) {
-                Ok(records) => records,
+            let pieces = match Pieces::open_waiting(&batch).await {
+                Ok(pieces) => pieces,
                 Err(error) => {
                     note(header.base_offset, &error);
                     continue;
                 }
             };
-            for record in records.iter() {
-                let record = match record {
-                    Ok(record) => record,
-                    Err(error) => {
-                        note(header.base_offset, &error);
-                        break;
-                    }
+            for piece in pieces {
+                let Ok(records) = piece.inspect_err(|error| note(header.base_offset, error)) else {
+                    break;
                 };
-                if record.offset < from {
-                    continue;
-                }
-                match Change::read(record.key, record.value) {
-                    Ok(change) => changes.extend(change.map(|change| (record.offset, change))),
-                    Err(reason) => note(record.offset, &reason),
+                for record in records.iter() {
+                    let record = match record {
+                        Ok(record) => record,
+                        Err(error) => {
+                            note(header.base_offset, &error);
+                            break;
+                        }
+                    };
+                    if record.offset < from {
+                        continue;
+                    }
+                    if bytes > DECOMPRESSED_BYTES_MAX {
+                        chunk.next_offset = record.offset;
+                        return changes;
+                    }
+                    bytes += record.value.map_or(0, <[u8]>::len);
+                    match Change::read(record.key, record.value) {
+                        Ok(change) => changes.extend(change.map(|change| (record.offset, change))),
+                        Err(reason) => note(record.offset, &reason),
+                    }
                 }
             }
         }

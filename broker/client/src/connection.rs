@@ -10,6 +10,7 @@ use streamgauge_protocol::codec::Request;
 use streamgauge_protocol::frame::{
     FRAME_SIZE_BYTES, decode_checked_response, encode_request, frame_bytes,
 };
+use streamgauge_protocol::memory::{self, BUDGET, UNRESERVED_BYTES_MAX};
 use streamgauge_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use streamgauge_protocol::versions;
 use streamgauge_transport::tls::Stream;
@@ -28,6 +29,8 @@ const CLOSED: &str =
 const READ_BYTES: usize = 64 * 1024;
 /// How much of the announced size of a response is reserved before it arrives.
 const RESERVE_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// How long a large response waits for working memory in a broker. Requests have longer timeouts.
+const MEMORY_WAIT_MAX: Duration = Duration::from_secs(5);
 /// A version that every Kafka broker since 0.10 answers.
 const API_VERSIONS_VERSION: i16 = 0;
 
@@ -274,7 +277,20 @@ impl Connection {
                 address: self.address.clone(),
                 source,
             })?;
-        read(stream, input, size).await.map_err(failed)
+        if size <= UNRESERVED_BYTES_MAX || BUDGET.limit() == usize::MAX {
+            return read(stream, input, size).await.map_err(failed);
+        }
+        // Callers copy the batches of a response once.
+        let reserved = timeout(MEMORY_WAIT_MAX, BUDGET.reserve(2 * size)).await;
+        let reserved = reserved.unwrap_or_else(|_| Err(BUDGET.busy(2 * size)));
+        let reserved = reserved.and_then(|it| memory::check_allocatable(2 * size).map(|()| it));
+        let what = || format!("a response of {size} bytes from {}", self.address);
+        let reserved = reserved.map_err(|shortage| ClientError::of_shortage(what(), shortage))?;
+        input.reserve(size + READ_BYTES);
+        let response = read(stream, input, size).await.map_err(failed)?;
+        // The connection must not keep the buffer after the reservation has ended.
+        *input = BytesMut::from(&input[..]);
+        Ok(memory::attach(response, reserved))
     }
 }
 

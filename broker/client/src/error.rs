@@ -3,9 +3,11 @@
 use std::io;
 use std::time::Duration;
 
+use streamgauge_protocol::batch::ReadError;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_protocol::error::ParseResponseErrorCode;
 use streamgauge_protocol::frame::FrameError;
+use streamgauge_protocol::memory::Shortage;
 use thiserror::Error;
 
 #[derive(Debug, Error)]
@@ -52,6 +54,37 @@ impl ClientError {
             | ClientError::Frame { .. }
             | ClientError::Protocol { .. }
             | ClientError::Invalid { .. } => false,
+        }
+    }
+
+    /// True if this process's working memory was in use, so that a retry can succeed.
+    pub fn lacks_memory(&self) -> bool {
+        matches!(self, ClientError::Io { source, .. } if source.kind() == io::ErrorKind::OutOfMemory)
+    }
+
+    /// The error for `what`, which has got no working memory.
+    pub fn of_shortage(what: impl ToString, shortage: Shortage) -> ClientError {
+        let what = what.to_string();
+        match shortage.is_temporary() {
+            true => ClientError::Io {
+                address: what,
+                source: io::Error::new(io::ErrorKind::OutOfMemory, shortage),
+            },
+            false => ClientError::Invalid {
+                what,
+                reason: shortage.to_string(),
+            },
+        }
+    }
+
+    /// The error for a batch of `what`.
+    pub fn of_batch(what: impl ToString, error: impl Into<ReadError>) -> ClientError {
+        match error.into() {
+            ReadError::Memory(shortage) => ClientError::of_shortage(what, shortage),
+            error => ClientError::Invalid {
+                what: what.to_string(),
+                reason: error.to_string(),
+            },
         }
     }
 

@@ -449,6 +449,10 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
          is fixed when the data directory is created."),
     setting("streamgauge.shutdown.timeout.ms", Int, "30000", AtLeast(0),
         "The maximum time that a graceful shutdown waits for requests in progress."),
+    setting("streamgauge.working.memory.max.bytes", Long, "-1", AtLeast(-1),
+        "The memory for decompressing batches, for large responses to links, and for queries, \
+         together. Past it, they wait or are refused. -1 means 45% of the memory of the machine or \
+         container. Values below 64 MiB count as 64 MiB."),
     unset("super.users", String, Any,
         "Users who are authorized for all operations, as User:NAME;User:NAME."),
     setting("telemetry.max.bytes", Int, "1048576", AtLeast(1),

@@ -21,7 +21,7 @@ use streamgauge_aggregator::version::{Duty, Gate, Scope};
 use streamgauge_aggregator::watermark::least_active;
 use streamgauge_process::logging;
 use streamgauge_protocol::batch::BatchIter;
-use streamgauge_protocol::batch::validate::UNPACK_BYTES_MAX;
+use streamgauge_protocol::batch::pieces::{Pieces, WHOLE_BYTES_MAX};
 use streamgauge_replica::shard::derived_times::DerivedTimes;
 use tokio::sync::{Notify, watch};
 
@@ -49,9 +49,6 @@ const MERGE_LAG_MAX: i64 = 8192;
 /// How often a job without new records flushes, to mark idle sources and to send covers without
 /// rows.
 const QUIET_TICK_MS: i64 = 250;
-/// Batches that decompress to more are read by one job of a broker at a time, and by no remote
-/// worker.
-const SMALL_BATCH_BYTES_MAX: usize = 32 << 20;
 /// The longest wait for the clock.
 const WAIT_MS_MAX: i64 = 1_000;
 /// How many source partitions are checked for a rewind at a time.
@@ -214,7 +211,8 @@ impl<'a> Running<'a> {
         let count = |logs: usize| i32::try_from(logs).unwrap_or(i32::MAX);
         let config = CombinerConfig {
             combiner_id: task.job.config.broker_id,
-            decompressed_bytes_max: SMALL_BATCH_BYTES_MAX,
+            // Larger batches are read in pieces, and by no remote worker.
+            decompressed_bytes_max: WHOLE_BYTES_MAX,
             ..CombinerConfig::new(count(task.internals.len()), count(task.sources.len()))
         };
         let mut combiner = Combiner::new(Arc::clone(&task.plan), config);
@@ -633,17 +631,30 @@ impl<'a> Running<'a> {
         now_ms: i64,
     ) -> Result<bool, JobError> {
         let add = |combiner: &mut Combiner<Plan>| combiner.add_batch(partition, batch, now_ms);
-        let mut added = self.add(partition, add);
-        if added.as_ref().is_err_and(CombineError::is_too_large) {
-            let budget = self.task.job.cluster.state_budget();
-            let _turn = budget.large_batches.lock().await;
-            // A batch that produce has accepted must not stop a job.
-            self.combiner.set_decompressed_bytes_max(UNPACK_BYTES_MAX);
-            added = self.add(partition, add);
-            self.combiner
-                .set_decompressed_bytes_max(SMALL_BATCH_BYTES_MAX);
+        match self.add(partition, add) {
+            Err(error) if error.is_too_large() => {}
+            added => return added.map_err(combine_error),
         }
-        added.map_err(combine_error)
+        // The pieces are dropped before a flush, which can wait for as long as merge does.
+        let unreadable = |error: &dyn std::fmt::Display| {
+            JobError::Retry(format!("source partition {partition}: {error}"))
+        };
+        let pieces = Pieces::open_waiting(batch).await;
+        let pieces = pieces.map_err(|error| unreadable(&error))?;
+        let held_bytes = pieces.reserved_bytes();
+        for piece in pieces {
+            let piece = piece.map_err(|error| unreadable(&error))?;
+            let copies = self
+                .task
+                .plan
+                .reserve_for_copies(partition, &piece, held_bytes);
+            let _copies = copies.map_err(|error| unreadable(&error))?;
+            let add = |combiner: &mut Combiner<Plan>| combiner.add_piece(partition, &piece, now_ms);
+            if !self.add(partition, add).map_err(combine_error)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Adds records of a partition to the combiner. Returns false if it stopped before the end.

@@ -8,10 +8,11 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use streamgauge_client::admin::NewTopic;
+use streamgauge_client::consumer::FirstRecords;
 use streamgauge_client::list_offsets::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP};
 use streamgauge_client::transaction::TransactionalProducer;
 use streamgauge_client::{
-    Client, ClientError, ClientOptions, Consumer, ConsumerOptions, StartOffset, TopicPartition,
+    Client, ClientOptions, Consumer, ConsumerOptions, StartOffset, TopicPartition,
 };
 use streamgauge_process::ids;
 use streamgauge_protocol::error::ErrorCode;
@@ -27,6 +28,8 @@ const POLL_WAIT: Duration = Duration::from_millis(250);
 const RECOMMIT_INTERVAL: Duration = Duration::from_secs(30);
 /// Bounds the records of a transaction, for each local broker and before decompression.
 const FETCH_BYTES_MAX: i32 = 1 << 20;
+/// Bounds them after decompression.
+const RECORD_BYTES_MAX: usize = 8 << 20;
 
 pub async fn run(link: &Link, topic: &str, topic_id: Uuid) {
     let reporter = link.board.reporter();
@@ -102,14 +105,14 @@ async fn session(
     let mut commit_at = Instant::now();
     while handle.partition_count() == partitions {
         let fetched = consumer.poll_batches(POLL_WAIT).await?;
-        let decoding = spawn_blocking(move || {
-            let records = fetched
-                .iter()
-                .map(|it| Ok((it.partition.partition, it.records()?)));
-            records.collect::<Result<BTreeMap<_, _>, ClientError>>()
-        });
-        let mut records = decoding.await??;
-        records.retain(|_, records| !records.is_empty());
+        let first = spawn_blocking(move || FirstRecords::of(&fetched, RECORD_BYTES_MAX)).await??;
+        for (partition, offset) in first.rest {
+            consumer.assign(partition, StartOffset::At(offset)).await?;
+        }
+        let (mut records, _memory) = (BTreeMap::<_, Vec<_>>::new(), first.memory);
+        for record in first.records {
+            records.entry(record.partition).or_default().push(record);
+        }
         let assigned = consumer.assigned().into_iter();
         let positions =
             Vec::from_iter(assigned.filter_map(|it| Some((it.partition, consumer.position(&it)?))));

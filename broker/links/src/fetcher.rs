@@ -283,7 +283,7 @@ impl Fetcher {
         };
         let (index, was_verified) = (data.partition_index, !cursor.is_resuming());
         let batches = match data.error_code.err() {
-            None if was_verified => cursor.take(data),
+            None if !cursor.may_decompress(data) => cursor.take(data),
             None => {
                 // This decompresses batches.
                 let data = data.clone();

@@ -1,27 +1,33 @@
 //! Evaluates alert rules on the results of the past, whether they are applied or not.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 use std::time::Duration;
 
 use bytes::Bytes;
 use serde::Serialize;
 use serde_json::Value;
-use streamgauge_aggregator::alert::{PastResult, Rules, backtest};
+use streamgauge_aggregator::alert::{PastResult, Rules, backtest_within};
 use streamgauge_aggregator::check::compile_rules;
 use streamgauge_aggregator::declaration::Declaration;
 use streamgauge_aggregator::health::{self, Warning};
 use streamgauge_aggregator::plan::Plan;
 use streamgauge_alerting::alert::{Change, State};
-use streamgauge_client::{Client, Consumer, ConsumerOptions, StartOffset};
+use streamgauge_client::{Client, ClientError, Consumer, ConsumerOptions, StartOffset};
 use streamgauge_config::AGGREGATION;
 use streamgauge_jobs::status::JobStatus;
 use streamgauge_protocol::error::ErrorCode;
+use streamgauge_protocol::memory::{BUDGET, Reservation, Shortage};
 
 use crate::ask;
 use crate::error::{OperationError, blocking};
 
 const POLL_WAIT_MAX: Duration = Duration::from_millis(500);
+const FETCH_BYTES_MAX: i32 = 4 << 20;
+/// A result is held as it was read, and by its group.
+const RESULT_COPIES: usize = 2;
+/// A state change is held as a record, parsed, in its episode and in the report.
+const CHANGE_COPIES: usize = 8;
 
 /// Evaluates the rules of a declaration within `period`. More than `bytes_max` of results fail.
 pub async fn test(
@@ -38,8 +44,12 @@ pub async fn test(
     // What came before has an influence on what is said at the beginning. For a table, that is all
     // of its log.
     let read_from = period.start.saturating_sub(rules.memory_ms()).max(0);
-    let mut consumer = Consumer::new(client, ConsumerOptions::default());
-    let results = read(
+    let options = ConsumerOptions {
+        fetch_bytes_max: FETCH_BYTES_MAX,
+        ..ConsumerOptions::default()
+    };
+    let mut consumer = Consumer::new(client, options);
+    let (results, memory) = read(
         &mut consumer,
         source,
         &rules,
@@ -53,23 +63,29 @@ pub async fn test(
             .end
             .min(reported_to(consumer.client(), source).await?),
     };
-    blocking(move || Ok(evaluate(&plan, &rules, &results, period, until))).await
+    blocking(move || {
+        let report = evaluate(&plan, &rules, (&results, memory), period, until);
+        Ok(report.map_err(|shortage| ClientError::of_shortage("the test", shortage))?)
+    })
+    .await
 }
 
 fn evaluate(
     plan: &Plan,
     rules: &Rules,
-    results: &[ReadResult],
+    (results, mut memory): (&[ReadResult], Reservation),
     period: Range<i64>,
     until: i64,
-) -> Report {
+) -> Result<Report, Shortage> {
     let (from, to) = (period.start, period.end);
     let past = results.iter().map(|result| PastResult {
         timestamp: result.timestamp,
         key: result.key.as_deref(),
         value: result.value.as_deref(),
     });
-    let said = backtest(plan, past, until);
+    let of_results = memory.bytes();
+    let reserve = |bytes| memory.try_grow_to(in_steps(of_results + CHANGE_COPIES * bytes));
+    let said = backtest_within(plan, past, until, reserve)?;
     let changes = said.iter().filter_map(|said| {
         // We have written the records ourselves.
         let change = Change::read(Some(&said.key), Some(&said.value));
@@ -91,7 +107,12 @@ fn evaluate(
     };
     let begun = results.iter().map(|result| result.timestamp).min();
     report.rules = sum_up(rules, episodes(changes), from, to, begun);
-    report
+    Ok(report)
+}
+
+/// Rounds up, so that a reservation seldom changes.
+fn in_steps(bytes: usize) -> usize {
+    bytes.next_multiple_of(1 << 20)
 }
 
 /// Compiles the rules for the results that there are.
@@ -140,7 +161,7 @@ async fn read(
     rules: &Rules,
     period: Range<i64>,
     bytes_max: usize,
-) -> Result<Vec<ReadResult>, OperationError> {
+) -> Result<(Vec<ReadResult>, Reservation), OperationError> {
     consumer
         .assign_topic(topic, StartOffset::Time(period.start))
         .await?;
@@ -149,37 +170,50 @@ async fn read(
         let end = consumer.end_offset(&partition).await?;
         ends.insert(partition, end);
     }
-    let (mut results, mut bytes) = (Vec::new(), 0);
+    let (mut results, mut bytes, mut memory) = (Vec::new(), 0, BUDGET.nothing());
     let is_left = |consumer: &Consumer| {
         let mut ends = ends.iter();
         ends.any(|(partition, end)| consumer.position(partition) < Some(*end))
     };
     while is_left(consumer) {
-        for record in consumer.poll(POLL_WAIT_MAX).await? {
-            // A result has the last millisecond of its window.
-            if !period.contains(&record.timestamp) {
-                continue;
+        let (fetched, period) = (consumer.poll_batches(POLL_WAIT_MAX).await?, period.clone());
+        (results, bytes, memory) = blocking(move || {
+            for of_partition in &fetched {
+                let _ = of_partition.visit(|_, record| {
+                    // A result has the last millisecond of its window.
+                    if !period.contains(&record.timestamp) {
+                        return Ok(ControlFlow::Continue(()));
+                    }
+                    let length = |part: Option<&[u8]>| part.map_or(0, <[u8]>::len);
+                    bytes += size_of::<ReadResult>() + length(record.key) + length(record.value);
+                    if bytes > bytes_max {
+                        return Ok(ControlFlow::Break(()));
+                    }
+                    memory.try_grow_to(in_steps(RESULT_COPIES * bytes))?;
+                    // Slices would keep the whole batch.
+                    results.push(ReadResult {
+                        timestamp: record.timestamp,
+                        key: record.key.map(Bytes::copy_from_slice),
+                        value: record.value.map(Bytes::copy_from_slice),
+                    });
+                    Ok(ControlFlow::Continue(()))
+                })?;
             }
-            let length = |part: &Option<Bytes>| part.as_ref().map_or(0, Bytes::len);
-            bytes += size_of::<ReadResult>() + length(&record.key) + length(&record.value);
-            if bytes > bytes_max {
-                let excess = match rules.are_over_table() {
-                    true => "rows and changes; compact it, or set an earlier --to",
-                    false => "results in that period; test a shorter time",
-                };
-                return Err(OperationError::Refused(format!(
-                    "topic '{topic}' has more than {} MiB of {excess}",
-                    bytes_max >> 20
-                )));
-            }
-            results.push(ReadResult {
-                timestamp: record.timestamp,
-                key: record.key,
-                value: record.value,
-            });
+            Ok((results, bytes, memory))
+        })
+        .await?;
+        if bytes > bytes_max {
+            let excess = match rules.are_over_table() {
+                true => "rows and changes; compact it, or set an earlier --to",
+                false => "results in that period; test a shorter time",
+            };
+            return Err(OperationError::Refused(format!(
+                "topic '{topic}' has more than {} MiB of {excess}",
+                bytes_max >> 20
+            )));
         }
     }
-    Ok(results)
+    Ok((results, memory))
 }
 
 /// An alert from its beginning to its end. Times are in milliseconds since the epoch.

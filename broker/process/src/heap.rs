@@ -24,6 +24,18 @@ pub fn trim() {
     }
 }
 
+/// For a process with `ulimit -d` or `-v`. These limits count address space, and mimalloc never
+/// unmaps an arena. So further arenas become small, and large objects get mappings of their own.
+pub fn save_address_space() {
+    const ARENA_KIB: std::ffi::c_long = 32 << 10;
+    const OBJECT_KIB_MAX: std::ffi::c_long = 4 << 10;
+    mimalloc::option_set(mimalloc::sys::mi_option_arena_reserve, ARENA_KIB);
+    mimalloc::option_set(
+        mimalloc::sys::mi_option_arena_max_object_size,
+        OBJECT_KIB_MAX,
+    );
+}
+
 /// The bytes of all objects, as far as each thread had counted them at its last [`trim`].
 pub fn used_bytes() -> Option<u64> {
     let statistics: serde_json::Value = serde_json::from_str(&mimalloc::stats_json()?).ok()?;

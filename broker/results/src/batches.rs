@@ -3,10 +3,8 @@
 use bytes::Bytes;
 use streamgauge_aggregator::plan::{ResultReader, StoredResult};
 use streamgauge_jobs::log::LogError;
-use streamgauge_protocol::batch::{BatchIter, BatchRecords};
-
-/// The most that one batch may decompress to.
-const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
+use streamgauge_protocol::batch::{BatchIter, Pieces};
+use streamgauge_protocol::memory::Wait;
 
 /// Passes on the results in whole batches, in the order of the log.
 pub(super) fn read_results(
@@ -21,10 +19,10 @@ pub(super) fn read_results(
             if header.is_control() || header.is_internal() {
                 continue;
             }
-            let records = BatchRecords::open(&batch, DECOMPRESSED_BYTES_MAX);
-            let records = records.map_err(|error| damaged(&error))?;
-            let read = reader.read(&records, &mut take);
-            read.map_err(|error| damaged(&error))?;
+            for piece in Pieces::open(&batch, Wait::Never).map_err(|error| damaged(&error))? {
+                let read = reader.read(&piece.map_err(|error| damaged(&error))?, &mut take);
+                read.map_err(|error| damaged(&error))?;
+            }
         }
     }
     Ok(())

@@ -17,6 +17,9 @@ use super::filter::GroupFilter;
 use super::topic::ResultTopic;
 use super::{Results, ResultsError};
 
+/// Bounds the results of one read, which may have been compressed. The rest is read again.
+const FOUND_BYTES_MAX: usize = 4 << 20;
+
 /// The time between two looks at the ends of the logs.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 const READ_BYTES_MAX: usize = 64 * 1024;
@@ -149,13 +152,16 @@ impl Follower {
                     found,
                     ..
                 } = self;
+                let mut bytes = 0;
                 let read = read_results(reader, &chunk.slices, |result| {
-                    if result.offset < offset {
+                    if result.offset < offset || bytes > FOUND_BYTES_MAX {
                         return;
                     }
                     offsets[partition] = result.offset + 1;
                     if filter.takes_result(result) {
                         let text = result.value.or(result.key).unwrap_or_default();
+                        bytes +=
+                            size_of::<FollowedResult>() + size_of_val(&offsets[..]) + text.len();
                         found.push_back(FollowedResult {
                             position: Position(offsets.clone()),
                             text: Bytes::copy_from_slice(text),
@@ -164,7 +170,10 @@ impl Follower {
                     }
                 });
                 read.map_err(|error| self.topic.unreadable(number, error))?;
-                chunk.next_offset
+                match bytes > FOUND_BYTES_MAX {
+                    true => offsets[partition],
+                    false => chunk.next_offset,
+                }
             }
             Err(LogError::OutOfRange { start_offset, .. }) if start_offset > offset => start_offset,
             Err(error) => return Err(self.topic.unreadable(number, error)),

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 
 use super::judge::{Judge, Said};
 use super::{RowAlerts, Rules};
@@ -32,8 +33,27 @@ pub fn backtest<'r>(
     results: impl IntoIterator<Item = PastResult<'r>>,
     until_ms: i64,
 ) -> Vec<Said> {
+    let Ok(said) = backtest_within(plan, results, until_ms, |_| Ok::<(), Infallible>(()));
+    said
+}
+
+/// Like [`backtest`]. `reserve` gets the size of the records so far, and its error ends the test.
+pub fn backtest_within<'r, E>(
+    plan: &Plan,
+    results: impl IntoIterator<Item = PastResult<'r>>,
+    until_ms: i64,
+    mut reserve: impl FnMut(usize) -> Result<(), E>,
+) -> Result<Vec<Said>, E> {
     let Some(rules) = &plan.rules else {
-        return Vec::new();
+        return Ok(Vec::new());
+    };
+    let (mut counted, mut bytes) = (0, 0);
+    let mut check = |said: &[Said]| {
+        let new = said
+            .iter()
+            .skip(std::mem::replace(&mut counted, said.len()));
+        bytes += new.map(|it| it.key.len() + it.value.len()).sum::<usize>();
+        reserve(bytes)
     };
     let mut groups: BTreeMap<Vec<u8>, BTreeMap<Window, Option<Cow<'_, str>>>> = BTreeMap::new();
     let mut end_ms = until_ms;
@@ -57,7 +77,7 @@ pub fn backtest<'r>(
     let mut said = Vec::new();
     for (group, mut results) in groups {
         if rules.are_over_table() {
-            evaluate_row(rules, &group, results, end_ms, &mut said);
+            evaluate_row(rules, &group, results, end_ms, &mut said, &mut check)?;
             continue;
         }
         let mut judge = Judge::default();
@@ -79,32 +99,35 @@ pub fn backtest<'r>(
                 silent_to_ms,
                 &mut said,
             );
+            check(&said)?;
         }
     }
     said.sort_by(|left, right| (left.window, &left.key).cmp(&(right.window, &right.key)));
-    said
+    Ok(said)
 }
 
 /// Evaluates the rules on the changes of one row, and on the timers between them.
-fn evaluate_row(
+fn evaluate_row<E>(
     rules: &Rules,
     group: &[u8],
     mut changes: BTreeMap<Window, Option<Cow<'_, str>>>,
     end_ms: i64,
     said: &mut Vec<Said>,
-) {
+    check: &mut impl FnMut(&[Said]) -> Result<(), E>,
+) -> Result<(), E> {
     let mut alerts = RowAlerts::default();
     loop {
         let timer = alerts.timer().filter(|tick| tick.end() <= end_ms);
         let change = changes.keys().next().copied();
         let Some(tick) = timer.into_iter().chain(change).min() else {
-            return;
+            return Ok(());
         };
         if let Some(row) = changes.remove(&tick) {
             alerts.set_row(row.as_deref());
         }
         let same_to_ms = changes.keys().next().map_or(end_ms, Window::start);
         alerts.evaluate(rules, group, tick, same_to_ms, said);
+        check(said)?;
     }
 }
 

@@ -42,7 +42,7 @@ use columns::Columns;
 use rule::{Mistakes, Silence};
 use template::Names;
 
-pub use backtest::{PastResult, backtest};
+pub use backtest::{PastResult, backtest, backtest_within};
 pub use baseline::{Band, Usual};
 pub use judge::{Judge, Said};
 pub use rule::{Limit, Rule};

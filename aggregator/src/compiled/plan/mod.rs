@@ -15,6 +15,7 @@ mod arguments;
 mod columns;
 mod formats;
 mod job;
+mod large_records;
 mod latest;
 mod reader;
 mod result;

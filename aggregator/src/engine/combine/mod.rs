@@ -438,6 +438,29 @@ impl<J: Job> Combiner<J> {
         batch: &Bytes,
         now_ms: i64,
     ) -> Result<Added, CombineError> {
+        let bytes_max = self.config.decompressed_bytes_max;
+        let open = || BatchRecords::open(batch, bytes_max);
+        self.add_opened(source_partition, BatchHeader::parse(batch), open, now_ms)
+    }
+
+    /// Like [`Combiner::add_batch`], for one of the pieces of a batch.
+    pub fn add_piece(
+        &mut self,
+        source_partition: i32,
+        piece: &BatchRecords,
+        now_ms: i64,
+    ) -> Result<Added, CombineError> {
+        let header = Ok(*piece.header());
+        self.add_opened(source_partition, header, || Ok(piece.clone()), now_ms)
+    }
+
+    fn add_opened(
+        &mut self,
+        source_partition: i32,
+        header: Result<BatchHeader, BatchError>,
+        open: impl FnOnce() -> Result<BatchRecords, BatchError>,
+        now_ms: i64,
+    ) -> Result<Added, CombineError> {
         let failed = |base_offset, error| CombineError::Batch {
             partition: source_partition,
             base_offset,
@@ -448,8 +471,7 @@ impl<J: Job> Combiner<J> {
             .sources
             .get_mut(&source_partition)
             .ok_or(CombineError::NotAssigned(source_partition))?;
-        let header =
-            BatchHeader::parse(batch).map_err(|error| failed(source.next_offset, error))?;
+        let header = header.map_err(|error| failed(source.next_offset, error))?;
         let end_offset = reads_to.min(header.last_offset() + 1);
         if end_offset <= source.next_offset || header.is_internal() {
             return Ok(Added {
@@ -464,8 +486,7 @@ impl<J: Job> Combiner<J> {
                 complete: true,
             });
         }
-        let records = BatchRecords::open(batch, self.config.decompressed_bytes_max)
-            .map_err(|error| failed(header.base_offset, error))?;
+        let records = open().map_err(|error| failed(header.base_offset, error))?;
         let result = self.add_records(source_partition, &records, now_ms);
         let complete =
             result.map_err(|error| failed(header.base_offset, BatchError::Records(error)))?;

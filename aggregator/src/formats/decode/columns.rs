@@ -9,6 +9,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use streamgauge_protocol::batch::pieces::WHOLE_BYTES_MAX;
 use streamgauge_protocol::batch::{BatchHeader, BatchIter, BatchRecords, RecordRef};
 use streamgauge_protocol::compression::Compression;
 
@@ -311,8 +312,8 @@ impl ColumnDecoder {
             {
                 return None;
             }
-            let records =
-                BatchRecords::open(batch, BYTES_MAX.saturating_sub(columns.bytes)).ok()?;
+            let room = BYTES_MAX.saturating_sub(columns.bytes);
+            let records = BatchRecords::open(batch, room.min(WHOLE_BYTES_MAX)).ok()?;
             let mut row = std::mem::take(&mut self.row).reuse();
             let added = self.add_records(&records, &mut row, columns);
             self.row = row.reuse();

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::binary::{Slots, split_schema_id};
 use super::columns::Block;
+use super::json_text::member_bytes;
 use super::schemas::{SCHEMAS_MAX, Schemas, WriterSchema};
 use super::typed::TypedSlots;
 use super::{
@@ -83,6 +84,19 @@ impl Decoder {
 
     pub fn projection(&self) -> &Projection {
         &self.projection
+    }
+
+    /// An upper bound on the bytes of a value that the projection's fields have.
+    pub(crate) fn bytes_read(&self, value: &[u8]) -> usize {
+        let root = &self.projection.nodes[ROOT];
+        match self.method {
+            _ if root.slot.is_some() => value.len(),
+            Method::Json => {
+                member_bytes(value, |name| root.member(name).is_some()).unwrap_or(value.len())
+            }
+            Method::Plain(_) if root.member(PLAIN_FIELD).is_none() => 0,
+            _ => value.len(),
+        }
     }
 
     /// Fails if the format has a fixed list of fields, and an expression reads another.

@@ -93,6 +93,20 @@ pub(crate) fn child_count(text: &str) -> Option<usize> {
     scanner.each_child(start, |_| count += 1).map(|()| count)
 }
 
+/// The size of an object's names, and of the members that are wanted. Names with escapes count as
+/// wanted. `None` if the value is malformed.
+pub(super) fn member_bytes(value: &[u8], is_wanted: impl Fn(&str) -> bool) -> Option<usize> {
+    let source = Source::of_bytes(value);
+    let mut scanner = Scanner::skipping(source);
+    let (start, mut bytes) = (scanner.skip_prefix(), 0);
+    let count = |child: Child| {
+        let name = std::str::from_utf8(source.part(child.name.clone())).unwrap_or("\\");
+        let is_wanted = name.is_empty() || name.contains('\\') || is_wanted(name);
+        bytes += child.name.len() + if is_wanted { child.value.len() } else { 0 };
+    };
+    scanner.each_child(start, count).map(|()| bytes)
+}
+
 /// The texts of the members of an object, each with its name as written, or those of the elements
 /// of an array. They keep their faults. `None` if the text is malformed.
 pub(crate) fn children(text: &str) -> Option<Vec<(&str, &str)>> {

@@ -5,6 +5,7 @@
 //! fetches, and `rows` turns the job's results into the rows of the query.
 
 mod fields;
+mod memory;
 mod rows;
 mod run;
 mod scan;

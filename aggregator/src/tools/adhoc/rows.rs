@@ -23,7 +23,7 @@ use crate::types::value::{Value, read_instant, write_json_string};
 pub const DELETED: &str = "_deleted";
 const WINDOW_BOUNDS: [&str; 2] = ["window_start", "window_end"];
 /// The memory of a row beside its text.
-const ROW_BYTES: usize = 128;
+pub(super) const ROW_BYTES: usize = 128;
 
 /// A row of a query.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -214,7 +214,10 @@ impl Rows {
 
     /// The rows that are new or have changed since the last call. With ORDER BY, all rows if any has
     /// changed, or only [`DELETED`] if none is left.
-    pub fn take(&mut self) -> Vec<Row> {
+    pub fn take(&mut self, is_last: bool) -> Vec<Row> {
+        if is_last && self.taken.is_none() && self.has_changed && self.is_sorted() {
+            return self.drain_sorted();
+        }
         let before = self.taken.replace(Vec::new()).unwrap_or_default();
         if !std::mem::take(&mut self.has_changed) {
             self.taken = Some(before);
@@ -236,6 +239,23 @@ impl Rows {
             true => vec![deletion(b"{}")],
             false => rows,
         }
+    }
+
+    /// Like [`Rows::take`], without the copies that a later call would need.
+    fn drain_sorted(&mut self) -> Vec<Row> {
+        let mut rows = std::mem::take(&mut self.appended);
+        let upserts = self.upserts.as_mut().map(std::mem::take);
+        for value in upserts
+            .into_iter()
+            .flat_map(IndexMap::into_values)
+            .flatten()
+        {
+            rows.push(self.row(&value));
+            self.keep_first(&mut rows);
+        }
+        self.sort(&mut rows);
+        (self.has_changed, self.bytes) = (false, 0);
+        Vec::from_iter(rows.into_iter().skip(self.offset).map(|(_, row)| row))
     }
 
     fn drain(&mut self) -> Vec<Row> {
@@ -311,7 +331,8 @@ impl Rows {
         (
             keys.collect(),
             Row {
-                json,
+                // The copy has no spare capacity.
+                json: json.as_str().to_owned(),
                 window_start_ms,
             },
         )

@@ -4,9 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use streamgauge_protocol::batch::BatchHeader;
+use streamgauge_protocol::batch::pieces::WHOLE_BYTES_MAX;
+use streamgauge_protocol::batch::{BatchHeader, BatchRecords, ReadError};
+use streamgauge_protocol::memory::{Reservation, Shortage};
 
 use super::AdHoc;
+use super::memory::Memory;
 use super::rows::{DELETED, Row, Rows};
 use super::scan::{PartitionScan, Scan};
 use crate::compiled::flow::split_source;
@@ -96,6 +99,7 @@ pub struct Run {
     /// The counts of merge.
     tally: Tally,
     results: u64,
+    memory: Memory,
     /// True if merge was stopped within a batch, and so can take no other.
     is_interrupted: bool,
     is_finished: bool,
@@ -158,6 +162,7 @@ impl Run {
             ended: Vec::new(),
             tally: Tally::default(),
             results: 0,
+            memory: Memory::new(),
             is_interrupted: false,
             is_finished: false,
         }
@@ -208,6 +213,9 @@ impl Run {
     /// Processes buffered batches. `is_stopped` is asked now and then.
     pub fn work(&mut self, now_ms: i64, is_stopped: &dyn Fn() -> bool) -> Result<Step, String> {
         while !self.rows.is_complete() {
+            if !self.memory.covers(&self.scan, &self.merger, &self.rows) {
+                return Ok(Step::MemoryFull);
+            }
             if let Some(partition) = self.scan.take_ended() {
                 if self.options.watermarks != Watermarks::Following {
                     self.end(partition.scan.source);
@@ -232,38 +240,65 @@ impl Run {
         Ok(Step::Done)
     }
 
-    /// Processes the next batch of a source, as far as combine takes it.
+    /// Processes the next piece of a source, as far as combine takes it.
     fn add(
         &mut self,
         source: i32,
         now_ms: i64,
         is_stopped: &dyn Fn() -> bool,
     ) -> Result<Option<Step>, String> {
-        if let Some(batch) = self.scan.peek(source).map_err(|error| error.to_string())? {
-            let is_complete = self.combine(source, &batch, now_ms);
-            if !is_complete.map_err(|error| error.to_string())? {
-                if let Some(id) = self.combiner.missing_schema() {
-                    return Ok(Some(Step::NeedsSchema { id, source, batch }));
-                }
-                let step = self.flush(now_ms, is_stopped)?;
-                return Ok(step.or(self.rows.is_streaming().then_some(Step::HasRows)));
+        let reserved = self.scan.peek(source).and_then(|piece| {
+            let held_bytes = self.memory.bytes() + self.scan.reserved_bytes();
+            let copies = piece
+                .as_ref()
+                .map(|it| self.plan.reserve_for_copies(source, it, held_bytes));
+            Ok(piece.zip(copies.transpose()?))
+        });
+        let (piece, _copies) = match reserved {
+            Ok(Some(reserved)) => reserved,
+            Ok(None) => {
+                self.scan.pop(source);
+                return Ok(None);
             }
+            Err(ReadError::Memory(shortage)) if shortage.is_temporary() => {
+                self.memory.lacks(shortage);
+                return Ok(Some(Step::MemoryFull));
+            }
+            Err(error) => return Err(error.to_string()),
+        };
+        let is_complete = self.combine(source, &piece, now_ms);
+        if is_complete.map_err(|error| error.to_string())? {
+            self.scan.pop_piece();
+            return Ok(None);
         }
-        self.scan.pop(source);
-        Ok(None)
+        if let Some(id) = self.combiner.missing_schema() {
+            let batch = self.scan.batch(source).cloned().unwrap_or_default();
+            return Ok(Some(Step::NeedsSchema { id, source, batch }));
+        }
+        let step = self.flush(now_ms, is_stopped)?;
+        Ok(step.or(self.rows.is_streaming().then_some(Step::HasRows)))
     }
 
-    /// Returns false if combine has stopped before the end of the batch.
-    fn combine(&mut self, source: i32, batch: &Bytes, now_ms: i64) -> Result<bool, CombineError> {
+    /// Returns false if combine has stopped before the end of the piece.
+    fn combine(
+        &mut self,
+        source: i32,
+        piece: &BatchRecords,
+        now_ms: i64,
+    ) -> Result<bool, CombineError> {
         self.combiner.has_unread(source)?;
-        if let Some(Some((decoder, places))) = self.decoders.get_mut(split_source(source).0) {
-            let columns = decoder.decode(std::slice::from_ref(batch));
+        if let Some(Some((decoder, places))) = self.decoders.get_mut(split_source(source).0)
+            && piece.as_bytes().len() <= WHOLE_BYTES_MAX
+            && Some(piece.header().next_offset()) > self.combiner.next_offset(source)
+            && let Ok(batch) = piece.to_batch()
+        {
+            let columns = decoder.decode(&[batch]);
             if columns.rest().is_empty() {
                 let added = self.combiner.add_columns(source, &columns, places, now_ms);
                 return Ok(added?.complete);
             }
         }
-        Ok(self.combiner.add_batch(source, batch, now_ms)?.complete)
+        Ok(self.combiner.add_piece(source, piece, now_ms)?.complete)
     }
 
     /// Decides what comes next when no batch is ready.
@@ -311,6 +346,7 @@ impl Run {
     /// Ends all windows after the records that were read, so that [`Run::take_rows`] has all rows.
     pub fn finish(&mut self, now_ms: i64, is_stopped: &dyn Fn() -> bool) -> Result<Step, String> {
         self.is_finished = true;
+        self.scan.close();
         for source in std::mem::take(&mut self.scan.partitions).into_keys() {
             self.end(source);
         }
@@ -354,7 +390,7 @@ impl Run {
     ) -> Result<Option<Step>, String> {
         let (rows, bytes_max) = (&mut self.rows, self.options.memory_bytes_max);
         let mut step = None;
-        let take = |outputs: Outputs| {
+        let take = |outputs: Outputs, merger: &Merger<Plan>| {
             self.results += outputs.results.len() as u64;
             count(&mut self.tally, &outputs);
             if self.options.watermarks != Watermarks::OfJob {
@@ -363,6 +399,7 @@ impl Run {
             step = match () {
                 () if rows.is_complete() => Some(Step::Done),
                 () if rows.bytes() > bytes_max => Some(Step::MemoryFull),
+                () if !self.memory.covers(&self.scan, merger, rows) => Some(Step::MemoryFull),
                 () => is_stopped().then_some(Step::Stopped),
             };
             step.is_none()
@@ -382,9 +419,26 @@ impl Run {
     /// these include changed rows, and with ORDER BY all rows.
     pub fn take_rows(&mut self) -> Vec<Row> {
         match self.is_finished || self.scan.is_live || self.rows.is_streaming() {
-            true => self.rows.take(),
+            true => self.memory.note_taken(self.rows.take(self.is_finished)),
             false => Vec::new(),
         }
+    }
+
+    /// Says that the caller keeps all rows that it takes, so that they count as the query's memory.
+    pub fn keep_rows(&mut self) {
+        self.memory.keeps_rows = true;
+    }
+
+    /// Why the memory budget has ended the query with [`Step::MemoryFull`], if it has.
+    pub fn shortage(&self) -> Option<Shortage> {
+        self.memory.shortage
+    }
+
+    /// Frees the query. Returns the memory for the rows that were kept, and for one copy of them.
+    pub fn into_memory(mut self) -> Reservation {
+        let memory = std::mem::replace(&mut self.memory, Memory::new());
+        drop(self);
+        memory.into_kept()
     }
 
     pub fn tally(&self) -> Tally {

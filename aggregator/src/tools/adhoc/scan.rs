@@ -5,14 +5,14 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use streamgauge_protocol::batch::retain::retain;
-use streamgauge_protocol::batch::{BatchError, BatchHeader, BatchRecords, TimestampType};
+use streamgauge_protocol::batch::{BatchHeader, BatchRecords, Pieces, ReadError, TimestampType};
+use streamgauge_protocol::memory::Wait;
 
 /// Producers set timestamps, so a record of a period can follow later ones. A partition is read
 /// until so many records in a row are past the period.
 pub const PAST_PERIOD_RECORDS_MAX: usize = 10_000;
 /// With more than this in the buffers, batches are taken without waiting for other partitions.
 const BUFFERED_BYTES_MAX: usize = 16 << 20;
-const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
 
 /// The part of a source partition that a query reads.
 #[derive(Clone, Debug)]
@@ -46,6 +46,41 @@ pub(super) struct Scan {
     /// True if a partition was left because of [`PAST_PERIOD_RECORDS_MAX`].
     pub has_skipped_tail: bool,
     bytes: usize,
+    open: Option<Open>,
+}
+
+/// The batch that is being read. Only one is decompressed at a time.
+#[derive(Debug)]
+struct Open {
+    source: i32,
+    pieces: Pieces,
+    /// The piece that combine has not finished.
+    piece: Option<BatchRecords>,
+}
+
+impl Partition {
+    fn within_period(&mut self, piece: BatchRecords) -> Result<Option<BatchRecords>, ReadError> {
+        let period = &self.scan.period;
+        if *period == (i64::MIN..i64::MAX) {
+            return Ok(Some(piece));
+        }
+        let mut is_kept = Vec::new();
+        for record in piece.iter() {
+            let time = record?.timestamp;
+            self.past_period = if time < period.end {
+                0
+            } else {
+                self.past_period + 1
+            };
+            is_kept.push(period.contains(&time));
+        }
+        Ok(match (is_kept.contains(&true), is_kept.contains(&false)) {
+            (false, _) => None,
+            (true, false) => Some(piece),
+            // A piece has no codec, so nothing is decompressed.
+            (true, true) => Some(BatchRecords::open(&retain(&piece, None, &is_kept)?, 0)?),
+        })
+    }
 }
 
 impl Scan {
@@ -104,6 +139,9 @@ impl Scan {
     /// The sources that have a batch. Empty while another one must be fetched first, since its
     /// records may be older.
     pub fn ready(&self) -> Vec<i32> {
+        if let Some(open) = &self.open {
+            return vec![open.source];
+        }
         let waits = !self.is_live && self.bytes <= BUFFERED_BYTES_MAX;
         if waits && self.active().any(|it| it.batches.is_empty()) {
             return Vec::new();
@@ -127,40 +165,61 @@ impl Scan {
         sources.iter().copied().min_by_key(time)
     }
 
-    /// The next batch of a source, with only the records of its period. It stays in the buffer.
-    pub fn peek(&mut self, source: i32) -> Result<Option<Bytes>, BatchError> {
+    /// The size of the fetched batches.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// What the open batch holds of the memory budget.
+    pub fn reserved_bytes(&self) -> usize {
+        self.open
+            .as_ref()
+            .map_or(0, |it| it.pieces.reserved_bytes())
+    }
+
+    /// The next batch of a source, as it was fetched.
+    pub fn batch(&self, source: i32) -> Option<&Bytes> {
+        Some(&self.partitions.get(&source)?.batches.front()?.1)
+    }
+
+    /// The next piece of a source's batch, with only the records of its period. It stays until
+    /// [`Scan::pop_piece`]. `None` at the end of the batch.
+    pub fn peek(&mut self, source: i32) -> Result<Option<BatchRecords>, ReadError> {
         let Some(partition) = self.partitions.get_mut(&source) else {
             return Ok(None);
         };
-        let period = &partition.scan.period;
-        let Some((_, batch)) = partition.batches.front() else {
-            return Ok(None);
+        let open = match (&mut self.open, partition.batches.front()) {
+            (Some(open), _) => open,
+            (none, Some((_, batch))) => none.insert(Open {
+                source,
+                // A query holds memory, so it must not wait for more.
+                pieces: Pieces::open(batch, Wait::Never)?,
+                piece: None,
+            }),
+            (None, None) => return Ok(None),
         };
-        if *period == (i64::MIN..i64::MAX) {
-            return Ok(Some(batch.clone()));
+        while open.piece.is_none()
+            && let Some(piece) = open.pieces.next()
+        {
+            open.piece = partition.within_period(piece?)?;
         }
-        let (records, mut is_kept) = (
-            BatchRecords::open(batch, DECOMPRESSED_BYTES_MAX)?,
-            Vec::new(),
-        );
-        for record in records.iter() {
-            let time = record?.timestamp;
-            partition.past_period = if time < period.end {
-                0
-            } else {
-                partition.past_period + 1
-            };
-            is_kept.push(period.contains(&time));
+        Ok(open.piece.clone())
+    }
+
+    pub fn pop_piece(&mut self) {
+        if let Some(open) = &mut self.open {
+            open.piece = None;
         }
-        Ok(match (is_kept.contains(&true), is_kept.contains(&false)) {
-            (false, _) => None,
-            (true, false) => Some(batch.clone()),
-            (true, true) => Some(retain(&records, None, &is_kept)?),
-        })
+    }
+
+    /// Frees the open batch.
+    pub fn close(&mut self) {
+        self.open = None;
     }
 
     /// Drops the next batch of a source, and all after it if they are past the times of the query.
     pub fn pop(&mut self, source: i32) {
+        self.close();
         let Some(partition) = self.partitions.get_mut(&source) else {
             return;
         };

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use streamgauge_protocol::batch::{BatchBuilder, BatchIter, BatchRecords};
+use streamgauge_protocol::batch::{BatchBuilder, BatchIter, Pieces};
 
 use crate::error::JobError;
 use crate::merge::output::producer_id;
@@ -20,7 +20,6 @@ const KEYS_BYTES_MAX: usize = if cfg!(test) { 200 } else { 32 << 20 };
 const KEY_OVERHEAD_BYTES: usize = 80;
 const BATCH_BYTES_MAX: usize = 256 << 10;
 const READ_BYTES_MAX: usize = 1 << 20;
-const DECOMPRESSED_BYTES_MAX: usize = 128 << 20;
 
 /// The kind of output whose producer id writes the tombstones. Late records go to another topic.
 const LATE: usize = 1;
@@ -90,12 +89,13 @@ impl Rows {
                 }
                 // The cluster gives out producer ids in ascending order.
                 let is_earlier = header.producer_id < first_producer_id;
-                let records = BatchRecords::open(&batch, DECOMPRESSED_BYTES_MAX);
-                for record in records.map_err(unreadable)?.iter() {
-                    let record = record.map_err(unreadable)?;
-                    if let Some(key) = record.key.filter(|key| **key >= *from) {
-                        let is_row = is_earlier && record.value.is_some();
-                        rows.set(key, is_row.then_some(record.timestamp));
+                for piece in Pieces::open_waiting(&batch).await.map_err(unreadable)? {
+                    for record in piece.map_err(unreadable)?.iter() {
+                        let record = record.map_err(unreadable)?;
+                        if let Some(key) = record.key.filter(|key| **key >= *from) {
+                            let is_row = is_earlier && record.value.is_some();
+                            rows.set(key, is_row.then_some(record.timestamp));
+                        }
                     }
                 }
             }

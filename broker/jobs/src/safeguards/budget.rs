@@ -17,8 +17,6 @@ pub struct StateBudget {
     usage: Mutex<Usage>,
     /// Each task that restores its state has a clone.
     restores: Arc<()>,
-    /// Held by the job that has a large batch decompressed.
-    pub(crate) large_batches: tokio::sync::Mutex<()>,
 }
 
 #[derive(Debug, Default)]

@@ -7,16 +7,20 @@
 //! A source may lose its last records and give their offsets to others while the link is down. So
 //! a new cursor fetches the last local batch again, and compares its records with the source's.
 
+mod difference;
 #[cfg(test)]
 mod tests;
 
 use bytes::Bytes;
 use streamgauge_client::consumer::Aborted;
 use streamgauge_protocol::batch::header::parse_verified;
-use streamgauge_protocol::batch::mirror::{padding, suffix, without_producer};
-use streamgauge_protocol::batch::validate::UNPACK_BYTES_MAX;
-use streamgauge_protocol::batch::{BatchError, BatchHeader, BatchIter, BatchRecords};
+use streamgauge_protocol::batch::mirror::{padding, without_producer};
+use streamgauge_protocol::batch::repack::suffix;
+use streamgauge_protocol::batch::{BatchError, BatchHeader, BatchIter, Pieces, ReadError};
+use streamgauge_protocol::memory::Wait;
 use streamgauge_protocol::messages::fetch_response::PartitionData;
+
+use difference::first_difference;
 
 /// Larger batches do not fit the queues between brokers.
 const BATCH_BYTES_MAX: usize = 30 << 20;
@@ -44,6 +48,15 @@ impl From<BatchError> for CursorError {
             }
             error => format!("the source sent an invalid batch: {error}"),
         })
+    }
+}
+
+impl From<ReadError> for CursorError {
+    fn from(error: ReadError) -> CursorError {
+        match error {
+            ReadError::Batch(error) => error.into(),
+            error => CursorError::Invalid(error.to_string()),
+        }
     }
 }
 
@@ -81,6 +94,20 @@ impl Cursor {
             .map_or(self.next_offset, |(header, _)| header.last_offset())
     }
 
+    /// True if [`Cursor::take`] may decompress a batch of this response, which can take long.
+    pub fn may_decompress(&self, data: &PartitionData) -> bool {
+        let mut end = self.next_offset;
+        let mut batches =
+            BatchIter::new(data.records.clone().unwrap_or_default()).map_while(Result::ok);
+        self.is_resuming()
+            || batches.any(|(header, _)| {
+                let next = header
+                    .base_offset
+                    .saturating_add(i64::from(header.last_offset_delta) + 1);
+                header.base_offset < std::mem::replace(&mut end, next)
+            })
+    }
+
     /// Takes the response to a `read_committed` fetch at [`Cursor::fetch_offset`].
     pub fn take(&mut self, data: &PartitionData) -> Result<Vec<Bytes>, CursorError> {
         if std::mem::take(&mut self.is_probing) {
@@ -116,10 +143,7 @@ impl Cursor {
             let batch = match self.next_offset - header.base_offset {
                 0 => batch,
                 // DeleteRecords can move a log's start into a batch.
-                skipped => suffix(
-                    &BatchRecords::open(&batch, UNPACK_BYTES_MAX)?,
-                    skipped as i32,
-                )?,
+                skipped => suffix(Pieces::open(&batch, Wait::Never)?, skipped as i32)?,
             };
             batches.push(without_producer(batch)?);
             self.next_offset = header.next_offset();
@@ -203,17 +227,5 @@ fn compare(
         ))
     };
     let source = visible.ok_or_else(|| diverged(local_header.last_offset()))?;
-    let source = BatchRecords::open(source, UNPACK_BYTES_MAX)?;
-    let local = BatchRecords::open(local, UNPACK_BYTES_MAX)?;
-    let mut theirs = source.iter().map_while(Result::ok).peekable();
-    for ours in local.iter().map_while(Result::ok) {
-        while let Some(it) = theirs.next_if(|it| it.offset <= ours.offset) {
-            if it.offset == ours.offset
-                && (it.timestamp, it.key, it.value) != (ours.timestamp, ours.key, ours.value)
-            {
-                return Err(diverged(it.offset));
-            }
-        }
-    }
-    Ok(())
+    first_difference(source, local)?.map_or(Ok(()), |offset| Err(diverged(offset)))
 }

@@ -1,8 +1,8 @@
 //! Simulates a mirror of a random source log, with cut responses and lost appends.
 
 use proptest::prelude::*;
-use streamgauge_protocol::batch::BatchBuilder;
 use streamgauge_protocol::batch::retain::retain;
+use streamgauge_protocol::batch::{BatchBuilder, BatchRecords};
 use streamgauge_protocol::compression::Compression;
 use streamgauge_protocol::messages::ProducerId;
 use streamgauge_protocol::messages::fetch_response::AbortedTransaction;

@@ -7,7 +7,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use streamgauge_aggregator::decode::{Schemas, split_schema_id};
 use streamgauge_jobs::log::{JobLog, LogError};
-use streamgauge_protocol::batch::{BatchIter, BatchRecords, RecordRef};
+use streamgauge_protocol::batch::{BatchIter, BatchRecords, Pieces, ReadError, RecordRef};
+use streamgauge_protocol::memory::Wait;
 use streamgauge_replica::shard::handle::PartitionHandle;
 
 /// The longest key, value or header that is shown whole.
@@ -18,8 +19,6 @@ const BINARY_BYTES_MAX: usize = 48;
 const ENCODED_BYTES_MAX: usize = 16 << 10;
 const DECODED_BYTES_MAX: usize = 256 << 10;
 const HEADERS_MAX: usize = 20;
-/// The most that one batch may decompress to.
-const BATCH_BYTES_MAX: usize = 64 << 20;
 const READ_BYTES_MAX: usize = 1 << 20;
 
 /// A record as it is shown.
@@ -124,8 +123,17 @@ pub async fn read(
     Ok((batches, next))
 }
 
-/// Opens the batches that have records of the range. Damaged ones are left out.
+/// Like [`pieces`], but leaves out what cannot be read.
 pub fn open(batches: &[Bytes], offsets: &Range<i64>) -> impl Iterator<Item = BatchRecords> {
+    pieces(batches, offsets).flatten()
+}
+
+/// The pieces of the batches that have records of the range. This blocks while it waits for working
+/// memory, so drop each piece before asking for the next.
+pub fn pieces(
+    batches: &[Bytes],
+    offsets: &Range<i64>,
+) -> impl Iterator<Item = Result<BatchRecords, ReadError>> {
     let slices = batches.iter().cloned();
     let batches = slices.flat_map(|slice| BatchIter::new(slice).map_while(Result::ok));
     let wanted = batches.filter(|(header, _)| {
@@ -133,7 +141,13 @@ pub fn open(batches: &[Bytes], offsets: &Range<i64>) -> impl Iterator<Item = Bat
             && header.next_offset() > offsets.start
             && header.base_offset < offsets.end
     });
-    wanted.filter_map(|(_, batch)| BatchRecords::open(&batch, BATCH_BYTES_MAX).ok())
+    let pieces = wanted.flat_map(|(_, batch)| {
+        let opened = Pieces::open(&batch, Wait::Bounded);
+        let failure = opened.as_ref().err().cloned().map(Err);
+        let pieces = opened.into_iter().flatten();
+        pieces.map(|it| it.map_err(ReadError::from)).chain(failure)
+    });
+    pieces.filter(|piece| !matches!(piece, Ok(it) if it.header().next_offset() <= offsets.start))
 }
 
 /// The records of a batch that belong to the range.

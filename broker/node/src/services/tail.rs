@@ -13,7 +13,7 @@ use bytes::Bytes;
 use regex::bytes::{Regex, RegexBuilder};
 use serde::{Deserialize, Serialize};
 use streamgauge_jobs::log::LogError;
-use streamgauge_protocol::batch::RecordRef;
+use streamgauge_protocol::batch::{ReadError, RecordRef};
 use streamgauge_replica::shard::handle::PartitionHandle;
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -137,10 +137,10 @@ async fn go_on(search: &mut Search, partitions: &[PartitionHandle]) -> Result<()
         let range = offsets.clone();
         // Batches may have to be decompressed.
         let looked = tokio::task::spawn_blocking(move || {
-            looking.look_at(&batches, &range);
-            looking
+            looking.look_at(&batches, &range).map(|()| looking)
         });
         let looked = looked.await;
+        let looked = looked.map_err(|error| LogError::Failed(error.to_string()))?;
         let looked = looked.map_err(|error| LogError::Failed(error.to_string()))?;
         search.take(offsets, looked);
     }
@@ -283,12 +283,13 @@ impl Looking {
         }
     }
 
-    fn look_at(&mut self, batches: &[Bytes], offsets: &Range<i64>) {
-        for batch in records::open(batches, offsets) {
-            for record in records::within(&batch, offsets) {
+    fn look_at(&mut self, batches: &[Bytes], offsets: &Range<i64>) -> Result<(), ReadError> {
+        for piece in records::pieces(batches, offsets) {
+            for record in records::within(&piece?, offsets) {
                 self.look(&record);
             }
         }
+        Ok(())
     }
 
     fn look(&mut self, record: &RecordRef<'_>) {
@@ -330,7 +331,7 @@ mod tests {
             }
             let batches: [Bytes; 1] = [batch.build().unwrap()];
             let mut looking = Looking::new(partition, search.text.clone());
-            looking.look_at(&batches, &offsets);
+            looking.look_at(&batches, &offsets).unwrap();
             search.take(offsets, looking);
         }
         (search.tail(), pieces_max)

@@ -18,8 +18,9 @@ use std::time::{Duration, Instant};
 pub use session::Session;
 use streamgauge_aggregator::adhoc::{AdHoc, Row, Run, RunOptions, Step, Watermarks};
 use streamgauge_aggregator::plan::Plan;
-use streamgauge_client::{StartOffset, TopicPartition};
+use streamgauge_client::{ClientError, StartOffset, TopicPartition};
 use streamgauge_process::clock::now_ms;
+use streamgauge_protocol::memory::{BUDGET, Reservation};
 pub use summary::{Limit, Summary};
 
 use crate::error::{OperationError, blocking};
@@ -105,6 +106,8 @@ pub struct Query<'s> {
     started: Instant,
     progressed: Instant,
     summary: Summary,
+    /// After the end: the working memory of the rows that were collected.
+    memory: Reservation,
 }
 
 impl<'s> Query<'s> {
@@ -142,6 +145,7 @@ impl<'s> Query<'s> {
             started,
             progressed: Instant::now(),
             summary: Summary::default(),
+            memory: BUDGET.nothing(),
         })
     }
 
@@ -187,13 +191,19 @@ impl<'s> Query<'s> {
             _ => {}
         }
         let (options, started) = (self.options.clone(), self.started);
+        // A sample of one topic without a row would look like an empty topic.
+        let is_sample = options.newest.is_some() && self.plan.inputs().len() == 1;
+        let extension = match is_sample && self.summary.rows == 0 && self.summary.bytes > 0 {
+            true => STALL_TIME_MAX,
+            false => Duration::ZERO,
+        };
         let mut summary = std::mem::take(&mut self.summary);
         let rows;
-        (self.run, self.step, self.summary, rows) = blocking(move || {
+        (self.run, self.step, self.summary, self.memory, rows) = blocking(move || {
             let is_past = |grace: Duration| {
                 let is_late = options
                     .time_max
-                    .is_some_and(|it| started.elapsed() >= it + grace);
+                    .is_some_and(|it| started.elapsed() >= it + extension + grace);
                 is_late || options.cancel.load(Ordering::Relaxed)
             };
             let step = match summary.limit {
@@ -212,6 +222,10 @@ impl<'s> Query<'s> {
                     let last = last.map_err(OperationError::Refused)?;
                     summary.limit = summary.limit.or(Limit::of(&step)).or(Limit::of(&last));
                 }
+                summary.shortage = run.shortage();
+                if let Some(busy) = summary.shortage.filter(|it| it.is_temporary()) {
+                    return Err(ClientError::of_shortage("the query", busy).into());
+                }
                 rows = run.take_rows();
             }
             let room = options.rows_max - summary.rows;
@@ -221,10 +235,11 @@ impl<'s> Query<'s> {
             }
             summary.rows += rows.len();
             let is_over = is_over || summary.limit.is_some();
-            if is_over {
-                summary.take_counts(&run);
+            if !is_over {
+                return Ok((Some(run), step, summary, BUDGET.nothing(), rows));
             }
-            Ok(((!is_over).then_some(run), step, summary, rows))
+            summary.take_counts(&run);
+            Ok((None, step, summary, run.into_memory(), rows))
         })
         .await?;
         Ok(Some(rows))
@@ -283,10 +298,12 @@ impl<'s> Query<'s> {
     /// Reads to the end. The rows count against the memory limit.
     pub async fn collect(&mut self) -> Result<Vec<Row>, OperationError> {
         let (mut all, mut bytes) = (Vec::new(), 0);
+        self.run.iter_mut().for_each(Run::keep_rows);
         while let Some(rows) = self.next().await? {
             for row in rows {
                 bytes += row.json.len();
-                if bytes > self.options.memory_bytes_max {
+                let is_first_sample = all.is_empty() && self.options.newest.is_some();
+                if bytes > self.options.memory_bytes_max && !is_first_sample {
                     self.summary.limit = Some(Limit::Memory);
                     break;
                 }
@@ -295,6 +312,12 @@ impl<'s> Query<'s> {
         }
         self.summary.rows = all.len();
         Ok(all)
+    }
+
+    /// The working memory for the rows of [`Query::collect`] and one copy of them, for a caller
+    /// that keeps them longer than the query.
+    pub fn take_memory(&mut self) -> Reservation {
+        std::mem::replace(&mut self.memory, BUDGET.nothing())
     }
 
     /// Call this after the end.

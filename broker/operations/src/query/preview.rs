@@ -4,17 +4,21 @@
 use std::time::Duration;
 
 use serde::Serialize;
-use streamgauge_aggregator::adhoc::{Fields, Watermarks};
+use streamgauge_aggregator::adhoc::{Fields, Row, Watermarks};
 use streamgauge_aggregator::declaration::Start;
 use streamgauge_aggregator::health::{Warning, WarningKind};
+use streamgauge_client::ClientError;
 
 use super::prepare::MAX_OUT_OF_ORDERNESS;
-use super::{Query, QueryOptions, Session, Summary};
+use super::{Limit, Query, QueryOptions, Session, Summary};
 use crate::error::{OperationError, blocking};
 
 const SAMPLE_RECORDS: i64 = 200;
 const SAMPLE_BYTES_MAX: u64 = 8 << 20;
 const SAMPLE_TIME_MAX: Duration = Duration::from_secs(5);
+/// A parsed element or member takes far more memory than its text.
+const PARSED_VALUE_BYTES: usize = 256;
+const PARSED_BYTES_MAX: usize = 48 << 20;
 
 /// The fields of a topic's newest records.
 #[derive(Debug, Serialize)]
@@ -70,7 +74,18 @@ pub async fn fields(
     session.client().describe_topic(topic).await?;
     let sql = format!("SELECT * FROM `{topic}`");
     let mut query = Query::start(session, &sql, sampling(format.clone())).await?;
-    let (rows, summary) = (query.collect().await?, query.summary());
+    let (mut rows, summary) = (query.collect().await?, query.summary());
+    let lacking = |shortage| ClientError::of_shortage(format!("the fields of {topic}"), shortage);
+    if let Some(shortage) = summary.shortage.filter(|_| rows.is_empty()) {
+        return Err(lacking(shortage).into());
+    }
+    if rows.is_empty() && summary.unreadable == 0 && summary.limit == Some(Limit::Time) {
+        let reason = format!("no record of topic '{topic}' was read in time; retry");
+        return Err(OperationError::Refused(reason));
+    }
+    let (mut memory, parsed_bytes) = (query.take_memory(), keep_parsable(&mut rows));
+    let reserved = memory.try_resize(memory.bytes() + parsed_bytes);
+    reserved.map_err(lacking)?;
     let detected = query.prepared.detected.pop();
     let warnings = summary
         .warnings
@@ -90,8 +105,23 @@ pub async fn fields(
                 text: schema.text,
             }),
         warnings: warnings.map(|it| it.text).collect(),
-        fields: blocking(move || Ok(Fields::of(&rows))).await?,
+        fields: blocking(move || Ok((Fields::of(&rows), memory))).await?.0,
     })
+}
+
+/// Keeps the first rows, whose parsed form is small enough. Returns its estimated size.
+fn keep_parsable(rows: &mut Vec<Row>) -> usize {
+    let (mut count, mut total) = (0, 0);
+    for row in rows.iter() {
+        let values = row.json.matches([',', '[', '{']).count();
+        let bytes = row.json.len() + values * PARSED_VALUE_BYTES;
+        if count > 0 && total + bytes > PARSED_BYTES_MAX {
+            break;
+        }
+        (count, total) = (count + 1, total + bytes);
+    }
+    rows.truncate(count);
+    total
 }
 
 /// Returns the topics of a statement, and its warnings on their newest records.

@@ -1,6 +1,6 @@
 //! The connections of queries: offsets, the newest records of a topic, and schemas.
 
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,17 +10,16 @@ use serde_json::Value;
 use streamgauge_aggregator::decode::{Schemas, WriterSchema, split_schema_id};
 use streamgauge_aggregator::schema::{SchemaText, SchemaType};
 use streamgauge_client::{
-    Client, ClientError, Consumer, ConsumerOptions, StartOffset, TopicPartition,
+    Client, ClientError, Consumer, ConsumerOptions, Fetched, StartOffset, TopicPartition,
 };
 use streamgauge_jobs::schemas::{self, SchemaRegistry};
-use streamgauge_protocol::batch::BatchRecords;
+use streamgauge_protocol::batch::BatchHeader;
 use streamgauge_protocol::error::ErrorCode;
 
 use crate::ask;
 use crate::error::{OperationError, blocking};
 
 pub(super) const FETCH_BYTES_MAX: usize = 4 << 20;
-const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
 /// The format of a topic is detected from its last so many offsets, in so many partitions.
 const DETECTION_OFFSETS: i64 = 20;
 const DETECTION_PARTITIONS: usize = 3;
@@ -124,12 +123,13 @@ impl Session {
                 .await?;
             for fetched in self.consumer.poll_batches(Duration::ZERO).await? {
                 let kinds = blocking(move || {
-                    let records = fetched
-                        .records()?
-                        .into_iter()
-                        .take(DETECTION_OFFSETS as usize);
-                    let kinds = records.filter_map(|it| Some((it.offset, Kind::of(&it.value?))));
-                    Ok(Vec::from_iter(kinds))
+                    let (mut kinds, mut count) = (Vec::new(), 0);
+                    let _ = fetched.visit(|_, record| {
+                        kinds.extend(record.value.map(|it| (record.offset, Kind::of(it))));
+                        count += 1;
+                        Ok(break_if(count == DETECTION_OFFSETS))
+                    })?;
+                    Ok(kinds)
                 });
                 values.extend(
                     kinds
@@ -184,17 +184,26 @@ impl Session {
         id: i32,
         schemas: &Schemas,
     ) -> Result<(), OperationError> {
-        let batch = batch.clone();
+        let header = BatchHeader::parse(batch);
+        let header = header.map_err(|error| ClientError::of_batch(partition, error))?;
+        let fetched = Fetched {
+            partition: partition.clone(),
+            offset: header.base_offset,
+            batches: vec![(header, batch.clone())],
+        };
         let found = blocking(move || {
             let has_id = |part: Option<&[u8]>| {
                 part.is_some_and(|it| split_schema_id(it).is_ok_and(|(own, _)| own == id))
             };
-            let records = BatchRecords::open(&batch, DECOMPRESSED_BYTES_MAX).ok();
-            let mut records = records.iter().flat_map(BatchRecords::iter).flatten();
-            Ok(records.find_map(|it| match has_id(it.value) {
-                true => Some((it.offset, "value")),
-                false => has_id(it.key).then_some((it.offset, "key")),
-            }))
+            let mut found = None;
+            let _ = fetched.visit(|_, it| {
+                found = match has_id(it.value) {
+                    true => Some((it.offset, "value")),
+                    false => has_id(it.key).then_some((it.offset, "key")),
+                };
+                Ok(break_if(found.is_some()))
+            })?;
+            Ok(found)
         });
         let text = match found.await? {
             Some((offset, part)) => self.schema(id, partition, offset, part).await?,
@@ -237,6 +246,13 @@ impl Session {
             )),
             answer => ask::parse(&answer?),
         }
+    }
+}
+
+fn break_if(is_done: bool) -> ControlFlow<()> {
+    match is_done {
+        true => ControlFlow::Break(()),
+        false => ControlFlow::Continue(()),
     }
 }
 

@@ -8,6 +8,7 @@ use streamgauge_aggregator::adhoc::{PAST_PERIOD_RECORDS_MAX, Run, Step, Tally};
 use streamgauge_aggregator::health::Warning;
 use streamgauge_aggregator::remedy::remedy;
 use streamgauge_client::TopicPartition;
+use streamgauge_protocol::memory::Shortage;
 
 /// What has ended a query early.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -46,6 +47,9 @@ pub struct Summary {
     /// True if retention has deleted records before they were read.
     #[serde(skip)]
     pub(super) has_lost_records: bool,
+    /// Set if the working memory budget has ended the query.
+    #[serde(skip)]
+    pub(super) shortage: Option<Shortage>,
     #[serde(skip)]
     tally: Tally,
 }
@@ -93,6 +97,11 @@ impl Summary {
             )
         });
         let mut texts = Vec::from_iter(unreadable);
+        if let Some(shortage) = self.shortage {
+            texts.push(format!(
+                "the query has ended early: {shortage}, or use `streamgauge sql`"
+            ));
+        }
         if self.has_lost_records {
             texts.push("retention deleted some records before the query read them".to_owned());
         }

@@ -13,12 +13,15 @@ use streamgauge_client::Transport;
 use streamgauge_cluster::cluster::{ClusterAnswer, ClusterRequest};
 use streamgauge_node::services::Broker;
 use streamgauge_protocol::frame::FRAME_SIZE_BYTES;
+use streamgauge_protocol::memory::{BUDGET, attach};
 use streamgauge_security::Caller;
 
 use super::{Peer, handle, is_for_controller};
 
 /// How long another broker may take to answer.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(10);
+/// A larger response has a single large batch, and is copied into working memory.
+const UNRESERVED_BYTES_MAX: usize = 8 << 20;
 
 struct InProcess {
     broker: Arc<Broker>,
@@ -62,7 +65,18 @@ impl InProcess {
         if !answer.pause.is_zero() {
             tokio::time::sleep(answer.pause).await;
         }
-        Ok(answer.pieces.concat().into())
+        let bytes = answer.pieces.iter().map(Bytes::len).sum();
+        if bytes <= UNRESERVED_BYTES_MAX {
+            return Ok(answer.pieces.concat().into());
+        }
+        let reserved =
+            BUDGET
+                .try_reserve(bytes)
+                .map_err(|shortage| match shortage.is_temporary() {
+                    true => io::Error::new(io::ErrorKind::OutOfMemory, shortage),
+                    false => io::Error::other(shortage),
+                })?;
+        Ok(attach(answer.pieces.concat().into(), reserved))
     }
 
     async fn call_other(&self, other: i32, request: Bytes) -> io::Result<Bytes> {

@@ -283,7 +283,7 @@ impl Connection {
                 return Ok(Input::Bytes);
             }
             let must_wait = self.held.is_some() || self.for_session.is_some() || is_muted;
-            if must_wait || self.in_flight.len() >= IN_FLIGHT_MAX {
+            if must_wait || self.in_flight.len() >= IN_FLIGHT_MAX || self.peer.turns.is_paused() {
                 return Ok(Input::Nothing);
             }
             let Some(next) = self.frames.next()? else {

@@ -5,6 +5,24 @@ use std::fs;
 use std::path::Path;
 
 use rustix::process::{Resource, getrlimit};
+use streamgauge_config::{BrokerConfig, ConfigValue};
+use streamgauge_protocol::memory::{BUDGET, SETTING};
+
+/// The state of jobs has another quarter, and the rest is for requests, logs and the allocator.
+const WORKING_MEMORY_PERCENT: u64 = 45;
+
+/// Sets the limit of the process's working memory budget.
+pub(super) fn limit_working_memory(config: &BrokerConfig) {
+    let bytes = match config.settings.value(SETTING) {
+        Some(ConfigValue::Integer(bytes @ 0..)) => Some(bytes.unsigned_abs()),
+        _ => available_bytes().map(|bytes| bytes / 100 * WORKING_MEMORY_PERCENT),
+    };
+    BUDGET.set_limit(
+        bytes
+            .and_then(|it| it.try_into().ok())
+            .unwrap_or(usize::MAX),
+    );
+}
 
 /// `None` if nothing tells.
 pub(super) fn available_bytes() -> Option<u64> {

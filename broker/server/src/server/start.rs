@@ -184,6 +184,7 @@ async fn start_guarded(
     // Refused before anything is opened.
     check_identity(&config, MetaProperties::read(&*disk, &directory)?.as_ref())?;
     raise_file_limit();
+    super::machine::limit_working_memory(&config);
 
     // Bound before the data is opened, so that a port that is taken costs nothing; clients that
     // come early wait in the backlog.

@@ -142,6 +142,9 @@ async fn run_one(shared: Arc<Shared>, listener: TcpListener, has_tls: bool, plac
             logging::warn!(%address, "HTTP connection refused: too many connections");
             continue;
         };
+        // A response keeps its working memory until the client has read it.
+        #[cfg(target_os = "linux")]
+        drop(socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(4 * REQUEST_TIME_MAX)));
         let shared = Arc::clone(&shared);
         connections.spawn(async move {
             let displaced = place.displaced();

@@ -182,6 +182,15 @@ fn write_process(text: &mut Text<'_>, broker: &Broker) {
         text.family(&f::HEAP);
         text.value(&[], used_bytes);
     }
+    let working = streamgauge_protocol::memory::BUDGET.usage();
+    for (family, value) in [
+        (&f::WORKING_BYTES, working.used_bytes),
+        (&f::WORKING_BYTES_MAX, working.limit_bytes),
+        (&f::WORKING_WAITING, working.waiting),
+    ] {
+        text.family(family);
+        text.value(&[], value as u64);
+    }
     text.family(&f::MEMORY);
     text.value(&[], process.private_bytes);
     if let Some(disk) = Disk::of(broker.node.data_directory()) {

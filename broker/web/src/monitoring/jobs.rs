@@ -146,9 +146,12 @@ async fn late_record(broker: &Broker, status: &JobStatus) -> Option<ShownRecord>
     let partition = topic.partition(index)?;
     let offsets = late.offset..late.offset.saturating_add(1);
     let (batches, _) = records::read(&partition, offsets.clone(), 1).await.ok()?;
-    let batch = records::open(&batches, &offsets).next()?;
-    let record = records::within(&batch, &offsets).next()?;
-    Some(ShownRecord::new(index, &record))
+    let showing = tokio::task::spawn_blocking(move || {
+        let batch = records::open(&batches, &offsets).next()?;
+        let record = records::within(&batch, &offsets).next()?;
+        Some(ShownRecord::new(index, &record))
+    });
+    showing.await.ok()?
 }
 
 fn expressions(plan: &Plan) -> BTreeMap<String, String> {

@@ -71,12 +71,17 @@ pub(super) async fn of_record(
     // The batch may have to be decompressed.
     let found = tokio::task::spawn_blocking(move || {
         let offsets = offset..offset.saturating_add(1);
-        let batch = records::open(&chunk.slices, &offsets).next()?;
+        let batch = match records::pieces(&chunk.slices, &offsets).next()? {
+            Ok(batch) => batch,
+            Err(error) => return Some(Err(Problem::unavailable(error.to_string()))),
+        };
         let record = records::within(&batch, &offsets).next()?;
         let part = if is_of_key { record.key } else { record.value };
-        Some(split_schema_id(part.unwrap_or_default()).map(|(id, _)| id))
+        Some(Ok(
+            split_schema_id(part.unwrap_or_default()).map(|(id, _)| id)
+        ))
     });
-    match found.await.ok().flatten() {
+    match found.await.ok().flatten().transpose()? {
         Some(Ok(id)) => {
             let subjects = std::slice::from_ref(&subject);
             let found = schemas::find(&*broker.schemas, id, subjects).await;

@@ -16,7 +16,7 @@ use streamgauge_jobs::schemas::{SchemaRegistry, fetch};
 use streamgauge_node::services::Broker;
 use streamgauge_node::services::plans::Derived;
 use streamgauge_node::services::records::{self, ShownRecord};
-use streamgauge_protocol::batch::RecordRef;
+use streamgauge_protocol::batch::{ReadError, RecordRef};
 use streamgauge_replica::shard::handle::PartitionHandle;
 
 use super::{Answer, Problem, Question, Scope, ask_others, json, schemas, topics};
@@ -197,6 +197,7 @@ async fn look(
         (missing, searched) = looking
             .await
             .map_err(|error| LogError::Failed(error.to_string()))?;
+        let missing = missing.map_err(|error| LogError::Failed(error.to_string()))?;
         let Some((offset, id)) = missing else {
             return Ok(searched);
         };
@@ -269,12 +270,17 @@ impl Searched {
     }
 
     /// Stops at a record whose schema must be fetched, and returns its offset and the id.
-    fn look_at(&mut self, batches: &[Bytes], offsets: &Range<i64>) -> Option<(i64, i32)> {
+    fn look_at(
+        &mut self,
+        batches: &[Bytes],
+        offsets: &Range<i64>,
+    ) -> Result<Option<(i64, i32)>, ReadError> {
         let wanted = Arc::clone(&self.wanted);
         let plan = &wanted.derived.plan;
         let mut kept: <Plan as Job>::Scratch<'_> = Default::default();
         let mut group = Vec::new();
-        for batch in records::open(batches, offsets) {
+        for batch in records::pieces(batches, offsets) {
+            let batch = batch?;
             let mut scratch = Plan::next_scratch(kept);
             for record in records::within(&batch, offsets) {
                 let missing = match plan.split(self.partition, &record) {
@@ -293,12 +299,12 @@ impl Searched {
                     }
                 };
                 if let Some(id) = missing {
-                    return Some((record.offset, id));
+                    return Ok(Some((record.offset, id)));
                 }
             }
             kept = Plan::next_scratch(scratch);
         }
-        None
+        Ok(None)
     }
 
     /// Takes a record, or one element of its list. Returns the id of a schema that must be fetched.
@@ -401,7 +407,9 @@ mod tests {
             batch = batch.record(7, None, Some(value.as_bytes()));
         }
         let batch = batch.record(7, None, Some(b"no JSON"));
-        searched.look_at(&[batch.build().unwrap()], &(0..1_000));
+        searched
+            .look_at(&[batch.build().unwrap()], &(0..1_000))
+            .unwrap();
         let found: Vec<i64> = searched
             .found
             .records
@@ -423,7 +431,9 @@ mod tests {
         let mut searched = searched_in(text, "/w?start=1767268800000").unwrap();
         let value = br#"{"calls":[{"at":1767268801},{"at":1767268802},{"at":1767268861}]}"#;
         let batch = BatchBuilder::new().record(7, None, Some(value));
-        searched.look_at(&[batch.build().unwrap()], &(0..1));
+        searched
+            .look_at(&[batch.build().unwrap()], &(0..1))
+            .unwrap();
         assert_eq!(searched.found.count, 2);
     }
 

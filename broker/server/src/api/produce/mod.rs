@@ -5,16 +5,17 @@
 //! the order in which they came. With `acks=0` there is no answer; an error then closes the
 //! connection, so that the client looks up its leaders again. Leader hints (KIP-951) come with
 //! NOT_LEADER_OR_FOLLOWER from version 10 on. Topics are named by id from version 13 on.
-//! Transactional producers: [`transactional`].
+//! Transactional producers: [`transactional`]. Large compressed batches: [`validation`].
 
 pub mod transactional;
+mod validation;
 
 use std::sync::Arc;
 
 use streamgauge_node::services::produce::validation_rules;
 use streamgauge_process::clock;
 use streamgauge_protocol::batch::BatchHeader;
-use streamgauge_protocol::batch::validate::{ValidationError, validate};
+use streamgauge_protocol::batch::validate::ValidationError;
 use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_replica::shard::event::{Acks, AppendError, Appended, Held};
@@ -32,7 +33,8 @@ use super::kafka::produce_response::{
 use super::kafka::{BrokerId, TopicName};
 use super::metadata::topic_name;
 use super::{Answer, Context, Handling, Request, RequestError, encode};
-use transactional::{Turn, Verified};
+use transactional::{Pause, Turn, Verified};
+use validation::Unvalidated;
 
 /// First version that names topics by id.
 const TOPIC_ID_VERSION: i16 = 13;
@@ -41,6 +43,7 @@ const LEADER_HINT_VERSION: i16 = 10;
 
 /// The outcome so far for one partition's batch.
 enum Part {
+    Deferred(Box<Unvalidated>),
     Pending(PendingAppend),
     Failed(Failure),
 }
@@ -70,7 +73,7 @@ impl Failure {
 }
 
 /// Sends every batch to its partition before it returns, except for transactional requests, which
-/// must be verified first. The answer waits for the commits.
+/// must be verified first, and for deferred batches. The answer waits for the commits.
 pub fn handle(request: Request) -> Result<Handling, RequestError> {
     let produce: ProduceRequest = request.decode()?;
     let (name, codec_version) = (
@@ -108,6 +111,8 @@ pub fn handle(request: Request) -> Result<Handling, RequestError> {
 enum Sent {
     /// The request has reached its partitions.
     All(Vec<SentTopic>),
+    /// Some of its batches have yet to be validated.
+    Deferred(Vec<SentTopic>, Pause),
     /// The transaction's coordinator must be asked first, and earlier requests must have been sent.
     Unverified(ProduceRequest, Turn, Option<Held>),
 }
@@ -121,19 +126,40 @@ impl Sent {
             true => Err(Failure::new(ErrorCode::TransactionalIdAuthorizationFailed)),
             false => Ok(Verified::new()),
         };
-        Self::All(send(context, request, verified, memory))
+        let topics = send(context, request, verified, memory);
+        let mut parts = topics.iter().flat_map(|topic| &topic.partitions);
+        match parts.any(|(_, part)| matches!(part, Part::Deferred(_))) {
+            true => Self::Deferred(topics, context.peer.turns.pause()),
+            false => Self::All(topics),
+        }
     }
 
     async fn finish(self, context: &Context) -> Vec<SentTopic> {
         match self {
             Self::All(topics) => topics,
+            Self::Deferred(topics, _pause) => send_deferred(topics).await,
             Self::Unverified(request, mut turn, memory) => {
                 turn.comes().await;
                 let verified = transactional::verified(context, &request).await;
-                send(context, request, verified, memory)
+                send_deferred(send(context, request, verified, memory)).await
             }
         }
     }
+}
+
+async fn send_deferred(mut topics: Vec<SentTopic>) -> Vec<SentTopic> {
+    for topic in &mut topics {
+        for (index, part) in std::mem::take(&mut topic.partitions) {
+            let part = match part {
+                Part::Deferred(batch) => {
+                    batch.send().await.map_or_else(Part::Failed, Part::Pending)
+                }
+                sent => sent,
+            };
+            topic.partitions.push((index, part));
+        }
+    }
+    topics
 }
 
 /// The topic that a part of a request names, if the client may write to it.
@@ -168,6 +194,7 @@ fn send(
     };
     let wait_ms_max = i64::from(request.timeout_ms.max(0));
     let now_ms = clock::now_ms();
+    let mut is_deferring = false;
     request
         .topic_data
         .into_iter()
@@ -191,9 +218,9 @@ fn send(
                             .and_then(|guard| {
                                 let within = (acks, wait_ms_max);
                                 let with = (guard, memory.clone());
-                                send_part(context, topic, partition, within, with, now_ms)
+                                check_part(context, topic, partition, within, with, now_ms)
                             })
-                            .map_or_else(Part::Failed, Part::Pending),
+                            .map_or_else(Part::Failed, |it| it.send_or_defer(&mut is_deferring)),
                     };
                     (index, part)
                 })
@@ -208,14 +235,14 @@ fn send(
         .collect()
 }
 
-fn send_part(
+fn check_part(
     context: &Context,
     topic: &Arc<TopicHandle>,
     data: PartitionProduceData,
     (acks, wait_ms_max): (Acks, i64),
     (guard, memory): (Option<VerificationGuard>, Option<Held>),
     now_ms: i64,
-) -> Result<PendingAppend, Failure> {
+) -> Result<Unvalidated, Failure> {
     if topic.is_internal() {
         return Err(Failure::saying(
             ErrorCode::InvalidTopicException,
@@ -242,9 +269,16 @@ fn send_part(
             "a produce request must hold exactly one record batch for each partition",
         ));
     }
-    let rules = validation_rules(&config, context.version);
-    let validated = validate(batch, &rules, now_ms).map_err(refused)?;
-    Ok(partition.append_verified(validated.batch, acks, wait_ms_max, guard, memory))
+    Ok(Unvalidated {
+        batch,
+        rules: validation_rules(&config, context.version),
+        now_ms,
+        partition,
+        acks,
+        wait_ms_max,
+        guard,
+        memory,
+    })
 }
 
 fn refused(error: ValidationError) -> Failure {
@@ -272,6 +306,8 @@ async fn collect(context: &Context, topics: Vec<SentTopic>) -> ProduceResponse {
         for (index, part) in topic.partitions {
             let outcome = match part {
                 Part::Failed(failure) => Err(failure),
+                // `Sent::finish` leaves none.
+                Part::Deferred(_) => Err(Failure::new(ErrorCode::UnknownServerError)),
                 Part::Pending(pending) => pending.answer().await.map_err(append_failure),
             };
             let answer = PartitionProduceResponse::default().with_index(index);

@@ -7,6 +7,7 @@
 //! answered.
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -32,7 +33,22 @@ const ABORTABLE_VERSION: i16 = 11;
 
 /// The order of a connection's transactional requests.
 #[derive(Debug, Clone, Default)]
-pub struct Turns(Arc<Mutex<Option<oneshot::Receiver<()>>>>);
+pub struct Turns(Arc<Order>);
+
+#[derive(Debug, Default)]
+struct Order {
+    last: Mutex<Option<oneshot::Receiver<()>>>,
+    pauses: AtomicUsize,
+}
+
+/// While this exists, the connection reads no further request.
+pub(super) struct Pause(Arc<Order>);
+
+impl Drop for Pause {
+    fn drop(&mut self) {
+        self.0.pauses.fetch_sub(1, Ordering::Relaxed);
+    }
+}
 
 /// A request's place among those of its connection.
 pub struct Turn {
@@ -42,10 +58,19 @@ pub struct Turn {
 }
 
 impl Turns {
+    pub(super) fn pause(&self) -> Pause {
+        self.0.pauses.fetch_add(1, Ordering::Relaxed);
+        Pause(Arc::clone(&self.0))
+    }
+
+    pub(crate) fn is_paused(&self) -> bool {
+        self.0.pauses.load(Ordering::Relaxed) > 0
+    }
+
     /// Takes the next place.
     pub fn take(&self) -> Turn {
         let (own, next) = oneshot::channel();
-        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.0.last.lock().unwrap_or_else(PoisonError::into_inner);
         Turn {
             before: last.replace(next),
             _own: own,

@@ -6,6 +6,7 @@
 //!   ones need no pool, as the number of connections bounds them.
 //! - **Conversions** reserve for the decompressed body and its batches. The first attempt reserves
 //!   an estimate, and a second one the maximum. What the batches take is held until their commit.
+//!   They reserve the same of the broker's working memory, for which they wait last.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +18,7 @@ use hyper::{HeaderMap, StatusCode};
 use streamgauge_config::ingest::IngestConfig;
 use streamgauge_ingest::otlp::Rejected;
 use streamgauge_ingest::{Batches, EXPANSION_MAX, Error, detect_codec};
+use streamgauge_protocol::memory::{BUDGET, Shortage, check_allocatable};
 use streamgauge_replica::shard::event::Held;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::spawn_blocking;
@@ -155,23 +157,36 @@ impl Memory {
         let convert = Arc::new(convert);
         let ratio = detect_codec(&body.bytes).map_or(4, |_| 32);
         let estimate = (ratio * body.bytes.len()).max(ESTIMATE_BYTES_MIN);
-        let mut limit = estimate.min(self.decompressed_bytes_max);
+        let affordable = BUDGET.reservation_bytes_max() / (EXPANSION_MAX + 1);
+        let limit_max = self.decompressed_bytes_max.min(affordable);
+        let mut limit = estimate.min(limit_max);
         loop {
-            let reserved = reserve(&self.conversions, (EXPANSION_MAX + 1) * limit).await?;
+            let bytes = (EXPANSION_MAX + 1) * limit;
+            let reserved = reserve(&self.conversions, bytes).await?;
+            let working = timeout(REQUEST_TIME_MAX, BUDGET.reserve(bytes)).await;
+            let working = working.unwrap_or_else(|_| Err(BUDGET.busy(bytes)));
+            let working = working.and_then(|it| check_allocatable(limit).map(|()| it));
+            let reserved = (reserved, working.map_err(lacking)?);
             // The thread owns the memory, because it runs on if the client disconnects.
             let (body, convert) = (Arc::clone(body), Arc::clone(&convert));
             let converting = spawn_blocking(move || (convert(&body.bytes, limit), reserved));
             let failed = |_| Rejection::new(StatusCode::INTERNAL_SERVER_ERROR, "internal error");
-            let (converted, mut reserved) = converting.await.map_err(failed)?;
+            let (converted, (mut reserved, mut working)) = converting.await.map_err(failed)?;
             match converted {
                 Ok((batches, rejected)) => {
                     let kept = reserved.split(units(batches.bytes) as usize);
-                    return Ok(((batches, rejected), Arc::new(kept.unwrap_or(reserved))));
+                    working.shrink_to(batches.bytes);
+                    let held = Arc::new((kept.unwrap_or(reserved), working));
+                    return Ok(((batches, rejected), held));
                 }
                 Err(Error::Decompressed { .. } | Error::Expanded { .. })
                     if limit < self.decompressed_bytes_max =>
                 {
-                    limit = self.decompressed_bytes_max;
+                    if limit == limit_max {
+                        let needed = (EXPANSION_MAX + 1) * self.decompressed_bytes_max;
+                        return Err(lacking(BUDGET.too_large(needed)));
+                    }
+                    limit = limit_max;
                 }
                 Err(error) => return Err(error.into()),
             }
@@ -186,6 +201,14 @@ async fn reserve(pool: &Arc<Semaphore>, bytes: usize) -> Result<OwnedSemaphorePe
         _ => Err(Rejection::unavailable(
             "other requests that write records hold all memory; nothing was written, so retry",
         )),
+    }
+}
+
+fn lacking(shortage: Shortage) -> Rejection {
+    let reason = format!("nothing was written: {shortage}");
+    match shortage.is_temporary() {
+        true => Rejection::unavailable(reason),
+        false => Rejection::new(StatusCode::PAYLOAD_TOO_LARGE, reason),
     }
 }
 

@@ -105,6 +105,8 @@ pub(super) fn absolute(time_ms: i64) -> i64 {
 pub(super) struct Failure {
     pub problem: Problem,
     errors: Vec<Diagnostic>,
+    /// True if other work has held the working memory.
+    pub lacks_memory: bool,
 }
 
 pub(super) fn errors_as_json(errors: &[Diagnostic]) -> Value {
@@ -119,7 +121,11 @@ pub(super) fn errors_as_json(errors: &[Diagnostic]) -> Value {
 }
 
 impl From<Failure> for Answer {
-    fn from(Failure { problem, errors }: Failure) -> Answer {
+    fn from(
+        Failure {
+            problem, errors, ..
+        }: Failure,
+    ) -> Answer {
         if errors.is_empty() {
             return problem.into();
         }
@@ -137,6 +143,7 @@ impl From<Problem> for Failure {
         Failure {
             problem,
             errors: Vec::new(),
+            lacks_memory: false,
         }
     }
 }
@@ -165,7 +172,10 @@ impl From<ClientError> for Failure {
             }
             _ => error.to_string(),
         };
-        Problem { status, reason }.into()
+        Failure {
+            lacks_memory: error.lacks_memory(),
+            ..Problem { status, reason }.into()
+        }
     }
 }
 
@@ -174,7 +184,10 @@ impl From<OperationError> for Failure {
         let problem = Problem::bad_request(error.to_string());
         match error {
             OperationError::Client(error) => error.into(),
-            OperationError::Invalid(errors) => Failure { problem, errors },
+            OperationError::Invalid(errors) => Failure {
+                errors,
+                ..problem.into()
+            },
             OperationError::Refused(_) => problem.into(),
         }
     }

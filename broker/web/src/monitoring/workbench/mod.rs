@@ -11,12 +11,17 @@ mod call;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use streamgauge_node::services::Broker;
 use streamgauge_security::Caller;
+use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{Answer, Problem, Question, access};
 use call::{Call, Failure};
+
+const MEMORY_RETRY_BACKOFF: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Route {
@@ -76,6 +81,27 @@ impl Route {
         )
     }
 
+    /// A request that holds working memory must not wait for more. So one that lacks it frees what
+    /// it has, and begins again. Those take turns, or they could fail each other for ever.
+    async fn run_when_memory_is_free(self, call: &Call) -> Result<Answer, Failure> {
+        static TURN: Mutex<()> = Mutex::const_new(());
+        let deadline = Instant::now() + call.broker.node.config.query.time_max;
+        let mut turn = None;
+        loop {
+            let failure = match self.run(call).await {
+                Err(failure) if failure.lacks_memory && !self.is_change() => failure,
+                outcome => return outcome,
+            };
+            if turn.is_none() {
+                turn = timeout_at(deadline, TURN.lock()).await.ok();
+            }
+            sleep(MEMORY_RETRY_BACKOFF).await;
+            if Instant::now() >= deadline || call.cancel.load(Ordering::Relaxed) {
+                return Err(failure);
+            }
+        }
+    }
+
     async fn run(self, call: &Call) -> Result<Answer, Failure> {
         match self {
             Route::Query => queries::run(call).await,
@@ -126,7 +152,7 @@ pub(super) async fn answer(
     // until it has stopped.
     let task = tokio::spawn(async move {
         tokio::select! {
-            answer = route.run(&call) => answer.unwrap_or_else(Answer::from),
+            answer = route.run_when_memory_is_free(&call) => answer.unwrap_or_else(Answer::from),
             () = call.broker.node.stopping() => Problem::unavailable("the broker is stopping").into(),
         }
     });

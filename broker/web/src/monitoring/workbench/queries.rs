@@ -3,21 +3,26 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use hyper::StatusCode;
 use indexmap::IndexSet;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 use serde_json::json;
 use serde_json::value::RawValue;
 use streamgauge_aggregator::adhoc::Row;
 use streamgauge_aggregator::health::WarningKind;
 use streamgauge_aggregator::plan::Plan;
+use streamgauge_client::ClientError;
 use streamgauge_operations::OperationError;
 use streamgauge_operations::query::{Query, QueryOptions, Session, Summary, preview};
+use streamgauge_protocol::memory::{attach, check_allocatable};
 
-use super::super::{Answer, Problem, json};
+use super::super::{Answer, JSON, Problem, json};
 use super::call::{Call, Failure, absolute, errors_as_json};
 
 /// The most columns of `SELECT *`. Each row has a cell for each of them.
 const COLUMNS_MAX: usize = 200;
+/// For the brackets of a row, and the start of its window.
+const ROW_EXTRA_BYTES: usize = 24;
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -33,10 +38,27 @@ struct Statement {
 #[derive(Debug, Serialize)]
 struct Outcome<'o> {
     columns: Vec<String>,
-    rows: Vec<Vec<Option<&'o RawValue>>>,
+    rows: Cells<'o>,
     windows: Option<Windows<'o>>,
     summary: &'o Summary,
     warnings: Vec<String>,
+}
+
+/// The cells of each row, which are looked up while they are written.
+#[derive(Debug)]
+struct Cells<'c> {
+    columns: Vec<String>,
+    rows: &'c [Row],
+}
+
+impl Serialize for Cells<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(self.rows.iter().map(|row| {
+            let cells = HashMap::<_, _>::from_iter(row.cells());
+            let cell = |name: &String| serde_json::from_str(cells.get(name.as_str())?).ok();
+            Vec::<Option<&RawValue>>::from_iter(self.columns.iter().map(cell))
+        }))
+    }
 }
 
 #[derive(Debug, Serialize)]
@@ -78,9 +100,30 @@ pub(super) async fn run(call: &Call) -> Result<Answer, Failure> {
     let mut query = Query::start(&mut session, &statement.sql, options(call, &statement)).await?;
     let (rows, summary) = (query.collect().await?, query.summary());
     let (plan, columns) = (Arc::clone(query.plan()), query.columns().map(<[_]>::to_vec));
-    let write = move || json(&Outcome::of(&plan, columns, &rows, &summary));
+    let mut memory = query.take_memory();
+    let write = move || {
+        let outcome = Outcome::of(&plan, columns, &rows, &summary);
+        // A buffer that had to grow would take up to three times its size.
+        let row_bytes: usize = rows.iter().map(|row| row.json.len()).sum();
+        let nulls = rows.len() * (outcome.columns.len() * "null,".len() + ROW_EXTRA_BYTES);
+        let body_bytes = row_bytes + nulls + (64 << 10);
+        let reserved = memory.try_grow_to(row_bytes + body_bytes);
+        let reserved = reserved.and_then(|()| check_allocatable(body_bytes));
+        reserved.map_err(|shortage| ClientError::of_shortage("the response", shortage))?;
+        let mut body = Vec::with_capacity(body_bytes);
+        let written = serde_json::to_writer(&mut body, &outcome);
+        written.map_err(|error| Problem::unavailable(error.to_string()))?;
+        drop(outcome);
+        drop(rows);
+        memory.shrink_to(body_bytes);
+        Ok(Answer {
+            status: StatusCode::OK,
+            content_type: JSON,
+            body: attach(body.into(), memory),
+        })
+    };
     let written = tokio::task::spawn_blocking(write).await;
-    Ok(written.map_err(|error| Problem::unavailable(error.to_string()))??)
+    written.map_err(|error| Problem::unavailable(error.to_string()))?
 }
 
 impl<'o> Outcome<'o> {
@@ -105,14 +148,12 @@ impl<'o> Outcome<'o> {
             }
             found.into_iter().map(String::from).collect()
         });
-        let cells = rows.iter().map(|row| {
-            let cells = HashMap::<_, _>::from_iter(row.cells());
-            let cell = |name: &String| serde_json::from_str(cells.get(name.as_str())?).ok();
-            columns.iter().map(cell).collect()
-        });
         let starts: Option<Vec<i64>> = rows.iter().map(|row| row.window_start_ms).collect();
         Outcome {
-            rows: cells.collect(),
+            rows: Cells {
+                columns: columns.clone(),
+                rows,
+            },
             windows: starts.filter(|it| !it.is_empty()).map(|starts| Windows {
                 step_ms: starts.first().and_then(|it| plan.window.step_ms(*it)),
                 starts,

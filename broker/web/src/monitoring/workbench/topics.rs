@@ -1,5 +1,6 @@
 //! The configs and records of a topic, new topics, and the offsets of groups.
 
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use hyper::StatusCode;
@@ -7,10 +8,10 @@ use serde::Deserialize;
 use serde_json::json;
 use streamgauge_client::admin::NewTopic;
 use streamgauge_client::{
-    Consumer, ConsumerOptions, Fetched, Producer, ProducerOptions, ProducerRecord, StartOffset,
-    TopicPartition,
+    ClientError, Consumer, ConsumerOptions, Fetched, Producer, ProducerOptions, ProducerRecord,
+    StartOffset, TopicPartition,
 };
-use streamgauge_node::services::records::{self, ShownRecord};
+use streamgauge_node::services::records::ShownRecord;
 use streamgauge_operations::offsets::{self, Reset};
 use streamgauge_process::clock;
 
@@ -83,29 +84,23 @@ async fn first_records(
             break;
         }
         for fetched in consumer.poll_batches(Duration::ZERO).await? {
-            let more = tokio::task::spawn_blocking(move || show(fetched)).await;
-            shown.extend(more.map_err(|error| Problem::unavailable(error.to_string()))?);
+            let more = tokio::task::spawn_blocking(move || show(&fetched)).await;
+            shown.extend(more.map_err(|error| Problem::unavailable(error.to_string()))??);
         }
     }
     Ok(shown)
 }
 
-fn show(
-    Fetched {
-        partition,
-        offset,
-        batches,
-    }: Fetched,
-) -> Vec<ShownRecord> {
-    let (batches, offsets) = (
-        Vec::from_iter(batches.into_iter().map(|it| it.1)),
-        offset..i64::MAX,
-    );
-    let shown = records::open(&batches, &offsets).flat_map(|batch| {
-        let first = records::within(&batch, &offsets).take(RECORDS_MAX);
-        Vec::from_iter(first.map(|record| ShownRecord::new(partition.partition, &record)))
-    });
-    shown.take(RECORDS_MAX).collect()
+fn show(fetched: &Fetched) -> Result<Vec<ShownRecord>, ClientError> {
+    let mut shown = Vec::new();
+    let _ = fetched.visit(|_, record| {
+        shown.push(ShownRecord::new(fetched.partition.partition, record));
+        Ok(match shown.len() < RECORDS_MAX {
+            true => ControlFlow::Continue(()),
+            false => ControlFlow::Break(()),
+        })
+    })?;
+    Ok(shown)
 }
 
 #[derive(Debug, Deserialize)]

@@ -1,12 +1,15 @@
 //! Reads partitions from given offsets on.
 
+mod records;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
 use streamgauge_process::logging;
-use streamgauge_protocol::batch::{BatchError, BatchHeader, BatchIter, BatchRecords, HeaderView};
+use streamgauge_protocol::batch::{BatchError, BatchHeader, BatchIter, HeaderView};
 use streamgauge_protocol::error::ErrorCode;
+use streamgauge_protocol::memory::BUDGET;
 use streamgauge_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use streamgauge_protocol::messages::fetch_response::{AbortedTransaction, PartitionData};
 use streamgauge_protocol::messages::{BrokerId, FetchRequest, FetchResponse};
@@ -16,13 +19,14 @@ use super::cluster::{Client, name_of};
 use super::error::{ClientError, check};
 use super::list_offsets::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP};
 use super::retry::Retry;
+pub use records::FirstRecords;
 
 /// Later versions name topics by id.
 const FETCH_VERSION_MAX: i16 = 12;
 /// The answer if no record has the wanted timestamp or a later one.
 const NO_OFFSET: i64 = -1;
-/// The most that one batch may decompress to.
-const BATCH_BYTES_MAX: usize = 128 * 1024 * 1024;
+/// A poll returns about so many bytes of records. The rest is fetched again.
+const POLL_BYTES_MAX: usize = 128 << 20;
 
 /// Where reading begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,34 +86,15 @@ pub struct Fetched {
 }
 
 impl Fetched {
+    /// All records at once. [`FirstRecords`] and [`Fetched::visit`] need less memory.
     pub fn records(&self) -> Result<Vec<ConsumedRecord>, ClientError> {
-        let (partition, mut records) = (&self.partition, Vec::new());
-        for (_, bytes) in &self.batches {
-            let opened = BatchRecords::open(bytes, BATCH_BYTES_MAX)
-                .map_err(|error| malformed(partition, &error))?;
-            for view in opened.views() {
-                let view = view.map_err(|error| malformed(partition, &error))?;
-                if view.offset >= self.offset {
-                    records.push(ConsumedRecord {
-                        topic: partition.topic.clone(),
-                        partition: partition.partition,
-                        offset: view.offset,
-                        timestamp: view.timestamp,
-                        key: view.key,
-                        value: view.value,
-                        headers: view.headers,
-                    });
-                }
-            }
-        }
-        Ok(records)
-    }
-}
-
-fn malformed(partition: &TopicPartition, error: &dyn std::error::Error) -> ClientError {
-    ClientError::Invalid {
-        what: partition.to_string(),
-        reason: error.to_string(),
+        let first = FirstRecords::of(std::slice::from_ref(self), usize::MAX)?;
+        let busy = || ClientError::of_shortage(&self.partition, BUDGET.busy(0));
+        first
+            .rest
+            .is_empty()
+            .then_some(first.records)
+            .ok_or_else(busy)
     }
 }
 
@@ -208,11 +193,9 @@ impl Consumer {
     /// Waits up to `wait` for records. Each partition's records come in order. If brokers fail, it
     /// gives up after the client's operation timeout.
     pub async fn poll(&mut self, wait: Duration) -> Result<Vec<ConsumedRecord>, ClientError> {
-        let mut records = Vec::new();
-        for fetched in self.poll_batches(wait).await? {
-            records.extend(fetched.records()?);
-        }
-        Ok(records)
+        let first = FirstRecords::of(&self.poll_batches(wait).await?, POLL_BYTES_MAX)?;
+        self.positions.extend(first.rest);
+        Ok(first.records)
     }
 
     /// Like [`Consumer::poll`], without opening the batches.
@@ -346,7 +329,7 @@ impl Consumer {
                 Ok(batch) => batch,
                 // Brokers cut an answer at its byte limit.
                 Err(BatchError::Truncated { .. }) => break,
-                Err(error) => return Err(malformed(&partition, &error)),
+                Err(error) => return Err(ClientError::of_batch(&partition, error)),
             };
             let is_aborted = aborted.has(&header);
             if header.next_offset() <= *position {
