@@ -11,6 +11,7 @@ mod guide;
 mod lag;
 mod login;
 mod malformed;
+mod memory;
 mod migration;
 mod outage;
 mod records;

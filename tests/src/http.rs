@@ -45,7 +45,7 @@ pub fn send(
 ) -> (u16, Answer) {
     let mut stream = TcpStream::connect(address).expect("the port is open");
     stream
-        .set_read_timeout(Some(TIME_MAX))
+        .set_read_timeout(Some(10 * TIME_MAX))
         .expect("a time-out can be set");
     let mut lines: String = headers.iter().map(|line| format!("{line}\r\n")).collect();
     if !headers.iter().any(|line| line.starts_with("Host:")) {

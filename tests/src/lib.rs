@@ -20,6 +20,7 @@
 //! - `CI`: a missing runtime (Java, Python, kcat, a mount namespace) then fails the test instead of
 //!   skipping it.
 
+pub mod capped;
 pub mod cluster;
 pub mod guide;
 pub mod seed_case;
