@@ -765,7 +765,13 @@ impl Running {
             windows_open: size.windows,
             groups: size.groups,
             state_bytes: size.bytes,
-            limits: LimitStatus::new(self.task.limits, self.task.cluster.state_bytes_max()),
+            limits: LimitStatus {
+                memory_bytes: self.merger.memory_bytes(),
+                memory_share_bytes: Some(self.task.cluster.memory_bytes_max())
+                    .filter(|budget| *budget < usize::MAX)
+                    .map(|budget| self.share.bytes_max(budget)),
+                ..LimitStatus::new(self.task.limits, self.task.cluster.state_bytes_max())
+            },
             results: counters.results,
             late: counters.late,
             dead_letters: counters.dead_letters,

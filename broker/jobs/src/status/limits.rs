@@ -18,6 +18,10 @@ pub struct LimitStatus {
     pub groups: Option<usize>,
     /// The setting of the broker that has the state. Earlier versions do not say it.
     pub broker_state_bytes: Option<usize>,
+    /// What the state counts for in the memory budget of the broker's jobs.
+    pub memory_bytes: usize,
+    /// How much of that budget the partition may take, given what the other jobs take now.
+    pub memory_share_bytes: Option<usize>,
 }
 
 impl LimitStatus {
@@ -26,6 +30,29 @@ impl LimitStatus {
             state_bytes: declared.state_bytes,
             groups: declared.groups,
             broker_state_bytes: Some(broker_state_bytes),
+            ..LimitStatus::default()
+        }
+    }
+}
+
+/// How much a job uses of a limit at which it would wait.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct LimitUse {
+    /// The declaration's field, or the broker's setting.
+    pub limit: String,
+    pub used: u64,
+    /// For the memory budget of all jobs: the share that the other jobs leave.
+    pub max: u64,
+}
+
+impl LimitUse {
+    pub fn new(limit: impl Into<String>, used: u64, max: u64) -> LimitUse {
+        LimitUse {
+            limit: limit.into(),
+            used,
+            max,
         }
     }
 }
@@ -46,30 +73,52 @@ impl Usage {
     }
 }
 
-/// One entry for each limit that the job has.
+/// One entry for each limit that the job has for itself.
 pub fn usages(job: &JobStatus) -> impl Iterator<Item = Usage> {
-    let fullest = |name, read: fn(&MergeStatus) -> (usize, Option<usize>)| {
-        let all = job.merges.iter().filter_map(|(&partition, merge)| {
-            let (used, limit) = read(merge);
-            Some(Usage {
-                name,
-                partition,
-                used,
-                limit: limit?,
-            })
-        });
-        all.max_by(|one, other| one.share().total_cmp(&other.share()))
-    };
     let usages = [
-        fullest(Limits::STATE, |merge| {
+        fullest(job, Limits::STATE, |merge| {
             (merge.state_bytes, merge.limits.state_bytes)
         }),
-        fullest(Limits::GROUPS, |merge| (merge.groups, merge.limits.groups)),
-        fullest(AGGREGATION_STATE_BYTES_MAX, |merge| {
+        fullest(job, Limits::GROUPS, |merge| {
+            (merge.groups, merge.limits.groups)
+        }),
+        fullest(job, AGGREGATION_STATE_BYTES_MAX, |merge| {
             (merge.state_bytes, merge.limits.broker_state_bytes)
         }),
     ];
     usages.into_iter().flatten()
+}
+
+/// The limit that the job is nearest to, including the memory budget that all jobs share.
+pub(crate) fn nearest(job: &JobStatus) -> Option<LimitUse> {
+    let of_budget = fullest(job, AGGREGATION_MEMORY_BYTES_MAX, |merge| {
+        (merge.limits.memory_bytes, merge.limits.memory_share_bytes)
+    });
+    let all = usages(job).chain(of_budget);
+    let usage = all.max_by(|one, other| one.share().total_cmp(&other.share()))?;
+    Some(LimitUse::new(
+        usage.name,
+        usage.used as u64,
+        usage.limit as u64,
+    ))
+}
+
+/// `read` returns what a partition uses, and its limit.
+fn fullest(
+    job: &JobStatus,
+    name: &'static str,
+    read: fn(&MergeStatus) -> (usize, Option<usize>),
+) -> Option<Usage> {
+    let all = job.merges.iter().filter_map(|(&partition, merge)| {
+        let (used, limit) = read(merge);
+        Some(Usage {
+            name,
+            partition,
+            used,
+            limit: limit?,
+        })
+    });
+    all.max_by(|one, other| one.share().total_cmp(&other.share()))
 }
 
 /// Advice for a job that runs.
@@ -165,5 +214,34 @@ mod tests {
         assert_eq!(said([79; 3], 500), "");
         assert!(said([80, 90, 0], 500).starts_with("Partition 1 is at 90 % of limits.groups_"));
         assert!(said([0; 3], 499).ends_with("state.max.bytes is 499."));
+    }
+
+    #[test]
+    fn the_nearest_limit_may_be_the_share_of_the_memory_budget() {
+        let nearest_with = |memory_share_bytes| {
+            let declared = Limits {
+                state_bytes: None,
+                groups: Some(100),
+            };
+            let merge = MergeStatus {
+                groups: 50,
+                state_bytes: 300,
+                limits: LimitStatus {
+                    memory_bytes: 360,
+                    memory_share_bytes,
+                    ..LimitStatus::new(declared, 1_000)
+                },
+                ..MergeStatus::default()
+            };
+            nearest(&JobStatus {
+                merges: [(0, MergeStatus::default()), (1, merge)].into(),
+                ..JobStatus::default()
+            })
+        };
+        let of_groups = LimitUse::new(Limits::GROUPS, 50, 100);
+        assert_eq!(nearest_with(Some(4_000)), Some(of_groups));
+        let of_budget = LimitUse::new(AGGREGATION_MEMORY_BYTES_MAX, 360, 400);
+        assert_eq!(nearest_with(Some(400)), Some(of_budget));
+        assert_eq!(nearest(&JobStatus::default()), None);
     }
 }

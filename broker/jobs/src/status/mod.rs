@@ -38,6 +38,7 @@ use health::Health;
 use streamgauge_process::logging;
 
 pub use health::Blindness;
+pub use limits::LimitUse;
 
 /// Whether a job runs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -246,6 +247,8 @@ pub struct JobSummary {
     pub unreadable: u64,
     /// Late records since the job was created.
     pub late: u64,
+    /// The limit that the job is nearest to, among those at which it would wait.
+    pub limit_use: Option<LimitUse>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub joined_topics: Vec<String>,
     pub sight: Sight,
@@ -301,6 +304,7 @@ impl JobStatus {
             results: merges().map(|merge| merge.results).sum(),
             unreadable: self.unreadable.values().map(|records| records.count).sum(),
             late: merges().map(|merge| merge.late).sum(),
+            limit_use: limits::nearest(self),
             joined_topics: self.joined_topics.clone(),
             sight: self.sight,
             blindness: self.blindness.clone(),
