@@ -64,6 +64,11 @@ impl Gate {
         })
     }
 
+    /// `None` for a listener without TLS.
+    pub fn acceptor(&self) -> Option<&Acceptor> {
+        self.tls.as_ref()
+    }
+
     /// Begins TLS, if the listener has it. Returns `None` if the client is refused or has left.
     pub async fn secure(&self, node: &Node, stream: TcpStream, host: IpAddr) -> Option<Stream> {
         let Some(tls) = &self.tls else {

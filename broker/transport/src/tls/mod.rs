@@ -4,6 +4,7 @@
 //! certificates are renewed without a restart. Open connections keep the ones that they began with.
 
 pub mod authority;
+mod expiry;
 pub mod http;
 mod peer;
 mod pinned;
@@ -17,6 +18,7 @@ pub mod web;
 use std::io;
 use std::sync::Arc;
 
+pub use expiry::Expiry;
 pub use peer::PeerTls;
 use pinned::PinningVerifier;
 pub use renewing::Renewing;
@@ -32,17 +34,29 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 pub use trust::Trust;
 
 /// The server's side of TLS.
-pub struct Acceptor(Renewing<ServerConfig>);
+#[derive(Clone)]
+pub struct Acceptor(Renewing<Server>);
+
+struct Server {
+    config: Arc<ServerConfig>,
+    expiries: Vec<Expiry>,
+}
 
 impl Acceptor {
     /// Reads the stores, and so may block.
     pub fn new(config: &TlsConfig) -> Result<Self, String> {
         let config = config.clone();
-        Renewing::new(config.stores.files(), move || server_config(&config)).map(Self)
+        Renewing::new(config.stores.files(), move || server(&config)).map(Self)
+    }
+
+    /// When the certificates expire that new connections use. These are not the ones in the files
+    /// if a change of the files was rejected.
+    pub async fn expiries(&self) -> Vec<Expiry> {
+        self.0.current().await.expiries.clone()
     }
 
     pub async fn accept(&self, stream: TcpStream) -> io::Result<Stream> {
-        let accepted = TlsAcceptor::from(self.0.current().await)
+        let accepted = TlsAcceptor::from(Arc::clone(&self.0.current().await.config))
             .accept(stream)
             .await
             .map_err(remedy::of_handshake)?;
@@ -66,7 +80,7 @@ fn provider() -> CryptoProvider {
     ring::default_provider()
 }
 
-fn server_config(config: &TlsConfig) -> Result<ServerConfig, String> {
+fn server(config: &TlsConfig) -> Result<Server, String> {
     let mut provider = provider();
     provider.cipher_suites.retain(|suite| {
         let name = suite
@@ -88,11 +102,13 @@ fn server_config(config: &TlsConfig) -> Result<ServerConfig, String> {
     let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&versions.collect::<Vec<_>>())
         .map_err(|error| format!("ssl.enabled.protocols and ssl.cipher.suites: {error}"))?;
+    let mut expiries = Vec::new();
     let verifier = match config.client_auth {
         ClientAuth::None => WebPkiClientVerifier::no_client_auth(),
         client_auth => {
             let roots = stores::authorities(&config.stores)?;
-            let (roots, _) = roots.ok_or("ssl.client.auth needs ssl.truststore.location")?;
+            let (roots, trusted) = roots.ok_or("ssl.client.auth needs ssl.truststore.location")?;
+            expiries.extend(expiry::earliest("truststore", &trusted));
             let mut verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider);
             if client_auth == ClientAuth::Requested {
                 verifier = verifier.allow_unauthenticated();
@@ -102,6 +118,7 @@ fn server_config(config: &TlsConfig) -> Result<ServerConfig, String> {
     };
     let (chain, key) =
         stores::identity(&config.stores)?.ok_or("TLS needs ssl.keystore.location")?;
+    expiries.extend(expiry::earliest("keystore", &chain));
     let mut built = builder
         .with_client_cert_verifier(verifier)
         .with_single_cert(chain, key)
@@ -112,7 +129,10 @@ fn server_config(config: &TlsConfig) -> Result<ServerConfig, String> {
         built.session_storage = Arc::new(tokio_rustls::rustls::server::NoServerSessionStorage {});
         built.send_tls13_tickets = 0;
     }
-    Ok(built)
+    Ok(Server {
+        config: Arc::new(built),
+        expiries,
+    })
 }
 
 /// Without a trust store, the authorities of this machine are trusted.

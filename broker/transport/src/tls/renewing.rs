@@ -15,6 +15,12 @@ const LOOK_INTERVAL_MS: i64 = 1_000;
 /// If changed files cannot be used, the log says why, and the value stays as it was.
 pub struct Renewing<T>(Arc<Shared<T>>);
 
+impl<T> Clone for Renewing<T> {
+    fn clone(&self) -> Self {
+        Self(Arc::clone(&self.0))
+    }
+}
+
 struct Shared<T> {
     value: ArcSwap<T>,
     files: Vec<PathBuf>,
