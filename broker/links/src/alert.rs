@@ -6,8 +6,9 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde_json::{Map, Value, json};
-use streamgauge_aggregator::alert::change::{ALERT, Change, State as AlertState, Time};
+use serde_json::json;
+use streamgauge_aggregator::alert::change::{ALERT, Change, State as AlertState};
+use streamgauge_cluster::built_in_alert::{self, LINK_DOWN as NAME};
 use streamgauge_cluster::cluster::node::Node;
 use streamgauge_process::{clock, logging};
 use streamgauge_protocol::batch::{BatchBuilder, BatchIter, BatchRecords};
@@ -21,7 +22,6 @@ use crate::config::LinkConfig;
 use crate::link::{Error, Links};
 use crate::status::{self, LinkStatus, State};
 
-const NAME: &str = "LinkDown";
 const LINK: &str = "link";
 const INTERVAL: Duration = Duration::from_secs(1);
 const ALERT_AFTER: Duration = Duration::from_secs(30);
@@ -46,17 +46,12 @@ impl Alert {
         config: Option<&LinkConfig>,
         now_ms: i64,
     ) -> Option<Change> {
-        let now = Time::new(now_ms);
         self.notify = config.map(|it| it.notify.clone()).or(self.notify.take());
         let Some(status) = status.filter(|it| it.state > State::Running) else {
             self.failing_since_ms = None;
-            return Some(Change {
-                state: AlertState::Resolved,
-                window_start: now,
-                window_end: now,
-                reason: status.is_none().then(|| "the link was removed".to_owned()),
-                ..self.firing.take()?
-            });
+            let reason = status.is_none().then(|| "the link was removed".to_owned());
+            let firing = self.firing.take()?;
+            return Some(built_in_alert::resolved(firing, reason, now_ms));
         };
         // After a restart, a link is not known to work or to fail.
         if status.state == State::Starting {
@@ -80,24 +75,10 @@ impl Alert {
         let summary =
             format!("Link {name} is down: {error}. See: streamgauge link describe {name}");
         let labels = [(LINK, name.as_str()), ("severity", "critical")];
+        let labels = labels.map(|(name, value)| (name.to_owned(), value.to_owned()));
         self.firing = Some(Change {
-            alert: NAME.to_owned(),
-            state: AlertState::Firing,
-            labels: labels
-                .map(|(name, value)| (name.to_owned(), value.to_owned()))
-                .into(),
-            annotations: [("summary".to_owned(), summary)].into(),
-            value: Value::Null,
-            values: Map::new(),
-            expr: String::new(),
-            source: String::new(),
-            window_start: now,
-            window_end: now,
-            since: before.map_or(Time::new(since_ms), |it| it.since),
-            fired_at: before.map_or(Some(now), |it| it.fired_at),
-            reason: None,
             notify: notify.cloned().unwrap_or_default(),
-            group: BTreeMap::new(),
+            ..built_in_alert::firing(NAME, labels.into(), summary, before, since_ms, now_ms)
         });
         self.firing.clone()
     }
