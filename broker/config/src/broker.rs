@@ -149,6 +149,17 @@ pub enum LogFormat {
     Json,
 }
 
+/// See [`BrokerConfig::self_monitoring`].
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct SelfMonitoringConfig {
+    pub alert_delay_ms: i64,
+    pub alert_disk_percent: u64,
+    pub alert_certificate_days: i64,
+    /// 0 if the broker does not write to the metrics topic.
+    pub metrics_topic_interval_ms: i64,
+}
+
 const PLAINTEXT: &str = "PLAINTEXT";
 /// Kafka's security protocols.
 const SECURITY_PROTOCOLS: [&str; 4] = [PLAINTEXT, "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
@@ -172,6 +183,20 @@ impl BrokerConfig {
                 .to_string()
                 .into(),
         )
+    }
+
+    /// The settings of the built-in alerts and of the metrics topic.
+    pub fn self_monitoring(&self) -> SelfMonitoringConfig {
+        let read = Reader {
+            settings: &self.settings,
+            problems: Vec::new(),
+        };
+        SelfMonitoringConfig {
+            alert_delay_ms: read.number("streamgauge.alert.delay.ms"),
+            alert_disk_percent: read.number("streamgauge.alert.disk.percent"),
+            alert_certificate_days: read.number("streamgauge.alert.certificate.days"),
+            metrics_topic_interval_ms: read.number("streamgauge.metrics.topic.interval.ms"),
+        }
     }
 
     /// The value of `serve --mirror`.

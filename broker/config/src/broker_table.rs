@@ -365,6 +365,15 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
     setting(AGGREGATION_STATE_BYTES_MAX, Long, "1073741824", AtLeast(1),
         "The maximum state size of each partition of a job. A job that exceeds it waits until the \
          limit is raised, which needs no restart."),
+    setting("streamgauge.alert.certificate.days", Int, "14", AtLeast(0),
+        "How many days before the end of one of this broker's certificates the alert \
+         CertificateExpiring fires."),
+    setting("streamgauge.alert.delay.ms", Int, "60000", AtLeast(1000),
+        "How long a broker, a partition or a job must be down before a built-in alert fires. Set \
+         it on all brokers, to more than a restart takes."),
+    setting("streamgauge.alert.disk.percent", Int, "85", Between(0, 100),
+        "The usage of this broker's disk, as df shows it, above which the alert DiskNearlyFull \
+         fires. 100 disables the alert."),
     setting("streamgauge.audit.enable", Boolean, "false", Any,
         "Whether this broker writes authentications, denied requests and administrative changes \
          to the topic __audit."),
@@ -402,6 +411,9 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
     setting("streamgauge.metrics.partitions", Boolean, "true", Any,
         "Whether /metrics includes per-partition series. If false, topics and consumer groups \
          report only their sums."),
+    setting("streamgauge.metrics.topic.interval.ms", Int, "15000", BetweenOr(100, 3_600_000, 0),
+        "How often this broker appends its metrics to the topic __streamgauge_metrics. 0 disables \
+         that."),
     unset("streamgauge.mirror", String, NotEmpty,
         "Topics of another Kafka cluster to mirror, as host:port/topic,topic. Defines the link \
          main without a file."),

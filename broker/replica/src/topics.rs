@@ -28,6 +28,12 @@ pub const LINK_ALERTS_TOPIC: &str = "__link_alerts";
 /// The topic of logins, refusals and changes.
 pub const AUDIT_TOPIC: &str = "__audit";
 
+/// The metrics that the brokers write about themselves.
+pub const METRICS_TOPIC: &str = "__streamgauge_metrics";
+/// The UUID version in the id of that topic. Other topics have version 4, so the id tells the
+/// brokers' topic from one that a user has created under this name in an earlier release.
+const METRICS_TOPIC_ID_VERSION: usize = 8;
+
 /// The topic of the schema registry. Clients may create and write it, so it is not internal.
 pub const SCHEMAS_TOPIC: &str = "_schemas";
 
@@ -64,7 +70,22 @@ pub fn is_internal(topic: &str) -> bool {
         || topic == ALERT_STATE_TOPIC
         || topic == LINK_ALERTS_TOPIC
         || topic == AUDIT_TOPIC
+        || topic == METRICS_TOPIC
         || job_of(topic).is_some()
+}
+
+/// Like [`is_internal`], for a topic that exists. A user's topic stays the user's when a release
+/// reserves its name.
+pub fn is_internal_topic(name: &str, id: Uuid) -> bool {
+    is_internal(name) && (name != METRICS_TOPIC || id.get_version_num() == METRICS_TOPIC_ID_VERSION)
+}
+
+/// The id for a new topic of this name, from a random one.
+pub fn topic_id_for(name: &str, random: Uuid) -> Uuid {
+    match name {
+        METRICS_TOPIC => uuid::Builder::from_custom_bytes(random.into_bytes()).into_uuid(),
+        _ => random,
+    }
 }
 
 /// Where a partition is.
@@ -129,7 +150,7 @@ impl TopicHandle {
     }
 
     pub fn is_internal(&self) -> bool {
-        is_internal(&self.name)
+        is_internal_topic(&self.name, self.topic_id)
     }
 
     /// Fails with the reason if the topic is a mirror.
@@ -298,6 +319,11 @@ impl TopicRegistry {
 
     pub fn by_name(&self, name: &str) -> Option<Arc<TopicHandle>> {
         self.read(|maps| maps.by_name.get(cut_name(name)).cloned())
+    }
+
+    /// Whether the topic is internal, or would be if it existed.
+    pub fn is_internal(&self, name: &str) -> bool {
+        is_internal(name) && self.by_name(name).is_none_or(|topic| topic.is_internal())
     }
 
     pub fn by_id(&self, topic_id: Uuid) -> Option<Arc<TopicHandle>> {

@@ -9,6 +9,7 @@ use streamgauge_client::{Client, ClientError, TopicMetadata};
 use streamgauge_cluster::cluster::append_times::without_append_times;
 use streamgauge_config::{AGGREGATION, ConfigMap, advice};
 use streamgauge_protocol::error::ErrorCode;
+use streamgauge_replica::topics::METRICS_TOPIC;
 
 /// Prints the notes on a topic as it is now. The command has done its work already, so that an
 /// error is only told.
@@ -66,10 +67,13 @@ pub(super) async fn tell_of_source(
             return Ok(());
         }
         Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
-            eprintln!(
-                "{topic}: waits for topic '{source}', which does not exist; \
-                 to create it: streamgauge topic create {source}"
-            );
+            match source == METRICS_TOPIC {
+                true => eprintln!("{topic}: waits for the brokers' first metrics"),
+                false => eprintln!(
+                    "{topic}: waits for topic '{source}', which does not exist; \
+                     to create it: streamgauge topic create {source}"
+                ),
+            }
             return Ok(());
         }
         Err(error) => return Err(error),

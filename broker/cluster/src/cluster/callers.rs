@@ -5,7 +5,6 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use streamgauge_config::AGGREGATION;
 use streamgauge_protocol::error::ErrorCode;
-use streamgauge_replica::topics::is_internal;
 use streamgauge_security::audit::Event;
 use streamgauge_security::policy::Change;
 use streamgauge_security::{Caller, Operation, Policy, Resource, Rights};
@@ -51,7 +50,7 @@ impl Node {
             };
             checked.map_err(|_| rights.lack(operation, Resource::Topic(topic)))
         };
-        if let Some(topic) = written.iter().find(|topic| is_internal(topic)) {
+        if let Some(topic) = written.iter().find(|topic| self.topics.is_internal(topic)) {
             return Err(format!(
                 "{} may not write to the internal topic {topic}",
                 rights.caller().principal

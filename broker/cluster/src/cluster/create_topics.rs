@@ -11,6 +11,7 @@ use streamgauge_aggregator::cycle::check_cycles;
 use streamgauge_aggregator::version::Offsets;
 use streamgauge_config::{AGGREGATION, BrokerConfig, BrokerLayers, TopicConfig};
 use streamgauge_protocol::error::ErrorCode;
+use streamgauge_replica::topics::topic_id_for;
 use streamgauge_security::Caller;
 use tokio::time::Instant;
 
@@ -103,7 +104,8 @@ fn decide(
     for new in wanted {
         let outcome = check_configs(image, config, &new)
             .and_then(|()| {
-                create_topic(&after, placement, &new, streamgauge_process::ids::new_id())
+                let topic_id = topic_id_for(&new.name, streamgauge_process::ids::new_id());
+                create_topic(&after, placement, &new, topic_id)
             })
             .and_then(|record| {
                 check_directories(&after, &new.name, node.ignores_case)?;

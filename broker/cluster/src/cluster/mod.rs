@@ -7,6 +7,7 @@ pub mod append_times;
 mod callers;
 pub mod create_topics;
 pub mod damage;
+mod evacuation;
 pub mod job_level;
 pub mod job_start;
 pub mod job_versions;

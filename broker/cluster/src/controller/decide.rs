@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use streamgauge_protocol::error::ErrorCode;
-use streamgauge_replica::topics::{TOPIC_NAME_BYTES_MAX, is_internal};
+use streamgauge_replica::topics::{METRICS_TOPIC, TOPIC_NAME_BYTES_MAX, is_internal};
 use uuid::Uuid;
 
 use super::image::{Image, Topic};
@@ -159,7 +159,9 @@ pub fn create_topic(
         ));
     }
     let partitions = if new.assignments.is_empty() {
-        assign_replicas(placement, new, image.topics().count())?
+        // The metrics topic appears at no particular moment, which must not shift the others.
+        let others = image.topics().filter(|topic| topic.name != METRICS_TOPIC);
+        assign_replicas(placement, new, others.count())?
     } else {
         check_assignments(placement, new)?
     };

@@ -67,6 +67,9 @@ pub enum Format {
     PartitionedJoins,
     /// Mirrors in the metadata log, and the requests between brokers about links.
     Links,
+    /// The metrics topic, which earlier versions let clients write to; health requests between
+    /// brokers.
+    SelfMonitoring,
 }
 
 impl Format {
@@ -86,6 +89,7 @@ impl Format {
             | Self::ConsumerGroups
             | Self::PartitionedJoins
             | Self::Links => 31,
+            Self::SelfMonitoring => 32,
         }
     }
 }

@@ -13,6 +13,7 @@ use streamgauge_aggregator::declaration::Limits;
 use streamgauge_aggregator::plan::Plan;
 use streamgauge_aggregator::version::{Begin, Version};
 use streamgauge_cluster::cluster::job_versions::producer_ids;
+use streamgauge_replica::topics::METRICS_TOPIC;
 use streamgauge_replica::topics::aggregation_topic;
 
 use crate::partitions::cluster::{DerivedTopic, JobCluster, NewJobTopic, TopicInfo};
@@ -166,9 +167,13 @@ pub async fn prepare(
     let mut inputs = Vec::new();
     for (name, time) in plan.source_topics().into_iter().zip(times) {
         let topic = cluster.topic(name).ok_or_else(|| {
-            NotYet::Waiting(format!(
-                "source topic '{name}' does not exist; to create it: streamgauge topic create {name}"
-            ))
+            let remedy = match name == METRICS_TOPIC {
+                true => "the brokers create it with their first metrics, or log why not, unless \
+                         streamgauge.metrics.topic.interval.ms is 0"
+                    .to_owned(),
+                false => format!("to create it: streamgauge topic create {name}"),
+            };
+            NotYet::Waiting(format!("source topic '{name}' does not exist; {remedy}"))
         })?;
         inputs.push(InputSpec { topic, time });
     }

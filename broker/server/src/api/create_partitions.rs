@@ -9,7 +9,7 @@ use streamgauge_cluster::controller::record::MetadataRecord;
 use streamgauge_config::AGGREGATION;
 use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::error::ErrorCode;
-use streamgauge_replica::topics::is_internal;
+use streamgauge_replica::topics::is_internal_topic;
 use streamgauge_security::{Operation, Resource};
 
 use super::Context;
@@ -77,7 +77,7 @@ fn decide(
             "This server does not host this topic-partition.",
         )
     })?;
-    if is_internal(&topic.name) {
+    if is_internal_topic(&topic.name, topic.topic_id) {
         return Err(Refusal::new(
             ErrorCode::InvalidRequest,
             format!("Topic '{}' is internal and cannot be changed.", topic.name),

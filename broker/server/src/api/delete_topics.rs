@@ -5,7 +5,7 @@ use streamgauge_cluster::controller::image::Image;
 use streamgauge_cluster::controller::record::MetadataRecord;
 use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::error::ErrorCode;
-use streamgauge_replica::topics::is_internal;
+use streamgauge_replica::topics::is_internal_topic;
 use streamgauge_security::{Operation, Resource};
 use uuid::Uuid;
 
@@ -115,7 +115,7 @@ fn find(
     };
     check(Operation::Describe, &found.name)?;
     check(Operation::Delete, &found.name)?;
-    if is_internal(&found.name) {
+    if is_internal_topic(&found.name, found.topic_id) {
         return Err(Refusal::new(
             ErrorCode::InvalidRequest,
             format!("Topic '{}' is internal and cannot be deleted.", found.name),

@@ -239,7 +239,10 @@ pub fn describe(broker: &Broker, topic: &Arc<Topic>, unreachable: &[i32]) -> Met
     MetadataResponseTopic::default()
         .with_name(Some(topic_name(&topic.name)))
         .with_topic_id(topic.topic_id)
-        .with_is_internal(streamgauge_replica::topics::is_internal(&topic.name))
+        .with_is_internal(streamgauge_replica::topics::is_internal_topic(
+            &topic.name,
+            topic.topic_id,
+        ))
         .with_partitions(partitions)
         .with_topic_authorized_operations(OPERATIONS_NOT_ASKED)
 }

@@ -23,6 +23,7 @@ pub async fn handle(
     }
     let broker = &context.broker;
     let node_id = request.broker_id.0;
+    broker.node.evacuate(node_id).await;
     let is_alive = broker.node.cluster.is_alive(node_id);
     let decided = context
         .write(

@@ -21,7 +21,6 @@ use streamgauge_config::ingest::IngestConfig;
 use streamgauge_node::services::Broker;
 use streamgauge_node::services::account::Account;
 use streamgauge_node::services::produce::Producer;
-use streamgauge_replica::topics::is_internal;
 use streamgauge_security::quota::Quota;
 use streamgauge_security::{Caller, Operation, Resource, Rights};
 use tokio::sync::Mutex;
@@ -102,7 +101,7 @@ fn authorize(broker: &Broker, rights: &Rights, topic: &str) -> Result<(), Reject
     let (operation, resource) = (Operation::Write, Resource::Topic(topic));
     let allowed = rights.check(operation, resource);
     allowed.map_err(|_| forbidden(rights.lack(operation, resource)))?;
-    match is_internal(topic) {
+    match broker.node.topics.is_internal(topic) {
         true => Err(Rejection::invalid(format!("{topic} is an internal topic"))),
         false => Ok(()),
     }
