@@ -1,6 +1,8 @@
 # Who is told of alerts. Start each broker with `--set alert.receivers.file=receivers.yaml`, and test
 # a receiver with `streamgauge alert test-receiver ops`. docs/jobs/notifications.md explains the settings.
 
+route: { receiver: oncall }                 # gets the built-in alerts, such as BrokerDown
+
 receivers:
   oncall:                                   # a rule names it: `notify: [oncall]`
     pagerduty: { routing_key_file: secrets/pagerduty }
@@ -25,3 +27,7 @@ receivers:
 
   alertmanager:
     alertmanager: http://127.0.0.1:9093     # groups and routes the alerts itself
+
+  watchdog:
+    webhook: { url_file: secrets/ping-url } # a service that pages when the requests stop
+    heartbeat: 1m

@@ -39,6 +39,18 @@ pub async fn deliver(
     unfinished: Unfinished,
     mailbox: Mailbox,
 ) {
+    let report = send(delivery, receivers, unfinished).await;
+    if let Err(Resigned) = reader::ask(&mailbox, report).await {
+        logging::debug!("another broker tells of alerts now");
+    }
+}
+
+/// Makes one attempt. The returned function builds the request that reports its outcome.
+pub async fn send(
+    delivery: Delivery,
+    receivers: Arc<Receivers>,
+    unfinished: Unfinished,
+) -> impl Fn() -> Request + Send + Sync {
     let (group, tried_at) = (delivery.group.clone(), delivery.tried_at);
     let content = delivery.content.clone();
     let attempted = tokio::spawn(attempt(delivery, receivers, unfinished)).await;
@@ -58,7 +70,7 @@ pub async fn deliver(
             "some recipients were not notified"
         );
     }
-    let report = || {
+    move || {
         let outcome = Outcome {
             group: group.clone(),
             tried_at,
@@ -66,9 +78,6 @@ pub async fn deliver(
             result: result.clone(),
         };
         Request::Event(Event::Attempted(outcome, feedback.clone()))
-    };
-    if let Err(Resigned) = reader::ask(&mailbox, report).await {
-        logging::debug!("another broker tells of alerts now");
     }
 }
 

@@ -8,23 +8,28 @@
 //! ```
 //!
 //! One broker of the cluster does this: the leader of the only partition of `__alert_state`. The
-//! topic is created with the first alert topic or silence. It has the positions in the alert
-//! topics, what each receiver has been told, and the silences. [`machine`] runs [`state`] over it,
-//! as [`streamgauge_coordinators::coordinator`] runs the coordinators of groups, so that a new
-//! leader goes on where the last one was.
+//! topic is created with the first alert topic, alert, silence, route or heartbeat.
+//! It has the positions in the alert topics, what each receiver has been told, and the silences.
+//! [`machine`] runs [`state`] over it, as [`streamgauge_coordinators::coordinator`] runs the
+//! coordinators of groups, so that a new leader goes on where the last one was.
 //!
 //! [`state`] decides by the rules of [`due`] and [`policy`]. [`send`] puts messages into the
 //! formats of the receivers, which [`receivers`] reads from the operator's file. [`blind`]
-//! adds an alert to the alert topics for each rule that cannot see its records.
+//! adds an alert to the alert topics for each rule that cannot see its records. `monitor` raises
+//! the [`built_in`] alerts about the cluster itself.
+
+mod monitor;
 
 mod blind_writer;
 mod delivery;
+mod heartbeat;
 
 pub mod reader;
 
 pub mod machine;
 mod send;
 
+mod handover;
 pub mod message;
 pub mod overview;
 pub mod receivers;
@@ -40,6 +45,7 @@ pub mod due;
 pub mod silence;
 
 pub mod blind;
+pub mod built_in;
 pub mod health;
 pub mod history;
 pub mod matcher;
@@ -101,6 +107,7 @@ pub struct Notifier {
     jobs: OnceLock<Arc<StatusRegistry>>,
     /// The tasks of the present leadership.
     tasks: Mutex<JoinSet<()>>,
+    monitor: Mutex<monitor::Shared>,
 }
 
 /// Why a receiver could not be tested.
@@ -124,6 +131,7 @@ impl Notifier {
             history: ArcSwap::default(),
             jobs: OnceLock::new(),
             tasks: Mutex::default(),
+            monitor: Mutex::default(),
         }
     }
 
@@ -171,6 +179,7 @@ impl Notifier {
                 history,
             ));
             tasks.spawn(pass_on_policies(mailbox.clone(), receivers.clone()));
+            tasks.spawn(heartbeat::run(mailbox.clone(), receivers.clone()));
             tasks.spawn(keep_log_short(mailbox.clone(), partition));
             *self.tasks.lock().unwrap_or_else(PoisonError::into_inner) = tasks;
             let unfinished = Unfinished::default();
@@ -225,7 +234,11 @@ impl Notifier {
     }
 
     async fn ask(&self, request: Request) -> Result<Reply, ErrorCode> {
-        self.coordinators.ask(PARTITION, request).await
+        let standby = self.shared().standby.clone();
+        match standby {
+            Some(standby) => Ok(standby.ask(request)),
+            None => self.coordinators.ask(PARTITION, request).await,
+        }
     }
 
     /// Looks something up in the history.

@@ -9,6 +9,7 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 use super::alert::Change;
+use super::built_in;
 use super::overview::{Health, Overview};
 use super::receivers::Receivers;
 use super::records::{Place, Record};
@@ -30,6 +31,26 @@ pub enum Request {
     BlindAlerts,
     /// Asks for the health of the receivers.
     Receivers,
+    /// Asks for the state that a standby needs; the built-in alerts come first.
+    BuiltIn,
+    /// Takes that state back from a standby.
+    Adopt(Vec<Record>),
+}
+
+impl Request {
+    /// Stores changes of built-in alerts. Even without any it writes a position, so its reply
+    /// proves that the notifier can commit.
+    pub(crate) fn built_in_changes(changes: Vec<Change>) -> Request {
+        Request::Event(Event::Read {
+            topic: built_in::TOPIC.to_owned(),
+            place: Place {
+                topic: built_in::TOPIC_ID,
+                partition: 0,
+            },
+            next_offset: 0,
+            changes,
+        })
+    }
 }
 
 #[derive(Debug)]
@@ -41,6 +62,7 @@ pub enum Reply {
     /// Whether there was such a silence.
     Ended(bool),
     Overview(Box<Overview>),
+    BuiltIn(Vec<Record>),
     Receivers(BTreeMap<String, Health>),
     /// By the id of their alert topic.
     BlindAlerts(BTreeMap<Uuid, Vec<Arc<Change>>>),
@@ -49,6 +71,7 @@ pub enum Reply {
 /// Runs on the broker that leads the partition of the notifier's topic.
 pub struct NotifierMachine {
     state: State,
+    receivers: watch::Receiver<Arc<Receivers>>,
 }
 
 impl Machine for NotifierMachine {
@@ -60,10 +83,10 @@ impl Machine for NotifierMachine {
     type Effect = Delivery;
 
     fn new(receivers: Self::Settings, _now_ms: i64) -> Self {
-        let policies = receivers.borrow().policies();
-        Self {
-            state: State::new(Arc::new(policies)),
-        }
+        let current = Arc::clone(&receivers.borrow());
+        let mut state = State::new(Arc::new(current.policies()));
+        state.route.clone_from(&current.route);
+        Self { state, receivers }
     }
 
     fn replay(&mut self, entry: Entry<Record>, _now_ms: i64) {
@@ -80,7 +103,15 @@ impl Machine for NotifierMachine {
 
     fn handle(&mut self, request: Request, token: Token, now_ms: i64) -> DecisionOf<Self> {
         let state = &mut self.state;
+        if let Request::Event(Event::Policies(_)) = request {
+            state.route.clone_from(&self.receivers.borrow().route);
+        }
         let (step, reply) = match request {
+            Request::BuiltIn => (
+                Step::default(),
+                Reply::BuiltIn(state.built_in_records(now_ms)),
+            ),
+            Request::Adopt(records) => (state.adopt(records, now_ms), Reply::Done),
             Request::Event(event) => (state.step(event, now_ms), Reply::Done),
             Request::Positions => {
                 let positions = state.positions().clone();

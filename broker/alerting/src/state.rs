@@ -16,6 +16,7 @@ use streamgauge_process::logging;
 use uuid::Uuid;
 
 use super::alert::{AlertId, Change, State as AlertState};
+use super::built_in;
 use super::due::{Member, NEVER, Told, is_refreshed};
 use super::footprint;
 use super::health::{Feedback, ReceiverState};
@@ -135,6 +136,8 @@ pub(super) struct Group {
 #[derive(Debug)]
 pub struct State {
     pub(super) policies: Arc<Policies>,
+    /// The receivers of built-in alerts. A change must be followed by [`Event::Policies`].
+    pub(super) route: Vec<String>,
     pub(super) alerts: BTreeMap<AlertId, Alert>,
     /// The memory that `alerts` take.
     alert_bytes: usize,
@@ -163,6 +166,7 @@ impl State {
     pub fn new(policies: Arc<Policies>) -> State {
         State {
             policies,
+            route: Vec::new(),
             alerts: BTreeMap::new(),
             alert_bytes: 0,
             has_shortened: false,
@@ -327,7 +331,7 @@ impl State {
 
     /// The groups that the alert belongs to, one for each receiver that is configured.
     pub(super) fn groups_of(&self, change: &Change) -> BTreeSet<GroupKey> {
-        let receivers = change.notify.iter();
+        let receivers = built_in::receivers_of(change, &self.route).iter();
         let groups = receivers.filter_map(|receiver| {
             let policy = self.policies.get(receiver)?;
             Some(GroupKey {
@@ -358,7 +362,7 @@ impl State {
             }
             let is_full =
                 self.alerts.len() >= ALERTS_MAX || self.alert_bytes >= 2 * DETAILED_BYTES_MAX;
-            if before.is_none() && is_full {
+            if before.is_none() && is_full && topic_id != built_in::TOPIC_ID {
                 if self.left_out == 0 {
                     logging::error!(
                         topic,
@@ -457,6 +461,7 @@ impl State {
         }
         let alerts = self.alerts.iter();
         let gone: Vec<AlertId> = alerts
+            .filter(|(_, alert)| alert.topic_id != built_in::TOPIC_ID)
             .filter(|(_, alert)| !topics.contains(&alert.topic_id) && !alert.change.state.is_over())
             .map(|(id, _)| *id)
             .collect();

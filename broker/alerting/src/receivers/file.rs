@@ -1,6 +1,7 @@
 //! Reads the text of the receivers' file.
 //!
 //! ```yaml
+//! route: { receiver: ops }
 //! receivers:
 //!   ops:
 //!     slack: { url_file: slack-url }
@@ -8,6 +9,7 @@
 //! ```
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use hyper::Uri;
 use hyper::header::HeaderValue;
@@ -20,10 +22,11 @@ use streamgauge_transport::tls::Trust;
 use streamgauge_transport::tls::http::Proxy;
 
 use super::{Email, Endpoint, PagerDuty, Receiver, Receivers, Slack, Target};
-use crate::policy::{GroupBy, Manner, Policy};
+use crate::policy::{GroupBy, Manner, Policy, REFRESHED_FOR_MS};
 
 const PAGERDUTY_URL: &str = "https://events.pagerduty.com/v2/enqueue";
 const RECEIVERS_MAX: usize = 200;
+const HEARTBEAT_MS_MIN: i64 = 1_000;
 /// The port on which mail servers take messages of their users.
 const SUBMISSION_PORT: u16 = 587;
 /// The port on which TLS begins at once.
@@ -67,6 +70,10 @@ pub(super) fn parse(
                 Ok(List(topics)) => receivers.topics = topics,
                 Err(reason) => mistake(key.line, format!("topics: {reason}")),
             },
+            "route" => match route(node, entries) {
+                Ok(receiver) => receivers.route = vec![receiver],
+                Err(reason) => mistake(key.line, format!("route: {reason}")),
+            },
             "receivers" => {
                 let Some(named) = self::entries(node) else {
                     mistake(
@@ -87,7 +94,9 @@ pub(super) fn parse(
                         mistake(name.line, format!("receiver {} is there twice", name.text));
                     }
                     match receiver(node, &mut read_secret) {
-                        Ok(receiver) => {
+                        Ok((receiver, heartbeat)) => {
+                            let heartbeat = heartbeat.map(|every| (name.text.clone(), every));
+                            receivers.heartbeats.extend(heartbeat);
                             receivers.by_name.insert(name.text.clone(), receiver);
                         }
                         Err(reason) => {
@@ -98,13 +107,39 @@ pub(super) fn parse(
             }
             other => mistake(
                 key.line,
-                format!("unknown setting {other}; there are receivers, topics and external_url"),
+                format!(
+                    "unknown setting {other}; there are receivers, route, topics and external_url"
+                ),
             ),
         }
     }
     match mistakes.is_empty() {
         true => Ok(receivers),
         false => Err(mistakes),
+    }
+}
+
+/// The receiver that `route` names. `file` has the top-level settings.
+fn route(node: &Node, file: &Entries) -> Result<String, String> {
+    let expected = "expected `{ receiver: NAME }`";
+    let settings = entries(node).unwrap_or_default();
+    if let Some((other, _)) = settings.iter().find(|(key, _)| key.text != "receiver") {
+        return Err(format!(
+            "unknown setting {}; {expected}. Grouping and timing are settings of a receiver, and \
+             rules name their receivers in notify",
+            other.text
+        ));
+    }
+    let [(_, name)] = settings else {
+        return Err(expected.to_owned());
+    };
+    let name: String = read(name).map_err(|_| expected)?;
+    let lists = file.iter().filter(|(key, _)| key.text == "receivers");
+    let named = lists.filter_map(|(_, node)| entries(node)).flatten();
+    let names: Vec<&str> = named.map(|(key, _)| key.text.as_str()).collect();
+    match names.contains(&name.as_str()) {
+        true => Ok(name),
+        false => Err(format!("there is no receiver {name:?} among {names:?}")),
     }
 }
 
@@ -137,6 +172,7 @@ struct Written {
     group_interval: Option<Span>,
     repeat_interval: Option<Span>,
     send_resolved: Option<Flag>,
+    heartbeat: Option<Span>,
 }
 
 #[derive(Deserialize)]
@@ -191,7 +227,11 @@ struct WrittenEmail {
     ca_file: Option<String>,
 }
 
-fn receiver(node: &Node, read_secret: &mut impl ReadSecret) -> Result<Receiver, String> {
+/// Also returns the interval of the receiver's heartbeat.
+fn receiver(
+    node: &Node,
+    read_secret: &mut impl ReadSecret,
+) -> Result<(Receiver, Option<Duration>), String> {
     let mut value = node.to_json();
     // `webhook: http://…` is short for `webhook: { url: http://… }`.
     for kind in ["webhook", "alertmanager", "slack"] {
@@ -214,6 +254,7 @@ fn receiver(node: &Node, read_secret: &mut impl ReadSecret) -> Result<Receiver, 
         group_interval,
         repeat_interval,
         send_resolved,
+        heartbeat,
     } = written;
     let targets = [
         webhook.map(|written| Ok(Target::Webhook(endpoint(written, read_secret)?))),
@@ -261,7 +302,20 @@ fn receiver(node: &Node, read_secret: &mut impl ReadSecret) -> Result<Receiver, 
         }
         policy.manner = Manner::Refreshed;
     }
-    Ok(Receiver { policy, target })
+    let heartbeat = heartbeat.map(|span| heartbeat_of(&span, &target));
+    Ok((Receiver { policy, target }, heartbeat.transpose()?))
+}
+
+fn heartbeat_of(span: &Span, target: &Target) -> Result<Duration, String> {
+    let reason = match target {
+        _ if span.0 < HEARTBEAT_MS_MIN => "must be at least 1s",
+        Target::PagerDuty(_) => "would open an incident in PagerDuty; use a webhook",
+        Target::Alertmanager(_) if span.0 >= REFRESHED_FOR_MS => {
+            "must be less than 4m, after which an Alertmanager resolves the alert"
+        }
+        _ => return Ok(Duration::from_millis(span.0.unsigned_abs())),
+    };
+    Err(format!("heartbeat {reason}"))
 }
 
 /// A text that is written here or in a file of its own.
@@ -558,7 +612,38 @@ mod tests {
         let receivers = receivers
             .map_err(|mistakes| mistakes.join("\n"))
             .unwrap_or_default();
-        assert_eq!(receivers.by_name.len(), 5);
+        assert_eq!(receivers.by_name.len(), 6);
+        assert_eq!(receivers.route, ["oncall"]);
+        assert_eq!(receivers.heartbeats["watchdog"], Duration::from_secs(60));
+    }
+
+    #[test]
+    fn a_route_or_a_heartbeat_that_cannot_work_is_refused() {
+        let hook = "webhook: http://a";
+        for (route, receiver, expected) in [
+            ("{ receiver: opps }", hook, "1: route: there is no receiver"),
+            ("ops", hook, "route: expected `{ receiver: NAME }`"),
+            ("{ receiver: [ops] }", hook, "route: expected"),
+            ("{ receiver: ops, routes: [] }", hook, "setting routes;"),
+            ("{ receiver: ops }", "slack: http://a, heartbeat: 0s", "1s"),
+            (
+                "{ receiver: ops }",
+                "alertmanager: http://a, heartbeat: 5m",
+                "less than 4m",
+            ),
+            (
+                "{ receiver: ops }",
+                "pagerduty: { routing_key: k }, heartbeat: 1m",
+                "an incident",
+            ),
+        ] {
+            let text = format!("route: {route}\nreceivers:\n  ops: {{ {receiver} }}\n");
+            let mistakes = parsed(&text).err().unwrap_or_default();
+            assert!(
+                matches!(&mistakes[..], [only] if only.contains(expected)),
+                "{text}: {mistakes:?}"
+            );
+        }
     }
 
     #[test]

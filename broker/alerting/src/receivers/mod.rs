@@ -18,6 +18,8 @@ use streamgauge_transport::tls::Trust;
 use streamgauge_transport::tls::http::Proxy;
 use tokio::sync::watch;
 
+use super::alert::Change;
+use super::built_in;
 use super::policy::Policy;
 use super::state::Policies;
 
@@ -34,6 +36,10 @@ pub struct Receivers {
     pub topics: Vec<String>,
     /// Where people find the page; empty if it is nowhere.
     pub external_url: String,
+    /// The receivers of the brokers' own alerts.
+    pub(crate) route: Vec<String>,
+    /// The intervals of the receivers that get heartbeats.
+    pub(crate) heartbeats: BTreeMap<String, Duration>,
     /// Changes with the file and with those that it names.
     digest: u64,
 }
@@ -134,6 +140,16 @@ impl Receivers {
             receivers.external_url = page_url.to_owned();
         }
         Ok(receivers)
+    }
+
+    /// The names of an alert's receivers.
+    pub fn of<'a>(&'a self, change: &'a Change) -> &'a [String] {
+        built_in::receivers_of(change, &self.route)
+    }
+
+    /// Whether the notifier must run although the cluster has no alert topic.
+    pub fn need_notifier(&self) -> bool {
+        !self.route.is_empty() || !self.heartbeats.is_empty()
     }
 
     pub fn policies(&self) -> Policies {

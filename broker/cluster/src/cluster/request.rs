@@ -20,6 +20,7 @@
 //!          15 │ a question, JSON           to a replica of `_schemas`: `registry`
 //!          16 │ work for a job, JSON       to the leader of its partitions: `jobs::guest`
 //!          17 │ nothing                    to any broker, about its part of the links: `links`
+//!          18 │ a question, JSON           to any broker, about its health: `alerting::built_in`
 //! answer    status u8 │ metadata offset i64 │ the command's answer, JSON, or the Kafka response
 //! ```
 //!
@@ -52,6 +53,7 @@ const KAFKA_OF: u8 = 14;
 const REGISTRY: u8 = 15;
 const JOB_WORK: u8 = 16;
 const LINKS: u8 = 17;
+const HEALTH: u8 = 18;
 
 const DONE: u8 = 0;
 const NOT_DONE: u8 = 1;
@@ -113,6 +115,7 @@ pub enum ClusterRequest {
     /// See [`crate::controller::levels`].
     Levels,
     Links,
+    Health(Bytes),
 }
 
 /// Why a request of another broker is not served.
@@ -186,6 +189,10 @@ impl ClusterRequest {
                 bytes.put_u8(REGISTRY);
                 bytes.extend_from_slice(question);
             }
+            Self::Health(question) => {
+                bytes.put_u8(HEALTH);
+                bytes.extend_from_slice(question);
+            }
             Self::Lag(offsets) => {
                 bytes.put_u8(LAG);
                 bytes.extend_from_slice(offsets);
@@ -226,6 +233,7 @@ impl ClusterRequest {
             JOBS => Self::Jobs(bytes),
             MONITORING => Self::Monitoring(bytes),
             REGISTRY => Self::Registry(bytes),
+            HEALTH => Self::Health(bytes),
             LAG => Self::Lag(bytes),
             LEVELS => Self::Levels,
             LINKS => Self::Links,

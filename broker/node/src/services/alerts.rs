@@ -16,7 +16,7 @@ const SEGMENT_BYTES: &str = "16777216";
 /// The broker that tells people of alerts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NotifierPlace {
-    /// The cluster has had no alert topic and no silence yet.
+    /// The cluster has had no use for a notifier yet.
     Nowhere,
     Here,
     On(i32),
@@ -26,6 +26,11 @@ pub enum NotifierPlace {
 
 impl Broker {
     pub fn notifier_place(&self) -> NotifierPlace {
+        match self.notifier.standby_broker() {
+            Some(broker) if broker == self.node.id() => return NotifierPlace::Here,
+            Some(broker) => return NotifierPlace::On(broker),
+            None => {}
+        }
         let Some(topic) = self.node.topics.by_name(ALERT_STATE_TOPIC) else {
             return NotifierPlace::Nowhere;
         };
@@ -36,13 +41,26 @@ impl Broker {
         }
     }
 
-    /// Creates the notifier's topic once there is an alert topic. The controller's broker does
-    /// that, in a task of its own.
+    /// Raises the built-in alerts until the broker stops.
+    pub async fn raise_built_in_alerts(self: Arc<Self>) {
+        let topic = self.alert_state_topic(self.node.config.offsets_topic_replication_factor);
+        tokio::select! {
+            biased;
+            () = self.node.stopping() => {}
+            () = self.notifier.monitor(&self.node, &self.jobs, topic) => {}
+        }
+    }
+
+    /// Creates the notifier's topic once there is an alert topic, a route or a heartbeat. The
+    /// controller's broker does that, in a task of its own.
     pub(super) fn notify_of_alerts(self: &Arc<Self>) {
-        let node = &self.node;
+        let (node, receivers) = (&self.node, self.notifier.receivers());
         let is_needed = node.controller.is_active()
             && node.topics.by_name(ALERT_STATE_TOPIC).is_none()
-            && !alert_topics(node, &self.notifier.receivers().topics).is_empty();
+            && (!alert_topics(node, &receivers.topics).is_empty()
+                // While a cluster forms, its voters have yet to register.
+                || receivers.need_notifier()
+                    && node.voters().iter().all(|id| node.registered(*id).is_some()));
         if !is_needed {
             return;
         }

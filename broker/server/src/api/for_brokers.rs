@@ -37,6 +37,7 @@ pub async fn serve(broker: Arc<Broker>, from: i32, payload: Bytes) -> Bytes {
         Ok(ClusterRequest::JobWork(request)) => broker.jobs.inbox.serve(request).await,
         Ok(ClusterRequest::Monitoring(question)) => monitoring::serve(&broker, &question).await,
         Ok(ClusterRequest::Registry(question)) => broker.registry.serve(&question).await,
+        Ok(ClusterRequest::Health(question)) => broker.notifier.serve_monitor(&question).await,
         Ok(ClusterRequest::Lag(offsets)) => lag::serve(&broker, offsets).await,
         Ok(ClusterRequest::Links) => streamgauge_links::status::serve(node, &broker.links),
         Ok(ClusterRequest::Levels) => done(

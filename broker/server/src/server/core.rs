@@ -326,6 +326,10 @@ pub async fn start(
         ),
         failures.spawn("the keeper of the registration", node.stay_registered(info)),
         failures.spawn(
+            "the monitor of the cluster",
+            Arc::clone(&broker).raise_built_in_alerts(),
+        ),
+        failures.spawn(
             "the keeper of internal topics",
             Arc::clone(&broker).add_internal_replicas(),
         ),

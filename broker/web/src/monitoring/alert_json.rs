@@ -80,7 +80,7 @@ impl Now {
             "all_labels": change.labels,
             "fingerprint": change.fingerprint(),
             "silenced": over,
-            "notify": change.notify,
+            "notify": self.receivers.of(change),
             "told": shown.told,
             "missing_receivers": missing.collect::<Vec<_>>(),
         })));
@@ -141,6 +141,7 @@ impl History {
                 let mut entry = described(change, &found.topic);
                 entry.insert("t".to_owned(), json!(at));
                 entry.insert("state".to_owned(), json!(state));
+                entry.insert("summary".to_owned(), json!(change.summary()));
                 if let Some(reason) = &change.reason {
                     entry.insert("reason".to_owned(), json!(reason));
                 }

@@ -13,6 +13,7 @@ use streamgauge_aggregator::declaration::{Rule as DeclaredRule, Text};
 use streamgauge_aggregator::health::rule_error_summary;
 use streamgauge_alerting::alert::{State, Time, digest};
 use streamgauge_alerting::blind::{RULE, is_blind_alert};
+use streamgauge_alerting::built_in;
 use streamgauge_alerting::overview::Shown;
 use streamgauge_alerting::topics::{AlertTopic, alert_topics};
 use streamgauge_jobs::overview;
@@ -24,7 +25,7 @@ use streamgauge_results::promql::metrics::metrics;
 
 use super::{Answered, Failure, success};
 use crate::monitoring::alert_json::Condition;
-use crate::monitoring::{Question, alerts};
+use crate::monitoring::{Problem, Question, alerts};
 
 /// As Go writes a time that is not known.
 const NEVER: &str = "0001-01-01T00:00:00Z";
@@ -133,6 +134,10 @@ async fn going_on(broker: &Broker) -> Result<(Vec<Shown>, Vec<String>), Failure>
 /// `/api/v1/rules`
 pub(super) async fn rules(broker: &Arc<Broker>, question: &Question) -> Answered {
     let wanted = Wanted::of(question)?;
+    if broker.notifier.standby_broker().is_some() {
+        let reason = "the notifier is down, so the state of rules is unknown; see /api/v1/alerts";
+        return Err(Problem::unavailable(reason).into());
+    }
     let (going_on, warnings) = going_on(broker).await?;
     let mut alerts: BTreeMap<_, Vec<Shown>> = BTreeMap::new();
     for shown in going_on {
@@ -154,6 +159,14 @@ pub(super) async fn rules(broker: &Arc<Broker>, question: &Question) -> Answered
     };
     let others = broker.notifier.receivers();
     let mut topics = alert_topics(&broker.node, &others.topics);
+    if (known.alerts.keys()).any(|(topic, _)| topic == built_in::TOPIC) {
+        topics.push(AlertTopic {
+            name: built_in::TOPIC.to_owned(),
+            topic_id: Default::default(),
+            partitions: 0,
+            rules: Vec::new(),
+        });
+    }
     topics.sort_by(|one, other| one.name.cmp(&other.name));
     let groups = topics.iter().map(|topic| known.group(broker, topic));
     let (groups, next) = wanted.choose(groups)?;

@@ -9,10 +9,13 @@ import { link } from '../state.js';
 const HISTORY_HOURS = 6;
 const CHANGES_SHOWN = 30;
 const LINK_ALERTS = '__link_alerts';
+const BUILT_IN = '(built-in)';
 
 /** @param {{ topic: string, labels: Record<string, string> }} a */
-const originOf = (a) =>
-  a.topic === LINK_ALERTS ? link('links', a.labels.link) : link('jobs', a.topic);
+function originOf(a) {
+  if (a.topic === BUILT_IN) return a.labels.job ? link('jobs', a.labels.job) : link('brokers');
+  return a.topic === LINK_ALERTS ? link('links', a.labels.link) : link('jobs', a.topic);
+}
 
 const labelsOf = (labels) =>
   Object.entries(labels)
@@ -24,6 +27,7 @@ const labelsOf = (labels) =>
 function limitOf(a) {
   const past = ['resolved', 'recovering'].includes(a.state) && !a.anomaly ? 'no longer ' : '';
   if (a.is_blind) return past ? 'no longer blind' : 'unreadable or late';
+  if (a.topic === BUILT_IN) return past ? 'over' : a.ongoing ? a.summary : a.severity;
   if (a.reason && a.value == null) return a.reason;
   if (a.topic === LINK_ALERTS) return past ? 'running again' : 'records may be missing';
   if (a.limit == null) return past + a.expr;
@@ -38,6 +42,7 @@ function limitOf(a) {
  * @returns {string}
  */
 function valueOf(a) {
+  if (a.topic === BUILT_IN) return a.severity;
   const value = formatFor(a.aggregate)(a.value_now ?? a.value);
   if (a.is_blind) return `${value} of records`;
   return a.limit == null ? value : `${a.aggregate} ${value}`;
@@ -262,7 +267,7 @@ function history(node) {
             'td',
             { class: 'n' },
             c.value != null && h('b', {}, formatFor(c.aggregate)(c.value)),
-            h('small', {}, `${c.value == null ? '' : ', '}${limitOf(c)}`),
+            h('small', { title: c.summary }, `${c.value == null ? '' : ', '}${limitOf(c)}`),
           ),
         ),
     );

@@ -1,0 +1,261 @@
+//! What is wrong with a cluster at one moment, and what cannot be told.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use streamgauge_jobs::status::{JobState, JobSummary};
+use streamgauge_replica::topics::ALERT_STATE_TOPIC;
+
+use super::{Key, Kind, Machine};
+use crate::alert::Time;
+use crate::alert::bounds::truncated;
+
+/// The share of a limit from which on a job is near it, and the share below which it no longer is.
+const LIMIT_PERCENT: u128 = 80;
+const LIMIT_RECOVERED_PERCENT: u128 = 75;
+/// A disk's alert resolves so many points below its threshold.
+const DISK_HYSTERESIS_PERCENT: u64 = 2;
+/// A broker that runs may take so many times the delay to catch up, as after a restart.
+const CATCH_UP_DELAYS: i64 = 5;
+const PARTITIONS_NAMED: usize = 3;
+const SUMMARY_BYTES_MAX: usize = 1_024;
+const DAY_MS: i64 = 86_400_000;
+
+/// The cluster as one broker sees it.
+#[derive(Debug, Default)]
+pub struct Observation {
+    pub observer: i32,
+    pub brokers: BTreeMap<i32, Broker>,
+    /// `None` if the observer reaches no majority: it may be the one that is cut off.
+    pub workload: Option<Workload>,
+    pub is_notifier_down: bool,
+}
+
+#[derive(Debug)]
+pub enum Broker {
+    Down,
+    /// A broker of an earlier release does not report on its machine.
+    Up(Option<Machine>),
+}
+
+#[derive(Debug, Default)]
+pub struct Workload {
+    /// Partitions without a leader, by the first broker that should have them and does not.
+    pub offline: BTreeMap<i32, Partitions>,
+    /// Replicas that are out of sync, by their broker.
+    pub out_of_sync: BTreeMap<i32, Partitions>,
+    pub jobs: Vec<JobSummary>,
+    /// The jobs that a broker has paused, and not a person.
+    pub paused_by_brokers: BTreeSet<String>,
+}
+
+/// A count of partitions, with the names of the first ones.
+#[derive(Debug, Default)]
+pub struct Partitions {
+    count: usize,
+    names: Vec<String>,
+}
+
+impl Partitions {
+    pub fn add(&mut self, topic: &str, index: i32) {
+        self.count += 1;
+        if self.names.len() < PARTITIONS_NAMED {
+            self.names.push(format!("{topic}-{index}"));
+        }
+    }
+
+    fn text(&self) -> String {
+        match self.count - self.names.len() {
+            0 => self.names.join(", "),
+            more => format!("{} and {more} more", self.names.join(", ")),
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Finding {
+    pub summary: String,
+    /// How long it must last before the alert fires.
+    pub delay_ms: i64,
+}
+
+/// Whatever is neither wrong nor undecided is fine.
+#[derive(Debug)]
+pub struct Findings {
+    pub(super) wrong: BTreeMap<Key, Finding>,
+    /// Alerts that stay as they are, by kind and subject; `None` stands for all subjects.
+    undecided: BTreeSet<(Kind, Option<String>)>,
+    /// The setting `streamgauge.alert.delay.ms`.
+    pub(super) delay_ms: i64,
+}
+
+impl Findings {
+    pub fn of(seen: &Observation, delay_ms: i64, now_ms: i64) -> Findings {
+        let mut findings = Findings {
+            wrong: BTreeMap::new(),
+            undecided: BTreeSet::new(),
+            delay_ms,
+        };
+        for (id, broker) in &seen.brokers {
+            findings.check_broker(seen, *id, broker, now_ms);
+        }
+        match &seen.workload {
+            Some(workload) => findings.check_workload(seen, workload),
+            None => {
+                let partitions = [Kind::PartitionsOffline, Kind::PartitionsUnderReplicated];
+                let jobs = [Kind::JobStopped, Kind::JobNearLimit];
+                let kinds = partitions.into_iter().chain(jobs);
+                findings.undecided.extend(kinds.map(|kind| (kind, None)));
+            }
+        }
+        if seen.is_notifier_down {
+            let summary = format!(
+                "The alerts of rules and links are neither sent nor listed: {ALERT_STATE_TOPIC} \
+                 has no leader that can write. Broker {} sends the built-in alerts meanwhile",
+                seen.observer
+            );
+            let key = Key::new(Kind::NotifierDown, ALERT_STATE_TOPIC);
+            findings.add(key, delay_ms, &summary);
+        }
+        findings
+    }
+
+    pub(super) fn is_undecided(&self, key: &Key) -> bool {
+        let mut scopes = [None, key.subject().cloned()].into_iter();
+        scopes.any(|subject| self.undecided.contains(&(key.kind, subject)))
+    }
+
+    fn add(&mut self, key: Key, delay_ms: i64, summary: &str) {
+        let summary = truncated(summary, SUMMARY_BYTES_MAX);
+        let finding = Finding { summary, delay_ms };
+        self.wrong.entry(key).or_insert(finding);
+    }
+
+    fn leave_undecided(&mut self, kind: Kind, subject: impl ToString) {
+        self.undecided.insert((kind, Some(subject.to_string())));
+    }
+
+    fn check_broker(&mut self, seen: &Observation, id: i32, broker: &Broker, now_ms: i64) {
+        if let Broker::Down = broker {
+            let observer = seen.observer;
+            let summary = match seen.workload {
+                Some(_) => format!("Broker {id} is down. See: streamgauge broker list"),
+                None => format!(
+                    "Broker {id} is down, or broker {observer} is cut off: it reaches no majority \
+                     of the cluster"
+                ),
+            };
+            self.add(Key::new(Kind::BrokerDown, id), self.delay_ms, &summary);
+        }
+        let Broker::Up(Some(machine)) = broker else {
+            self.leave_undecided(Kind::DiskNearlyFull, id);
+            return self.leave_undecided(Kind::CertificateExpiring, id);
+        };
+        self.check_disk(id, machine);
+        self.check_certificates(id, machine, now_ms);
+    }
+
+    /// A restart does not fill a disk, so the alert need not wait for as long as one takes.
+    fn check_disk(&mut self, id: i32, machine: &Machine) {
+        let percent_max = machine.disk_percent_max;
+        match machine.disk.map(|disk| disk.percent()) {
+            Some(percent) if percent > percent_max => {
+                let summary = format!(
+                    "The disk of broker {id} is {percent} % full. Enlarge it, lower the retention \
+                     of topics, or move partitions"
+                );
+                let key = Key::new(Kind::DiskNearlyFull, id);
+                self.add(key, self.delay_ms / 4, &summary);
+            }
+            _ if percent_max >= 100 => {}
+            Some(percent) if percent + DISK_HYSTERESIS_PERCENT <= percent_max => {}
+            _ => self.leave_undecided(Kind::DiskNearlyFull, id),
+        }
+    }
+
+    /// Each store has one alert, about its certificate that expires first.
+    fn check_certificates(&mut self, id: i32, machine: &Machine, now_ms: i64) {
+        let warning_ms = machine.certificate_days_min.saturating_mul(DAY_MS);
+        for certificate in &machine.certificates {
+            let left_ms = certificate.not_after_ms.saturating_sub(now_ms);
+            if left_ms > warning_ms {
+                continue;
+            }
+            let (listener, store) = (&certificate.listener, &certificate.store);
+            let summary = format!(
+                "A certificate in the {store} of listener {listener} on broker {id} {} at {}: {}",
+                if left_ms > 0 { "expires" } else { "expired" },
+                Time::new(certificate.not_after_ms),
+                certificate.subject
+            );
+            let mut key = Key::new(Kind::CertificateExpiring, id);
+            key.group.insert("listener".to_owned(), listener.clone());
+            key.group.insert("store".to_owned(), store.clone());
+            self.add(key, self.delay_ms / 4, &summary);
+        }
+    }
+
+    /// Partitions are counted by broker. One count for the cluster would stay above zero throughout
+    /// a rolling restart.
+    fn check_workload(&mut self, seen: &Observation, workload: &Workload) {
+        for (id, partitions) in &workload.offline {
+            let names = partitions.text();
+            let summary = format!("Partitions of broker {id} have no leader: {names}");
+            let key = Key::new(Kind::PartitionsOffline, id);
+            self.add(key, self.delay_ms, &summary);
+        }
+        for (id, partitions) in &workload.out_of_sync {
+            let delays = match seen.brokers.get(id) {
+                Some(Broker::Up(_)) => CATCH_UP_DELAYS,
+                _ => 1,
+            };
+            let names = partitions.text();
+            let summary = format!("Replicas on broker {id} are out of sync: {names}");
+            let key = Key::new(Kind::PartitionsUnderReplicated, id);
+            self.add(key, self.delay_ms * delays, &summary);
+        }
+        for job in &workload.jobs {
+            self.check_job(job, workload.paused_by_brokers.contains(&job.topic));
+        }
+    }
+
+    fn check_job(&mut self, job: &JobSummary, is_paused_by_broker: bool) {
+        let name = &job.topic;
+        let stopped = match job.state {
+            JobState::Running => None,
+            JobState::Paused if !is_paused_by_broker => return,
+            JobState::Paused => Some("was paused by a broker"),
+            JobState::Failed => Some("has failed"),
+            JobState::Restarting => Some("keeps restarting"),
+            JobState::Waiting => Some("is waiting"),
+            JobState::Unknown | JobState::Elsewhere => {
+                self.leave_undecided(Kind::JobStopped, name);
+                None
+            }
+        };
+        if let Some(stopped) = stopped {
+            let reason = job.reason.as_deref().unwrap_or("no reason is known");
+            let summary =
+                format!("Job {name} {stopped}: {reason}. See: streamgauge job describe {name}");
+            self.add(Key::new(Kind::JobStopped, name), self.delay_ms, &summary);
+        }
+        let Some(usage) = &job.limit_use else {
+            if job.state != JobState::Running {
+                self.leave_undecided(Kind::JobNearLimit, name);
+            }
+            return;
+        };
+        match u128::from(usage.used) * 100 / u128::from(usage.max.max(1)) {
+            percent @ LIMIT_PERCENT.. => {
+                let summary = format!(
+                    "Job {name} is at {percent} % of {}, and waits past it. See: streamgauge job \
+                     describe {name}",
+                    usage.limit
+                );
+                // The state of a window peaks only for a moment, and the peak stops the job.
+                self.add(Key::new(Kind::JobNearLimit, name), 0, &summary);
+            }
+            LIMIT_RECOVERED_PERCENT.. => self.leave_undecided(Kind::JobNearLimit, name),
+            _ => {}
+        }
+    }
+}

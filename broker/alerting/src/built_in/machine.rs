@@ -1,0 +1,49 @@
+//! What only a broker itself can know: its disk and its certificates.
+
+use serde::{Deserialize, Serialize};
+
+/// The latest reading of a broker's machine, with that broker's thresholds.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Machine {
+    /// That of the data directory; `None` if it cannot be read.
+    pub disk: Option<DiskUsage>,
+    /// Those of each store in the order of their expiry.
+    pub certificates: Vec<Certificate>,
+    pub(crate) disk_percent_max: u64,
+    pub(crate) certificate_days_min: i64,
+}
+
+/// Blocks that are reserved for root count as neither used nor available.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct DiskUsage {
+    pub used_bytes: u64,
+    pub available_bytes: u64,
+}
+
+impl DiskUsage {
+    pub fn size_bytes(self) -> u64 {
+        self.used_bytes.saturating_add(self.available_bytes)
+    }
+
+    /// Rounded up, as by `df`.
+    pub(crate) fn percent(self) -> u64 {
+        let size = u128::from(self.size_bytes().max(1));
+        u64::try_from((u128::from(self.used_bytes) * 100).div_ceil(size)).unwrap_or(100)
+    }
+}
+
+/// A certificate that a listener serves, or verifies its peers with.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Certificate {
+    pub listener: String,
+    /// `keystore` or `truststore`.
+    pub store: String,
+    pub subject: String,
+    pub serial: String,
+    /// In milliseconds since the epoch.
+    pub not_after_ms: i64,
+}

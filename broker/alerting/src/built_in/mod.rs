@@ -1,0 +1,108 @@
+//! The built-in alerts, by which a cluster reports on its brokers, partitions and jobs.
+//!
+//! ```text
+//! Observation -> findings -> timers -> changes of alerts
+//! ```
+//!
+//! [`findings`] says what is wrong at one moment, and [`timers`] when that has lasted long enough
+//! to fire or been over long enough to resolve. Neither has I/O or a clock; `monitor` runs them.
+//!
+//! These alerts have no topic, because a topic is one more thing that can be down. Their changes go
+//! straight into the notifier's state, which a new leader takes over.
+
+pub(crate) mod findings;
+mod machine;
+pub(crate) mod timers;
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+pub use machine::{Certificate, DiskUsage, Machine};
+use streamgauge_cluster::built_in_alert::LINK_DOWN;
+use uuid::Uuid;
+
+use crate::alert::Change;
+
+/// Takes the place of the alert topic's name. No topic can have it.
+pub const TOPIC: &str = "(built-in)";
+pub(crate) const TOPIC_ID: Uuid = Uuid::nil();
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Kind {
+    BrokerDown,
+    PartitionsOffline,
+    PartitionsUnderReplicated,
+    DiskNearlyFull,
+    CertificateExpiring,
+    JobStopped,
+    JobNearLimit,
+    NotifierDown,
+}
+
+/// Each kind with its name, its severity, and the label that names its subject.
+#[rustfmt::skip]
+const KINDS: [(Kind, &str, &str, &str); 8] = [
+    (Kind::BrokerDown, "BrokerDown", "critical", "broker"),
+    (Kind::PartitionsOffline, "PartitionsOffline", "critical", "broker"),
+    (Kind::PartitionsUnderReplicated, "PartitionsUnderReplicated", "warning", "broker"),
+    (Kind::DiskNearlyFull, "DiskNearlyFull", "critical", "broker"),
+    (Kind::CertificateExpiring, "CertificateExpiring", "warning", "broker"),
+    (Kind::JobStopped, "JobStopped", "critical", "job"),
+    (Kind::JobNearLimit, "JobNearLimit", "warning", "job"),
+    (Kind::NotifierDown, "NotifierDown", "critical", "topic"),
+];
+
+impl Kind {
+    fn named(name: &str) -> Option<Kind> {
+        KINDS.iter().find(|row| row.1 == name).map(|row| row.0)
+    }
+
+    pub fn name(self) -> &'static str {
+        KINDS[self as usize].1
+    }
+
+    fn severity(self) -> &'static str {
+        KINDS[self as usize].2
+    }
+
+    fn subject_label(self) -> &'static str {
+        KINDS[self as usize].3
+    }
+}
+
+/// Identifies an alert. Nothing in it changes while the alert fires.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Key {
+    kind: Kind,
+    /// The labels without the severity.
+    group: BTreeMap<String, String>,
+}
+
+impl Key {
+    fn new(kind: Kind, subject: impl ToString) -> Key {
+        let group = [(kind.subject_label().to_owned(), subject.to_string())].into();
+        Key { kind, group }
+    }
+
+    /// `None` for an alert of a later release.
+    fn of(change: &Change) -> Option<Key> {
+        Some(Key {
+            kind: Kind::named(&change.alert)?,
+            group: change.group.clone(),
+        })
+    }
+
+    fn subject(&self) -> Option<&String> {
+        self.group.get(self.kind.subject_label())
+    }
+}
+
+/// The receivers of an alert. `route` has those of the brokers' own alerts that name none.
+pub(crate) fn receivers_of<'a>(change: &'a Change, route: &'a [String]) -> &'a [String] {
+    let is_routed = change.notify.is_empty()
+        && change.source.is_empty()
+        && (change.alert == LINK_DOWN || Kind::named(&change.alert).is_some());
+    if is_routed { route } else { &change.notify }
+}

@@ -1,0 +1,251 @@
+use std::sync::Arc;
+
+use proptest::prelude::*;
+use streamgauge_jobs::limits::LimitUse;
+use streamgauge_jobs::status::{JobState, JobStatus};
+
+use super::findings::{Broker, Findings, Observation, Workload};
+use super::timers::Timers;
+use super::*;
+
+const DELAY_MS: i64 = 60_000;
+const ROUND_MS: i64 = 5_000;
+const DAY_MS: i64 = 86_400_000;
+
+/// The timers with a notifier's state that stores every change.
+#[derive(Default)]
+struct Run {
+    timers: Timers,
+    firing: Vec<Arc<Change>>,
+    now_ms: i64,
+}
+
+impl Run {
+    /// Returns the transitions, as `+BrokerDown 2` and `-BrokerDown 2`.
+    fn see(&mut self, seen: &Observation, seconds: i64) -> Vec<String> {
+        let mut transitions = Vec::new();
+        for _ in 0..seconds * 1_000 / ROUND_MS {
+            self.now_ms += ROUND_MS;
+            let findings = Findings::of(seen, DELAY_MS, self.now_ms);
+            let changes = (self.timers).step(&findings, &self.firing, ROUND_MS, self.now_ms);
+            for change in changes {
+                let known = self.firing.len();
+                self.firing.retain(|it| Key::of(it) != Key::of(&change));
+                let key = Key::of(&change).unwrap();
+                let name = format!("{} {}", change.alert, key.subject().unwrap());
+                if !change.state.is_firing() {
+                    transitions.push(format!("-{name}"));
+                    continue;
+                }
+                transitions.extend((self.firing.len() == known).then(|| format!("+{name}")));
+                self.firing.push(Arc::new(change));
+            }
+        }
+        transitions
+    }
+}
+
+const NOTHING: [&str; 0] = [];
+
+fn machine(used_bytes: u64) -> Machine {
+    Machine {
+        disk: Some(DiskUsage {
+            used_bytes,
+            available_bytes: 100 - used_bytes,
+        }),
+        certificates: Vec::new(),
+        disk_percent_max: 85,
+        certificate_days_min: 14,
+    }
+}
+
+fn healthy() -> Observation {
+    let brokers = (1..=3).map(|id| (id, Broker::Up(Some(machine(10)))));
+    Observation {
+        observer: 1,
+        brokers: brokers.collect(),
+        workload: Some(Workload::default()),
+        is_notifier_down: false,
+    }
+}
+
+fn with_broker(id: i32, broker: Broker) -> Observation {
+    let mut seen = healthy();
+    seen.brokers.insert(id, broker);
+    seen
+}
+
+fn catching_up(id: i32) -> Observation {
+    let mut seen = healthy();
+    let out_of_sync = &mut seen.workload.as_mut().unwrap().out_of_sync;
+    out_of_sync.entry(id).or_default().add("orders", 0);
+    seen
+}
+
+fn down(id: i32) -> Observation {
+    let mut seen = catching_up(id);
+    seen.brokers.insert(id, Broker::Down);
+    let offline = &mut seen.workload.as_mut().unwrap().offline;
+    offline.entry(id).or_default().add("single", id);
+    seen
+}
+
+fn with_job(state: JobState, percent: Option<u64>) -> Observation {
+    let mut job = JobStatus::default().summary();
+    (job.topic, job.state) = ("sums".to_owned(), state);
+    job.limit_use = percent.map(|used| LimitUse::new("limits.state", used, 100));
+    let mut seen = healthy();
+    seen.workload.as_mut().unwrap().jobs.push(job);
+    seen
+}
+
+#[test]
+fn the_table_is_in_the_order_of_the_kinds_and_the_manual_has_each() {
+    let manual = include_str!("../../../../docs/operations/self-monitoring.md");
+    for (kind, name, ..) in KINDS {
+        assert_eq!(kind.name(), name);
+        assert!(manual.contains(&format!("\n| `{name}` |")), "{name}");
+    }
+}
+
+#[test]
+fn a_rolling_restart_fires_nothing_and_a_lasting_outage_fires_once() {
+    let mut run = Run::default();
+    for id in 1..=3 {
+        assert_eq!(run.see(&down(id), 55), NOTHING);
+        assert_eq!(run.see(&catching_up(id), 200), NOTHING);
+    }
+    assert_eq!(run.see(&healthy(), 300), NOTHING);
+    let kinds = [
+        "BrokerDown 2",
+        "PartitionsOffline 2",
+        "PartitionsUnderReplicated 2",
+    ];
+    assert_eq!(run.see(&down(2), 65), kinds.map(|it| format!("+{it}")));
+    assert_eq!(run.see(&down(2), 3_600), NOTHING);
+    assert_eq!(run.see(&healthy(), 35), kinds.map(|it| format!("-{it}")));
+    let lagging = run.see(&catching_up(3), 305);
+    assert_eq!(lagging, ["+PartitionsUnderReplicated 3"]);
+}
+
+#[test]
+fn a_job_has_stopped_unless_it_runs_or_a_person_has_paused_it() {
+    for state in [JobState::Failed, JobState::Waiting, JobState::Restarting] {
+        let mut run = Run::default();
+        assert_eq!(run.see(&with_job(state, None), 65), ["+JobStopped sums"]);
+        assert_eq!(run.see(&with_job(JobState::Unknown, None), 600), NOTHING);
+        let paused = with_job(JobState::Paused, Some(99));
+        assert_eq!(run.see(&paused, 600), ["-JobStopped sums"]);
+    }
+    let mut paused = with_job(JobState::Paused, None);
+    let workload = paused.workload.as_mut().unwrap();
+    workload.paused_by_brokers.insert("sums".to_owned());
+    assert_eq!(Run::default().see(&paused, 65), ["+JobStopped sums"]);
+}
+
+#[test]
+fn a_job_that_fails_most_of_the_time_fires_once() {
+    let (mut run, mut transitions) = (Run::default(), Vec::new());
+    for _ in 0..50 {
+        transitions.extend(run.see(&with_job(JobState::Restarting, None), 25));
+        transitions.extend(run.see(&with_job(JobState::Running, None), 5));
+    }
+    assert_eq!(transitions, ["+JobStopped sums"]);
+}
+
+#[test]
+fn the_peaks_of_windows_are_one_alert_about_the_limit() {
+    let mut run = Run::default();
+    let mut at = |percent, seconds| run.see(&with_job(JobState::Running, Some(percent)), seconds);
+    assert_eq!(at(79, 600), NOTHING);
+    assert_eq!(at(80, 5), ["+JobNearLimit sums"]);
+    for (percent, seconds) in [(10, 55), (90, 5), (75, 600)] {
+        assert_eq!(at(percent, seconds), NOTHING);
+    }
+    assert_eq!(at(74, 125), ["-JobNearLimit sums"]);
+}
+
+#[test]
+fn the_alert_of_a_disk_has_its_present_usage_and_outlasts_a_restart() {
+    let mut run = Run::default();
+    let at = |percent| with_broker(2, Broker::Up(Some(machine(percent))));
+    assert_eq!(run.see(&at(85), 600), NOTHING);
+    assert_eq!(run.see(&at(86), 20), ["+DiskNearlyFull 2"]);
+    assert_eq!(run.see(&at(93), 5), NOTHING);
+    assert!(run.firing[0].summary().contains("is 93 % full"));
+    assert_eq!(run.see(&with_broker(2, Broker::Down), 55), NOTHING);
+    assert_eq!(run.see(&at(84), 600), NOTHING);
+    assert_eq!(run.see(&at(83), 35), ["-DiskNearlyFull 2"]);
+}
+
+#[test]
+fn a_store_fires_for_its_first_certificate_to_expire() {
+    let with = |days: [i64; 2]| {
+        let certificates = days.map(|days| Certificate {
+            listener: "SSL".to_owned(),
+            store: "keystore".to_owned(),
+            subject: format!("CN={days}"),
+            serial: String::new(),
+            not_after_ms: days * DAY_MS,
+        });
+        let machine = Machine {
+            certificates: certificates.into(),
+            ..machine(10)
+        };
+        with_broker(3, Broker::Up(Some(machine)))
+    };
+    let mut run = Run::default();
+    assert_eq!(run.see(&with([15, 16]), 600), NOTHING);
+    assert_eq!(run.see(&with([0, 3]), 20), ["+CertificateExpiring 3"]);
+    let summary = run.firing[0].summary();
+    assert!(summary.ends_with("expired at 1970-01-01T00:00:00.000Z: CN=0"));
+    assert_eq!(run.see(&with([90, 900]), 35), ["-CertificateExpiring 3"]);
+}
+
+#[test]
+fn a_broker_without_a_majority_resolves_nothing_that_it_cannot_see() {
+    let mut run = Run::default();
+    run.see(&with_job(JobState::Failed, Some(90)), 65);
+    let mut alone = with_broker(2, Broker::Down);
+    (alone.workload, alone.is_notifier_down) = (None, true);
+    let expected = ["+BrokerDown 2", "+NotifierDown __alert_state"];
+    assert_eq!(run.see(&alone, 600), expected);
+}
+
+#[test]
+fn the_route_takes_only_the_brokers_own_alerts_without_receivers() {
+    let route = ["ops".to_owned()];
+    let mut change = crate::alert::tests::change("elm", crate::alert::State::Firing);
+    change.notify.clear();
+    LINK_DOWN.clone_into(&mut change.alert);
+    assert!(receivers_of(&change, &route).is_empty(), "that of a rule");
+    change.source.clear();
+    assert_eq!(receivers_of(&change, &route), route);
+    change.notify.push("own".to_owned());
+    assert_eq!(receivers_of(&change, &route), ["own"]);
+}
+
+proptest! {
+    /// Each stretch is a state of broker 2, its length in rounds, and whether a new leader sees it.
+    #[test]
+    fn an_alert_follows_lasting_states_and_no_change_of_leader(
+        stretches in prop::collection::vec((any::<bool>(), 1..20_i64, any::<bool>()), 1..40),
+    ) {
+        let (mut run, mut down_ms) = (Run::default(), 0);
+        for (is_down, rounds, is_new_leader) in stretches {
+            if is_new_leader {
+                run.timers = Timers::default();
+            }
+            let was_firing = !run.firing.is_empty();
+            let seen = if is_down { with_broker(2, Broker::Down) } else { healthy() };
+            let length_ms = rounds * ROUND_MS;
+            let transitions = run.see(&seen, length_ms / 1_000);
+            down_ms += if is_down { length_ms } else { 0 };
+            prop_assert!(transitions.len() <= usize::from(is_down != was_firing));
+            prop_assert!(down_ms > DELAY_MS || transitions.is_empty());
+            if length_ms > DELAY_MS {
+                prop_assert_eq!(!run.firing.is_empty(), is_down);
+            }
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! What the monitors of the brokers ask each other, as JSON in `ClusterRequest::Health`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use streamgauge_cluster::cluster::ClusterRequest;
+use streamgauge_cluster::cluster::node::Node;
+use streamgauge_cluster::controller::levels::Format;
+use streamgauge_coordinators::coordinator::machine::LogRecord;
+
+use crate::built_in::Machine;
+use crate::records::Record;
+
+/// How long another broker may take to answer.
+const PATIENCE: Duration = Duration::from_secs(2);
+/// The most bytes of the notifier's records in one message. The last ones are left out, so a
+/// standby may repeat a notification or miss a silence.
+const RECORDS_BYTES_MAX: usize = 1 << 20;
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Question {
+    /// The answer is a [`Health`].
+    Health,
+    /// From a standby to the notifier. The answer is whether the records are committed.
+    Adopt(Records),
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Health {
+    /// `None` before the first reading.
+    pub machine: Option<Machine>,
+    /// From the leader of the notifier while it can commit: the state for a standby.
+    pub notifier: Option<Records>,
+    pub is_standby: bool,
+}
+
+/// Keys and values as in the notifier's log.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct Records(Vec<(String, String)>);
+
+impl Records {
+    pub fn encode(records: &[Record]) -> Records {
+        let text = |bytes: Bytes| String::from_utf8_lossy(&bytes).into_owned();
+        let mut room = RECORDS_BYTES_MAX;
+        let fitting = records.iter().map_while(|record| {
+            let (key, value) = (record.encode_key(), record.encode_value()?);
+            room = room.checked_sub(key.len() + value.len())?;
+            Some((text(key), text(value)))
+        });
+        Records(fitting.collect())
+    }
+
+    pub fn decode(&self) -> Vec<Record> {
+        let records = self.0.iter().filter_map(|(key, value)| {
+            Record::decode(key.as_bytes(), Some(value.as_bytes())).ok()?
+        });
+        records.collect()
+    }
+}
+
+pub enum Peer {
+    /// It is not connected, or does not answer.
+    Down,
+    /// It is connected, and runs a release without a monitor.
+    Older,
+    Up(Health),
+}
+
+/// Asks all other brokers, including the voters that have never registered.
+pub async fn poll(node: &Node) -> BTreeMap<i32, Peer> {
+    let mut others = node.controller.read(|image| image.broker_ids());
+    others.extend(node.voters());
+    others.sort_unstable();
+    others.dedup();
+    others.retain(|id| *id != node.id());
+    let asked = others.into_iter().map(|id| async move {
+        let levels = node.registered(id).map(|known| known.known_levels());
+        let peer = match levels {
+            _ if !node.cluster.is_there(id) => None,
+            Some(levels) if levels.max < Format::SelfMonitoring.level() => Some(Peer::Older),
+            _ => ask(node, id, &Question::Health).await.map(Peer::Up),
+        };
+        (id, peer.unwrap_or(Peer::Down))
+    });
+    join_all(asked).await.into_iter().collect()
+}
+
+pub async fn ask<T: DeserializeOwned>(node: &Node, broker: i32, question: &Question) -> Option<T> {
+    let request = ClusterRequest::Health(serde_json::to_vec(question).ok()?.into());
+    let answer = node.cluster.ask(broker, &request, PATIENCE).await.ok()?;
+    serde_json::from_slice(&answer).ok()
+}
