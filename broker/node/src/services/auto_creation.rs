@@ -13,7 +13,7 @@ use streamgauge_cluster::controller::command::Command;
 use streamgauge_cluster::controller::decide::{NewTopic, Refusal, create_topic};
 use streamgauge_process::logging;
 use streamgauge_protocol::error::ErrorCode;
-use streamgauge_replica::topics::{GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC};
+use streamgauge_replica::topics::{GROUP_METADATA_TOPIC, METRICS_TOPIC, TRANSACTION_STATE_TOPIC};
 use streamgauge_security::Caller;
 use streamgauge_security::audit::Event;
 use uuid::Uuid;
@@ -91,6 +91,9 @@ impl Broker {
         if [GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC].contains(&topic) {
             return Ok(());
         }
+        if topic == METRICS_TOPIC {
+            return self.check_metrics_topic();
+        }
         let node = &self.node;
         let decided = node.controller.read(|image| {
             let placement = node.placement(image);
@@ -107,6 +110,7 @@ impl Broker {
         match topic {
             GROUP_METADATA_TOPIC => return self.coordinate_groups().await,
             TRANSACTION_STATE_TOPIC => return self.coordinate_transactions().await,
+            METRICS_TOPIC => return self.create_metrics_topic().await,
             _ => {}
         }
         match self

@@ -17,6 +17,7 @@ pub mod internal_replicas;
 pub mod lag;
 pub mod lag_history;
 pub mod markers;
+mod metrics_topic;
 pub mod plans;
 pub mod produce;
 pub mod records;

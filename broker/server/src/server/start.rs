@@ -34,9 +34,9 @@ use streamgauge_storage::checkpoint::{CheckpointError, MetaProperties};
 use streamgauge_storage::disk::Disk;
 use streamgauge_storage::disk::reclaiming::ReclaimingDisk;
 use streamgauge_storage::lock::{DirectoryLock, LockError};
-use streamgauge_transport::tls::PeerTls;
+use streamgauge_transport::tls::{Acceptor, PeerTls};
 use streamgauge_web::http;
-use streamgauge_web::metrics::sampler;
+use streamgauge_web::metrics::{recorder, sampler};
 use tokio::sync::{oneshot, watch};
 use uuid::Uuid;
 
@@ -204,6 +204,8 @@ async fn start_guarded(
     })?;
 
     let http_gate = gate(&config.security.http)?;
+    let gates = listeners.iter().map(|(gate, _)| &**gate);
+    let acceptors = acceptors(gates.chain([&http_gate]), peer_tls.as_ref());
     let http_listeners = http::listen(&config).await;
     let http_listeners =
         http_listeners.map_err(|(listener, source)| ServeError::Listen { listener, source })?;
@@ -307,6 +309,11 @@ async fn start_guarded(
         saved_addresses,
     )));
     tasks.push(tokio::spawn(sampler::run(Arc::clone(&broker))));
+    tasks.push(tokio::spawn(recorder::run(Arc::clone(&broker))));
+    let here = Arc::clone(&broker);
+    tasks.push(failures.spawn("the monitor of this machine", async move {
+        here.notifier.monitor_machine(&here.node, &acceptors).await;
+    }));
     let recalling = jobs::status::recall::run(Arc::clone(&broker.node), Arc::clone(&broker.jobs));
     tasks.push(tokio::spawn(recalling));
     let linking = links::run(
@@ -604,6 +611,16 @@ fn gate(security: &ListenerSecurity) -> Result<Gate, ServeError> {
         part: format!("listener {}", security.name),
         reason,
     })
+}
+
+/// The listeners with TLS, by name.
+fn acceptors<'a>(
+    gates: impl Iterator<Item = &'a Gate>,
+    peer: Option<&PeerTls>,
+) -> Vec<(String, Acceptor)> {
+    let named = gates.filter_map(|gate| Some((gate.config.name.clone(), gate.acceptor()?.clone())));
+    let peer = peer.map(|tls| ("peer".to_owned(), tls.acceptor.clone()));
+    named.chain(peer).collect()
 }
 
 fn names(listeners: &[Listener]) -> String {

@@ -172,6 +172,7 @@ families! {
         MEMORY: Gauge "streamgauge_private_memory_bytes" [] "The resident memory of the process, excluding memory-mapped files.";
         DISK_SIZE: Gauge "streamgauge_disk_size_bytes" [] "The size of the file system that holds the data directory.";
         DISK_FREE: Gauge "streamgauge_disk_free_bytes" [] "The free space on the file system that holds the data directory.";
+        CERTIFICATE_EXPIRY: Gauge "streamgauge_certificate_expiry_timestamp_seconds" ["listener", "store", "subject", "serial"] "When a certificate in use expires, in seconds since the Unix epoch. The store is `keystore` or `truststore`, and the listener between brokers is `peer`. Covers the 16 certificates of each store that expire first.";
         CPU_SECONDS: Counter "process_cpu_seconds" [] "The CPU time used by the process.";
         RESIDENT_BYTES: Gauge "process_resident_memory_bytes" [] "The resident memory of the process, including memory-mapped files.";
         VIRTUAL_BYTES: Gauge "process_virtual_memory_bytes" [] "The virtual memory size of the process.";

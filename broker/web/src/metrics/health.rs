@@ -173,6 +173,14 @@ pub fn write(text: &mut Text<'_>, broker: &Broker) {
     for (number, shard) in shards() {
         text.histogram(&[number.into()], &shard.meters().syncs.read());
     }
+    text.family(&f::CERTIFICATE_EXPIRY);
+    for it in broker.notifier.machine().certificates {
+        let labels = [&it.listener, &it.store, &it.subject, &it.serial];
+        text.value(
+            &labels.map(|it| it.as_str().into()),
+            it.not_after_ms / 1_000,
+        );
+    }
     write_process(text, broker);
 }
 

@@ -15,6 +15,7 @@ use bytes::{Bytes, BytesMut};
 use streamgauge_process::meters::{BOUNDS_NS, Recorded, seconds};
 
 use super::families::{Family, Kind};
+use super::points::Points;
 
 /// Text is handed on in pieces of about this size.
 const PIECE_BYTES: usize = 64 << 10;
@@ -93,6 +94,8 @@ pub struct Text<'a> {
     written: BytesMut,
     sink: Sink<'a>,
     is_wanted: bool,
+    /// Takes the values instead of the sink.
+    points: Option<&'a mut Points>,
 }
 
 impl<'a> Text<'a> {
@@ -105,6 +108,16 @@ impl<'a> Text<'a> {
             written: BytesMut::with_capacity(PIECE_BYTES + LINE_BYTES),
             sink,
             is_wanted: true,
+            points: None,
+        }
+    }
+
+    /// Passes numbers and histograms on as data points, and writes no text.
+    pub(super) fn diverted_to(self, points: &'a mut Points) -> Self {
+        Self {
+            is_wanted: false,
+            points: Some(points),
+            ..self
         }
     }
 
@@ -117,6 +130,9 @@ impl<'a> Text<'a> {
 
     /// Writes a value of the family. There is a label for each that the family names.
     pub fn value(&mut self, labels: &[Label<'_>], value: impl Into<Value>) {
+        if let (Some(points), Some(family)) = (&mut self.points, self.family) {
+            return points.number(family, labels, value.into());
+        }
         let suffix = match self.family {
             Some(family) if family.kind == Kind::Counter => "_total",
             _ => "",
@@ -126,6 +142,9 @@ impl<'a> Text<'a> {
 
     /// Writes times as a histogram in seconds.
     pub fn histogram(&mut self, labels: &[Label<'_>], times: &Recorded) {
+        if let (Some(points), Some(family)) = (&mut self.points, self.family) {
+            return points.histogram(family, labels, times);
+        }
         let mut count = 0;
         for (at, within) in times.ranges.iter().enumerate() {
             count += within;
