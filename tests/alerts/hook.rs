@@ -52,6 +52,11 @@ impl Hook {
         next.expect("a message comes in time")
     }
 
+    /// The messages that were taken and not yet read.
+    pub fn taken(&self) -> Vec<Value> {
+        self.messages.try_iter().collect()
+    }
+
     /// The next message, as `firing amber elm`.
     pub fn next_in_short(&self) -> String {
         let message = self.next();

@@ -2,10 +2,14 @@
 
 mod alertmanager;
 mod blind;
+mod built_in;
 mod delivery;
 mod failover;
 mod hook;
 mod mail;
+mod metrics_topic;
+mod outages;
+mod pager;
 mod routes;
 mod shop;
 mod smtp;

@@ -4,7 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use streamgauge_tests::broker::{Broker, Peer, streamgauge};
+use streamgauge_tests::broker::{Broker, NO_DISK_ALERT, Peer, streamgauge};
 use streamgauge_tests::process::{Finished, poll, run_with_input};
 use tempfile::TempDir;
 
@@ -26,7 +26,7 @@ impl Shop {
         write_receivers(&directory, receivers);
         let file = directory.path().join("receivers.yaml");
         let setting = format!("alert.receivers.file={}", file.display());
-        let broker = Broker::start_peer(Peer::Streamgauge, name, &[&setting]);
+        let broker = Broker::start_peer(Peer::Streamgauge, name, &[&setting, NO_DISK_ALERT]);
         let shop = Shop { broker, directory };
         let create = ["topic", "create", TOPIC, "--partitions", "2"];
         shop.run(&create, "").expect_success("topic create");

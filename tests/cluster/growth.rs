@@ -4,7 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use streamgauge_protocol::messages::{FindCoordinatorRequest, MetadataRequest};
-use streamgauge_tests::broker::{Broker, free_port, only_streamgauge};
+use streamgauge_tests::broker::{Broker, NO_DISK_ALERT, free_port, only_streamgauge};
 use streamgauge_tests::process::poll;
 use streamgauge_tests::wire::Wire;
 
@@ -27,6 +27,8 @@ fn internal_topics_get_more_replicas_when_brokers_join() {
             &peer,
             "offsets.topic.num.partitions=2",
             "transaction.state.log.num.partitions=2",
+            "streamgauge.metrics.topic.interval.ms=1000",
+            NO_DISK_ALERT,
         ];
         Broker::start_with(&format!("growth-{id}"), &settings)
     };
@@ -43,7 +45,8 @@ fn internal_topics_get_more_replicas_when_brokers_join() {
             .iter()
             .flat_map(|topic| &topic.partitions)
             .map(|partition| partition.isr_nodes.len());
-        in_sync.eq([replicas; 4]).then_some(())
+        // The fifth partition is that of the metrics topic.
+        in_sync.eq([replicas; 5]).then_some(())
     };
     poll(TIME_MAX, || all_have(1)).expect("one replica each");
     let _joined = [start(2), start(3)];

@@ -51,9 +51,12 @@ fn clients_are_told_where_their_listener_is_on_each_broker_that_has_it() {
                 brokers(&told),
                 BTreeSet::from([(format!("127.0.0.{id}"), i32::from(own))])
             );
-            let mut partitions = told.topics.iter().flat_map(|topic| &topic.partitions);
-            let all_known = partitions.all(|partition| {
-                match cluster.leader(TOPIC, partition.partition_index) == id {
+            let mut partitions = told.topics.iter().flat_map(|topic| {
+                let name = topic.name.as_ref().expect("a name");
+                topic.partitions.iter().map(move |it| (name.as_str(), it))
+            });
+            let all_known = partitions.all(|(topic, partition)| {
+                match cluster.leader(topic, partition.partition_index) == id {
                     true => partition.leader_id.0 == id,
                     false => partition.error_code == LISTENER_NOT_FOUND,
                 }

@@ -5,7 +5,7 @@ use std::fs;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use streamgauge_tests::broker::{Broker, only_streamgauge};
+use streamgauge_tests::broker::{Broker, NO_DISK_ALERT, only_streamgauge};
 use streamgauge_tests::fetch::debian;
 use streamgauge_tests::http::get_json;
 use streamgauge_tests::process::poll;
@@ -69,7 +69,7 @@ fn rules_and_alerts_are_told_as_prometheus_does() {
     let Some(package) = debian("prometheus").filter(|_| !only_streamgauge("alert rules")) else {
         return;
     };
-    let broker = Broker::start("rules");
+    let broker = Broker::start_with("rules", &[NO_DISK_ALERT]);
     on(&broker, "topic create orders --partitions 1", "");
     let rules = RULES.replace("COLUMN", "orders");
     let alerts =

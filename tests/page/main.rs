@@ -16,7 +16,7 @@ use streamgauge_protocol::messages::offset_commit_request::{
 use streamgauge_protocol::messages::{
     CreateTopicsRequest, FindCoordinatorRequest, GroupId, OffsetCommitRequest, TopicName,
 };
-use streamgauge_tests::broker::{Broker, free_port, only_streamgauge, streamgauge};
+use streamgauge_tests::broker::{Broker, NO_DISK_ALERT, free_port, only_streamgauge, streamgauge};
 use streamgauge_tests::fetch::{chromium, node_modules, target_dir};
 use streamgauge_tests::process::{run, run_with_input, spawn, wait};
 use streamgauge_tests::wire::Wire;
@@ -45,6 +45,7 @@ fn the_demo_is_live_and_an_alert_fires_and_resolves() {
         .arg(directory.path())
         .args(["--listen", &format!("127.0.0.1:{}", free_port())])
         .env("STREAMGAUGE_HTTP_LISTENERS", "127.0.0.1:0")
+        .env("STREAMGAUGE_ALERT_DISK_PERCENT", "100")
         .stdout(Stdio::piped());
     let mut demo = spawn(demo);
     let page = page_of(&mut demo);
@@ -76,7 +77,7 @@ fn a_thousand_topics_and_ten_thousand_groups_stay_fast() {
     };
     let port = free_port();
     let http = format!("http.listeners=127.0.0.1:{port}");
-    let broker = Broker::start_with("page", &[&http, "num.partitions=1"]);
+    let broker = Broker::start_with("page", &[&http, "num.partitions=1", NO_DISK_ALERT]);
     create_topics(broker.address());
     create_groups(broker.address());
     visit(
@@ -115,7 +116,7 @@ fn jobs_that_see_nothing_do_not_look_healthy() {
     let (Some(browser), Some(modules)) = (chromium(), node_modules()) else {
         return;
     };
-    let broker = Broker::start("page-blind");
+    let broker = Broker::start_with("page-blind", &[NO_DISK_ALERT]);
     for (arguments, input) in [
         (&["produce", "access"][..], "GET / 500\n".repeat(900)),
         (&["produce", "orders"], "{\"amount\":3}\n".to_owned()),
@@ -151,7 +152,10 @@ fn a_failing_link_is_an_alert_that_leads_to_its_errors() {
     let file = tempfile::NamedTempFile::new().expect("a temporary file");
     std::fs::write(&file, links).expect("the file is written");
     let setting = format!("streamgauge.links.file={}", file.path().display());
-    let broker = Broker::start_with("page-link", &[&setting, "http.listeners=127.0.0.1:0"]);
+    let broker = Broker::start_with(
+        "page-link",
+        &[&setting, "http.listeners=127.0.0.1:0", NO_DISK_ALERT],
+    );
     let page = format!("http://{}/", broker.http_address());
     visit("links", &page, &browser, &modules);
 }
@@ -176,7 +180,7 @@ fn a_table_has_a_chart_its_current_rows_and_alerts() {
     let (Some(browser), Some(modules)) = (chromium(), node_modules()) else {
         return;
     };
-    let broker = Broker::start("page-table");
+    let broker = Broker::start_with("page-table", &[NO_DISK_ALERT]);
     let moves = "{\"item\":\"<b>nut</b>\",\"n\":2}\n{\"item\":\"bolt\",\"n\":40}\n";
     for (arguments, input) in [
         (&["produce", "moves"][..], moves),
@@ -198,7 +202,7 @@ fn a_query_becomes_a_job_with_an_alert() {
     let (Some(browser), Some(modules)) = (chromium(), node_modules()) else {
         return;
     };
-    let broker = Broker::start("page-workbench");
+    let broker = Broker::start_with("page-workbench", &[NO_DISK_ALERT]);
     for arguments in [
         &["topic", "create", "orders", "--partitions=1"][..],
         &[

@@ -4,7 +4,7 @@ use std::fmt::Debug;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use streamgauge_tests::broker::{Broker, only_streamgauge, streamgauge};
+use streamgauge_tests::broker::{Broker, NO_DISK_ALERT, only_streamgauge, streamgauge};
 use streamgauge_tests::http::send;
 use streamgauge_tests::process::{Finished, poll, run_with_input};
 
@@ -28,7 +28,7 @@ pub struct Store(pub Broker);
 
 impl Store {
     pub fn open(name: &str, declarations: &str) -> Store {
-        let store = Store(Broker::start(name));
+        let store = Store(Broker::start_with(name, &[NO_DISK_ALERT]));
         store.succeed("topic create moves --partitions 1", "");
         store.succeed("apply -f -", declarations);
         store

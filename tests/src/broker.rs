@@ -23,6 +23,9 @@ const BUILD_TIME_MAX: Duration = Duration::from_secs(1800);
 /// group's first members.
 const SETTINGS: [&str; 2] = ["num.partitions=4", "group.initial.rebalance.delay.ms=0"];
 
+/// For a test that expects certain alerts and no others, however full this machine's disk is.
+pub const NO_DISK_ALERT: &str = "streamgauge.alert.disk.percent=100";
+
 /// Which broker the tests run against.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Peer {
