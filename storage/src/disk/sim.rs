@@ -67,6 +67,13 @@ impl SimDisk {
         self.lock().used_bytes()
     }
 
+    /// The space that is left; `None` if the disk has no capacity set.
+    pub fn free_bytes(&self) -> Option<u64> {
+        let state = self.lock();
+        let capacity = state.faults.capacity_bytes?;
+        Some(capacity.saturating_sub(state.used_bytes()))
+    }
+
     /// Writes, syncs and directory changes so far.
     pub fn operations(&self) -> u64 {
         self.lock().operations

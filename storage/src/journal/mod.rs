@@ -102,7 +102,8 @@ pub struct Journal {
 
 pub(crate) struct JournalFile {
     file: Arc<dyn DiskFile>,
-    /// The disk has refused a block. No other may follow until after a checkpoint.
+    /// The disk has refused a block, or is short of space. No block may follow until a checkpoint
+    /// has emptied the file.
     is_spoiled: AtomicBool,
 }
 
@@ -186,6 +187,24 @@ impl Journal {
     /// Makes the next checkpoint due, so that the space of deleted logs is freed.
     pub fn release_segments(&mut self) {
         self.wants_checkpoint = self.end > 0;
+    }
+
+    /// Empties the files, for a disk that is short of space. One that still stands in for segments
+    /// is emptied by the next checkpoint, which this makes due.
+    pub fn release_space(&mut self) {
+        // Like the end of a checkpoint, this may fail and needs no sync.
+        let empty = |free: &JournalFile| {
+            if !free.file.is_empty().unwrap_or(true) {
+                drop(free.file.set_len(0));
+            }
+        };
+        if !self.is_checkpointing {
+            empty(&self.other);
+        }
+        match self.end {
+            0 => empty(&self.current),
+            _ => self.current.is_spoiled.store(true, Ordering::Release),
+        }
     }
 
     /// Goes on in the other file, if that is due and possible. Returns the ticket that frees the
