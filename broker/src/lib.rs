@@ -17,7 +17,7 @@ pub use streamgauge_node::{login, services, telemetry};
 pub use streamgauge_operations as operations;
 pub use streamgauge_process::{clock, fatal, heap, ids, meters};
 pub use streamgauge_registry as registry;
-pub use streamgauge_replica::{cleaner, peers, replication, shard, topics};
+pub use streamgauge_replica::{cleaner, peers, replication, shard, space, topics};
 pub use streamgauge_results as results;
 pub use streamgauge_security as security;
 pub use streamgauge_server::{api, server};

@@ -15,13 +15,27 @@ const DISK_BYTES: usize = 256 << 20;
 const TIME_MAX: Duration = Duration::from_secs(4_000);
 
 /// The cluster goes on. A broker with a full disk keeps running and takes part again once there is
-/// room. Nothing is lost.
+/// room. Nothing is lost. Without a floor, every kind of write meets the full disk.
 #[test]
 fn a_history_through_full_disks_is_true() {
     let name = "full_disk::a_history_through_full_disks_is_true";
+    through_full_disks(
+        name,
+        "cluster-full-disk",
+        &["streamgauge.disk.free.min.bytes=0"],
+    );
+}
+
+#[test]
+fn a_history_through_disks_below_the_floor_is_true() {
+    let name = "full_disk::a_history_through_disks_below_the_floor_is_true";
+    through_full_disks(name, "cluster-low-disk", &[]);
+}
+
+fn through_full_disks(name: &str, directory: &str, settings: &[&str]) {
     where_disks_can_be_mounted(name, TIME_MAX, || {
         let mount = |_, directory: &std::path::Path| mount(directory, DISK_BYTES);
-        let mut cluster = Cluster::start_prepared("cluster-full-disk", &[], mount);
+        let mut cluster = Cluster::start_prepared(directory, settings, mount);
         let faults = [
             Fault::FillLeader,
             Fault::FillAndKillLeader,

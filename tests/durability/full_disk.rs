@@ -53,7 +53,11 @@ fn with_a_small_disk() {
     let mut broker = Broker::start_prepared(
         Peer::Streamgauge,
         "full-disk",
-        &["log.segment.bytes=1048576"],
+        // Without a floor and a reserve, every kind of write meets the full disk.
+        &[
+            "log.segment.bytes=1048576",
+            "streamgauge.disk.free.min.bytes=0",
+        ],
         |data_dir| {
             mount(data_dir, DISK_BYTES);
             ballast(&data_dir.join("ballast"), BALLAST_BYTES);

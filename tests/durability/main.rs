@@ -4,6 +4,7 @@ mod backup;
 mod compaction;
 mod full_disk;
 mod lost_shard;
+mod low_disk;
 mod names;
 mod rewind;
 mod state_topics;

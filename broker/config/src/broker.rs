@@ -168,6 +168,12 @@ const SECURITY_PROTOCOLS: [&str; 4] = [PLAINTEXT, "SSL", "SASL_PLAINTEXT", "SASL
 const PEER_LISTENER: &str = "streamgauge.peer.listener";
 
 impl BrokerConfig {
+    /// The floor of free disk space; `None` if it follows from the disk's size.
+    pub fn disk_free_bytes_min(&self) -> Option<u64> {
+        let value = self.settings.value("streamgauge.disk.free.min.bytes")?;
+        u64::try_from(value.as_integer()?).ok()
+    }
+
     /// The brokers that found the cluster. They vote on its metadata until other voters are chosen.
     pub fn voters(&self) -> Vec<i32> {
         match self.controller_quorum_voters.is_empty() {

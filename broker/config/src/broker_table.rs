@@ -46,6 +46,9 @@ pub const CONNECTION_OVERRIDES: &str = "max.connections.per.ip.overrides";
 /// Bytes a second; see `shard::backlogs`.
 pub const CATCH_UP_RATE_MIN: &str = "streamgauge.catch.up.min.rate";
 
+/// The floor of free disk space; see `space` in the crate of replicas.
+pub const DISK_FREE_BYTES_MIN: &str = "streamgauge.disk.free.min.bytes";
+
 /// Sorted by name.
 #[rustfmt::skip]
 pub static BROKER_DEFINITIONS: &[Definition] = &[
@@ -204,7 +207,8 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
     setting("log.preallocate", Boolean, "false", Any, "Default of the topic setting preallocate."),
     setting("log.retention.bytes", Long, "-1", Any, "Default of the topic setting retention.bytes."),
     setting("log.retention.check.interval.ms", Long, "300000", AtLeast(1),
-        "The interval between checks for segments that are eligible for deletion."),
+        "The interval between checks for segments that are eligible for deletion. On a nearly full \
+         disk it is one second."),
     setting("log.retention.hours", Int, "168", AtLeast(-1), "Default of the topic setting retention.ms, in hours."),
     unset("log.retention.minutes", Int, AtLeast(-1),
         "Default of the topic setting retention.ms, in minutes. Overrides log.retention.hours."),
@@ -383,6 +387,10 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
          time."),
     unset("streamgauge.declarations.dir", String, NotEmpty,
         "A directory of declarations (*.yaml) that are applied at startup."),
+    setting(DISK_FREE_BYTES_MIN, Long, "-1", AtLeast(-1),
+        "The free disk space below which this broker refuses records from producers, jobs and \
+         mirrors. -1 means a sixteenth of the disk, from 2 MiB to 96 MiB. With 0, the broker \
+         writes until the disk is full, and keeps no reserve with which to free it."),
     setting("streamgauge.ingest.body.max.bytes", Int, "33554432", AtLeast(1024),
         "The maximum size of the body of an HTTP request that writes records, as it is sent."),
     setting("streamgauge.ingest.decompressed.max.bytes", Int, "67108864", AtLeast(1024),

@@ -165,8 +165,8 @@ pub static TOPIC_DEFINITIONS: &[TopicDefinition] = &[
          means no limit."),
         &[same("log.retention.ms"), minutes("log.retention.minutes"), hours("log.retention.hours")]),
     topic(Definition::new("segment.bytes", Int, Some("1073741824"), AtLeast(1_048_576),
-        "The size at which a new segment is rolled. Retention and compaction operate on whole \
-         segments."), &[same("log.segment.bytes")]),
+        "The size at which a new segment is rolled, at most a sixteenth of the disk. Retention and \
+         compaction operate on whole segments."), &[same("log.segment.bytes")]),
     topic(Definition::new("segment.index.bytes", Int, Some("10485760"), AtLeast(4),
         "The maximum size of a segment's offset index. A new segment is rolled when the index is \
          full."), &[same("log.index.size.max.bytes")]),

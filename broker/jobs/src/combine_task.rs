@@ -150,6 +150,10 @@ impl CombineTask {
                     drop(stop.wait_for(|stop| *stop).await);
                     return Ok(());
                 }
+                // The whole job waits for disk space, and says so.
+                End::StartAnew(reason) if streamgauge_replica::space::is_refusal(&reason) => {
+                    return Err(JobError::Retry(reason));
+                }
                 End::StartAnew(reason) => {
                     logging::info!(topic = %self.plan.topic, reason, "combining starts anew");
                 }

@@ -9,3 +9,5 @@ pub mod peers;
 pub mod shard;
 
 pub mod replication;
+
+pub mod space;

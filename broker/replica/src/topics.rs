@@ -88,6 +88,19 @@ pub fn topic_id_for(name: &str, random: Uuid) -> Uuid {
     }
 }
 
+/// Whether the topic is written even below the disk's floor. Consumers, transactions, alerts and
+/// serializers depend on these topics, and they grow slowly.
+pub fn is_essential(topic: &str) -> bool {
+    [
+        GROUP_METADATA_TOPIC,
+        TRANSACTION_STATE_TOPIC,
+        ALERT_STATE_TOPIC,
+        LINK_ALERTS_TOPIC,
+        SCHEMAS_TOPIC,
+    ]
+    .contains(&topic)
+}
+
 /// Where a partition is.
 #[derive(Clone)]
 pub enum Slot {

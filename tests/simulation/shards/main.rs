@@ -10,6 +10,7 @@ mod model;
 mod moves;
 mod pairs;
 mod returns;
+mod space;
 mod table;
 mod world;
 
@@ -162,6 +163,23 @@ fn whatever_fails_promises_are_kept() {
         seeds < SEEDS || is_aimed_only() || is_pairs_only() || sum.compacted > seeds,
         "compaction hardly ran"
     );
+}
+
+/// These histories have their own seeds, so that the others meet disks that refuse writes.
+#[test]
+fn full_disks_end_up_freed() {
+    let only = number_from_environment("SIMULATION_SEED");
+    let first = only.or(number_from_environment("SIMULATION_FIRST"));
+    let seeds = only
+        .map(|_| 1)
+        .or(number_from_environment("SIMULATION_SEEDS"));
+    let (first, seeds) = (first.unwrap_or(0), seeds.unwrap_or(SEEDS / 2));
+    on_all_cores(first..first + seeds, |seed| {
+        named(&format!("SIMULATION_SEED={seed}"), || match seed % 8 {
+            7 => space::run_random(seed),
+            _ => space::run_until_freed(seed),
+        });
+    });
 }
 
 /// Repeats one short history, and cuts the power at each operation of the disk in turn.

@@ -288,7 +288,7 @@ impl Topic {
     }
 
     fn has_retention(&self) -> bool {
-        self.config.retention_bytes >= 0
+        self.config.retention_bytes >= 0 || self.config.retention_ms >= 0
     }
 
     fn acknowledged(&mut self, promise: &Promise, appended: Appended) {

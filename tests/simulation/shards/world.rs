@@ -21,6 +21,7 @@ use streamgauge::shard::event::{
     WitnessEvent,
 };
 use streamgauge::shard::view::PartitionKey;
+use streamgauge::space::Space;
 use streamgauge_protocol::batch::{BatchBuilder, Header, TransactionMarker, TransactionResult};
 use streamgauge_storage::StorageError;
 use streamgauge_storage::disk::Disk;
@@ -71,6 +72,7 @@ pub struct Node {
     pub disk: SimDisk,
     pub trouble: Trouble,
     shard: Option<Shard>,
+    pub space: Option<Arc<Space>>,
     /// Difference between the node's clock and the world's.
     skew_ms: i64,
     syncs: UnderWay,
@@ -136,6 +138,8 @@ pub struct World {
     rates: Rates,
     /// Whether topics begin with two replicas and a witness, and mostly move to such.
     pub has_pairs: bool,
+    /// Without a floor, nodes write until their disks refuse.
+    pub floor_bytes: Option<u64>,
 }
 
 impl World {
@@ -154,6 +158,7 @@ impl World {
                 disk: SimDisk::new(),
                 trouble: Trouble::None,
                 shard: None,
+                space: None,
                 // Append times do not follow a clock that is more than an hour ahead of the others.
                 skew_ms: i64::try_from(random.below(3_000_000)).expect("small") - 1_500_000,
                 syncs: UnderWay::default(),
@@ -189,6 +194,7 @@ impl World {
             next_producer_id: 1,
             rates,
             has_pairs,
+            floor_bytes: None,
         };
         for number in 0..=COMPACTED {
             let topic = world.new_topic(number);
@@ -268,7 +274,7 @@ impl World {
     }
 
     /// Opens a node's shard and all its partitions.
-    fn start_node(&mut self, node: usize) -> Result<(), StorageError> {
+    pub fn start_node(&mut self, node: usize) -> Result<(), StorageError> {
         let now_ms = self.now_ms(node);
         let quotas = ReplicationQuotas::default();
         quotas.set_rates(&self.rates, now_ms);
@@ -301,8 +307,14 @@ impl World {
             may_journal: Arc::new(self.random.one_in(2).into()),
             journal_file_bytes: 4_000,
         };
-        let disk = Arc::new(self.nodes[node].disk.clone());
-        self.nodes[node].shard = Some(Shard::open(settings, disk, now_ms)?);
+        let disk: Arc<dyn Disk> = Arc::new(self.nodes[node].disk.clone());
+        let space = self.open_space(node);
+        let disk = space.as_ref().map_or(disk, Space::disk);
+        let mut shard = Shard::open(settings, disk, now_ms)?;
+        if let Some(space) = &space {
+            shard.guard_space(Arc::clone(space));
+        }
+        (self.nodes[node].shard, self.nodes[node].space) = (Some(shard), space);
         self.restarts += 1;
         for number in 0..self.topics.len() {
             self.admit(node, number);

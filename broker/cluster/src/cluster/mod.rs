@@ -47,6 +47,7 @@ use streamgauge_replica::replication::throttle::ReplicationQuotas;
 use streamgauge_replica::shard::backlogs::Backlogs;
 use streamgauge_replica::shard::changes::Changes;
 use streamgauge_replica::shard::view::PartitionKey;
+use streamgauge_replica::space::Space;
 
 /// Carries messages to the other brokers: [`Peers`] over sockets, the simulator in memory. Messages
 /// from them go to the [`streamgauge_replica::peers::Inbox`].
@@ -123,6 +124,8 @@ pub struct Cluster {
     pub backlogs: Arc<Backlogs>,
     /// Tells the shards that the cluster's level allows their journals.
     pub may_journal: Arc<AtomicBool>,
+    /// The free space of this broker's disk. Not set if the broker keeps no floor.
+    pub space: OnceLock<Arc<Space>>,
     /// The reason for which the other brokers refuse this one for good.
     disowned: watch::Sender<Option<String>>,
 }
@@ -139,6 +142,7 @@ impl Cluster {
             quotas: Arc::default(),
             backlogs: Arc::default(),
             may_journal: Arc::default(),
+            space: OnceLock::new(),
             disowned: watch::Sender::new(None),
         }
     }

@@ -9,6 +9,7 @@ use futures_util::future::try_join_all;
 use streamgauge_aggregator::flow::source_id;
 use streamgauge_aggregator::version::{Duty, Gate};
 use streamgauge_process::logging;
+use streamgauge_replica::space::is_refusal;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
@@ -38,14 +39,14 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 type Tasks = JoinSet<Result<(), JobError>>;
 
 /// Runs a job until it is stopped (`Ok`) or cannot go on. A job that has to wait for an upgrade of
-/// this broker does that here.
+/// this broker, or for space on its disk, does that here.
 pub async fn run_job(
     spec: JobSpec,
     job: JobContext,
     status: Arc<StatusCell>,
     mut stop: watch::Receiver<bool>,
 ) -> Result<(), JobError> {
-    let topic = spec.name.clone();
+    let (topic, cluster) = (spec.name.clone(), Arc::clone(&job.cluster));
     let ended = run(spec, job, Arc::clone(&status), stop.clone());
     match ended.await {
         Err(JobError::Waits(reason)) => {
@@ -54,6 +55,19 @@ pub async fn run_job(
             }
             drop(stop.wait_for(|stop| *stop).await);
             Ok(())
+        }
+        // Each restart would restore the job's state, only to be refused again.
+        Err(JobError::Retry(reason)) if is_refusal(&reason) => {
+            if status.set(JobState::Waiting, Some(&reason)) {
+                logging::warn!(topic, reason, "aggregation waits");
+            }
+            while cluster.is_low_on_space() {
+                let stopped = stop.wait_for(|stop| *stop);
+                if tokio::time::timeout(CHECK_INTERVAL, stopped).await.is_ok() {
+                    break;
+                }
+            }
+            Err(JobError::Retry(reason))
         }
         ended => ended,
     }

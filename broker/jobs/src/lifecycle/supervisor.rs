@@ -12,6 +12,7 @@ use streamgauge_aggregator::version::{Duty, Step, Version};
 use streamgauge_aggregator::watermark::UNORDERED;
 use streamgauge_cluster::cluster::append_times::{of_mirror, without_append_times};
 use streamgauge_process::logging;
+use streamgauge_replica::space::is_refusal;
 use streamgauge_replica::topics::{AGGREGATION_TOPIC_PREFIX, aggregation_topic, job_of};
 use tokio::sync::watch;
 use tokio::task::{Id, JoinSet};
@@ -382,8 +383,12 @@ impl Supervisor {
             return;
         };
         self.sweep_at = Some(Instant::now() + SWEEP_INTERVAL);
-        let state = self.statuses.cell(key).update(|status| status.state);
+        let (state, lacks_space) = self.statuses.cell(key).update(|status| {
+            let lacks_space = status.reason.as_deref().is_some_and(is_refusal);
+            (status.state, lacks_space)
+        });
         let is_stuck = topic.versions.duty(version.number) == Duty::End
+            && !lacks_space
             && !matches!(state, JobState::Running | JobState::Paused);
         job.stuck_since = is_stuck.then(|| job.stuck_since.unwrap_or_else(Instant::now));
         let cannot_run = match &job.compiled.plan {
@@ -631,6 +636,8 @@ impl Supervisor {
         let mut state = JobState::Restarting;
         match &error {
             JobError::Retry(_) if was_asked => return,
+            // The job has not failed, and its status says what it waits for.
+            JobError::Retry(reason) if is_refusal(reason) => return job.retry_later(),
             JobError::Retry(_) => {
                 job.retry_later();
                 status.update(|status| status.restarts += 1);

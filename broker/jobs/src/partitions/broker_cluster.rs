@@ -640,6 +640,11 @@ impl JobCluster for BrokerCluster {
         usize::try_from(bytes).unwrap_or(usize::MAX)
     }
 
+    fn is_low_on_space(&self) -> bool {
+        let space = self.node.cluster.space.get();
+        space.is_some_and(|space| space.is_low())
+    }
+
     fn memory_bytes_max(&self) -> usize {
         let at_start = self.node.config.aggregation_memory_bytes_max;
         let bytes = self.dynamic_setting(AGGREGATION_MEMORY_BYTES_MAX, at_start);

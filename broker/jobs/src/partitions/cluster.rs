@@ -102,6 +102,11 @@ pub trait JobCluster: Send + Sync + 'static {
         usize::MAX
     }
 
+    /// Whether this broker's disk is below its floor, so that it refuses records.
+    fn is_low_on_space(&self) -> bool {
+        false
+    }
+
     /// Where the jobs of this broker count their state.
     fn state_budget(&self) -> Arc<StateBudget> {
         Arc::default()

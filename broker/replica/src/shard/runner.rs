@@ -15,6 +15,7 @@ use super::core::{Lane, Shard, ShardSettings};
 use super::event::{Effect, Event, GroupMessage, SyncOf};
 use super::handle::ShardHandle;
 use crate::replication::hibernation::Mark;
+use crate::space::Space;
 
 /// How often a shard looks at the clock.
 const TICK: Duration = Duration::from_millis(100);
@@ -45,8 +46,23 @@ pub fn start(
     outbound: Arc<dyn Outbound>,
     failures: &Failures,
 ) -> Result<(ShardHandle, JoinHandle<()>), StorageError> {
+    start_guarded(settings, disk, None, pools, outbound, failures)
+}
+
+/// Like [`start`], for a shard that keeps its disk above a floor; see [`Shard::guard_space`].
+pub fn start_guarded(
+    settings: ShardSettings,
+    disk: Arc<dyn Disk>,
+    space: Option<Arc<Space>>,
+    pools: &Pools,
+    outbound: Arc<dyn Outbound>,
+    failures: &Failures,
+) -> Result<(ShardHandle, JoinHandle<()>), StorageError> {
     let name = format!("shard-{}", settings.number);
-    let shard = Shard::open(settings, disk, clock::now_ms())?;
+    let mut shard = Shard::open(settings, disk, clock::now_ms())?;
+    if let Some(space) = space {
+        shard.guard_space(space);
+    }
     let (mailbox, events) = unbounded();
     let handle = ShardHandle::new(mailbox);
     let (own, pools, failures) = (handle.clone(), pools.clone(), failures.clone());

@@ -43,7 +43,7 @@ use uuid::Uuid;
 use super::accept::{self, Listening};
 use super::core::{self, Core, Ground, Identity, check_identity, jobs_config, shard_directory};
 use super::inbox::ShardOutbound;
-use super::{addresses, declared};
+use super::{addresses, declared, space};
 
 /// Why a broker did not start.
 #[derive(Debug, thiserror::Error)]
@@ -243,6 +243,10 @@ async fn start_guarded(
     };
 
     let cluster = Arc::new(Cluster::new(config.node_id));
+    let disk = match space::open(&config, Arc::clone(&disk), &directory) {
+        Some(space) => cluster.space.get_or_init(|| space).disk(),
+        None => disk,
+    };
     let outbound: Arc<dyn Outbound> = Arc::new(ShardOutbound(Arc::clone(&cluster)));
     let shards = start_shards(&config, &directory, &disk, &outbound, &cluster, failures)?;
     let ground = Ground {
@@ -551,7 +555,9 @@ fn start_shards(
                 journal_file_bytes: streamgauge_storage::journal::FILE_BYTES,
             };
             let (disk, outbound) = (Arc::clone(disk), Arc::clone(outbound));
-            runner::start(settings, disk, &pools, outbound, failures).map_err(ServeError::from)
+            let space = cluster.space.get().cloned();
+            runner::start_guarded(settings, disk, space, &pools, outbound, failures)
+                .map_err(ServeError::from)
         })
         .collect()
 }

@@ -171,6 +171,8 @@ families! {
         HEAP: Gauge "streamgauge_heap_used_bytes" [] "Heap memory in use, sampled every few seconds. The rest of the private memory is stacks and the allocator's reserve.";
         MEMORY: Gauge "streamgauge_private_memory_bytes" [] "The resident memory of the process, excluding memory-mapped files.";
         DISK_SIZE: Gauge "streamgauge_disk_size_bytes" [] "The size of the file system that holds the data directory.";
+        DISK_LOW: Gauge "streamgauge_disk_low" [] "1 while the free space is below the floor, so that this broker refuses producers.";
+        DISK_FLOOR: Gauge "streamgauge_disk_floor_bytes" [] "The floor of free space in effect (`streamgauge.disk.free.min.bytes`).";
         DISK_FREE: Gauge "streamgauge_disk_free_bytes" [] "The free space on the file system that holds the data directory.";
         CERTIFICATE_EXPIRY: Gauge "streamgauge_certificate_expiry_timestamp_seconds" ["listener", "store", "subject", "serial"] "When a certificate in use expires, in seconds since the Unix epoch. The store is `keystore` or `truststore`, and the listener between brokers is `peer`. Covers the 16 certificates of each store that expire first.";
         CPU_SECONDS: Counter "process_cpu_seconds" [] "The CPU time used by the process.";

@@ -207,6 +207,11 @@ fn write_process(text: &mut Text<'_>, broker: &Broker) {
         text.family(&f::DISK_FREE);
         text.value(&[], disk.free_bytes);
     }
+    let space = broker.node.cluster.space.get();
+    text.family(&f::DISK_LOW);
+    text.value(&[], u64::from(space.is_some_and(|space| space.is_low())));
+    text.family(&f::DISK_FLOOR);
+    text.value(&[], space.map_or(0, |space| space.floor_bytes()));
     text.family(&f::CPU_SECONDS);
     text.value(&[], process.cpu_seconds);
     text.family(&f::RESIDENT_BYTES);

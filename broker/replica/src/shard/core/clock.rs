@@ -65,6 +65,7 @@ impl Shard {
         self.catch_up
             .tick(&self.settings.backlogs, self.settings.number);
         self.chores.rolls_in_tick = 0;
+        self.tick_space(now_ms);
         self.tick_away();
         for id in self.awake.take() {
             if self.is_away(id) || self.tick_partition(id, now_ms) {
@@ -96,7 +97,7 @@ impl Shard {
     }
 
     /// Acts on each partition, as soon as it is here.
-    fn for_all(
+    pub(super) fn for_all(
         &mut self,
         now_ms: i64,
         act: impl Fn(&mut Self, PartitionId) + Copy + Send + 'static,

@@ -24,6 +24,7 @@ use crate::replication::{raft_id, voter_ids};
 use crate::shard::event::{OpenPartition, OpenedPartition, PartitionId};
 use crate::shard::partition::{Partition, log_config};
 use crate::shard::view::{PartitionKey, PartitionView};
+use crate::space::{Purpose, Space};
 
 /// Held while a partition with namesakes is opened, so that two shards cannot create one directory.
 static NAMESAKES: Mutex<()> = Mutex::new(());
@@ -57,6 +58,7 @@ impl Shard {
         let opening = Opening {
             disk: Arc::clone(&self.disk),
             settings: self.settings.clone(),
+            space: self.guard.space.clone(),
             has_damage: Arc::clone(&self.has_damage),
             saved,
             was_removed,
@@ -204,7 +206,14 @@ impl Shard {
                 };
                 self.save_now(key, vote)
             }
-            None => self.hard_states.remove(group_key(key)),
+            None => {
+                // The topic's id does not come back, so a state that a full disk keeps does no
+                // harm. The next start removes it.
+                if let Err(error) = self.hard_states.remove(group_key(key)) {
+                    logging::warn!(%error, "a deleted partition's Raft state remains");
+                }
+                Ok(())
+            }
         };
         if let Err(error) = &saved {
             logging::error!(directory = %directory.display(), %error, "a replica's files remain");
@@ -230,6 +239,7 @@ fn remove_files(disk: &dyn Disk, directory: &Path, lives_on: Option<u64>) -> boo
 struct Opening {
     disk: Arc<dyn Disk>,
     settings: ShardSettings,
+    space: Option<Arc<Space>>,
     has_damage: Arc<AtomicBool>,
     saved: SavedState,
     /// An earlier replica of the partition was moved away from this broker.
@@ -295,6 +305,7 @@ impl Opening {
             }
             log
         } else {
+            self.check_has_space(open)?;
             let mut log = Log::create(
                 Arc::clone(&self.disk),
                 directory,
@@ -307,6 +318,24 @@ impl Opening {
             log
         };
         Ok(log)
+    }
+
+    /// Fails if a new replica would take the last space. It is opened again later.
+    fn check_has_space(&self, open: &OpenPartition) -> Result<(), StorageError> {
+        // Without the metadata log, the broker would not start.
+        let Some(space) = self.space.as_ref().filter(|_| open.may_be_removed) else {
+            return Ok(());
+        };
+        if space.is_tight() {
+            // Small files take whole blocks, which the estimate does not count.
+            space.update();
+        }
+        match space.admits(Purpose::NewReplica, 0) {
+            true => Ok(()),
+            false => Err(StorageError::DiskFull {
+                path: open.directory.clone(),
+            }),
+        }
     }
 
     /// Fails if a directory that is about to be removed is in use under another name.
@@ -377,6 +406,9 @@ impl Opening {
         partition.aim_at(open.target.clone());
         partition.take_quotas(Arc::clone(&self.settings.quotas));
         partition.limit_messages(self.settings.message_bytes_max);
+        if let Some(space) = &self.space {
+            partition.guard_space(Arc::clone(space));
+        }
         Ok(partition)
     }
 }

@@ -22,6 +22,7 @@ mod chores;
 mod clock;
 mod files;
 mod pace;
+mod space;
 mod syncs;
 mod witnesses;
 
@@ -30,7 +31,7 @@ use super::changes::Changes;
 use super::event::{
     AppendError, DeleteRecordsError, Effect, Event, GroupMessage, PartitionId, TimeBoundError,
 };
-use super::partition::{Partition, Turn};
+use super::partition::{Partition, Turn, tell_level};
 use super::view::PartitionKey;
 use crate::replication::hibernation::{Mark, Watch};
 use crate::replication::throttle::ReplicationQuotas;
@@ -109,6 +110,7 @@ pub struct Shard {
     syncs: syncs::Syncs,
     chores: chores::Chores,
     catch_up: catch_up::CatchUp,
+    guard: space::SpaceGuard,
     /// The next flush hands these out.
     effects: Vec<Effect>,
     /// The number of effects that are handed out and have not ended.
@@ -174,6 +176,7 @@ impl Shard {
             syncs: syncs::Syncs::default(),
             chores: chores::Chores::default(),
             catch_up: catch_up::CatchUp::default(),
+            guard: space::SpaceGuard::default(),
             effects: Vec::new(),
             running: 0,
             phase: Phase::Open,
@@ -323,6 +326,7 @@ impl Shard {
             }
             Event::Configure { partition, config } => {
                 if let Some(partition) = self.partition(partition) {
+                    partition.note_retention(&config, now_ms);
                     partition.configure(config);
                 }
             }
@@ -433,10 +437,11 @@ impl Shard {
     }
 
     /// Saves, sends and syncs what a turn has left.
-    fn end_turn(&mut self, id: PartitionId, turn: Turn, now_ms: i64) {
+    fn end_turn(&mut self, id: PartitionId, mut turn: Turn, now_ms: i64) {
         let Some(partition) = self.partition(id) else {
             return;
         };
+        partition.end_turn_on_disk(&mut turn.messages);
         let key = partition.view.key();
         self.has_peers |= partition.has_peers();
         if let Some(state) = turn.state
@@ -455,9 +460,11 @@ impl Shard {
     }
 
     fn post(&mut self, group: PartitionKey, messages: Vec<Message>) {
-        let addressed = messages
-            .into_iter()
-            .map(|message| (broker_id(message.to), GroupMessage { group, message }));
+        let level = self.guard.level();
+        let addressed = messages.into_iter().map(|mut message| {
+            tell_level(&mut message, level);
+            (broker_id(message.to), GroupMessage { group, message })
+        });
         self.outbox.extend(addressed);
     }
 

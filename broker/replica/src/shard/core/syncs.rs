@@ -129,7 +129,8 @@ impl Shard {
         let may_journal = self.settings.may_journal.load(Ordering::Relaxed);
         let journal = self.journal.as_ref().filter(|_| may_journal);
         let (is_writing, has_room) = journal.map_or((false, false), |journal| {
-            (journal.is_writing(), journal.has_room())
+            let has_room = journal.has_room() && !self.guard.is_tight();
+            (journal.is_writing(), has_room)
         });
         let mut small = Vec::new();
         while let Some(id) = self.syncs.due.pop() {

@@ -37,8 +37,9 @@ impl Partition {
             return;
         }
         let end_before = self.next_offset;
+        let claimed = self.claim_space(&batch, acks, origin);
         // Sending an answer fails only if the client has gone away, which does not matter.
-        match self.propose(batch, acks, (origin, guard), now_ms) {
+        match claimed.and_then(|()| self.propose(batch, acks, (origin, guard), now_ms)) {
             Err(error) => {
                 if matches!(
                     error,
@@ -357,7 +358,7 @@ impl From<GroupError> for AppendError {
 
 /// How many replicas must be in sync, and hold a batch, for `acks=all`: `min.insync.replicas`, but
 /// no more than there are.
-fn replicas_wanted(config: &TopicConfig, group: &RaftGroup) -> usize {
+pub(super) fn replicas_wanted(config: &TopicConfig, group: &RaftGroup) -> usize {
     usize::try_from(config.min_insync_replicas)
         .unwrap_or(1)
         .min(group.voters_count())

@@ -5,6 +5,7 @@ mod append_times;
 mod compaction;
 mod life;
 mod refusals;
+mod space;
 mod turn;
 mod upkeep;
 
@@ -23,6 +24,8 @@ use tokio::sync::oneshot;
 
 use self::append_times::AppendTimes;
 use self::refusals::Refusals;
+use self::space::DiskUse;
+pub(super) use self::space::tell_level;
 use super::event::{AppendError, Appended, DeleteRecordsError, EpochEnd, Held, ReplicaPosition};
 use super::view::PartitionView;
 use crate::replication::broker_id;
@@ -105,6 +108,7 @@ pub struct Partition {
     incarnation: u32,
     producers: ProducerState,
     refusals: Refusals,
+    disk_use: DiskUse,
     /// Verifications of transactions, while this replica leads.
     verifications: Verifications,
     /// Appends that are answered once they are written.
@@ -166,6 +170,7 @@ impl Partition {
             producers,
             verifications: Verifications::default(),
             refusals: Refusals::default(),
+            disk_use: DiskUse::default(),
             unwritten: Vec::new(),
             held: Vec::new(),
             pending: VecDeque::new(),
@@ -186,8 +191,9 @@ impl Partition {
     }
 
     pub fn configure(&mut self, config: Arc<TopicConfig>) {
+        let log_config = self.disk_use.log_config(&config);
         if let Some(log) = self.log_mut() {
-            log.configure(log_config(&config));
+            log.configure(log_config);
         }
         self.config = config;
         self.throttle();
@@ -278,7 +284,10 @@ impl Partition {
     }
 
     /// Takes a message of the partition's group from another replica. `own` is this shard's mark.
-    pub fn step(&mut self, message: Message, own: Mark) {
+    pub fn step(&mut self, mut message: Message, own: Mark) {
+        if !self.admit_message(&mut message) {
+            return;
+        }
         let may_rest = self.may_rest();
         let Life::Running(group) = &mut self.life else {
             return;
@@ -327,6 +336,7 @@ impl Partition {
     /// `own` is this shard's mark.
     pub fn tick(&mut self, own: Mark, now_ms: i64) {
         self.refuse_overdue(now_ms);
+        self.heed_space();
         let may_rest = self.may_rest();
         let Life::Running(group) = &mut self.life else {
             return;

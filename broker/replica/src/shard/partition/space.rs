@@ -1,0 +1,318 @@
+//! A replica on a disk that is short of [space](crate::space).
+//!
+//! A leader refuses records while its own disk is low, or those of so many followers that the
+//! records could not commit: uncommitted records would hold up the entries that free the disks. If
+//! the others can do without it, it hands the partition to one of them. A follower stops copying
+//! records, and falls behind.
+//!
+//! Followers report their level in their responses. A leader tells those that are low where its log
+//! starts, since the entry that says so may lie behind records that they refuse. Both numbers
+//! travel in `commit_term`, which Raft uses in votes only. Earlier releases send 0 and ignore it.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use raft::eraftpb::{Message, MessageType};
+use streamgauge_config::TopicConfig;
+use streamgauge_process::logging;
+use streamgauge_protocol::batch::BatchHeader;
+use streamgauge_storage::log::LogConfig;
+use streamgauge_storage::producer_state::{AppendOrigin, ProducerBatch, Verdict};
+
+use super::{Life, Partition, log_config};
+use crate::replication::group::RaftGroup;
+use crate::replication::{broker_id, is_witness};
+use crate::shard::event::{Acks, AppendError};
+use crate::space::{Level, Purpose, Space, refusal, signed};
+
+/// Time for ordinary retention to free the disk, before a lowered `retention.bytes` is enforced.
+const ENFORCE_AFTER_MS: i64 = 5_000;
+
+/// A replica's use of its broker's disk, and what it knows of the other replicas' disks.
+#[derive(Default)]
+pub(super) struct DiskUse {
+    space: Option<Arc<Space>>,
+    is_essential: bool,
+    /// Admitted, but not yet written.
+    claimed_bytes: i64,
+    /// The followers that have reported a level other than [`Level::Enough`], by Raft id.
+    short_followers: Vec<(u64, Level)>,
+    /// The entry before those that this follower refused last.
+    refused_after: Option<u64>,
+    leader_log_start_offset: i64,
+    /// Set if `retention.bytes` was lowered since the disk is low: from when on it is a hard limit.
+    enforce_at_ms: Option<i64>,
+}
+
+impl DiskUse {
+    fn claim(&mut self, purpose: Purpose, bytes: usize) -> bool {
+        let Some(space) = &self.space else {
+            return true;
+        };
+        let bytes = signed(bytes as u64);
+        let is_admitted = space.claim(purpose, bytes);
+        if is_admitted {
+            self.claimed_bytes += bytes;
+        }
+        is_admitted
+    }
+
+    fn release(&mut self) {
+        if let Some(space) = self.space.as_ref().filter(|_| self.claimed_bytes > 0) {
+            space.release(std::mem::take(&mut self.claimed_bytes));
+        }
+    }
+
+    fn level(&self) -> Level {
+        self.space.as_deref().map_or(Level::Enough, Space::level)
+    }
+
+    fn level_of(&self, follower: u64) -> Level {
+        let mut short = self.short_followers.iter();
+        let found = short.find(|(id, _)| *id == follower);
+        found.map_or(Level::Enough, |(_, level)| *level)
+    }
+
+    /// A follower that is at `level`, if too few others are left for a commit by `wanted` replicas.
+    fn blocking_follower(&self, group: &RaftGroup, level: Level, wanted: usize) -> Option<u64> {
+        if self.short_followers.is_empty() {
+            return None;
+        }
+        let mut short = group.members();
+        short.retain(|member| member.is_voter && self.level_of(member.raft_id) >= level);
+        let left = group.voters_count().saturating_sub(short.len());
+        let commits = left >= wanted && left + usize::from(group.has_witness()) >= group.majority();
+        short.first().filter(|_| !commits).map(|it| it.raft_id)
+    }
+
+    /// The topic's settings for its log, with segments that suit the disk.
+    pub fn log_config(&self, config: &TopicConfig) -> LogConfig {
+        let mut config = log_config(config);
+        if let Some(space) = &self.space {
+            config.segment_bytes = config.segment_bytes.min(space.segment_bytes_max());
+        }
+        config
+    }
+
+    /// Retention has removed segments, whose space takes a moment to become free.
+    pub fn note_removal(&mut self, now_ms: i64) {
+        self.enforce_at_ms = self.enforce_at_ms.map(|_| now_ms + ENFORCE_AFTER_MS);
+    }
+}
+
+impl Drop for DiskUse {
+    fn drop(&mut self) {
+        self.release();
+        if let Some(space) = &self.space {
+            space.count_replicas(-1);
+        }
+    }
+}
+
+/// Adds a broker's level to the responses of its followers.
+pub(crate) fn tell_level(message: &mut Message, level: Level) {
+    if is_response(message) {
+        message.commit_term = level as u64;
+    }
+}
+
+fn is_response(message: &Message) -> bool {
+    use MessageType::{MsgAppendResponse, MsgHeartbeatResponse};
+    matches!(
+        message.get_msg_type(),
+        MsgAppendResponse | MsgHeartbeatResponse
+    ) && !is_witness(message.from)
+}
+
+impl Partition {
+    pub(crate) fn guard_space(&mut self, space: Arc<Space>) {
+        space.count_replicas(1);
+        self.disk_use.is_essential = space.is_essential(&self.topic);
+        self.disk_use.space = Some(space);
+        self.configure(Arc::clone(&self.config));
+    }
+
+    /// Claims the space for a batch that this replica is about to propose.
+    pub(super) fn claim_space(
+        &mut self,
+        batch: &Bytes,
+        acks: Acks,
+        origin: AppendOrigin,
+    ) -> Result<(), AppendError> {
+        // The metadata log has the records that delete topics and lower their retention.
+        let is_exempt = self.is_metadata() || !self.leads;
+        let group = match &self.life {
+            Life::Running(group) if !is_exempt && !group.is_handing_over() => group,
+            _ => return Ok(()),
+        };
+        let is_marker = matches!(origin, AppendOrigin::Marker { .. });
+        let (purpose, level) = match is_marker || self.disk_use.is_essential {
+            true => (Purpose::Coordination, Level::Exhausted),
+            false => (Purpose::Records, Level::Low),
+        };
+        let wanted = match acks {
+            Acks::All => super::append::replicas_wanted(&self.config, group),
+            Acks::None | Acks::Leader => 1,
+        };
+        let short = match self.disk_use.blocking_follower(group, level, wanted) {
+            None if self.disk_use.claim(purpose, batch.len()) => return Ok(()),
+            Some(follower) if self.disk_use.level() < level => follower,
+            _ => self.raft_id,
+        };
+        match self.is_duplicate(batch, origin) {
+            true => Ok(()),
+            false => Err(AppendError::Storage(refusal(broker_id(short)))),
+        }
+    }
+
+    /// Fails if an entry without records would take the part of the reserve that removals need.
+    pub(super) fn check_reserve(&self) -> Result<(), String> {
+        match self.leads && self.disk_use.level() == Level::Exhausted {
+            true => Err(refusal(broker_id(self.raft_id))),
+            false => Ok(()),
+        }
+    }
+
+    /// A duplicate takes no space, and its producer must not take it for unwritten.
+    fn is_duplicate(&self, batch: &Bytes, origin: AppendOrigin) -> bool {
+        let header = BatchHeader::parse(batch).ok();
+        let batch = header.and_then(|header| ProducerBatch::from_header(&header, None));
+        batch.is_some_and(|batch| {
+            let verdict = self.producers.check(&batch, origin);
+            matches!(
+                verdict,
+                Verdict::Duplicate(_) | Verdict::DuplicateInFlight(_)
+            )
+        })
+    }
+
+    /// Takes what a message says about disks. Returns `false` if there is no space for its entries;
+    /// the leader sends them again.
+    pub(super) fn admit_message(&mut self, message: &mut Message) -> bool {
+        let is_metadata = self.is_metadata();
+        let disk_use = &mut self.disk_use;
+        match message.get_msg_type() {
+            _ if is_response(message) => {
+                let level = Level::of(std::mem::take(&mut message.commit_term));
+                let short = &mut disk_use.short_followers;
+                short.retain(|(id, _)| *id != message.from);
+                short.extend((level > Level::Enough).then_some((message.from, level)));
+                true
+            }
+            MessageType::MsgHeartbeat => {
+                let told = signed(std::mem::take(&mut message.commit_term));
+                disk_use.leader_log_start_offset = disk_use.leader_log_start_offset.max(told);
+                true
+            }
+            MessageType::MsgAppend if !is_metadata && disk_use.space.is_some() => {
+                let (mut bytes, mut has_records) = (0, false);
+                for entry in &message.entries {
+                    let prefix = entry.context.first_chunk();
+                    if let Some(Ok(header)) =
+                        prefix.map(|prefix| BatchHeader::parse_parts(prefix, &entry.data))
+                    {
+                        bytes += header.size_in_bytes();
+                        has_records |= !header.is_control();
+                    }
+                }
+                // Entries that come again and are still uncommitted wait for this follower. They
+                // are few, since the leader refuses records by now.
+                let is_needed = disk_use.refused_after == Some(message.index)
+                    && message.commit <= message.index;
+                let purpose = match has_records && !disk_use.is_essential && !is_needed {
+                    true => Purpose::Replication,
+                    false => Purpose::Coordination,
+                };
+                let is_admitted = bytes == 0 || disk_use.claim(purpose, bytes);
+                if !is_admitted {
+                    disk_use.refused_after = Some(message.index);
+                }
+                is_admitted
+            }
+            _ => true,
+        }
+    }
+
+    /// Ends the claims of a turn, and adds the log's start to heartbeats for low followers.
+    pub(crate) fn end_turn_on_disk(&mut self, messages: &mut [Message]) {
+        self.disk_use.release();
+        for message in messages {
+            if message.get_msg_type() == MessageType::MsgHeartbeat
+                && self.disk_use.level_of(message.to) > Level::Enough
+            {
+                message.commit_term = self.view.log_start_offset().unsigned_abs();
+            }
+        }
+    }
+
+    /// Called once a tick. Hands the partition over if only this leader's disk is in the way.
+    pub(super) fn heed_space(&mut self) {
+        if !self.has_ready() {
+            // The batch was refused after its claim, or the group does not run.
+            self.disk_use.release();
+        }
+        let level = match self.disk_use.is_essential || self.is_metadata() {
+            true => Level::Exhausted,
+            false => Level::Low,
+        };
+        let is_short = self.leads && self.disk_use.level() >= level;
+        let group = match &mut self.life {
+            Life::Running(group) if is_short && !group.is_handing_over() => group,
+            _ => return,
+        };
+        let mut others = group.in_sync();
+        others.retain(|id| *id != self.raft_id && self.disk_use.level_of(*id) < level);
+        if let Some(successor) = others.iter().min()
+            && others.len() + usize::from(group.has_witness()) >= group.majority()
+        {
+            group.transfer_to(*successor);
+        }
+    }
+
+    /// Called before the topic's settings change to `config`.
+    pub(crate) fn note_retention(&mut self, config: &TopicConfig, now_ms: i64) {
+        // A negative value means no limit.
+        let [old, new] = [&*self.config, config].map(|it| it.retention_bytes.cast_unsigned());
+        if new != old {
+            let is_urgent = new < old && self.disk_use.level() > Level::Enough;
+            self.disk_use.enforce_at_ms = is_urgent.then_some(now_ms + ENFORCE_AFTER_MS);
+        }
+    }
+
+    pub(crate) fn note_level(&mut self, level: Level) {
+        if level == Level::Enough {
+            self.disk_use.enforce_at_ms = None;
+        }
+    }
+
+    /// The offset to which a disk that is low moves the log's start, if that is a move.
+    ///
+    /// Retention keeps a segment that has any of the newest `retention.bytes`. If the operator has
+    /// lowered that setting to free this disk, and nothing else does, such a segment goes too.
+    pub(super) fn urgent_log_start(&self, now_ms: i64) -> Option<i64> {
+        let (disk_use, committed) = (&self.disk_use, self.view.high_watermark());
+        let log = self.log().filter(|_| disk_use.level() > Level::Enough)?;
+        let is_enforced = disk_use.enforce_at_ms.is_some_and(|at_ms| at_ms <= now_ms);
+        let oversized = log.oversized_segment_end();
+        let enforced = oversized.filter(|end| is_enforced && *end <= committed);
+        let start = enforced.max(Some(disk_use.leader_log_start_offset.min(committed)));
+        start.filter(|start| *start > log.log_start_offset())
+    }
+
+    pub(super) fn move_log_start_if_urgent(&mut self, now_ms: i64) {
+        let Some(offset) = self.urgent_log_start(now_ms) else {
+            return;
+        };
+        let (topic, partition) = (Arc::clone(&self.topic), self.view.key().index);
+        let Some(group) = self.group() else {
+            return;
+        };
+        match group.log_mut().set_log_start_offset(offset) {
+            Ok(()) => {
+                logging::warn!(%topic, partition, offset, "deleted records to free the disk");
+                self.view.publish_change();
+            }
+            Err(error) => logging::warn!(%topic, partition, %error, "records could not be deleted"),
+        }
+    }
+}
