@@ -219,15 +219,12 @@ fn retention_frees_a_log_whose_only_segment_is_the_active_one() {
     let name = "retention_frees_a_log_whose_only_segment_is_the_active_one";
     with_a_broker(name, 64 * MIB, &[], |broker| {
         let (address, disk) = (broker.address(), broker.data_dir());
-        for setting in ["retention.ms=1", "retention.bytes=100000"] {
-            (0..35).for_each(|_| write(address, 100_000).expect("there is space"));
-            ballast(&disk.join("ballast"), 64 * MIB);
-            command(address, &format!("topic alter filling --config {setting}"));
-            wait_for(setting, || free_bytes(&disk) > 2 * MIB);
-            command(address, "topic alter filling --delete-config retention.ms");
-            fs::remove_file(disk.join("ballast")).expect("the ballast can be removed");
-            wait_for("a write", || write(address, 10).is_ok());
-        }
+        (0..35).for_each(|_| write(address, 100_000).expect("there is space"));
+        ballast(&disk.join("ballast"), 64 * MIB);
+        command(address, "topic alter filling --config retention.ms=1");
+        wait_for("the removal", || free_bytes(&disk) > 2 * MIB);
+        fs::remove_file(disk.join("ballast")).expect("the ballast can be removed");
+        wait_for("a write", || write(address, 10).is_ok());
     });
 }
 

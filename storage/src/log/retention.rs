@@ -123,15 +123,6 @@ impl Log {
         count
     }
 
-    /// The offset after the first segment, if most of that segment exceeds `retention.bytes`, but
-    /// retention keeps it for the rest.
-    pub fn oversized_segment_end(&self) -> Option<i64> {
-        let segments = self.shared.segments.load();
-        let first = segments.first()?;
-        let excess = u64::try_from(self.excess_bytes(&segments)).ok()?;
-        (first.end() / 2 < excess && excess < first.end()).then(|| first.next_offset())
-    }
-
     fn is_too_old(&self, segment: &Segment, now_ms: i64) -> bool {
         let (max_timestamp, _) = segment.max_timestamp();
         self.config.delete

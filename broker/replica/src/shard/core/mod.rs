@@ -326,7 +326,6 @@ impl Shard {
             }
             Event::Configure { partition, config } => {
                 if let Some(partition) = self.partition(partition) {
-                    partition.note_retention(&config, now_ms);
                     partition.configure(config);
                 }
             }

@@ -45,8 +45,7 @@ impl Shard {
         if std::mem::replace(&mut self.guard.seen, level) != level {
             // Leaders may have to hand over, and followers report the level in their responses.
             self.for_all(now_ms, move |shard, id| {
-                if let Some(partition) = shard.partition(id) {
-                    partition.note_level(level);
+                if shard.partition(id).is_some() {
                     shard.wake(id);
                 }
             });

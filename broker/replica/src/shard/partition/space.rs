@@ -25,9 +25,6 @@ use crate::replication::{broker_id, is_witness};
 use crate::shard::event::{Acks, AppendError};
 use crate::space::{Level, Purpose, Space, refusal, signed};
 
-/// Time for ordinary retention to free the disk, before a lowered `retention.bytes` is enforced.
-const ENFORCE_AFTER_MS: i64 = 5_000;
-
 /// A replica's use of its broker's disk, and what it knows of the other replicas' disks.
 #[derive(Default)]
 pub(super) struct DiskUse {
@@ -40,8 +37,6 @@ pub(super) struct DiskUse {
     /// The entry before those that this follower refused last.
     refused_after: Option<u64>,
     leader_log_start_offset: i64,
-    /// Set if `retention.bytes` was lowered since the disk is low: from when on it is a hard limit.
-    enforce_at_ms: Option<i64>,
 }
 
 impl DiskUse {
@@ -92,11 +87,6 @@ impl DiskUse {
             config.segment_bytes = config.segment_bytes.min(space.segment_bytes_max());
         }
         config
-    }
-
-    /// Retention has removed segments, whose space takes a moment to become free.
-    pub fn note_removal(&mut self, now_ms: i64) {
-        self.enforce_at_ms = self.enforce_at_ms.map(|_| now_ms + ENFORCE_AFTER_MS);
     }
 }
 
@@ -269,38 +259,16 @@ impl Partition {
         }
     }
 
-    /// Called before the topic's settings change to `config`.
-    pub(crate) fn note_retention(&mut self, config: &TopicConfig, now_ms: i64) {
-        // A negative value means no limit.
-        let [old, new] = [&*self.config, config].map(|it| it.retention_bytes.cast_unsigned());
-        if new != old {
-            let is_urgent = new < old && self.disk_use.level() > Level::Enough;
-            self.disk_use.enforce_at_ms = is_urgent.then_some(now_ms + ENFORCE_AFTER_MS);
-        }
-    }
-
-    pub(crate) fn note_level(&mut self, level: Level) {
-        if level == Level::Enough {
-            self.disk_use.enforce_at_ms = None;
-        }
-    }
-
-    /// The offset to which a disk that is low moves the log's start, if that is a move.
-    ///
-    /// Retention keeps a segment that has any of the newest `retention.bytes`. If the operator has
-    /// lowered that setting to free this disk, and nothing else does, such a segment goes too.
-    pub(super) fn urgent_log_start(&self, now_ms: i64) -> Option<i64> {
+    /// The leader's log start, if this follower's disk is low and its own log starts earlier.
+    pub(super) fn urgent_log_start(&self) -> Option<i64> {
         let (disk_use, committed) = (&self.disk_use, self.view.high_watermark());
         let log = self.log().filter(|_| disk_use.level() > Level::Enough)?;
-        let is_enforced = disk_use.enforce_at_ms.is_some_and(|at_ms| at_ms <= now_ms);
-        let oversized = log.oversized_segment_end();
-        let enforced = oversized.filter(|end| is_enforced && *end <= committed);
-        let start = enforced.max(Some(disk_use.leader_log_start_offset.min(committed)));
-        start.filter(|start| *start > log.log_start_offset())
+        let start = disk_use.leader_log_start_offset.min(committed);
+        (start > log.log_start_offset()).then_some(start)
     }
 
-    pub(super) fn move_log_start_if_urgent(&mut self, now_ms: i64) {
-        let Some(offset) = self.urgent_log_start(now_ms) else {
+    pub(super) fn move_log_start_if_urgent(&mut self) {
+        let Some(offset) = self.urgent_log_start() else {
             return;
         };
         let (topic, partition) = (Arc::clone(&self.topic), self.view.key().index);

@@ -80,12 +80,12 @@ impl Partition {
             || (self.config.cleanup_policy.compact && log.is_old(now_ms))
             || self.snapshot_offset.max(0) < limit.min(log.active_base_offset())
             || log.has_expired(now_ms, limit, group.committed())
-            || self.urgent_log_start(now_ms).is_some()
+            || self.urgent_log_start().is_some()
     }
 
     /// Removes segments that retention lets go, and ends one that is overdue. Waits for the disk.
     pub fn maintain(&mut self, now_ms: i64) {
-        self.move_log_start_if_urgent(now_ms);
+        self.move_log_start_if_urgent();
         self.roll_and_expire(now_ms);
         if self.log().is_some_and(Log::has_failed) {
             // The kernel reports a failure once, so a sync that is under way may seem to succeed.
@@ -132,7 +132,6 @@ impl Partition {
             Ok(deleted) if deleted.is_empty() => {}
             Ok(deleted) => {
                 logging::info!(%topic, segments = deleted.len(), "retention removed segments");
-                self.disk_use.note_removal(now_ms);
                 self.view.publish_change();
             }
             Err(error) => logging::warn!(%topic, %error, "retention could not remove segments"),
