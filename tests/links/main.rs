@@ -4,6 +4,7 @@
 //! mostly wait, so one test runs them concurrently. `LINKS_SCENARIO` selects them by a part of
 //! their name, such as `outage`.
 
+mod configs;
 mod divergence;
 mod export;
 mod faults;
@@ -37,6 +38,7 @@ macro_rules! scenarios {
 
 /// Each has topics and groups of its own.
 const CONCURRENT: &[Scenario] = scenarios![
+    configs::a_mirror_follows_what_neither_link_nor_operator_sets,
     divergence::a_recreated_topic_stops_its_mirror,
     export::batches_shrink_to_the_limit_of_the_target,
     export::a_busy_partition_does_not_starve_the_next,

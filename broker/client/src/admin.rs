@@ -20,7 +20,7 @@ use super::error::{ClientError, check};
 use super::range_assignor::decode_assignment;
 use super::{CommittedOffset, TopicPartition};
 
-const RESOURCE_TOPIC: i8 = 2;
+pub(super) const RESOURCE_TOPIC: i8 = 2;
 /// Later versions name topics by id.
 const DELETE_TOPICS_VERSION_MAX: i16 = 5;
 /// Later versions ask for several groups at once.
@@ -28,7 +28,7 @@ const OFFSET_FETCH_VERSION_MAX: i16 = 7;
 const CONFIG_SET: i8 = 0;
 const CONFIG_DELETE: i8 = 1;
 /// `ConfigEntry.ConfigSource.DYNAMIC_TOPIC_CONFIG`.
-const SOURCE_TOPIC: i8 = 1;
+pub(super) const SOURCE_TOPIC: i8 = 1;
 
 /// A topic to be created.
 #[derive(Clone, Debug, Default)]

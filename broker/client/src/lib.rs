@@ -5,6 +5,7 @@
 //! `consumer`, `group` and `admin` are the operations. Everything takes `&mut self`: to do two
 //! things at once, open two clients.
 
+pub mod bulk;
 mod group_admin;
 pub mod transaction;
 

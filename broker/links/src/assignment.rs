@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::board::{Failure, Report};
 use crate::fetcher::{self, Assigned, Assignment};
-use crate::link::{Error, Link, Mirrored, change_mirror, count};
+use crate::link::{Error, Link, Mirrored, change_mirror, count, topics_by_name};
 use crate::tasks::Tasks;
 
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -57,16 +57,13 @@ async fn assign(link: &Link, source: &mut Client) -> Result<(Assignment, Report)
     if led.is_empty() {
         return Ok((assignment, report));
     }
-    let names = Vec::from_iter(led.iter().map(|(it, _)| it.topic.name.as_str()));
+    let names = Vec::from_iter(led.iter().map(|(it, _)| it.source_name()));
     let metadata = source.metadata(Some(&names)).await?;
-    let topics = metadata.topics.iter();
-    let topics: HashMap<_, _> = topics
-        .filter_map(|it| Some((it.name.as_ref()?.as_str(), it)))
-        .collect();
+    let topics = topics_by_name(&metadata);
     for (mirrored, handles) in led {
         let topic = &mirrored.topic;
         let assigning = async {
-            let found = topics.get(topic.name.as_str()).copied();
+            let found = topics.get(mirrored.source_name()).copied();
             let found = link.check_source(&mirrored, &metadata, found).await?;
             // Jobs must know of new partitions before the others move their watermarks.
             let partitions = count(&found.partitions);

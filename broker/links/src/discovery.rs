@@ -1,6 +1,6 @@
 //! Lists the source's topics, and creates a mirror for each that a rule matches.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use streamgauge_client::Client;
@@ -8,7 +8,7 @@ use streamgauge_client::list_offsets::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP};
 use streamgauge_cluster::controller::command::Command;
 use streamgauge_cluster::controller::decide::NewTopic;
 use streamgauge_cluster::controller::mirrors::{Mirror, MirrorChange, MirrorState};
-use streamgauge_config::{ConfigMap, topic_definition};
+use streamgauge_config::ConfigMap;
 use streamgauge_process::{ids, logging};
 use streamgauge_protocol::error::{ErrorCode, ParseResponseErrorCode};
 use streamgauge_protocol::messages::metadata_response::MetadataResponseTopic;
@@ -16,21 +16,11 @@ use streamgauge_replica::topics::LINK_ALERTS_TOPIC;
 
 use crate::board::{Failure, Report};
 use crate::config::MirrorRule;
+use crate::following::Following;
 use crate::link::{Error, Link, Mirrored, RETRY_BACKOFF, change_mirror, count, refusal};
+use crate::topic_configs::{self, Layers, Phase, Plan};
 
 const INTERVAL: Duration = Duration::from_secs(4);
-
-/// The configs that a new mirror takes from its source topic.
-const COPIED_CONFIGS: [&str; 8] = [
-    "cleanup.policy",
-    "delete.retention.ms",
-    "max.compaction.lag.ms",
-    "max.message.bytes",
-    "message.timestamp.type",
-    "min.compaction.lag.ms",
-    "retention.bytes",
-    "retention.ms",
-];
 
 struct Discovery<'l> {
     link: &'l Link,
@@ -39,6 +29,7 @@ struct Discovery<'l> {
     /// `from: latest` applies only to these topics of the first listing. A pattern with a mirror
     /// is older than this task, so its other topics were created after it.
     first_topics: Option<BTreeSet<String>>,
+    following: Following,
 }
 
 pub async fn run(link: &Link) {
@@ -53,6 +44,7 @@ pub async fn run(link: &Link) {
         source: link.connect_patiently(&reporter).await,
         cluster_id: String::new(),
         first_topics: None,
+        following: Following::default(),
     };
     loop {
         match discovery.round().await {
@@ -93,7 +85,11 @@ impl Discovery<'_> {
         let (config, node) = (&self.link.config, &self.link.node);
         create_alert_topic(self.link).await?;
         let metadata = self.source.metadata(None).await?;
-        self.cluster_id = metadata.cluster_id.unwrap_or_default().to_string();
+        self.cluster_id = metadata
+            .cluster_id
+            .as_deref()
+            .unwrap_or_default()
+            .to_owned();
         if node
             .controller
             .read(|image| image.cluster_id() == self.cluster_id)
@@ -105,12 +101,13 @@ impl Discovery<'_> {
             Some((name, topic, config.rule_for(name)?))
         }));
         let names = || matched.iter().map(|(name, ..)| *name);
+        let all = Mirrored::all(node);
+        let own = all.iter().filter(|it| it.mirror.link == self.link.name);
+        // A mirror keeps its name if the prefix changes.
+        let mirrors: HashMap<_, _> = own.map(|it| (it.source_name(), it)).collect();
         self.first_topics.get_or_insert_with(|| {
-            let mut mirrors = Mirrored::all(node);
-            mirrors.retain(|it| it.mirror.link == self.link.name);
             let patterns = config.mirror.iter().flat_map(|rule| &rule.topics);
-            let new = patterns
-                .filter(|pattern| !mirrors.iter().any(|it| pattern.matches(&it.topic.name)));
+            let new = patterns.filter(|pattern| !mirrors.keys().any(|name| pattern.matches(name)));
             new.flat_map(|pattern| names().filter(|name| pattern.matches(name)))
                 .map(str::to_owned)
                 .collect()
@@ -123,8 +120,9 @@ impl Discovery<'_> {
         for pattern in config.mirror.iter().flat_map(|rule| &rule.topics) {
             if !names().any(|name| pattern.matches(name)) {
                 report.warnings.push(format!(
-                    "the regular expression '{}' matches no source topic; exported and internal \
-                     topics are left out, as are those that the link's user may not describe",
+                    "the regular expression '{}' matches no source topic; excluded, exported and \
+                     internal topics are left out, as are those that the link's user may not \
+                     describe",
                     pattern.text
                 ));
             }
@@ -138,69 +136,52 @@ impl Discovery<'_> {
                 "the topic to export, '{topic}', does not exist yet"
             ));
         }
-        for (name, topic, rule) in matched {
-            if let Err(error) = self.reconcile(name, topic, rule).await {
-                report.failures.insert(Failure::of_topic(name, error));
+        for (name, found, rule) in matched {
+            let (local_name, outcome) = match mirrors.get(name) {
+                Some(mirrored) => {
+                    let checked = self.check_promoted(mirrored, found).await;
+                    (mirrored.topic.name.clone(), checked)
+                }
+                None => (
+                    config.mirror_name(name),
+                    self.create(name, found, rule).await,
+                ),
+            };
+            if let Err(error) = outcome {
+                report
+                    .failures
+                    .insert(Failure::of_topic(&local_name, error));
             }
         }
+        self.following
+            .round(self.link, &mut self.source, &metadata, &mut report)
+            .await?;
         Ok(report)
     }
 
-    async fn reconcile(
+    /// Fails if a producer has stayed on the source of a promoted topic.
+    async fn check_promoted(
         &mut self,
-        name: &str,
+        mirrored: &Mirrored,
         found: &MetadataResponseTopic,
-        rule: &MirrorRule,
     ) -> Result<(), Error> {
-        let node = &self.link.node;
-        let local = node.controller.read(|image| {
-            let topic = image.topic(name)?;
-            Some((topic.clone(), image.mirror(topic.topic_id).cloned()))
-        });
-        let Some((topic, mirror)) = local else {
-            return self.create(name, found, rule).await;
-        };
-        if let Some(other) = mirror.as_ref().filter(|it| it.link != self.link.name) {
-            let name = &other.link;
-            return Err(format!(
-                "it belongs to link '{name}'; use that name, or narrow the pattern"
-            )
-            .into());
-        }
-        let mirror = mirror.ok_or(
-            "a local topic has this name and is no mirror of this link; delete it, or narrow the \
-             pattern",
-        )?;
-        let has_configs = rule
-            .configs
-            .iter()
-            .all(|(name, value)| topic.configs.get(name) == Some(value));
-        match &mirror.state {
-            MirrorState::Active if !has_configs => {
-                let change = MirrorChange::Configure(rule.configs.clone());
-                change_mirror(node, topic.topic_id, change).await?;
-            }
+        let before = match &mirrored.mirror.state {
             MirrorState::Promoted {
-                source_ends: Some(before),
-            } => {
-                let all = 0..count(&found.partitions);
-                if self
-                    .source
-                    .list_offsets(name, all, LATEST_TIMESTAMP, false)
-                    .await?
-                    != *before
-                {
-                    return Err(format!(
-                        "the source got records after the promotion, and they are not here. Move \
-                         their producer, copy them, and take the topic out of the link. The \
-                         end offsets were {before:?}"
-                    )
-                    .into());
-                }
-            }
-            _ => {}
+                source_ends: Some(ends),
+            } if !mirrored.mirror.is_forced => ends,
+            _ => return Ok(()),
+        };
+        let (name, all) = (mirrored.source_name(), 0..count(&found.partitions));
+        let ends = self.source.list_offsets(name, all, LATEST_TIMESTAMP, false);
+        if ends.await? == *before {
+            return Ok(());
         }
-        Ok(())
+        Err(format!(
+            "the source got records after the promotion, and they are not here. Move their \
+             producer, copy them, and take the topic out of the link. The end offsets were \
+             {before:?}"
+        )
+        .into())
     }
 
     async fn create(
@@ -209,6 +190,18 @@ impl Discovery<'_> {
         found: &MetadataResponseTopic,
         rule: &MirrorRule,
     ) -> Result<(), Error> {
+        let (node, local_name) = (&self.link.node, self.link.config.mirror_name(name));
+        let remedy = "exclude the topic, or give this link a prefix";
+        if let Some(other) = Mirrored::named(node, &local_name) {
+            let link = &other.mirror.link;
+            return Err(format!("it belongs to link '{link}'; use that name, {remedy}").into());
+        }
+        if node.controller.read(|it| it.topic(&local_name).is_some()) {
+            return Err(format!(
+                "a local topic has this name and is no mirror of this link; delete it, {remedy}"
+            )
+            .into());
+        }
         if let Some(code) = found.error_code.err() {
             return Err(refusal(code).into());
         }
@@ -221,6 +214,7 @@ impl Discovery<'_> {
             true => LATEST_TIMESTAMP,
             false => EARLIEST_TIMESTAMP,
         };
+        let plan = self.configs(name, rule).await?;
         let mirror = Mirror {
             link: self.link.name.clone(),
             source_cluster_id: self.cluster_id.clone(),
@@ -230,13 +224,16 @@ impl Discovery<'_> {
                 .list_offsets(name, 0..partitions, start, true)
                 .await?,
             state: MirrorState::Active,
+            source_topic: (local_name != name).then(|| name.to_owned()),
+            managed_configs: plan.managed,
+            is_forced: false,
         };
         let new = NewTopic {
-            name: name.to_owned(),
+            name: local_name.clone(),
             partitions,
             replication_factor: rule.replication_factor.unwrap_or(-1),
             assignments: Vec::new(),
-            configs: self.configs(name, rule).await?,
+            configs: plan.configs,
             internal: false,
         };
         change_mirror(
@@ -247,14 +244,14 @@ impl Discovery<'_> {
         .await?;
         logging::info!(
             link = self.link.name,
-            topic = name,
+            topic = local_name,
             partitions,
             "created a mirror"
         );
         Ok(())
     }
 
-    async fn configs(&mut self, name: &str, rule: &MirrorRule) -> Result<ConfigMap, Error> {
+    async fn configs(&mut self, name: &str, rule: &MirrorRule) -> Result<Plan, Error> {
         let entries = match self.source.describe_topic_configs(name).await {
             Ok(entries) => entries,
             Err(error) if error.is_retriable() => return Err(error.into()),
@@ -268,17 +265,13 @@ impl Discovery<'_> {
                 .into());
             }
         };
-        let entries = entries
-            .into_iter()
-            .filter(|it| COPIED_CONFIGS.contains(&&*it.name));
-        let valid = entries.filter_map(|entry| {
-            let value = entry.value?;
-            topic_definition(&entry.name)?
-                .definition
-                .parse(&value)
-                .ok()?;
-            Some((entry.name, value))
-        });
-        Ok(valid.chain(rule.configs.clone()).collect())
+        let layers = Layers {
+            source: Some(&entries),
+            link: Some(&rule.configs),
+            current: &ConfigMap::new(),
+            managed: None,
+            defaults: &topic_configs::defaults(&self.link.node),
+        };
+        Ok(topic_configs::plan(layers, Phase::Mirroring))
     }
 }

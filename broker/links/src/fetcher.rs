@@ -68,6 +68,10 @@ impl Assigned {
         &self.mirrored.topic.name
     }
 
+    fn source_topic(&self) -> &str {
+        self.mirrored.source_name()
+    }
+
     fn append(&self, batches: Vec<Bytes>) -> Vec<PendingAppend> {
         let wait_ms = COMMIT_TIMEOUT.as_millis() as i64;
         batches
@@ -184,7 +188,7 @@ impl Fetcher {
             let key = assigned.key();
             let data = answers.get(&(assigned.source_topic_id, "", key.index));
             let Some(data) =
-                data.or_else(|| answers.get(&(Uuid::nil(), assigned.topic(), key.index)))
+                data.or_else(|| answers.get(&(Uuid::nil(), assigned.source_topic(), key.index)))
             else {
                 continue;
             };
@@ -246,7 +250,9 @@ impl Fetcher {
                     .with_partition_max_bytes(PARTITION_BYTES_MAX)
             });
             let topic = FetchTopic::default()
-                .with_topic(TopicName(StrBytes::from_string(first.topic().to_owned())))
+                .with_topic(TopicName(StrBytes::from_string(
+                    first.source_topic().to_owned(),
+                )))
                 .with_topic_id(first.source_topic_id);
             Some(topic.with_partitions(partitions.collect()))
         });
@@ -338,7 +344,7 @@ impl Fetcher {
         assigned: &Assigned,
         cursor: &mut Cursor,
     ) -> Result<Result<Vec<Bytes>, CursorError>, Error> {
-        let (topic, index) = (assigned.topic(), assigned.key().index);
+        let (topic, index) = (assigned.source_topic(), assigned.key().index);
         let client = match &mut self.client {
             Some(client) => client,
             none => none.insert(self.link.connect().await?),
@@ -358,7 +364,9 @@ impl Fetcher {
                 cursor.next_offset(),
                 start - 1
             );
-            self.link.board.note(&Failure::of_topic(topic, lost));
+            self.link
+                .board
+                .note(&Failure::of_topic(assigned.topic(), lost));
         }
         Ok(cursor.out_of_range(start, end))
     }

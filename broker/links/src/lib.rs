@@ -3,8 +3,8 @@
 //!
 //! | work | runs on | its position is |
 //! |---|---|---|
-//! | `discovery`, `offsets`, `promotion` | the controller | in the metadata and the groups |
-//! | `assignment`, `fetcher` | the leader of each mirrored partition | the end of the local log |
+//! | `discovery`, `following`, `offsets`, `promotion` | the controller | in the metadata and groups |
+//! | `assignment`, `fetcher`, `retention` | the leader of each mirrored partition | the local log |
 //! | `export` | the leader of the topic's first partition | a group's offsets on the source |
 //! | `alert` | the leader of `__link_alerts` | in that topic |
 //!
@@ -19,11 +19,14 @@ mod export;
 mod promotion;
 
 mod fetcher;
+mod following;
 mod offsets;
+mod retention;
 pub mod status;
 
 mod cursor;
 mod link;
+mod topic_configs;
 
 mod board;
 pub mod config;

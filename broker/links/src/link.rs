@@ -1,6 +1,6 @@
 //! The links of this broker, with the clients and the metadata that their tasks share.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -162,6 +162,29 @@ impl Mirrored {
             mirrors.collect()
         })
     }
+
+    pub fn named(node: &Node, name: &str) -> Option<Mirrored> {
+        node.controller.read(|image| {
+            let topic = Arc::clone(image.topic(name)?);
+            let mirror = Arc::clone(image.mirror(topic.topic_id)?);
+            Some(Mirrored { topic, mirror })
+        })
+    }
+
+    /// The topic's name in requests to the source. Users see its local name.
+    pub fn source_name(&self) -> &str {
+        self.mirror
+            .source_topic
+            .as_ref()
+            .unwrap_or(&self.topic.name)
+    }
+}
+
+pub fn topics_by_name(metadata: &MetadataResponse) -> HashMap<&str, &MetadataResponseTopic> {
+    let topics = metadata.topics.iter();
+    topics
+        .filter_map(|it| Some((it.name.as_ref()?.as_str(), it)))
+        .collect()
 }
 
 pub async fn change_mirror(

@@ -11,15 +11,15 @@ use streamgauge_client::{Client, ClientError, CommittedOffset, TopicPartition};
 use streamgauge_protocol::error::ErrorCode;
 
 use crate::board::{Failure, Report};
-use crate::link::{Error, Link, Mirrored, count, offset_of};
+use crate::link::{Error, Link, Mirrored, count, offset_of, topics_by_name};
 
 const INTERVAL: Duration = Duration::from_secs(5);
 /// The metadata that tells a copy from an offset that a client has committed here.
 const COPY_MARK: &str = "streamgauge-link";
 
 pub type Offsets = BTreeMap<TopicPartition, CommittedOffset>;
-/// The end offsets of mirrors, by topic and partition.
-pub type Ends = BTreeMap<String, Vec<i64>>;
+/// The local name and the end offsets of mirrors, by their name on the source.
+pub type Ends = BTreeMap<String, (String, Vec<i64>)>;
 
 #[derive(PartialEq, Eq)]
 pub enum Copied {
@@ -44,14 +44,12 @@ async fn round(link: &Link, source: &mut Client) -> Result<Report, Error> {
     let (mut report, mut ends) = (Report::default(), Ends::new());
     let mut local = link.connect_locally().await?;
     let mirrors = link.active_mirrors();
-    let names = Vec::from_iter(mirrors.iter().map(|it| it.topic.name.as_str()));
+    let names = Vec::from_iter(mirrors.iter().map(|it| it.source_name()));
     let metadata = source.metadata(Some(&names)).await?;
+    let topics = topics_by_name(&metadata);
     for mirrored @ Mirrored { topic, .. } in &mirrors {
-        let found = metadata.topics.iter().find(|it| {
-            it.name
-                .as_ref()
-                .is_some_and(|name| name.as_str() == topic.name)
-        });
+        let name = mirrored.source_name();
+        let found = topics.get(name).copied();
         // The leaders of the mirror report this error.
         if link.check_source(mirrored, &metadata, found).await.is_ok() {
             let all = 0..count(&topic.partitions);
@@ -59,7 +57,7 @@ async fn round(link: &Link, source: &mut Client) -> Result<Report, Error> {
                 .list_offsets(&topic.name, all, LATEST_TIMESTAMP, false)
                 .await
             {
-                Ok(offsets) => drop(ends.insert(topic.name.clone(), offsets)),
+                Ok(offsets) => drop(ends.insert(name.to_owned(), (topic.name.clone(), offsets))),
                 Err(error) => drop(
                     report
                         .failures
@@ -99,15 +97,14 @@ pub async fn matching_groups(
     link: &Link,
     source: &mut Client,
 ) -> Result<Vec<ListedGroup>, ClientError> {
-    let patterns = &link.config.groups;
-    if patterns.is_empty() {
+    if link.config.groups.is_empty() {
         return Ok(Vec::new());
     }
     // Share groups and those of Kafka Connect's workers have no offsets.
     let groups = source.list_groups().await?.into_iter();
     let groups = groups.filter(|it| matches!(&*it.protocol_type, "" | "consumer" | "streams"));
     Ok(groups
-        .filter(|listed| patterns.iter().any(|it| it.matches(&listed.group)))
+        .filter(|listed| link.config.copies_group(&listed.group))
         .collect())
 }
 
@@ -126,7 +123,11 @@ pub async fn copy(
     }
     let here = local.fetch_offsets(group, false).await?;
     let changes = Vec::from_iter(committed.into_iter().filter_map(|(id, source)| {
-        let end = offset_of(ends.get(&id.topic)?, id.partition)?;
+        let (name, ends) = ends.get(&id.topic)?;
+        let (id, end) = (
+            TopicPartition::new(name, id.partition),
+            offset_of(ends, id.partition)?,
+        );
         decide(source, here.get(&id), end).map(|copy| (id, copy))
     }));
     if changes.is_empty() {

@@ -102,7 +102,7 @@ async fn attempt(link: &Link, mirrored: &Mirrored) -> Result<(), Error> {
     let local_starts = local
         .list_offsets(topic, all(), EARLIEST_TIMESTAMP, false)
         .await?;
-    let copied_ends = Ends::from([(topic.to_owned(), ends.clone())]);
+    let copied_ends = Ends::from([(topic.to_owned(), (topic.to_owned(), ends.clone()))]);
 
     let _copying = link.copying_offsets.lock().await;
     for (group, committed) in offsets_of_stopped_groups(link, &mut source, topic).await? {

@@ -14,7 +14,7 @@ use crate::board::{Board, lock};
 use crate::config::{self, LinkConfigs};
 use crate::link::{Link, Links};
 use crate::tasks::Tasks;
-use crate::{alert, assignment, discovery, export, offsets};
+use crate::{alert, assignment, discovery, export, offsets, retention};
 
 const TICK: Duration = Duration::from_millis(250);
 const RELOAD_INTERVAL: Duration = Duration::from_secs(4);
@@ -24,6 +24,7 @@ enum Work {
     Discovery,
     Offsets,
     Mirrors,
+    Retention,
     Export(String, Uuid),
 }
 
@@ -51,6 +52,7 @@ pub async fn run(
                     Work::Discovery => discovery::run(&link).await,
                     Work::Offsets => offsets::run(&link).await,
                     Work::Mirrors => assignment::run(&link).await,
+                    Work::Retention => retention::run(&link).await,
                     Work::Export(topic, id) => export::run(&link, &topic, id).await,
                 }
             }
@@ -117,7 +119,7 @@ fn work_here(link: &Link) -> Vec<Work> {
     if controller.read(|image| image.check_link_level()).is_err() {
         return Vec::new();
     }
-    let mut work = vec![Work::Mirrors];
+    let mut work = vec![Work::Mirrors, Work::Retention];
     if controller.is_active() {
         work.push(Work::Discovery);
         work.extend((!link.config.groups.is_empty()).then_some(Work::Offsets));

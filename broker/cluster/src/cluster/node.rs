@@ -30,7 +30,7 @@ use crate::controller::command::{self, Command, CommandAnswer};
 use crate::controller::decide::{Placement, Refusal};
 use crate::controller::image::{BrokerAddress, BrokerInfo, Image, Topic};
 use crate::controller::levels::{Format, Levels};
-use crate::controller::mirrors;
+use crate::controller::mirrors::{self, MirrorUpdate};
 
 /// How long a broker waits for its own image to show a change that the controller has made for it.
 const APPLY_PATIENCE: Duration = Duration::from_secs(5);
@@ -424,6 +424,16 @@ impl Node {
             .write(move |image| command::decide(image, command))
             .await;
         decided.unwrap_or_else(CommandAnswer::refused)
+    }
+
+    /// Updates a mirror. This broker must be the controller.
+    pub async fn update_mirror(self: &Arc<Self>, update: MirrorUpdate) -> Result<(), Refusal> {
+        let node = Arc::clone(self);
+        let decide = move |image: &Image| match update.decide(image, &node.placement(image)) {
+            Ok(records) => (records, Ok(())),
+            Err(refusal) => (Vec::new(), Err(refusal)),
+        };
+        self.write_for(&Caller::broker(), decide).await?
     }
 
     /// Registers this broker with the cluster, and retries until that succeeds. The cluster refuses

@@ -70,6 +70,8 @@ pub enum Format {
     /// The metrics topic, which earlier versions let clients write to; health requests between
     /// brokers.
     SelfMonitoring,
+    /// Mirrors whose name differs from that of their source topic.
+    MirrorPrefix,
 }
 
 impl Format {
@@ -90,6 +92,7 @@ impl Format {
             | Self::PartitionedJoins
             | Self::Links => 31,
             Self::SelfMonitoring => 32,
+            Self::MirrorPrefix => 32,
         }
     }
 }

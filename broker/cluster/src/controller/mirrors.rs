@@ -10,13 +10,15 @@ use streamgauge_replica::shard::mirror::read_only;
 use uuid::Uuid;
 
 use super::decide::{NewTopic, Placement, Refusal, create_partitions, create_topic};
-use super::image::Image;
+use super::image::{Image, Topic};
 use super::levels::{Format, METADATA_VERSION};
 use super::namesakes::check_directories;
 use super::record::MetadataRecord;
+use super::witnesses;
 
 /// The most partitions that one link mirrors. Each is named in every fetch.
 const LINK_PARTITIONS_MAX: usize = 10_000;
+const NO_MIRROR: &str = "the topic is no longer a mirror";
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mirror {
@@ -28,6 +30,23 @@ pub struct Mirror {
     /// The first offset to copy, by partition. Partitions that are added later begin at 0.
     pub start_offsets: Vec<i64>,
     pub state: MirrorState,
+    /// The topic's name on the source, if the link has given the mirror a prefix.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source_topic: Option<String>,
+    /// `None` if a release that does not follow configs has written this record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub managed_configs: Option<ManagedConfigs>,
+    /// Whether the promotion was forced, so that the source may have had other end offsets.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_forced: bool,
+}
+
+/// The configs that the link has set on a mirror. Any other value is an operator's.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ManagedConfigs {
+    pub from_source: ConfigMap,
+    pub from_link: ConfigMap,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,8 +57,10 @@ pub enum MirrorState {
     Stopped {
         reason: String,
     },
-    /// The topic is an ordinary one. A forced promotion does not know the source's ends.
+    /// The topic is an ordinary one.
     Promoted {
+        /// The mirror's end offsets at its promotion. Unless that was forced, they were also the
+        /// source's. Earlier releases left them out of a forced promotion.
         source_ends: Option<Vec<i64>>,
     },
 }
@@ -57,9 +78,123 @@ pub enum MirrorChange {
     State(MirrorState),
 }
 
+/// New configs for a mirror, and perhaps its promotion. All of it takes effect, or nothing.
+#[derive(Debug, Clone)]
+pub struct MirrorUpdate {
+    topic_id: Uuid,
+    /// The configs from which the new ones were derived.
+    expected: ConfigMap,
+    configs: ConfigMap,
+    managed: Option<ManagedConfigs>,
+    promotion: Option<Promoting>,
+}
+
+#[derive(Debug, Clone)]
+struct Promoting {
+    ends: Vec<i64>,
+    replicas: usize,
+    is_forced: bool,
+}
+
+impl MirrorUpdate {
+    pub fn new(topic: &Topic, configs: ConfigMap, managed: Option<ManagedConfigs>) -> Self {
+        MirrorUpdate {
+            topic_id: topic.topic_id,
+            expected: topic.configs.clone(),
+            configs,
+            managed,
+            promotion: None,
+        }
+    }
+
+    /// Also promotes the mirror at these end offsets, and adds replicas to the partitions that
+    /// have fewer than `replicas`.
+    pub fn promoting(mut self, ends: Vec<i64>, replicas: usize, is_forced: bool) -> Self {
+        self.promotion = Some(Promoting {
+            ends,
+            replicas,
+            is_forced,
+        });
+        self
+    }
+
+    pub(crate) fn decide(
+        self,
+        image: &Image,
+        placement: &Placement,
+    ) -> Result<Vec<MetadataRecord>, Refusal> {
+        let invalid = |reason| Refusal::new(ErrorCode::InvalidRequest, reason);
+        let topic_id = self.topic_id;
+        let mirror = image.mirror(topic_id).filter(|it| !it.is_promoted());
+        let found = image.topic_by_id(topic_id).zip(mirror);
+        let (topic, mirror) = found.ok_or_else(|| invalid(NO_MIRROR))?;
+        if topic.configs != self.expected {
+            return Err(invalid("the mirror's configs have just been changed"));
+        }
+        let mut mirror = Mirror {
+            managed_configs: self.managed,
+            ..Mirror::clone(mirror)
+        };
+        let configs = self.configs;
+        let mut records = vec![MetadataRecord::TopicConfigs { topic_id, configs }];
+        if let Some(promotion) = self.promotion {
+            if promotion.ends.len() != topic.partitions.len() {
+                return Err(invalid("the mirror has just got more partitions"));
+            }
+            records.extend(add_replicas(image, placement, topic, promotion.replicas));
+            let source_ends = Some(promotion.ends);
+            mirror.state = MirrorState::Promoted { source_ends };
+            mirror.is_forced = promotion.is_forced;
+        }
+        records.push(MetadataRecord::Mirror { topic_id, mirror });
+        Ok(records)
+    }
+}
+
+/// Starts the reassignments that give each partition `count` replicas, on running brokers.
+fn add_replicas(
+    image: &Image,
+    placement: &Placement,
+    topic: &Topic,
+    count: usize,
+) -> Vec<MetadataRecord> {
+    let brokers = &placement.brokers;
+    let partitions = (0..).take(topic.partitions.len());
+    let records = partitions.filter_map(|partition| {
+        let (_, present) = topic.target(partition);
+        // The brokers that follow the preferred leader are in other racks.
+        let leader = brokers.iter().position(|it| Some(it) == present.first());
+        let (before, after) = brokers.split_at(leader.unwrap_or(0));
+        let others = after
+            .iter()
+            .chain(before)
+            .filter(|it| !present.contains(it));
+        let target = Vec::from_iter(present.iter().chain(others).take(count).copied());
+        (target.len() > present.len()).then(|| MetadataRecord::PartitionReassigning {
+            topic_id: topic.topic_id,
+            partition,
+            witness: witnesses::choose(image, &placement.fenced, &target),
+            target,
+            then: None,
+        })
+    });
+    records.collect()
+}
+
 impl Mirror {
     pub fn is_promoted(&self) -> bool {
         matches!(self.state, MirrorState::Promoted { .. })
+    }
+
+    /// Whether the link applies `retention.ms` or `retention.bytes` instead of the log. It does so
+    /// for the source's values, since the source may have raised them while the link was down.
+    pub fn defers_retention(&self, topic: &Topic, name: &str) -> bool {
+        let is_followed = |name: &str| {
+            let managed = self.managed_configs.as_ref();
+            let value = managed.and_then(|it| it.from_source.get(name));
+            value.is_some() && value == topic.configs.get(name)
+        };
+        self.state == MirrorState::Active && is_followed("retention.ms") && is_followed(name)
     }
 }
 
@@ -100,13 +235,19 @@ pub fn decide(
     let mirror = image.mirror(topic_id).filter(|it| !it.is_promoted());
     let record = match (change, image.topic_by_id(topic_id).zip(mirror)) {
         (MirrorChange::Create(new, mirror), _) => {
+            if mirror.source_topic.is_some() && !image.may_write(Format::MirrorPrefix) {
+                return Err(invalid(format!(
+                    "{METADATA_VERSION} is too low for a prefix; raise it to {} with kafka-features",
+                    Format::MirrorPrefix.level()
+                )));
+            }
             check_room(image, &mirror.link, new.partitions.unsigned_abs() as usize)?;
             let topic = create_topic(image, placement, &new, topic_id)?;
             check_directories(image, &new.name, ignores_case)?;
             // In this order, the topic is never open for producers.
             return Ok(vec![MetadataRecord::Mirror { topic_id, mirror }, topic]);
         }
-        (_, None) => return Err(invalid("the topic is no longer a mirror".to_owned())),
+        (_, None) => return Err(invalid(NO_MIRROR.to_owned())),
         (MirrorChange::Grow { partitions }, Some((topic, mirror))) => {
             let added = (partitions.unsigned_abs() as usize).saturating_sub(topic.partitions.len());
             if added == 0 {
@@ -166,8 +307,7 @@ mod tests {
         Ok(())
     }
 
-    #[test]
-    fn a_mirror_needs_its_level_has_a_limit_and_stays_promoted() {
+    fn creation(source_topic: Option<&str>) -> MirrorChange {
         let new = NewTopic {
             name: "orders".to_owned(),
             partitions: 2,
@@ -182,8 +322,54 @@ mod tests {
             source_topic_id: Uuid::nil(),
             start_offsets: vec![3, 4],
             state: MirrorState::Active,
+            source_topic: source_topic.map(str::to_owned),
+            managed_configs: None,
+            is_forced: false,
         };
-        let (image, create) = (&mut Image::default(), MirrorChange::Create(new, mirror));
+        MirrorChange::Create(new, mirror)
+    }
+
+    #[test]
+    fn a_prefix_needs_its_level() {
+        let image = &mut Image::default();
+        image.apply(MetadataRecord::Level { level: 31 });
+        let refused = change(image, creation(Some("ders"))).unwrap_err();
+        assert!(refused.contains("raise it to 32"), "{refused}");
+        image.apply(MetadataRecord::Level { level: 32 });
+        change(image, creation(Some("ders"))).unwrap();
+    }
+
+    #[test]
+    fn a_promotion_adds_replicas_and_overwrites_no_change_of_an_operator() {
+        let image = &mut Image::default();
+        image.apply(MetadataRecord::Level { level: 31 });
+        change(image, creation(None)).unwrap();
+        let placement = Placement {
+            brokers: vec![3, 1, 2],
+            fenced: vec![4],
+            partitions_default: 1,
+            replication_factor_default: 1,
+        };
+        let promotion = |image: &Image| {
+            let topic = image.topic("orders").unwrap();
+            MirrorUpdate::new(topic, ConfigMap::new(), None).promoting(vec![5, 6], 4, true)
+        };
+        let outdated = promotion(image);
+        let configs = ConfigMap::from([("retention.ms".to_owned(), "1".to_owned())]);
+        change(image, MirrorChange::Configure(configs)).unwrap();
+        assert!(outdated.decide(image, &placement).is_err());
+        for record in promotion(image).decide(image, &placement).unwrap() {
+            image.apply(MetadataRecord::decode(&record.encode()).unwrap());
+        }
+        assert_eq!(image.topic("orders").unwrap().target(1).1, [1, 2, 3]);
+        let (mirror, source_ends) = (image.mirror(ID).unwrap(), Some(vec![5, 6]));
+        assert_eq!(mirror.state, MirrorState::Promoted { source_ends });
+        assert!(mirror.is_forced);
+    }
+
+    #[test]
+    fn a_mirror_needs_its_level_has_a_limit_and_stays_promoted() {
+        let (image, create) = (&mut Image::default(), creation(None));
         image.apply(MetadataRecord::Level { level: 30 });
         assert!(
             change(image, create.clone())

@@ -105,6 +105,15 @@ impl Parser<'_> {
                         link.mirror.push(parser.rule(item)?);
                     }
                 }
+                "exclude" => link.exclude = patterns(list(node)?)?,
+                "prefix" => {
+                    link.prefix = scalar(node)?.to_owned();
+                    let name = link.mirror_name("t");
+                    if check_topic_name(&name).is_err() || name.starts_with("__") {
+                        let rule = "may have letters, digits, . _ and -, and not begin with __";
+                        return Err(rule.to_owned());
+                    }
+                }
                 "groups" => link.groups = patterns(list(node)?)?,
                 "export" => {
                     for topic in list(node)? {
@@ -171,6 +180,9 @@ impl Parser<'_> {
                         Ok(())
                     });
                 }
+                "exclude" | "prefix" => {
+                    return Err("is a field of the link; put it beside `mirror`".to_owned());
+                }
                 _ => {
                     let known = "topics, from, configs and replication.factor";
                     return Err(format!("unknown field; there are {known}"));
@@ -190,8 +202,8 @@ fn unknown_field(field: &str) -> &'static str {
         Some("sasl" | "ssl" | "security") => "belongs into the file that command.config names",
         Some("schema") => "use the broker setting streamgauge.schema.registry.url",
         _ => {
-            "unknown field; there are bootstrap.servers, command.config, mirror, groups, export, \
-             notify and alert_after"
+            "unknown field; there are bootstrap.servers, command.config, mirror, exclude, prefix, \
+             groups, export, notify and alert_after"
         }
     }
 }

@@ -22,6 +22,10 @@ pub struct LinkConfig {
     pub(crate) bootstrap_servers: String,
     pub(crate) security: ClientSecurity,
     pub(crate) mirror: Vec<MirrorRule>,
+    /// The source topics that no rule applies to.
+    pub(crate) exclude: Vec<Pattern>,
+    /// Precedes the names of new mirrors.
+    pub(crate) prefix: String,
     pub(crate) groups: Vec<Pattern>,
     pub(crate) export: BTreeSet<String>,
     pub(crate) notify: Vec<String>,
@@ -47,10 +51,14 @@ pub(crate) struct Pattern {
 }
 
 impl Pattern {
-    fn new(text: &str) -> Result<Pattern, String> {
+    pub fn new(text: &str) -> Result<Pattern, String> {
         let regex = Regex::new(text).and_then(|_| Regex::new(&format!("^(?:{text})$")));
         let regex = regex.map_err(|_| {
-            format!("'{text}' is no regular expression; .* stands for any text, as in orders.*")
+            let hint = match text.contains("(?!") {
+                true => "to leave topics out, use the link's field `exclude`",
+                false => ".* stands for any text, as in orders.*",
+            };
+            format!("'{text}' is no regular expression; {hint}")
         })?;
         Ok(Pattern {
             text: text.to_owned(),
@@ -66,12 +74,28 @@ impl Pattern {
 impl LinkConfig {
     /// The rule by which a source topic is mirrored.
     pub(crate) fn rule_for(&self, topic: &str) -> Option<&MirrorRule> {
-        if topic.starts_with("__") || topic == SCHEMAS_TOPIC || self.export.contains(topic) {
+        let is_reserved = |name: &str| {
+            name.starts_with("__") || name == SCHEMAS_TOPIC || self.export.contains(name)
+        };
+        if is_reserved(topic) || is_reserved(&self.mirror_name(topic)) || self.excludes(topic) {
             return None;
         }
         self.mirror
             .iter()
             .find(|rule| rule.topics.iter().any(|it| it.matches(topic)))
+    }
+
+    pub(crate) fn excludes(&self, topic: &str) -> bool {
+        self.exclude.iter().any(|it| it.matches(topic))
+    }
+
+    /// The name that a new mirror of a source topic gets.
+    pub(crate) fn mirror_name(&self, topic: &str) -> String {
+        format!("{}{topic}", self.prefix)
+    }
+
+    pub(crate) fn copies_group(&self, group: &str) -> bool {
+        self.groups.iter().any(|it| it.matches(group))
     }
 }
 

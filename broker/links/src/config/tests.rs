@@ -45,6 +45,20 @@ fn patterns_match_whole_names_but_no_internal_or_exported_topic() {
 }
 
 #[test]
+fn exclusions_hold_for_all_rules_and_a_prefix_makes_no_reserved_name() {
+    let with = |fields: &str| load_with(format!("{FILE}    {fields}\n"), "secret");
+    let link = with("exclude: orders-secret.*, clicks").unwrap();
+    assert!(link.rule_for("orders-eu").is_some());
+    assert!(link.rule_for("orders-secrets").is_none() && link.rule_for("clicks").is_none());
+    let link = with("prefix: _").unwrap();
+    assert_eq!(link.mirror_name("clicks"), "_clicks");
+    assert!(link.rule_for("clicks").is_some() && link.rule_for("_own").is_none());
+    for invalid in ["prefix: eu/", "prefix: __eu", "exclude: '*'"] {
+        assert!(with(invalid).is_err(), "{invalid}");
+    }
+}
+
+#[test]
 fn a_new_password_changes_the_link_and_another_encoding_does_not() {
     let digest = load_with(FILE, "one").unwrap().digest;
     assert_ne!(load_with(FILE, "two").unwrap().digest, digest);

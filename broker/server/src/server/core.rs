@@ -18,7 +18,7 @@ use streamgauge_config::BrokerConfig;
 use streamgauge_coordinators::coordinator::clock::Clock;
 use streamgauge_coordinators::group::service::GroupCoordinator;
 use streamgauge_coordinators::transaction::service::TransactionCoordinator;
-use streamgauge_jobs::schemas::ExternalRegistry;
+use streamgauge_jobs::schemas::{ExternalRegistry, with_mirror_subjects};
 use streamgauge_jobs::{BrokerCluster, JobsConfig};
 use streamgauge_node::services::Broker;
 use streamgauge_node::services::coordinators::ImageLookup;
@@ -264,7 +264,7 @@ pub async fn start(
         fetch_sessions: FetchSessions::new(config.max_incremental_fetch_session_cache_slots),
         auto_creations: Default::default(),
         schemas: match external_registry {
-            Some(external) => Arc::new(external),
+            Some(external) => with_mirror_subjects(external, Arc::clone(&node)),
             None => registry,
         },
         shown_schemas: Default::default(),

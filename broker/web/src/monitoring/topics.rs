@@ -108,13 +108,19 @@ fn line(broker: &Broker, topic: &TopicHandle, led: &HashMap<String, Led>) -> Top
         let topic = image.topic_by_id(topic.topic_id)?;
         topic.partitions.first().map(Vec::len)
     });
+    // The link applies the retention of a mirror, so the log's config has none.
+    let retention_of_mirror = broker.node.controller.read(|image| {
+        image.mirror_link(topic.topic_id)?;
+        let configs = &image.topic_by_id(topic.topic_id)?.configs;
+        configs.get("retention.ms")?.trim().parse().ok()
+    });
     TopicLine {
         name: topic.name.to_string(),
         partitions: topic.partition_count(),
         replicas: declared.unwrap_or_default(),
         led: led.get(&*topic.name).copied().unwrap_or_default(),
         retention_ms: match config.cleanup_policy.delete {
-            true => config.retention_ms,
+            true => retention_of_mirror.unwrap_or(config.retention_ms),
             false => -1,
         },
         is_compacted: config.cleanup_policy.compact,

@@ -558,9 +558,18 @@ impl Applier {
         for error in refused {
             logging::warn!(topic = %topic.name, %error, "a topic's setting is ignored");
         }
-        resolved.mirror_link = self.image.read(|image| {
+        self.image.read(|image| {
             let image = self.incoming.as_ref().unwrap_or(image);
-            image.mirror_link(topic.topic_id).map(str::to_owned)
+            resolved.mirror_link = image.mirror_link(topic.topic_id).map(str::to_owned);
+            let mirror = image.mirror(topic.topic_id);
+            for (name, limit) in [
+                ("retention.ms", &mut resolved.retention_ms),
+                ("retention.bytes", &mut resolved.retention_bytes),
+            ] {
+                if mirror.is_some_and(|it| it.defers_retention(topic, name)) {
+                    *limit = -1;
+                }
+            }
         });
         Arc::new(resolved)
     }

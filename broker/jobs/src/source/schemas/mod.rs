@@ -5,6 +5,7 @@
 //! failure the job waits at that record, says why, and asks again.
 
 mod external;
+mod mirrors;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,6 +21,7 @@ use streamgauge_registry::Registry;
 use crate::status::{JobState, StatusCell};
 
 pub use external::ExternalRegistry;
+pub use mirrors::with_mirror_subjects;
 
 /// The pause before a registry that has failed is asked again.
 pub(crate) const RETRY_INTERVAL: Duration = Duration::from_secs(1);

@@ -1,0 +1,120 @@
+//! Describes many topics in few requests, so that round trips do not grow with their number.
+
+use std::collections::{BTreeMap, HashMap};
+
+use streamgauge_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use streamgauge_protocol::messages::list_offsets_request::{
+    ListOffsetsPartition, ListOffsetsTopic,
+};
+use streamgauge_protocol::messages::{BrokerId, DescribeConfigsRequest, ListOffsetsRequest};
+
+use super::admin::{ConfigEntry, RESOURCE_TOPIC, SOURCE_TOPIC};
+use super::cluster::{ANY_VERSION, Client, name_of, text};
+use super::error::{ClientError, check};
+
+/// The configs of a topic take about 2 KiB in a response.
+const DESCRIBED_TOPICS_MAX: usize = 250;
+
+/// The outcome for each topic that was asked for.
+pub type ByTopic<T> = BTreeMap<String, Result<T, ClientError>>;
+
+impl Client {
+    /// Like [`Client::describe_topic_configs`], for many topics.
+    pub async fn describe_configs_of(
+        &mut self,
+        topics: &[&str],
+    ) -> Result<ByTopic<Vec<ConfigEntry>>, ClientError> {
+        let mut all = ByTopic::new();
+        for chunk in topics.chunks(DESCRIBED_TOPICS_MAX) {
+            let resources = chunk.iter().map(|topic| {
+                DescribeConfigsResource::default()
+                    .with_resource_type(RESOURCE_TOPIC)
+                    .with_resource_name(text(topic))
+                    .with_configuration_keys(None)
+            });
+            let request = DescribeConfigsRequest::default().with_resources(resources.collect());
+            for result in self.call_any(&request, ANY_VERSION).await?.results {
+                let topic = result.resource_name.to_string();
+                let message = result.error_message.map(|message| message.to_string());
+                let entries = result.configs.into_iter().map(|config| ConfigEntry {
+                    name: config.name.to_string(),
+                    value: config.value.map(|value| value.to_string()),
+                    is_own: config.config_source == SOURCE_TOPIC,
+                });
+                let checked = check(result.error_code, || format!("topic {topic}"), message);
+                all.insert(topic, checked.map(|()| entries.collect()));
+            }
+        }
+        Ok(complete(topics, all))
+    }
+
+    /// Like [`Client::list_offsets`] with `read_uncommitted`, for all partitions of many topics.
+    /// It makes one request to each leader, and does not retry.
+    pub async fn list_offsets_of(
+        &mut self,
+        topics: &[&str],
+        timestamp: i64,
+    ) -> Result<ByTopic<Vec<i64>>, ClientError> {
+        let metadata = self.metadata(Some(topics)).await?;
+        let named = metadata.topics.iter();
+        let named = Vec::from_iter(named.filter_map(|it| Some((it.name.as_ref()?.as_str(), it))));
+        let mut by_leader = BTreeMap::<i32, BTreeMap<&str, Vec<_>>>::new();
+        for (name, topic) in &named {
+            for partition in topic.partitions.iter().filter(|it| it.leader_id.0 >= 0) {
+                let asked = ListOffsetsPartition::default()
+                    .with_partition_index(partition.partition_index)
+                    .with_current_leader_epoch(-1)
+                    .with_timestamp(timestamp);
+                let of_leader = by_leader.entry(partition.leader_id.0).or_default();
+                of_leader.entry(name).or_default().push(asked);
+            }
+        }
+        let requests = Vec::from_iter(by_leader.into_iter().map(|(leader, asked)| {
+            let asked = asked.into_iter().map(|(name, partitions)| {
+                ListOffsetsTopic::default()
+                    .with_name(name_of(name))
+                    .with_partitions(partitions)
+            });
+            let request = ListOffsetsRequest::default().with_replica_id(BrokerId(-1));
+            (leader, request.with_topics(asked.collect()))
+        }));
+        let time_max = self.options.request_timeout;
+        let mut answers = HashMap::new();
+        for (_, response) in self.call_each(requests, ANY_VERSION, time_max).await {
+            for topic in response?.topics {
+                for it in topic.partitions {
+                    let id = (topic.name.to_string(), it.partition_index);
+                    answers.insert(id, (it.error_code, it.offset));
+                }
+            }
+        }
+        let all = named.into_iter().map(|(name, topic)| {
+            let offsets = (0..).take(topic.partitions.len()).map(|index: i32| {
+                let what = || format!("{name}-{index}");
+                let (code, offset) = answers.get(&(name.to_owned(), index)).ok_or_else(|| {
+                    let reason = "it has no leader".to_owned();
+                    ClientError::Invalid {
+                        what: what(),
+                        reason,
+                    }
+                })?;
+                check(*code, what, None).map(|()| *offset)
+            });
+            let checked = check(topic.error_code, || format!("topic {name}"), None);
+            (name.to_owned(), checked.and_then(|()| offsets.collect()))
+        });
+        Ok(complete(topics, all.collect()))
+    }
+}
+
+fn complete<T>(topics: &[&str], mut all: ByTopic<T>) -> ByTopic<T> {
+    for topic in topics {
+        all.entry((*topic).to_owned()).or_insert_with(|| {
+            Err(ClientError::Invalid {
+                what: format!("topic {topic}"),
+                reason: "the broker's answer leaves it out".to_owned(),
+            })
+        });
+    }
+    all
+}
