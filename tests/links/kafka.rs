@@ -159,6 +159,11 @@ impl KafkaBroker {
         broker
     }
 
+    /// The first log file of a topic's first partition.
+    pub fn segment(&self, topic: &str) -> PathBuf {
+        self.directory.join(format!("data/{topic}-0/{:020}.log", 0))
+    }
+
     /// Starts the process without waiting for it.
     pub fn launch(&self) {
         let mut command = java().expect("Java is installed");

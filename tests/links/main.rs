@@ -22,6 +22,7 @@ mod kafka;
 
 mod driver;
 mod local;
+mod writer;
 
 mod wait;
 
@@ -56,14 +57,17 @@ const CONCURRENT: &[Scenario] = scenarios![
     records::producers_are_refused,
 ];
 
-/// This kills Kafka's brokers, so it runs after the others.
-const DISRUPTIVE: &[Scenario] = scenarios![faults::mirrors_and_exports_survive_kills,];
+/// These kill Kafka's brokers, so they run after the others, one at a time.
+const DISRUPTIVE: &[Scenario] = scenarios![
+    faults::mirrors_and_exports_survive_kills,
+    divergence::a_log_that_is_cut_inside_an_aborted_transaction_stops_its_mirror,
+];
 
 #[test]
 fn beside_apache_kafka() {
     let Some(kafka) = Kafka::start() else { return };
-    let failed = [CONCURRENT, DISRUPTIVE].map(|scenarios| run(scenarios, &kafka));
-    let failed = failed.concat();
+    let rounds = [CONCURRENT].into_iter().chain(DISRUPTIVE.chunks(1));
+    let failed = Vec::from_iter(rounds.flat_map(|scenarios| run(scenarios, &kafka)));
     assert!(failed.is_empty(), "failed scenarios: {failed:#?}");
 }
 

@@ -12,7 +12,6 @@ use bytes::Bytes;
 use streamgauge_client::connection::Connection;
 use streamgauge_client::list_offsets::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP};
 use streamgauge_client::{Client, ClientError};
-use streamgauge_protocol::batch::BatchIter;
 use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::error::{ErrorCode, ParseResponseErrorCode};
 use streamgauge_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -21,16 +20,15 @@ use streamgauge_protocol::messages::{FetchRequest, FetchResponse, TopicName};
 use streamgauge_replica::shard::event::AppendError;
 use streamgauge_replica::shard::handle::{PartitionHandle, PendingAppend};
 use streamgauge_replica::shard::mirror::SourceEnd;
-use streamgauge_replica::shard::read;
-use streamgauge_replica::shard::view::{PartitionKey, PartitionView};
+use streamgauge_replica::shard::view::PartitionKey;
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
 use crate::board::Failure;
 use crate::cursor::{Cursor, CursorError};
 use crate::link::{Error, Link, Mirrored, RETRY_BACKOFF, offset_of, refusal};
+use crate::resume::resume;
 
 /// Jobs learn this often that a quiet mirror is complete.
 const FETCH_WAIT_MS: i32 = 250;
@@ -42,8 +40,7 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 const METADATA_AGE_MAX: Duration = Duration::from_secs(3);
 /// Kafka's default of `transaction.max.timeout.ms`.
 const TRANSACTION_TIME_MAX: Duration = Duration::from_secs(900);
-/// How many batches without records may follow the one that is compared with the source.
-const TAIL_BATCHES_MAX: usize = 64;
+const UNCOMMITTED: &str = "earlier records are not committed yet";
 
 pub struct Assignment {
     /// When the source was asked for its metadata.
@@ -55,6 +52,7 @@ pub struct Assignment {
 pub struct Assigned {
     pub mirrored: Mirrored,
     pub source_topic_id: Uuid,
+    /// Negative if the source has no leader epochs.
     pub source_epoch: i32,
     pub handle: PartitionHandle,
 }
@@ -129,6 +127,8 @@ struct Fetcher {
     partitions: HashMap<PartitionKey, Partition>,
     /// The position of the partition that comes first in the next request.
     first: usize,
+    /// When the last fetch was sent.
+    asked_at: Instant,
 }
 
 pub async fn run(link: Arc<Link>, address: String, assignments: watch::Receiver<Arc<Assignment>>) {
@@ -141,6 +141,7 @@ pub async fn run(link: Arc<Link>, address: String, assignments: watch::Receiver<
         client: None,
         partitions: HashMap::new(),
         first: 0,
+        asked_at: Instant::now(),
     };
     loop {
         if let Err(error) = fetcher.round().await {
@@ -167,6 +168,7 @@ impl Fetcher {
             return Ok(());
         }
         let asked_at = Instant::now();
+        self.asked_at = asked_at;
         let response = self.fetch(&wanted).await?;
         if let Some(code) = response.error_code.err() {
             return Err(refusal(code).into());
@@ -212,6 +214,13 @@ impl Fetcher {
         let mut before = std::mem::take(&mut self.partitions);
         let mut wanted = Vec::with_capacity(all.len());
         self.first %= all.len().max(1);
+        // The source may restart between two connections. During a pause, it may also move a
+        // leadership away and back, which only leader epochs would show.
+        let is_connected = self
+            .connection
+            .as_ref()
+            .is_some_and(Connection::is_in_session);
+        let has_paused = self.asked_at.elapsed() > FETCH_TIMEOUT;
         for assigned in all.iter().cycle().skip(self.first).take(all.len()) {
             let view = assigned.handle.view();
             if !view.is_serving() {
@@ -219,6 +228,11 @@ impl Fetcher {
             }
             let mut partition = before.remove(&view.key()).unwrap_or_default();
             let epochs = (view.leader_epoch(), assigned.source_epoch);
+            if let Some(cursor) = &mut partition.cursor
+                && (!is_connected || has_paused && assigned.source_epoch < 0)
+            {
+                cursor.verify_again();
+            }
             let is_due = partition.retry_at.is_none_or(|at| at <= Instant::now());
             if is_due && (partition.cursor.is_none() || partition.epochs != epochs) {
                 drop(committed(std::mem::take(&mut partition.uncommitted)).await);
@@ -287,23 +301,30 @@ impl Fetcher {
         let Some(mut cursor) = partition.cursor.take() else {
             return Ok(());
         };
+        let (view, end) = (assigned.handle.view(), cursor.next_offset());
         let (index, was_verified) = (data.partition_index, !cursor.is_resuming());
         let batches = match data.error_code.err() {
-            None if !cursor.may_decompress(data) => cursor.take(data),
-            None => {
-                // This decompresses batches.
+            None if was_verified && !cursor.may_decompress(data) => cursor.take(data),
+            None if was_verified => {
                 let data = data.clone();
+                let take = move || (cursor.take(&data), cursor);
                 let batches;
-                (cursor, batches) = spawn_blocking(move || {
-                    let batches = cursor.take(&data);
-                    (cursor, batches)
-                })
-                .await?;
+                (batches, cursor) = tokio::task::spawn_blocking(take).await?;
+                batches
+            }
+            None => {
+                let batches;
+                (cursor, batches) = resume(cursor, data, view).await?;
                 batches
             }
             Some(ErrorCode::OffsetOutOfRange) => self.out_of_range(assigned, &mut cursor).await?,
             Some(code) => return Err(refusal(code).into()),
         };
+        // Another leader or fetcher has appended records that this cursor has not verified. The
+        // shard would reject the first of these batches, but could accept a later one.
+        if view.reader().log_end_offset() > end {
+            return Err(UNCOMMITTED.into());
+        }
         partition.uncommitted = match batches {
             Ok(batches) => assigned.append(batches),
             Err(CursorError::Invalid(reason)) => {
@@ -324,13 +345,21 @@ impl Fetcher {
                 offset: data.high_watermark,
                 at: asked_at,
             };
-            assigned.handle.view().publish_source_end(end);
+            view.publish_source_end(end);
         }
         // A retry that gets only as far as the last one must not look like a recovery.
         let is_at_end =
             partition.uncommitted.is_empty() && cursor.fetch_offset() >= data.last_stable_offset;
         if has_appended || was_verified && is_at_end {
             partition.failure = None;
+        }
+        let stable = data.last_stable_offset;
+        if data.error_code == 0 && cursor.is_resuming() && (0..end).contains(&stable) {
+            let error = format!(
+                "partition {index}: the source is committed only up to offset {stable}, and the \
+                 mirror ends at {end}; it has a new leader, or has lost a transaction's marker"
+            );
+            partition.failure = Some(Failure::of_topic(assigned.topic(), error));
         }
         if let Some(error) = partition.hanging_transaction(data, asked_at) {
             partition.failure = Some(Failure::of_topic(assigned.topic(), error));
@@ -394,10 +423,15 @@ impl Fetcher {
 async fn committed(appends: Vec<PendingAppend>) -> Result<(), Error> {
     for append in appends {
         append.answer().await.map_err(|error| match error {
-            AppendError::PredecessorRefused => "earlier records are not committed yet".to_owned(),
+            AppendError::PredecessorRefused => UNCOMMITTED.to_owned(),
             error => format!("the mirror cannot be written: {error}"),
         })?;
     }
+    Ok(())
+}
+
+async fn delete_records(handle: PartitionHandle, before_offset: i64) -> Result<(), Error> {
+    timeout(COMMIT_TIMEOUT, handle.delete_records(before_offset)).await??;
     Ok(())
 }
 
@@ -406,34 +440,11 @@ async fn open(assigned: &Assigned) -> Result<Cursor, Error> {
     let view = assigned.handle.view();
     let start = offset_of(&assigned.mirrored.mirror.start_offsets, view.key().index).unwrap_or(0);
     if view.log_start_offset() < start {
-        let padding = Cursor::new(view.high_watermark(), None).pad_to(start)?;
+        let padding = Cursor::new(0..view.high_watermark()).skip_to(start)?;
         committed(assigned.append(padding)).await?;
-        timeout(COMMIT_TIMEOUT, assigned.handle.delete_records(start)).await??;
+        delete_records(assigned.handle.clone(), start).await?;
     }
-    let end = view.high_watermark();
-    Ok(Cursor::new(end, last_batch(view, end).await?))
-}
-
-/// The last batch with records below `end`.
-async fn last_batch(view: &PartitionView, mut end: i64) -> Result<Option<Bytes>, Error> {
-    for _ in 0..TAIL_BATCHES_MAX {
-        if end <= view.log_start_offset() {
-            break;
-        }
-        let read = read::read(view.reader(), end - 1, 1, end, true).await?;
-        match read
-            .slices
-            .into_iter()
-            .flat_map(BatchIter::new)
-            .next()
-            .transpose()?
-        {
-            Some((header, batch)) if header.records_count > 0 => return Ok(Some(batch)),
-            Some((header, _)) => end = header.base_offset,
-            None => break,
-        }
-    }
-    Ok(None)
+    Ok(Cursor::new(view.log_start_offset()..view.high_watermark()))
 }
 
 #[cfg(test)]

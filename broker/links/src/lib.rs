@@ -24,12 +24,16 @@ mod offsets;
 mod retention;
 pub mod status;
 
+mod resume;
+
 mod cursor;
 mod link;
 mod topic_configs;
 
 mod board;
 pub mod config;
+#[doc(hidden)]
+pub mod padding;
 mod tasks;
 
 pub use link::Links;

@@ -1,26 +1,33 @@
 //! The position of a mirror in its source partition. Turns fetch responses into batches that
 //! continue the local log, without I/O.
 //!
-//! A log has no holes, so batches without records take the offsets of markers, of aborted records
-//! and of those that compaction or retention has removed.
+//! A log has no holes, so [`Padding`] takes the offsets of markers, of aborted records and of those
+//! that compaction or retention has removed.
 //!
-//! A source may lose its last records and give their offsets to others while the link is down. So
-//! a new cursor fetches the last local batch again, and compares its records with the source's.
+//! A source may lose its last records and give their offsets to others. So a cursor copies nothing
+//! before its [`Verification`] has passed, and starts another one at any sign of such a loss.
 
 mod difference;
 #[cfg(test)]
 mod tests;
+mod verification;
+
+use std::collections::BTreeSet;
+use std::ops::Range;
 
 use bytes::Bytes;
 use streamgauge_client::consumer::Aborted;
 use streamgauge_protocol::batch::header::parse_verified;
-use streamgauge_protocol::batch::mirror::{padding, without_producer};
+use streamgauge_protocol::batch::mirror::without_producer;
 use streamgauge_protocol::batch::repack::suffix;
 use streamgauge_protocol::batch::{BatchError, BatchHeader, BatchIter, Pieces, ReadError};
 use streamgauge_protocol::memory::Wait;
 use streamgauge_protocol::messages::fetch_response::PartitionData;
 
+use crate::padding::{Cause, Padding};
 use difference::first_difference;
+pub use verification::LocalBatches;
+use verification::Verification;
 
 /// Larger batches do not fit the queues between brokers.
 const BATCH_BYTES_MAX: usize = 30 << 20;
@@ -61,21 +68,41 @@ impl From<ReadError> for CursorError {
 }
 
 pub struct Cursor {
+    /// One of the two logs has nothing below this offset.
+    start_offset: i64,
     next_offset: i64,
-    /// The last local batch with records, until it has been compared with the source.
-    unverified: Option<(BatchHeader, Bytes)>,
+    verification: Option<Verification>,
+    /// The mirror's end at the last verification. It may lie inside a batch of the source.
+    verified_to: i64,
     /// True if the next fetch only tests whether the source's log reaches `next_offset`.
     is_probing: bool,
 }
 
+/// A valid batch of the source.
+struct Fetched {
+    header: BatchHeader,
+    batch: Bytes,
+    /// False for a marker and for aborted records.
+    is_visible: bool,
+}
+
 impl Cursor {
-    pub fn new(next_offset: i64, last_batch: Option<Bytes>) -> Cursor {
-        let unverified =
-            last_batch.and_then(|batch| Some((BatchHeader::parse(&batch).ok()?, batch)));
+    /// A cursor at the end of a mirror that has these offsets.
+    pub fn new(offsets: Range<i64>) -> Cursor {
         Cursor {
-            next_offset,
-            unverified,
+            start_offset: offsets.start,
+            next_offset: offsets.end,
+            verified_to: offsets.end,
+            verification: Verification::of(offsets),
             is_probing: false,
+        }
+    }
+
+    /// Call this if the source may have gone back since the last fetch. A verification that is
+    /// under way continues, or a long one could never end.
+    pub fn verify_again(&mut self) {
+        if !self.is_resuming() {
+            *self = Cursor::new(self.start_offset..self.next_offset);
         }
     }
 
@@ -83,15 +110,16 @@ impl Cursor {
         self.next_offset
     }
 
+    /// True while responses must go to [`Cursor::resume`].
     pub fn is_resuming(&self) -> bool {
-        self.unverified.is_some()
+        self.verification.is_some()
     }
 
     pub fn fetch_offset(&self) -> i64 {
-        self.unverified
+        self.verification
             .as_ref()
             .filter(|_| !self.is_probing)
-            .map_or(self.next_offset, |(header, _)| header.last_offset())
+            .map_or(self.next_offset, Verification::fetch_offset)
     }
 
     /// True if [`Cursor::take`] may decompress a batch of this response, which can take long.
@@ -99,22 +127,54 @@ impl Cursor {
         let mut end = self.next_offset;
         let mut batches =
             BatchIter::new(data.records.clone().unwrap_or_default()).map_while(Result::ok);
-        self.is_resuming()
-            || batches.any(|(header, _)| {
-                let next = header
-                    .base_offset
-                    .saturating_add(i64::from(header.last_offset_delta) + 1);
-                header.base_offset < std::mem::replace(&mut end, next)
-            })
+        batches.any(|(header, _)| {
+            let count = i64::from(header.last_offset_delta) + 1;
+            let next = header.base_offset.saturating_add(count);
+            header.base_offset < std::mem::replace(&mut end, next)
+        })
     }
 
     /// Takes the response to a `read_committed` fetch at [`Cursor::fetch_offset`].
     pub fn take(&mut self, data: &PartitionData) -> Result<Vec<Bytes>, CursorError> {
+        let source = self.valid_batches(data)?;
+        let is_cut_anew = self.next_offset > self.verified_to
+            && source
+                .first()
+                .is_some_and(|it| it.header.base_offset < self.next_offset);
+        if is_cut_anew || data.high_watermark < self.next_offset {
+            self.verify_again();
+        }
+        self.copy(data, source)
+    }
+
+    /// Like [`Cursor::take`], but first compares the response with the mirror's own batches.
+    pub fn resume(
+        &mut self,
+        data: &PartitionData,
+        local: &LocalBatches,
+    ) -> Result<Vec<Bytes>, CursorError> {
         if std::mem::take(&mut self.is_probing) {
             return Ok(Vec::new());
         }
+        let source = self.valid_batches(data)?;
+        let continues_mirror = self.fetch_offset() <= self.next_offset;
+        if let Some(verification) = &mut self.verification
+            && verification.take(data, &source, local)?
+        {
+            self.verification = None;
+        }
+        // The high watermark of a new leader may trail its log's end.
+        self.is_probing = self.is_resuming() && data.high_watermark < self.next_offset;
+        match continues_mirror {
+            true => self.copy(data, source),
+            false => Ok(Vec::new()),
+        }
+    }
+
+    /// The batches before the first one that is cut off or invalid.
+    fn valid_batches(&self, data: &PartitionData) -> Result<Vec<Fetched>, CursorError> {
         let mut aborted = Aborted::new(data.aborted_transactions.clone().unwrap_or_default());
-        let (mut batches, mut read_to) = (Vec::new(), self.next_offset);
+        let mut valid = Vec::new();
         for batch in BatchIter::new(data.records.clone().unwrap_or_default()) {
             let checked = match batch {
                 // Brokers cut a response at its byte limit.
@@ -124,33 +184,62 @@ impl Cursor {
             };
             let (header, batch) = match checked {
                 // The next fetch begins with this batch, and fails.
-                Err(_) if !batches.is_empty() => break,
+                Err(_) if !valid.is_empty() => break,
                 checked => checked?,
             };
             let is_visible = !aborted.has(&header) && !header.is_control();
-            if let Some(local) = self
-                .unverified
-                .take_if(|(local, _)| header.last_offset() >= local.last_offset())
-            {
-                compare(&local, &header, is_visible.then_some(&batch))?;
+            if header.next_offset() > self.fetch_offset() {
+                valid.push(Fetched {
+                    header,
+                    batch,
+                    is_visible,
+                });
             }
-            read_to = read_to.max(header.next_offset());
-            if !is_visible || header.records_count == 0 || header.next_offset() <= self.next_offset
-            {
+        }
+        Ok(valid)
+    }
+
+    fn copy(
+        &mut self,
+        data: &PartitionData,
+        source: Vec<Fetched>,
+    ) -> Result<Vec<Bytes>, CursorError> {
+        let mut batches = Vec::new();
+        if self.is_resuming() {
+            return Ok(batches);
+        }
+        let aborted = data.aborted_transactions.iter().flatten();
+        let mut aborted =
+            BTreeSet::from_iter(aborted.map(|it| (it.producer_id.0, it.first_offset)));
+        for fetched in source {
+            let header = fetched.header;
+            let aborted_from = aborted_by(&header, &mut aborted);
+            if header.next_offset() <= self.next_offset {
                 continue;
             }
-            batches.extend(self.pad_to(header.base_offset)?);
+            self.pad(&mut batches, header.base_offset, Cause::Compaction.into())?;
+            if !fetched.is_visible {
+                let padding = Padding {
+                    cause: Cause::Transactions,
+                    aborted_from,
+                };
+                self.pad(&mut batches, header.next_offset(), padding)?;
+                continue;
+            }
             let batch = match self.next_offset - header.base_offset {
-                0 => batch,
+                0 => fetched.batch,
                 // DeleteRecords can move a log's start into a batch.
-                skipped => suffix(Pieces::open(&batch, Wait::Never)?, skipped as i32)?,
+                skipped => suffix(Pieces::open(&fetched.batch, Wait::Never)?, skipped as i32)?,
             };
+            if BatchHeader::parse(&batch)?.records_count == 0 {
+                // The source may be a mirror itself.
+                let padding = Padding::of(&header).unwrap_or(Cause::Compaction.into());
+                self.pad(&mut batches, header.next_offset(), padding)?;
+                continue;
+            }
             batches.push(without_producer(batch)?);
             self.next_offset = header.next_offset();
         }
-        // The high watermark of a new leader may trail its log's end.
-        self.is_probing = self.is_resuming() && data.high_watermark <= self.fetch_offset();
-        batches.extend(self.pad_to(read_to)?);
         Ok(batches)
     }
 
@@ -168,24 +257,60 @@ impl Cursor {
                 self.fetch_offset()
             )));
         }
-        *self = Cursor::new(self.next_offset, None);
-        self.pad_to(start)
+        let padding = self.skip_to(start)?;
+        *self = Cursor::new(start..self.next_offset);
+        Ok(padding)
     }
 
-    pub fn pad_to(&mut self, offset: i64) -> Result<Vec<Bytes>, CursorError> {
+    /// The padding for the offsets below the start of the source, or of the mirror.
+    pub fn skip_to(&mut self, start: i64) -> Result<Vec<Bytes>, CursorError> {
+        let mut batches = Vec::new();
+        self.pad(&mut batches, start, Cause::Deletion.into())?;
+        Ok(batches)
+    }
+
+    /// Adds padding up to `offset`. It extends the last of the batches if that has the same cause.
+    fn pad(
+        &mut self,
+        batches: &mut Vec<Bytes>,
+        offset: i64,
+        mut padding: Padding,
+    ) -> Result<(), CursorError> {
+        if offset <= self.next_offset {
+            return Ok(());
+        }
         if offset > OFFSET_MAX {
             return Err(CursorError::Invalid(format!(
                 "offset {offset} is above the limit of 2^44"
             )));
         }
-        let mut batches = Vec::new();
+        if let Some(last) = batches.last().and_then(|it| BatchHeader::parse(it).ok())
+            && let Some(earlier) = Padding::of(&last).filter(|it| it.cause == padding.cause)
+        {
+            let both = [earlier.aborted_from, padding.aborted_from];
+            padding.aborted_from = both.into_iter().flatten().min();
+            self.next_offset = last.base_offset;
+            batches.pop();
+        }
         while self.next_offset < offset {
             let count = i32::try_from(offset - self.next_offset).unwrap_or(i32::MAX);
-            batches.push(padding(self.next_offset, count)?);
+            batches.push(padding.to_batch(self.next_offset, count)?);
             self.next_offset += i64::from(count);
         }
-        Ok(batches)
+        Ok(())
     }
+}
+
+/// If the batch is the marker of one of the `aborted` transactions, given by producer and first
+/// offset, removes that transaction and returns its first offset.
+fn aborted_by(header: &BatchHeader, aborted: &mut BTreeSet<(i64, i64)>) -> Option<i64> {
+    if !header.is_control() {
+        return None;
+    }
+    let begun = (header.producer_id, 0)..=(header.producer_id, header.base_offset);
+    let ended = *aborted.range(begun).next_back()?;
+    aborted.remove(&ended);
+    Some(ended.1)
 }
 
 /// Checks all that the log relies on. Compaction leaves fewer records than offsets.

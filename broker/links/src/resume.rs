@@ -1,0 +1,46 @@
+//! Reads a mirror's own batches, so that its cursor can compare them with a response of the source.
+
+use bytes::Bytes;
+use streamgauge_protocol::batch::{BatchHeader, BatchIter};
+use streamgauge_protocol::compression::Compression;
+use streamgauge_protocol::messages::fetch_response::PartitionData;
+use streamgauge_replica::shard::read::read;
+use streamgauge_replica::shard::view::PartitionView;
+use tokio::task::spawn_blocking;
+
+use crate::cursor::{Cursor, CursorError, LocalBatches};
+use crate::link::Error;
+
+/// As much as a fetch asks for. One partition is read at a time.
+const READ_BYTES_MAX: usize = 2 << 20;
+
+/// Calls [`Cursor::resume`]. All that the cursor has copied must be committed.
+pub async fn resume(
+    mut cursor: Cursor,
+    data: &PartitionData,
+    view: &PartitionView,
+) -> Result<(Cursor, Result<Vec<Bytes>, CursorError>), Error> {
+    let (log_start_offset, end) = (view.log_start_offset(), cursor.next_offset());
+    let offset = cursor.fetch_offset().min(end).max(log_start_offset);
+    let found = read(&view.reader().checking(), offset, READ_BYTES_MAX, end, true).await?;
+    let batches = found.slices.into_iter().flat_map(BatchIter::new);
+    let local = LocalBatches {
+        batches: batches.collect::<Result<_, _>>()?,
+        next_offset: found.next_offset,
+        log_start_offset,
+        compacted_to: view.reader().compacted_to(),
+    };
+    let is_compressed = |header: &BatchHeader| header.compression() != Ok(Compression::None);
+    let mut source = BatchIter::new(data.records.clone().unwrap_or_default()).flatten();
+    let decompresses = source.any(|(header, _)| is_compressed(&header))
+        || local.batches.iter().any(|(it, _)| is_compressed(it));
+    let data = data.clone();
+    let compare = move || {
+        let batches = cursor.resume(&data, &local);
+        (cursor, batches)
+    };
+    Ok(match decompresses {
+        true => spawn_blocking(compare).await?,
+        false => compare(),
+    })
+}
