@@ -17,6 +17,7 @@ mod migration;
 mod outage;
 mod records;
 mod schemas;
+mod start_offset;
 
 mod kafka;
 

@@ -75,7 +75,7 @@ async fn assign(link: &Link, source: &mut Client) -> Result<(Assignment, Report)
                 )
                 .await?;
             }
-            add_topic(&mut assignment, &mirrored, handles, &metadata, found)
+            add_topic(link, &mut assignment, &mirrored, handles, &metadata, found)
         };
         if let Err(error) = assigning.await {
             report
@@ -88,6 +88,7 @@ async fn assign(link: &Link, source: &mut Client) -> Result<(Assignment, Report)
 
 /// Adds the partitions that have a leader, and fails if there are others.
 fn add_topic(
+    link: &Link,
     assignment: &mut Assignment,
     mirrored: &Mirrored,
     handles: Vec<PartitionHandle>,
@@ -99,6 +100,8 @@ fn add_topic(
         .iter()
         .map(|it| (it.partition_index, it))
         .collect();
+    let name = found.name.as_ref();
+    let rule = name.and_then(|name| link.config.rule_for(name.as_str()));
     let mut outcome = Ok(());
     for handle in handles {
         let index = handle.view().key().index;
@@ -124,6 +127,7 @@ fn add_topic(
                 mirrored: mirrored.clone(),
                 source_topic_id: found.topic_id,
                 source_epoch,
+                follows_start_offset: rule.is_some_and(|it| it.follow_start_offset),
                 handle,
             });
     }

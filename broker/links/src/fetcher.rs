@@ -22,6 +22,7 @@ use streamgauge_replica::shard::handle::{PartitionHandle, PendingAppend};
 use streamgauge_replica::shard::mirror::SourceEnd;
 use streamgauge_replica::shard::view::PartitionKey;
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
@@ -54,6 +55,7 @@ pub struct Assigned {
     pub source_topic_id: Uuid,
     /// Negative if the source has no leader epochs.
     pub source_epoch: i32,
+    pub follows_start_offset: bool,
     pub handle: PartitionHandle,
 }
 
@@ -86,6 +88,8 @@ struct Partition {
     /// The leader epochs, here and on the source, in which the cursor is valid.
     epochs: (i32, i32),
     uncommitted: Vec<PendingAppend>,
+    /// Moves the start offset, so that the other partitions need not wait for that commit.
+    deletion: JoinSet<Result<(), Error>>,
     failure: Option<Failure>,
     retry_at: Option<Instant>,
     /// The first offset of the source's oldest open transaction, and when it was first seen.
@@ -298,6 +302,9 @@ impl Fetcher {
     ) -> Result<(), Error> {
         let has_appended = !partition.uncommitted.is_empty();
         committed(std::mem::take(&mut partition.uncommitted)).await?;
+        if let Some(deleted) = partition.deletion.join_next().await {
+            deleted?.map_err(|error| format!("the start offset cannot be moved: {error}"))?;
+        }
         let Some(mut cursor) = partition.cursor.take() else {
             return Ok(());
         };
@@ -346,6 +353,7 @@ impl Fetcher {
                 at: asked_at,
             };
             view.publish_source_end(end);
+            self.follow_start_offset(assigned, partition, data.log_start_offset);
         }
         // A retry that gets only as far as the last one must not look like a recovery.
         let is_at_end =
@@ -398,6 +406,21 @@ impl Fetcher {
                 .note(&Failure::of_topic(assigned.topic(), lost));
         }
         Ok(cursor.out_of_range(start, end))
+    }
+
+    /// Deletes what the source has deleted, if the mirror's rule asks for that.
+    fn follow_start_offset(&self, assigned: &Assigned, partition: &mut Partition, start: i64) {
+        let view = assigned.handle.view();
+        let start = start.min(view.high_watermark());
+        // The assignment outlives a promotion for a moment.
+        if assigned.follows_start_offset
+            && start > view.log_start_offset()
+            && let Some(topic) = self.link.node.topics.by_id(assigned.key().topic_id)
+            && topic.config().mirror_link.is_some()
+        {
+            let handle = assigned.handle.clone();
+            partition.deletion.spawn(delete_records(handle, start));
+        }
     }
 
     fn warn_of_missed_tombstones(&self, assigned: &Assigned) {

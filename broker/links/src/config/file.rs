@@ -162,6 +162,10 @@ impl Parser<'_> {
                         _ => return Err("expected earliest or latest".to_owned()),
                     }
                 }
+                "follow.start.offset" => {
+                    let follows = scalar(node)?.to_lowercase().parse();
+                    rule.follow_start_offset = follows.map_err(|_| "expected true or false")?;
+                }
                 "replication.factor" => {
                     let factor = scalar(node)?.parse().ok().filter(|factor| *factor > 0);
                     rule.replication_factor = Some(factor.ok_or("expected a positive number")?);
@@ -184,7 +188,7 @@ impl Parser<'_> {
                     return Err("is a field of the link; put it beside `mirror`".to_owned());
                 }
                 _ => {
-                    let known = "topics, from, configs and replication.factor";
+                    let known = "topics, from, follow.start.offset, configs and replication.factor";
                     return Err(format!("unknown field; there are {known}"));
                 }
             }

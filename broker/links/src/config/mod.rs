@@ -39,6 +39,7 @@ pub struct LinkConfig {
 pub(crate) struct MirrorRule {
     pub topics: Vec<Pattern>,
     pub from_latest: bool,
+    pub follow_start_offset: bool,
     pub replication_factor: Option<i16>,
     pub configs: ConfigMap,
 }

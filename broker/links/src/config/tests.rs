@@ -59,6 +59,24 @@ fn exclusions_hold_for_all_rules_and_a_prefix_makes_no_reserved_name() {
 }
 
 #[test]
+fn only_a_rule_that_says_so_follows_the_start_offset() {
+    let with = |value: &str| {
+        let field = format!("follow.start.offset: {value}");
+        load_with(FILE.replace("from: latest", &field), "secret")
+    };
+    for (value, follows) in [("true", true), ("False", false)] {
+        let link = with(value).unwrap();
+        assert_eq!(
+            link.rule_for("orders").unwrap().follow_start_offset,
+            follows
+        );
+        assert!(!link.rule_for("clicks").unwrap().follow_start_offset);
+    }
+    let error = with("earliest").unwrap_err();
+    assert!(error.contains(":6: follow.start.offset: expected true or false"));
+}
+
+#[test]
 fn a_new_password_changes_the_link_and_another_encoding_does_not() {
     let digest = load_with(FILE, "one").unwrap().digest;
     assert_ne!(load_with(FILE, "two").unwrap().digest, digest);
