@@ -6,6 +6,7 @@ mod configuration;
 mod consumer_protocol;
 mod dump_log;
 mod java;
+mod kafka_go;
 mod kcat;
 mod listeners;
 mod mirror_maker;

@@ -14,6 +14,7 @@ mod login;
 mod malformed;
 mod memory;
 mod migration;
+mod old_fetches;
 mod outage;
 mod records;
 mod schemas;

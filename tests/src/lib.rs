@@ -26,6 +26,7 @@ pub mod guide;
 pub mod seed_case;
 
 pub mod broker;
+pub mod kafka_go;
 pub mod small_disk;
 
 pub mod fetch;

@@ -16,7 +16,10 @@
 //! follower serves what it knows to be committed. Like Kafka's followers, it answers with no
 //! records up to the end of its log and with OFFSET_OUT_OF_RANGE beyond it, on which a consumer
 //! asks the leader again.
+//!
+//! Before version 11, the empty batches of mirrors are left out or replaced: [`padding`].
 
+mod padding;
 mod selector;
 
 use std::collections::{BTreeSet, HashMap};
@@ -355,25 +358,27 @@ async fn read_part(
         });
     }
     let bytes_max = partition_max.min(bytes_left);
-    let read = match limits.read_committed {
-        true => read_committed(
-            view.reader(),
-            wanted.fetch_offset,
-            bytes_max,
-            last_stable_offset,
-            at_least_one,
-        )
-        .await
-        .map(|committed| (committed.read, Some(committed.aborted))),
-        false => read(
-            view.reader(),
-            wanted.fetch_offset,
-            bytes_max,
-            high_watermark,
-            at_least_one,
-        )
-        .await
-        .map(|read| (read, None)),
+    let offset_limit = match limits.read_committed {
+        true => last_stable_offset,
+        false => high_watermark,
+    };
+    let read_at = |offset| async move {
+        match limits.read_committed {
+            true => read_committed(view.reader(), offset, bytes_max, offset_limit, at_least_one)
+                .await
+                .map(|committed| (committed.read, Some(committed.aborted))),
+            false => read(view.reader(), offset, bytes_max, offset_limit, at_least_one)
+                .await
+                .map(|read| (read, None)),
+        }
+    };
+    // A promoted mirror keeps its padding.
+    let controller = &context.broker.node.controller;
+    let hides_padding = context.version < padding::PADDING_VERSION
+        && controller.read(|image| image.mirror(view.key().topic_id).is_some());
+    let read = match hides_padding {
+        true => padding::read_without(wanted.fetch_offset, offset_limit, read_at).await,
+        false => read_at(wanted.fetch_offset).await,
     };
     let mut limited = false;
     let answer = match read {
