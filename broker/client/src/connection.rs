@@ -56,7 +56,7 @@ enum Link {
 
 impl Connection {
     /// The brokers behind a transport are assumed to serve what this client speaks.
-    pub(super) fn through(
+    pub fn through(
         transport: Arc<dyn Transport>,
         broker: Option<i32>,
         options: &ClientOptions,

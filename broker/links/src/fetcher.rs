@@ -284,7 +284,7 @@ impl Fetcher {
         let has_ids = wanted.iter().all(|(it, _)| !it.source_topic_id.is_nil());
         let mut connection = match self.connection.take().filter(Connection::is_in_session) {
             Some(connection) => connection,
-            None => Connection::open(&self.address, &self.link.options()).await?,
+            None => self.link.connect_to(&self.address).await?,
         };
         let response = connection
             .call(&request, if has_ids { 13 } else { 12 }, FETCH_TIMEOUT)

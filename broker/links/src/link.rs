@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use streamgauge_client::connection::Connection;
 use streamgauge_client::{Client, ClientError, ClientOptions, Transport};
 use streamgauge_cluster::cluster::node::Node;
 use streamgauge_cluster::controller::command::Command;
@@ -69,7 +70,24 @@ impl Link {
     }
 
     pub async fn connect(&self) -> Result<Client, ClientError> {
-        Client::connect(self.options()).await
+        let Some(connector) = &self.config.connector else {
+            return Client::connect(self.options()).await;
+        };
+        let transport = connector.connect(&self.config.bootstrap_servers);
+        Client::connect_through(transport, self.options()).await
+    }
+
+    /// Connects to one broker of the source.
+    pub async fn connect_to(&self, address: &str) -> Result<Connection, ClientError> {
+        let options = self.options();
+        match &self.config.connector {
+            Some(connector) => Ok(Connection::through(
+                connector.connect(address),
+                None,
+                &options,
+            )),
+            None => Connection::open(address, &options).await,
+        }
     }
 
     /// Retries until the source answers. The client then reconnects by itself.

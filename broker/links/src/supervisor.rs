@@ -61,7 +61,7 @@ pub async fn run(
             alert::run(Arc::clone(&node), Arc::clone(&links))
         });
         sleep(TICK).await;
-        if loaded_at.elapsed() >= RELOAD_INTERVAL {
+        if loaded_at.elapsed() >= RELOAD_INTERVAL && node.config.links_file().is_some() {
             let config = Arc::clone(&node.config);
             let loaded = tokio::task::spawn_blocking(move || config::load(&config)).await;
             let loaded = loaded.unwrap_or_else(|error| Err(error.to_string()));

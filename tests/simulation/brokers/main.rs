@@ -14,6 +14,7 @@ mod client;
 mod flows;
 mod groups;
 mod host;
+mod links;
 mod network;
 mod node;
 mod rollup;
@@ -136,6 +137,10 @@ fn whatever_fails_promises_are_kept() {
     assert!(
         seeds < SEEDS || sum.compactions > seeds,
         "compaction hardly ran"
+    );
+    assert!(
+        seeds < SEEDS || sum.mirrored > 0 && sum.mirrors_stopped > 0,
+        "no mirror was filled, or none stopped"
     );
 }
 

@@ -29,6 +29,7 @@ use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
 use crate::host;
+use crate::links::{self, Source};
 use crate::network::{Content, Letter, Network, Place, Wire, broker_id, broker_index};
 
 const DIRECTORY: &str = "/data";
@@ -82,6 +83,8 @@ pub struct Node {
     pub trouble: Trouble,
     /// Difference between the node's wall clock and the world's.
     pub skew_ms: i64,
+    /// The source of the cluster's link, if it has one.
+    pub source: Option<Source>,
     network: Network,
     life: Option<Life>,
 }
@@ -94,6 +97,7 @@ impl Node {
             disk: SimDisk::new(),
             trouble: Trouble::None,
             skew_ms,
+            source: None,
             network,
             life: None,
         }
@@ -236,6 +240,7 @@ impl Node {
             Arc::clone(&start),
             self.network.clone(),
             self.index,
+            self.source.clone(),
         ));
         self.life = Some(Life {
             shard,
@@ -430,6 +435,7 @@ async fn run(
     start: Arc<Mutex<Start>>,
     network: Network,
     index: usize,
+    source: Option<Source>,
 ) {
     let known = Arc::clone(&start);
     let connect = move |_: &core::Identity, inbox: Arc<dyn Inbox>| {
@@ -456,6 +462,9 @@ async fn run(
             drop(tokio::spawn(jobs));
             let cleaner = Arc::clone(&broker.cleaner);
             drop(tokio::spawn(cleaner.run(started.stop.subscribe())));
+            if let Some(source) = source {
+                links::start(&broker, source);
+            }
             start.stop = Some((started.stop, stop_jobs));
             start.broker = Some(broker);
         }

@@ -23,6 +23,9 @@ pub struct Tally {
     pub windows: u64,
     pub transactions_committed: u64,
     pub transactions_aborted: u64,
+    /// The records in mirrors.
+    pub mirrored: u64,
+    pub mirrors_stopped: u64,
 }
 
 impl Tally {
@@ -33,7 +36,7 @@ impl Tally {
         }
     }
 
-    fn counts(&mut self) -> [&mut u64; 14] {
+    fn counts(&mut self) -> [&mut u64; 16] {
         [
             &mut self.starts,
             &mut self.damaged,
@@ -49,6 +52,8 @@ impl Tally {
             &mut self.windows,
             &mut self.transactions_committed,
             &mut self.transactions_aborted,
+            &mut self.mirrored,
+            &mut self.mirrors_stopped,
         ]
     }
 }

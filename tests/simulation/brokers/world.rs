@@ -22,6 +22,7 @@ use crate::client::{Client, Everybody};
 use crate::flows;
 use crate::groups::{self, Groups};
 use crate::host;
+use crate::links::{self, Source};
 use crate::network::{Content, Letter, Network, News, Place, broker_id};
 use crate::node::{Node, OFFSETS_PARTITIONS, STATE_PARTITIONS, Trouble};
 use crate::rollup;
@@ -88,6 +89,7 @@ pub struct World {
     has_bursts: bool,
     has_rollup: bool,
     transfers: Arc<Transfers>,
+    source: Option<Source>,
     tally: Tally,
     /// Digest of all messages and their times.
     digest: u64,
@@ -103,10 +105,13 @@ impl World {
         let mut random = Random::new(seed);
         let network = Network::new(random.number());
         host::set_clocks(host::WALL_START_MS, 0);
+        let source = links::source_of(seed);
         let nodes = (0..count)
             .map(|index| {
                 let skew_ms = random.below(2 * SKEW_MS_MAX) as i64 - SKEW_MS_MAX as i64;
-                Node::new(index, count, skew_ms, network.clone())
+                let mut node = Node::new(index, count, skew_ms, network.clone());
+                node.source = source.clone();
+                node
             })
             .collect();
         let damaged_node = random.below(count as u64) as usize;
@@ -132,6 +137,7 @@ impl World {
             has_bursts: bursts::has_bursts(seed),
             has_rollup: rollup::has_rollup(seed),
             transfers: Arc::default(),
+            source,
             tally: Tally::default(),
             digest: 0xcbf2_9ce4_8422_2325,
             last_controller: (-1, -1),
@@ -208,6 +214,10 @@ impl World {
                 self.clients
                     .spawn(windows::produce(client, orders, partition)),
             );
+        }
+        if let Some(source) = self.source.clone() {
+            let client = self.client();
+            drop(self.clients.spawn(links::write(client, source)));
         }
     }
 
@@ -417,6 +427,11 @@ impl World {
             let found = self.read_all(topic);
             assert!(found.is_empty(), "{topic} holds {found:?}");
         }
+        if let Some(source) = self.source.clone() {
+            let found = links::check(self, &source);
+            self.tally.mirrored = found.mirrored;
+            self.tally.mirrors_stopped = found.mirrors_stopped;
+        }
         // The end is checked again after a restart, but the bursts are sent once.
         if std::mem::take(&mut self.has_bursts) {
             self.check_bursts();
@@ -569,7 +584,7 @@ impl World {
     }
 
     /// Lets time pass until the condition holds.
-    fn until(&mut self, what: &str, is_so: impl Fn(&Self) -> bool) {
+    pub fn until(&mut self, what: &str, is_so: impl Fn(&Self) -> bool) {
         let deadline = self.now_ms + PATIENCE_MS;
         while !is_so(self) {
             self.pass();
@@ -760,7 +775,7 @@ impl World {
 
     // ---- checks
 
-    fn brokers(&self) -> impl Iterator<Item = Arc<Broker>> {
+    pub fn brokers(&self) -> impl Iterator<Item = Arc<Broker>> {
         self.nodes.iter().filter_map(Node::broker)
     }
 
@@ -960,7 +975,7 @@ impl World {
         })
     }
 
-    fn leader(&self, topic_id: Uuid, index: i32) -> Option<PartitionHandle> {
+    pub fn leader(&self, topic_id: Uuid, index: i32) -> Option<PartitionHandle> {
         let mut led: Vec<PartitionHandle> = self
             .brokers()
             .filter_map(|broker| broker.node.topics.by_id(topic_id)?.partition(index))
@@ -1042,7 +1057,7 @@ impl World {
     }
 
     /// The committed batches of a partition.
-    fn batches(&self, topic: &str, index: i32) -> Vec<Bytes> {
+    pub fn batches(&self, topic: &str, index: i32) -> Vec<Bytes> {
         let id = self
             .brokers()
             .find_map(|broker| Some(broker.node.topics.by_name(topic)?.topic_id));

@@ -5,10 +5,11 @@ mod file;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use regex::Regex;
-use streamgauge_client::ClientSecurity;
+use streamgauge_client::{ClientSecurity, Transport};
 use streamgauge_config::{BrokerConfig, ConfigMap};
 use streamgauge_replica::topics::SCHEMAS_TOPIC;
 
@@ -33,6 +34,13 @@ pub struct LinkConfig {
     pub(crate) warnings: Vec<String>,
     /// Changes with the link's fields, and with the files that they name.
     pub(crate) digest: u64,
+    pub(crate) connector: Option<Arc<dyn Connector>>,
+}
+
+/// Reaches a source without sockets, as the simulator needs it.
+#[doc(hidden)]
+pub trait Connector: std::fmt::Debug + Send + Sync {
+    fn connect(&self, address: &str) -> Arc<dyn Transport>;
 }
 
 #[derive(Debug, Default)]
@@ -73,6 +81,11 @@ impl Pattern {
 }
 
 impl LinkConfig {
+    #[doc(hidden)]
+    pub fn set_connector(&mut self, connector: Arc<dyn Connector>) {
+        self.connector = Some(connector);
+    }
+
     /// The rule by which a source topic is mirrored.
     pub(crate) fn rule_for(&self, topic: &str) -> Option<&MirrorRule> {
         let is_reserved = |name: &str| {
