@@ -53,10 +53,14 @@ impl Padding {
         let cause = known
             .into_iter()
             .find(|cause| *cause as i16 == header.producer_epoch);
-        let distance = i64::from(header.base_sequence);
         Some(Padding {
             cause: cause.unwrap_or(Cause::Unknown),
-            aborted_from: (distance > 0).then(|| header.base_offset - distance),
+            aborted_from: match header.base_sequence {
+                // The distance did not fit, so the transaction may have begun anywhere.
+                i32::MAX => Some(0),
+                distance @ 1.. => Some(header.base_offset - i64::from(distance)),
+                _ => None,
+            },
         })
     }
 
