@@ -74,6 +74,7 @@ public class Driver {
                 members.get(request.id).subscribe(List.of(request.topic));
             }
             case "leave" -> members.remove(request.id).close();
+            case "share" -> share(request);
             case "take" -> { return take(members.get(request.id), request.count); }
             case "read" -> { return read(request); }
             default -> { return administer(request); }
@@ -118,6 +119,25 @@ public class Driver {
         configs.put("fetch.max.wait.ms", 100);
         var bytes = new ByteArrayDeserializer();
         return new KafkaConsumer<>(configs, bytes, bytes);
+    }
+
+    /** Reads in a share group until a record arrives. The group starts at the topic's beginning. */
+    static void share(Request request) throws Exception {
+        var group = new ConfigResource(ConfigResource.Type.GROUP, request.configs.get("group.id"));
+        var reset = new ConfigEntry("share.auto.offset.reset", "earliest");
+        var change = new AlterConfigOp(reset, AlterConfigOp.OpType.SET);
+        admins.get(request.bootstrap).incrementalAlterConfigs(Map.of(group, List.of(change)))
+            .all().get();
+        var configs = new HashMap<String, Object>(request.configs);
+        configs.put("bootstrap.servers", request.bootstrap);
+        var bytes = new ByteArrayDeserializer();
+        try (var consumer = new KafkaShareConsumer<>(configs, bytes, bytes)) {
+            consumer.subscribe(List.of(request.topic));
+            long begun = System.nanoTime();
+            while (consumer.poll(POLL).isEmpty()) {
+                if (System.nanoTime() - begun > READ_NANOS_MAX) throw new TimeoutException();
+            }
+        }
     }
 
     static List<Entry> take(Consumer<byte[], byte[]> member, int count) throws Exception {

@@ -16,6 +16,7 @@ mod memory;
 mod migration;
 mod old_fetches;
 mod outage;
+mod promotion;
 mod records;
 mod schemas;
 mod start_offset;
@@ -52,6 +53,12 @@ const CONCURRENT: &[Scenario] = scenarios![
     migration::a_group_moves_without_a_gap_or_a_repeat,
     migration::a_promotion_waits_for_offsets_that_still_move,
     outage::jobs_wait_for_a_cut_link,
+    promotion::a_prefix_separates_two_sources,
+    promotion::a_rewound_group_is_rewound_here_too,
+    promotion::configs_are_taken_or_named,
+    promotion::groups_that_cannot_move_stop_it,
+    promotion::missing_records_stop_it_unless_they_are_meant,
+    promotion::three_brokers_take_the_replication_factor,
     records::codecs_and_append_times_are_kept,
     records::only_committed_records_are_copied,
     records::compacted_and_trimmed_logs_keep_their_offsets,

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 use streamgauge_protocol::batch::BatchBuilder;
 use streamgauge_tests::broker::only_streamgauge;
+use streamgauge_tests::web_server::{WebServer, response};
 use streamgauge_tests::wire::Wire;
 use streamgauge_tests::{http, requests};
 
@@ -49,6 +50,36 @@ fn a_job_decodes_avro_with_the_registry_of_the_source() {
     local.run("apply -f -", JOB);
     let decoded = local.run("consume decoded --from-beginning -n 1", "");
     assert_eq!(decoded.trim(), r#"{"meter":"elm","watts":21}"#);
+}
+
+/// A registry needs the subject to find a schema outside its default context.
+#[test]
+fn the_schemas_of_a_mirror_with_a_prefix_are_under_the_name_of_its_source() {
+    if only_streamgauge("links") {
+        return;
+    }
+    let schema = r#"{"type":"record","name":"Sale","fields":[{"name":"n","type":"int"}]}"#;
+    let registry = WebServer::start(move |request| match request.line.as_str() {
+        "GET /schemas/ids/1?subject=sales-value" => {
+            response("200 OK", &json!({ "schema": schema }).to_string())
+        }
+        _ => response("404 Not Found", r#"{"error_code":40403}"#),
+    });
+    let source = Local::start("subject-source", &[], &[]);
+    source.run("topic create sales --partitions 1", "");
+    source.run("produce sales", "\0\0\0\0\x01\x02\n");
+    let url = format!(
+        "streamgauge.schema.registry.url=http://{}",
+        registry.address
+    );
+    let fields = "mirror: [sales], prefix: eu-";
+    let local = Local::linked("subject", &source.broker.bootstrap(), fields, &[&url]);
+    local.await_mirror("eu-sales", "running", 1);
+    let job =
+        "topic: decoded\nfrom: { topic: eu-sales, format: avro, start: earliest }\nselect: [n]";
+    local.run("apply -f -", job);
+    let decoded = local.run("consume decoded --from-beginning -n 1", "");
+    assert_eq!(decoded.trim(), r#"{"n":1}"#);
 }
 
 fn register_schema(source: &Local) -> u32 {

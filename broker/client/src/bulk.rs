@@ -14,6 +14,7 @@ use super::error::{ClientError, check};
 
 /// The configs of a topic take about 2 KiB in a response.
 const DESCRIBED_TOPICS_MAX: usize = 250;
+const LEFT_OUT: &str = "the broker's answer leaves it out";
 
 /// The outcome for each topic that was asked for.
 pub type ByTopic<T> = BTreeMap<String, Result<T, ClientError>>;
@@ -33,7 +34,14 @@ impl Client {
                     .with_configuration_keys(None)
             });
             let request = DescribeConfigsRequest::default().with_resources(resources.collect());
-            for result in self.call_any(&request, ANY_VERSION).await?.results {
+            let response = match self.call_any(&request, ANY_VERSION).await {
+                // Some services speak only a part of Kafka's protocol.
+                Err(error @ ClientError::Unsupported { .. }) => {
+                    return Ok(complete(topics, all, &error.to_string()));
+                }
+                response => response?,
+            };
+            for result in response.results {
                 let topic = result.resource_name.to_string();
                 let message = result.error_message.map(|message| message.to_string());
                 let entries = result.configs.into_iter().map(|config| ConfigEntry {
@@ -45,7 +53,7 @@ impl Client {
                 all.insert(topic, checked.map(|()| entries.collect()));
             }
         }
-        Ok(complete(topics, all))
+        Ok(complete(topics, all, LEFT_OUT))
     }
 
     /// Like [`Client::list_offsets`] with `read_uncommitted`, for all partitions of many topics.
@@ -103,16 +111,17 @@ impl Client {
             let checked = check(topic.error_code, || format!("topic {name}"), None);
             (name.to_owned(), checked.and_then(|()| offsets.collect()))
         });
-        Ok(complete(topics, all.collect()))
+        Ok(complete(topics, all.collect(), LEFT_OUT))
     }
 }
 
-fn complete<T>(topics: &[&str], mut all: ByTopic<T>) -> ByTopic<T> {
+/// Adds an error for each topic without an outcome.
+fn complete<T>(topics: &[&str], mut all: ByTopic<T>, reason: &str) -> ByTopic<T> {
     for topic in topics {
         all.entry((*topic).to_owned()).or_insert_with(|| {
             Err(ClientError::Invalid {
                 what: format!("topic {topic}"),
-                reason: "the broker's answer leaves it out".to_owned(),
+                reason: reason.to_owned(),
             })
         });
     }

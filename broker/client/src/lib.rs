@@ -7,6 +7,7 @@
 
 pub mod bulk;
 mod group_admin;
+mod share_groups;
 pub mod transaction;
 
 pub mod admin;

@@ -3,7 +3,7 @@
 //!
 //! | work | runs on | its position is |
 //! |---|---|---|
-//! | `discovery`, `following`, `offsets`, `promotion` | the controller | in the metadata and groups |
+//! | `discovery`, `following`, `offsets`, `promotion` | the controller | in metadata and groups |
 //! | `assignment`, `fetcher`, `retention` | the leader of each mirrored partition | the local log |
 //! | `export` | the leader of the topic's first partition | a group's offsets on the source |
 //! | `alert` | the leader of `__link_alerts` | in that topic |
@@ -37,5 +37,7 @@ pub mod padding;
 mod tasks;
 
 pub use link::Links;
-pub use promotion::{Promotion, promote};
+pub use promotion::{
+    Findings, Promotion, PromotionReport, PromotionRequest, TopicPromotion, promote, promote_all,
+};
 pub use supervisor::run;

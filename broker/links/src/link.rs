@@ -5,7 +5,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use streamgauge_client::connection::Connection;
-use streamgauge_client::{Client, ClientError, ClientOptions, Transport};
+use streamgauge_client::{
+    Client, ClientError, ClientOptions, CommittedOffset, TopicPartition, Transport,
+};
 use streamgauge_cluster::cluster::node::Node;
 use streamgauge_cluster::controller::command::Command;
 use streamgauge_cluster::controller::image::Topic;
@@ -21,6 +23,9 @@ use crate::config::LinkConfig;
 /// Errors are only shown and retried, so their types do not matter.
 pub type Error = Box<dyn std::error::Error + Send + Sync>;
 
+/// The offsets that this broker knows to be copies of the source's, by group and local partition.
+pub type Copies = BTreeMap<String, BTreeMap<TopicPartition, CommittedOffset>>;
+
 pub const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 
 /// The links that are configured on this broker.
@@ -28,11 +33,20 @@ pub const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 pub struct Links {
     pub(crate) by_name: Mutex<BTreeMap<String, Arc<Link>>>,
     pub(crate) problem: Mutex<Option<String>>,
+    /// Reaches this cluster's Kafka APIs while the broker runs.
+    pub(crate) transport: Mutex<Option<Arc<dyn Transport>>>,
 }
 
 impl Links {
     pub(crate) fn get(&self, name: &str) -> Option<Arc<Link>> {
         lock(&self.by_name).get(name).cloned()
+    }
+
+    /// For work on a mirror whose link may no longer be configured.
+    pub(crate) async fn connect_locally(&self) -> Result<Client, Error> {
+        let transport = lock(&self.transport).clone();
+        let transport = transport.ok_or("the broker is starting or stopping")?;
+        Ok(Client::connect_through(transport, ClientOptions::new("")).await?)
     }
 
     /// The receivers of a link's alert.
@@ -55,7 +69,7 @@ pub struct Link {
     pub transport: Arc<dyn Transport>,
     pub board: Arc<Board>,
     /// Held while offsets are copied, so that an older copy cannot follow that of a promotion.
-    pub copying_offsets: tokio::sync::Mutex<()>,
+    pub copies: tokio::sync::Mutex<Copies>,
 }
 
 impl Link {

@@ -2,7 +2,7 @@
 //!
 //! Leader epochs are left out: a Java consumer would wait for this cluster to reach them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use streamgauge_client::admin::ListedGroup;
@@ -11,7 +11,7 @@ use streamgauge_client::{Client, ClientError, CommittedOffset, TopicPartition};
 use streamgauge_protocol::error::ErrorCode;
 
 use crate::board::{Failure, Report};
-use crate::link::{Error, Link, Mirrored, count, offset_of, topics_by_name};
+use crate::link::{Copies, Error, Link, Mirrored, count, offset_of, topics_by_name};
 
 const INTERVAL: Duration = Duration::from_secs(5);
 /// The metadata that tells a copy from an offset that a client has committed here.
@@ -19,7 +19,7 @@ const COPY_MARK: &str = "streamgauge-link";
 
 pub type Offsets = BTreeMap<TopicPartition, CommittedOffset>;
 /// The local name and the end offsets of mirrors, by their name on the source.
-pub type Ends = BTreeMap<String, (String, Vec<i64>)>;
+type Ends = BTreeMap<String, (String, Vec<i64>)>;
 
 #[derive(PartialEq, Eq)]
 pub enum Copied {
@@ -27,7 +27,18 @@ pub enum Copied {
     HasMembersHere,
 }
 
+/// Who has committed an offset here.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Origin {
+    Copy,
+    Client,
+    /// It has a client's metadata, as a copy may have, and predates this broker's copies.
+    Unknown,
+}
+
 pub async fn run(link: &Link) {
+    // Another controller may have copied offsets since this one last did.
+    link.copies.lock().await.clear();
     let reporter = link.board.reporter();
     let mut source = link.connect_patiently(&reporter).await;
     loop {
@@ -40,7 +51,7 @@ pub async fn run(link: &Link) {
 }
 
 async fn round(link: &Link, source: &mut Client) -> Result<Report, Error> {
-    let _copying = link.copying_offsets.lock().await;
+    let mut copies = link.copies.lock().await;
     let (mut report, mut ends) = (Report::default(), Ends::new());
     let mut local = link.connect_locally().await?;
     let mirrors = link.active_mirrors();
@@ -66,7 +77,14 @@ async fn round(link: &Link, source: &mut Client) -> Result<Report, Error> {
             }
         }
     }
-    let groups = matching_groups(link, source).await?;
+    let mut groups = source.list_groups().await?;
+    groups.retain(|it| is_copied(link, it));
+    let listed = BTreeSet::from_iter(groups.iter().map(|it| &it.group));
+    let mirrored = BTreeSet::from_iter(mirrors.iter().map(|it| &it.topic.name));
+    copies.retain(|group, offsets| {
+        offsets.retain(|id, _| mirrored.contains(&id.topic));
+        listed.contains(group)
+    });
     for pattern in &link.config.groups {
         if !groups.iter().any(|it| pattern.matches(&it.group)) {
             let text = &pattern.text;
@@ -78,7 +96,7 @@ async fn round(link: &Link, source: &mut Client) -> Result<Report, Error> {
     for ListedGroup { group, .. } in groups {
         let copying = async {
             let committed = source.fetch_offsets(&group, false).await?;
-            copy(&mut local, &group, committed, &ends).await
+            copy(&mut local, &mut copies, &group, committed, &ends).await
         };
         match copying.await {
             Ok(Copied::Done) => report.groups.push(group),
@@ -93,69 +111,96 @@ pub fn has_members_here(group: &str) -> String {
     format!("group '{group}' has members here, so its offsets cannot be copied; stop them")
 }
 
-pub async fn matching_groups(
-    link: &Link,
-    source: &mut Client,
-) -> Result<Vec<ListedGroup>, ClientError> {
-    if link.config.groups.is_empty() {
-        return Ok(Vec::new());
-    }
-    // Share groups and those of Kafka Connect's workers have no offsets.
-    let groups = source.list_groups().await?.into_iter();
-    let groups = groups.filter(|it| matches!(&*it.protocol_type, "" | "consumer" | "streams"));
-    Ok(groups
-        .filter(|listed| link.config.copies_group(&listed.group))
-        .collect())
+pub fn is_copied(link: &Link, group: &ListedGroup) -> bool {
+    has_offsets(group) && link.config.copies_group(&group.group)
+}
+
+/// Share groups and those of Kafka Connect's workers have no committed offsets.
+pub fn has_offsets(group: &ListedGroup) -> bool {
+    matches!(&*group.protocol_type, "" | "consumer" | "streams")
 }
 
 /// Commits those of a group's offsets on the source that belong to the topics in `ends`.
-pub async fn copy(
+async fn copy(
     local: &mut Client,
+    copies: &mut Copies,
     group: &str,
     committed: Offsets,
     ends: &Ends,
 ) -> Result<Copied, ClientError> {
-    if !committed
-        .keys()
-        .any(|partition| ends.contains_key(&partition.topic))
-    {
+    if !committed.keys().any(|id| ends.contains_key(&id.topic)) {
         return Ok(Copied::Done);
     }
     let here = local.fetch_offsets(group, false).await?;
+    let known = copies.entry(group.to_owned()).or_default();
     let changes = Vec::from_iter(committed.into_iter().filter_map(|(id, source)| {
         let (name, ends) = ends.get(&id.topic)?;
-        let (id, end) = (
-            TopicPartition::new(name, id.partition),
-            offset_of(ends, id.partition)?,
-        );
-        decide(source, here.get(&id), end).map(|copy| (id, copy))
+        let end = offset_of(ends, id.partition)?;
+        let id = TopicPartition::new(name, id.partition);
+        let here = here.get(&id);
+        if here == Some(&source) {
+            known.insert(id.clone(), source.clone());
+        }
+        let here = here.map(|it| (it, origin(it, known.get(&id))));
+        decide(&source, here, end).map(|copy| (id, copy))
     }));
+    commit(local, copies, group, &changes).await
+}
+
+/// Commits copies for a group, and remembers them.
+pub async fn commit(
+    local: &mut Client,
+    copies: &mut Copies,
+    group: &str,
+    changes: &[(TopicPartition, CommittedOffset)],
+) -> Result<Copied, ClientError> {
     if changes.is_empty() {
         return Ok(Copied::Done);
     }
-    match local.commit_offsets(group, &changes).await {
+    // A commit that fails or is cancelled may take effect all the same.
+    let known = copies.entry(group.to_owned()).or_default();
+    let before = Vec::from_iter(changes.iter().filter_map(|(id, _)| known.remove_entry(id)));
+    match local.commit_offsets(group, changes).await {
+        Ok(()) => {
+            known.extend(changes.iter().cloned());
+            Ok(Copied::Done)
+        }
         Err(error) if error.code() == Some(ErrorCode::UnknownMemberId) => {
+            known.extend(before);
             Ok(Copied::HasMembersHere)
         }
-        outcome => outcome.map(|()| Copied::Done),
+        Err(error) => Err(error),
+    }
+}
+
+pub fn origin(here: &CommittedOffset, last_copy: Option<&CommittedOffset>) -> Origin {
+    match (here.metadata.as_str(), last_copy) {
+        (COPY_MARK, _) => Origin::Copy,
+        ("", _) => Origin::Client,
+        (_, Some(copy)) if copy == here => Origin::Copy,
+        (_, Some(_)) => Origin::Client,
+        (_, None) => Origin::Unknown,
     }
 }
 
 /// The offset to commit here, if any. Past the mirror's end, a consumer would reset its position.
-fn decide(
-    source: CommittedOffset,
-    here: Option<&CommittedOffset>,
+pub fn decide(
+    source: &CommittedOffset,
+    here: Option<(&CommittedOffset, Origin)>,
     end: i64,
 ) -> Option<CommittedOffset> {
-    let offset = source.offset.min(end);
-    let is_due = here.is_none_or(|here| {
-        offset > here.offset || offset < here.offset && here.metadata == COPY_MARK
-    });
-    let metadata = match source.metadata.is_empty() {
-        true => COPY_MARK.to_owned(),
-        false => source.metadata,
+    let metadata = match source.metadata.as_str() {
+        "" => COPY_MARK,
+        own => own,
     };
-    is_due.then_some(CommittedOffset { offset, metadata })
+    let copy = CommittedOffset {
+        offset: source.offset.min(end),
+        metadata: metadata.to_owned(),
+    };
+    let is_due = here.is_none_or(|(here, origin)| {
+        copy.offset > here.offset || origin == Origin::Copy && copy != *here
+    });
+    is_due.then_some(copy)
 }
 
 #[cfg(test)]
@@ -168,6 +213,7 @@ mod tests {
             offset,
             metadata: metadata.to_owned(),
         };
+        let last_copy = at(8, "own");
         for (source, here, expected) in [
             (at(5, ""), None, Some(at(5, COPY_MARK))),
             (at(50, ""), None, Some(at(10, COPY_MARK))),
@@ -175,8 +221,12 @@ mod tests {
             (at(2, ""), Some(at(5, COPY_MARK)), Some(at(2, COPY_MARK))),
             (at(2, ""), Some(at(5, "")), None),
             (at(7, "own"), Some(at(5, "")), Some(at(7, "own"))),
+            (at(2, "own"), Some(at(8, "own")), Some(at(2, "own"))),
+            (at(2, "own"), Some(at(9, "own")), None),
         ] {
-            assert_eq!(decide(source, here.as_ref(), 10), expected);
+            let here = here.as_ref().map(|it| (it, origin(it, Some(&last_copy))));
+            assert_eq!(decide(&source, here, 10), expected);
         }
+        assert_eq!(origin(&last_copy, None), Origin::Unknown);
     }
 }

@@ -36,6 +36,7 @@ pub async fn run(
     transport: Arc<dyn Transport>,
 ) {
     let _installed = Installed(&links);
+    *lock(&links.transport) = Some(Arc::clone(&transport));
     install(&links, configs, &node, &transport);
     let (mut tasks, mut alerts, mut loaded_at) = (Tasks::new(), Tasks::new(), Instant::now());
     loop {
@@ -85,6 +86,7 @@ struct Installed<'l>(&'l Links);
 impl Drop for Installed<'_> {
     fn drop(&mut self) {
         lock(&self.0.by_name).clear();
+        *lock(&self.0.transport) = None;
     }
 }
 
@@ -108,7 +110,7 @@ fn install(links: &Links, configs: LinkConfigs, node: &Arc<Node>, transport: &Ar
                 config,
                 node: Arc::clone(node),
                 transport: Arc::clone(transport),
-                copying_offsets: Default::default(),
+                copies: Default::default(),
             })
         });
     }

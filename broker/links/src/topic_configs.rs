@@ -181,6 +181,7 @@ fn may_replace(name: &str, old: &str, new: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use proptest::collection::vec;
     use proptest::prelude::*;
 
     use super::*;
@@ -272,7 +273,7 @@ mod tests {
         /// Each party sets and removes values of its own range, so a value shows who has set it.
         #[test]
         fn the_link_comes_before_the_operator_and_the_operator_before_the_source(
-            steps in prop::collection::vec((0..3usize, 0..2usize, prop::option::of(1..4usize)), 0..30),
+            steps in vec((0..3usize, 0..2usize, prop::option::of(1..4usize)), 0..30),
         ) {
             const NAMES: [&str; 2] = ["retention.ms", "segment.ms"];
             let defaults = map("retention.ms=7 segment.ms=7");

@@ -1,10 +1,13 @@
 //! `link list|describe|promote`. Only the broker's settings define links.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
-use streamgauge_links::Promotion;
+use serde_json::{Value, json};
+use streamgauge_client::Client;
 use streamgauge_links::status::LinkStatus;
+use streamgauge_links::{PromotionReport, TopicPromotion};
 use streamgauge_web::monitoring::links::LinkList;
 
 use super::ConnectArgs;
@@ -14,6 +17,7 @@ use super::terminal::{or_dash, print, printable, printable_lines, table, time_te
 use super::topic::row;
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
+const NO_CONTROLLER: &str = "the controller does not answer";
 
 #[derive(Debug, Subcommand)]
 pub(super) enum LinkCommand {
@@ -26,19 +30,25 @@ pub(super) enum LinkCommand {
         #[command(flatten)]
         answer: AnswerArgs,
     },
-    /// Wait until a mirror has all records and offsets, and make it an ordinary topic.
+    /// Compare mirrors with their sources, and make them ordinary topics once nothing is missing.
     Promote(PromoteArgs),
 }
 
 #[derive(Debug, Args)]
 pub(super) struct PromoteArgs {
-    /// The mirrors to promote, in this order.
+    /// The mirrors to promote, as names or as regular expressions such as 'orders.*'.
     #[arg(required = true, value_name = "TOPIC")]
     topics: Vec<String>,
-    /// Promote at once, for example if the source is lost. Records and offsets that have not been
-    /// copied stay behind.
+    /// Promote without waiting, even if records or the positions of groups are lost, for example
+    /// because the source is.
     #[arg(long)]
     force: bool,
+    /// Only report how the mirrors differ from their sources. Clients may still run.
+    #[arg(long)]
+    dry_run: bool,
+    /// A group whose position need not move, as a regular expression. Can be repeated.
+    #[arg(long, value_name = "GROUP")]
+    ignore_group: Vec<String>,
     /// Give up after this time, such as 5m. Default: no limit.
     #[arg(long, value_parser = humantime::parse_duration)]
     timeout: Option<Duration>,
@@ -143,37 +153,159 @@ fn describe(link: LinkStatus) -> Result<(), CommandError> {
 
 async fn promote(args: &PromoteArgs) -> Result<(), CommandError> {
     let (mut client, began) = (args.connect.connect_briefly().await?, Instant::now());
-    for topic in &args.topics {
-        let target = format!(
-            "/api/mirrors/{}/promote?force={}",
-            ask::encoded(topic),
-            args.force
-        );
-        let mut shown = String::new();
-        loop {
-            let answer = ask::call_with(&mut client, "POST", &target, None).await?;
-            let promotion: Promotion = ask::parse(&answer)?;
-            let Some(reason) = promotion.waiting_for else {
-                if let Some(warning) = promotion.warning {
-                    eprintln!("warning: {}", printable(&warning));
-                }
-                break;
-            };
-            if args
-                .timeout
-                .is_some_and(|timeout| began.elapsed() >= timeout)
-            {
-                return Err(CommandError::Refused(format!(
-                    "topic {topic} is still a mirror: {reason}"
-                )));
+    let mut request = json!({
+        "topics": args.topics,
+        "force": args.force,
+        "dry_run": args.dry_run,
+        "ignore_groups": args.ignore_group,
+    });
+    let mut progress = Progress::default();
+    loop {
+        let waiting = match attempt(&mut client, &request).await? {
+            Some(report) if args.dry_run => return print_dry_run(&report),
+            None if args.dry_run => return Err(CommandError::Refused(NO_CONTROLLER.to_owned())),
+            Some(report) => {
+                let waiting = progress.show(report)?;
+                request["topics"] = json!(Vec::from_iter(waiting.iter().map(|it| &it.0)));
+                waiting
             }
-            if reason != shown {
-                eprintln!("topic {topic}: waiting: {}", printable(&reason));
-                shown = reason;
+            None => {
+                let topics = request["topics"].as_array().into_iter().flatten();
+                let topics = topics.filter_map(Value::as_str);
+                Vec::from_iter(topics.map(|it| (it.to_owned(), NO_CONTROLLER.to_owned())))
             }
-            tokio::time::sleep(RETRY_BACKOFF).await;
+        };
+        if waiting.is_empty() || args.timeout.is_some_and(|it| began.elapsed() >= it) {
+            return progress.finish(waiting);
         }
-        print(&format!("topic {topic}: promoted\n"))?;
+        for (topic, reason) in waiting {
+            if progress.reasons.get(&topic) != Some(&reason) {
+                eprintln!("topic {topic}: waiting: {}", printable(&reason));
+                progress.reasons.insert(topic, reason);
+            }
+        }
+        tokio::time::sleep(RETRY_BACKOFF).await;
     }
-    Ok(())
+}
+
+/// `None` while the cluster has no controller.
+async fn attempt(
+    client: &mut Client,
+    request: &Value,
+) -> Result<Option<PromotionReport>, CommandError> {
+    let body = Some(request.to_string().into());
+    let answer = client
+        .ask_monitoring("POST", "/api/mirrors/promote", body)
+        .await?;
+    match answer.status {
+        200 => Ok(Some(ask::parse(&answer.body)?)),
+        503 => Ok(None),
+        _ => {
+            let problem: Value = ask::parse(&answer.body)?;
+            let reason = problem["error"].as_str().unwrap_or("the broker refuses");
+            Err(CommandError::Refused(reason.to_owned()))
+        }
+    }
+}
+
+/// What the attempts of one command have reported so far.
+#[derive(Default)]
+struct Progress {
+    warnings: BTreeSet<String>,
+    /// What each topic was last said to wait for.
+    reasons: BTreeMap<String, String>,
+    /// The topics that would lose something, with each loss.
+    refused: Vec<(String, String)>,
+}
+
+impl Progress {
+    /// Prints the outcomes that are final. Returns the other topics, with what they wait for.
+    fn show(&mut self, report: PromotionReport) -> Result<Vec<(String, String)>, CommandError> {
+        for warning in report.warnings {
+            if self.warnings.insert(warning.clone()) {
+                eprintln!("warning: {}", printable(&warning));
+            }
+        }
+        let mut waiting = Vec::new();
+        for TopicPromotion {
+            topic,
+            promoted,
+            findings: found,
+            ..
+        } in report.topics
+        {
+            if promoted {
+                for change in &found.changes {
+                    eprintln!("topic {topic}: {}", printable(change));
+                }
+                for warning in [found.losses, found.waiting_for, found.differences].concat() {
+                    eprintln!("warning: topic {topic}: {}", printable(&warning));
+                }
+                print(&format!("topic {topic}: promoted\n"))?;
+            } else if found.losses.is_empty() {
+                waiting.push((topic, found.waiting_for.join("; ")));
+            } else {
+                self.refused
+                    .extend(found.losses.into_iter().map(|it| (topic.clone(), it)));
+            }
+        }
+        Ok(waiting)
+    }
+
+    fn finish(self, waiting: Vec<(String, String)>) -> Result<(), CommandError> {
+        let all = self.refused.iter().chain(&waiting);
+        let mut lines = Vec::from_iter(all.map(|(topic, reason)| {
+            format!("topic {topic} is still a mirror: {}", printable(reason))
+        }));
+        if !self.refused.is_empty() {
+            lines.push("--force promotes a mirror in spite of such losses".to_owned());
+        }
+        match lines.is_empty() {
+            true => Ok(()),
+            false => Err(CommandError::Refused(lines.join("\n"))),
+        }
+    }
+}
+
+/// Fails if a promotion would stop.
+fn print_dry_run(report: &PromotionReport) -> Result<(), CommandError> {
+    let mut text = String::new();
+    for TopicPromotion {
+        topic,
+        promoted,
+        findings: found,
+        ..
+    } in &report.topics
+    {
+        let verdict = match (found.losses.is_empty(), found.waiting_for.is_empty()) {
+            _ if *promoted => "is already promoted",
+            (false, _) => "would not be promoted",
+            (true, false) => "would wait",
+            (true, true) => "would be promoted",
+        };
+        text += &format!("topic {topic}: {verdict}\n");
+        for (label, messages) in [
+            ("loss", &found.losses),
+            ("waiting", &found.waiting_for),
+            ("change", &found.changes),
+            ("difference", &found.differences),
+        ] {
+            text.extend(
+                messages
+                    .iter()
+                    .map(|it| format!("  {label}: {}\n", printable(it))),
+            );
+        }
+    }
+    text.extend(
+        report
+            .warnings
+            .iter()
+            .map(|it| format!("warning: {}\n", printable(it))),
+    );
+    print(&text)?;
+    match report.topics.iter().all(|it| it.findings.losses.is_empty()) {
+        true => Ok(()),
+        false => Err(CommandError::Told),
+    }
 }

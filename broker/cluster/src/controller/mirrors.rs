@@ -138,6 +138,9 @@ impl MirrorUpdate {
         let configs = self.configs;
         let mut records = vec![MetadataRecord::TopicConfigs { topic_id, configs }];
         if let Some(promotion) = self.promotion {
+            if !promotion.is_forced && mirror.state != MirrorState::Active {
+                return Err(invalid("the mirror has just stopped"));
+            }
             if promotion.ends.len() != topic.partitions.len() {
                 return Err(invalid("the mirror has just got more partitions"));
             }
@@ -237,7 +240,8 @@ pub fn decide(
         (MirrorChange::Create(new, mirror), _) => {
             if mirror.source_topic.is_some() && !image.may_write(Format::MirrorPrefix) {
                 return Err(invalid(format!(
-                    "{METADATA_VERSION} is too low for a prefix; raise it to {} with kafka-features",
+                    "{METADATA_VERSION} is too low for a prefix; raise it to {} with \
+                     kafka-features",
                     Format::MirrorPrefix.level()
                 )));
             }

@@ -3,9 +3,10 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
+use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
-use streamgauge_links::Promotion;
 use streamgauge_links::status::{LinkStatus, gather};
+use streamgauge_links::{Promotion, PromotionRequest};
 use streamgauge_node::services::Broker;
 
 use super::listing::Wanted;
@@ -13,6 +14,7 @@ use super::{Answer, Listed, Problem, Question, Scope, ask_one, ask_others, json}
 
 /// Longer than an attempt to promote may take.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(25);
+const NO_CONTROLLER: &str = "the controller does not answer";
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct LinkList {
@@ -68,6 +70,11 @@ pub(super) async fn promote(
 ) -> Result<Answer, Problem> {
     let force = question.parameter("force").unwrap_or("false").parse();
     let force = force.map_err(|_| Problem::bad_request("force must be true or false"))?;
+    if question.parameter("dry_run").is_some() {
+        return Err(Problem::bad_request(
+            "for a dry run, use POST /api/mirrors/promote",
+        ));
+    }
     let node = &broker.node;
     if node.controller.is_active() {
         let promotion = streamgauge_links::promote(node, &broker.links, topic, force).await;
@@ -78,21 +85,47 @@ pub(super) async fn promote(
         }
         return json(&promotion);
     }
-    if question.scope == Scope::Broker {
-        drop(node.catch_up().await);
-    } else if let Ok(answer) = ask_one(
-        broker,
-        node.controller.leader(),
-        question,
-        CONTROLLER_TIMEOUT,
-    )
-    .await
-    {
-        return Ok(answer);
+    match ask_controller(broker, question).await {
+        Some(answer) => Ok(answer),
+        None => json(&Promotion {
+            promoted: false,
+            warning: None,
+            waiting_for: Some(NO_CONTROLLER.to_owned()),
+        }),
     }
-    json(&Promotion {
-        promoted: false,
-        warning: None,
-        waiting_for: Some("the controller does not answer".to_owned()),
-    })
+}
+
+/// `POST /api/mirrors/promote`
+pub(super) async fn promote_all(broker: &Broker, question: &Question) -> Result<Answer, Problem> {
+    let request: PromotionRequest = serde_json::from_slice(&question.body).map_err(|error| {
+        Problem::bad_request(format!(
+            "expected a body such as {{\"topics\": [\"orders.*\"]}}: {error}"
+        ))
+    })?;
+    if !broker.node.controller.is_active() {
+        return match ask_controller(broker, question).await {
+            None => Err(Problem::unavailable(NO_CONTROLLER)),
+            Some(answer) if answer.status == StatusCode::NOT_FOUND => Err(Problem::bad_request(
+                "the controller runs an earlier release; finish the upgrade first",
+            )),
+            Some(answer) => Ok(answer),
+        };
+    }
+    let report = streamgauge_links::promote_all(&broker.node, &broker.links, &request).await;
+    let report = report.map_err(Problem::bad_request)?;
+    if !request.dry_run && report.topics.iter().any(|it| it.promoted) {
+        ask_others(broker, question).await;
+    }
+    json(&report)
+}
+
+/// Passes a promotion on. If it comes from the controller, this broker only catches up with it.
+async fn ask_controller(broker: &Broker, question: &Question) -> Option<Answer> {
+    if question.scope == Scope::Broker {
+        drop(broker.node.catch_up().await);
+        return None;
+    }
+    let controller = broker.node.controller.leader();
+    let answer = ask_one(broker, controller, question, CONTROLLER_TIMEOUT).await;
+    answer.ok()
 }

@@ -164,6 +164,7 @@ async fn route(broker: &Arc<Broker>, rights: &Rights, question: &Question) -> An
         ("GET", ["api", "jobs"]) => jobs::list(broker, rights, question).await,
         ("GET", ["api", "links"]) => links::list(broker, question).await,
         ("GET", ["api", "links", name]) => links::describe(broker, name).await,
+        ("POST", ["api", "mirrors", "promote"]) => links::promote_all(broker, question).await,
         ("POST", ["api", "mirrors", topic, "promote"]) => {
             links::promote(broker, question, topic).await
         }
