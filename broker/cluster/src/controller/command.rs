@@ -9,6 +9,7 @@ use streamgauge_protocol::error::ErrorCode;
 use uuid::Uuid;
 
 use super::decide::{NewTopic, Refusal};
+use super::gaps::{self, GapChange};
 use super::image::{BrokerInfo, Image};
 use super::job_steps;
 use super::levels;
@@ -68,6 +69,13 @@ pub enum Command {
         #[serde(with = "base64")]
         topic_id: Uuid,
         change: MirrorChange,
+    },
+    /// Changes the gaps that a link has in a topic.
+    Gaps {
+        #[serde(with = "base64")]
+        topic_id: Uuid,
+        link: String,
+        change: GapChange,
     },
     /// Asks for the cluster's id.
     TellCluster,
@@ -203,6 +211,14 @@ pub fn decide(image: &Image, command: Command) -> (Vec<MetadataRecord>, CommandA
             let records = reassign::replace(image, topic_id, partition, broker);
             (records, CommandAnswer::Done)
         }
+        Command::Gaps {
+            topic_id,
+            link,
+            change,
+        } => match gaps::decide(image, topic_id, &link, &change) {
+            Ok(records) => (records, CommandAnswer::Done),
+            Err(refusal) => (Vec::new(), CommandAnswer::refused(refusal)),
+        },
         Command::TellCluster => {
             let cluster_id = image.cluster_id().to_owned();
             (Vec::new(), CommandAnswer::Cluster { cluster_id })

@@ -14,6 +14,7 @@ use streamgauge_security::{Caller, Policy};
 use uuid::Uuid;
 
 use super::assignment::Moved;
+use super::gaps::Gap;
 use super::legacy_jobs;
 use super::levels::{self, Format, Levels};
 use super::mirrors::Mirror;
@@ -128,6 +129,8 @@ pub struct Image {
     owners: BTreeMap<Uuid, Arc<Caller>>,
     /// By derived topic. A job that has only ever had one version has no entry.
     job_versions: BTreeMap<Uuid, Arc<Versions>>,
+    /// By topic and partition. A partition without gaps has no entry.
+    gaps: BTreeMap<(Uuid, i32), Arc<[Gap]>>,
     /// By topic, including those that have been promoted.
     mirrors: BTreeMap<Uuid, Arc<Mirror>>,
 }
@@ -184,6 +187,12 @@ pub enum Piece {
         mirror: Mirror,
     },
     Policy(Change),
+    Gaps {
+        #[serde(with = "base64")]
+        topic_id: Uuid,
+        partition: i32,
+        gaps: Vec<Gap>,
+    },
     /// The last piece.
     End,
 }
@@ -297,12 +306,22 @@ impl Image {
             MetadataRecord::Mirror { topic_id, mirror } => {
                 self.add(Piece::Mirror { topic_id, mirror })
             }
+            MetadataRecord::Gaps {
+                topic_id,
+                partition,
+                gaps,
+            } => self.add(Piece::Gaps {
+                topic_id,
+                partition,
+                gaps,
+            }),
             MetadataRecord::Policy { changes } => {
                 for change in changes {
                     self.add(Piece::Policy(change));
                 }
             }
             MetadataRecord::TopicRemoved { topic_id } => {
+                self.gaps.retain(|(id, _), _| *id != topic_id);
                 self.owners.remove(&topic_id);
                 self.mirrors.remove(&topic_id);
                 self.job_versions.remove(&topic_id);
@@ -375,8 +394,16 @@ impl Image {
             policy,
             owners,
             job_versions,
+            gaps,
             mirrors,
         } = self;
+        let gaps = gaps
+            .iter()
+            .map(|(&(topic_id, partition), gaps)| Piece::Gaps {
+                topic_id,
+                partition,
+                gaps: gaps.to_vec(),
+            });
         let mirrors = mirrors.iter().map(|(topic_id, mirror)| Piece::Mirror {
             topic_id: *topic_id,
             mirror: Mirror::clone(mirror),
@@ -438,6 +465,7 @@ impl Image {
             .chain(groups)
             .chain(owners)
             .chain(job_versions)
+            .chain(gaps)
             .chain(mirrors)
             .chain(policy.changes().map(Piece::Policy))
             .chain(std::iter::once(Piece::End))
@@ -488,6 +516,14 @@ impl Image {
                 drop(self.mirrors.insert(topic_id, Arc::new(mirror)))
             }
             Piece::Policy(change) => Arc::make_mut(&mut self.policy).apply(change),
+            Piece::Gaps {
+                topic_id,
+                partition,
+                gaps,
+            } => match gaps.is_empty() {
+                true => drop(self.gaps.remove(&(topic_id, partition))),
+                false => drop(self.gaps.insert((topic_id, partition), gaps.into())),
+            },
             Piece::End => {}
         }
     }
@@ -595,6 +631,20 @@ impl Image {
     pub fn mirrors(&self) -> impl Iterator<Item = (&Arc<Topic>, &Arc<Mirror>)> {
         let mirrors = self.mirrors.iter();
         mirrors.filter_map(|(id, mirror)| Some((self.topic_by_id(*id)?, mirror)))
+    }
+
+    pub(super) fn gaps_of(&self, topic_id: Uuid, partition: i32) -> &[Gap] {
+        let gaps = self.gaps.get(&(topic_id, partition));
+        gaps.map_or(&[], |gaps| gaps)
+    }
+
+    /// The gaps of all links, with their topics and partitions.
+    pub fn gaps(&self) -> impl Iterator<Item = (&Arc<Topic>, i32, &Gap)> {
+        self.gaps.iter().flat_map(|(&(id, partition), gaps)| {
+            let topic = self.topic_by_id(id);
+            gaps.iter()
+                .filter_map(move |gap| Some((topic?, partition, gap)))
+        })
     }
 
     pub fn next_producer_id(&self) -> i64 {

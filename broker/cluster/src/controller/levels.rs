@@ -72,6 +72,8 @@ pub enum Format {
     SelfMonitoring,
     /// Mirrors whose name differs from that of their source topic.
     MirrorPrefix,
+    /// The gaps of mirrors and exports in the metadata log.
+    LinkGaps,
 }
 
 impl Format {
@@ -93,6 +95,7 @@ impl Format {
             | Self::Links => 31,
             Self::SelfMonitoring => 32,
             Self::MirrorPrefix => 32,
+            Self::LinkGaps => 32,
         }
     }
 }

@@ -13,6 +13,7 @@ mod applier;
 pub mod assignment;
 pub mod command;
 pub mod decide;
+pub mod gaps;
 pub mod image;
 pub mod job_steps;
 mod legacy_jobs;

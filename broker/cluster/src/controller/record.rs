@@ -14,6 +14,7 @@ use streamgauge_security::Caller;
 use streamgauge_security::policy::Change;
 use uuid::Uuid;
 
+use super::gaps::Gap;
 use super::image::{BrokerInfo, Piece};
 use super::mirrors::Mirror;
 
@@ -128,6 +129,13 @@ pub enum MetadataRecord {
         #[serde(with = "base64")]
         topic_id: Uuid,
         mirror: Mirror,
+    },
+    /// All gaps that links have in a partition, replacing those that it had.
+    Gaps {
+        #[serde(with = "base64")]
+        topic_id: Uuid,
+        partition: i32,
+        gaps: Vec<Gap>,
     },
     /// Changes of ACLs, users and quotas, which take effect together.
     Policy { changes: Vec<Change> },
