@@ -116,6 +116,26 @@ impl Client {
         Ok(client)
     }
 
+    /// A client for the same cluster, with connections of its own.
+    pub(super) fn fork(&self) -> Client {
+        Client {
+            options: self.options.clone(),
+            transport: self.transport.clone(),
+            bootstrap: None,
+            connections: HashMap::new(),
+            brokers: self.brokers.clone(),
+            controller: self.controller,
+            topics: self.topics.clone(),
+        }
+    }
+
+    /// The longest pause that a quota still imposes on one of the connections.
+    pub fn throttle_time(&self) -> Duration {
+        let connections = self.connections.values().chain(&self.bootstrap);
+        let times = connections.map(Connection::throttle_time);
+        times.max().unwrap_or_default()
+    }
+
     pub(super) fn retry(&self) -> Retry {
         Retry::within(self.options.operation_timeout)
     }
@@ -200,7 +220,7 @@ impl Client {
         version_max: i16,
     ) -> Result<R::Response, ClientError> {
         let time_max = self.options.request_timeout;
-        let mut connection = match self.bootstrap.take().filter(Connection::is_in_session) {
+        let mut connection = match self.bootstrap.take() {
             Some(connection) => connection,
             None => self.open_any().await?,
         };
@@ -293,11 +313,7 @@ impl Client {
     /// Takes a broker's connection out of the map, or opens one. So a call that fails or is dropped
     /// half-way leaves no broken connection behind.
     async fn take(&mut self, broker: i32) -> Result<Connection, ClientError> {
-        if let Some(connection) = self
-            .connections
-            .remove(&broker)
-            .filter(Connection::is_in_session)
-        {
+        if let Some(connection) = self.connections.remove(&broker) {
             return Ok(connection);
         }
         if !self.brokers.contains_key(&broker) {
@@ -319,6 +335,10 @@ impl Client {
     async fn open_any(&self) -> Result<Connection, ClientError> {
         if let Some(transport) = self.transport.clone() {
             return Ok(Connection::through(transport, None, &self.options));
+        }
+        // Without a token, no broker is to blame.
+        if let Some(login) = &self.options.security.login {
+            login.secret().await?;
         }
         let mut reasons = Vec::new();
         let bootstrap = self.options.bootstrap_servers.split(',').map(str::trim);

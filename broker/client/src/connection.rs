@@ -1,4 +1,7 @@
 //! A connection to a broker: sends and receives frames, one request at a time.
+//!
+//! Before a request, it waits out the pause of a quota, and opens a new socket if the broker has
+//! closed the old one or its session is about to end.
 
 use std::collections::HashMap;
 use std::io;
@@ -6,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use futures_util::FutureExt;
 use streamgauge_protocol::codec::Request;
 use streamgauge_protocol::frame::{
     FRAME_SIZE_BYTES, decode_checked_response, encode_request, frame_bytes,
@@ -13,6 +17,7 @@ use streamgauge_protocol::frame::{
 use streamgauge_protocol::memory::{self, BUDGET, UNRESERVED_BYTES_MAX};
 use streamgauge_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use streamgauge_protocol::versions;
+use streamgauge_security::Secret;
 use streamgauge_transport::tls::Stream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -20,6 +25,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::ClientOptions;
 use super::error::{ClientError, check};
+use super::throttle;
 use super::transport::Transport;
 
 /// Answers larger than this end the connection. Fetches ask for far less.
@@ -33,6 +39,13 @@ const RESERVE_BYTES_MAX: usize = 16 * 1024 * 1024;
 const MEMORY_WAIT_MAX: Duration = Duration::from_secs(5);
 /// A version that every Kafka broker since 0.10 answers.
 const API_VERSIONS_VERSION: i16 = 0;
+/// Brokers with this version of Produce leave a quota's pause to the client (KIP-219). Older ones
+/// delay the response instead.
+const PRODUCE_VERSION_WITH_PAUSES: i16 = 6;
+/// Load balancers drop idle connections without telling either side, Azure's after four minutes.
+const IDLE_TIME_MAX: Duration = Duration::from_mins(3);
+/// After this time, the runtime may not have looked at the socket since it was closed.
+const IDLE_TIME_MIN: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
 pub struct Connection {
@@ -44,6 +57,18 @@ pub struct Connection {
     next_correlation_id: i32,
     /// Lowest and highest version of each API that the broker serves.
     served: HashMap<i16, (i16, i16)>,
+    reuse: Reuse,
+}
+
+/// What decides whether, and when, a socket takes another request.
+#[derive(Debug, Default)]
+struct Reuse {
+    /// To open the socket again. `None` for a transport.
+    options: Option<Box<ClientOptions>>,
+    /// The time of the last request or response after the login.
+    used_at: Option<Instant>,
+    /// The end of the pause that the last response has imposed.
+    paused_until: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -68,12 +93,17 @@ impl Connection {
             client_id: options.client_id.clone(),
             next_correlation_id: 0,
             served: HashMap::new(),
+            reuse: Reuse::default(),
         }
     }
 
     /// Connects, learns which versions the broker serves, and logs in.
     pub async fn open(address: &str, options: &ClientOptions) -> Result<Connection, ClientError> {
         let time_max = options.request_timeout;
+        let secret = match &options.security.login {
+            Some(login) => login.secret().await?,
+            None => Secret::default(),
+        };
         let opening = async {
             let failed = |source| failure(address, source);
             let stream = TcpStream::connect(address).await.map_err(failed)?;
@@ -90,11 +120,15 @@ impl Connection {
                 client_id: options.client_id.clone(),
                 next_correlation_id: 0,
                 served: HashMap::new(),
+                reuse: Reuse {
+                    options: Some(Box::new(options.clone())),
+                    ..Reuse::default()
+                },
             };
             connection.negotiate(time_max).await?;
             if let Some(login) = &options.security.login {
                 let begun = Instant::now();
-                let lifetime = login.on(&mut connection, time_max).await?;
+                let lifetime = login.on(&mut connection, &secret, time_max).await?;
                 connection.usable_until =
                     lifetime.and_then(|lifetime| begun.checked_add(lifetime / 10 * 8));
             }
@@ -112,6 +146,43 @@ impl Connection {
 
     pub fn is_in_session(&self) -> bool {
         self.usable_until.is_none_or(|end| Instant::now() < end)
+    }
+
+    /// The rest of the pause that a quota has imposed. The next request waits for it.
+    pub fn throttle_time(&self) -> Duration {
+        let until = self.reuse.paused_until;
+        until.map_or(Duration::ZERO, |until| until - Instant::now())
+    }
+
+    /// Waits out a quota's pause, and replaces a socket that cannot take another request.
+    async fn prepare(&mut self) -> Result<(), ClientError> {
+        let idle_time = self.reuse.used_at.map_or(Duration::ZERO, |at| at.elapsed());
+        let pause = self.throttle_time();
+        let Link::Socket(stream, input) = &mut self.link else {
+            return Ok(());
+        };
+        if idle_time > IDLE_TIME_MIN {
+            tokio::task::yield_now().await;
+        }
+        // Between requests, a read ends only with the connection.
+        let reading = stream.read_buf(input);
+        let read = match pause.is_zero() {
+            true => reading.now_or_never(),
+            false => timeout(pause, reading).await.ok(),
+        };
+        let is_closed = matches!(read, Some(Ok(0) | Err(_)));
+        if is_closed || idle_time + pause > IDLE_TIME_MAX || !self.is_in_session() {
+            self.reopen().await?;
+        }
+        Ok(())
+    }
+
+    async fn reopen(&mut self) -> Result<(), ClientError> {
+        if let Some(options) = &self.reuse.options {
+            // The box keeps the handshake out of the future of every request.
+            *self = Box::pin(Connection::open(&self.address, options)).await?;
+        }
+        Ok(())
     }
 
     async fn negotiate(&mut self, time_max: Duration) -> Result<(), ClientError> {
@@ -137,9 +208,36 @@ impl Connection {
     }
 
     /// Sends `request` in the highest version that both sides speak, at most `version_max`, and
-    /// waits for its answer. After an error, or if the future is dropped, the connection must not
-    /// be used again.
+    /// waits for its answer. `time_max` begins after a quota's pause. After an error, or if the
+    /// future is dropped, the connection must not be used again.
     pub async fn call<R: Request>(
+        &mut self,
+        request: &R,
+        version_max: i16,
+        time_max: Duration,
+    ) -> Result<R::Response, ClientError> {
+        let (api, _) = self.version_of::<R>(version_max)?;
+        self.prepare().await?;
+        // The broker may close an idle socket while the request is on its way.
+        let mut may_repeat = self.reuse.used_at.is_some() && is_repeatable(api);
+        loop {
+            match self.call_now(request, version_max, time_max).await {
+                Err(ClientError::Io { .. }) if may_repeat => may_repeat = false,
+                outcome => {
+                    self.note_use();
+                    return outcome;
+                }
+            }
+            self.reopen().await?;
+        }
+    }
+
+    fn note_use(&mut self) {
+        self.reuse.used_at = self.reuse.options.as_ref().map(|_| Instant::now());
+    }
+
+    /// Like [`Connection::call`], on the socket as it is.
+    pub(super) async fn call_now<R: Request>(
         &mut self,
         request: &R,
         version_max: i16,
@@ -155,6 +253,8 @@ impl Connection {
         request: &R,
         version_max: i16,
     ) -> Result<(), ClientError> {
+        self.prepare().await?;
+        self.note_use();
         let (_, version) = self.version_of::<R>(version_max)?;
         let (_, frame) = self.encode(version, request)?;
         let sent = match &mut self.link {
@@ -232,12 +332,10 @@ impl Connection {
         let exchanging = async {
             let (correlation_id, frame) = self.encode(version, request)?;
             let frame = self.round_trip(frame).await?;
-            let (answered, response) =
-                decode_checked_response::<R>(frame, version).map_err(|source| {
-                    ClientError::Frame {
-                        address: self.address.clone(),
-                        source,
-                    }
+            let (answered, response) = decode_checked_response::<R>(frame.clone(), version)
+                .map_err(|source| ClientError::Frame {
+                    address: self.address.clone(),
+                    source,
                 })?;
             if answered != correlation_id {
                 return Err(ClientError::Protocol {
@@ -246,6 +344,11 @@ impl Connection {
                         "answered request {answered} instead of {correlation_id} ({api})"
                     ),
                 });
+            }
+            let produce = self.served.get(&versions::PRODUCE);
+            if produce.is_some_and(|(_, max)| *max >= PRODUCE_VERSION_WITH_PAUSES) {
+                let pause = throttle::pause_in::<R>(api, version, frame);
+                self.reuse.paused_until = (!pause.is_zero()).then(|| Instant::now() + pause);
             }
             Ok(response)
         };
@@ -312,6 +415,13 @@ impl Connection {
         *input = BytesMut::from(&input[..]);
         Ok(memory::attach(response, reserved))
     }
+}
+
+/// Whether a request does no harm if the broker has already processed it.
+fn is_repeatable(api: &str) -> bool {
+    const OTHERS: &str = "AddOffsetsToTxn AddPartitionsToTxn ConsumerGroupDescribe EndTxn Fetch \
+        FindCoordinator Heartbeat Metadata OffsetCommit OffsetFetch TxnOffsetCommit";
+    api.starts_with("Describe") || api.starts_with("List") || OTHERS.split(' ').any(|it| it == api)
 }
 
 async fn write(stream: &mut Stream, frame: &[u8]) -> io::Result<()> {
@@ -381,6 +491,7 @@ mod tests {
             client_id: String::new(),
             next_correlation_id: 0,
             served: HashMap::new(),
+            reuse: Reuse::default(),
         };
         let result = connection.negotiate(Duration::from_secs(60)).await;
         let error = result.unwrap_err().to_string();

@@ -26,7 +26,9 @@ pub mod cluster;
 pub mod connection;
 mod security;
 
+mod oauth;
 pub mod retry;
+mod throttle;
 mod transport;
 
 pub mod error;

@@ -1,6 +1,7 @@
 //! TLS and SASL for the client, set up by the properties file that Kafka's tools take.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine;
@@ -16,12 +17,21 @@ use streamgauge_transport::tls::Trust;
 use super::cluster::ANY_VERSION;
 use super::connection::Connection;
 use super::error::{ClientError, check};
+use super::oauth::{self, Bearer};
 
 const CHAIN: &str = "ssl.keystore.certificate.chain";
 const KEY: &str = "ssl.keystore.key";
 
 /// librdkafka's names for the properties of Java's client.
-const LIBRDKAFKA: [(&str, &str); 5] = [
+const LIBRDKAFKA: [(&str, &str); 7] = [
+    (
+        "sasl.oauthbearer.client.id",
+        "sasl.oauthbearer.client.credentials.client.id",
+    ),
+    (
+        "sasl.oauthbearer.client.secret",
+        "sasl.oauthbearer.client.credentials.client.secret",
+    ),
     ("sasl.mechanisms", "sasl.mechanism"),
     ("ssl.ca.location", "ssl.truststore.location"),
     ("ssl.ca.pem", "ssl.truststore.certificates"),
@@ -30,7 +40,7 @@ const LIBRDKAFKA: [(&str, &str); 5] = [
 ];
 
 /// The properties that are read. The types of stores follow from their content.
-const KNOWN: &str = "sasl.jaas.config sasl.mechanism sasl.oauthbearer.token.endpoint.url \
+const KNOWN: &str = "sasl.jaas.config sasl.mechanism \
     sasl.password sasl.username security.protocol ssl.certificate.location ssl.key.location \
     ssl.key.password ssl.keystore.certificate.chain ssl.keystore.key ssl.keystore.location \
     ssl.keystore.password ssl.keystore.type ssl.truststore.certificates ssl.truststore.location \
@@ -46,15 +56,17 @@ pub struct ClientSecurity {
 pub struct Login {
     mechanism: Mechanism,
     user: String,
-    /// The password, or the token.
-    secret: Secret,
+    password: Secret,
+    /// For OAUTHBEARER. Clones share its token.
+    bearer: Option<Arc<Bearer>>,
 }
 
 impl ClientSecurity {
     /// The names in a properties file that [`ClientSecurity::from_properties`] does not read.
     pub fn ignored_properties(text: &str) -> Vec<String> {
         let mut ignored = properties::parse(text);
-        ignored.retain(|it| !KNOWN.split(' ').any(|known| known == in_java(&it.name)));
+        let known = || KNOWN.split(' ').chain(oauth::KNOWN.split(' '));
+        ignored.retain(|it| !known().any(|known| known == in_java(&it.name)));
         let name = |property: properties::Property| match property.has_usual_name() {
             true => property.name,
             false => format!("line {}", property.line),
@@ -108,24 +120,25 @@ impl Login {
         let mechanism = get("sasl.mechanism").and_then(|name| Mechanism::named(&name));
         let mechanism = mechanism
             .ok_or("sasl.mechanism must be PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER")?;
-        if mechanism == Mechanism::OauthBearer {
-            let url = get("sasl.oauthbearer.token.endpoint.url").unwrap_or_default();
-            let path = url
-                .strip_prefix("file:")
-                .ok_or("sasl.oauthbearer.token.endpoint.url must be file:PATH")?;
-            let token = read(path)?;
-            return Ok(Self {
-                mechanism,
-                user: String::new(),
-                secret: Secret::new(token.trim()),
-            });
-        }
         let options = get("sasl.jaas.config")
             .map(|text| jaas::options(&text))
             .transpose();
-        let options = options
-            .map_err(|error| format!("sasl.jaas.config: {error}"))?
-            .unwrap_or_default();
+        let has_token_file = get("sasl.oauthbearer.token.endpoint.url")
+            .is_some_and(|url| mechanism == Mechanism::OauthBearer && url.starts_with("file:"));
+        let options = match options {
+            Ok(options) => options.unwrap_or_default(),
+            // A token file needs no login module, so the line may be meant for another program.
+            Err(_) if has_token_file => BTreeMap::new(),
+            Err(error) => return Err(format!("sasl.jaas.config: {error}")),
+        };
+        if mechanism == Mechanism::OauthBearer {
+            return Ok(Self {
+                mechanism,
+                user: String::new(),
+                password: Secret::default(),
+                bearer: Some(Arc::new(Bearer::from_settings(&get, &options)?)),
+            });
+        }
         // The second form is librdkafka's.
         let option = |name| {
             let found = options
@@ -137,20 +150,50 @@ impl Login {
         Ok(Self {
             mechanism,
             user: option("username")?.expose().to_owned(),
-            secret: option("password")?,
+            password: option("password")?,
+            bearer: None,
         })
+    }
+
+    /// The password, or the message with the token. A token endpoint has a time limit of its own,
+    /// so this comes before the connection.
+    pub(super) async fn secret(&self) -> Result<Secret, ClientError> {
+        match &self.bearer {
+            Some(bearer) => bearer.message().await,
+            None => Ok(self.password.clone()),
+        }
     }
 
     /// Logs in, and returns for how long the session lasts, if it ends.
     pub(super) async fn on(
         &self,
         connection: &mut Connection,
+        secret: &Secret,
+        time_max: Duration,
+    ) -> Result<Option<Duration>, ClientError> {
+        let outcome = self
+            .authenticate(connection, secret.expose(), time_max)
+            .await;
+        if let (Some(bearer), Err(error)) = (&self.bearer, &outcome)
+            && !error.is_retriable()
+        {
+            bearer.note_refusal().await;
+        }
+        outcome
+    }
+
+    async fn authenticate(
+        &self,
+        connection: &mut Connection,
+        secret: &str,
         time_max: Duration,
     ) -> Result<Option<Duration>, ClientError> {
         let what = || format!("login with {}", self.mechanism.name());
         let handshake = SaslHandshakeRequest::default()
             .with_mechanism(StrBytes::from_static_str(self.mechanism.name()));
-        let answer = connection.call(&handshake, ANY_VERSION, time_max).await?;
+        let answer = connection
+            .call_now(&handshake, ANY_VERSION, time_max)
+            .await?;
         check(
             answer.error_code,
             what,
@@ -159,7 +202,7 @@ impl Login {
         let mut lifetime_ms = 0;
         let mut say = async |message: String| {
             let request = SaslAuthenticateRequest::default().with_auth_bytes(message.into());
-            let answer = connection.call(&request, ANY_VERSION, time_max).await?;
+            let answer = connection.call_now(&request, ANY_VERSION, time_max).await?;
             check(
                 answer.error_code,
                 what,
@@ -172,13 +215,9 @@ impl Login {
             what: what(),
             reason: format!("the broker has answered {said:?}"),
         };
-        let secret = self.secret.expose();
         let (last, expected) = match self.mechanism {
             Mechanism::Plain => (format!("\0{}\0{secret}", self.user), String::new()),
-            Mechanism::OauthBearer => (
-                format!("n,,\x01auth=Bearer {secret}\x01\x01"),
-                String::new(),
-            ),
+            Mechanism::OauthBearer => (secret.to_owned(), String::new()),
             Mechanism::Scram(hash) => {
                 let first =
                     scram::client_first(&self.user, &BASE64_URL_SAFE_NO_PAD.encode(random_bytes()));
@@ -189,6 +228,15 @@ impl Login {
             }
         };
         let said = say(last).await?;
+        if said != expected && self.bearer.is_some() {
+            return Err(ClientError::Invalid {
+                what: what(),
+                reason: format!(
+                    "the broker has refused the token with {said}; check its issuer, audience and \
+                     scope"
+                ),
+            });
+        }
         if said != expected {
             return Err(unexpected(&said));
         }

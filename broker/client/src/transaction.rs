@@ -1,9 +1,13 @@
 //! Writes records and a group's offsets in one transaction.
 //!
-//! No request with an unknown outcome is retried. After an error, the caller starts a new producer
-//! with the same id, which fences this one and ends its transaction, and reads the offsets again.
+//! After an error, the caller starts a new producer with the same id, which fences this one and
+//! ends its transaction, and reads the offsets again.
+//!
+//! A quota pauses the connection that has exceeded it, perhaps for longer than a transaction may
+//! last. So records have connections of their own, and a transaction can commit during a pause.
 
 use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
 
 use bytes::Bytes;
 use streamgauge_protocol::batch::{BatchBuilder, Header};
@@ -19,6 +23,7 @@ use streamgauge_protocol::messages::{
     AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, EndTxnRequest, GroupId,
     InitProducerIdRequest, ProduceRequest, ProducerId, TransactionalId, TxnOffsetCommitRequest,
 };
+use tokio::time::{Instant, sleep};
 
 use super::TopicPartition;
 use super::cluster::{Client, name_of, text};
@@ -31,10 +36,17 @@ const PRODUCE_VERSION_MAX: i16 = 9;
 const TRANSACTION_TIMEOUT_MS: i32 = 60_000;
 /// Only a single record makes a larger batch.
 const BATCH_BYTES_MAX: usize = 256 << 10;
+const BATCH_BYTES_MIN: usize = 1 << 10;
+/// After this time, [`TransactionalProducer::commit_some`] begins no further batch.
+const WRITE_TIME_MAX: Duration = Duration::from_secs(15);
+/// Under a quota, batches shrink until the pause after each is shorter than this.
+const PAUSE_WANTED_MAX: Duration = Duration::from_secs(4);
 
 #[derive(Debug)]
 pub struct TransactionalProducer {
     client: Client,
+    /// Sends the records.
+    writer: Client,
     /// Also the name of the group that has the offsets.
     id: TransactionalId,
     producer_id: ProducerId,
@@ -44,6 +56,8 @@ pub struct TransactionalProducer {
     sequences: HashMap<TopicPartition, i32>,
     /// Shrinks until batches fit the topic's `max.message.bytes`.
     batch_bytes_max: usize,
+    /// Follows the pauses that a quota imposes.
+    quota_bytes_max: usize,
 }
 
 /// The key types of FindCoordinator.
@@ -57,6 +71,7 @@ impl TransactionalProducer {
     /// Fences earlier producers with this id, and waits until their transaction has ended.
     pub async fn start(client: Client, id: &str) -> Result<Self, ClientError> {
         let mut producer = TransactionalProducer {
+            writer: client.fork(),
             client,
             id: TransactionalId(text(id)),
             producer_id: ProducerId(-1),
@@ -64,6 +79,7 @@ impl TransactionalProducer {
             coordinators: [None; 2],
             sequences: HashMap::new(),
             batch_bytes_max: BATCH_BYTES_MAX,
+            quota_bytes_max: BATCH_BYTES_MAX,
         };
         let request = InitProducerIdRequest::default()
             .with_transactional_id(Some(producer.id.clone()))
@@ -87,6 +103,16 @@ impl TransactionalProducer {
         &mut self.client
     }
 
+    /// The producer id in the headers of the batches.
+    pub fn producer_id(&self) -> i64 {
+        self.producer_id.0
+    }
+
+    /// The pause that a quota still imposes on records. The next transaction begins after it.
+    pub fn throttle_time(&self) -> Duration {
+        self.writer.throttle_time()
+    }
+
     /// Writes records to partitions of a topic, and commits offsets for partitions of that topic.
     pub async fn commit(
         &mut self,
@@ -94,6 +120,7 @@ impl TransactionalProducer {
         records: &BTreeMap<i32, Vec<ConsumedRecord>>,
         offsets: &[(i32, i64)],
     ) -> Result<(), ClientError> {
+        sleep(self.throttle_time()).await;
         if !records.is_empty() {
             self.add_partitions(topic, records.keys().copied().collect())
                 .await?;
@@ -101,20 +128,80 @@ impl TransactionalProducer {
         for (index, records) in records {
             let (partition, mut rest) = (TopicPartition::new(topic, *index), records.as_slice());
             while !rest.is_empty() {
-                let (batch, count) = self.next_batch(&partition, rest)?;
-                match self.produce(&partition, batch).await {
-                    Err(error) if error.code() == Some(ErrorCode::MessageTooLarge) && count > 1 => {
-                        self.batch_bytes_max /= 2;
-                        continue;
-                    }
-                    produced => produced?,
-                }
-                let sequence = self.sequences.entry(partition.clone()).or_default();
-                *sequence = sequence.wrapping_add(count as i32) & i32::MAX;
+                let count = self.write_batch(&partition, rest).await?;
                 rest = rest.get(count..).unwrap_or_default();
             }
         }
-        self.add_offsets(topic, offsets).await?;
+        self.end(topic, offsets, "").await
+    }
+
+    /// Like [`TransactionalProducer::commit`], but ends the transaction early if a quota imposes a
+    /// pause or its time runs short. Removes the records that it has committed. A partition with
+    /// records left gets the offset of the first, instead of the one in `offsets`. Returns the
+    /// committed offsets.
+    pub async fn commit_some(
+        &mut self,
+        topic: &str,
+        records: &mut BTreeMap<i32, Vec<ConsumedRecord>>,
+        offsets: &[(i32, i64)],
+        metadata: &str,
+    ) -> Result<Vec<(i32, i64)>, ClientError> {
+        // Every partition of a transaction gets a marker, and a throttled one reaches only one.
+        let pause = self.throttle_time();
+        let count = if pause.is_zero() { records.len() } else { 1 };
+        sleep(pause).await;
+        let deadline = Instant::now() + WRITE_TIME_MAX;
+        if !records.is_empty() {
+            self.add_partitions(topic, records.keys().copied().take(count).collect())
+                .await?;
+        }
+        'writing: for (index, rest) in records.iter_mut().take(count) {
+            let partition = TopicPartition::new(topic, *index);
+            while !rest.is_empty() {
+                let written = self.write_batch(&partition, rest).await?;
+                rest.drain(..written);
+                if !self.throttle_time().is_zero() || Instant::now() > deadline {
+                    break 'writing;
+                }
+            }
+        }
+        records.retain(|_, rest| !rest.is_empty());
+        let offsets = Vec::from_iter(offsets.iter().map(|&(index, offset)| {
+            let next = records.get(&index).and_then(|rest| rest.first());
+            (index, next.map_or(offset, |record| record.offset))
+        }));
+        self.end(topic, &offsets, metadata).await?;
+        Ok(offsets)
+    }
+
+    /// Writes a batch of the first records, and returns their number.
+    async fn write_batch(
+        &mut self,
+        partition: &TopicPartition,
+        records: &[ConsumedRecord],
+    ) -> Result<usize, ClientError> {
+        let count = loop {
+            let (batch, count) = self.next_batch(partition, records)?;
+            match self.produce(partition, batch).await {
+                Err(error) if error.code() == Some(ErrorCode::MessageTooLarge) && count > 1 => {
+                    self.batch_bytes_max /= 2;
+                }
+                produced => break produced.map(|()| count)?,
+            }
+        };
+        let sequence = self.sequences.entry(partition.clone()).or_default();
+        *sequence = sequence.wrapping_add(count as i32) & i32::MAX;
+        self.quota_bytes_max = resized(self.quota_bytes_max, self.throttle_time());
+        Ok(count)
+    }
+
+    async fn end(
+        &mut self,
+        topic: &str,
+        offsets: &[(i32, i64)],
+        metadata: &str,
+    ) -> Result<(), ClientError> {
+        self.add_offsets(topic, offsets, metadata).await?;
         let request = EndTxnRequest::default()
             .with_transactional_id(self.id.clone())
             .with_producer_id(self.producer_id)
@@ -157,6 +244,7 @@ impl TransactionalProducer {
             .compression(Compression::Lz4)
             .producer(self.producer_id.0, self.epoch, *sequence)
             .transactional();
+        let bytes_max = self.batch_bytes_max.min(self.quota_bytes_max);
         for record in records {
             let (key, value) = (record.key.as_deref(), record.value.as_deref());
             let mut bytes = key.map_or(0, <[u8]>::len) + value.map_or(0, <[u8]>::len);
@@ -167,7 +255,7 @@ impl TransactionalProducer {
                 bytes += key.len() + value.map_or(0, <[u8]>::len);
                 headers.push(Header { key, value });
             }
-            if batch.records_count() > 0 && batch.size_in_bytes() + bytes > self.batch_bytes_max {
+            if batch.records_count() > 0 && batch.size_in_bytes() + bytes > bytes_max {
                 break;
             }
             batch.push(record.timestamp, key, value, &headers);
@@ -192,11 +280,19 @@ impl TransactionalProducer {
             .with_acks(-1)
             .with_timeout_ms(TRANSACTION_TIMEOUT_MS / 2)
             .with_topic_data(vec![topic]);
-        let leader = self.client.leader_of(partition).await?;
-        let response = self
-            .client
+        let (leader, writer) = (self.writer.leader_of(partition).await?, &mut self.writer);
+        let response = match writer
             .call_broker(leader, &request, PRODUCE_VERSION_MAX)
-            .await?;
+            .await
+        {
+            // The broker may have closed an idle socket. It knows a duplicate by its sequence.
+            Err(ClientError::Io { .. }) => {
+                writer
+                    .call_broker(leader, &request, PRODUCE_VERSION_MAX)
+                    .await?
+            }
+            response => response?,
+        };
         let answers = response
             .responses
             .iter()
@@ -210,6 +306,7 @@ impl TransactionalProducer {
         &mut self,
         topic: &str,
         offsets: &[(i32, i64)],
+        metadata: &str,
     ) -> Result<(), ClientError> {
         let group = GroupId(self.id.0.clone());
         let request = AddOffsetsToTxnRequest::default()
@@ -223,6 +320,7 @@ impl TransactionalProducer {
             TxnOffsetCommitRequestPartition::default()
                 .with_partition_index(*index)
                 .with_committed_offset(*offset)
+                .with_committed_metadata(Some(text(metadata)))
         });
         let topic = TxnOffsetCommitRequestTopic::default()
             .with_name(name_of(topic))
@@ -271,6 +369,16 @@ impl TransactionalProducer {
             retry.after(error).await?;
         }
     }
+}
+
+/// The size of the next batch, after one that has caused this pause.
+fn resized(bytes: usize, pause: Duration) -> usize {
+    let bytes = match pause {
+        _ if pause > PAUSE_WANTED_MAX => bytes / 2,
+        _ if pause < PAUSE_WANTED_MAX / 4 => bytes * 2,
+        _ => bytes,
+    };
+    bytes.clamp(BATCH_BYTES_MIN, BATCH_BYTES_MAX)
 }
 
 /// A response without any partition is an error too.

@@ -107,6 +107,8 @@ pub struct Consumer {
     positions: BTreeMap<TopicPartition, i64>,
     retry: Option<Retry>,
     fetches: usize,
+    /// See [`Consumer::take_compacted`].
+    compacted: BTreeSet<TopicPartition>,
 }
 
 impl Consumer {
@@ -117,6 +119,7 @@ impl Consumer {
             positions: BTreeMap::new(),
             retry: None,
             fetches: 0,
+            compacted: BTreeSet::new(),
         }
     }
 
@@ -188,6 +191,12 @@ impl Consumer {
     /// The offset from which a partition is read next; `None` if it is not assigned.
     pub fn position(&self, partition: &TopicPartition) -> Option<i64> {
         self.positions.get(partition).copied()
+    }
+
+    /// The partitions in which polls have passed offsets that compaction has emptied, since the
+    /// last call.
+    pub fn take_compacted(&mut self) -> BTreeSet<TopicPartition> {
+        std::mem::take(&mut self.compacted)
     }
 
     /// Waits up to `wait` for records. Each partition's records come in order. If brokers fail, it
@@ -334,6 +343,9 @@ impl Consumer {
             let is_aborted = aborted.has(&header);
             if header.next_offset() <= *position {
                 continue;
+            }
+            if header.base_offset > *position || header.records_count <= header.last_offset_delta {
+                self.compacted.insert(partition.clone());
             }
             *position = header.next_offset();
             if !header.is_control() && !is_aborted {
