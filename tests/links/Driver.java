@@ -16,6 +16,7 @@ import org.apache.kafka.clients.producer.*;
 import org.apache.kafka.common.*;
 import org.apache.kafka.common.acl.*;
 import org.apache.kafka.common.config.ConfigResource;
+import org.apache.kafka.common.quota.*;
 import org.apache.kafka.common.resource.*;
 import org.apache.kafka.common.serialization.*;
 
@@ -213,6 +214,14 @@ public class Driver {
                 admin.describeConfigs(List.of(resource)).all().get().get(resource).entries()
                     .forEach(entry -> configs.put(entry.name(), entry.value()));
                 yield configs;
+            }
+            case "set_client_quota" -> {
+                var client = new ClientQuotaEntity(Map.of("client-id", request.user));
+                var changes = new ArrayList<ClientQuotaAlteration.Op>();
+                request.configs.forEach((name, value) -> changes.add(new ClientQuotaAlteration.Op(
+                    name, value == null ? null : Double.valueOf(value))));
+                yield admin.alterClientQuotas(List.of(new ClientQuotaAlteration(client, changes)))
+                    .all().get();
             }
             case "create_user" -> createUser(admin, request);
             default -> throw new IllegalArgumentException(request.call);

@@ -9,7 +9,8 @@ use streamgauge::client::{
 
 use crate::driver::numbered;
 use crate::kafka::Kafka;
-use crate::wait::{retry, until_equal};
+use crate::local::command;
+use crate::wait::{now_ms, retry, until, until_equal};
 
 pub fn batches_shrink_to_the_limit_of_the_target(kafka: &Kafka) {
     let topic = "narrow";
@@ -57,4 +58,18 @@ pub fn a_new_target_has_the_retention_of_the_topic(kafka: &Kafka) {
     here.create_topic(topic, &[&[1]], json!({ "retention.ms": 987_654 }));
     let configs = retry(|| kafka.source.try_call("configs", json!({ "topic": topic })));
     assert_eq!(configs["retention.ms"], "987654");
+}
+
+pub fn a_refused_timestamp_names_the_config_of_the_target(kafka: &Kafka) {
+    let (source, topic) = (&kafka.source, "early");
+    source.create_topic(topic, &[&[1]], json!({}));
+    let (local, here) = kafka.link(topic, "export: [early]");
+    let config = format!("message.timestamp.after.max.ms={}", i64::MAX);
+    local.run(&format!("topic create early -p 1 -c {config}"), "");
+    let next_week = now_ms() + 7 * 86_400_000;
+    here.write(topic, &[json!({ "value": "a", "timestamp": next_week })]);
+    local.await_link(|link| link["errors"].to_string().contains(&config));
+    let remedy = format!("topic alter early -c {config}");
+    command(&source.bootstrap, &remedy, "").expect_success(&remedy);
+    until(|| source.read(topic).len(), |count| *count == 1);
 }

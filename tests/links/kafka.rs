@@ -1,10 +1,11 @@
 //! The source: two brokers of Apache Kafka, of which broker 1 is also the controller.
 //!
-//! Each has a plain listener, one with TLS, SCRAM and ACLs, and one behind a proxy that can be cut.
+//! Each has a plain listener, one with TLS, SCRAM and ACLs, one with OAUTHBEARER, and one behind a
+//! proxy that can be cut.
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Child;
+use std::process::{Child, Command};
 use std::sync::Mutex;
 use std::thread;
 
@@ -12,7 +13,7 @@ use serde_json::json;
 use streamgauge_tests::broker::{
     empty_directory, format_kafka, free_port, only_streamgauge, streamgauge,
 };
-use streamgauge_tests::fetch::java;
+use streamgauge_tests::fetch::{java, kafka_jars};
 use streamgauge_tests::link::Link;
 use streamgauge_tests::process::{run, spawn_logged};
 
@@ -23,10 +24,17 @@ use crate::wait::{TIME_MAX, retry, until, until_equal};
 const PROPERTIES: &str = "\
 controller.listener.names=CONTROLLER
 inter.broker.listener.name=PLAIN
-listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAIN:PLAINTEXT,PROXY:PLAINTEXT,SECURE:SASL_SSL
+listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAIN:PLAINTEXT,PROXY:PLAINTEXT,SECURE:SASL_SSL,\
+OAUTH:SASL_PLAINTEXT
 sasl.enabled.mechanisms=SCRAM-SHA-512
 listener.name.secure.scram-sha-512.sasl.jaas.config=\
 org.apache.kafka.common.security.scram.ScramLoginModule required;
+listener.name.oauth.sasl.enabled.mechanisms=OAUTHBEARER
+listener.name.oauth.oauthbearer.sasl.jaas.config=\
+org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required \
+unsecuredLoginStringClaim_sub=broker;
+listener.name.oauth.oauthbearer.sasl.server.callback.handler.class=Extensions
+listener.name.oauth.oauthbearer.connections.max.reauth.ms=3600000
 ssl.keystore.type=PEM
 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 super.users=User:ANONYMOUS
@@ -70,6 +78,16 @@ impl Kafka {
         certs.arg(&directory);
         run(certs, TIME_MAX).expect_success("certs");
         let driver = Driver::start(&directory.join("driver.log"));
+        let mut javac = Command::new("javac");
+        javac
+            .args(["-proc:none", "-cp"])
+            .arg(kafka_jars()?.join("*"));
+        javac.arg("-d").arg(directory.join("classes"));
+        javac.arg(concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/links/Extensions.java"
+        ));
+        run(javac, TIME_MAX).expect_success("javac");
         let controller = free_port();
         let brokers = thread::scope(|scope| {
             let directory = &directory;
@@ -124,6 +142,7 @@ impl Drop for Kafka {
 pub struct KafkaBroker {
     pub plain: String,
     pub secure: String,
+    pub oauth: String,
     pub proxy: Link,
     directory: PathBuf,
     child: Mutex<Option<Child>>,
@@ -133,9 +152,9 @@ impl KafkaBroker {
     fn start(parent: &Path, id: i32, controller: u16) -> KafkaBroker {
         let directory = parent.join(format!("broker-{id}"));
         fs::create_dir(&directory).unwrap();
-        let [plain, secure] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
+        let [plain, secure, oauth] = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
         let (proxy, proxied) = (free_port(), free_port());
-        let direct = format!("PLAIN://{plain},SECURE://{secure}");
+        let direct = format!("PLAIN://{plain},SECURE://{secure},OAUTH://{oauth}");
         let mut listeners = format!("{direct},PROXY://127.0.0.1:{proxied}");
         let mut roles = "broker";
         if id == 1 {
@@ -154,6 +173,7 @@ impl KafkaBroker {
         let broker = KafkaBroker {
             plain,
             secure,
+            oauth,
             proxy: Link::open(proxy, proxied),
             directory,
             child: Mutex::default(),
@@ -170,6 +190,11 @@ impl KafkaBroker {
     /// Starts the process without waiting for it.
     pub fn launch(&self) {
         let mut command = java().expect("Java is installed");
+        let jars = kafka_jars().expect("Kafka is installed").join("*");
+        let class_path = std::env::join_paths([jars, self.directory.with_file_name("classes")]);
+        command
+            .arg("-cp")
+            .arg(class_path.expect("the paths have no colon"));
         command.arg("kafka.Kafka");
         command.arg(self.directory.join("server.properties"));
         let child = spawn_logged(command, &self.directory.join("broker.log"));

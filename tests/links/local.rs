@@ -2,13 +2,17 @@
 
 use std::fs;
 use std::path::Path;
+use std::thread;
+use std::time::Duration;
 
-use serde_json::Value;
+use serde_json::{Value, json};
+use streamgauge::client::{Client, ClientError, ClientOptions, TopicPartition};
+use streamgauge::client::{Consumer, ConsumerOptions, StartOffset};
 use streamgauge_tests::broker::{Broker, Peer, empty_directory, streamgauge};
 use streamgauge_tests::http;
 use streamgauge_tests::process::{Finished, run_with_input};
 
-use crate::wait::{TIME_MAX, retry, until};
+use crate::wait::{TIME_MAX, retry, until, until_equal};
 
 pub const ANY_HTTP_PORT: &str = "http.listeners=127.0.0.1:0";
 
@@ -61,6 +65,29 @@ impl Local {
         self.run(&format!("consume {topic} {options} -n {count}"), "")
     }
 
+    /// The keys and values of a partition's committed records. A missing topic has none.
+    pub fn records(&self, topic: &str, partition: i32) -> Vec<Value> {
+        let (bootstrap, partition) = (
+            self.broker.bootstrap(),
+            TopicPartition::new(topic, partition),
+        );
+        // The caller may be in a runtime already.
+        let reading = thread::spawn(move || read_committed(&bootstrap, partition));
+        reading.join().expect("no panic").unwrap_or_default()
+    }
+
+    #[track_caller]
+    pub fn await_values(&self, topic: &str, partition: i32, expected: &[&str]) {
+        until_equal(|| {
+            let records = self.records(topic, partition).into_iter();
+            let values = records.map(|mut record| record["value"].take());
+            (
+                values.collect(),
+                expected.iter().map(|it| json!(it)).collect(),
+            )
+        });
+    }
+
     /// Waits until the route responds with 200.
     #[track_caller]
     pub fn api(&self, path: &str) -> Value {
@@ -101,6 +128,32 @@ impl Local {
             }
         });
     }
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn read_committed(
+    bootstrap: &str,
+    partition: TopicPartition,
+) -> Result<Vec<Value>, ClientError> {
+    let mut client = Client::connect(ClientOptions::new(bootstrap)).await?;
+    client.describe_topic(&partition.topic).await?;
+    let options = ConsumerOptions {
+        reads_committed: true,
+        ..ConsumerOptions::default()
+    };
+    let (mut consumer, mut records) = (Consumer::new(client, options), Vec::new());
+    let end = consumer.end_offset(&partition).await?;
+    consumer
+        .assign(partition.clone(), StartOffset::Earliest)
+        .await?;
+    while consumer.position(&partition) < Some(end) {
+        for record in consumer.poll(Duration::from_millis(100)).await? {
+            let [key, value] = [record.key, record.value]
+                .map(|bytes| bytes.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()));
+            records.push(json!({ "key": key, "value": value }));
+        }
+    }
+    Ok(records)
 }
 
 /// A file with the link `main`. `fields` are in YAML's flow style.

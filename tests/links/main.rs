@@ -2,13 +2,15 @@
 //!
 //! The scenarios that need Apache Kafka share two of its brokers and one JVM with its clients. They
 //! mostly wait, so one test runs them concurrently. `LINKS_SCENARIO` selects them by a part of
-//! their name, such as `outage`.
+//! their name, such as `outage`, or by several with commas between them.
 
 mod configs;
 mod divergence;
 mod export;
 mod faults;
+mod gaps;
 mod guide;
+mod idle;
 mod lag;
 mod login;
 mod malformed;
@@ -20,6 +22,9 @@ mod promotion;
 mod records;
 mod schemas;
 mod start_offset;
+mod oauth;
+mod quota;
+mod way_back;
 
 mod kafka;
 
@@ -47,11 +52,14 @@ const CONCURRENT: &[Scenario] = scenarios![
     export::batches_shrink_to_the_limit_of_the_target,
     export::a_busy_partition_does_not_starve_the_next,
     export::a_new_target_has_the_retention_of_the_topic,
+    export::a_refused_timestamp_names_the_config_of_the_target,
     guide::every_step_works,
     lag::lookups_wait_and_latest_is_the_end_of_the_source,
     login::a_corrected_password_is_reloaded_and_never_shown,
     migration::a_group_moves_without_a_gap_or_a_repeat,
     migration::a_promotion_waits_for_offsets_that_still_move,
+    oauth::commands_take_the_settings_of_java_and_librdkafka,
+    oauth::a_link_outlasts_its_tokens_and_an_outage_of_the_endpoint,
     outage::jobs_wait_for_a_cut_link,
     promotion::a_prefix_separates_two_sources,
     promotion::a_rewound_group_is_rewound_here_too,
@@ -59,11 +67,14 @@ const CONCURRENT: &[Scenario] = scenarios![
     promotion::groups_that_cannot_move_stop_it,
     promotion::missing_records_stop_it_unless_they_are_meant,
     promotion::three_brokers_take_the_replication_factor,
+    quota::an_export_commits_and_aborts_nothing,
+    quota::a_throttled_mirror_is_running,
     records::codecs_and_append_times_are_kept,
     records::only_committed_records_are_copied,
     records::compacted_and_trimmed_logs_keep_their_offsets,
     records::from_latest_skips_only_what_existed_before,
     records::producers_are_refused,
+    way_back::only_records_after_the_promotion_go_back,
 ];
 
 /// These kill Kafka's brokers, so they run after the others, one at a time.
@@ -86,7 +97,10 @@ fn run(scenarios: &[Scenario], kafka: &Kafka) -> Vec<&'static str> {
     let begun = Instant::now();
     thread::scope(|scope| {
         let mut running = Vec::new();
-        for &(name, scenario) in scenarios.iter().filter(|(name, _)| name.contains(&filter)) {
+        for &(name, scenario) in scenarios
+            .iter()
+            .filter(|(name, _)| filter.split(',').any(|part| name.contains(part)))
+        {
             let thread = thread::Builder::new().name(name.to_owned());
             let thread = thread.spawn_scoped(scope, move || {
                 scenario(kafka);

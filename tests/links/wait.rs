@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 pub const TIME_MAX: Duration = Duration::from_secs(120);
 /// Many scenarios poll at once, and some probes start a process or a consumer.
-const INTERVAL: Duration = Duration::from_millis(250);
+pub const INTERVAL: Duration = Duration::from_millis(250);
 
 /// Repeats `attempt` until it succeeds. At the deadline, panics with its last error.
 #[track_caller]

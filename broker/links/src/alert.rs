@@ -1,5 +1,8 @@
 //! Raises the alert `LinkDown`. Its changes go to `__link_alerts`, which the notifier reads like
 //! any other alert topic.
+//!
+//! A link's gaps raise a second instance, with the label `cause=gap`. It can fire for days, and
+//! must not hide an outage.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -19,19 +22,26 @@ use streamgauge_replica::topics::LINK_ALERTS_TOPIC;
 use tokio::time::sleep;
 
 use crate::config::LinkConfig;
+use crate::gaps;
 use crate::link::{Error, Links};
 use crate::status::{self, LinkStatus, State};
 
 const LINK: &str = "link";
+const CAUSE: &str = "cause";
+const GAP: &str = "gap";
 const INTERVAL: Duration = Duration::from_secs(1);
 const ALERT_AFTER: Duration = Duration::from_secs(30);
 /// A firing alert is written again after this time, as those of rules are.
 const REPEAT_AFTER_MS: i64 = 3_600_000;
 const READ_BYTES_MAX: usize = 1 << 20;
 
-/// The alert of one link.
+/// By link, and by whether the alert is about its gaps.
+type Alerts = BTreeMap<(String, bool), Alert>;
+
+/// An alert of one link.
 #[derive(Default)]
 struct Alert {
+    is_gap: bool,
     failing_since_ms: Option<i64>,
     firing: Option<Change>,
     /// The last configured receivers. Mirrors fail if their link is removed from the file.
@@ -72,13 +82,16 @@ impl Alert {
             return None;
         }
         let (name, error) = (&status.name, status.errors.first().map_or("", |it| it));
-        let summary =
-            format!("Link {name} is down: {error}. See: streamgauge link describe {name}");
-        let labels = [(LINK, name.as_str()), ("severity", "critical")];
+        let summary = match self.is_gap {
+            true => format!("Link {name} has a gap: {error}"),
+            false => format!("Link {name} is down: {error}. See: streamgauge link describe {name}"),
+        };
+        let labels = [(LINK, name.as_str()), ("severity", "critical")].into_iter();
+        let labels = labels.chain(self.is_gap.then_some((CAUSE, GAP)));
         let labels = labels.map(|(name, value)| (name.to_owned(), value.to_owned()));
         self.firing = Some(Change {
             notify: notify.cloned().unwrap_or_default(),
-            ..built_in_alert::firing(NAME, labels.into(), summary, before, since_ms, now_ms)
+            ..built_in_alert::firing(NAME, labels.collect(), summary, before, since_ms, now_ms)
         });
         self.firing.clone()
     }
@@ -101,14 +114,20 @@ async fn write_changes(node: &Node, links: &Links) -> Result<Infallible, Error> 
     loop {
         sleep(INTERVAL).await;
         let statuses = status::gather(node, links).await;
-        alerts.retain(|name, alert| {
+        alerts.retain(|(name, _), alert| {
             alert.firing.is_some() || statuses.iter().any(|it| it.name == *name)
         });
         for status in &statuses {
-            alerts.entry(status.name.clone()).or_default();
+            for is_gap in [false, true] {
+                entry(&mut alerts, &status.name, is_gap);
+            }
         }
-        for (name, alert) in &mut alerts {
+        for ((name, is_gap), alert) in &mut alerts {
             let status = statuses.iter().find(|it| it.name == *name);
+            let of_gaps = status
+                .filter(|_| *is_gap)
+                .map(|_| gap_status(node, links, name));
+            let status = of_gaps.as_ref().or(status);
             let before = alert
                 .firing
                 .as_ref()
@@ -116,10 +135,11 @@ async fn write_changes(node: &Node, links: &Links) -> Result<Infallible, Error> 
             let (link, now_ms) = (links.get(name), clock::now_ms());
             if let Some(change) = alert.evaluate(status, link.as_ref().map(|it| &it.config), now_ms)
             {
-                let (key, value) = (
-                    json!({ ALERT: NAME, LINK: name }).to_string(),
-                    change.write(before),
-                );
+                let key = match is_gap {
+                    true => json!({ ALERT: NAME, LINK: name, CAUSE: GAP }),
+                    false => json!({ ALERT: NAME, LINK: name }),
+                };
+                let (key, value) = (key.to_string(), change.write(before));
                 let batch = BatchBuilder::new().record(
                     now_ms,
                     Some(key.as_bytes()),
@@ -131,9 +151,29 @@ async fn write_changes(node: &Node, links: &Links) -> Result<Infallible, Error> 
     }
 }
 
+fn entry<'a>(alerts: &'a mut Alerts, link: &str, is_gap: bool) -> &'a mut Alert {
+    let alert = alerts.entry((link.to_owned(), is_gap)).or_default();
+    alert.is_gap = is_gap;
+    alert
+}
+
+/// The status of a link as if its gaps were its only errors.
+fn gap_status(node: &Node, links: &Links, name: &str) -> LinkStatus {
+    let errors = gaps::warnings(node, links, name);
+    LinkStatus {
+        name: name.to_owned(),
+        state: match errors.is_empty() {
+            true => State::Running,
+            false => State::Failing,
+        },
+        errors,
+        ..LinkStatus::default()
+    }
+}
+
 /// The alerts as the last leader has left them.
-async fn restore(view: &PartitionView) -> Result<BTreeMap<String, Alert>, Error> {
-    let mut alerts = BTreeMap::<String, Alert>::new();
+async fn restore(view: &PartitionView) -> Result<Alerts, Error> {
+    let mut alerts = Alerts::new();
     let (mut offset, end) = (view.log_start_offset(), view.high_watermark());
     while offset < end {
         let read = read::read(view.reader(), offset, READ_BYTES_MAX, end, true).await?;
@@ -142,7 +182,8 @@ async fn restore(view: &PartitionView) -> Result<BTreeMap<String, Alert>, Error>
             for record in BatchRecords::open(&batch?.1, READ_BYTES_MAX)?.iter() {
                 if let Ok(Some(change)) = Change::read(None, record?.value) {
                     let link = change.label(LINK).unwrap_or_default().to_owned();
-                    alerts.entry(link).or_default().firing =
+                    let is_gap = change.label(CAUSE).is_some();
+                    entry(&mut alerts, &link, is_gap).firing =
                         change.state.is_firing().then_some(change);
                 }
             }

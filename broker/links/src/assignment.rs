@@ -36,7 +36,8 @@ pub async fn run(link: &Arc<Link>) {
             }
             Err(error) => reporter.fail(Failure::of_link(error)),
         }
-        sleep(INTERVAL).await;
+        // A pause within the next request would make its metadata look old.
+        sleep(INTERVAL.max(source.throttle_time())).await;
     }
 }
 

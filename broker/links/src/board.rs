@@ -1,13 +1,17 @@
 //! Collects the reports of a link's tasks on this broker. A report ends with its task.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use streamgauge_process::{clock, logging};
+use tokio::time::Instant;
 
 /// Messages can quote the source, so they are truncated.
 const MESSAGE_BYTES_MAX: usize = 1_000;
+/// Work counts as throttled for this long after a pause, since not every response has one.
+const THROTTLED_AFTER_PAUSE: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LastError {
@@ -65,11 +69,20 @@ impl FromIterator<Failure> for Report {
     }
 }
 
+/// The work that a quota of the source slows down.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Throttled {
+    Mirrors,
+    Export(String),
+}
+
 #[derive(Default)]
 pub struct Board {
     link: String,
     reports: Mutex<Vec<Weak<Mutex<Report>>>>,
     errors: Mutex<(u64, Option<LastError>)>,
+    /// From when and until when.
+    throttled: Mutex<BTreeMap<Throttled, (Instant, Instant)>>,
 }
 
 pub struct Reporter {
@@ -107,6 +120,24 @@ impl Board {
     /// The number of errors so far, and the last one.
     pub fn errors(&self) -> (u64, Option<LastError>) {
         lock(&self.errors).clone()
+    }
+
+    /// Takes the pause that the last response has imposed, which may be zero.
+    pub fn note_pause(&self, work: Throttled, pause: Duration) {
+        if pause.is_zero() {
+            return;
+        }
+        let (now, mut all) = (Instant::now(), lock(&self.throttled));
+        all.retain(|_, (_, until)| now < *until);
+        let (_, until) = all.entry(work).or_insert((now, now));
+        *until = (*until).max(now + pause + THROTTLED_AFTER_PAUSE);
+    }
+
+    /// The work that is throttled now, and since when.
+    pub fn throttled(&self) -> BTreeMap<Throttled, Instant> {
+        let (now, all) = (Instant::now(), lock(&self.throttled));
+        let current = all.iter().filter(|(_, (_, until))| now < *until);
+        BTreeMap::from_iter(current.map(|(work, (since, _))| (work.clone(), *since)))
     }
 
     /// Logs and counts an error. That alone does not make the link fail.

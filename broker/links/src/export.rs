@@ -2,26 +2,33 @@
 //!
 //! Each transaction has records and the local offsets after them. After any error a new session
 //! fences the old producer, and continues from the offsets that the source has committed.
+//!
+//! Records or tombstones may be gone before they are exported. That gap is stored before the
+//! position moves past it. Missed tombstones are written anew once the export has caught up.
 
-use std::collections::BTreeMap;
-use std::convert::Infallible;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
 
-use streamgauge_client::admin::NewTopic;
 use streamgauge_client::consumer::FirstRecords;
 use streamgauge_client::list_offsets::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP};
 use streamgauge_client::transaction::TransactionalProducer;
 use streamgauge_client::{
-    Client, ClientOptions, Consumer, ConsumerOptions, StartOffset, TopicPartition,
+    ConsumedRecord, Consumer, ConsumerOptions, StartOffset, TopicPartition,
 };
-use streamgauge_process::ids;
-use streamgauge_protocol::error::ErrorCode;
+use streamgauge_cluster::controller::gaps::GapKind;
+use streamgauge_process::{clock, ids, logging};
+use streamgauge_protocol::memory::Reservation;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
-use crate::board::{Failure, Report, Reporter};
-use crate::link::{Error, Link, RETRY_BACKOFF};
+use crate::board::{Failure, Report, Reporter, Throttled};
+use crate::gaps::{self, OpenGap};
+use crate::link::{Error, Link, RETRY_BACKOFF, count, offset_of};
+use crate::position::Position;
+use crate::stale_keys;
+use crate::target::{self, Target};
 
 const POLL_WAIT: Duration = Duration::from_millis(250);
 /// Offsets expire on the source, so a quiet export commits them again.
@@ -31,162 +38,274 @@ const FETCH_BYTES_MAX: i32 = 1 << 20;
 /// Bounds them after decompression.
 const RECORD_BYTES_MAX: usize = 8 << 20;
 
+/// By partition.
+type Records = BTreeMap<i32, Vec<ConsumedRecord>>;
+
 pub async fn run(link: &Link, topic: &str, topic_id: Uuid) {
     let reporter = link.board.reporter();
     loop {
-        let Err(error) = session(link, topic, topic_id, &reporter).await;
-        reporter.fail(Failure::of_topic(
-            topic,
-            format!("the export fails: {error}"),
-        ));
+        let exporting = async {
+            let mut session = Session::start(link, topic, topic_id, &reporter).await?;
+            session.run().await
+        };
+        if let Err(error) = exporting.await {
+            reporter.fail(Failure::of_topic(
+                topic,
+                format!("the export fails: {error}"),
+            ));
+        }
         sleep(2 * RETRY_BACKOFF).await;
     }
 }
 
-async fn session(
-    link: &Link,
-    topic: &str,
+struct Session<'l> {
+    link: &'l Link,
+    topic: &'l str,
     topic_id: Uuid,
-    reporter: &Reporter,
-) -> Result<Infallible, Error> {
-    let handle = link.node.topics.by_id(topic_id).ok_or("it was deleted")?;
-    let partitions = handle.partition_count();
-    // The source may have to create the topics of its coordinators first.
-    let operation_timeout = Duration::from_secs(15);
-    let mut source = Client::connect(ClientOptions {
-        operation_timeout,
-        ..link.options()
-    })
-    .await?;
-    let cluster_id = source
-        .metadata(Some(&[]))
-        .await?
-        .cluster_id
-        .unwrap_or_default();
-    let is_loop = link.node.controller.read(|image| {
-        let origin = image
-            .mirror(topic_id)
-            .map(|it| it.source_cluster_id.as_str());
-        [Some(image.cluster_id()), origin].contains(&Some(cluster_id.as_str()))
-    });
-    if is_loop {
-        return Err("its records come from that cluster; remove it from `export`".into());
-    }
-    let mut local = link.connect_locally().await?;
-    prepare_target(&mut source, &mut local, topic, partitions).await?;
-    let id = format!("streamgauge-export-{topic}-{}", ids::to_base64(topic_id));
-    let mut producer = TransactionalProducer::start(source, &id).await?;
-    let committed = producer.client().fetch_offsets(&id, true).await?;
+    reporter: &'l Reporter,
+    target: Target,
+    consumer: Consumer,
+    producer: TransactionalProducer,
+    position: Position,
+    /// The partitions that may have missed tombstones, and are yet to be compared with the target.
+    unchecked: BTreeSet<i32>,
+}
 
-    let starts = local
-        .list_offsets(topic, 0..partitions, EARLIEST_TIMESTAMP, true)
-        .await?;
-    let options = ConsumerOptions {
-        fetch_bytes_max: FETCH_BYTES_MAX,
-        partition_bytes_max: FETCH_BYTES_MAX / partitions.max(1),
-        reset: None,
-        reads_committed: true,
-    };
-    let mut consumer = Consumer::new(local, options);
-    for (index, start) in (0..).zip(starts) {
-        let partition = TopicPartition::new(topic, index);
-        let offset = committed.get(&partition).map_or(start, |it| it.offset);
-        if offset < start {
-            let lost = format!(
-                "offsets {offset} to {} of partition {index} were deleted before they were exported",
-                start - 1
-            );
-            link.board.note(&Failure::of_topic(topic, lost));
-        }
-        consumer
-            .assign(partition, StartOffset::At(offset.max(start)))
+impl<'l> Session<'l> {
+    async fn start(
+        link: &'l Link,
+        topic: &'l str,
+        topic_id: Uuid,
+        reporter: &'l Reporter,
+    ) -> Result<Session<'l>, Error> {
+        let handle = link.node.topics.by_id(topic_id).ok_or("it was deleted")?;
+        let partitions = handle.partition_count();
+        let mut source = target::connect(link).await?;
+        let target = Target::prepare(link, &mut source, (topic, topic_id), partitions).await?;
+        let id = format!("streamgauge-export-{topic}-{}", ids::to_base64(topic_id));
+        let mut producer = TransactionalProducer::start(source, &id).await?;
+        let committed = producer.client().fetch_offsets(&id, true).await?;
+
+        let mut local = link.connect_locally().await?;
+        let starts = local
+            .list_offsets(topic, 0..partitions, EARLIEST_TIMESTAMP, true)
             .await?;
+        let position = Position::resume(&target, committed, &starts, clock::now_ms());
+        let position = position.ok_or_else(|| {
+            format!(
+                "an earlier release has forced its promotion, and not stored the offsets. On the \
+                 source, set the offsets of the group {id} in all partitions of the topic to the \
+                 first local offsets to export"
+            )
+        })?;
+        let options = ConsumerOptions {
+            fetch_bytes_max: FETCH_BYTES_MAX,
+            partition_bytes_max: FETCH_BYTES_MAX / partitions.max(1),
+            reset: None,
+            reads_committed: true,
+        };
+        let mut session = Session {
+            link,
+            topic,
+            topic_id,
+            reporter,
+            target,
+            consumer: Consumer::new(local, options),
+            producer,
+            position,
+            unchecked: BTreeSet::new(),
+        };
+        session.restore_gaps(&starts).await?;
+        session.assign(&starts).await?;
+        Ok(session)
     }
-    let mut commit_at = Instant::now();
-    while handle.partition_count() == partitions {
-        let fetched = consumer.poll_batches(POLL_WAIT).await?;
+
+    async fn restore_gaps(&mut self, starts: &[i64]) -> Result<(), Error> {
+        let link = self.link;
+        let open = gaps::open(&link.node, &link.name, Some(link)).into_iter();
+        for gap in open.filter(|gap| gap.topic_id == self.topic_id) {
+            let offset = offset_of(&self.position.offsets, gap.partition);
+            let is_behind = offset < offset_of(starts, gap.partition);
+            match gap.kind {
+                GapKind::ExportTombstones => drop(self.unchecked.insert(gap.partition)),
+                // The export begins again, so the target gets all that the topic has.
+                GapKind::ExportRecords if self.position.is_new && !is_behind => {
+                    gaps::remove(link, gap.topic_id, gap.partition, gap.kind).await?;
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    async fn assign(&mut self, starts: &[i64]) -> Result<(), Error> {
+        let offsets = self.position.offsets.clone();
+        for (index, (offset, &start)) in (0..).zip(offsets.into_iter().zip(starts)) {
+            if offset < start {
+                let gap = self.gap(index, GapKind::ExportRecords, offset..start);
+                gaps::record(self.link, gap).await?;
+            }
+            let partition = TopicPartition::new(self.topic, index);
+            let first = StartOffset::At(offset.max(start));
+            self.consumer.assign(partition, first).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns if the topic has got more partitions, or the target was deleted.
+    async fn run(&mut self) -> Result<(), Error> {
+        let handle = self.link.node.topics.by_id(self.topic_id);
+        let handle = handle.ok_or("it was deleted")?;
+        let mut commit_at = Instant::now();
+        while handle.partition_count() == count(&self.position.offsets) {
+            let (records, memory) = self.poll().await?;
+            let (config, compacted) = (handle.config(), self.consumer.take_compacted());
+            let (retention_ms, now_ms) = (config.delete_retention_ms, clock::now_ms());
+            if config.cleanup_policy.compact
+                && self.position.may_miss_tombstones(retention_ms, now_ms)
+            {
+                self.suspect(compacted).await?;
+            }
+            if records.is_empty() && Instant::now() < commit_at {
+                continue;
+            }
+            if !self.target.exists(self.producer.client()).await? {
+                break;
+            }
+            let progress = self.commit(records).await?;
+            drop(memory);
+            if progress.has_caught_up {
+                for index in std::mem::take(&mut self.unchecked) {
+                    self.repair(index).await?;
+                }
+            }
+            commit_at = Instant::now();
+            if progress.lag == 0 {
+                commit_at += RECOMMIT_INTERVAL;
+            }
+        }
+        Ok(())
+    }
+
+    async fn poll(&mut self) -> Result<(Records, Reservation), Error> {
+        let fetched = self.consumer.poll_batches(POLL_WAIT).await?;
         let first = spawn_blocking(move || FirstRecords::of(&fetched, RECORD_BYTES_MAX)).await??;
         for (partition, offset) in first.rest {
-            consumer.assign(partition, StartOffset::At(offset)).await?;
+            let next = StartOffset::At(offset);
+            self.consumer.assign(partition, next).await?;
         }
-        let (mut records, _memory) = (BTreeMap::<_, Vec<_>>::new(), first.memory);
+        let mut records = Records::new();
         for record in first.records {
             records.entry(record.partition).or_default().push(record);
         }
-        let assigned = consumer.assigned().into_iter();
-        let positions =
-            Vec::from_iter(assigned.filter_map(|it| Some((it.partition, consumer.position(&it)?))));
-        if records.is_empty() && Instant::now() < commit_at {
-            continue;
-        }
-        producer.commit(topic, &records, &positions).await?;
-        let ends = consumer
-            .client()
-            .list_offsets(topic, 0..partitions, LATEST_TIMESTAMP, true)
-            .await?;
-        let lag = ends
-            .iter()
-            .zip(&positions)
-            .map(|(end, (_, at))| (end - at).max(0))
-            .sum();
-        commit_at = Instant::now()
-            + if lag > 0 {
-                Duration::ZERO
-            } else {
-                RECOMMIT_INTERVAL
-            };
-        reporter.set(Report {
-            export_lag: Some((topic.to_owned(), lag)),
-            ..Report::default()
-        });
+        Ok((records, first.memory))
     }
-    Err("it has new partitions".into())
+
+    /// Commits the records and the consumer's position. Under a quota, that takes several
+    /// transactions.
+    async fn commit(&mut self, mut records: Records) -> Result<Progress, Error> {
+        let assigned = self.consumer.assigned().into_iter();
+        let read_to = assigned.filter_map(|it| Some((it.partition, self.consumer.position(&it)?)));
+        let read_to = Vec::from_iter(read_to);
+        let mut has_caught_up = false;
+        loop {
+            let (name, metadata) = (&self.target.name, self.position.metadata());
+            let committing = self
+                .producer
+                .commit_some(name, &mut records, &read_to, &metadata);
+            let offsets = committing.await.map_err(|it| self.target.explain(it))?;
+            self.position.offsets = offsets.into_iter().map(|(_, offset)| offset).collect();
+            let pause = self.producer.throttle_time();
+            let pause = pause.max(self.producer.client().throttle_time());
+            let throttled = Throttled::Export(self.topic.to_owned());
+            self.link.board.note_pause(throttled, pause);
+
+            let (local, now_ms) = (self.consumer.client(), clock::now_ms());
+            let ends = local
+                .list_offsets(self.topic, 0..count(&read_to), LATEST_TIMESTAMP, true)
+                .await?;
+            let lag = self.position.lag(&ends);
+            has_caught_up |= self.position.compare_with(ends, now_ms);
+            self.reporter.set(Report {
+                export_lag: Some((self.topic.to_owned(), lag)),
+                ..Report::default()
+            });
+            if records.is_empty() {
+                return Ok(Progress { lag, has_caught_up });
+            }
+        }
+    }
+
+    /// Stores a gap for each partition in which compaction has overtaken the export.
+    async fn suspect(&mut self, compacted: BTreeSet<TopicPartition>) -> Result<(), Error> {
+        for partition in compacted {
+            let index = partition.partition;
+            let from = offset_of(&self.position.offsets, index);
+            if let Some((from, to)) = from.zip(self.consumer.position(&partition))
+                && self.unchecked.insert(index)
+            {
+                let gap = self.gap(index, GapKind::ExportTombstones, from..to);
+                gaps::record(self.link, gap).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes the target's keys whose tombstones were missed. The gap stays if there are other
+    /// stale keys: another producer may own them, or retention may have removed them here.
+    async fn repair(&mut self, index: i32) -> Result<(), Error> {
+        let local = TopicPartition::new(self.topic, index);
+        let target = TopicPartition::new(&self.target.name, index);
+        let Some(stale) = stale_keys::find(self.link, &local, &target).await? else {
+            self.note_unrepaired(index, "it has too many keys on the source");
+            return Ok(());
+        };
+        let start = self.consumer.offset_of(&local, StartOffset::Earliest);
+        let is_whole = start.await? == 0;
+        let (own_id, stale_count) = (self.producer.producer_id(), stale.producers.len());
+        let own = stale.producers.into_iter();
+        let own = own.filter(|(_, producer_id)| is_whole && *producer_id == own_id);
+        let tombstones = Vec::from_iter(own.map(|(key, _)| ConsumedRecord {
+            topic: String::new(),
+            partition: index,
+            offset: offset_of(&self.position.offsets, index).unwrap_or_default(),
+            timestamp: clock::now_ms(),
+            key: Some(key),
+            value: None,
+            headers: Vec::new(),
+        }));
+        let deleted = tombstones.len();
+        if deleted > 0 {
+            self.commit(Records::from([(index, tombstones)])).await?;
+            let link = &self.link.name;
+            logging::info!(link, %local, deleted, "exported missed tombstones");
+        }
+        if deleted < stale_count {
+            let left = stale_count - deleted;
+            self.note_unrepaired(index, &format!("{left} keys exist only on the source"));
+            return Ok(());
+        }
+        gaps::remove(self.link, self.topic_id, index, GapKind::ExportTombstones).await
+    }
+
+    fn note_unrepaired(&self, index: i32, reason: &str) {
+        let text = format!("missed tombstones of partition {index} are not repaired: {reason}");
+        self.link.board.note(&Failure::of_topic(self.topic, text));
+    }
+
+    fn gap(&self, partition: i32, kind: GapKind, offsets: Range<i64>) -> OpenGap {
+        OpenGap {
+            topic: self.topic.to_owned(),
+            topic_id: self.topic_id,
+            partition,
+            kind,
+            offsets,
+        }
+    }
 }
 
-/// Creates the topic on the source, or checks that it has enough partitions.
-async fn prepare_target(
-    source: &mut Client,
-    local: &mut Client,
-    topic: &str,
-    partitions: i32,
-) -> Result<(), Error> {
-    match source.describe_topic(topic).await {
-        Ok(found) if found.partitions.contains_key(&(partitions - 1)) => return Ok(()),
-        Ok(_) => {
-            return Err(
-                format!("it needs {partitions} partitions on the source; add them there").into(),
-            );
-        }
-        Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {}
-        Err(error) => return Err(error.into()),
-    }
-    let configs = local.describe_topic_configs(topic).await?.into_iter();
-    let configs = configs.filter(|it| {
-        matches!(
-            &*it.name,
-            "cleanup.policy" | "max.message.bytes" | "retention.ms"
-        )
-    });
-    let mut new = NewTopic {
-        name: topic.to_owned(),
-        partitions: Some(partitions),
-        replication_factor: None,
-        configs: configs
-            .filter_map(|it| Some((it.name, it.value?)))
-            .collect(),
-    };
-    // Early results have the timestamp of their window's end. Kafka 3.5 lacks this config.
-    new.configs.push((
-        "message.timestamp.after.max.ms".to_owned(),
-        i64::MAX.to_string(),
-    ));
-    if source.create_topic(&new, false).await.is_err() {
-        new.configs.pop();
-        source.create_topic(&new, false).await?;
-    }
-    // Waits for the leaders.
-    source
-        .list_offsets(topic, 0..partitions, LATEST_TIMESTAMP, false)
-        .await?;
-    Ok(())
+struct Progress {
+    lag: i64,
+    /// See [`Position::compare_with`].
+    has_caught_up: bool,
 }

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use streamgauge_client::connection::Connection;
 use streamgauge_client::list_offsets::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP};
 use streamgauge_client::{Client, ClientError};
+use streamgauge_cluster::controller::gaps::GapKind;
 use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::error::{ErrorCode, ParseResponseErrorCode};
 use streamgauge_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -26,8 +27,9 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
-use crate::board::Failure;
+use crate::board::{Failure, Throttled};
 use crate::cursor::{Cursor, CursorError};
+use crate::gaps::{self, OpenGap};
 use crate::link::{Error, Link, Mirrored, RETRY_BACKOFF, offset_of, refusal};
 use crate::resume::resume;
 
@@ -289,6 +291,8 @@ impl Fetcher {
         let response = connection
             .call(&request, if has_ids { 13 } else { 12 }, FETCH_TIMEOUT)
             .await?;
+        let pause = connection.throttle_time();
+        self.link.board.note_pause(Throttled::Mirrors, pause);
         self.connection = Some(connection);
         Ok(response)
     }
@@ -396,14 +400,14 @@ impl Fetcher {
             .zip(offset_of(&end, 0))
             .ok_or("it has no offsets")?;
         if start > cursor.next_offset() {
-            let lost = format!(
-                "the source deleted offsets {} to {} of partition {index} before they were copied",
-                cursor.next_offset(),
-                start - 1
-            );
-            self.link
-                .board
-                .note(&Failure::of_topic(assigned.topic(), lost));
+            let gap = OpenGap {
+                topic: assigned.topic().to_owned(),
+                topic_id: assigned.key().topic_id,
+                partition: index,
+                kind: GapKind::MirrorRecords,
+                offsets: cursor.next_offset()..start,
+            };
+            gaps::record(&self.link, gap).await?;
         }
         Ok(cursor.out_of_range(start, end))
     }

@@ -6,6 +6,7 @@
 //! | `discovery`, `following`, `offsets`, `promotion` | the controller | in metadata and groups |
 //! | `assignment`, `fetcher`, `retention` | the leader of each mirrored partition | the local log |
 //! | `export` | the leader of the topic's first partition | a group's offsets on the source |
+//! | `gaps` | with the mirror or export | in the metadata |
 //! | `alert` | the leader of `__link_alerts` | in that topic |
 //!
 //! Any task can therefore be aborted at any point, and another broker can take over.
@@ -25,8 +26,12 @@ mod retention;
 pub mod status;
 
 mod resume;
+mod position;
+mod stale_keys;
+mod target;
 
 mod cursor;
+mod gaps;
 mod link;
 mod topic_configs;
 

@@ -11,12 +11,15 @@ use streamgauge_cluster::cluster::node::Node;
 use streamgauge_cluster::controller::mirrors::MirrorState;
 
 pub use crate::board::LastError;
-use crate::board::{Failure, Report, lock};
+use crate::board::{Failure, Report, Throttled, lock};
+use crate::gaps;
 use crate::link::{Links, Mirrored, count};
 
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 /// A partition fails if the source has not answered for it in this time.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
+/// The same under a quota. Kafka never serves a batch that exceeds the quota of a whole window.
+const THROTTLED_SILENCE_MAX: Duration = Duration::from_mins(15);
 /// The most errors that a status lists.
 const ERRORS_MAX: usize = 20;
 
@@ -128,6 +131,11 @@ pub fn here(node: &Node, links: &Links) -> BTreeMap<String, Part> {
     for (name, link) in &configured {
         let (mut reports, (errors_count, last_error)) = (link.board.reports(), link.board.errors());
         reports.push(too_old.iter().map(Failure::of_link).collect());
+        let throttled = link.board.throttled().into_keys();
+        reports.push(Report {
+            warnings: Vec::from_iter(throttled.map(|work| throttle_warning(&work, node))),
+            ..Report::default()
+        });
         parts.insert(
             name.clone(),
             Part {
@@ -150,6 +158,8 @@ pub fn here(node: &Node, links: &Links) -> BTreeMap<String, Part> {
             )),
         };
         let part: &mut Part = parts.entry(mirror.link.clone()).or_default();
+        let link = configured.get(&mirror.link);
+        let throttled_since = link.and_then(|it| it.board.throttled().remove(&Throttled::Mirrors));
         let handles = node.topics.by_id(topic.topic_id).map(|it| it.handles());
         for view in handles
             .iter()
@@ -158,7 +168,13 @@ pub fn here(node: &Node, links: &Links) -> BTreeMap<String, Part> {
             .filter(|it| it.is_serving())
         {
             let mut source_end = view.source_end();
-            if source_end
+            if let Some(since) = throttled_since {
+                if source_end.map_or(since, |end| end.at).elapsed() > THROTTLED_SILENCE_MAX {
+                    let reason = "a quota of the source has let no fetch through for 15 minutes; \
+                                  raise consumer_byte_rate for the link's user";
+                    failure.get_or_insert_with(|| reason.to_owned());
+                }
+            } else if source_end
                 .take_if(|end| end.at.elapsed() > SILENCE_MAX)
                 .is_some()
                 && !part.is_failing()
@@ -178,6 +194,20 @@ pub fn here(node: &Node, links: &Links) -> BTreeMap<String, Part> {
             .extend(failure.map(|it| Report::from_iter([Failure::of_topic(&topic.name, it)])));
     }
     parts
+}
+
+fn throttle_warning(work: &Throttled, node: &Node) -> String {
+    let (subject, quota) = match work {
+        Throttled::Mirrors => (
+            format!("the mirrors on broker {} are", node.id()),
+            "consumer_byte_rate",
+        ),
+        Throttled::Export(topic) => (format!("the export of '{topic}' is"), "producer_byte_rate"),
+    };
+    format!(
+        "{subject} throttled by a quota of the source; if the lag grows, raise {quota} or \
+         request_percentage for the link's user"
+    )
 }
 
 /// Answers [`ClusterRequest::Links`].
@@ -291,7 +321,9 @@ fn summarize(node: &Node, links: &Links, name: String, all: &Part) -> LinkStatus
         state: topics().map(|it| it.state).fold(own_state, State::max),
         lag: total(topics().map(|it| it.lag)).filter(|_| has_discovered),
         errors: errors.map(|it| it.message.clone()).collect(),
-        warnings: reports().flat_map(|it| it.warnings.clone()).collect(),
+        warnings: (gaps::warnings(node, links, &name).into_iter())
+            .chain(reports().flat_map(|it| it.warnings.clone()))
+            .collect(),
         last_error: all.last_error.clone(),
         groups: reports().flat_map(|it| it.groups.clone()).collect(),
         name,

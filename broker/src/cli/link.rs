@@ -1,4 +1,4 @@
-//! `link list|describe|promote`. Only the broker's settings define links.
+//! `link list|describe|accept-gaps|promote`. Only the broker's settings define links.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -29,6 +29,16 @@ pub(super) enum LinkCommand {
         link: String,
         #[command(flatten)]
         answer: AnswerArgs,
+    },
+    /// End the warning and the alert about records that a link has missed.
+    AcceptGaps {
+        /// The name of the link.
+        link: String,
+        /// Only the gaps of this local topic.
+        #[arg(long)]
+        topic: Option<String>,
+        #[command(flatten)]
+        connect: ConnectArgs,
     },
     /// Compare mirrors with their sources, and make them ordinary topics once nothing is missing.
     Promote(PromoteArgs),
@@ -76,7 +86,30 @@ pub(super) async fn run(command: LinkCommand) -> Result<(), CommandError> {
                 Format::Text => describe(ask::parse(&json)?),
             }
         }
+        LinkCommand::AcceptGaps {
+            link,
+            topic,
+            connect,
+        } => accept_gaps(&link, topic.as_deref(), &connect).await,
         LinkCommand::Promote(args) => promote(&args).await,
+    }
+}
+
+async fn accept_gaps(
+    link: &str,
+    topic: Option<&str>,
+    connect: &ConnectArgs,
+) -> Result<(), CommandError> {
+    let query = topic.map_or_else(String::new, |it| format!("?topic={}", ask::encoded(it)));
+    let target = format!("/api/links/{}/accept-gaps{query}", ask::encoded(link));
+    let mut client = connect.connect_briefly().await?;
+    let answer = ask::call_with(&mut client, "POST", &target, None).await?;
+    let answer: serde_json::Value = ask::parse(&answer)?;
+    let gaps = answer["accepted"].as_array().into_iter().flatten();
+    let lines = gaps.filter_map(|gap| Some(format!("accepted: {}\n", printable(gap.as_str()?))));
+    match String::from_iter(lines) {
+        text if text.is_empty() => print("there are no gaps to accept\n"),
+        text => print(&text),
     }
 }
 

@@ -150,6 +150,7 @@ families! {
     links {
         LINK_FAILING: Gauge "streamgauge_link_failing" ["link"] "1 while the link has an error on this broker, or a stopped mirror. `link describe` prints the reason.";
         LINK_ERRORS: Counter "streamgauge_link_errors" ["link"] "Errors of the link on this broker. A retry with the same error does not count.";
+        LINK_GAPS: Gauge "streamgauge_link_gaps" ["link"] "Ranges of offsets that the link's mirrors and exports have missed, and that nobody has accepted. All brokers report the same number.";
         LINK_MIRROR_LAG: Gauge "streamgauge_link_mirror_lag" ["link", "topic"] "The offsets left to copy in the partitions that this broker leads. Absent while the source does not answer.";
         LINK_EXPORT_LAG: Gauge "streamgauge_link_export_lag" ["link", "topic"] "The offsets left to export. Absent while the export fails.";
     }

@@ -16,6 +16,11 @@ pub fn write(text: &mut Text<'_>, broker: &Broker) {
     for (link, part) in &parts {
         text.value(&[link.as_str().into()], part.errors_count);
     }
+    text.family(&f::LINK_GAPS);
+    for link in parts.keys() {
+        let count = broker.links.count_gaps(&broker.node, link);
+        text.value(&[link.as_str().into()], count);
+    }
     text.family(&f::LINK_MIRROR_LAG);
     for (link, part) in &parts {
         for (topic, lag) in part.mirror_lags() {

@@ -62,6 +62,19 @@ pub(super) async fn describe(broker: &Broker, name: &str) -> Result<Answer, Prob
     json(&link)
 }
 
+/// `POST /api/links/NAME/accept-gaps`
+pub(super) async fn accept_gaps(
+    broker: &Broker,
+    question: &Question,
+    name: &str,
+) -> Result<Answer, Problem> {
+    // Fails for an unknown link.
+    describe(broker, name).await?;
+    let topic = question.parameter("topic");
+    let accepted = broker.links.accept_gaps(&broker.node, name, topic).await;
+    json(&serde_json::json!({ "accepted": accepted.map_err(Problem::unavailable)? }))
+}
+
 /// `POST /api/mirrors/TOPIC/promote`
 pub(super) async fn promote(
     broker: &Broker,

@@ -165,6 +165,9 @@ async fn route(broker: &Arc<Broker>, rights: &Rights, question: &Question) -> An
         ("GET", ["api", "links"]) => links::list(broker, question).await,
         ("GET", ["api", "links", name]) => links::describe(broker, name).await,
         ("POST", ["api", "mirrors", "promote"]) => links::promote_all(broker, question).await,
+        ("POST", ["api", "links", name, "accept-gaps"]) => {
+            links::accept_gaps(broker, question, name).await
+        }
         ("POST", ["api", "mirrors", topic, "promote"]) => {
             links::promote(broker, question, topic).await
         }

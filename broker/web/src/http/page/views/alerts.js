@@ -29,6 +29,7 @@ function limitOf(a) {
   if (a.is_blind) return past ? 'no longer blind' : 'unreadable or late';
   if (a.topic === BUILT_IN) return past ? 'over' : a.ongoing ? a.summary : a.severity;
   if (a.reason && a.value == null) return a.reason;
+  if (a.topic === LINK_ALERTS && a.labels.cause) return past ? 'gap settled' : 'records missed';
   if (a.topic === LINK_ALERTS) return past ? 'running again' : 'records may be missing';
   if (a.limit == null) return past + a.expr;
   const limit = formatFor(a.aggregate)(a.limit);
@@ -75,7 +76,7 @@ export function alertRow() {
     text(name, a.alert);
     text(whose, labelsOf(a.labels));
     what.title = a.summary || a.expr;
-    text(value, a.topic === LINK_ALERTS ? 'down' : valueOf(a));
+    text(value, a.topic === LINK_ALERTS ? (a.labels.cause ?? 'down') : valueOf(a));
     text(limit, `, ${limitOf(a)}`);
     text(since, `${state === 'firing' ? 'for' : `${state} for`} ${duration(now() - a.from)}`);
     button.hidden = !!a.silenced;

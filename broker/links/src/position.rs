@@ -1,0 +1,152 @@
+//! The position of an export, without I/O or a clock: where it continues, and since when it may
+//! have missed tombstones.
+//!
+//! The source stores it as the offsets of a group. Their metadata is the target's topic id and the
+//! time at which the export was last complete, as in `q1Sh-9_ISia_zwGINzRvyQ 1767268800000`.
+
+use std::collections::BTreeMap;
+
+use streamgauge_client::{CommittedOffset, TopicPartition};
+use streamgauge_process::ids;
+
+use crate::link::offset_of;
+use crate::target::{Overlap, Target};
+
+pub struct Position {
+    /// The next local offset to export, by partition.
+    pub offsets: Vec<i64>,
+    /// True if the source has no position.
+    pub is_new: bool,
+    target_id: String,
+    /// All records that were committed here at this time have been exported. 0 if unknown.
+    complete_at_ms: i64,
+    /// A time, and the end offsets that make the export complete up to it.
+    goal: Option<(i64, Vec<i64>)>,
+}
+
+impl Position {
+    /// `starts` are the local log start offsets. `None` if the first offsets are unknown.
+    pub fn resume(
+        target: &Target,
+        mut committed: BTreeMap<TopicPartition, CommittedOffset>,
+        starts: &[i64],
+        now_ms: i64,
+    ) -> Option<Position> {
+        let target_id = ids::to_base64(target.id);
+        let nil = ids::to_base64(uuid::Uuid::nil());
+        committed.retain(|partition, it| {
+            let is_other = parse(&it.metadata)
+                .is_some_and(|(id, _)| id != target_id && id != nil && target_id != nil);
+            partition.topic == target.name && !is_other
+        });
+        let is_new = committed.is_empty();
+        let (firsts, new_at_ms) = match &target.overlap {
+            Overlap::Below(ends) => (&ends[..], 0),
+            Overlap::Unknown if is_new => return None,
+            // Compaction removes a key's records before its tombstone.
+            Overlap::None if is_new => (starts, now_ms),
+            Overlap::None | Overlap::Unknown => (&[][..], 0),
+        };
+        // Partitions that were added later begin at 0.
+        let offsets = (0..).take(starts.len()).map(|index| {
+            let known = committed.get(&TopicPartition::new(&target.name, index));
+            known.map_or_else(|| offset_of(firsts, index).unwrap_or(0), |it| it.offset)
+        });
+        let time_of = |it: &CommittedOffset| parse(&it.metadata).map_or(0, |(_, time)| time);
+        Some(Position {
+            offsets: offsets.collect(),
+            is_new,
+            target_id,
+            complete_at_ms: committed.values().map(time_of).min().unwrap_or(new_at_ms),
+            goal: None,
+        })
+    }
+
+    pub fn metadata(&self) -> String {
+        format!("{} {}", self.target_id, self.complete_at_ms)
+    }
+
+    /// Takes the local end offsets as of `at_ms` or later. Returns true if the export has caught up
+    /// with them, or with earlier ones: under a steady load, it may never be at the very end.
+    pub fn compare_with(&mut self, ends: Vec<i64>, at_ms: i64) -> bool {
+        if self.lag(&ends) == 0 {
+            (self.complete_at_ms, self.goal) = (at_ms, None);
+            return true;
+        }
+        match &self.goal {
+            Some((_, goal)) if self.lag(goal) > 0 => false,
+            _ => {
+                let reached = self.goal.replace((at_ms, ends)).map(|(time, _)| time);
+                self.complete_at_ms = reached.unwrap_or(self.complete_at_ms);
+                reached.is_some()
+            }
+        }
+    }
+
+    pub fn lag(&self, ends: &[i64]) -> i64 {
+        let lags = ends.iter().zip(&self.offsets);
+        lags.map(|(end, offset)| (end - offset).max(0)).sum()
+    }
+
+    /// A tombstone stays for at least `delete.retention.ms` after its commit.
+    pub fn may_miss_tombstones(&self, delete_retention_ms: i64, now_ms: i64) -> bool {
+        now_ms.saturating_sub(self.complete_at_ms) >= delete_retention_ms
+    }
+}
+
+/// `None` for offsets that an earlier release or an operator has committed.
+fn parse(metadata: &str) -> Option<(&str, i64)> {
+    let (id, time) = metadata.split_once(' ')?;
+    Some((id, time.parse().ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use uuid::Uuid;
+
+    use super::*;
+
+    fn resume(overlap: Overlap, committed: &[i64], metadata: &str) -> Option<Position> {
+        let target = Target {
+            name: "t".to_owned(),
+            id: Uuid::from_u128(1),
+            overlap,
+        };
+        let committed = (0..).zip(committed).map(|(index, &offset)| {
+            let metadata = metadata.to_owned();
+            let partition = TopicPartition::new("t", index);
+            (partition, CommittedOffset { offset, metadata })
+        });
+        Position::resume(&target, committed.collect(), &[3, 4], 1_000)
+    }
+
+    #[test]
+    fn an_export_continues_after_its_commit_or_the_promotion_or_at_the_start() {
+        let other_target = format!("{} 5", ids::to_base64(Uuid::from_u128(2)));
+        for (overlap, committed, metadata, expected) in [
+            (Overlap::None, &[][..], "", Some([3, 4])),
+            (Overlap::None, &[7], "", Some([7, 0])),
+            (Overlap::None, &[7, 8], &*other_target, Some([3, 4])),
+            (Overlap::Below(vec![5]), &[], "", Some([5, 0])),
+            (Overlap::Below(vec![5, 6]), &[7], "", Some([7, 6])),
+            (Overlap::Unknown, &[], "", None),
+            (Overlap::Unknown, &[7, 8], "", Some([7, 8])),
+        ] {
+            let offsets = resume(overlap, committed, metadata).map(|it| it.offsets);
+            assert_eq!(offsets, expected.map(Vec::from), "{committed:?}");
+        }
+    }
+
+    #[test]
+    fn a_steady_lag_misses_no_tombstones_but_an_outage_may() {
+        let mut position = resume(Overlap::None, &[], "").unwrap();
+        for step in 1..100 {
+            position.offsets = vec![10 * step, 4];
+            position.compare_with(vec![10 * step + 15, 4], 1_000 + step);
+            assert!(!position.may_miss_tombstones(5, 1_000 + step));
+        }
+        let resumed = resume(Overlap::None, &[990, 4], &position.metadata()).unwrap();
+        assert!(!resumed.may_miss_tombstones(5, 1_100));
+        assert!(resumed.may_miss_tombstones(5, 1_105));
+    }
+}

@@ -1,0 +1,125 @@
+//! Finds the keys that an export's target still has, although they are gone from the local topic.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use streamgauge_client::{
+    Client, ClientError, ConsumedRecord, Consumer, ConsumerOptions, Fetched, StartOffset,
+    TopicPartition, list_offsets::LATEST_TIMESTAMP,
+};
+use tokio::task::spawn_blocking;
+
+use crate::link::{Error, Link, offset_of};
+use crate::target;
+
+/// The most memory for the keys of one partition.
+const KEYS_BYTES_MAX: usize = 32 << 20;
+/// What a key takes in the map besides its own bytes.
+const ENTRY_BYTES: usize = 96;
+const FETCH_BYTES_MAX: i32 = 1 << 20;
+const POLL_WAIT: Duration = Duration::from_millis(250);
+/// Compaction may replace a record by one past the end of a pass. The next pass finds that one.
+const LOCAL_PASSES: usize = 3;
+
+/// Keys with a value, and the producer id of each one's last record.
+#[derive(Default)]
+pub struct Keys {
+    pub producers: HashMap<Bytes, i64>,
+    bytes: usize,
+}
+
+impl Keys {
+    fn apply(&mut self, record: &ConsumedRecord, producer_id: i64) {
+        self.remove(record, producer_id);
+        if let (Some(key), Some(_)) = (&record.key, &record.value) {
+            // A copy does not keep the whole batch alive.
+            self.producers
+                .insert(Bytes::copy_from_slice(key), producer_id);
+            self.bytes += key.len() + ENTRY_BYTES;
+        }
+    }
+
+    fn remove(&mut self, record: &ConsumedRecord, _producer_id: i64) {
+        let key = record.key.as_ref();
+        if let Some((key, _)) = key.and_then(|key| self.producers.remove_entry(key)) {
+            self.bytes -= key.len() + ENTRY_BYTES;
+        }
+    }
+}
+
+/// The keys of `target` that have no record in `local`, not even a tombstone. `None` if the target
+/// has too many keys to tell.
+pub async fn find(
+    link: &Link,
+    local: &TopicPartition,
+    target: &TopicPartition,
+) -> Result<Option<Keys>, Error> {
+    let mut consumer = open(target::connect(link).await?, target).await?;
+    let Some(mut keys) = read(&mut consumer, target, Keys::default(), Keys::apply).await? else {
+        return Ok(None);
+    };
+    let mut consumer = open(link.connect_locally().await?, local).await?;
+    for _ in 0..LOCAL_PASSES {
+        let rest = read(&mut consumer, local, keys, Keys::remove).await?;
+        keys = rest.unwrap_or_default();
+    }
+    Ok(Some(keys))
+}
+
+async fn open(client: Client, partition: &TopicPartition) -> Result<Consumer, ClientError> {
+    let options = ConsumerOptions {
+        fetch_bytes_max: FETCH_BYTES_MAX,
+        partition_bytes_max: FETCH_BYTES_MAX,
+        reset: Some(StartOffset::Earliest),
+        reads_committed: true,
+    };
+    let mut consumer = Consumer::new(client, options);
+    consumer
+        .assign(partition.clone(), StartOffset::Earliest)
+        .await?;
+    Ok(consumer)
+}
+
+/// Reads up to the high watermark, since the marker of the last transaction may come late.
+async fn read(
+    consumer: &mut Consumer,
+    partition: &TopicPartition,
+    mut keys: Keys,
+    take: fn(&mut Keys, &ConsumedRecord, i64),
+) -> Result<Option<Keys>, Error> {
+    let (topic, index) = (&partition.topic, partition.partition);
+    let client = consumer.client();
+    let ends = client.list_offsets(topic, index..index + 1, LATEST_TIMESTAMP, false);
+    let end = offset_of(&ends.await?, 0);
+    while consumer.position(partition) < end {
+        for fetched in consumer.poll_batches(POLL_WAIT).await? {
+            keys = spawn_blocking(move || fold(keys, &fetched, take)).await??;
+            if keys.bytes > KEYS_BYTES_MAX {
+                return Ok(None);
+            }
+        }
+    }
+    Ok(Some(keys))
+}
+
+fn fold(
+    mut keys: Keys,
+    fetched: &Fetched,
+    take: fn(&mut Keys, &ConsumedRecord, i64),
+) -> Result<Keys, ClientError> {
+    for batch in &fetched.batches {
+        if keys.bytes > KEYS_BYTES_MAX {
+            break;
+        }
+        let one = Fetched {
+            partition: fetched.partition.clone(),
+            offset: fetched.offset,
+            batches: vec![batch.clone()],
+        };
+        for record in one.records()? {
+            take(&mut keys, &record, batch.0.producer_id);
+        }
+    }
+    Ok(keys)
+}

@@ -1,0 +1,171 @@
+//! The topic on the source that an export writes to.
+
+use std::time::Duration;
+
+use streamgauge_client::admin::NewTopic;
+use streamgauge_client::list_offsets::LATEST_TIMESTAMP;
+use streamgauge_client::retry::Retry;
+use streamgauge_client::{Client, ClientError, ClientOptions};
+use streamgauge_cluster::controller::mirrors::MirrorState;
+use streamgauge_protocol::error::{ErrorCode, ParseResponseErrorCode};
+use uuid::Uuid;
+
+use crate::link::{Error, Link, count, refusal};
+
+/// The source may have to create the topics of its coordinators first.
+const OPERATION_TIMEOUT: Duration = Duration::from_secs(15);
+const TIMESTAMP_AFTER_MAX: &str = "message.timestamp.after.max.ms";
+
+pub struct Target {
+    pub name: String,
+    /// Nil if the source has no topic ids.
+    pub id: Uuid,
+    pub overlap: Overlap,
+}
+
+/// The local records that the target had before the export.
+pub enum Overlap {
+    None,
+    /// The local topic was its mirror, and was promoted at these end offsets.
+    Below(Vec<i64>),
+    /// The same, but an earlier release has not stored the offsets.
+    Unknown,
+}
+
+pub async fn connect(link: &Link) -> Result<Client, ClientError> {
+    Client::connect(ClientOptions {
+        operation_timeout: OPERATION_TIMEOUT,
+        ..link.options()
+    })
+    .await
+}
+
+impl Target {
+    /// Creates the topic on the source, or checks that it has enough partitions.
+    pub async fn prepare(
+        link: &Link,
+        source: &mut Client,
+        (topic, topic_id): (&str, Uuid),
+        partitions: i32,
+    ) -> Result<Target, Error> {
+        let cluster_id = source.metadata(Some(&[])).await?.cluster_id;
+        let cluster_id = cluster_id.as_deref().unwrap_or_default();
+        let (is_own, mirror) = link.node.controller.read(|image| {
+            let mirror = image.mirror(topic_id).cloned();
+            (image.cluster_id() == cluster_id, mirror)
+        });
+        let origin = mirror.filter(|it| it.source_cluster_id == cluster_id);
+        if is_own || origin.as_ref().is_some_and(|it| !it.is_promoted()) {
+            let remedy = if is_own { "" } else { "promote it, or " };
+            let cause = "its records come from that cluster";
+            return Err(format!("{cause}; {remedy}remove it from `export`").into());
+        }
+        let name = topic.to_owned();
+        match find(source, &name).await? {
+            None => create(link, source, topic, &name, partitions).await?,
+            Some((_, present)) if present >= partitions => {}
+            // The clients of a promoted topic have moved here, and use its partitions already.
+            Some(_) if origin.is_some() => {
+                let grown = source.create_partitions(&name, partitions).await;
+                grown.map_err(|error| format!("{}: {error}", too_few(partitions)))?;
+            }
+            Some(_) => return Err(too_few(partitions).into()),
+        }
+        // Waits for the leaders.
+        source
+            .list_offsets(&name, 0..partitions, LATEST_TIMESTAMP, false)
+            .await?;
+        let found = find(source, &name).await?;
+        let (id, _) = found.ok_or("it was deleted on the source")?;
+        // A topic that was created again has none of the mirrored records.
+        let origin = origin.filter(|it| !are_different(it.source_topic_id, id));
+        let overlap = match origin.as_ref().map(|it| &it.state) {
+            Some(MirrorState::Promoted { source_ends }) => {
+                source_ends.clone().map_or(Overlap::Unknown, Overlap::Below)
+            }
+            _ => Overlap::None,
+        };
+        Ok(Target { name, id, overlap })
+    }
+
+    /// False if the topic was deleted, and perhaps created again.
+    pub async fn exists(&self, source: &mut Client) -> Result<bool, Error> {
+        let found = find(source, &self.name).await?;
+        Ok(found.is_some_and(|(id, _)| !are_different(id, self.id)))
+    }
+
+    /// Adds the remedy to an error of a transaction.
+    pub fn explain(&self, error: ClientError) -> Error {
+        if error.code() != Some(ErrorCode::InvalidTimestamp) {
+            return error.into();
+        }
+        format!(
+            "the source refuses a record's timestamp. Early results have that of their window's \
+             end, so set {TIMESTAMP_AFTER_MAX}={} on the source's topic '{}'; for old records, \
+             raise message.timestamp.before.max.ms. {error}",
+            i64::MAX,
+            self.name
+        )
+        .into()
+    }
+}
+
+/// A nil id may stand for any topic.
+fn are_different(one: Uuid, other: Uuid) -> bool {
+    one != other && !one.is_nil() && !other.is_nil()
+}
+
+fn too_few(partitions: i32) -> String {
+    format!("it needs {partitions} partitions on the source; add them there")
+}
+
+/// The topic's id and its number of partitions.
+async fn find(source: &mut Client, name: &str) -> Result<Option<(Uuid, i32)>, Error> {
+    let mut retry = Retry::within(OPERATION_TIMEOUT);
+    let metadata = loop {
+        match source.metadata(Some(&[name])).await {
+            Ok(metadata) => break metadata,
+            Err(error) => retry.after(error).await?,
+        }
+    };
+    let found = metadata.topics.first();
+    let found = found.ok_or("the source's metadata leaves it out")?;
+    match found.error_code.err() {
+        None => Ok(Some((found.topic_id, count(&found.partitions)))),
+        Some(ErrorCode::UnknownTopicOrPartition) => Ok(None),
+        Some(code) => Err(refusal(code).into()),
+    }
+}
+
+async fn create(
+    link: &Link,
+    source: &mut Client,
+    topic: &str,
+    name: &str,
+    partitions: i32,
+) -> Result<(), Error> {
+    let mut local = link.connect_locally().await?;
+    let configs = local.describe_topic_configs(topic).await?.into_iter();
+    let configs = configs.filter(|it| {
+        matches!(
+            &*it.name,
+            "cleanup.policy" | "max.message.bytes" | "retention.ms"
+        )
+    });
+    let mut new = NewTopic {
+        name: name.to_owned(),
+        partitions: Some(partitions),
+        replication_factor: None,
+        configs: configs
+            .filter_map(|it| Some((it.name, it.value?)))
+            .collect(),
+    };
+    // Early results have the timestamp of their window's end. Kafka 3.5 lacks this config.
+    new.configs
+        .push((TIMESTAMP_AFTER_MAX.to_owned(), i64::MAX.to_string()));
+    if source.create_topic(&new, false).await.is_err() {
+        new.configs.pop();
+        source.create_topic(&new, false).await?;
+    }
+    Ok(())
+}
