@@ -224,7 +224,9 @@ impl Client {
             Some(connection) => connection,
             None => self.open_any().await?,
         };
-        let response = connection.call(request, version_max, time_max).await?;
+        let response = connection
+            .call_or_reopen(request, version_max, time_max)
+            .await?;
         self.bootstrap = Some(connection);
         Ok(response)
     }
@@ -250,7 +252,9 @@ impl Client {
     ) -> Result<R::Response, ClientError> {
         let time_max = self.options.request_timeout;
         let mut connection = self.take(broker).await?;
-        let response = connection.call(request, version_max, time_max).await;
+        let response = connection
+            .call_or_reopen(request, version_max, time_max)
+            .await;
         // An unsupported request is not sent.
         if matches!(response, Ok(_) | Err(ClientError::Unsupported { .. })) {
             self.connections.insert(broker, connection);
@@ -283,7 +287,9 @@ impl Client {
             match self.take(broker).await {
                 Err(error) => answers.push((broker, Err(error))),
                 Ok(mut connection) => calls.push(async move {
-                    let answer = connection.call(&request, version_max, time_max).await;
+                    let answer = connection
+                        .call_or_reopen(&request, version_max, time_max)
+                        .await;
                     (broker, connection, answer)
                 }),
             }

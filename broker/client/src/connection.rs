@@ -1,7 +1,7 @@
 //! A connection to a broker: sends and receives frames, one request at a time.
 //!
-//! Before a request, it waits out the pause of a quota, and opens a new socket if the broker has
-//! closed the old one or its session is about to end.
+//! Before a request, it waits out the pause of a quota. For a `Client`, it also opens a new socket
+//! if the broker has closed the old one or its session is about to end.
 
 use std::collections::HashMap;
 use std::io;
@@ -65,7 +65,7 @@ pub struct Connection {
 struct Reuse {
     /// To open the socket again. `None` for a transport.
     options: Option<Box<ClientOptions>>,
-    /// The time of the last request or response after the login.
+    /// The time of the last request or response after ApiVersions.
     used_at: Option<Instant>,
     /// The end of the pause that the last response has imposed.
     paused_until: Option<Instant>,
@@ -154,12 +154,13 @@ impl Connection {
         until.map_or(Duration::ZERO, |until| until - Instant::now())
     }
 
-    /// Waits out a quota's pause, and replaces a socket that cannot take another request.
-    async fn prepare(&mut self) -> Result<(), ClientError> {
+    /// Waits out a quota's pause. Returns false if the broker has closed the connection, or a load
+    /// balancer may have dropped it.
+    pub async fn wait_until_ready(&mut self) -> bool {
         let idle_time = self.reuse.used_at.map_or(Duration::ZERO, |at| at.elapsed());
         let pause = self.throttle_time();
         let Link::Socket(stream, input) = &mut self.link else {
-            return Ok(());
+            return true;
         };
         if idle_time > IDLE_TIME_MIN {
             tokio::task::yield_now().await;
@@ -170,8 +171,12 @@ impl Connection {
             true => reading.now_or_never(),
             false => timeout(pause, reading).await.ok(),
         };
-        let is_closed = matches!(read, Some(Ok(0) | Err(_)));
-        if is_closed || idle_time + pause > IDLE_TIME_MAX || !self.is_in_session() {
+        !matches!(read, Some(Ok(0) | Err(_))) && idle_time + pause <= IDLE_TIME_MAX
+    }
+
+    /// Waits out a quota's pause, and replaces a socket that cannot take another request.
+    async fn prepare(&mut self) -> Result<(), ClientError> {
+        if !self.wait_until_ready().await || !self.is_in_session() {
             self.reopen().await?;
         }
         Ok(())
@@ -216,35 +221,37 @@ impl Connection {
         version_max: i16,
         time_max: Duration,
     ) -> Result<R::Response, ClientError> {
-        let (api, _) = self.version_of::<R>(version_max)?;
-        self.prepare().await?;
-        // The broker may close an idle socket while the request is on its way.
-        let mut may_repeat = self.reuse.used_at.is_some() && is_repeatable(api);
-        loop {
-            match self.call_now(request, version_max, time_max).await {
-                Err(ClientError::Io { .. }) if may_repeat => may_repeat = false,
-                outcome => {
-                    self.note_use();
-                    return outcome;
-                }
-            }
-            self.reopen().await?;
+        let pause = self.throttle_time();
+        if !pause.is_zero() {
+            tokio::time::sleep(pause).await;
         }
+        let (api, version) = self.version_of::<R>(version_max)?;
+        let outcome = self.exchange(api, version, request, time_max).await;
+        self.note_use();
+        outcome
     }
 
-    fn note_use(&mut self) {
-        self.reuse.used_at = self.reuse.options.as_ref().map(|_| Instant::now());
-    }
-
-    /// Like [`Connection::call`], on the socket as it is.
-    pub(super) async fn call_now<R: Request>(
+    /// Like [`Connection::call`], for a caller that need not know of a new socket. A mirror must,
+    /// since the broker may have restarted with a shorter log.
+    pub(super) async fn call_or_reopen<R: Request>(
         &mut self,
         request: &R,
         version_max: i16,
         time_max: Duration,
     ) -> Result<R::Response, ClientError> {
-        let (api, version) = self.version_of::<R>(version_max)?;
-        self.exchange(api, version, request, time_max).await
+        let (api, _) = self.version_of::<R>(version_max)?;
+        self.prepare().await?;
+        // The broker may close an idle socket while the request is on its way.
+        let may_repeat = self.reuse.used_at.is_some() && is_repeatable(api);
+        match self.call(request, version_max, time_max).await {
+            Err(ClientError::Io { .. }) if may_repeat => self.reopen().await?,
+            outcome => return outcome,
+        }
+        self.call(request, version_max, time_max).await
+    }
+
+    fn note_use(&mut self) {
+        self.reuse.used_at = self.reuse.options.as_ref().map(|_| Instant::now());
     }
 
     /// Sends a request that is not answered: a produce request with acks=0.

@@ -191,9 +191,7 @@ impl Login {
         let what = || format!("login with {}", self.mechanism.name());
         let handshake = SaslHandshakeRequest::default()
             .with_mechanism(StrBytes::from_static_str(self.mechanism.name()));
-        let answer = connection
-            .call_now(&handshake, ANY_VERSION, time_max)
-            .await?;
+        let answer = connection.call(&handshake, ANY_VERSION, time_max).await?;
         check(
             answer.error_code,
             what,
@@ -202,7 +200,7 @@ impl Login {
         let mut lifetime_ms = 0;
         let mut say = async |message: String| {
             let request = SaslAuthenticateRequest::default().with_auth_bytes(message.into());
-            let answer = connection.call_now(&request, ANY_VERSION, time_max).await?;
+            let answer = connection.call(&request, ANY_VERSION, time_max).await?;
             check(
                 answer.error_code,
                 what,

@@ -244,7 +244,7 @@ impl<'l> Session<'l> {
             if let Some((from, to)) = from.zip(self.consumer.position(&partition))
                 && self.unchecked.insert(index)
             {
-                let gap = self.gap(index, GapKind::ExportTombstones, from..to);
+                let gap = self.gap(index, GapKind::ExportTombstones, from..to.max(from + 1));
                 gaps::record(self.link, gap).await?;
             }
         }

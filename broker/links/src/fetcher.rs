@@ -163,6 +163,13 @@ pub async fn run(link: Arc<Link>, address: String, assignments: watch::Receiver<
 
 impl Fetcher {
     async fn round(&mut self) -> Result<(), Error> {
+        if let Some(connection) = &mut self.connection
+            && !connection.wait_until_ready().await
+        {
+            // The source may have restarted with a shorter log, which new cursors would notice.
+            self.connection = None;
+            self.partitions.clear();
+        }
         let assignment = Arc::clone(&self.assignments.borrow());
         let all = assignment
             .by_leader

@@ -28,10 +28,11 @@ pub mod status;
 mod resume;
 mod position;
 mod stale_keys;
+
+mod gaps;
 mod target;
 
 mod cursor;
-mod gaps;
 mod link;
 mod topic_configs;
 
