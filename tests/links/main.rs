@@ -74,6 +74,7 @@ const CONCURRENT: &[Scenario] = scenarios![
     records::compacted_and_trimmed_logs_keep_their_offsets,
     records::from_latest_skips_only_what_existed_before,
     records::producers_are_refused,
+    way_back::a_forced_promotion_with_a_prefix_goes_back_to_its_source_topic,
     way_back::only_records_after_the_promotion_go_back,
 ];
 

@@ -32,6 +32,24 @@ pub fn only_records_after_the_promotion_go_back(kafka: &Kafka) {
     local.await_link(|link| link["state"] == "running" && link["lag"] == 0);
 }
 
+pub fn a_forced_promotion_with_a_prefix_goes_back_to_its_source_topic(kafka: &Kafka) {
+    let (source, topic) = (&kafka.source, "forced");
+    source.create_topic(topic, &[&[1]], json!({}));
+    source.write(topic, &numbered(0, 0..3));
+    let fields = "prefix: eu., mirror: [forced]";
+    let (mut local, here) = kafka.link(topic, fields);
+    local.await_mirror("eu.forced", "running", 3);
+    local.run("link promote eu.forced --force", "");
+    source.write(topic, &numbered(0, 3..5));
+    local.broker.kill_and_restart();
+    here.write("eu.forced", &numbered(0, 5..8));
+
+    export(&local, source, &format!("{fields}, export: [eu.forced]"));
+    let keys = |records: Vec<Value>| Vec::from_iter(records.iter().map(|it| it["key"].clone()));
+    until_equal(|| (keys(source.read(topic)), keys(numbered(0, 0..8))));
+    local.await_link(|link| link["state"] == "running" && link["lag"] == 0);
+}
+
 fn export(local: &Local, source: &Client, fields: &str) {
     let file = local.broker.scratch_dir().join("links.yaml");
     replace_file(&file, &links_file(&source.bootstrap, fields));

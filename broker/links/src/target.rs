@@ -60,7 +60,8 @@ impl Target {
             let cause = "its records come from that cluster";
             return Err(format!("{cause}; {remedy}remove it from `export`").into());
         }
-        let name = topic.to_owned();
+        let name = origin.as_ref().and_then(|it| it.source_topic.as_deref());
+        let name = name.unwrap_or(topic).to_owned();
         match find(source, &name).await? {
             None => create(link, source, topic, &name, partitions).await?,
             Some((_, present)) if present >= partitions => {}
