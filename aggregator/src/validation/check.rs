@@ -5,6 +5,7 @@ use std::cell::Cell;
 use super::change::{Change, check_change};
 pub use super::changelog::source_warnings;
 use super::changelog::upserts_of;
+pub use super::growth::state_warnings;
 use crate::compiled::plan::Plan;
 pub use crate::compiled::plan::alerts::compile_rules;
 use crate::compiled::plan::alerts::compile_rules_over;

@@ -5,3 +5,4 @@ pub mod change;
 pub mod changelog;
 pub mod check;
 pub mod cycle;
+mod growth;

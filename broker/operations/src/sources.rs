@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use streamgauge_aggregator::binding::{bind, rebind, unmatched_pattern};
 use streamgauge_aggregator::check::{
-    CHAIN_JOBS_MAX, SourceTopic, parse, plan_over, source_warnings,
+    CHAIN_JOBS_MAX, SourceTopic, parse, plan_over, source_warnings, state_warnings,
 };
 use streamgauge_aggregator::declaration::{Clock, Declaration};
 use streamgauge_aggregator::health::Warning;
@@ -153,8 +153,13 @@ impl Sources {
 
     /// The warnings that need no records.
     pub fn warnings(&self, job: &Declaration) -> Vec<Warning> {
-        let own = job.warnings.iter().map(ToString::to_string);
         let bound = self.bound(job).unwrap_or_else(|_| job.clone());
+        let of_state = state_warnings(&bound);
+        let own = job
+            .warnings
+            .iter()
+            .chain(&of_state)
+            .map(ToString::to_string);
         let all = own.chain(source_warnings(
             &bound,
             |topic| self.find(topic),

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use streamgauge_aggregator::check::state_warnings;
 
 use super::apply::read_documents;
 use super::error::CommandError;
@@ -29,7 +30,11 @@ pub(super) fn run(args: &ValidateArgs) -> Result<(), CommandError> {
             false => String::new(),
         };
         text.push_str(&format!("{topic}: valid{unless}\n"));
-        for warning in &declaration.warnings {
+        for warning in declaration
+            .warnings
+            .iter()
+            .chain(&state_warnings(declaration))
+        {
             text.push_str(&format!("warning: {warning}\n"));
         }
     }

@@ -149,7 +149,8 @@ impl<'c> Compiler<'c> {
     /// Compiles a relation into rows that have exactly these columns.
     pub fn relation(&mut self, relation: &Relation, wanted: &[Wanted], need: Need) -> Stream {
         let input = || &relation.inputs[0];
-        match &relation.operator {
+        let first_node = self.tree.nodes.len();
+        let rows = match &relation.operator {
             Operator::Scan(scan) => self.scan(relation, scan, None, wanted, need),
             Operator::Filter(condition) => match &input().operator {
                 Operator::Scan(scan) => self.scan(input(), scan, Some(condition), wanted, need),
@@ -166,7 +167,12 @@ impl<'c> Compiler<'c> {
             Operator::FirstSeen(distinct) => self.first_seen(input(), distinct, wanted, need),
             Operator::Over(over) => self.over(input(), over, wanted, need),
             Operator::Sort(keys) => self.sort(input(), keys, wanted, need),
+        };
+        for node in &mut self.tree.nodes[first_node..] {
+            node.place
+                .get_or_insert_with(|| relation.place.with_text(String::new()));
         }
+        rows
     }
 
     fn scan(
@@ -580,6 +586,7 @@ impl<'c> Compiler<'c> {
         }
         self.tree.nodes.push(Node {
             functions: kind.functions(),
+            place: None,
             kind,
             parent: None,
             slots,

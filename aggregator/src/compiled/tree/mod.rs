@@ -24,7 +24,7 @@ use super::flow::{Conditions, Flow, Input, JoinKey, split_source};
 use super::plan::Aggregation;
 use crate::formats::decode::PathStep;
 use crate::formats::encode::ColumnType;
-use crate::query::declaration::JoinKind;
+use crate::query::declaration::{JoinKind, Text};
 use crate::query::expression::Expression;
 use crate::query::logical::{Firing, Frame, JoinBound, RankFunction};
 use crate::windowing::accumulator::AggregateFunction;
@@ -66,6 +66,8 @@ pub(crate) struct Node {
     pub delay_ms: i64,
     /// The aggregates in its state.
     pub functions: Vec<AggregateFunction>,
+    /// Where warnings about it point. `None` for the nodes at the root.
+    pub place: Option<Text>,
 }
 
 /// The input of a node.
@@ -173,6 +175,23 @@ pub(crate) struct Over {
     pub partition_by: Vec<Output>,
     pub calls: Vec<OverCall>,
     pub time_to_live_ms: Option<i64>,
+}
+
+impl Over {
+    /// How long a partition is kept after its last row; `None` for ever.
+    pub fn kept_ms(&self) -> Option<i64> {
+        let ranges = self.calls.iter().map(|call| match call {
+            OverCall::Aggregate {
+                frame: Frame::Range(range_ms),
+                ..
+            } => *range_ms,
+            _ => None,
+        });
+        let longest = ranges
+            .collect::<Option<Vec<_>>>()
+            .and_then(|all| all.into_iter().max());
+        longest.or(self.time_to_live_ms)
+    }
 }
 
 #[derive(Debug)]

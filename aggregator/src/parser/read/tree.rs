@@ -4,9 +4,7 @@ use super::{Kind, Mapping, Node, Query, Reader, SOURCE_FIELDS};
 use crate::formats::source::Source;
 use crate::parser::sql::Settings;
 use crate::query::declaration::bindings::Bindings;
-use crate::query::declaration::{
-    Clock, Declaration, INPUTS_MAX, Limits, RANK_MAX, Text, Time, Within,
-};
+use crate::query::declaration::{Clock, Declaration, INPUTS_MAX, RANK_MAX, Text, Time, Within};
 use crate::query::logical::{
     ChangelogMode, Distinct, Firing, JoinBound, LogicalPlan, Operator, PlanError, Relation,
     ScanTime, SortKey, Top,
@@ -332,7 +330,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Refuses the fields that mean nothing to this plan, and warns of state without a bound.
+    /// Refuses the fields that mean nothing to this plan.
     fn check_fields_of_plan(&mut self, mapping: &Mapping<'_>, job: &Declaration, root: &Relation) {
         let all = root.all();
         if !all
@@ -361,17 +359,6 @@ impl Reader<'_> {
         if !all.iter().any(|relation| keeps_keys_for_ever(relation)) && !job.reports_empty {
             let reason = "has no effect: all state of this job ends with its windows and intervals";
             self.refuse_fields(mapping, &["forget_after"], reason);
-        }
-        let is_bounded = job.forget_after_ms.is_some() || job.limits != Limits::default();
-        for relation in all.iter().filter(|_| !is_bounded) {
-            if matches!(&relation.operator, Operator::Join(join) if join.bound == JoinBound::None) {
-                self.warn(
-                    &relation.place,
-                    if job.sql.is_some() { "sql" } else { "join" },
-                    "the join has no bound on time, so it keeps all rows of both sides".to_owned(),
-                    Some("bound it by an interval, or set forget_after or limits".to_owned()),
-                );
-            }
         }
     }
 }

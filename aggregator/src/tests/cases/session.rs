@@ -111,7 +111,11 @@ impl Session {
             "flush" => output = Ok(self.flush()),
             "table" => output = Ok(self.table()),
             "explain" => output = Ok(explain(&self.parsed(), &self.rig().plan)),
-            "warnings" => output = Ok(in_lines(self.parsed().warnings)),
+            "warnings" => {
+                let job = self.parsed();
+                let of_state = crate::check::state_warnings(&job);
+                output = Ok(in_lines(job.warnings.iter().chain(&of_state)));
+            }
             "show" => self.shown = argument,
             _ => panic!("unknown command '{word}'"),
         }

@@ -63,18 +63,8 @@ struct Kept {
 
 impl OverStage {
     pub fn new(over: &Arc<Over>) -> OverStage {
-        let ranges = over.calls.iter().map(|call| match call {
-            OverCall::Aggregate {
-                frame: Frame::Range(range_ms),
-                ..
-            } => *range_ms,
-            _ => None,
-        });
-        let longest = ranges
-            .collect::<Option<Vec<_>>>()
-            .and_then(|all| all.into_iter().max());
         OverStage {
-            kept_ms: longest.or(over.time_to_live_ms),
+            kept_ms: over.kept_ms(),
             over: Arc::clone(over),
             partitions: Store::default(),
             peers: Changes::default(),

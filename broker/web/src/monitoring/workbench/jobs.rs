@@ -3,6 +3,7 @@
 use hyper::StatusCode;
 use serde::Deserialize;
 use serde_json::json;
+use streamgauge_aggregator::check::state_warnings;
 use streamgauge_aggregator::declaration::{Declaration, Documents};
 use streamgauge_config::AGGREGATION_PAUSED;
 use streamgauge_operations::jobs::{self, Applied, Change};
@@ -87,7 +88,14 @@ pub(super) async fn apply(call: &Call) -> Result<Answer, Failure> {
             let applied = change.apply(&mut client, dry_run).await?;
             let (topic, done) = (declaration.topic.as_str(), applied.as_str());
             changed.extend((!dry_run && applied != Applied::Unchanged).then_some(topic));
-            jobs.push(json!({ "topic": topic, "done": done, "consequence": change.consequence }));
+            let warnings = state_warnings(declaration);
+            let warnings = Vec::from_iter(warnings.iter().map(ToString::to_string));
+            jobs.push(json!({
+                "topic": topic,
+                "done": done,
+                "consequence": change.consequence,
+                "warnings": warnings,
+            }));
         }
         Ok::<(), Failure>(())
     };

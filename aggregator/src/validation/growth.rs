@@ -1,0 +1,276 @@
+//! Finds the state of a job that nothing ends: no window, interval or TTL.
+//!
+//! Each operator answers for what it keeps beyond its input. An operator over a table keeps no more
+//! than that table's rows, so only the operator that makes the table is named.
+
+use crate::compiled::plan::Plan;
+use crate::compiled::tree::{Aggregate, Edge, Kind, Over, OverCall, Tree};
+use crate::query::declaration::bindings::Bindings;
+use crate::query::declaration::{Declaration, Limits, Text};
+use crate::query::logical::{Firing, Frame, JoinBound};
+use crate::types::diagnostic::Diagnostic;
+use crate::windowing::accumulator::AggregateFunction;
+
+/// State that grows for as long as new keys or values arrive.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Growth<'p> {
+    Groups,
+    /// The values of an aggregate. A TTL does not end those of a group that stays active.
+    Values,
+    SeenKeys,
+    Rankings,
+    /// The rows below a top-N that a retraction may bring up.
+    RetractableRows,
+    Frames,
+    JoinedRows,
+    PartialMatches,
+    Changelog(&'p str),
+    Lookup(&'p str),
+}
+
+/// A warning for all state that grows without a bound, with the field that bounds it. A declared
+/// limit that stops the growth counts as a bound.
+pub fn state_warnings(job: &Declaration) -> Vec<Diagnostic> {
+    let plan = job.rules.is_empty().then(|| Plan::compile(job).ok());
+    let Some(plan) = plan.flatten() else {
+        return Vec::new();
+    };
+    let mut warnings = Vec::new();
+    for (growth, place) in growths(job, &plan) {
+        let warning = growth.warning(job, place.unwrap_or(&Text::at_top()));
+        if !growth.is_limited_by(job.limits) && !warnings.contains(&warning) {
+            warnings.push(warning);
+        }
+    }
+    warnings
+}
+
+fn growths<'p>(job: &'p Declaration, plan: &'p Plan) -> Vec<(Growth<'p>, Option<&'p Text>)> {
+    let mut found = Vec::new();
+    // The job that makes a table answers for its size.
+    let tables = Bindings::of(&job.text).tables;
+    for (input, (source, time)) in plan.inputs().into_iter().enumerate() {
+        let scan = plan.tree.as_ref().and_then(|tree| tree.scans.get(input));
+        let growth = match (time, scan) {
+            _ if tables.contains(&source.topic) => continue,
+            (None, _) => Growth::Lookup(&source.topic),
+            (_, Some(scan)) if scan.is_changelog() && !scan.ends_with_window => {
+                Growth::Changelog(&source.topic)
+            }
+            _ => continue,
+        };
+        found.push((growth, None));
+    }
+    let pattern = job.pattern.as_ref();
+    let endless = pattern.filter(|pattern| pattern.within_ms.is_none());
+    found.extend(endless.map(|pattern| (Growth::PartialMatches, Some(&pattern.place))));
+    if let Some(tree) = plan.tree.as_deref() {
+        for (at, node) in tree.nodes.iter().enumerate() {
+            let growths = of_operator(&node.kind, takes_table(tree, at, 0));
+            found.extend(growths.into_iter().map(|it| (it, node.place.as_ref())));
+        }
+    }
+    found
+}
+
+fn of_operator(kind: &Kind, takes_table: bool) -> Vec<Growth<'static>> {
+    let candidates = match kind {
+        Kind::Aggregate(aggregate) if aggregate.firing == Firing::Continuous && !takes_table => {
+            let has_keys = !aggregate.aggregation.group_by.is_empty();
+            vec![
+                (
+                    has_keys && aggregate.time_to_live_ms.is_none(),
+                    Growth::Groups,
+                ),
+                (aggregate_keeps_values(aggregate), Growth::Values),
+            ]
+        }
+        Kind::Rank(rank) if rank.firing == Firing::Continuous && !takes_table => {
+            let has_keys = !rank.partition_by.is_empty();
+            vec![match rank.takes_retractions {
+                // Without an order, it only gives a key to the rows of unbounded state below it.
+                true => (!rank.order_by.is_empty(), Growth::RetractableRows),
+                false => (has_keys && rank.time_to_live_ms.is_none(), Growth::Rankings),
+            }]
+        }
+        Kind::FirstSeen(seen) => {
+            let has_keys = !seen.by.is_empty();
+            vec![(has_keys && seen.within_ms.is_none(), Growth::SeenKeys)]
+        }
+        Kind::Over(over) => {
+            let has_keys = !over.partition_by.is_empty();
+            vec![
+                (has_keys && over.kept_ms().is_none(), Growth::Frames),
+                (over_keeps_values(over), Growth::Values),
+            ]
+        }
+        Kind::Join(join) => {
+            let is_endless = join.bound == JoinBound::None && join.kept_ms.is_none();
+            vec![(is_endless, Growth::JoinedRows)]
+        }
+        Kind::Match(found) => vec![(found.flow.span_ms() == 0, Growth::PartialMatches)],
+        // `Latest` has the rows of a changelog source, or those of the aggregation below it.
+        Kind::Aggregate(_)
+        | Kind::Rank(_)
+        | Kind::Latest { .. }
+        | Kind::Calc(_)
+        | Kind::Unnest(_)
+        | Kind::Windows(_)
+        | Kind::Sort(_)
+        | Kind::Sink { .. } => Vec::new(),
+    };
+    let growing = candidates.into_iter().filter(|(grows, _)| *grows);
+    growing.map(|(_, growth)| growth).collect()
+}
+
+/// True if the rows on one side of a node are all stored below it, and go when they go there.
+fn takes_table(tree: &Tree, node: usize, side: usize) -> bool {
+    let leads_here = |edge: Edge| (edge.node, edge.side) == (node, side);
+    let is_table = |at: usize, kind: &Kind| match kind {
+        Kind::Latest { ends_with_window } => !ends_with_window,
+        Kind::Rank(rank) => rank.firing == Firing::Continuous,
+        Kind::Calc(_) | Kind::Unnest(_) => takes_table(tree, at, 0),
+        Kind::Join(join) => {
+            join.bound == JoinBound::None && (0..2).all(|side| takes_table(tree, at, side))
+        }
+        _ => false,
+    };
+    let nodes = tree.nodes.iter().enumerate();
+    let mut inputs = nodes.filter(|(_, input)| input.parent.is_some_and(leads_here));
+    tree.takes_events()
+        && !tree.scans.iter().any(|scan| leads_here(scan.parent))
+        && inputs.all(|(at, input)| is_table(at, &input.kind))
+}
+
+fn aggregate_keeps_values(aggregate: &Aggregate) -> bool {
+    use AggregateFunction::{Avg, Count, Sum};
+    let mut functions = aggregate.aggregation.functions.iter();
+    functions.any(|function| match aggregate.takes_retractions {
+        true => !matches!(function, Count | Sum | Avg),
+        false => keeps_values(*function),
+    })
+}
+
+fn over_keeps_values(over: &Over) -> bool {
+    over.calls.iter().any(|call| match call {
+        OverCall::Aggregate {
+            function,
+            frame: Frame::Rows(None) | Frame::Range(None),
+            ..
+        } => keeps_values(*function),
+        _ => false,
+    })
+}
+
+/// True if the function has no capacity.
+fn keeps_values(function: AggregateFunction) -> bool {
+    use AggregateFunction::*;
+    matches!(
+        function,
+        CountDistinct
+            | SumDistinct
+            | AvgDistinct
+            | Percentile(_)
+            | TopK { .. }
+            | Collect
+            | Increase
+            | Rate
+    )
+}
+
+impl Growth<'_> {
+    fn is_limited_by(self, limits: Limits) -> bool {
+        limits.state_bytes.is_some() || limits.groups.is_some() && self.limit() == Limits::GROUPS
+    }
+
+    /// The limit to declare if the input is known to be small.
+    fn limit(self) -> &'static str {
+        match self {
+            Growth::Values | Growth::RetractableRows => Limits::STATE,
+            _ => Limits::GROUPS,
+        }
+    }
+
+    fn warning(self, job: &Declaration, place: &Text) -> Diagnostic {
+        let is_sql = job.sql.is_some();
+        let said = |in_yaml, in_sql| if is_sql { in_sql } else { in_yaml };
+        let ttl = said(
+            "set forget_after",
+            "set forget_after or 'table.exec.state.ttl'",
+        );
+        let (field, subject, kept, bound) = match self {
+            Growth::Groups => (
+                "group_by",
+                said(
+                    "an aggregation without a window",
+                    "GROUP BY without a window",
+                ),
+                "every group".to_owned(),
+                ttl,
+            ),
+            Growth::Values => (
+                "aggregate",
+                "an aggregate without a window, such as count(distinct),",
+                "the values of each active group".to_owned(),
+                said(
+                    "set window, or use an approx_ function",
+                    "add a window or a bounded frame, or use an APPROX_ function",
+                ),
+            ),
+            Growth::SeenKeys => (
+                "distinct",
+                "the deduplication",
+                "every key".to_owned(),
+                said("set distinct.within", ttl),
+            ),
+            Growth::Rankings => (
+                "top",
+                said("top without a window", "ranking without a window"),
+                "the first rows of every key".to_owned(),
+                ttl,
+            ),
+            Growth::RetractableRows => (
+                "top",
+                "a ranking of rows that can be revised",
+                "all of these rows".to_owned(),
+                "rank each window by itself",
+            ),
+            Growth::Frames => (
+                "sql",
+                "OVER",
+                "the last rows of every PARTITION BY key".to_owned(),
+                ttl,
+            ),
+            Growth::JoinedRows => (
+                "join",
+                "the join has no bound on time, so it",
+                "all rows of both sides".to_owned(),
+                said(
+                    "set a duration in within, or forget_after",
+                    "bound it by an interval, or set forget_after or 'table.exec.state.ttl'",
+                ),
+            ),
+            Growth::PartialMatches => (
+                "pattern",
+                said("the pattern", "MATCH_RECOGNIZE"),
+                "the partial match of every key".to_owned(),
+                said("set pattern.within", "add WITHIN"),
+            ),
+            Growth::Changelog(topic) | Growth::Lookup(topic) => (
+                match self {
+                    Growth::Changelog(_) if job.from.topic == topic => "from",
+                    _ => "join",
+                },
+                "the job",
+                format!("the last row of every key of topic '{topic}'"),
+                "delete old keys there with tombstones",
+            ),
+        };
+        let reason = format!("{subject} keeps {kept}, and this state grows without a bound");
+        let limit = self.limit();
+        Diagnostic {
+            suggestion: Some(format!("{bound}; if the input stays small, set {limit}")),
+            ..job.diagnostic(place, said(field, "sql"), reason)
+        }
+    }
+}
