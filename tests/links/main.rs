@@ -16,14 +16,15 @@ mod login;
 mod malformed;
 mod memory;
 mod migration;
+mod missed;
+mod oauth;
 mod old_fetches;
 mod outage;
 mod promotion;
+mod quota;
 mod records;
 mod schemas;
 mod start_offset;
-mod oauth;
-mod quota;
 mod way_back;
 
 mod kafka;

@@ -1,5 +1,6 @@
 //! From orders to results: the whole way through the broker and its command line.
 
+mod accounts;
 mod alerts;
 mod cli;
 mod clocks;

@@ -294,6 +294,10 @@ fn the_workbench_needs_the_rights_of_kafkas_apis() {
         let requests = [
             &[request][..],
             if body == &sql { &readings[..] } else { &[] },
+            match request {
+                "POST jobs/copy/pause" => &["POST jobs/copy/accept-gap"][..],
+                _ => &[],
+            },
         ]
         .concat();
         for request in &requests {

@@ -39,6 +39,8 @@ mod source;
 mod state;
 pub mod status;
 
+mod account;
+
 mod error;
 
 mod partitions;

@@ -13,9 +13,7 @@ use std::time::Duration;
 use streamgauge_client::consumer::FirstRecords;
 use streamgauge_client::list_offsets::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP};
 use streamgauge_client::transaction::TransactionalProducer;
-use streamgauge_client::{
-    ConsumedRecord, Consumer, ConsumerOptions, StartOffset, TopicPartition,
-};
+use streamgauge_client::{ConsumedRecord, Consumer, ConsumerOptions, StartOffset, TopicPartition};
 use streamgauge_cluster::controller::gaps::GapKind;
 use streamgauge_process::{clock, ids, logging};
 use streamgauge_protocol::memory::Reservation;

@@ -25,8 +25,8 @@ mod offsets;
 mod retention;
 pub mod status;
 
-mod resume;
 mod position;
+mod resume;
 mod stale_keys;
 
 mod gaps;

@@ -6,7 +6,7 @@ use std::fmt::Write;
 use clap::{Args, Subcommand};
 use serde_json::Value;
 use streamgauge_jobs::limits::{Usage, usages};
-use streamgauge_jobs::status::{JobState, JobStatus, JobSummary, SourceStatus};
+use streamgauge_jobs::status::{Account, JobState, JobStatus, JobSummary, SourceStatus};
 use streamgauge_web::monitoring::Listed;
 
 use super::ask::{self, AnswerArgs, Format, parse, print_json};
@@ -33,6 +33,9 @@ pub(super) enum JobCommand {
     /// Recompute a job's results from an offset or a time, while live results continue.
     #[command(visible_alias = "backfill")]
     Reset(life::ResetArgs),
+    /// Accept that a job has missed source records, which ends the warning and its alert. The
+    /// results stay as they are.
+    AcceptGap(life::JobArgs),
     /// Delete a job, including its state and its results.
     Delete(life::JobArgs),
 }
@@ -54,6 +57,7 @@ pub(super) async fn run(command: JobCommand) -> Result<(), CommandError> {
         JobCommand::Pause(args) => life::set_paused(&args, true).await,
         JobCommand::Resume(args) => life::set_paused(&args, false).await,
         JobCommand::Reset(args) => life::reset(&args).await,
+        JobCommand::AcceptGap(args) => life::accept_gap(&args).await,
         JobCommand::Delete(args) => life::delete(&args).await,
     }
 }
@@ -243,6 +247,7 @@ fn description(job: &JobStatus) -> String {
         &kept(summary.unreadable, &job.dead_letter_topic),
     );
     text.push_str(&records(job));
+    text.extend(job.account.as_ref().map(account_text));
     if !job.advice.is_empty() {
         text.push_str("advice:\n");
     }
@@ -251,6 +256,15 @@ fn description(job: &JobStatus) -> String {
     }
     if !job.sources.is_empty() {
         text.push_str(&table(&source_rows(job)));
+    }
+    text
+}
+
+/// The lines that add up to the ends of the source partitions.
+fn account_text(account: &Account) -> String {
+    let mut text = format!("source offsets: {}\n", account.end_offset);
+    for (name, count) in account.lines().into_iter().filter(|(_, count)| *count > 0) {
+        let _ = writeln!(text, "  {name}: {count}");
     }
     text
 }
@@ -327,7 +341,7 @@ fn source_rows(job: &JobStatus) -> Vec<Vec<String>> {
             job.partition_text(*partition),
             source.next_offset.to_string(),
             source.end_offset.to_string(),
-            source.lag.to_string(),
+            job.lag(*partition).to_string(),
             watermark_text(job, source.watermark_ms),
             note(source),
         ]

@@ -1,5 +1,5 @@
-//! `job pause`, `job resume`, `job reset`, `job delete`, and `apply --prune`. All of them are
-//! changes of topics, which any Kafka admin client could make too.
+//! `job pause`, `job resume`, `job reset`, `job accept-gap`, `job delete`, and `apply --prune`. All
+//! but `accept-gap` are changes of topics, which any Kafka admin client could make too.
 
 use std::time::Duration;
 
@@ -129,6 +129,16 @@ pub(super) async fn set_paused(args: &JobArgs, is_paused: bool) -> Result<(), Co
         args.topic,
         if is_paused { "paused" } else { "resumed" }
     ))
+}
+
+pub(super) async fn accept_gap(args: &JobArgs) -> Result<(), CommandError> {
+    let target = format!("/api/jobs/{}/accept-gap", ask::encoded(&args.topic));
+    let answer: Value = ask::parse(&ask::call(&args.connect, "POST", &target, None).await?)?;
+    let done = match answer["accepted_records"].as_u64().unwrap_or(0) {
+        0 => "there is no gap to accept".to_owned(),
+        records => format!("accepted a gap of {records} records"),
+    };
+    print(&format!("{}: {done}\n", args.topic))
 }
 
 pub(super) async fn delete(args: &JobArgs) -> Result<(), CommandError> {

@@ -130,6 +130,7 @@ fn a_metadata_record_is_decoded_and_classified() {
             "partition"
         }
         AggregationProducer { .. } | JobVersions { .. } | Owner { .. } | Dashboard { .. } => "job",
+        JobGaps { .. } => "job",
         ClientMetricsConfigs { .. } | GroupConfigs { .. } | Policy { .. } => "client",
     };
     let record = MetadataRecord::decode(br#"{"type":"broker-removed","node_id":4}"#).unwrap();

@@ -13,6 +13,7 @@
 //!          | internal partitions: count, each:
 //!              starts of panes: count, each signed | records of partials: count, each bytes
 //!          | if the start asks for it and the broker knows of it: see `observed.rs`
+//!          | likewise, for each run: records sent unsigned | filtered unsigned
 //! ```
 
 use std::collections::BTreeMap;
@@ -22,6 +23,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use streamgauge_protocol::batch::{BatchBuilder, BatchRecords, RecordRef};
 
+use super::tally::Tally;
 use super::{CombineError, Combiner, CombinerConfig, Source};
 use crate::compiled::job::Job;
 use crate::compiled::observed::Observed;
@@ -41,6 +43,9 @@ pub struct DigestStart {
     /// True if the combiner can read a digest that ends with [`Observed`].
     #[serde(default)]
     observes: bool,
+    /// True if it can also read the tallies after that.
+    #[serde(default)]
+    counts: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,6 +66,8 @@ pub struct Digest {
     /// By internal partition.
     shares: Vec<Share>,
     observed: Option<Observed>,
+    /// By run, without the leftovers. Empty from a broker of an earlier release.
+    tallies: Vec<Tally>,
 }
 
 /// Records of one source partition that were read in a row.
@@ -95,6 +102,8 @@ pub struct Digester<J: Job> {
     runs: Vec<Run>,
     leftovers: usize,
     observes: bool,
+    /// `None` unless the start asks for them.
+    tallies: Option<Vec<Tally>>,
 }
 
 impl<J: Job> Digester<J> {
@@ -119,6 +128,7 @@ impl<J: Job> Digester<J> {
             runs: Vec::new(),
             leftovers: 0,
             observes: start.observes,
+            tallies: (start.observes && start.counts).then(Vec::new),
         }
     }
 
@@ -160,13 +170,16 @@ impl<J: Job> Digester<J> {
         self.combiner.sources.insert(partition, source);
         self.combiner.leftovers = Some(Vec::new());
         let outcome = read(&mut self.combiner);
-        let source = self
+        let mut source = self
             .combiner
             .sources
             .remove(&partition)
             .ok_or_else(missing)?;
         let leftovers = self.combiner.leftovers.take().unwrap_or_default();
         self.leftovers += leftovers.len();
+        if let Some(tallies) = &mut self.tallies {
+            tallies.push(std::mem::take(&mut source.tally));
+        }
         self.runs.push(Run {
             source: partition,
             to_offset: source.next_offset,
@@ -192,6 +205,7 @@ impl<J: Job> Digester<J> {
             runs: self.runs,
             shares: shares.collect(),
             observed: self.observes.then(|| counters.observed.for_digest()),
+            tallies: self.tallies.unwrap_or_default(),
         }
     }
 }
@@ -217,6 +231,7 @@ impl<J: Job> Combiner<J> {
             sources: sources.collect(),
             scope: self.scope.clone(),
             observes: true,
+            counts: true,
         }
     }
 
@@ -269,10 +284,9 @@ impl<J: Job> Combiner<J> {
         }
         // The rows stand for all runs, so no flush may come between these.
         let bytes_max = std::mem::replace(&mut self.config.pending_bytes_max, usize::MAX);
-        let added = digest
-            .runs
-            .iter()
-            .try_for_each(|run| self.add_run(run, now_ms));
+        let mut runs = digest.runs.iter().enumerate();
+        let added =
+            runs.try_for_each(|(at, run)| self.add_run(run, digest.tallies.get(at), now_ms));
         self.config.pending_bytes_max = bytes_max;
         added.map(|()| true)
     }
@@ -304,7 +318,22 @@ impl<J: Job> Combiner<J> {
         })
     }
 
-    fn add_run(&mut self, run: &Run, now_ms: i64) -> Result<(), CombineError> {
+    fn add_run(
+        &mut self,
+        run: &Run,
+        tally: Option<&Tally>,
+        now_ms: i64,
+    ) -> Result<(), CombineError> {
+        // The other broker's replica may have records that are gone here.
+        self.expect_missed(run.source, Vec::new());
+        if let Some(source) = self.sources.get_mut(&run.source) {
+            let offsets = run.to_offset.saturating_sub(source.next_offset).max(0);
+            let uncounted = Tally {
+                uncounted: (offsets as u64).saturating_sub(run.leftovers.len() as u64),
+                ..Tally::default()
+            };
+            source.tally.add(tally.unwrap_or(&uncounted));
+        }
         for leftover in &run.leftovers {
             self.advance_watermark(run.source, leftover.watermark)?;
             if !self
@@ -334,6 +363,7 @@ impl<J: Job> Combiner<J> {
         let batch = builder.build().unwrap_or_default();
         self.encoded_bytes += batch.len();
         leftovers.push(Leftover { watermark, batch });
+        self.counting.left_over += 1;
         true
     }
 }
@@ -375,12 +405,16 @@ impl Digest {
         if let Some(observed) = &self.observed {
             observed.encode(out);
         }
+        for tally in &self.tallies {
+            put_unsigned(out, tally.sent);
+            put_unsigned(out, tally.filtered);
+        }
     }
 
     pub fn decode(bytes: &Bytes) -> Result<Digest, CodecError> {
         let mut reader = Reader::new("digest", bytes);
         let slice = |reader: &mut Reader<'_>| Ok(bytes.slice_ref(reader.bytes()?));
-        let digest = Digest {
+        let mut digest = Digest {
             records_in: reader.unsigned()?,
             filtered: reader.unsigned()?,
             rows: reader.unsigned()?,
@@ -407,7 +441,15 @@ impl Digest {
             observed: (!reader.is_empty())
                 .then(|| Observed::decode(&mut reader))
                 .transpose()?,
+            tallies: Vec::new(),
         };
+        while !reader.is_empty() && digest.tallies.len() < digest.runs.len() {
+            digest.tallies.push(Tally {
+                sent: reader.unsigned()?,
+                filtered: reader.unsigned()?,
+                ..Tally::default()
+            });
+        }
         reader.finish().map(|()| digest)
     }
 }

@@ -51,7 +51,8 @@ impl<J: Job> Combiner<J> {
             let news = source.next_offset > sent.to_offset
                 || watermark > sent.state.watermark
                 || state.idle != sent.state.idle
-                || source.leader_epoch != sent.leader_epoch;
+                || source.leader_epoch != sent.leader_epoch
+                || internal.tallies.by_source.contains_key(partition);
             let is_behind = source.next_offset < sent.to_offset;
             let is_needed = match is_behind {
                 // Merge has more than was read here. It must still wait for what comes after that.
@@ -110,6 +111,7 @@ impl<J: Job> Combiner<J> {
         }
         internal.sent_at_ms = Some(now_ms);
         internal.has_data = false;
+        internal.flushed_tallies = std::mem::take(&mut internal.tallies);
         let watermark_limit = match sole {
             true => internal.watermark,
             // The covers of other combiners move merge's watermark as well. No limit is needed,

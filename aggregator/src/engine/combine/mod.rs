@@ -57,6 +57,7 @@
 //! internal partition already has.
 
 mod counters;
+mod counting;
 pub mod digest;
 pub mod due;
 mod flush;
@@ -64,8 +65,10 @@ mod fold;
 mod idleness;
 mod open_panes;
 pub mod pending;
+pub mod tally;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -84,10 +87,12 @@ pub use streamgauge_protocol::partitioner;
 
 pub use crate::compiled::observed::{Observed, Sample};
 pub use counters::{BAD_REASONS_MAX, BAD_VALUE_BYTES_MAX, BadRecord, BadRecords, CombinerCounters};
+use counting::Counting;
 use fold::known_rows::KnownRows;
 use idleness::Grace;
 use open_panes::OpenPanes;
 use pending::PendingRows;
+use tally::{Cause, Tallies, Tally};
 
 /// Bounds and cadence of one combiner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -201,6 +206,7 @@ pub struct Combiner<J: Job> {
     /// Set in a [`digest::Digester`].
     leftovers: Option<Vec<digest::Leftover>>,
     counters: CombinerCounters,
+    counting: Counting,
 }
 
 #[derive(Debug)]
@@ -226,6 +232,10 @@ struct Source {
     reported_to: i64,
     /// See [`Combiner::set_disorder`].
     disorder_ms: i64,
+    /// The records since the last flush that no internal partition has.
+    tally: Tally,
+    /// See [`Combiner::expect_missed`].
+    missed_ahead: Vec<(Range<i64>, Cause)>,
 }
 
 #[derive(Debug, Default)]
@@ -249,6 +259,9 @@ struct Internal {
     told_to_report: i64,
     /// See [`Combiner::note_awaited`].
     awaited: Option<i64>,
+    /// The tallies of the next batch, and those of the last one.
+    tallies: Tallies,
+    flushed_tallies: Tallies,
 }
 
 impl<J: Job> Combiner<J> {
@@ -284,6 +297,7 @@ impl<J: Job> Combiner<J> {
             reports_early: true,
             leftovers: None,
             counters: CombinerCounters::default(),
+            counting: Counting::default(),
         }
     }
 
@@ -385,6 +399,8 @@ impl<J: Job> Combiner<J> {
             is_quiet: false,
             reported_to: WATERMARK_MIN,
             disorder_ms: 0,
+            tally: Tally::default(),
+            missed_ahead: Vec::new(),
         };
         self.sources.insert(source_partition, source);
         self.grace.raise(state.watermark);
@@ -403,6 +419,7 @@ impl<J: Job> Combiner<J> {
         for internal in &mut self.internals {
             internal.sent.remove(&source_partition);
             internal.unreported.remove(&source_partition);
+            internal.tallies.by_source.remove(&source_partition);
         }
         batches
     }
@@ -587,6 +604,7 @@ impl<J: Job> Combiner<J> {
     /// appended as one record batch, in the order of the flushes.
     pub fn flush(&mut self, now_ms: i64) -> Vec<PartialBatch> {
         self.encode_rows();
+        self.distribute_tallies();
         if self.job.has_periodic_watermarks() {
             self.advance_watermark_of_job();
         }
@@ -594,6 +612,14 @@ impl<J: Job> Combiner<J> {
         indexes
             .filter_map(|index| self.flush_internal(index, now_ms))
             .collect()
+    }
+
+    /// Makes the next flush send covers without rows, too. Call this before a stop: a partition
+    /// that lacks them would take the records for missed if they were deleted meanwhile.
+    pub fn send_all_covers(&mut self) {
+        for internal in &mut self.internals {
+            internal.sent_at_ms = None;
+        }
     }
 
     /// True if the combiner takes no more records before a flush.

@@ -40,6 +40,8 @@ pub struct Warning {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum WarningKind {
+    /// Source records were gone before the job read them.
+    MissedInput,
     RuleError,
     MissingField,
     AllLookupsMissed,
@@ -65,6 +67,7 @@ pub enum WarningKind {
 
 impl WarningKind {
     /// The kinds that put the results as a whole in doubt, with their names in JSON and metrics.
+    /// [`WarningKind::MissedInput`] does so too, and has a metric of its own.
     pub const SERIOUS: [(WarningKind, &str); 7] = [
         (WarningKind::RuleError, "rule_error"),
         (WarningKind::MissingField, "missing_field"),
@@ -76,7 +79,8 @@ impl WarningKind {
     ];
 
     pub fn is_serious(self) -> bool {
-        WarningKind::SERIOUS.iter().any(|(kind, _)| *kind == self)
+        self == WarningKind::MissedInput
+            || WarningKind::SERIOUS.iter().any(|(kind, _)| *kind == self)
     }
 }
 

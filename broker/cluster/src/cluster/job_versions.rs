@@ -15,6 +15,7 @@ use streamgauge_process::clock;
 use super::create_topics::{check_job_cycles, declaration_of};
 use crate::controller::decide::{Placement, create_partitions};
 use crate::controller::image::{Image, Topic};
+use crate::controller::job_gaps::JobGaps;
 use crate::controller::job_steps::default_cleanup_policy;
 pub use crate::controller::job_steps::{OUTPUT_KINDS, producer_ids};
 use crate::controller::levels::{Format, METADATA_VERSION};
@@ -149,6 +150,7 @@ pub fn with_versions(
         revisions.origin_version =
             before.map_or(revisions.origin_version, |old| old.origin_version);
     }
+    let ends_gaps = reset.is_some() && has_run && image.may_write(Format::JobGaps);
     let mut version = Version::new(
         new.clone(),
         wanted,
@@ -165,6 +167,11 @@ pub fn with_versions(
         versions.forget_earlier();
     }
     *next_producer_id = next_producer_id.saturating_add(producer_ids(wanted));
+    let newest = versions.all().last().filter(|_| ends_gaps);
+    let gaps = newest.map(|newest| MetadataRecord::JobGaps {
+        topic_id,
+        gaps: JobGaps::after_reset(newest.number),
+    });
     // The versions come first: without them, the old state would be taken for the new
     // declaration's.
     let first = [
@@ -173,7 +180,8 @@ pub fn with_versions(
         },
         MetadataRecord::JobVersions { topic_id, versions },
     ];
-    Ok(first.into_iter().chain(growth).chain([record]).collect())
+    let first = first.into_iter().chain(gaps);
+    Ok(first.chain(growth).chain([record]).collect())
 }
 
 /// The declaration that a topic gets if `new` is applied now. A job keeps its bindings as long as

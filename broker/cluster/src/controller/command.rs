@@ -11,6 +11,7 @@ use uuid::Uuid;
 use super::decide::{NewTopic, Refusal};
 use super::gaps::{self, GapChange};
 use super::image::{BrokerInfo, Image};
+use super::job_gaps::{self, JobGapChange};
 use super::job_steps;
 use super::levels;
 use super::mirrors::MirrorChange;
@@ -43,6 +44,12 @@ pub enum Command {
         version: u32,
         epoch: u64,
         step: Step,
+    },
+    /// Reports or accepts the source records that a job has missed.
+    JobGaps {
+        #[serde(with = "base64")]
+        topic_id: Uuid,
+        change: JobGapChange,
     },
     /// Pauses a job that may have crashed a broker.
     PauseJob {
@@ -185,6 +192,10 @@ pub fn decide(image: &Image, command: Command) -> (Vec<MetadataRecord>, CommandA
                 let refusal = Refusal::new(ErrorCode::InvalidRequest, reason);
                 (Vec::new(), CommandAnswer::refused(refusal))
             }
+        },
+        Command::JobGaps { topic_id, change } => match job_gaps::decide(image, topic_id, &change) {
+            Ok(records) => (records, CommandAnswer::Done),
+            Err(refusal) => (Vec::new(), CommandAnswer::refused(refusal)),
         },
         Command::PauseJob { topic_id, reason } => {
             let record = image.topic_by_id(topic_id).map(|topic| {

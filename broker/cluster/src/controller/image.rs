@@ -15,6 +15,7 @@ use uuid::Uuid;
 
 use super::assignment::Moved;
 use super::gaps::Gap;
+use super::job_gaps::JobGaps;
 use super::legacy_jobs;
 use super::levels::{self, Format, Levels};
 use super::mirrors::Mirror;
@@ -129,6 +130,8 @@ pub struct Image {
     owners: BTreeMap<Uuid, Arc<Caller>>,
     /// By derived topic. A job that has only ever had one version has no entry.
     job_versions: BTreeMap<Uuid, Arc<Versions>>,
+    /// By derived topic.
+    job_gaps: BTreeMap<Uuid, Arc<JobGaps>>,
     /// By topic and partition. A partition without gaps has no entry.
     gaps: BTreeMap<(Uuid, i32), Arc<[Gap]>>,
     /// By topic, including those that have been promoted.
@@ -185,6 +188,11 @@ pub enum Piece {
         #[serde(with = "base64")]
         topic_id: Uuid,
         mirror: Mirror,
+    },
+    JobGaps {
+        #[serde(with = "base64")]
+        topic_id: Uuid,
+        gaps: JobGaps,
     },
     Policy(Change),
     Gaps {
@@ -303,6 +311,9 @@ impl Image {
             MetadataRecord::JobVersions { topic_id, versions } => {
                 self.add(Piece::JobVersions { topic_id, versions })
             }
+            MetadataRecord::JobGaps { topic_id, gaps } => {
+                self.add(Piece::JobGaps { topic_id, gaps })
+            }
             MetadataRecord::Mirror { topic_id, mirror } => {
                 self.add(Piece::Mirror { topic_id, mirror })
             }
@@ -325,6 +336,7 @@ impl Image {
                 self.owners.remove(&topic_id);
                 self.mirrors.remove(&topic_id);
                 self.job_versions.remove(&topic_id);
+                self.job_gaps.remove(&topic_id);
                 if let Some(name) = self.names.remove(&topic_id) {
                     self.topics.remove(&name);
                 }
@@ -394,6 +406,7 @@ impl Image {
             policy,
             owners,
             job_versions,
+            job_gaps,
             gaps,
             mirrors,
         } = self;
@@ -407,6 +420,10 @@ impl Image {
         let mirrors = mirrors.iter().map(|(topic_id, mirror)| Piece::Mirror {
             topic_id: *topic_id,
             mirror: Mirror::clone(mirror),
+        });
+        let job_gaps = job_gaps.iter().map(|(topic_id, gaps)| Piece::JobGaps {
+            topic_id: *topic_id,
+            gaps: JobGaps::clone(gaps),
         });
         let job_versions = job_versions
             .iter()
@@ -465,6 +482,7 @@ impl Image {
             .chain(groups)
             .chain(owners)
             .chain(job_versions)
+            .chain(job_gaps)
             .chain(gaps)
             .chain(mirrors)
             .chain(policy.changes().map(Piece::Policy))
@@ -507,6 +525,9 @@ impl Image {
             }
             Piece::GroupConfigs { group_id, configs } => {
                 Arc::make_mut(&mut self.group_configs).insert(group_id, configs);
+            }
+            Piece::JobGaps { topic_id, gaps } => {
+                drop(self.job_gaps.insert(topic_id, Arc::new(gaps)))
             }
             Piece::JobVersions { topic_id, versions } => {
                 drop(self.job_versions.insert(topic_id, Arc::new(versions)))
@@ -621,6 +642,10 @@ impl Image {
 
     pub fn versions_of(&self, topic_id: Uuid) -> Option<&Arc<Versions>> {
         self.job_versions.get(&topic_id)
+    }
+
+    pub fn job_gaps(&self, topic_id: Uuid) -> Arc<JobGaps> {
+        self.job_gaps.get(&topic_id).cloned().unwrap_or_default()
     }
 
     pub fn mirror(&self, topic_id: Uuid) -> Option<&Arc<Mirror>> {

@@ -74,6 +74,8 @@ pub enum Format {
     MirrorPrefix,
     /// The gaps of mirrors and exports in the metadata log.
     LinkGaps,
+    /// The source records that jobs have missed, in the metadata log.
+    JobGaps,
 }
 
 impl Format {
@@ -93,9 +95,7 @@ impl Format {
             | Self::ConsumerGroups
             | Self::PartitionedJoins
             | Self::Links => 31,
-            Self::SelfMonitoring => 32,
-            Self::MirrorPrefix => 32,
-            Self::LinkGaps => 32,
+            Self::SelfMonitoring | Self::MirrorPrefix | Self::LinkGaps | Self::JobGaps => 32,
         }
     }
 }

@@ -15,6 +15,7 @@ pub mod command;
 pub mod decide;
 pub mod gaps;
 pub mod image;
+pub mod job_gaps;
 pub mod job_steps;
 mod legacy_jobs;
 pub mod levels;

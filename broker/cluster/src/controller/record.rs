@@ -16,6 +16,7 @@ use uuid::Uuid;
 
 use super::gaps::Gap;
 use super::image::{BrokerInfo, Piece};
+use super::job_gaps::JobGaps;
 use super::mirrors::Mirror;
 
 /// One change of the cluster's metadata.
@@ -129,6 +130,12 @@ pub enum MetadataRecord {
         #[serde(with = "base64")]
         topic_id: Uuid,
         mirror: Mirror,
+    },
+    /// The source records that a job has missed, replacing what was known of them.
+    JobGaps {
+        #[serde(with = "base64")]
+        topic_id: Uuid,
+        gaps: JobGaps,
     },
     /// All gaps that links have in a partition, replacing those that it had.
     Gaps {

@@ -167,6 +167,10 @@ async fn start(
         }
     }
     let mark = start_mark(&spec, plan, first_internal, &found, &sources, &config.clock).await?;
+    let ids = spec.inputs.iter().map(|input| input.topic.topic_id);
+    let inputs = ids.zip(plan.source_topics().into_iter().map(str::to_owned));
+    let start_offsets = sources.keys().map(|it| (*it, mark.start_offset(*it)));
+    status.books(|books| books.open(inputs.collect(), start_offsets.collect()));
     let result_schema = register_results(&*config.registry, plan, status).await;
     let topic_ids = spec.input_ids();
     let fence = Fence {

@@ -3,6 +3,7 @@
 pub mod clear;
 pub mod declared;
 pub mod discovery;
+mod gaps;
 pub mod job;
 pub mod prepare;
 pub mod replan;

@@ -17,6 +17,7 @@ use streamgauge_replica::topics::aggregation_topic;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::gaps;
 use crate::error::JobError;
 use crate::merge::merge_links::{MergeHandle, MergeLinks, MergeState, states};
 use crate::spec::{JobContext, JobSpec, TimeSpec};
@@ -47,16 +48,22 @@ impl Steward {
             biased;
             _ = stop.wait_for(|stop| *stop) => Ok(()),
             failed = self.report() => failed,
+            () = gaps::keep_stored(&*self.job.cluster, &self.spec, &self.links.status) => Ok(()),
         }
     }
 
     async fn report(&self) -> Result<(), JobError> {
         let (spec, step) = (&self.spec, self.step().await?);
         loop {
-            let taking = self
-                .job
-                .cluster
-                .step(spec.derived.topic_id, &spec.version, step.clone());
+            let cluster = &*self.job.cluster;
+            let taking = async {
+                // The version's ledgers go with its internal topic.
+                gaps::store(cluster, spec, &self.links.status).await?;
+                let step = step.clone();
+                cluster
+                    .step(spec.derived.topic_id, &spec.version, step)
+                    .await
+            };
             if let Err(reason) = taking.await {
                 let reason = format!(
                     "the controller does not take the next step between versions: {reason}"

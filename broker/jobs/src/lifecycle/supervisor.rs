@@ -174,6 +174,8 @@ impl Supervisor {
                 status.handover = topic.versions.describe(version.number);
                 status.appends_revisions = appends_revisions;
             });
+            let gaps = self.cluster.job_gaps(topic.topic_id);
+            self.statuses.cell(&key).books(|books| books.gaps = gaps);
         }
         for (key, topic, version) in versions(&declared) {
             self.reconcile_job(&key, topic, version).await;

@@ -75,6 +75,9 @@ pub struct MergeState {
     pub epoch: u64,
     /// True if all outputs of this state are committed.
     pub is_written: bool,
+    /// By source partition; see `Tally::current_at_ms`.
+    #[serde(default)]
+    pub current_at_ms: Vec<(i32, i64)>,
 }
 
 /// The access of a job's other tasks to a merge task.

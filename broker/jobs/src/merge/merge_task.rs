@@ -11,6 +11,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use streamgauge_aggregator::check::{SourceTopic, compile_over};
 use streamgauge_aggregator::combine::BadRecord;
+use streamgauge_aggregator::combine::tally::Tallies;
 use streamgauge_aggregator::declaration::Limits;
 use streamgauge_aggregator::job::Job;
 use streamgauge_aggregator::merge::operator::Extent;
@@ -27,6 +28,7 @@ use uuid::Uuid;
 
 use super::merge_links::{MergeLinks, MergeState};
 use super::output::{OutputLogs, OutputWriter, output_counts};
+use crate::account::Bookkeeper;
 use crate::config::Clock;
 use crate::error::JobError;
 use crate::partitions::cluster::JobCluster;
@@ -87,6 +89,7 @@ struct Running {
     merger: Merger<Plan>,
     outputs: OutputWriter,
     checkpoints: Checkpoints,
+    bookkeeper: Bookkeeper,
     /// The next internal offset to read.
     position: i64,
     /// Batches below this offset are replayed; nobody is notified if they are refused.
@@ -241,6 +244,9 @@ impl Running {
         .await?
         .with_schema(task.result_schema.clone());
         let position = merger.next_offset();
+        let ledger = checkpoint.as_ref().map(|it| it.ledger.clone());
+        let mut bookkeeper = Bookkeeper::new(ledger.unwrap_or_default());
+        bookkeeper.finish(merger.covers(), |source| task.start.start_offset(source));
         let fence = checkpoint
             .map(|checkpoint| *checkpoint.fence)
             .unwrap_or_default();
@@ -253,6 +259,7 @@ impl Running {
             merger,
             outputs,
             checkpoints,
+            bookkeeper,
             position,
             waiting: Vec::new(),
             pause: None,
@@ -283,6 +290,11 @@ impl Running {
             let progressed = self.apply_available().await?;
             if !progressed {
                 self.change_rules()?;
+            }
+            // A handover that follows the answer must find the version's gaps.
+            if let Some(ledger) = self.bookkeeper.take_change() {
+                let status = &self.task.links.status;
+                status.set_ledger(self.task.internal_partition, ledger);
             }
             self.answer_requests();
             self.publish();
@@ -374,13 +386,14 @@ impl Running {
             if let Entry::Partials {
                 epoch,
                 result_bytes_max,
+                tallies,
             } = entry
                 && epoch >= self.fence.epoch
             {
                 self.merger.set_result_bytes_max(result_bytes_max);
                 self.merger
                     .set_relieved(header.base_offset < self.relief_at);
-                if !self.apply(header, batch)? {
+                if !self.apply(header, batch, tallies)? {
                     self.pause = Some(Pause {
                         limits,
                         searched_to: self.position,
@@ -557,7 +570,13 @@ impl Running {
     }
 
     /// Applies a batch. Returns false if the state is full.
-    fn apply(&mut self, header: &BatchHeader, batch: &Bytes) -> Result<bool, JobError> {
+    fn apply(
+        &mut self,
+        header: &BatchHeader,
+        batch: &Bytes,
+        tallies: Option<Tallies>,
+    ) -> Result<bool, JobError> {
+        let is_new = header.last_offset() >= self.merger.next_offset();
         let outputs = match self.work(|merger| merger.apply_batch(batch)) {
             Ok(outputs) => outputs,
             Err(MergeError::StateFull { .. }) => return Ok(false),
@@ -567,6 +586,9 @@ impl Running {
             Err(error) => return Err(JobError::Retry(error.to_string())),
         };
         self.checkpoints.note_applied(batch.len());
+        if is_new && outputs.refused.is_none() {
+            self.bookkeeper.begin(tallies);
+        }
         if let Some(refusal) = &outputs.refused
             && header.base_offset >= self.live_from
         {
@@ -582,6 +604,11 @@ impl Running {
 
     /// Sends outputs, and notes the records among them that are in no result.
     fn send(&mut self, outputs: Outputs) -> Result<(), JobError> {
+        self.bookkeeper.note(&outputs);
+        if self.merger.is_done() {
+            let start_offset = |source| self.task.start.start_offset(source);
+            self.bookkeeper.finish(self.merger.covers(), start_offset);
+        }
         let status = &self.task.links.status;
         if let Some(latest) = outputs.late.last() {
             status.note_late(outputs.late.len() as u64, latest);
@@ -624,6 +651,7 @@ impl Running {
                 newest_result_ms: self.merger.newest_result_ms(),
                 epoch: self.fence.epoch,
                 is_written: self.outputs.is_drained(),
+                current_at_ms: self.bookkeeper.ledger().current_at_ms(),
             };
             drop(reply.send(state));
         }
@@ -652,6 +680,7 @@ impl Running {
             output_ends: self.outputs.ends(),
             output_generations: self.outputs.generations(),
             fence: Box::new(self.fence.clone()),
+            ledger: self.bookkeeper.ledger().clone(),
         };
         self.checkpoints.begin(&meta, now_ms)
     }

@@ -1,5 +1,6 @@
 //! The broker as jobs see it: partitions by their handles and views, metadata by the controller.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -14,6 +15,7 @@ use streamgauge_cluster::cluster::{ClusterAnswer, ClusterRequest};
 use streamgauge_cluster::controller::command::Command;
 use streamgauge_cluster::controller::decide::NewTopic;
 use streamgauge_cluster::controller::image::{Image, Topic};
+use streamgauge_cluster::controller::job_gaps::{JobGapChange, JobGaps};
 use streamgauge_cluster::controller::levels::Format;
 use streamgauge_config::{
     AGGREGATION, AGGREGATION_MEMORY_BYTES_MAX, AGGREGATION_PAUSED, AGGREGATION_PAUSED_REASON,
@@ -34,6 +36,7 @@ use tokio::sync::{Mutex, Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::Instant;
 use uuid::Uuid;
 
+use super::aborted::with_aborted_emptied;
 use super::cluster::{DerivedTopic, JobCluster, NewJobTopic, TopicInfo};
 use super::cluster_log::{ClusterLog, PartitionPlace};
 use super::log::{Chunk, JobLog, LogError, NOT_STARTED};
@@ -67,7 +70,7 @@ impl JobLog for PartitionHandle {
             match read::read_committed(&reader, offset, bytes_max, stable_offset, true).await {
                 Ok(committed) => Ok(Chunk {
                     next_offset: committed.read.next_offset,
-                    slices: committed.into_slices(),
+                    slices: with_aborted_emptied(committed),
                     stable_offset,
                 }),
                 Err(ReadError::OffsetOutOfRange {
@@ -515,6 +518,48 @@ impl JobCluster for BrokerCluster {
     fn is_compacted(&self, topic: &str) -> bool {
         self.topic_config(topic)
             .is_some_and(|config| config.cleanup_policy.compact)
+    }
+
+    fn tombstone_retention_ms(&self, topic: &str) -> Option<i64> {
+        let config = self.topic_config(topic)?;
+        (config.cleanup_policy.compact).then_some(config.delete_retention_ms)
+    }
+
+    fn mirror_start(&self, topic_id: Uuid, partition: i32) -> Option<i64> {
+        self.node.controller.read(|image| {
+            let offsets = &image.mirror(topic_id)?.start_offsets;
+            Some(
+                offsets
+                    .get(usize::try_from(partition).ok()?)
+                    .copied()
+                    .unwrap_or(0),
+            )
+        })
+    }
+
+    fn mirror_gaps(&self, topic_id: Uuid, partition: i32) -> Vec<Range<i64>> {
+        let controller = &self.node.controller;
+        controller.read(|image| image.mirror_gaps(topic_id, partition).collect())
+    }
+
+    fn may_store_gaps(&self) -> bool {
+        self.may_write(Format::JobGaps)
+    }
+
+    fn job_gaps(&self, topic_id: Uuid) -> Arc<JobGaps> {
+        self.node.controller.read(|image| image.job_gaps(topic_id))
+    }
+
+    fn change_gaps(
+        &self,
+        topic_id: Uuid,
+        change: JobGapChange,
+    ) -> BoxFuture<'static, Result<(), String>> {
+        let node = Arc::clone(&self.node);
+        Box::pin(async move {
+            let done = node.command(Command::JobGaps { topic_id, change }).await;
+            done.map(drop).map_err(|refusal| refusal.message)
+        })
     }
 
     fn result_bytes_max(&self, topic: &str) -> Option<usize> {

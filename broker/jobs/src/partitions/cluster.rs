@@ -2,6 +2,7 @@
 //! and with a cluster in memory alike.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use streamgauge_aggregator::merge::MergerConfig;
 use streamgauge_aggregator::plan::Plan;
 use streamgauge_aggregator::version::{Step, Version, Versions};
+use streamgauge_cluster::controller::job_gaps::{JobGapChange, JobGaps};
 use streamgauge_replica::topics::aggregation_topic;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use uuid::Uuid;
@@ -136,6 +138,40 @@ pub trait JobCluster: Send + Sync + 'static {
     /// True if the topic's `cleanup.policy` has `compact`.
     fn is_compacted(&self, _topic: &str) -> bool {
         false
+    }
+
+    /// The topic's `delete.retention.ms`, if it is compacted.
+    fn tombstone_retention_ms(&self, _topic: &str) -> Option<i64> {
+        None
+    }
+
+    /// The first offset that a link was to copy, if the topic is or was a mirror.
+    fn mirror_start(&self, _topic_id: Uuid, _partition: i32) -> Option<i64> {
+        None
+    }
+
+    /// The offsets that a link's source deleted before they were copied, in order.
+    fn mirror_gaps(&self, _topic_id: Uuid, _partition: i32) -> Vec<Range<i64>> {
+        Vec::new()
+    }
+
+    /// True if the metadata can hold the source records that jobs have missed.
+    fn may_store_gaps(&self) -> bool {
+        false
+    }
+
+    /// What the job of a derived topic has missed.
+    fn job_gaps(&self, _topic_id: Uuid) -> Arc<JobGaps> {
+        Arc::default()
+    }
+
+    /// Needs [`JobCluster::may_store_gaps`].
+    fn change_gaps(
+        &self,
+        _topic_id: Uuid,
+        _change: JobGapChange,
+    ) -> BoxFuture<'static, Result<(), String>> {
+        Box::pin(std::future::ready(Err("gaps cannot be stored".to_owned())))
     }
 
     /// True if the job of a derived topic must not run on this broker.

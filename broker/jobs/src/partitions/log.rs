@@ -19,8 +19,8 @@ pub trait JobLog: Send + Sync + 'static {
     fn append(&self, batch: Bytes) -> BoxFuture<'static, Result<i64, LogError>>;
 
     /// Reads whole batches below [`JobLog::stable_offset`], from the one that holds `offset` on,
-    /// and leaves out aborted transactions. Returns about `bytes_max` bytes, but at least one
-    /// batch.
+    /// with the batches of aborted transactions emptied. Returns about `bytes_max` bytes, but at
+    /// least one batch.
     fn read(&self, offset: i64, bytes_max: usize) -> BoxFuture<'static, Result<Chunk, LogError>>;
 
     /// The offset of the first record whose timestamp is at least `time_ms`;

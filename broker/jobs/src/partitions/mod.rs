@@ -1,5 +1,6 @@
 //! How jobs reach partitions and metadata, on this broker and on others.
 
+mod aborted;
 pub mod broker_cluster;
 pub mod cluster;
 pub mod cluster_log;

@@ -221,6 +221,9 @@ impl MergePlace {
         if let Some(time) = news.time {
             links.derived_times.report(partition, time);
         }
+        if let Some(ledger) = news.ledger {
+            links.status.set_ledger(partition, ledger);
+        }
         for (reason, records) in news.unreadable {
             links
                 .status

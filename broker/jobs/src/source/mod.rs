@@ -1,6 +1,8 @@
 //! What combine needs of source topics: shared reads, event time bounds, schemas and a check for
 //! rewinds.
 
+mod holes;
+pub(crate) mod losses;
 pub(crate) mod mirrors;
 pub(crate) mod rewind;
 pub mod schemas;

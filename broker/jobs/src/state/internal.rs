@@ -12,7 +12,8 @@
 //! ```
 //!
 //! The first record of combine's batch has the epoch of its version as a header, u64 BE, unless
-//! that is 0. After a fence, batches of earlier epochs are skipped.
+//! that is 0. After a fence, batches of earlier epochs are skipped. Another header has the batch's
+//! tallies; earlier releases ignore it, like the ledger in a checkpoint.
 //!
 //! Alert rules may change while their job runs. From a "rules" on, the partition is judged by those
 //! of the declaration in it. So a restart judges each window by the rules of then, and says nothing
@@ -31,6 +32,7 @@
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use streamgauge_aggregator::combine::tally::Tallies;
 use streamgauge_aggregator::flow::split_source;
 use streamgauge_aggregator::levels::{Format, LevelError, Levels};
 use streamgauge_aggregator::snapshot::SnapshotChunk;
@@ -40,6 +42,7 @@ use streamgauge_protocol::batch::{
 };
 use uuid::Uuid;
 
+use crate::account::Ledger;
 use crate::error::JobError;
 
 const KEY_START: &[u8] = b"start";
@@ -52,6 +55,7 @@ const HEADER_EPOCH: &str = "epoch";
 /// The derived topic's `max.message.bytes` when a batch was written. That config can change, and a
 /// replay must give the same outputs.
 const HEADER_RESULT_BYTES_MAX: &str = "result.max.bytes";
+const HEADER_TALLIES: &str = "tallies";
 
 /// The most that one internal batch may decompress to. Our own are not compressed.
 pub const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
@@ -164,6 +168,7 @@ impl Fence {
 /// A batch of combine's.
 pub fn partials_batch(
     records: &[Bytes],
+    tallies: Option<&Tallies>,
     epoch: u64,
     result_bytes_max: Option<usize>,
     now_ms: i64,
@@ -180,10 +185,16 @@ pub fn partials_batch(
         key,
         value: Some(bytes),
     });
-    let mut headers: Vec<_> = headers.collect();
+    let tallies = tallies.map(Tallies::encode);
+    let of_tallies = tallies.iter().map(|bytes| Header {
+        key: HEADER_TALLIES,
+        value: Some(bytes),
+    });
+    let mut headers: Vec<_> = headers.chain(of_tallies).collect();
     let mut builder = BatchBuilder::new();
     // A record's own head takes a few bytes, and so do the headers.
-    builder.reserve(records.iter().map(|record| record.len() + 64).sum());
+    let bytes = records.iter().map(|record| record.len() + 64);
+    builder.reserve(bytes.chain(tallies.as_ref().map(Vec::len)).sum());
     for record in records {
         builder.push(now_ms, None, Some(record), &std::mem::take(&mut headers));
     }
@@ -212,6 +223,8 @@ pub struct CheckpointMeta {
     /// The last fence that was applied.
     #[serde(default)]
     pub fence: Box<Fence>,
+    #[serde(default)]
+    pub ledger: Ledger,
 }
 
 impl CheckpointMeta {
@@ -251,6 +264,8 @@ pub enum Entry {
     Partials {
         epoch: u64,
         result_bytes_max: usize,
+        /// `None` for a batch of an earlier release.
+        tallies: Option<Tallies>,
     },
     Fence(Fence),
     Start(StartMark),
@@ -301,16 +316,16 @@ pub fn classify(header: &BatchHeader, batch: &Bytes) -> Result<Entry, BatchError
     };
     let first = first.map_err(|error: RecordError| BatchError::Records(error))?;
     let (Some(key), value) = (first.key, first.value.unwrap_or_default()) else {
-        let number = |key| {
+        let header = |key| {
             let header = first.headers.iter().find(|header| header.key == key)?;
-            Some(u64::from_be_bytes(
-                header.value.as_deref()?.try_into().ok()?,
-            ))
+            header.value.as_deref()
         };
+        let number = |key| Some(u64::from_be_bytes(header(key)?.try_into().ok()?));
         return Ok(Entry::Partials {
             epoch: number(HEADER_EPOCH).unwrap_or(0),
             result_bytes_max: number(HEADER_RESULT_BYTES_MAX)
                 .map_or(usize::MAX, |bytes| bytes as usize),
+            tallies: header(HEADER_TALLIES).and_then(|bytes| Tallies::decode(bytes).ok()),
         });
     };
     let entry = if key == KEY_START {

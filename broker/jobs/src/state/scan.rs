@@ -264,6 +264,7 @@ mod tests {
     fn changes(id: u64, after: Option<u64>, state_offset: i64) -> Bytes {
         let meta = CheckpointMeta {
             fence: Box::default(),
+            ledger: Default::default(),
             id,
             after,
             state_offset,

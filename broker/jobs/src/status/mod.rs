@@ -27,8 +27,10 @@ use streamgauge_aggregator::job::Job;
 use streamgauge_aggregator::merge::{LateRecord, MergeObserved};
 use streamgauge_aggregator::plan::Plan;
 use streamgauge_aggregator::remedy::remedy;
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use streamgauge_cluster::controller::job_gaps::JobGaps;
+use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 
+use crate::account::{Books, Ledger, missed_warning};
 use crate::status::advice::advice;
 use crate::status::limits::LimitStatus;
 use crate::status::reminder::{Reminder, Reminding};
@@ -37,6 +39,7 @@ use crate::status::requests::UsualQuestion;
 use health::Health;
 use streamgauge_process::logging;
 
+pub use crate::account::Account;
 pub use health::Blindness;
 pub use limits::LimitUse;
 
@@ -96,6 +99,12 @@ pub struct JobStatus {
     /// By internal partition; the derived partition has the same number.
     pub merges: BTreeMap<i32, MergeStatus>,
     pub combine: CombineStatus,
+    /// What became of the offsets of all source partitions. `None` while the job does not read.
+    pub account: Option<Account>,
+    /// The same by source partition.
+    pub accounts: BTreeMap<i32, Account>,
+    /// See [`JobSummary::missed_records`].
+    pub missed_records: u64,
     /// The records that could not be read since this broker began to run the job, by reason.
     pub unreadable: BTreeMap<String, UnreadableRecords>,
     /// The latest record that came too late since this broker began to run the job.
@@ -232,7 +241,7 @@ pub struct JobSummary {
     /// The broker that runs the job.
     pub broker: Option<i32>,
     pub source_topic: String,
-    /// Committed source records that have not been read.
+    /// Committed source records that have not been read, or wait for merge.
     pub lag: i64,
     /// True if the broker has not begun to read the source, so that it does not know the lag.
     pub lag_unknown: bool,
@@ -247,6 +256,9 @@ pub struct JobSummary {
     pub unreadable: u64,
     /// Late records since the job was created.
     pub late: u64,
+    /// Source records that were gone before the job read them, until somebody accepts the gap or
+    /// resets the job.
+    pub missed_records: u64,
     /// The limit that the job is nearest to, among those at which it would wait.
     pub limit_use: Option<LimitUse>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -284,6 +296,20 @@ impl JobStatus {
         }
     }
 
+    /// The records of a source partition that have not been read, or wait for merge.
+    pub fn lag(&self, source: i32) -> i64 {
+        match self.accounts.get(&source) {
+            Some(account) => i64::try_from(account.waiting).unwrap_or(i64::MAX),
+            None => self.sources.get(&source).map_or(0, |source| source.lag),
+        }
+    }
+
+    fn show_gaps(&mut self, gaps: &JobGaps, may_reset: bool) {
+        self.missed_records = gaps.records();
+        let warning = missed_warning(&self.name, gaps, may_reset);
+        self.warnings.splice(..0, warning);
+    }
+
     pub fn summary(&self) -> JobSummary {
         let merges = || self.merges.values();
         let serious = self.warnings.iter().filter(|it| it.kind.is_serious());
@@ -297,13 +323,14 @@ impl JobStatus {
             reason: self.reason.clone(),
             broker: self.broker,
             source_topic: self.source_topic.clone(),
-            lag: self.sources.values().map(|source| source.lag).sum(),
+            lag: self.sources.keys().map(|source| self.lag(*source)).sum(),
             lag_unknown: self.sources.is_empty(),
             watermark_delay_ms: self.delay_ms(self.combine.watermark_ms),
             is_quiet: self.is_quiet(),
             results: merges().map(|merge| merge.results).sum(),
             unreadable: self.unreadable.values().map(|records| records.count).sum(),
             late: merges().map(|merge| merge.late).sum(),
+            missed_records: self.missed_records,
             limit_use: limits::nearest(self),
             joined_topics: self.joined_topics.clone(),
             sight: self.sight,
@@ -382,7 +409,10 @@ pub(super) struct Askable {
 
 /// The status of a job, shared by its tasks.
 #[derive(Debug, Default)]
-pub struct StatusCell(Mutex<Kept>);
+pub struct StatusCell {
+    kept: Mutex<Kept>,
+    missed_more: Notify,
+}
 
 #[derive(Debug, Default)]
 struct Kept {
@@ -392,6 +422,7 @@ struct Kept {
     late: Reminder,
     askable: Option<Askable>,
     health: Health,
+    books: Books,
 }
 
 impl StatusCell {
@@ -401,8 +432,30 @@ impl StatusCell {
             if let Some(Askable { plan, .. }) = &kept.askable {
                 status.warnings = kept.health.warnings(&status, plan);
             }
+            let accounts = status.sources.iter().filter_map(|(source, position)| {
+                Some((*source, kept.books.account(*source, position.end_offset)?))
+            });
+            status.accounts = accounts.collect();
+            status.account = Account::total(status.accounts.values());
+            let may_reset = (kept.askable.as_ref()).is_none_or(|it| it.plan.rules.is_none());
+            status.show_gaps(&kept.books.gaps(status.version), may_reset);
             status
         })
+    }
+
+    pub(super) fn books<T>(&self, change: impl FnOnce(&mut Books) -> T) -> T {
+        self.change(|kept| change(&mut kept.books))
+    }
+
+    pub(super) fn set_ledger(&self, internal_partition: i32, ledger: Ledger) {
+        if self.books(|books| books.set_ledger(internal_partition, ledger)) {
+            self.missed_more.notify_one();
+        }
+    }
+
+    /// Resolves once a ledger has missed more since the last call.
+    pub(super) async fn missed_more(&self) {
+        self.missed_more.notified().await;
     }
 
     pub(super) fn update<T>(&self, change: impl FnOnce(&mut JobStatus) -> T) -> T {
@@ -410,7 +463,7 @@ impl StatusCell {
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut Kept) -> T) -> T {
-        change(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        change(&mut self.kept.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     pub(super) fn name_topics(&self, plan: &Plan) {

@@ -159,7 +159,8 @@ async fn gather<R: Report>(
                 let known = node.leadership(internal.topic_id, 0);
                 known.map(|known| known.leader)
             });
-            let status = unreported(&derived, leader, &answered);
+            let mut status = unreported(&derived, leader, &answered);
+            status.show_gaps(&cluster.job_gaps(derived.topic_id), true);
             found.insert(derived.name, R::from(status));
         }
     }

@@ -11,6 +11,7 @@ use futures_util::future::BoxFuture;
 use streamgauge_aggregator::binding::discover;
 use streamgauge_aggregator::check::{SourceTopic, compile, parse, reset_clears};
 use streamgauge_aggregator::version::{Begin, Step, Version, Versions};
+use streamgauge_cluster::controller::job_gaps::{JobGapChange, JobGaps};
 use streamgauge_protocol::batch::validate::with_timestamps;
 use streamgauge_protocol::batch::{BatchHeader, BatchRecords, RecordView, TimestampType};
 use streamgauge_replica::shard::derived_times::{DerivedTime, DerivedTimes};
@@ -104,6 +105,12 @@ impl MemoryLog {
         let last = inner.committed.last();
         inner.committed_end = last.map_or(0, |(header, _)| header.last_offset() + 1);
         inner.end = inner.committed_end;
+    }
+
+    /// Removes the last batch and keeps its offsets, like compaction.
+    #[cfg(test)]
+    pub(crate) fn compact_last_batch(&self) {
+        self.lock().committed.pop();
     }
 
     /// Crashes the log. Only the first `kept` of the unanswered appends survive.
@@ -409,6 +416,9 @@ struct MemoryTopic {
     producer_id: Option<i64>,
     versions: Option<Versions>,
     is_paused: bool,
+    gaps: Arc<JobGaps>,
+    /// `delete.retention.ms`, if the topic is compacted.
+    tombstone_retention_ms: Option<i64>,
     /// This many of the partitions are missing in the metadata until a job catches up with it.
     unknown_partitions: usize,
 }
@@ -473,6 +483,8 @@ impl MemoryCluster {
             producer_id: None,
             versions: None,
             is_paused: false,
+            gaps: Arc::default(),
+            tombstone_retention_ms: None,
             unknown_partitions: 0,
         };
         self.lock().entry(name.to_owned()).or_insert(topic);
@@ -517,6 +529,7 @@ impl MemoryCluster {
         let earlier = versions.all().iter().map(|old| old.declaration.as_str());
         let clears_topic =
             matches!(begin, Begin::Reset(_)) && reset_clears(name, earlier, declaration);
+        let is_reset = matches!(begin, Begin::Reset(_));
         let mut version = Version::new(
             declaration.to_owned(),
             partitions as i32,
@@ -530,11 +543,20 @@ impl MemoryCluster {
         {
             return false;
         }
+        if let Some(newest) = versions.all().last().filter(|_| is_reset) {
+            topic.gaps = Arc::new(JobGaps::after_reset(newest.number));
+        }
         topic.versions = Some(versions);
         topic.declaration = Some(declaration.to_owned());
         drop(topics);
         self.grow(name, partitions);
         true
+    }
+
+    #[cfg(test)]
+    pub(crate) fn set_compacted(&self, name: &str, tombstone_retention_ms: i64) {
+        self.lock().get_mut(name).unwrap().tombstone_retention_ms = Some(tombstone_retention_ms);
+        self.changed();
     }
 
     pub fn set_paused(&self, name: &str, is_paused: bool) {
@@ -708,6 +730,36 @@ impl JobCluster for MemoryCluster {
 
     fn is_paused(&self, topic: &str) -> bool {
         self.lock().get(topic).is_some_and(|topic| topic.is_paused)
+    }
+
+    fn tombstone_retention_ms(&self, topic: &str) -> Option<i64> {
+        self.lock().get(topic)?.tombstone_retention_ms
+    }
+
+    fn may_store_gaps(&self) -> bool {
+        true
+    }
+
+    fn job_gaps(&self, topic_id: Uuid) -> Arc<JobGaps> {
+        let topics = self.lock();
+        let topic = topics.values().find(|topic| topic.topic_id == topic_id);
+        topic.map(|it| Arc::clone(&it.gaps)).unwrap_or_default()
+    }
+
+    fn change_gaps(
+        &self,
+        topic_id: Uuid,
+        change: JobGapChange,
+    ) -> BoxFuture<'static, Result<(), String>> {
+        for topic in self
+            .lock()
+            .values_mut()
+            .filter(|it| it.topic_id == topic_id)
+        {
+            topic.gaps = Arc::new(topic.gaps.changed(&change));
+        }
+        self.changed();
+        Box::pin(std::future::ready(Ok(())))
     }
 
     fn may_partition_joins(&self) -> bool {

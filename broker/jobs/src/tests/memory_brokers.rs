@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use streamgauge_aggregator::version::{Step, Version};
+use streamgauge_cluster::controller::job_gaps::{JobGapChange, JobGaps};
 use streamgauge_replica::shard::derived_times::{DerivedTime, DerivedTimes};
 use streamgauge_replica::shard::event::TimeBound;
 use streamgauge_replica::shard::view::PartitionKey;
@@ -562,6 +563,27 @@ impl JobCluster for MemoryBroker {
     ) -> BoxFuture<'static, Result<(), String>> {
         let (cluster, version) = (Arc::clone(&self.brokers.cluster), version.clone());
         self.command(async move { cluster.step(topic_id, &version, step).await })
+    }
+
+    fn tombstone_retention_ms(&self, topic: &str) -> Option<i64> {
+        self.brokers.cluster.tombstone_retention_ms(topic)
+    }
+
+    fn may_store_gaps(&self) -> bool {
+        true
+    }
+
+    fn job_gaps(&self, topic_id: Uuid) -> Arc<JobGaps> {
+        self.brokers.cluster.job_gaps(topic_id)
+    }
+
+    fn change_gaps(
+        &self,
+        topic_id: Uuid,
+        change: JobGapChange,
+    ) -> BoxFuture<'static, Result<(), String>> {
+        let cluster = Arc::clone(&self.brokers.cluster);
+        self.command(async move { cluster.change_gaps(topic_id, change).await })
     }
 
     fn is_paused(&self, topic: &str) -> bool {

@@ -1,6 +1,7 @@
 //! Tests the runtime over a cluster in memory, with a clock that the tests move. Through crashes at
 //! any point, every record is in one result, late once or a dead letter once.
 
+mod accounts;
 mod alerts;
 mod brokers;
 mod flows;

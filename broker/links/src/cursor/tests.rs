@@ -2,9 +2,9 @@
 //! sides, and a source that goes back.
 
 use proptest::prelude::*;
-use streamgauge_protocol::batch::{BatchBuilder, BatchRecords};
 use streamgauge_protocol::batch::mirror::padding;
 use streamgauge_protocol::batch::retain::{emptied, retain};
+use streamgauge_protocol::batch::{BatchBuilder, BatchRecords};
 use streamgauge_protocol::compression::Compression;
 use streamgauge_protocol::messages::ProducerId;
 use streamgauge_protocol::messages::fetch_response::AbortedTransaction;

@@ -122,7 +122,8 @@ families! {
     jobs {
         JOB_STATE: Gauge "streamgauge_job_state" ["topic", "state"] "1 for the current state of the job, 0 for the other states.";
         JOB_WATERMARK_DELAY: Gauge "streamgauge_job_watermark_delay_seconds" ["topic"] "How far the job's watermark is behind the broker's clock.";
-        JOB_LAG: Gauge "streamgauge_job_lag" ["topic"] "The number of source records that the job has not read.";
+        JOB_LAG: Gauge "streamgauge_job_lag" ["topic"] "The number of source records that the job has not read, or not yet merged.";
+        JOB_MISSED: Gauge "streamgauge_job_missed_records" ["topic"] "Source records that were gone before the job read them, until the gap is accepted or the job is reset.";
         JOB_READ: Counter "streamgauge_job_records" ["topic"] "Source records read since the job was last started.";
         JOB_FILTERED: Counter "streamgauge_job_filtered" ["topic"] "Source records filtered out since the job was last started.";
         JOB_LATE: Counter "streamgauge_job_late" ["topic"] "Late records, which arrived after their window had closed.";

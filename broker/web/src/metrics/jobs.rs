@@ -31,7 +31,7 @@ pub fn write(text: &mut Text<'_>, mut jobs: Vec<JobStatus>, now_ms: i64) {
             text.value(&[(&*job.name).into(), name.into()], job.state == state);
         }
     }
-    let families: [(&'static Family, Read); 17] = [
+    let families: [(&'static Family, Read); 18] = [
         (&f::JOB_WATERMARK_DELAY, |job| {
             let delay_ms = job.delay_ms(job.combine.watermark_ms)?;
             Some(Value::from(delay_ms as f64 / 1_000.0))
@@ -39,9 +39,9 @@ pub fn write(text: &mut Text<'_>, mut jobs: Vec<JobStatus>, now_ms: i64) {
         (&f::JOB_LAG, |job| {
             // Before it has begun to read the source, the job does not know its lag.
             let is_known = !job.sources.is_empty();
-            is_known
-                .then(|| Value::from(job.sources.values().map(|source| source.lag).sum::<i64>()))
+            is_known.then(|| job.summary().lag.into())
         }),
+        (&f::JOB_MISSED, |job| Some(job.missed_records.into())),
         (&f::JOB_READ, |job| Some(job.combine.records_in.into())),
         (&f::JOB_FILTERED, |job| Some(job.combine.filtered.into())),
         (&f::JOB_LATE, |job| sum(job, |merge| merge.late)),

@@ -94,6 +94,10 @@ pub fn authorize(
     };
     let path: Vec<&str> = question.path.iter().map(String::as_str).collect();
     match path.as_slice() {
+        // As for a pause or a reset.
+        ["api", "jobs", topic, "accept-gap"] => {
+            need(Operation::AlterConfigs, Resource::Topic(topic))
+        }
         _ if is_change(question) => need(Alter, Resource::Cluster),
         // These lists leave out what the caller may not see.
         ["api", "topics" | "derived" | "jobs"] => Ok(()),

@@ -9,10 +9,13 @@ use streamgauge_aggregator::check::{SourceTopic, source_warnings};
 use streamgauge_aggregator::expression::Expression;
 use streamgauge_aggregator::health::Warning;
 use streamgauge_aggregator::plan::{EventTime, Plan};
+use streamgauge_cluster::controller::command::Command;
+use streamgauge_cluster::controller::job_gaps::JobGapChange;
 use streamgauge_jobs::overview;
 use streamgauge_jobs::status::{JobState, JobStatus, JobSummary};
 use streamgauge_node::services::Broker;
 use streamgauge_node::services::records::{self, ShownRecord};
+use streamgauge_protocol::error::ErrorCode;
 use streamgauge_security::{Operation, Resource, Rights};
 
 use super::listing::Wanted;
@@ -41,13 +44,42 @@ pub(super) async fn list(
     json(&wanted.take(jobs, |job| &job.topic))
 }
 
+/// `POST /api/jobs/TOPIC/accept-gap`: ends the warning of the records that a job has missed.
+pub(super) async fn accept_gap(
+    broker: &Arc<Broker>,
+    question: &Question,
+    topic: &str,
+) -> Result<Answer, Problem> {
+    if !matches!(question.body.trim_ascii(), b"" | b"{}") {
+        let reason = "this route takes no body, and has no dry run";
+        return Err(Problem::bad_request(reason));
+    }
+    let node = &broker.node;
+    let job = overview::describe(node, &broker.jobs, topic).await;
+    let topic_id = node
+        .controller
+        .read(|image| Some(image.topic(topic)?.topic_id));
+    let Some((job, topic_id)) = job.zip(topic_id) else {
+        return Err(Problem::not_found(format!("no job makes topic '{topic}'")));
+    };
+    if job.missed_records > 0 {
+        let change = JobGapChange::Accept;
+        let accepted = node.command(Command::JobGaps { topic_id, change }).await;
+        accepted.map_err(|refusal| match refusal.code {
+            ErrorCode::InvalidRequest => Problem::bad_request(refusal.message),
+            _ => Problem::unavailable(refusal.message),
+        })?;
+    }
+    json(&serde_json::json!({ "accepted_records": job.missed_records }))
+}
+
 /// Sorts jobs in trouble before those that do their work.
 fn trouble(job: &JobSummary) -> u8 {
     let is_behind = job.watermark_delay_ms > Some(DELAY_MS_MAX) && !job.is_quiet;
     match job.state {
         JobState::Failed => 0,
         JobState::Restarting | JobState::Unknown => 1,
-        _ if job.blindness.is_some() => 1,
+        _ if job.blindness.is_some() || job.missed_records > 0 => 1,
         JobState::Waiting | JobState::Paused | JobState::Elsewhere => 2,
         JobState::Running if is_behind || !job.warnings.is_empty() => 3,
         JobState::Running => 4,

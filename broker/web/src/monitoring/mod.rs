@@ -174,6 +174,9 @@ async fn route(broker: &Arc<Broker>, rights: &Rights, question: &Question) -> An
         ("GET", ["api", "summary"]) => summary::summary(broker, question).await,
         ("GET", ["api", "brokers"]) => brokers::brokers(broker, question).await,
         ("GET", ["api", "jobs", topic]) => jobs::describe(broker, topic).await,
+        ("POST", ["api", "jobs", topic, "accept-gap"]) => {
+            jobs::accept_gap(broker, question, topic).await
+        }
         ("GET", ["api", "jobs", topic, "usual"]) => usual::find(broker, question, topic).await,
         ("GET", ["api", "topics"]) => topics::list(broker, rights, question).await,
         ("GET", ["api", "topics", topic]) => topics::describe(broker, question, topic).await,

@@ -100,7 +100,7 @@ impl Combiner<Plan> {
                     is_complete = false;
                     break 'blocks;
                 }
-                fold.next_offset = head.offset + 1;
+                self.pass(fold, head.offset);
                 at += 1;
             }
         }

@@ -53,7 +53,7 @@ impl Combiner<Plan> {
                         }
                     }
                 }
-                fold.next_offset = head.offset + 1;
+                self.pass(fold, head.offset);
                 at += 1;
             }
             (self.counters.observed).note_columns(input, &events.block.fields, noted.min(at)..at);

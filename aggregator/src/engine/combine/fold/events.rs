@@ -94,13 +94,12 @@ impl<J: Job> Combiner<J> {
         };
         let judged_at = watermark.max(internal.watermark);
         if is_behind(judged_at) {
-            let record =
-                source_record(fold.source_partition, record, fold.job.keeps_late_records());
+            let whole = source_record(fold.source_partition, record, fold.job.keeps_late_records());
             let encoded = Straggler {
                 judged_at,
                 event_time,
                 payload: payload.into(),
-                record,
+                record: whole,
             }
             .encode();
             self.encoded_bytes += encoded.len();
@@ -108,7 +107,7 @@ impl<J: Job> Combiner<J> {
             internal.judged_at = internal.judged_at.max(judged_at);
             (internal.has_data, internal.open_panes.have_changed) = (true, true);
             self.counters.rows_out += 1;
-            self.counters.late_candidates += 1;
+            self.count_late_candidate(fold.source_partition, record.offset, partition);
             return;
         }
         let position = Position {

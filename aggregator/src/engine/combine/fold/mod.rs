@@ -94,6 +94,8 @@ impl<J: Job> Combiner<J> {
             false => others.min().unwrap_or(i64::MAX),
         };
         let sole = self.is_sole();
+        // A digest has its own tallies.
+        self.settle();
         let source = self.sources.get(&source_partition)?;
         self.missing_schema = None;
         Some(Fold {
@@ -157,7 +159,7 @@ impl<J: Job> Combiner<J> {
                 outcome = Ok(false);
                 break;
             }
-            fold.next_offset = record.offset + 1;
+            self.pass(&mut fold, record.offset);
         }
         self.scratch = J::next_scratch(scratch);
         self.end_fold(&fold, now_ms);
@@ -174,8 +176,19 @@ impl<J: Job> Combiner<J> {
             .sample(fold.source_partition, unread, now_ms);
     }
 
+    /// Moves past a record that has been folded.
+    #[inline]
+    fn pass(&mut self, fold: &mut Fold<J>, offset: i64) {
+        fold.next_offset = offset + 1;
+        if offset < fold.covered_max {
+            self.count_covered(fold.source_partition, offset);
+        }
+    }
+
     fn end_fold(&mut self, fold: &Fold<J>, now_ms: i64) {
+        let tally = self.settle();
         if let Some(source) = self.sources.get_mut(&fold.source_partition) {
+            source.tally.add(&tally);
             source.next_offset = fold.next_offset;
             if fold.is_active {
                 source.state = SourceWatermark {
@@ -472,7 +485,7 @@ impl<J: Job> Combiner<J> {
             internal.open_panes.reopen();
         }
         internal.has_data = true;
-        self.counters.late_candidates += 1;
+        self.count_late_candidate(fold.source_partition, record.offset, partition);
     }
 
     /// See "Times from the future".
@@ -539,6 +552,7 @@ impl<J: Job> Combiner<J> {
                 internal.has_data = true;
             }
         }
+        self.count_unreadable();
         let latest = self.counters.count_bad(reason);
         latest.replace(fold.source_partition, record);
     }

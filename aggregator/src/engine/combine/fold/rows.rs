@@ -39,6 +39,7 @@ impl<J: Job> Combiner<J> {
                 // Senders do not sort their batches, so no row makes another of its record late.
                 let others = std::mem::replace(&mut fold.others, WATERMARK_MIN);
                 let mut bytes = 0;
+                self.begin_rows();
                 for value in &values {
                     let row = RecordRef {
                         value: Some(value),
@@ -58,6 +59,7 @@ impl<J: Job> Combiner<J> {
                         break;
                     }
                 }
+                self.end_rows();
                 fold.others = others;
                 if fold.is_active {
                     self.watermark = self.watermark.max(fold.state.watermark.min(others));

@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use super::Host;
 use crate::partitions::cluster::TopicInfo;
 use crate::partitions::log::Chunk;
+use crate::source::losses::Exposure;
 use crate::source::schemas;
 use crate::source::shared_reads::{self, JobColumns};
 
@@ -63,6 +64,9 @@ pub(super) async fn answer(host: &Host, request: FoldRequest) -> Result<Vec<u8>,
     let (began, committed) = (Instant::now(), Arc::new(Notify::new()));
     let topics = request.inputs.iter().map(|input| input.topic_id);
     let mut readers = host.config.reads.join_all(topics, &plan);
+    let exposures = plan.source_topics().into_iter().zip(&request.inputs);
+    let exposures = exposures.map(|(name, it)| Exposure::of(&*host.cluster, name, it.topic_id));
+    let exposures = Vec::from_iter(exposures);
     let (mut bytes, mut read_at_ms) = (0, i64::MIN);
     let has_more = loop {
         logs.values().for_each(|log| log.wake(&committed));
@@ -94,6 +98,14 @@ pub(super) async fn answer(host: &Host, request: FoldRequest) -> Result<Vec<u8>,
         read_at_ms = (host.config.clock)();
         let read = readers.read(&**log, source, offset, read_at_ms).await;
         let read = read.map_err(|error| error.to_string())?;
+        let (input, partition) = split_source(source);
+        if let Some(exposure) = exposures.get(input) {
+            let lost = exposure.lost(&*host.cluster, partition, &read.0, offset);
+            if !lost.await.is_empty() {
+                // Only the job leader can tell whether the job needed them.
+                return Err("records were removed from the partition".to_owned());
+            }
+        }
         match fold(host, &plan, &mut digester, (source, offset), read, now_ms).await? {
             Some(read) => bytes += read,
             None => break true,

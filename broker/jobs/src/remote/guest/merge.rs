@@ -14,6 +14,7 @@ use tokio::task::JoinSet;
 use uuid::Uuid;
 
 use super::Host;
+use crate::account::Ledger;
 use crate::error::JobError;
 use crate::merge::merge_links::{MergeLinks, MergeSetup, MergeState};
 use crate::merge::opening::Opening;
@@ -54,6 +55,8 @@ pub struct MergeNews {
     pub refusals: u64,
     /// Why the task does not go on.
     pub pause: Option<String>,
+    #[serde(default)]
+    pub ledger: Option<Ledger>,
     /// These two are told once.
     pub unreadable: BTreeMap<String, UnreadableRecords>,
     pub latest_late: Option<LateExample>,
@@ -227,7 +230,9 @@ impl Guest {
 
     fn news(&self) -> MergeNews {
         let (links, partition) = (&self.links, self.setup.partition);
+        let ledger = links.status.books(|books| books.ledger(partition).cloned());
         links.status.update(|status| MergeNews {
+            ledger,
             status: status.merges.get(&partition).copied(),
             applied: links.applied.load(Ordering::Acquire),
             awaited: links.awaited.borrow().iter().find_map(|time| *time),

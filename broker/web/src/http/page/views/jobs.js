@@ -121,6 +121,7 @@ function read(data) {
   const partitions = Object.entries(data.sources).map(([partition, source]) => ({
     ...place(+partition),
     ...source,
+    waiting: data.accounts?.[partition]?.waiting ?? source.lag,
     watermark: source.watermark_ms,
     newest: source.watermark_ms == null ? null : source.watermark_ms + bound,
   }));
@@ -211,11 +212,11 @@ function explain(job) {
 
 /**
  * A table waits for no window, so only unread records keep it from being current.
- * @param {{ source: string, partitions: { lag: ?number }[] }} job
+ * @param {{ source: string, partitions: { waiting: ?number }[] }} job
  * @returns {(HTMLElement | string)[]}
  */
 function ofTable({ source, partitions }) {
-  const lag = partitions.reduce((sum, p) => sum + (p.lag ?? 0), 0);
+  const lag = partitions.reduce((sum, p) => sum + (p.waiting ?? 0), 0);
   if (lag) return [h('b', {}, `The job has ${plural(lag, 'record')} to read.`), ' It waits for no window.'];
   return [h('b', {}, 'The job is up to date.'), ` It has read all of ${source}, and waits for no window.`];
 }

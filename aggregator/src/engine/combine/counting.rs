@@ -1,0 +1,204 @@
+//! Keeps the [tallies](super::tally) of a combiner.
+//!
+//! The fold's own counters give the counts of many records at once. Only a record with several
+//! rows, and one that some internal partition has already, is counted by itself.
+
+use std::ops::Range;
+
+use super::tally::{Cause, Missed, Tallies, Tally};
+use super::{Combiner, Internal};
+use crate::compiled::job::Job;
+
+#[derive(Debug, Default)]
+pub(super) struct Counting {
+    unreadable: u64,
+    /// The records that a digester leaves to the job's combiner.
+    pub left_over: u64,
+    /// The part of the counters that is in tallies, or belongs into none.
+    settled: Counts,
+    /// Set while the rows of one record are folded.
+    rows: Option<Rows>,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+struct Counts {
+    all: u64,
+    filtered: u64,
+    unreadable: u64,
+}
+
+#[derive(Debug)]
+struct Rows {
+    before: Counts,
+    /// The first row that is in trouble decides for its record.
+    trouble: Option<Trouble>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Trouble {
+    Unreadable,
+    /// This internal partition decides whether the row is late.
+    MayBeLate(i32),
+}
+
+impl Counts {
+    fn minus(self, other: Counts) -> Counts {
+        Counts {
+            all: self.all - other.all,
+            filtered: self.filtered - other.filtered,
+            unreadable: self.unreadable - other.unreadable,
+        }
+    }
+}
+
+impl Internal {
+    /// The offset up to which merge has a source partition, or will have it.
+    fn covered_to(&self, source: i32) -> i64 {
+        self.sent.get(&source).map_or(0, |cover| cover.to_offset)
+    }
+}
+
+impl<J: Job> Combiner<J> {
+    /// The tallies of the last batch that was flushed for an internal partition.
+    pub fn flushed_tallies(&self, internal_partition: i32) -> Option<&Tallies> {
+        let internal = self
+            .internals
+            .get(usize::try_from(internal_partition).ok()?)?;
+        Some(&internal.flushed_tallies)
+    }
+
+    /// For each internal partition, the offset up to which its batches cover a source partition.
+    pub fn sent_offsets(&self, source_partition: i32) -> Vec<i64> {
+        let internals = self.internals.iter();
+        Vec::from_iter(internals.map(|internal| internal.covered_to(source_partition)))
+    }
+
+    /// Names the offsets ahead whose records are gone, in ascending order. They count once the
+    /// combiner has passed them. This replaces the offsets that were named before.
+    pub fn expect_missed(&mut self, source_partition: i32, mut missed: Vec<(Range<i64>, Cause)>) {
+        let Some(source) = self.sources.get_mut(&source_partition) else {
+            return;
+        };
+        count_missed(source_partition, source, &mut self.internals);
+        for (offsets, _) in &mut missed {
+            offsets.start = offsets.start.max(source.next_offset);
+        }
+        source.missed_ahead = missed;
+    }
+
+    /// Sets [`Tally::current_at_ms`], and has it sent even if the partition has no new records.
+    pub fn note_current(&mut self, source_partition: i32, at_ms: i64) {
+        if let Some(source) = self.sources.get_mut(&source_partition) {
+            source.tally.current_at_ms = at_ms;
+        }
+    }
+
+    /// Gives each internal partition what was counted since the last flush.
+    pub(super) fn distribute_tallies(&mut self) {
+        for (partition, source) in &mut self.sources {
+            count_missed(*partition, source, &mut self.internals);
+            let tally = std::mem::take(&mut source.tally);
+            if tally != Tally::default() {
+                for internal in &mut self.internals {
+                    internal.tallies.add(*partition, &tally);
+                }
+            }
+        }
+    }
+
+    fn counts(&self) -> Counts {
+        Counts {
+            all: self.counters.records_in - self.counting.left_over,
+            filtered: self.counters.filtered,
+            unreadable: self.counting.unreadable,
+        }
+    }
+
+    /// The tally of the records since the last call.
+    pub(super) fn settle(&mut self) -> Tally {
+        let now = self.counts();
+        let new = now.minus(std::mem::replace(&mut self.counting.settled, now));
+        Tally {
+            sent: new.all - new.filtered - new.unreadable,
+            filtered: new.filtered,
+            unreadable: new.unreadable,
+            ..Tally::default()
+        }
+    }
+
+    /// Counts the last record for those internal partitions that do not have it yet.
+    #[cold]
+    pub(super) fn count_covered(&mut self, source: i32, offset: i64) {
+        let tally = self.settle();
+        for internal in &mut self.internals {
+            if offset >= internal.covered_to(source) {
+                internal.tallies.add(source, &tally);
+            }
+        }
+    }
+
+    pub(super) fn count_unreadable(&mut self) {
+        self.counting.unreadable += 1;
+        if let Some(rows) = &mut self.counting.rows {
+            rows.trouble.get_or_insert(Trouble::Unreadable);
+        }
+    }
+
+    /// Notes a row that goes to an internal partition whole, because it may be late.
+    pub(super) fn count_late_candidate(&mut self, source: i32, offset: i64, partition: i32) {
+        self.counters.late_candidates += 1;
+        let trouble = Trouble::MayBeLate(partition);
+        if let Some(rows) = &mut self.counting.rows
+            && *rows.trouble.get_or_insert(trouble) != trouble
+            && let Some(internal) = self.internals.get_mut(partition as usize)
+            && internal.tallies.counted.last() != Some(&(source, offset))
+        {
+            internal.tallies.counted.push((source, offset));
+        }
+    }
+
+    pub(super) fn begin_rows(&mut self) {
+        self.counting.rows = Some(Rows {
+            before: self.counts(),
+            trouble: None,
+        });
+    }
+
+    /// Makes the rows since [`Combiner::begin_rows`] count as one record.
+    pub(super) fn end_rows(&mut self) {
+        let Some(Rows { before, trouble }) = self.counting.rows.take() else {
+            return;
+        };
+        let rows = self.counts().minus(before);
+        let surplus = rows.minus(Counts {
+            all: rows.all.min(1),
+            filtered: u64::from(rows.all > 0 && rows.filtered == rows.all),
+            unreadable: u64::from(trouble == Some(Trouble::Unreadable)),
+        });
+        let settled = &mut self.counting.settled;
+        settled.all += surplus.all;
+        settled.filtered += surplus.filtered;
+        settled.unreadable += surplus.unreadable;
+    }
+}
+
+/// Counts the missed offsets that the combiner has passed.
+fn count_missed(partition: i32, source: &mut super::Source, internals: &mut [Internal]) {
+    let next_offset = source.next_offset;
+    source.missed_ahead.retain_mut(|(offsets, cause)| {
+        let to = offsets.end.min(next_offset);
+        for internal in internals.iter_mut() {
+            let from = offsets.start.max(internal.covered_to(partition));
+            if from < to {
+                let tally = Tally {
+                    missed: Missed::new(*cause, to.abs_diff(from)),
+                    missed_to: to,
+                    ..Tally::default()
+                };
+                internal.tallies.add(partition, &tally);
+            }
+        }
+        offsets.start = offsets.start.max(to);
+        !offsets.is_empty()
+    });
+}

@@ -1,0 +1,197 @@
+//! Tallies: what became of the source offsets that a batch of partials covers.
+//!
+//! A tally is stored with its batch, and counts only if merge accepts the batch. So each offset is
+//! in one tally of each internal partition, however often combine reads it. Covered offsets that
+//! are in no count hold no record.
+//!
+//! ```text
+//! tallies   count, each: source signed32 | sent, filtered, unreadable, uncounted unsigned
+//!             | missed, by cause: 4 times unsigned | missed to signed | current at signed
+//!           | counted records: count, each: source signed32 | offset signed
+//! ```
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::types::codec::{CodecError, Reader, put_signed, put_unsigned};
+
+/// The tallies of one batch.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Tallies {
+    pub by_source: BTreeMap<i32, Tally>,
+    /// Records with several rows, by source partition and offset, that merge must not count as
+    /// late, because an earlier row has decided their fate.
+    pub counted: Vec<(i32, i64)>,
+}
+
+/// Counts of the records in some offsets of a source partition.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Tally {
+    /// Passed to merge, which may still find them late or unreadable.
+    pub sent: u64,
+    pub filtered: u64,
+    pub unreadable: u64,
+    /// Offsets that a broker of an earlier release has read.
+    pub uncounted: u64,
+    pub missed: Missed,
+    /// The offset after the last missed one.
+    pub missed_to: i64,
+    /// The latest time at which the partition had no record past these offsets; 0 if unknown.
+    pub current_at_ms: i64,
+}
+
+/// The offsets whose records were gone before the job read them, by [`Cause`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Missed([u64; 4]);
+
+/// Why records were missed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Cause {
+    /// Retention or DeleteRecords.
+    Deleted,
+    /// Compaction of a source of which every record counts.
+    Compacted,
+    /// Compaction of a changelog, late enough to have removed tombstones.
+    Tombstones,
+    /// A link's source deleted them before they were mirrored.
+    NotMirrored,
+}
+
+impl Missed {
+    /// In the order of the stored counts.
+    const CAUSES: [Cause; 4] = [
+        Cause::Deleted,
+        Cause::Compacted,
+        Cause::Tombstones,
+        Cause::NotMirrored,
+    ];
+
+    pub fn new(cause: Cause, count: u64) -> Missed {
+        Missed(Missed::CAUSES.map(|it| if it == cause { count } else { 0 }))
+    }
+
+    pub fn of(self, cause: Cause) -> u64 {
+        let mut counts = Missed::CAUSES.into_iter().zip(self.0);
+        counts
+            .find(|(it, _)| *it == cause)
+            .map_or(0, |(_, count)| count)
+    }
+
+    pub fn total(self) -> u64 {
+        self.0.into_iter().fold(0, u64::saturating_add)
+    }
+
+    #[must_use]
+    pub fn plus(self, other: Missed) -> Missed {
+        Missed(std::array::from_fn(|at| {
+            self.0[at].saturating_add(other.0[at])
+        }))
+    }
+
+    #[must_use]
+    pub fn minus(self, other: Missed) -> Missed {
+        Missed(std::array::from_fn(|at| {
+            self.0[at].saturating_sub(other.0[at])
+        }))
+    }
+
+    /// The same, with a total of at most `left`.
+    #[must_use]
+    pub fn at_most(self, mut left: u64) -> Missed {
+        Missed(self.0.map(|count| {
+            let kept = count.min(left);
+            left -= kept;
+            kept
+        }))
+    }
+
+    /// The counts with their causes, in words.
+    pub fn text(self) -> String {
+        let counts = Missed::CAUSES.into_iter().zip(self.0);
+        let parts = counts.filter(|(_, count)| *count > 0).map(|(cause, count)| {
+            let how = match cause {
+                Cause::Deleted => "deleted by retention or DeleteRecords",
+                Cause::Compacted => "removed by compaction",
+                Cause::Tombstones => {
+                    "compacted while the job was more than delete.retention.ms behind, so deleted \
+                     rows may still count"
+                }
+                Cause::NotMirrored => "deleted on the link's source before they were mirrored",
+            };
+            format!("{count} {how}")
+        });
+        Vec::from_iter(parts).join(", ")
+    }
+}
+
+impl Tally {
+    pub fn add(&mut self, other: &Tally) {
+        self.sent = self.sent.saturating_add(other.sent);
+        self.filtered = self.filtered.saturating_add(other.filtered);
+        self.unreadable = self.unreadable.saturating_add(other.unreadable);
+        self.uncounted = self.uncounted.saturating_add(other.uncounted);
+        self.missed = self.missed.plus(other.missed);
+        self.missed_to = self.missed_to.max(other.missed_to);
+        self.current_at_ms = self.current_at_ms.max(other.current_at_ms);
+    }
+}
+
+impl Tallies {
+    pub(super) fn add(&mut self, source: i32, tally: &Tally) {
+        self.by_source.entry(source).or_default().add(tally);
+    }
+
+    pub fn encode(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        put_unsigned(&mut out, self.by_source.len() as u64);
+        for (source, tally) in &self.by_source {
+            put_signed(&mut out, (*source).into());
+            let counts = [
+                tally.sent,
+                tally.filtered,
+                tally.unreadable,
+                tally.uncounted,
+            ];
+            for count in counts.into_iter().chain(tally.missed.0) {
+                put_unsigned(&mut out, count);
+            }
+            put_signed(&mut out, tally.missed_to);
+            put_signed(&mut out, tally.current_at_ms);
+        }
+        put_unsigned(&mut out, self.counted.len() as u64);
+        for (source, offset) in &self.counted {
+            put_signed(&mut out, (*source).into());
+            put_signed(&mut out, *offset);
+        }
+        out
+    }
+
+    /// Ignores further bytes, so that a later release can append fields.
+    pub fn decode(bytes: &[u8]) -> Result<Tallies, CodecError> {
+        let (mut reader, mut tallies) = (Reader::new("tallies", bytes), Tallies::default());
+        for _ in 0..reader.count()? {
+            let source = reader.signed32()?;
+            let mut tally = Tally {
+                sent: reader.unsigned()?,
+                filtered: reader.unsigned()?,
+                unreadable: reader.unsigned()?,
+                uncounted: reader.unsigned()?,
+                ..Tally::default()
+            };
+            for count in &mut tally.missed.0 {
+                *count = reader.unsigned()?;
+            }
+            (tally.missed_to, tally.current_at_ms) = (reader.signed()?, reader.signed()?);
+            tallies.add(source, &tally);
+        }
+        for _ in 0..reader.count()? {
+            tallies.counted.push((reader.signed32()?, reader.signed()?));
+        }
+        Ok(tallies)
+    }
+}

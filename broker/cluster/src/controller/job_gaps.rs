@@ -1,0 +1,227 @@
+//! Gaps of jobs: source records that were gone before a job read them.
+//!
+//! Each version of a job counts them exactly in its own state, and reports its totals. They are
+//! kept here so that the warning outlives the version, and shows while the job does not run. It
+//! ends when somebody accepts the gap or resets the job.
+
+use serde::{Deserialize, Serialize};
+use streamgauge_aggregator::combine::tally::Missed;
+use streamgauge_aggregator::version::VERSIONS_MAX;
+use streamgauge_process::ids::base64;
+use streamgauge_protocol::error::ErrorCode;
+use uuid::Uuid;
+
+use super::decide::Refusal;
+use super::image::Image;
+use super::levels::{Format, METADATA_VERSION};
+use super::record::MetadataRecord;
+
+/// The gaps of one job: at most one entry for each source partition.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobGaps {
+    /// The version of the last reset. What earlier versions miss is recomputed.
+    first_version: u32,
+    /// In the order of topic ids and partitions.
+    sources: Vec<SourceGap>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct SourceGap {
+    /// Its counts are those that nobody has accepted.
+    open: MissedInput,
+    /// The last total of each recent version, the most recent report last.
+    totals: Vec<(u32, Missed)>,
+}
+
+/// What a job has missed of one source partition.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct MissedInput {
+    #[serde(with = "base64")]
+    pub topic_id: Uuid,
+    pub topic: String,
+    pub partition: i32,
+    pub missed: Missed,
+    /// The offset after the last missed one.
+    pub to_offset: i64,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum JobGapChange {
+    /// All that a version has missed since it began, so a report can be repeated.
+    Report {
+        version: u32,
+        totals: Vec<MissedInput>,
+    },
+    Accept,
+}
+
+impl MissedInput {
+    pub fn new(topic_id: Uuid, topic: &str, partition: i32, missed: Missed, to: i64) -> Self {
+        MissedInput {
+            topic_id,
+            topic: topic.to_owned(),
+            partition,
+            missed,
+            to_offset: to,
+        }
+    }
+}
+
+impl JobGaps {
+    /// The gaps of a job that this version computes anew.
+    pub fn after_reset(version: u32) -> JobGaps {
+        JobGaps {
+            first_version: version,
+            sources: Vec::new(),
+        }
+    }
+
+    /// The gaps that nobody has accepted.
+    pub fn open(&self) -> impl Iterator<Item = &MissedInput> {
+        let all = self.sources.iter().map(|source| &source.open);
+        all.filter(|open| open.missed.total() > 0)
+    }
+
+    /// The number of records in the open gaps.
+    pub fn records(&self) -> u64 {
+        let counts = self.open().map(|open| open.missed.total());
+        counts.fold(0, u64::saturating_add)
+    }
+
+    #[must_use]
+    pub fn changed(&self, change: &JobGapChange) -> JobGaps {
+        let mut gaps = self.clone();
+        match change {
+            JobGapChange::Report { version, .. } if *version < self.first_version => {}
+            JobGapChange::Report { version, totals } => {
+                totals.iter().for_each(|total| gaps.add(*version, total));
+            }
+            JobGapChange::Accept => {
+                for source in &mut gaps.sources {
+                    source.open.missed = Missed::default();
+                }
+            }
+        }
+        gaps
+    }
+
+    fn add(&mut self, version: u32, total: &MissedInput) {
+        let key = |input: &MissedInput| (input.topic_id, input.partition);
+        let found = (self.sources).binary_search_by_key(&key(total), |source| key(&source.open));
+        match found {
+            Ok(at) => self.sources[at].add(version, total),
+            Err(at) => {
+                let (open, totals) = (total.clone(), vec![(version, total.missed)]);
+                self.sources.insert(at, SourceGap { open, totals });
+            }
+        }
+    }
+}
+
+impl SourceGap {
+    fn add(&mut self, version: u32, total: &MissedInput) {
+        let known = self.totals.iter().find(|(of, _)| *of == version);
+        let known = known.map(|(_, missed)| *missed).unwrap_or_default();
+        let mut new = total.missed.minus(known);
+        if new.total() == 0 {
+            return;
+        }
+        self.totals.retain(|(of, _)| *of != version);
+        self.totals.push((version, known.plus(new)));
+        if self.totals.len() > 1 {
+            // During a handover, two versions miss the same offsets.
+            let unreported = total.to_offset.saturating_sub(self.open.to_offset);
+            new = new.at_most(unreported.max(0).unsigned_abs());
+        }
+        if self.totals.len() > 2 * VERSIONS_MAX {
+            self.totals.remove(0);
+        }
+        self.open.missed = self.open.missed.plus(new);
+        self.open.to_offset = self.open.to_offset.max(total.to_offset);
+    }
+}
+
+pub(super) fn decide(
+    image: &Image,
+    topic_id: Uuid,
+    change: &JobGapChange,
+) -> Result<Vec<MetadataRecord>, Refusal> {
+    if !image.may_write(Format::JobGaps) {
+        let level = Format::JobGaps.level();
+        let reason = format!(
+            "accepting a job's gap needs {METADATA_VERSION} {level}; raise it with kafka-features"
+        );
+        return Err(Refusal::new(ErrorCode::InvalidRequest, reason));
+    }
+    if image.topic_by_id(topic_id).is_none() {
+        let code = ErrorCode::UnknownTopicId;
+        return Err(Refusal::new(code, "the topic was deleted"));
+    }
+    let before = image.job_gaps(topic_id);
+    let gaps = before.changed(change);
+    let record = (gaps != *before).then_some(MetadataRecord::JobGaps { topic_id, gaps });
+    Ok(record.into_iter().collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use streamgauge_aggregator::combine::tally::Cause;
+
+    use super::*;
+
+    const ID: Uuid = Uuid::from_u128(7);
+
+    fn report(version: u32, total: u64, to_offset: i64) -> JobGapChange {
+        let missed = Missed::new(Cause::Deleted, total);
+        let totals = vec![MissedInput::new(ID, "in", 0, missed, to_offset)];
+        JobGapChange::Report { version, totals }
+    }
+
+    #[test]
+    fn an_offset_counts_once_whichever_versions_report_it_and_how_often() {
+        let mut gaps = JobGaps::after_reset(2);
+        for (change, open) in [
+            (report(1, 500, 900), 0),
+            (report(2, 100, 110), 100),
+            (report(2, 100, 110), 100),
+            (report(3, 100, 110), 100),
+            (report(3, 150, 300), 150),
+            (report(2, 150, 300), 150),
+            (JobGapChange::Accept, 0),
+            // A replay passes the earlier totals again.
+            (report(3, 100, 110), 0),
+            (report(3, 150, 300), 0),
+            (report(4, 7, 400), 7),
+        ] {
+            gaps = gaps.changed(&change);
+            assert_eq!(gaps.records(), open, "{change:?}");
+        }
+    }
+
+    #[test]
+    fn gaps_need_their_level_are_in_snapshots_and_go_with_their_topic() {
+        let mut image = Image::default();
+        image.apply(MetadataRecord::Topic {
+            name: "sums".into(),
+            topic_id: ID,
+            partitions: vec![vec![1]],
+            witnesses: Vec::new(),
+            configs: Default::default(),
+        });
+        image.apply(MetadataRecord::Level { level: 31 });
+        assert!(decide(&image, ID, &report(1, 5, 9)).is_err());
+        image.apply(MetadataRecord::Level { level: 32 });
+        for record in decide(&image, ID, &report(1, 5, 9)).unwrap() {
+            image.apply(MetadataRecord::decode(&record.encode()).unwrap());
+        }
+        assert_eq!(decide(&image, ID, &report(1, 5, 9)), Ok(Vec::new()));
+        let mut restored = Image::default();
+        image.pieces().for_each(|piece| restored.add(piece));
+        assert_eq!(restored.job_gaps(ID).records(), 5);
+        image.apply(MetadataRecord::TopicRemoved { topic_id: ID });
+        assert_eq!(image.job_gaps(ID).records(), 0);
+    }
+}

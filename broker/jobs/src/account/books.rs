@@ -1,0 +1,186 @@
+//! Derives a job's accounts and gaps from the ledgers of its merge tasks.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use streamgauge_aggregator::combine::tally::{Cause, Missed};
+use streamgauge_aggregator::flow::split_source;
+use streamgauge_aggregator::health::{Warning, WarningKind};
+use streamgauge_cluster::controller::job_gaps::{JobGapChange, JobGaps, MissedInput};
+use uuid::Uuid;
+
+use super::Account;
+use super::ledger::{Entry, Ledger, distance};
+
+/// The most partitions that a warning names.
+const NAMED_MAX: usize = 3;
+
+/// What the job leader knows of the offsets of one version of a job.
+#[derive(Debug, Default)]
+pub struct Books {
+    /// The id and the name of each input's topic.
+    inputs: Vec<(Uuid, String)>,
+    /// By source partition.
+    start_offsets: BTreeMap<i32, i64>,
+    /// By internal partition. A merge task on a broker of an earlier release has none.
+    ledgers: BTreeMap<i32, Ledger>,
+    /// By source partition.
+    pub sent: BTreeMap<i32, Sent>,
+    /// As the metadata has them.
+    pub gaps: Arc<JobGaps>,
+}
+
+/// How far combine's last flush has brought a source partition.
+#[derive(Debug)]
+pub struct Sent {
+    pub flushed_to: i64,
+    /// The end of the last cover for each internal partition. A partition without rows gets no
+    /// batch at each flush.
+    pub covered_to: Vec<i64>,
+}
+
+impl Books {
+    /// Forgets an earlier run, because the merge tasks are about to restore their ledgers.
+    pub fn open(&mut self, inputs: Vec<(Uuid, String)>, start_offsets: BTreeMap<i32, i64>) {
+        *self = Books {
+            inputs,
+            start_offsets,
+            gaps: Arc::clone(&self.gaps),
+            ..Books::default()
+        };
+    }
+
+    pub fn ledger(&self, internal_partition: i32) -> Option<&Ledger> {
+        self.ledgers.get(&internal_partition)
+    }
+
+    /// Returns true if the ledger has missed more than the one before it.
+    pub fn set_ledger(&mut self, internal_partition: i32, ledger: Ledger) -> bool {
+        let missed = ledger.missed();
+        let before = self.ledgers.insert(internal_partition, ledger);
+        missed > before.map_or(0, |before| before.missed())
+    }
+
+    /// The account of a source partition that ends at this offset; `None` without a ledger.
+    pub fn account(&self, source: i32, end_offset: i64) -> Option<Account> {
+        let start_offset = *self.start_offsets.get(&source)?;
+        let entries = Vec::from_iter(self.ledgers.iter().map(|(partition, ledger)| {
+            let unread = Entry {
+                to_offset: start_offset,
+                ..Entry::default()
+            };
+            (*partition, ledger.0.get(&source).copied().unwrap_or(unread))
+        }));
+        let Entry {
+            to_offset, tally, ..
+        } = self.applied(source, &entries)?;
+        let entries = || entries.iter().map(|(_, entry)| entry);
+        // After a crash, the records that one internal partition has may be gone for another.
+        let behind = entries().filter(|entry| entry.tally.missed_to <= to_offset);
+        let missed = behind.map(|entry| entry.tally.missed.total()).max();
+        // Each line takes its offsets from those that are left, so that no line counts one twice.
+        let mut left = distance(start_offset, to_offset);
+        let mut take = |count: u64| {
+            let taken = count.min(left);
+            left -= taken;
+            taken
+        };
+        let [missed, uncounted, unreadable, filtered, sent] = [
+            missed.unwrap_or(0),
+            tally.uncounted,
+            tally.unreadable,
+            tally.filtered,
+            tally.sent,
+        ]
+        .map(&mut take);
+        let late = entries().map(|entry| entry.late).sum::<u64>().min(sent);
+        let failed = entries().map(|entry| entry.failed).sum::<u64>();
+        let failed = failed.min(sent - late);
+        let applied_to = to_offset.max(start_offset);
+        Some(Account {
+            before_start: distance(0, start_offset),
+            processed: sent - late - failed,
+            filtered,
+            late,
+            unreadable: unreadable + failed,
+            waiting: distance(applied_to, end_offset),
+            missed,
+            no_record: left,
+            uncounted,
+            end_offset: distance(0, end_offset.max(applied_to)),
+        })
+    }
+
+    /// The furthest entry below whose offset no internal partition has records left to apply.
+    fn applied(&self, source: i32, entries: &[(i32, Entry)]) -> Option<Entry> {
+        let sent = self.sent.get(&source);
+        let complete_to = entries.iter().map(|(partition, entry)| {
+            let covered_to = |sent: &&Sent| {
+                let covered_to = sent.covered_to.get(partition.unsigned_abs() as usize);
+                covered_to.is_some_and(|covered_to| *covered_to <= entry.to_offset)
+            };
+            let flushed_to = sent.filter(covered_to).map_or(0, |sent| sent.flushed_to);
+            flushed_to.max(entry.to_offset)
+        });
+        let complete_to = complete_to.min()?;
+        let complete = entries.iter().filter(|(_, it)| it.to_offset <= complete_to);
+        complete.map(|(_, it)| *it).max_by_key(|it| it.to_offset)
+    }
+
+    /// All that this version has missed; `None` if that is nothing.
+    pub fn report(&self, version: u32) -> Option<JobGapChange> {
+        let mut most: BTreeMap<i32, (Missed, i64)> = BTreeMap::new();
+        let entries = self.ledgers.values().flat_map(|ledger| &ledger.0);
+        for (source, entry) in entries.filter(|(_, it)| it.tally.missed.total() > 0) {
+            let (missed, to_offset) = most.entry(*source).or_default();
+            *missed = missed.plus(entry.tally.missed.minus(*missed));
+            *to_offset = entry.tally.missed_to.max(*to_offset);
+        }
+        let totals = most.into_iter().filter_map(|(source, (missed, to))| {
+            let (input, partition) = split_source(source);
+            let (topic_id, topic) = self.inputs.get(input)?;
+            Some(MissedInput::new(*topic_id, topic, partition, missed, to))
+        });
+        let totals = Vec::from_iter(totals);
+        (!totals.is_empty()).then_some(JobGapChange::Report { version, totals })
+    }
+
+    /// The job's gaps, including those that this version has not stored in the metadata yet.
+    pub fn gaps(&self, version: u32) -> Arc<JobGaps> {
+        match self.report(version) {
+            Some(report) => Arc::new(self.gaps.changed(&report)),
+            None => Arc::clone(&self.gaps),
+        }
+    }
+}
+
+/// The warning of a job with open gaps. Alert rules cannot be reset.
+pub fn missed_warning(job: &str, gaps: &JobGaps, may_reset: bool) -> Option<Warning> {
+    let summary = match gaps.records() {
+        0 => return None,
+        1 => "the job has missed 1 source record".to_owned(),
+        records => format!("the job has missed {records} source records"),
+    };
+    let mut places = Vec::from_iter(gaps.open().take(NAMED_MAX).map(|gap| {
+        let (topic, partition, to_offset) = (&gap.topic, gap.partition, gap.to_offset);
+        let causes = gap.missed.text();
+        format!("in {topic}-{partition} before offset {to_offset}, {causes}")
+    }));
+    let more = gaps.open().count().saturating_sub(NAMED_MAX);
+    places.extend((more > 0).then(|| format!("and others in {more} more partitions")));
+    // A reset reads what the source still has, which repairs nothing but a changelog's rows.
+    let is_of_tombstones = |gap: &MissedInput| gap.missed.of(Cause::Tombstones) > 0;
+    let repair = match may_reset && gaps.open().any(is_of_tombstones) {
+        true => format!("To repair the rows: streamgauge job reset {job} --from earliest"),
+        false => "The results stay incomplete".to_owned(),
+    };
+    let text = format!(
+        "{summary}: {}. {repair}. To end this warning: streamgauge job accept-gap {job}",
+        places.join("; ")
+    );
+    Some(Warning {
+        kind: WarningKind::MissedInput,
+        summary,
+        text,
+    })
+}

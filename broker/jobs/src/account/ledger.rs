@@ -1,0 +1,178 @@
+//! The ledger of a merge task: the sum of the tallies of the batches that it has accepted.
+//!
+//! It follows from the internal log alone and is part of each checkpoint, like the task's state.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use streamgauge_aggregator::combine::SourceCover;
+use streamgauge_aggregator::combine::tally::{Tallies, Tally};
+use streamgauge_aggregator::merge::Outputs;
+use streamgauge_aggregator::partial::SourceRecord;
+
+/// By source partition.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ledger(pub(super) BTreeMap<i32, Entry>);
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Entry {
+    pub to_offset: i64,
+    /// All internal partitions count every record of their offsets here.
+    pub tally: Tally,
+    /// The sent records that this internal partition has found to be late, or could not evaluate.
+    pub late: u64,
+    pub failed: u64,
+}
+
+impl Ledger {
+    /// See [`Tally::current_at_ms`].
+    pub fn current_at_ms(&self) -> Vec<(i32, i64)> {
+        let times = self
+            .0
+            .iter()
+            .map(|(source, it)| (*source, it.tally.current_at_ms));
+        times.filter(|(_, at_ms)| *at_ms > 0).collect()
+    }
+
+    pub(super) fn missed(&self) -> u64 {
+        let counts = self.0.values().map(|entry| entry.tally.missed.total());
+        counts.fold(0, u64::saturating_add)
+    }
+}
+
+/// Enters a batch into the ledger once the batch has given all its outputs.
+pub struct Bookkeeper {
+    ledger: Ledger,
+    batch: Option<Batch>,
+    has_changed: bool,
+}
+
+struct Batch {
+    /// `None` for a batch of an earlier release.
+    tallies: Option<Tallies>,
+    /// A record may have several rows, and counts once.
+    troubles: BTreeMap<(i32, i64), Trouble>,
+}
+
+#[derive(Clone, Copy)]
+enum Trouble {
+    Late,
+    Failed,
+    /// See [`Tallies::counted`].
+    Counted,
+}
+
+impl Bookkeeper {
+    /// The first call of [`Bookkeeper::finish`] enters the offsets that the restored state has and
+    /// the ledger lacks, because an earlier release has written the checkpoint.
+    pub fn new(ledger: Ledger) -> Bookkeeper {
+        let mut bookkeeper = Bookkeeper {
+            ledger,
+            batch: None,
+            has_changed: true,
+        };
+        bookkeeper.begin(None);
+        bookkeeper
+    }
+
+    pub fn ledger(&self) -> &Ledger {
+        &self.ledger
+    }
+
+    /// The ledger, if it has changed since the last call.
+    pub fn take_change(&mut self) -> Option<Ledger> {
+        std::mem::take(&mut self.has_changed).then(|| self.ledger.clone())
+    }
+
+    /// Begins a batch that merge has accepted.
+    pub fn begin(&mut self, tallies: Option<Tallies>) {
+        let counted = tallies.iter().flat_map(|tallies| &tallies.counted);
+        let troubles = counted.map(|place| (*place, Trouble::Counted)).collect();
+        self.batch = Some(Batch { tallies, troubles });
+    }
+
+    pub fn note(&mut self, outputs: &Outputs) {
+        let Some(batch) = self.batch.as_mut().filter(|it| it.tallies.is_some()) else {
+            return;
+        };
+        let mut note = |record: &SourceRecord, trouble| {
+            let place = (record.source_partition, record.offset);
+            batch.troubles.entry(place).or_insert(trouble);
+        };
+        for late in &outputs.late {
+            note(&late.record, Trouble::Late);
+        }
+        for dead in outputs.dead_letters.iter().filter(|it| it.is_from_merge) {
+            note(&dead.letter.record, Trouble::Failed);
+        }
+    }
+
+    /// Ends the batch, if there is one. `covers` are those of the merger now.
+    pub fn finish(
+        &mut self,
+        covers: impl Iterator<Item = (i32, SourceCover)>,
+        start_offset: impl Fn(i32) -> i64,
+    ) {
+        let Some(Batch { tallies, troubles }) = self.batch.take() else {
+            return;
+        };
+        for (source, cover) in covers {
+            let entry = self.ledger.0.entry(source).or_insert_with(|| Entry {
+                to_offset: start_offset(source),
+                ..Entry::default()
+            });
+            match &tallies {
+                Some(tallies) => {
+                    if let Some(tally) = tallies.by_source.get(&source) {
+                        entry.tally.add(tally);
+                    }
+                }
+                None => entry.tally.uncounted += distance(entry.to_offset, cover.to_offset),
+            }
+            entry.to_offset = cover.to_offset;
+        }
+        for ((source, _), trouble) in troubles {
+            // A result that is too large may have no source record.
+            match (self.ledger.0.get_mut(&source), trouble) {
+                (Some(entry), Trouble::Late) => entry.late += 1,
+                (Some(entry), Trouble::Failed) => entry.failed += 1,
+                (None, _) | (_, Trouble::Counted) => {}
+            }
+        }
+        self.has_changed = true;
+    }
+}
+
+/// The number of offsets in `from..to`.
+pub(super) fn distance(from: i64, to: i64) -> u64 {
+    to.saturating_sub(from).max(0).unsigned_abs()
+}
+
+#[cfg(test)]
+mod tests {
+    use streamgauge_aggregator::watermark::SourceWatermark;
+
+    use super::*;
+
+    #[test]
+    fn offsets_that_an_earlier_release_has_read_are_uncounted() {
+        let covers = |to_offset| {
+            let cover = SourceCover {
+                leader_epoch: 0,
+                to_offset,
+                state: SourceWatermark::NEW,
+                combiner_id: 0,
+            };
+            [(0, cover)].into_iter()
+        };
+        let mut books = Bookkeeper::new(Ledger::default());
+        books.finish(covers(30), |_| 10);
+        books.begin(Some(Tallies::default()));
+        books.finish(covers(35), |_| 10);
+        books.begin(None);
+        books.finish(covers(37), |_| 10);
+        let entry = books.ledger().0[&0];
+        assert_eq!((entry.to_offset, entry.tally.uncounted), (37, 22));
+    }
+}

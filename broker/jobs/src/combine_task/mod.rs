@@ -1,0 +1,426 @@
+//! The combine task of a job: reads what commits in the source partitions, and appends partials to
+//! the internal partitions.
+
+mod progress;
+mod reading;
+mod sending;
+mod time;
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::future::{BoxFuture, FutureExt};
+use futures_util::stream::{self, FuturesOrdered, StreamExt};
+use streamgauge_aggregator::combine::due::Due;
+use streamgauge_aggregator::combine::{CombineError, Combiner, CombinerConfig};
+use streamgauge_aggregator::flow::split_source;
+use streamgauge_aggregator::job::Emission;
+use streamgauge_aggregator::plan::Plan;
+use streamgauge_aggregator::version::{Gate, Scope};
+use streamgauge_process::logging;
+use streamgauge_protocol::batch::pieces::WHOLE_BYTES_MAX;
+use streamgauge_replica::shard::derived_times::DerivedTimes;
+use tokio::sync::{Notify, watch};
+
+use crate::config::Clock;
+use crate::error::JobError;
+use crate::merge::merge_links::{MergeHandle, MergeState, states};
+use crate::partitions::log::{JobLog, LogError};
+use crate::remote::delegation::Delegation;
+use crate::safeguards::crashes::Activity;
+use crate::source::losses::Losses;
+use crate::source::mirrors::Mirrors;
+use crate::source::rewind::{Progress, SourcePartition};
+use crate::source::shared_reads::{self, Readers};
+use crate::source::source_time::SourceTimes;
+use crate::spec::{JobContext, JobSpec, RESULT_INTERVAL_MS, begin_anew};
+use crate::state::internal::StartMark;
+use crate::status::StatusCell;
+use crate::status::pauses::Pauses;
+
+/// Reading pauses while more bytes of partials than this are unanswered.
+const IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
+/// Reading pauses while a merge task is this many internal records behind.
+const MERGE_LAG_MAX: i64 = 8192;
+/// How often a job without new records flushes, to mark idle sources and to send covers without
+/// rows.
+const QUIET_TICK_MS: i64 = 250;
+/// The longest wait for the clock.
+const WAIT_MS_MAX: i64 = 1_000;
+/// How many source partitions are checked for a rewind at a time.
+const CHECKS_IN_FLIGHT_MAX: usize = 32;
+
+/// Everything that a combine task is given.
+pub struct CombineTask {
+    pub plan: Arc<Plan>,
+    pub job: JobContext,
+    pub spec: Arc<JobSpec>,
+    pub scope: Scope,
+    /// Nothing is read or passed on while the watermark is above this; see [`Gate`].
+    pub watermark_max: watch::Receiver<i64>,
+    pub start: Arc<StartMark>,
+    /// The logs of all source topics, by [`streamgauge_aggregator::flow::source_id`].
+    pub sources: BTreeMap<i32, Arc<dyn JobLog>>,
+    pub readers: Readers,
+    /// The internal topic's logs, by partition.
+    pub internals: Vec<Arc<dyn JobLog>>,
+    pub merges: Vec<MergeHandle>,
+    pub times: SourceTimes,
+    /// For flows: the time that each merge task waits for.
+    pub awaited: watch::Receiver<Vec<Option<i64>>>,
+    /// For trees: the watermark that merge needs next. It is looked at with every tick.
+    pub next_final: watch::Receiver<Option<i64>>,
+    /// Jobs that read this one's results ask here for a time that its watermark is to reach.
+    pub derived_times: Arc<DerivedTimes>,
+    pub pauses: Arc<Pauses>,
+    pub clock: Clock,
+    pub status: Arc<StatusCell>,
+    pub refusals: watch::Receiver<u64>,
+    pub stop: watch::Receiver<bool>,
+}
+
+/// Why a combiner has ended.
+enum End {
+    Stopped,
+    /// The combiner no longer knows what merge has. A new one asks for it.
+    StartAnew(String),
+    /// A source topic has more partitions than the job reads.
+    Outgrown,
+}
+
+struct Running<'a> {
+    task: &'a mut CombineTask,
+    combiner: Combiner<Plan>,
+    activity: Arc<Activity>,
+    /// See `JobCluster::result_bytes_max`. It is looked up again when `settings` changes.
+    result_bytes_max: Option<usize>,
+    settings: watch::Receiver<u64>,
+    delegation: Delegation,
+    mirrors: Mirrors,
+    losses: Losses,
+    epochs: Vec<i32>,
+    /// The high watermarks of the sources when they were last looked at.
+    ends: Vec<i64>,
+    in_flight: FuturesOrdered<BoxFuture<'static, Result<usize, LogError>>>,
+    in_flight_bytes: usize,
+    flushed_at_ms: i64,
+    published_at_ms: i64,
+    /// How many of the combiner's bad records the job's status has, by reason.
+    bad_published: BTreeMap<Cow<'static, str>, u64>,
+    /// The combiner's watermark at the last flush.
+    flushed_watermark: i64,
+    /// True if records were read since the last flush.
+    dirty: bool,
+    /// See [`Running::take_batches`].
+    is_outgrown: bool,
+    /// When the clock ends the next window, or when somebody is to be asked again whether it has.
+    time_due_ms: Option<i64>,
+}
+
+impl CombineTask {
+    /// Runs until it is told to stop. Starts anew by itself where that solves the problem.
+    pub async fn run(mut self) -> Result<(), JobError> {
+        let mut stop = self.stop.clone();
+        let mut is_job_start = true;
+        loop {
+            let states = tokio::select! {
+                biased;
+                _ = stop.wait_for(|stop| *stop) => return Ok(()),
+                states = states(&self.merges) => states?,
+            };
+            tokio::select! {
+                biased;
+                _ = stop.wait_for(|stop| *stop) => return Ok(()),
+                checked = self.check_sources(&states, is_job_start) => checked?,
+            }
+            is_job_start = false;
+            // Refusals up to now concern the previous combiner.
+            self.refusals.mark_unchanged();
+            let mut running = Running::start(&mut self, states)?;
+            let ended = running.run().await;
+            running.drain().await;
+            match ended? {
+                End::Stopped => return Ok(()),
+                End::Outgrown => {
+                    logging::info!(topic = %self.plan.topic, "aggregation waits to read new partitions");
+                    // The supervisor restarts the job with them.
+                    drop(stop.wait_for(|stop| *stop).await);
+                    return Ok(());
+                }
+                // The whole job waits for disk space, and says so.
+                End::StartAnew(reason) if streamgauge_replica::space::is_refusal(&reason) => {
+                    return Err(JobError::Retry(reason));
+                }
+                End::StartAnew(reason) => {
+                    logging::info!(topic = %self.plan.topic, reason, "combining starts anew");
+                }
+            }
+            tokio::select! {
+                biased;
+                _ = stop.wait_for(|stop| *stop) => return Ok(()),
+                () = tokio::time::sleep(Duration::from_millis(100)) => {}
+            }
+        }
+    }
+
+    fn losses(&self, states: &[MergeState], now_ms: i64) -> Losses {
+        let covers = states.iter().flat_map(|state| &state.covers);
+        let begun = BTreeSet::from_iter(covers.map(|(source, _)| *source));
+        let new = self.sources.keys().filter(|source| !begun.contains(source));
+        let stored = states.iter().flat_map(|state| &state.current_at_ms);
+        Losses::new(
+            &self.job.cluster,
+            &self.plan,
+            self.spec.inputs.iter().map(|input| input.topic.topic_id),
+            self.scope.history_to.clone(),
+            stored.copied().chain(new.map(|source| (*source, now_ms))),
+        )
+    }
+
+    /// Fails if a source partition is older than the state. This must precede the first flush,
+    /// whose covers replace the leader epochs that show it.
+    fn check_sources(
+        &self,
+        states: &[MergeState],
+        is_job_start: bool,
+    ) -> BoxFuture<'_, Result<(), JobError>> {
+        let (topics, mut checks) = (self.plan.source_topics(), Vec::new());
+        let covers = states.iter().map(|state| state.covers.iter().copied());
+        let covers = Vec::from_iter(covers.map(BTreeMap::from_iter));
+        for (&source, log) in &self.sources {
+            let input = split_source(source).0;
+            let (Some(&topic), Some(spec)) = (topics.get(input), self.spec.inputs.get(input))
+            else {
+                continue;
+            };
+            let covers = covers.iter().filter_map(|of| of.get(&source).copied());
+            let partition = SourcePartition {
+                topic,
+                topic_id: spec.topic.topic_id,
+                source,
+                log: Arc::clone(log),
+                progress: Progress::new(self.start.start_offset(source), covers),
+            };
+            checks.push(
+                partition
+                    .find_rewind(&*self.job.cluster, is_job_start)
+                    .boxed(),
+            );
+        }
+        let remedy = begin_anew(&self.spec, &self.plan);
+        let checks = stream::iter(checks).buffer_unordered(CHECKS_IN_FLIGHT_MAX);
+        let mut checks = checks.boxed();
+        Box::pin(async move {
+            while let Some(rewind) = checks.next().await {
+                if let Some(cause) = rewind? {
+                    return Err(JobError::Permanent(format!("{cause}; {remedy}")));
+                }
+            }
+            Ok(())
+        })
+    }
+}
+
+impl<'a> Running<'a> {
+    fn start(task: &'a mut CombineTask, states: Vec<MergeState>) -> Result<Running<'a>, JobError> {
+        let count = |logs: usize| i32::try_from(logs).unwrap_or(i32::MAX);
+        let config = CombinerConfig {
+            combiner_id: task.job.config.broker_id,
+            // Larger batches are read in pieces, and by no remote worker.
+            decompressed_bytes_max: WHOLE_BYTES_MAX,
+            ..CombinerConfig::new(count(task.internals.len()), count(task.sources.len()))
+        };
+        let mut combiner = Combiner::new(Arc::clone(&task.plan), config);
+        combiner.set_scope(task.scope.clone());
+        if task.spec.gate != Gate::Open {
+            combiner.report_only_by_watermark();
+        }
+        let now_ms = (task.clock)();
+        let losses = task.losses(&states, now_ms);
+        let reached_ms = states.iter().map(|state| state.watermark).max();
+        for (index, state) in (0..).zip(states) {
+            combiner
+                .set_internal_state(index, state.covers, state.watermark, state.open_panes)
+                .map_err(combine_error)?;
+        }
+        let mut epochs = Vec::with_capacity(task.sources.len());
+        for (&partition, source) in &task.sources {
+            let start_offset = task.start.start_offset(partition);
+            let leader_epoch = source.leader_epoch();
+            combiner.assign_source(partition, leader_epoch, start_offset, now_ms);
+            task.times
+                .begin(&mut combiner, partition, reached_ms)
+                .map_err(combine_error)?;
+            epochs.push(leader_epoch);
+        }
+        let mut settings = task.job.cluster.changes();
+        settings.mark_changed();
+        Ok(Running {
+            activity: task
+                .job
+                .cluster
+                .crash_detector()
+                .activity(&task.plan.topic, task.spec.first_producer_id),
+            result_bytes_max: None,
+            settings,
+            delegation: Delegation::new(task.job.clone(), Arc::clone(&task.spec)),
+            mirrors: Mirrors::new(&task.plan, &task.job.cluster, &task.sources),
+            losses,
+            ends: vec![0; epochs.len()],
+            task,
+            combiner,
+            epochs,
+            in_flight: FuturesOrdered::new(),
+            in_flight_bytes: 0,
+            flushed_at_ms: i64::MIN,
+            published_at_ms: i64::MIN,
+            bad_published: BTreeMap::new(),
+            flushed_watermark: i64::MIN,
+            dirty: false,
+            is_outgrown: false,
+            time_due_ms: None,
+        })
+    }
+
+    async fn run(&mut self) -> Result<End, JobError> {
+        let notify = Arc::new(Notify::new());
+        let mut stop = self.task.stop.clone();
+        let derived_times = Arc::clone(&self.task.derived_times);
+        let mut read_at_ms = i64::MIN;
+        loop {
+            if *stop.borrow_and_update() {
+                // Send what was read, so that the next start has little to read again.
+                self.combiner.send_all_covers();
+                self.flush().await?;
+                return Ok(End::Stopped);
+            }
+            if self.is_outgrown {
+                return Ok(End::Outgrown);
+            }
+            for source in self.task.sources.values() {
+                source.wake(&notify);
+            }
+            if let Some(reason) = self.lost_leadership().or_else(|| self.receded_end()) {
+                return Ok(End::StartAnew(reason));
+            }
+            let held_back = self.is_held_back();
+            let progressed = !held_back && self.read_next().await?;
+            let now_ms = (self.task.clock)();
+            self.advance_time(now_ms)?;
+            self.close_at_the_end().map_err(combine_error)?;
+            if !held_back && now_ms >= self.flush_at_ms(progressed) {
+                self.flush().await?;
+            } else if now_ms.saturating_sub(self.published_at_ms) >= QUIET_TICK_MS {
+                // The lag grows while the job is held back.
+                self.publish(now_ms);
+            }
+            if progressed {
+                read_at_ms = now_ms;
+                // Let other tasks run between two chunks.
+                tokio::task::yield_now().await;
+            }
+            let flush_at_ms = match held_back {
+                true => now_ms.saturating_add(RESULT_INTERVAL_MS),
+                false => self.flush_at_ms(progressed),
+            };
+            let grace_ends_at_ms = self
+                .combiner
+                .grace_ends_at_ms()
+                .filter(|at_ms| *at_ms > now_ms);
+            let due_ms = [self.time_due_ms, grace_ends_at_ms].into_iter().flatten();
+            let wake_at_ms = due_ms.fold(flush_at_ms, i64::min);
+            // Without a limit, a clock that is set back would hold up everything.
+            let wait_ms = wake_at_ms.saturating_sub(now_ms).clamp(1, WAIT_MS_MAX);
+            tokio::select! {
+                biased;
+                changed = stop.changed() => if changed.is_err() { return Ok(End::Stopped); },
+                Ok(()) = self.task.refusals.changed() => {
+                    return Ok(End::StartAnew("merge has refused a batch".to_owned()));
+                }
+                Some(answer) = self.in_flight.next() => match answer {
+                    Ok(bytes) => self.in_flight_bytes = self.in_flight_bytes.saturating_sub(bytes),
+                    Err(error) => return Ok(End::StartAnew(format!("partials cannot be appended: {error}"))),
+                },
+                Some(answer) = self.task.times.next_answer() => {
+                    self.take_time(answer)?;
+                }
+                Some(()) = self.delegation.next_answer() => {}
+                () = self.mirrors.follow() => {}
+                () = std::future::ready(()), if progressed => {}
+                Ok(()) = self.task.awaited.changed() => {}
+                () = shared_reads::more_records(&notify, read_at_ms, now_ms), if !held_back => {}
+                () = derived_times.wanted.notified(), if !held_back => {}
+                () = tokio::time::sleep(Duration::from_millis(wait_ms.unsigned_abs())) => {}
+            }
+        }
+    }
+
+    /// When to flush next, if nothing else happens. `is_busy` says that there are unread records.
+    fn flush_at_ms(&self, is_busy: bool) -> i64 {
+        let hold_ms = match self.task.plan.emission {
+            Emission::Every(interval_ms) => interval_ms.min(self.task.job.config.flush_interval_ms),
+            Emission::OnClose | Emission::OnChange => self.task.job.config.flush_interval_ms,
+        };
+        let after_ms = match self.combiner.due() {
+            _ if self.combiner.is_full() => return i64::MIN,
+            Due::Result if !is_busy && self.combiner.watermark() > self.flushed_watermark => {
+                return i64::MIN;
+            }
+            Due::Result | Due::Refinement if self.dirty => RESULT_INTERVAL_MS.min(hold_ms),
+            _ if self.dirty => hold_ms,
+            _ => QUIET_TICK_MS,
+        };
+        self.flushed_at_ms.saturating_add(after_ms)
+    }
+
+    fn is_at_gate(&self) -> bool {
+        self.combiner.watermark() > *self.task.watermark_max.borrow()
+    }
+
+    /// Waits until everything sent is answered, whatever the answers are. Otherwise a late append
+    /// could surprise the next combiner.
+    async fn drain(&mut self) {
+        while self.in_flight.next().await.is_some() {}
+    }
+
+    fn lost_leadership(&self) -> Option<String> {
+        let mut sources = self.task.sources.iter().zip(&self.epochs);
+        sources.find_map(|((partition, source), epoch)| {
+            let now = source.leader_epoch();
+            (now != *epoch).then(|| {
+                format!("source partition {partition} is in leader epoch {now} after {epoch}")
+            })
+        })
+    }
+
+    /// A partition that was restored while the job ran may come back in the same leader epoch.
+    fn receded_end(&mut self) -> Option<String> {
+        let mut sources = self.task.sources.iter().zip(&mut self.ends);
+        sources.find_map(|((partition, source), end)| {
+            let before = std::mem::replace(end, source.high_watermark());
+            (*end < before)
+                .then(|| format!("source partition {partition} ends at {end} after {before}"))
+        })
+    }
+
+    /// True while the internal logs or the merge tasks cannot take more.
+    fn is_held_back(&self) -> bool {
+        let lags = self
+            .task
+            .internals
+            .iter()
+            .zip(&self.task.merges)
+            .any(|(log, merge)| {
+                let applied = merge.applied.load(Ordering::Acquire);
+                log.high_watermark().saturating_sub(applied) > MERGE_LAG_MAX
+            });
+        lags || self.is_at_gate() || self.in_flight_bytes >= IN_FLIGHT_BYTES_MAX
+    }
+}
+
+fn combine_error(error: CombineError) -> JobError {
+    JobError::Retry(error.to_string())
+}

@@ -1,0 +1,86 @@
+//! Publishes the positions and counters of a combine task in the job's status.
+
+use std::collections::BTreeMap;
+
+use streamgauge_aggregator::watermark::least_active;
+
+use super::Running;
+use crate::account::Sent;
+use crate::status::{CombineStatus, RecordExample, SourceStatus};
+
+impl Running<'_> {
+    pub(super) fn publish(&mut self, now_ms: i64) {
+        self.published_at_ms = now_ms;
+        self.task.readers.expire(now_ms);
+        self.publish_bad_records();
+        let counters = self.combiner.counters();
+        let states: BTreeMap<_, _> = self.combiner.source_watermarks().collect();
+        let least = least_active(states.values().copied());
+        let greatest = states.values().map(|state| state.watermark).max();
+        let mut sources = BTreeMap::new();
+        for (&partition, source) in &self.task.sources {
+            if let Some(state) = states.get(&partition) {
+                let next_offset = self.combiner.next_offset(partition).unwrap_or(0);
+                let end_offset = source.high_watermark().max(next_offset);
+                let is_least = !state.idle && Some(state.watermark) == least;
+                let status = SourceStatus {
+                    next_offset,
+                    end_offset,
+                    lag: end_offset - next_offset,
+                    watermark_ms: state.watermark,
+                    idle: state.idle,
+                    holds_back: is_least && Some(state.watermark) < greatest,
+                    has_leader: source.is_serving(),
+                    awaits_transaction: next_offset < end_offset
+                        && next_offset >= source.stable_offset(),
+                };
+                sources.insert(partition, status);
+            }
+        }
+        let combine = CombineStatus {
+            records_in: counters.records_in,
+            filtered: counters.filtered,
+            skipped: counters.observed.skipped,
+            late_candidates: counters.late_candidates,
+            rows_out: counters.rows_out,
+            bad_values: counters.observed.bad_values,
+            delegated: self.delegation.records(),
+            watermark_ms: self.combiner.watermark(),
+        };
+        self.task.status.update(|job| {
+            job.sources = sources;
+            job.combine = combine;
+        });
+        self.task.status.note_observed(&self.task.plan, counters);
+    }
+
+    /// Call this after a flush.
+    pub(super) fn publish_sent(&self) {
+        let sent = self.task.sources.keys().filter_map(|source| {
+            let sent = Sent {
+                flushed_to: self.combiner.next_offset(*source)?,
+                covered_to: self.combiner.sent_offsets(*source),
+            };
+            Some((*source, sent))
+        });
+        let sent = sent.collect();
+        self.task.status.books(|books| books.sent = sent);
+    }
+
+    /// Adds the combiner's new bad records to those of the job. A new combiner counts from 0, but
+    /// the job's status goes on.
+    fn publish_bad_records(&mut self) {
+        for (reason, bad) in &self.combiner.counters().bad {
+            let published = match self.bad_published.get_mut(reason) {
+                Some(published) => published,
+                None => self.bad_published.entry(reason.clone()).or_default(),
+            };
+            if bad.count > *published {
+                let latest = RecordExample::from(&bad.latest);
+                let more = bad.count - *published;
+                self.task.status.note_unreadable(reason, more, latest);
+                *published = bad.count;
+            }
+        }
+    }
+}

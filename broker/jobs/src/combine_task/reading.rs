@@ -1,0 +1,276 @@
+//! Chooses the source partition to read next, and folds a chunk of it.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use streamgauge_aggregator::combine::{Added, CombineError, Combiner};
+use streamgauge_aggregator::flow::split_source;
+use streamgauge_aggregator::job::Job as _;
+use streamgauge_aggregator::plan::Plan;
+use streamgauge_aggregator::version::Duty;
+use streamgauge_process::logging;
+use streamgauge_protocol::batch::BatchIter;
+use streamgauge_protocol::batch::pieces::Pieces;
+
+use super::{Running, combine_error};
+use crate::error::JobError;
+use crate::partitions::log::LogError;
+use crate::remote::delegation::Turn;
+use crate::source::losses::Lost;
+use crate::source::schemas;
+use crate::source::shared_reads::JobColumns;
+
+impl Running<'_> {
+    /// Reads a chunk of the partition with the lowest watermark. Returns false if all partitions
+    /// have been read to their ends.
+    pub(super) async fn read_next(&mut self) -> Result<bool, JobError> {
+        let now_ms = (self.task.clock)();
+        let lagging = self.mirrors.update(&mut self.combiner, now_ms);
+        self.task.pauses.set_of_link(lagging);
+        let mut available = Vec::new();
+        for (&partition, source) in &self.task.sources {
+            let next_offset = self.combiner.next_offset(partition).unwrap_or(0);
+            if self.delegation.turn(partition) != Turn::Read
+                || next_offset
+                    < source
+                        .stable_offset()
+                        .min(self.combiner.end_offset(partition))
+            {
+                available.push(partition);
+                self.combiner.has_unread(partition).map_err(combine_error)?;
+            } else if next_offset < source.high_watermark() || !source.is_serving() {
+                // Records may wait behind an open transaction, or in a producer until there is a
+                // leader. The rows of a table hold back nothing until they can be read.
+                if !self.is_table(partition) {
+                    self.combiner.has_unread(partition).map_err(combine_error)?;
+                }
+            } else if self.task.times.may_be_idle(partition) {
+                self.combiner
+                    .caught_up(partition, now_ms)
+                    .map_err(combine_error)?;
+            }
+        }
+        self.task
+            .times
+            .note_unread(&mut self.combiner, &available, now_ms)
+            .map_err(combine_error)?;
+        if self.task.spec.duty != Duty::Finish {
+            self.delegation
+                .ask(
+                    &mut self.combiner,
+                    &self.task.sources,
+                    &self.task.times,
+                    now_ms,
+                )
+                .map_err(combine_error)?;
+        }
+        available.retain(|partition| self.delegation.turn(*partition) != Turn::Held);
+        available.retain(|partition| self.mirrors.may_read(&self.combiner, *partition));
+        let Some(partition) = self.combiner.pick(&available) else {
+            return Ok(false);
+        };
+        match self.delegation.turn(partition) {
+            Turn::Read => {}
+            Turn::Await | Turn::Held => return Ok(false),
+            Turn::Add(broker) => {
+                self.dirty = true;
+                // A record with an unknown schema is read here; see `has_doubtful_dead_letters`.
+                self.task.plan.schemas.forget_unknown();
+                self.delegation
+                    .add(broker, &mut self.combiner, now_ms)
+                    .map_err(combine_error)?;
+                return Ok(true);
+            }
+        }
+        let end_offset = self
+            .task
+            .sources
+            .get(&partition)
+            .map(|source| source.high_watermark());
+        self.read_from(partition, now_ms).await?;
+        // A busy table would otherwise hold back the time in every flush that its records cause.
+        if self.is_table(partition) && self.combiner.next_offset(partition) >= end_offset {
+            self.combiner
+                .caught_up(partition, now_ms)
+                .map_err(combine_error)?;
+        }
+        Ok(true)
+    }
+
+    fn is_table(&self, partition: i32) -> bool {
+        self.task.plan.is_table(partition)
+    }
+
+    async fn read_from(&mut self, partition: i32, mut now_ms: i64) -> Result<(), JobError> {
+        let Some(source) = self.task.sources.get(&partition) else {
+            return Ok(());
+        };
+        let source = Arc::clone(source);
+        self.task
+            .times
+            .begin_read(&mut self.combiner, partition, now_ms)
+            .map_err(combine_error)?;
+        let offset = self.combiner.next_offset(partition).unwrap_or(0);
+        let read = self.task.readers.read(&*source, partition, offset, now_ms);
+        let (chunk, decoded) = match read.await {
+            Ok(read) => read,
+            Err(LogError::OutOfRange { start_offset, .. }) if start_offset > offset => {
+                let missed = self.losses.deleted(partition, offset..start_offset);
+                self.expect_missed(partition, missed);
+                self.dirty = true;
+                return self
+                    .combiner
+                    .skip_to(partition, start_offset)
+                    .map_err(combine_error);
+            }
+            Err(error) => return Err(JobError::retry("the source cannot be read", error)),
+        };
+        let missed = self.losses.in_chunk(partition, &chunk, offset, now_ms);
+        let missed = missed.await;
+        self.expect_missed(partition, missed);
+        self.dirty = true;
+        self.task.plan.schemas.forget_unknown();
+        let mut slices = &chunk.slices[..];
+        if let Some(JobColumns { columns, places }) = &decoded {
+            while !self
+                .add(partition, |combiner| {
+                    combiner.add_columns(partition, columns, places, now_ms)
+                })
+                .map_err(combine_error)?
+            {
+                if !self.unblock(partition, &mut now_ms).await? {
+                    return Ok(());
+                }
+            }
+            slices = columns.rest();
+        }
+        for slice in slices {
+            for batch in BatchIter::new(slice.clone()) {
+                let (_, batch) = batch.map_err(|error| {
+                    JobError::Retry(format!(
+                        "source partition {partition} at offset {offset}: {error}"
+                    ))
+                })?;
+                // A large batch may fill the combiner several times: flush each time.
+                while !self.add_batch(partition, &batch, now_ms).await? {
+                    if !self.unblock(partition, &mut now_ms).await? {
+                        return Ok(());
+                    }
+                }
+            }
+        }
+        if self.has_doubtful_dead_letters() {
+            self.flush_in_order(partition).await?;
+        }
+        self.combiner
+            .skip_to(partition, chunk.read_to(offset))
+            .map_err(combine_error)
+    }
+
+    fn expect_missed(&mut self, partition: i32, missed: Lost) {
+        if let (Some((first, cause)), Some((last, _))) = (missed.first(), missed.last()) {
+            let (input, index) = split_source(partition);
+            let source = self.task.plan.source_topics().get(input).copied();
+            logging::warn!(
+                topic = %self.task.plan.topic, source, partition = index, offset = first.start,
+                to_offset = last.end, ?cause,
+                "records were deleted from the source before they were read"
+            );
+        }
+        self.combiner.expect_missed(partition, missed);
+    }
+
+    async fn add_batch(
+        &mut self,
+        partition: i32,
+        batch: &Bytes,
+        now_ms: i64,
+    ) -> Result<bool, JobError> {
+        let add = |combiner: &mut Combiner<Plan>| combiner.add_batch(partition, batch, now_ms);
+        match self.add(partition, add) {
+            Err(error) if error.is_too_large() => {}
+            added => return added.map_err(combine_error),
+        }
+        // The pieces are dropped before a flush, which can wait for as long as merge does.
+        let unreadable = |error: &dyn std::fmt::Display| {
+            JobError::Retry(format!("source partition {partition}: {error}"))
+        };
+        let pieces = Pieces::open_waiting(batch).await;
+        let pieces = pieces.map_err(|error| unreadable(&error))?;
+        let held_bytes = pieces.reserved_bytes();
+        for piece in pieces {
+            let piece = piece.map_err(|error| unreadable(&error))?;
+            let copies = self
+                .task
+                .plan
+                .reserve_for_copies(partition, &piece, held_bytes);
+            let _copies = copies.map_err(|error| unreadable(&error))?;
+            let add = |combiner: &mut Combiner<Plan>| combiner.add_piece(partition, &piece, now_ms);
+            if !self.add(partition, add).map_err(combine_error)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Adds records of a partition to the combiner. Returns false if it stopped before the end.
+    fn add(
+        &mut self,
+        partition: i32,
+        add: impl FnOnce(&mut Combiner<Plan>) -> Result<Added, CombineError>,
+    ) -> Result<bool, CombineError> {
+        let offset = self.combiner.next_offset(partition).unwrap_or(0);
+        let added = self
+            .activity
+            .during("combine", partition, offset, || add(&mut self.combiner));
+        Ok(added?.complete)
+    }
+
+    /// Does what the combiner has stopped for. Returns false if the job is stopped first.
+    async fn unblock(&mut self, partition: i32, now_ms: &mut i64) -> Result<bool, JobError> {
+        match self.combiner.missing_schema() {
+            None if self.is_at_gate() => return Ok(false),
+            None => self.flush_in_order(partition).await?,
+            Some(id) if self.wait_for_schema(id, partition).await? => *now_ms = (self.task.clock)(),
+            Some(_) => return Ok(false),
+        }
+        self.dirty = true;
+        Ok(true)
+    }
+
+    /// Asks for a schema until the registry answers. Returns false if the job is stopped first. No
+    /// partition is read meanwhile, and the clock ends no window.
+    async fn wait_for_schema(&mut self, id: i32, source_partition: i32) -> Result<bool, JobError> {
+        let mut stop = self.task.stop.clone();
+        let mut has_failed = false;
+        loop {
+            let (registry, known) = (&*self.task.job.config.registry, &self.task.plan.schemas);
+            let fetching = async {
+                if has_failed {
+                    tokio::time::sleep(schemas::RETRY_INTERVAL).await;
+                }
+                schemas::fetch(registry, id, known).await
+            };
+            let failure = tokio::select! {
+                biased;
+                _ = stop.wait_for(|stop| *stop) => None,
+                fetched = fetching => match fetched {
+                    Ok(()) => break,
+                    Err(reason) => Some(reason),
+                },
+            };
+            // The records before this one may have ended windows.
+            self.flush_in_order(source_partition).await?;
+            if failure.is_none() {
+                return Ok(false);
+            }
+            self.task.pauses.set_of_combine(failure);
+            self.await_commits().await?;
+            has_failed = true;
+        }
+        if has_failed {
+            self.task.pauses.set_of_combine(None);
+        }
+        Ok(true)
+    }
+}

@@ -1,0 +1,90 @@
+//! Moves the combiner's watermark without records: by the clock, and at the end of a version.
+
+use streamgauge_aggregator::combine::CombineError;
+use streamgauge_aggregator::combine::due::Due;
+use streamgauge_aggregator::watermark::least_active;
+
+use super::{Running, combine_error};
+use crate::error::JobError;
+use crate::source::source_time::Answer;
+use crate::status::JobState;
+
+impl Running<'_> {
+    /// Ends the windows that are over by the clock, if the job's event times allow that.
+    pub(super) fn advance_time(&mut self, now_ms: i64) -> Result<(), JobError> {
+        self.time_due_ms = None;
+        for (partition, time) in self.task.awaited.borrow_and_update().iter().enumerate() {
+            self.combiner.note_awaited(partition, *time);
+        }
+        let wanted_ms = self.task.derived_times.wanted_ms();
+        let wanted_ms = wanted_ms.map(|time| time.saturating_add(self.task.plan.result_delay_ms()));
+        if let Some(wanted_ms) = wanted_ms {
+            self.combiner.want_report(wanted_ms);
+        }
+        if !self.task.times.are_known() {
+            return Ok(());
+        }
+        let reached_ms = self.reached_ms();
+        let of_window = self.combiner.first_end().map(|end| end.saturating_sub(1));
+        let mut targets = Vec::from_iter(of_window);
+        targets.extend(wanted_ms);
+        targets.extend(*self.task.next_final.borrow());
+        targets.retain(|target| *target > reached_ms);
+        if targets.is_empty() {
+            return Ok(());
+        }
+        let (sources, times) = (&self.task.sources, &mut self.task.times);
+        self.time_due_ms = times
+            .advance(&mut self.combiner, sources, &targets, now_ms)
+            .map_err(combine_error)?;
+        let reached_ms = self.reached_ms();
+        let is_reached = targets.iter().any(|target| *target <= reached_ms);
+        if is_reached && self.combiner.due() == Due::Nothing {
+            // Another job waits for this time. Nothing else would pass it on before the next tick.
+            self.flushed_at_ms = i64::MIN;
+        }
+        Ok(())
+    }
+
+    /// The watermark that a flush would give merge. The combiner's own is higher if it has passed
+    /// an idle partition that became active again before the flush.
+    fn reached_ms(&self) -> i64 {
+        let sources = self.combiner.source_watermarks().map(|(_, state)| state);
+        let least_ms = least_active(sources).unwrap_or(i64::MAX);
+        least_ms.min(self.combiner.watermark())
+    }
+
+    /// A version that ends at offsets reports all its windows once it is there.
+    pub(super) fn close_at_the_end(&mut self) -> Result<(), CombineError> {
+        let (combiner, mut sources) = (&mut self.combiner, self.task.sources.keys());
+        if let Some(close_ms) = self
+            .task
+            .spec
+            .version
+            .end
+            .as_ref()
+            .and_then(|cut| cut.close_ms)
+            && sources
+                .clone()
+                .all(|source| combiner.next_offset(*source) >= Some(combiner.end_offset(*source)))
+        {
+            sources.try_for_each(|source| combiner.advance_watermark(*source, close_ms))?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn take_time(&mut self, answer: Answer) -> Result<(), JobError> {
+        let now_ms = (self.task.clock)();
+        let times = &mut self.task.times;
+        times
+            .take(answer, &mut self.combiner, now_ms)
+            .map_err(combine_error)?;
+        let refusal = times.refusal();
+        self.task.status.update(|job| {
+            if job.state == JobState::Running {
+                job.reason = refusal;
+            }
+        });
+        Ok(())
+    }
+}

@@ -1,0 +1,242 @@
+//! Decides which of the [holes](super::holes) in a source partition are input that a job has missed.
+//!
+//! - Holes below the partition's end at the job's start are no loss: the job began with what was
+//!   there.
+//! - Of a stream, every removed record is missed. Compaction also removes aborted records and old
+//!   markers, and leaves no trace of what it has removed, so the count is an upper bound.
+//! - Of a changelog, only tombstones are missed, since any other record has a successor. A
+//!   tombstone stays for at least `delete.retention.ms`. So holes count only if the job has not
+//!   been current for that long, which is the bound that Kafka gives every consumer.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use streamgauge_aggregator::changelog::Changelog;
+use streamgauge_aggregator::check::SourceTopic;
+use streamgauge_aggregator::combine::Combiner;
+use streamgauge_aggregator::combine::tally::Cause;
+use streamgauge_aggregator::flow::split_source;
+use streamgauge_aggregator::plan::Plan;
+use streamgauge_aggregator::version::Bounds;
+use tokio::sync::watch;
+use uuid::Uuid;
+
+use super::holes::{Hole, holes};
+use crate::partitions::cluster::JobCluster;
+use crate::partitions::log::{Chunk, JobLog};
+
+/// A job that reads a changelog's history gets this much longer than `delete.retention.ms`.
+/// Otherwise no reset could end the warning if that setting is very short.
+const HISTORY_GRACE_MS: i64 = 60_000;
+/// The time at which the job was current is stored this many times per `delete.retention.ms`, and
+/// at most once a second.
+const STORES_PER_RETENTION: i64 = 8;
+const STORE_INTERVAL_MS_MIN: i64 = 1_000;
+
+/// Offsets whose records are gone, in order.
+pub type Lost = Vec<(Range<i64>, Cause)>;
+
+/// The ways in which a topic can lose records before its log's end.
+#[derive(Debug, Clone, Copy)]
+pub struct Exposure {
+    topic_id: Uuid,
+    /// `delete.retention.ms`, if the topic is compacted.
+    tombstones_ms: Option<i64>,
+    /// True also after a promotion.
+    is_mirror: bool,
+}
+
+impl Exposure {
+    pub fn of(cluster: &dyn JobCluster, topic: &str, topic_id: Uuid) -> Exposure {
+        Exposure {
+            topic_id,
+            tombstones_ms: cluster.tombstone_retention_ms(topic),
+            is_mirror: cluster.mirror_start(topic_id, 0).is_some(),
+        }
+    }
+
+    /// What compaction or a link has lost of a chunk, whether or not a job needs it.
+    pub async fn lost(
+        self,
+        cluster: &dyn JobCluster,
+        partition: i32,
+        chunk: &Chunk,
+        offset: i64,
+    ) -> Lost {
+        if self.tombstones_ms.is_none() && !self.is_mirror {
+            return Vec::new();
+        }
+        let (holes, mut gaps) = (holes(chunk, offset), Vec::new());
+        if self.is_mirror && !holes.is_empty() {
+            // A link stores its gap in the metadata before it appends the padding.
+            cluster.catch_up().await;
+            gaps = cluster.mirror_gaps(self.topic_id, partition);
+        }
+        let mut lost = Vec::new();
+        for (offsets, hole) in holes {
+            let overlaps = gaps
+                .iter()
+                .map(|gap| gap.start.max(offsets.start)..gap.end.min(offsets.end));
+            let before = lost.len();
+            let overlaps = overlaps.filter(|overlap| !overlap.is_empty());
+            lost.extend(overlaps.map(|overlap| (overlap, Cause::NotMirrored)));
+            if lost.len() == before && hole == Hole::Compacted {
+                lost.push((offsets, Cause::Compacted));
+            }
+        }
+        lost
+    }
+}
+
+/// Watches the sources of one combiner.
+pub struct Losses {
+    cluster: Arc<dyn JobCluster>,
+    settings: watch::Receiver<u64>,
+    inputs: Vec<Input>,
+    history_to: Bounds,
+    /// By source partition, for compacted changelogs.
+    currency: BTreeMap<i32, Currency>,
+}
+
+struct Input {
+    topic: String,
+    /// True if the job needs only the last record of each key.
+    is_changelog: bool,
+    exposure: Exposure,
+}
+
+/// When a partition last had no record that the job has not read now.
+#[derive(Default)]
+struct Currency {
+    at_ms: Option<i64>,
+    stored_ms: Option<i64>,
+    /// An end of the partition that the job has yet to reach, and when it was the end.
+    awaited: Option<(i64, i64)>,
+}
+
+impl Losses {
+    /// `current_at_ms` has, by source partition, the times that merge has stored, and the present
+    /// one for a partition that the job begins to read.
+    pub fn new(
+        cluster: &Arc<dyn JobCluster>,
+        plan: &Plan,
+        topic_ids: impl Iterator<Item = Uuid>,
+        history_to: Bounds,
+        current_at_ms: impl Iterator<Item = (i32, i64)>,
+    ) -> Losses {
+        let inputs = plan.inputs().into_iter().zip(topic_ids);
+        let inputs = inputs.map(|((source, time), topic_id)| Input {
+            topic: source.topic.clone(),
+            is_changelog: time.is_none() || is_changelog(&**cluster, plan, &source.topic),
+            exposure: Exposure::of(&**cluster, &source.topic, topic_id),
+        });
+        let mut currency = BTreeMap::<i32, Currency>::new();
+        for (source, at_ms) in current_at_ms {
+            let known = &mut currency.entry(source).or_default().at_ms;
+            *known = Some(known.map_or(at_ms, |known| known.min(at_ms)));
+        }
+        Losses {
+            cluster: Arc::clone(cluster),
+            settings: cluster.changes(),
+            inputs: inputs.collect(),
+            history_to,
+            currency,
+        }
+    }
+
+    /// The missed offsets if the partition starts at `offsets.end`, and the job is at their start.
+    pub fn deleted(&self, source: i32, offsets: Range<i64>) -> Lost {
+        let (input, partition) = split_source(source);
+        let input = self.inputs.get(input);
+        // A new mirror deletes the offsets before the first one that it is to copy.
+        let first = input.and_then(|it| self.cluster.mirror_start(it.exposure.topic_id, partition));
+        let missed = offsets.start.max(first.unwrap_or(0))..offsets.end;
+        Vec::from_iter((!missed.is_empty()).then_some((missed, Cause::Deleted)))
+    }
+
+    /// The missed offsets of a chunk that was read from `offset`.
+    pub async fn in_chunk(&mut self, source: i32, chunk: &Chunk, offset: i64, now_ms: i64) -> Lost {
+        self.follow_settings();
+        let (input, partition) = split_source(source);
+        let Some(input) = self.inputs.get(input) else {
+            return Vec::new();
+        };
+        let finding = input
+            .exposure
+            .lost(&*self.cluster, partition, chunk, offset);
+        let mut lost = finding.await;
+        let history_to = self.history_to.of(source).unwrap_or(0);
+        let current_at_ms = self.currency.get(&source).and_then(|it| it.at_ms);
+        // How long ago the first tombstone that the job has not read may have expired.
+        let overdue_ms = input.exposure.tombstones_ms.map(|retention_ms| {
+            current_at_ms.map(|at_ms| now_ms.saturating_sub(at_ms).saturating_sub(retention_ms))
+        });
+        lost.retain_mut(|(offsets, cause)| {
+            if input.is_changelog && *cause == Cause::Compacted {
+                *cause = Cause::Tombstones;
+                match overdue_ms {
+                    None | Some(Some(..0)) => return false,
+                    Some(Some(HISTORY_GRACE_MS..)) => return true,
+                    Some(_) => {}
+                }
+            }
+            offsets.start = offsets.start.max(history_to);
+            !offsets.is_empty()
+        });
+        lost
+    }
+
+    /// Notes when the job is current in its compacted changelogs, and has merge store that.
+    pub fn follow(
+        &mut self,
+        combiner: &mut Combiner<Plan>,
+        sources: &BTreeMap<i32, Arc<dyn JobLog>>,
+        now_ms: i64,
+    ) {
+        self.follow_settings();
+        for (source, log) in sources {
+            let input = self.inputs.get(split_source(*source).0);
+            let input = input.filter(|input| input.is_changelog);
+            let Some(retention_ms) = input.and_then(|it| it.exposure.tombstones_ms) else {
+                continue;
+            };
+            let currency = self.currency.entry(*source).or_default();
+            if currency.awaited.is_none() && log.is_serving() {
+                currency.awaited = Some((log.high_watermark(), now_ms));
+            }
+            let is_reached =
+                |(end, _): &mut (i64, i64)| combiner.next_offset(*source) >= Some(*end);
+            let reached = currency.awaited.take_if(is_reached);
+            currency.at_ms = currency.at_ms.max(reached.map(|(_, at_ms)| at_ms));
+            let interval_ms = (retention_ms / STORES_PER_RETENTION).max(STORE_INTERVAL_MS_MIN);
+            let due_ms = currency.stored_ms.map(|ms| ms.saturating_add(interval_ms));
+            if let Some(at_ms) = currency.at_ms.filter(|at_ms| Some(*at_ms) >= due_ms) {
+                combiner.note_current(*source, at_ms);
+                currency.stored_ms = Some(at_ms);
+            }
+        }
+    }
+
+    fn follow_settings(&mut self) {
+        if self.settings.has_changed().unwrap_or(false) {
+            self.settings.mark_unchanged();
+            for input in &mut self.inputs {
+                input.exposure =
+                    Exposure::of(&*self.cluster, &input.topic, input.exposure.topic_id);
+            }
+        }
+    }
+}
+
+/// True if a later record of a key makes up for an earlier one. With `key: group`, it does not: the
+/// records are the results of different windows.
+fn is_changelog(cluster: &dyn JobCluster, plan: &Plan, topic: &str) -> bool {
+    let find = |topic: &str| {
+        let derived = cluster.derived_topic(topic);
+        SourceTopic::of(derived.as_ref().map(|derived| &*derived.declaration))
+    };
+    let reads_results = plan.latest.is_some() || plan.rules.is_some();
+    plan.reads_as_changelog(topic)
+        || reads_results && !Changelog::of(topic, &find).is_some_and(|it| it.is_keyed_by_group)
+}
