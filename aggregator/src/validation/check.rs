@@ -1,6 +1,8 @@
 //! Checks the topic config `aggregation` before it is accepted.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use super::change::{Change, check_change};
 pub use super::changelog::source_warnings;
@@ -209,7 +211,61 @@ pub fn compile_over(
     text: &str,
     find: impl Fn(&str) -> SourceTopic,
 ) -> Result<Plan, CompileFailure> {
-    let declaration = parse(text)?;
+    compile_parsed(topic, &parse(text)?, &find)
+}
+
+/// Like [`compile_over`], for stored rules whose source may have changed. Rules and annotations
+/// that no longer fit its results are left out, as long as one rule remains.
+pub fn compile_skipping_rules(
+    topic: &str,
+    text: &str,
+    find: impl Fn(&str) -> SourceTopic,
+) -> Result<Plan, CompileFailure> {
+    let mut declaration = parse(text)?;
+    let failure = match compile_parsed(topic, &declaration, &find) {
+        Err(failure @ CompileFailure::Mistakes(_)) if !declaration.rules.is_empty() => failure,
+        compiled => return compiled,
+    };
+    let SourceTopic::Derived(source) = find(&declaration.from.topic) else {
+        return Err(failure);
+    };
+    let skipped = remove_misfits(&mut declaration, &parse(&source)?);
+    if declaration.rules.is_empty() {
+        return Err(failure);
+    }
+    let mut plan = compile_parsed(topic, &declaration, &find)?;
+    if let Some(rules) = &mut plan.rules {
+        Arc::make_mut(rules).skipped = skipped;
+    }
+    Ok(plan)
+}
+
+/// Removes the rules and annotations that do not fit the results of `source`. Returns the names of
+/// these rules, each with the cause.
+pub fn remove_misfits(alerts: &mut Declaration, source: &Declaration) -> BTreeMap<String, String> {
+    let (mut fitting, mut removed) = (Vec::new(), BTreeMap::new());
+    for mut rule in std::mem::take(&mut alerts.rules) {
+        alerts.rules = vec![rule.clone()];
+        let mut mistakes = compile_rules(alerts, source).err().unwrap_or_default();
+        let annotations = format!("rules.{}.annotations.", rule.alert.text);
+        mistakes.retain(|mistake| {
+            let annotation = mistake.field.strip_prefix(&annotations);
+            annotation.is_none_or(|name| rule.annotations.shift_remove(name).is_none())
+        });
+        match mistakes.into_iter().next() {
+            Some(mistake) => drop(removed.insert(rule.alert.text, mistake.reason)),
+            None => fitting.push(rule),
+        }
+    }
+    alerts.rules = fitting;
+    removed
+}
+
+fn compile_parsed(
+    topic: &str,
+    declaration: &Declaration,
+    find: &impl Fn(&str) -> SourceTopic,
+) -> Result<Plan, CompileFailure> {
     if declaration.topic != topic {
         return Err(CompileFailure::Mistakes(format!(
             "{FILE_NAME}: topic: the declaration is of '{}', but this topic is '{topic}'",
@@ -217,7 +273,7 @@ pub fn compile_over(
         )));
     }
     if declaration.rules.is_empty() {
-        return Plan::compile(&declaration).map_err(|mistakes| in_lines(&mistakes));
+        return Plan::compile(declaration).map_err(|mistakes| in_lines(&mistakes));
     }
     let source = &declaration.from.topic;
     let text = match find(source) {
@@ -240,8 +296,8 @@ pub fn compile_over(
         ))
     };
     let made_by = parse(&text).map_err(of_source)?;
-    let plan = compile_rules_over(&declaration, &made_by, |source| {
-        source_disorder_ms(source, &find, &Cell::new(CHAIN_JOBS_MAX))
+    let plan = compile_rules_over(declaration, &made_by, |source| {
+        source_disorder_ms(source, find, &Cell::new(CHAIN_JOBS_MAX))
     });
     plan.map_err(|mistakes| in_lines(&mistakes))
 }

@@ -32,6 +32,7 @@ use serde_json::{Map, Value};
 use super::bounds;
 pub use super::hash::digest;
 use super::hash::{HASH_START, hash_labels, hash_text};
+use super::template::for_people;
 
 /// The label that has the alert's name, for Alertmanager and whoever speaks its language.
 pub const ALERT_NAME: &str = "alertname";
@@ -311,7 +312,7 @@ impl Change {
         match written.find(|text| !text.is_empty()) {
             Some(text) => text.clone(),
             None if self.value.is_null() => self.expr.clone(),
-            None => format!("{}, now {}", self.expr, text(self.value.clone())),
+            None => format!("{}, now {}", self.expr, rounded_text(&self.value)),
         }
     }
 }
@@ -328,6 +329,14 @@ pub fn text(value: Value) -> String {
     match value {
         Value::String(text) => text,
         other => other.to_string(),
+    }
+}
+
+/// Like [`text`], with a number rounded as in annotations.
+pub fn rounded_text(value: &Value) -> String {
+    match value.as_f64().filter(|_| value.is_f64()) {
+        Some(number) => for_people(&crate::types::value::Value::Double(number)),
+        None => text(value.clone()),
     }
 }
 

@@ -270,8 +270,7 @@ impl Judge {
                 usuals: &[],
             };
             for (rule, alert) in rules.iter().zip(&mut before) {
-                let reason = "the rule was changed or taken away".to_string();
-                alert.end(&sight, rule, Some(reason), said);
+                alert.end(&sight, rule, Some(later.end_reason(rule)), said);
             }
         }
         (self.history, self.asleep) = (History::default(), None);

@@ -23,10 +23,13 @@ mod hash;
 mod history;
 mod judge;
 mod record;
+mod refresh;
 mod rule;
 mod state;
 mod table;
 mod template;
+
+use std::collections::BTreeMap;
 
 use super::job::Job;
 use super::plan::Plan;
@@ -68,6 +71,8 @@ pub struct Rules {
     source: Plan,
     /// The aggregates of a window without records; `None` if there are no such windows.
     empty: Option<Vec<Accumulator>>,
+    /// See [`Rules::skipped`].
+    pub(crate) skipped: BTreeMap<String, String>,
 }
 
 impl Rules {
@@ -132,7 +137,33 @@ impl Rules {
             empty: matches!(silence, Silence::NoRecords | Silence::Unknown)
                 .then(|| empty_row(source.functions())),
             source,
+            skipped: BTreeMap::new(),
         })
+    }
+
+    /// The declared rules that do not fit the source's results, each with the cause. See
+    /// [`crate::validation::check::compile_skipping_rules`].
+    pub fn skipped(&self) -> &BTreeMap<String, String> {
+        &self.skipped
+    }
+
+    /// The `reason` for the alerts of an earlier rule that end when these rules take over.
+    fn end_reason(&self, earlier: &Rule) -> String {
+        match self.skipped.contains_key(&earlier.alert) {
+            true => "the rule can no longer be evaluated".to_owned(),
+            false => "the rule was changed or taken away".to_owned(),
+        }
+    }
+
+    /// The first whole window after a time, if a rule is to fire when that has no result although
+    /// there has never been one. This needs a source without groups: others cannot be guessed.
+    pub fn first_expected_window(&self, after_ms: i64) -> Option<Window> {
+        let is_expected = self.source.group_by.is_empty()
+            && self.empty.is_some()
+            && self.rules.iter().any(Rule::fires_without_data);
+        let present = self.windows.next_ending_after(after_ms)?;
+        let next = self.windows.next_ending_after(present.end());
+        next.filter(|_| is_expected)
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &Rule> {

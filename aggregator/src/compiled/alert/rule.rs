@@ -379,6 +379,10 @@ impl Rule {
         self.no_data == NoData::Zero
     }
 
+    pub(super) fn fires_without_data(&self) -> bool {
+        self.no_data == NoData::Firing
+    }
+
     /// What the rule says of a group's result in a window. Without records there is none, unless
     /// the rule looks at zeros instead.
     pub(super) fn judge(&self, result: Option<&Row<'_>>, usual: Option<&Usual>) -> Verdict {

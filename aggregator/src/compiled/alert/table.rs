@@ -127,8 +127,7 @@ impl RowAlerts {
             self.alerts = continued.collect();
             look(rules, group, tick, self.row.as_deref(), &[], |sight, _| {
                 for (rule, RuleAlert { alert, .. }) in rules.iter().zip(&mut before) {
-                    let reason = "the rule was changed or taken away".to_owned();
-                    alert.end(sight, rule, Some(reason), said);
+                    alert.end(sight, rule, Some(later.end_reason(rule)), said);
                 }
             });
         }

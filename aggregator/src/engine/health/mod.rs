@@ -170,6 +170,31 @@ pub fn of_results(plan: &Plan, results: impl IntoIterator<Item = impl AsRef<str>
     warnings.collect()
 }
 
+/// A warning for each rule of an alert topic's plan that does not fit its source.
+pub fn of_skipped_rules(plan: &Plan) -> Vec<Warning> {
+    let skipped = plan.rules.iter().flat_map(|rules| rules.skipped());
+    let warnings = skipped.map(|(alert, cause)| {
+        let advice = format!(
+            "{cause}. Adapt the rule to the results of '{}'",
+            plan.source.topic
+        );
+        Warning::new(WarningKind::RuleError, rule_error_summary(alert), &advice)
+    });
+    warnings.collect()
+}
+
+/// The rules that fail on each of the last three sampled results; `None` if there are fewer.
+pub fn failing_rules(plan: &Plan, counters: &CombinerCounters) -> Option<Vec<String>> {
+    const SAMPLES: usize = 3;
+    let rules = plan.rules.as_ref()?;
+    let samples = counters.observed.samples.iter().rev();
+    let results = samples.filter_map(|it| plan.decoder.to_json(it.value.as_deref()?).ok());
+    let failures = Vec::from_iter(results.take(SAMPLES).map(|it| rules.failures(it.as_ref())));
+    let count = |alert: &str| failures.iter().flatten().filter(|it| it.0 == alert).count();
+    let failing = rules.iter().filter(|rule| count(&rule.alert) == SAMPLES);
+    (failures.len() == SAMPLES).then(|| failing.map(|rule| rule.alert.clone()).collect())
+}
+
 /// How many records combine has read, where each element of an unnested list is one.
 pub fn rows_in(counters: &CombinerCounters) -> u64 {
     let decoded = counters.observed.decoded.iter().sum();

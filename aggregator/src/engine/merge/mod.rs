@@ -82,10 +82,11 @@ use crate::compiled::alert::{Rules, Usual};
 use crate::compiled::job::Job;
 use crate::types::codec::CodecError;
 use crate::types::levels::LevelError;
-use crate::windowing::accumulator::AggregateFunction;
 use crate::windowing::accumulator::row::RowLayout;
+use crate::windowing::accumulator::{AggregateFunction, empty_row, encode_all};
 use crate::windowing::partial::{
-    Cover, DeadLetter, Partial, PartialHeader, RowTime, SourceRecord, decode_header, decode_partial,
+    Cover, DeadLetter, Partial, PartialHeader, RowBytes, RowTime, SourceRecord, decode_header,
+    decode_partial,
 };
 use crate::windowing::watermark::{SourceWatermark, WATERMARK_MIN, job_watermark, least_active};
 use crate::windowing::window::{Window, WindowAssigner};
@@ -587,6 +588,26 @@ impl<J: Job> Merger<J> {
         let outputs = job.rules().map(|rules| self.take_rules(rules));
         self.job = job;
         outputs.unwrap_or_default()
+    }
+
+    /// Has the rules evaluate their only group although it has no result; see
+    /// [`Rules::first_expected_window`]. This changes the outputs, so a replay must call it at the
+    /// same place.
+    pub fn expect_result(&mut self, after_ms: i64) -> Result<(), CodecError> {
+        let rules = self.job.rules();
+        let Some(pane) = rules.and_then(|rules| rules.first_expected_window(after_ms)) else {
+            return Ok(());
+        };
+        // A row without a value stands for a missing result, and any result replaces it.
+        let mut accumulators = Vec::new();
+        encode_all(&empty_row(self.job.functions()), &mut accumulators);
+        self.add_rows(&[RowBytes {
+            time: RowTime::First,
+            order: 0,
+            pane,
+            group: &[],
+            accumulators: &accumulators,
+        }])
     }
 
     fn take_rules(&mut self, rules: &Arc<Rules>) -> Outputs {

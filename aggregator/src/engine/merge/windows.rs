@@ -530,6 +530,8 @@ impl<G: GroupWindows> Operator for Windows<G> {
             return false;
         }
         self.shared.assigner = later;
+        // Outdated entries would show a window as due that no group waits for.
+        self.due.clear();
         for (_, id) in groups.iter_from(0) {
             self.schedule_anew(id);
         }

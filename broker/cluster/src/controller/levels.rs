@@ -76,6 +76,9 @@ pub enum Format {
     LinkGaps,
     /// The source records that jobs have missed, in the metadata log.
     JobGaps,
+    /// In the internal topic of alert rules: rules of which some do not fit their source, and the
+    /// time from which a first result is expected.
+    RuleMarks,
 }
 
 impl Format {
@@ -95,7 +98,11 @@ impl Format {
             | Self::ConsumerGroups
             | Self::PartitionedJoins
             | Self::Links => 31,
-            Self::SelfMonitoring | Self::MirrorPrefix | Self::LinkGaps | Self::JobGaps => 32,
+            Self::SelfMonitoring
+            | Self::MirrorPrefix
+            | Self::LinkGaps
+            | Self::JobGaps
+            | Self::RuleMarks => 32,
         }
     }
 }

@@ -1,0 +1,143 @@
+//! Updates the values and annotations of an alert from a newer result. An alert's last record has
+//! the values with which its state changed, which may be an hour old.
+
+use serde_json::Value as Json;
+
+use super::change::{Change, rounded_text};
+use super::rule::Rule;
+use super::template::Values;
+use super::{Rules, bounds};
+use crate::types::value::Value;
+
+impl Rules {
+    /// Gives an alert the values of a result of its group, which is JSON.
+    pub fn refresh(&self, change: &mut Change, result: &str) {
+        if let Some(rule) = self.rule_of(change) {
+            self.refresh_by(rule, change, Some(result));
+        }
+    }
+
+    /// True if the alert's rule takes a window without a result for news: for zeros, or for missing
+    /// data. Under other rules, the group's last result is the newest there is to tell.
+    pub fn evaluates_silence(&self, change: &Change) -> bool {
+        let evaluates = |rule: &Rule| rule.looks_at_silence() || rule.fires_without_data();
+        self.empty.is_some() && self.rule_of(change).is_some_and(evaluates)
+    }
+
+    /// Gives an alert the values of the window that ends at `end_ms`, in which its group is silent.
+    pub fn refresh_silent(&self, change: &mut Change, end_ms: i64) {
+        let Some(rule) = self.rule_of(change) else {
+            return;
+        };
+        let mut group = Vec::new();
+        for column in &self.source.group_by {
+            let label = change.group.get(&column.name);
+            let label = label.filter(|_| !change.is_null(&column.name));
+            let value = label.map_or(Value::Null, |label| Value::String(label.as_str().into()));
+            value.encode(&mut group);
+        }
+        let window = self
+            .source
+            .window
+            .next_ending_after(end_ms.saturating_sub(1));
+        let window = window.filter(|_| rule.looks_at_silence());
+        let zeros = window.and_then(|window| self.silent_result(&group, window));
+        self.refresh_by(rule, change, zeros.as_deref());
+    }
+
+    /// `None` if the rule has changed since the record was written.
+    fn rule_of(&self, change: &Change) -> Option<&Rule> {
+        let mut rules = self.rules.iter();
+        rules.find(|rule| rule.alert == change.alert && rule.text == change.expr)
+    }
+
+    fn refresh_by(&self, rule: &Rule, change: &mut Change, result: Option<&str>) {
+        let row = result.and_then(|result| self.columns.decode(result));
+        let value = rule.value(row.as_ref()).to_json();
+        change.value = serde_json::from_str(&value).unwrap_or_default();
+        match result.and_then(|result| serde_json::from_str::<Json>(result).ok()) {
+            // An anomaly's band is no column of the result, and stays as it was.
+            Some(mut columns) => {
+                for name in self.columns.value_names() {
+                    let value = columns.get_mut(name).map(Json::take);
+                    change
+                        .values
+                        .insert(name.to_owned(), value.unwrap_or_default());
+                }
+            }
+            None => change.values.clear(),
+        }
+        let known = |value: &Json| (!value.is_null()).then(|| rounded_text(value));
+        let columns = change.values.iter();
+        let texts = Texts {
+            change,
+            value: known(&change.value),
+            columns: columns
+                .filter_map(|(name, value)| Some((name.as_str(), known(value)?)))
+                .collect(),
+        };
+        let bytes_max = bounds::annotation_bytes_max(rule.annotations.len());
+        let annotations = rule.annotations.iter();
+        let annotations = annotations
+            .map(|(name, template)| (name.clone(), template.render(&texts, bytes_max)))
+            .collect();
+        change.annotations = annotations;
+        change.truncate();
+    }
+}
+
+/// What the placeholders of annotations stand for.
+struct Texts<'c> {
+    change: &'c Change,
+    value: Option<String>,
+    columns: Vec<(&'c str, String)>,
+}
+
+impl Values for Texts<'_> {
+    fn label(&self, name: &str) -> Option<&str> {
+        match self.change.is_null(name) {
+            true => Some(""),
+            false => self.change.labels.get(name).map(String::as_str),
+        }
+    }
+
+    fn value(&self) -> Option<&str> {
+        self.value.as_deref()
+    }
+
+    fn column(&self, name: &str) -> Option<&str> {
+        let (_, text) = self.columns.iter().find(|(column, _)| *column == name)?;
+        Some(text)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::validation::check::{SourceTopic, compile_over};
+
+    #[test]
+    fn an_alert_takes_the_values_of_a_newer_result_or_of_an_empty_window() {
+        let source = "topic: s\nfrom: { topic: e }\ntime: record\nwindow: { tumbling: 1m }\n\
+                      group_by: [host]\naggregate: { n: count(*), load: avg(load) }\n";
+        let rules = "topic: a\nfrom: { topic: s }\nrules:\n- alert: Few\n  expr: n < 5\n  \
+                     annotations:\n    \
+                     summary: '{{ $labels.host }} {{ $value }} {{ $values.load }}'";
+        let plan = compile_over("a", rules, |_| SourceTopic::of(Some(source))).unwrap();
+        let rules = plan.rules.unwrap();
+        let value = br#"{"alert":"Few","state":"firing","expr":"n < 5","labels":{"host":"h"}}"#;
+        let read = Change::read(Some(br#"{"host":"h"}"#), Some(value));
+        let mut change = read.unwrap().unwrap();
+
+        rules.refresh(
+            &mut change,
+            r#"{"host":"h","n":3,"load":0.0933333333333333}"#,
+        );
+        assert_eq!(change.summary(), "h 3 0.0933");
+        assert_eq!(change.values["load"], 0.093_333_333_333_333_3);
+
+        assert!(rules.evaluates_silence(&change));
+        rules.refresh_silent(&mut change, 60_000);
+        assert_eq!(change.summary(), "h 0 no data");
+    }
+}
