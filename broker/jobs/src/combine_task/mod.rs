@@ -106,6 +106,8 @@ struct Running<'a> {
     ends: Vec<i64>,
     in_flight: FuturesOrdered<BoxFuture<'static, Result<usize, LogError>>>,
     in_flight_bytes: usize,
+    /// The number of batches that were sent to the internal partitions.
+    appended: i64,
     flushed_at_ms: i64,
     published_at_ms: i64,
     /// How many of the combiner's bad records the job's status has, by reason.
@@ -275,6 +277,7 @@ impl<'a> Running<'a> {
             epochs,
             in_flight: FuturesOrdered::new(),
             in_flight_bytes: 0,
+            appended: 0,
             flushed_at_ms: i64::MIN,
             published_at_ms: i64::MIN,
             bad_published: BTreeMap::new(),

@@ -1,11 +1,13 @@
 //! Publishes the positions and counters of a combine task in the job's status.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 
 use streamgauge_aggregator::watermark::least_active;
 
 use super::Running;
 use crate::account::Sent;
+use crate::status::progress::{Cursor, Sample};
 use crate::status::{CombineStatus, RecordExample, SourceStatus};
 
 impl Running<'_> {
@@ -52,6 +54,29 @@ impl Running<'_> {
             job.combine = combine;
         });
         self.task.status.note_observed(&self.task.plan, counters);
+        let sample = || self.sample(now_ms);
+        self.task.status.note_progress(&self.task.plan, sample);
+    }
+
+    fn sample(&self, now_ms: i64) -> Sample {
+        let task = &*self.task;
+        let sources = task.sources.iter().map(|(partition, log)| {
+            let position = self.combiner.next_offset(*partition).unwrap_or(0);
+            let end = self.combiner.end_offset(*partition);
+            let readable = Cursor::new(position, log.stable_offset().min(end));
+            (readable, log.high_watermark().min(end))
+        });
+        let merges = task.internals.iter().zip(&task.merges).map(|(log, merge)| {
+            Cursor::new(merge.applied.load(Ordering::Acquire), log.high_watermark())
+        });
+        let answered = self.appended - self.in_flight.len() as i64;
+        Sample {
+            clock_ms: now_ms,
+            sources: sources.collect(),
+            mirror_age_ms: self.mirrors.age().map(|age| age.as_millis() as i64),
+            appends: Cursor::new(answered, self.appended),
+            merges: merges.collect(),
+        }
     }
 
     /// Call this after a flush.

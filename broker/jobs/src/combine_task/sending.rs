@@ -115,6 +115,7 @@ impl Running<'_> {
         let bytes = batch.len();
         let answer = log.append(batch);
         self.in_flight_bytes += bytes;
+        self.appended += 1;
         self.in_flight
             .push_back(Box::pin(async move { answer.await.map(|_| bytes) }));
         Ok(())

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use streamgauge_aggregator::flow::source_id;
 use streamgauge_aggregator::version::{Duty, Gate};
-use streamgauge_process::logging;
+use streamgauge_process::{clock, logging};
 use streamgauge_replica::space::is_refusal;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -35,6 +35,10 @@ const REMIND_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often to check whether the logs of a running job still work.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How often to ask the leaders of the sources for their ends, and how many at a time.
+const CONFIRM_INTERVAL: Duration = Duration::from_secs(5);
+const CONFIRMS_IN_FLIGHT_MAX: usize = 32;
 
 type Tasks = JoinSet<Result<(), JobError>>;
 
@@ -199,6 +203,11 @@ async fn start(
         logs.all().chain(sources.values()).cloned().collect(),
         stop.clone(),
     ));
+    tasks.spawn(confirm_sources(
+        sources.values().cloned().collect(),
+        Arc::clone(status),
+        stop.clone(),
+    ));
     let setup = MergeSetup {
         spec: JobSpec::clone(&spec),
         start: mark.clone(),
@@ -328,6 +337,38 @@ async fn source_time(
         },
         TimeSpec::Reports { internal } => SourceTime::Reports(first(internal)?),
     })
+}
+
+/// Notes when the sources were last known to be as long here as on their leaders. A replica that
+/// gets no more records, or has no leader, would otherwise pass for a quiet source.
+async fn confirm_sources(
+    sources: Vec<Arc<dyn JobLog>>,
+    status: Arc<StatusCell>,
+    mut stop: watch::Receiver<bool>,
+) -> Result<(), JobError> {
+    let confirming = async {
+        loop {
+            let (asked_at_ms, mut are_confirmed) = (clock::steady_ms(), true);
+            for logs in sources.chunks(CONFIRMS_IN_FLIGHT_MAX) {
+                let asking = Vec::from_iter(logs.iter().map(|log| log.catch_up()));
+                are_confirmed = are_confirmed && try_join_all(asking).await.is_ok();
+            }
+            if are_confirmed {
+                status.note_sources_confirmed(asked_at_ms);
+            }
+            tokio::time::sleep(match are_confirmed {
+                true => CONFIRM_INTERVAL,
+                false => CHECK_INTERVAL,
+            })
+            .await;
+        }
+    };
+    tokio::select! {
+        biased;
+        _ = stop.wait_for(|stop| *stop) => {}
+        () = confirming => {}
+    }
+    Ok(())
 }
 
 /// Runs until the job is told to stop, and fails if one of the logs does. A task that waits for

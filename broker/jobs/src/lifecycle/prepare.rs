@@ -7,7 +7,7 @@ use std::sync::Arc;
 use streamgauge_aggregator::binding::{appended_table, rebind};
 use streamgauge_aggregator::changelog::Changelog;
 use streamgauge_aggregator::check::{
-    CompileFailure, SourceTopic, compile_over, parse, parts_for_new_version,
+    CompileFailure, SourceTopic, compile_over, compile_skipping_rules, parse, parts_for_new_version,
 };
 use streamgauge_aggregator::declaration::Limits;
 use streamgauge_aggregator::plan::Plan;
@@ -84,7 +84,7 @@ impl Compiled {
     }
 
     /// Rules go by the version that writes the results now. If they name columns that only the next
-    /// version has, they go by that one.
+    /// version has, they go by that one. If they fit neither, those that still fit go on.
     fn of_text(cluster: &dyn JobCluster, topic: &str, declaration: &str) -> Compiled {
         let compile = |which: usize| {
             let judged = RefCell::new(Vec::new());
@@ -114,6 +114,18 @@ impl Compiled {
             return present;
         };
         let mut next = compile(1);
+        if next.plan.is_err()
+            && cluster.may_write_rule_marks()
+            && let Ok(plan) = compile_skipping_rules(topic, declaration, |source| {
+                let [present, _] = present_and_next(cluster, source);
+                present
+            })
+            // The source may have changed meanwhile.
+            && present_and_next(cluster, source)[0] == SourceTopic::Derived(now.clone())
+        {
+            let plan = Ok(Arc::new(plan));
+            return Compiled { plan, ..present };
+        }
         let parts = parts_for_new_version(source, now, later, i32::MAX);
         if next.plan.is_ok()
             && parts

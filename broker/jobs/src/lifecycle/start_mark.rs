@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use streamgauge_aggregator::change::{Change, check_change};
-use streamgauge_aggregator::check::{SourceTopic, compile_over};
+use streamgauge_aggregator::check::{SourceTopic, compile_over, compile_skipping_rules};
 use streamgauge_aggregator::declaration::Start;
 use streamgauge_aggregator::flow::split_source;
 use streamgauge_aggregator::levels::Levels;
@@ -79,6 +79,7 @@ pub async fn start_mark(
         declaration: spec.version.declaration.clone(),
         source_declaration: spec.source_declaration.clone(),
         allowed_lateness_ms: spec.allowed_lateness_ms,
+        expects_result_after_ms: None,
         start_offsets: from.start_offsets,
         joined,
         history_to,
@@ -225,7 +226,7 @@ fn check_declaration(spec: &JobSpec, plan: &Plan, mark: &StartMark) -> Result<()
         .as_ref()
         .or(spec.source_declaration.as_ref());
     let find = |_: &str| SourceTopic::of(source.map(String::as_str));
-    let earlier = compile_over(&spec.name, earlier, find).map_err(|mistakes| {
+    let earlier = compile_skipping_rules(&spec.name, earlier, find).map_err(|mistakes| {
         JobError::Permanent(format!(
             "the state was made under a declaration that this version does not understand; {begin_anew}: {mistakes}"
         ))

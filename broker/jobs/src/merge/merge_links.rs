@@ -121,6 +121,7 @@ impl MergeSetup {
         MergeTask {
             plan: Arc::clone(&job.plan),
             internal_partition: self.partition,
+            internal_partitions: spec.internal.partitions,
             source_partitions: spec.inputs.iter().map(|input| input.topic.partitions).sum(),
             start: Arc::new(self.start.clone()),
             log: logs.internal,

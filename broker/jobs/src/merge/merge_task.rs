@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use streamgauge_aggregator::check::{SourceTopic, compile_over};
+use streamgauge_aggregator::check::{SourceTopic, compile_skipping_rules};
 use streamgauge_aggregator::combine::BadRecord;
+use streamgauge_aggregator::combine::partitioner::partition_for_key;
 use streamgauge_aggregator::combine::tally::Tallies;
 use streamgauge_aggregator::declaration::Limits;
 use streamgauge_aggregator::job::Job;
@@ -40,6 +41,7 @@ use crate::state::checkpoint::{CheckpointPolicy, Checkpoints};
 use crate::state::internal::{CheckpointMeta, Entry, Fence, StartMark, classify};
 use crate::state::scan::{Found, scan};
 use crate::status::limits::{BrokerLimits, LimitStatus, full_state};
+use crate::status::progress::MergeProgress;
 use crate::status::requests::UsualQuestion;
 use crate::status::{MergeStatus, RecordExample};
 
@@ -61,6 +63,7 @@ const RULES_PAUSE: Duration = Duration::from_secs(1);
 pub struct MergeTask {
     pub plan: Arc<Plan>,
     pub internal_partition: i32,
+    pub internal_partitions: i32,
     pub source_partitions: i32,
     pub start: Arc<StartMark>,
     pub log: Arc<dyn JobLog>,
@@ -160,6 +163,18 @@ impl MergeTask {
 }
 
 impl MergeTask {
+    /// True if the task's rules need a result even before the first one, and their only group
+    /// belongs to this partition.
+    fn expects_result(&self, now_ms: i64) -> bool {
+        let rules = self.plan.rules.as_ref();
+        rules.is_some_and(|rules| rules.first_expected_window(now_ms).is_some())
+            && self.cluster.may_write_rule_marks()
+            && partition_for_key(
+                self.plan.group_key(&[]).as_bytes(),
+                self.internal_partitions,
+            ) == self.internal_partition
+    }
+
     /// The plan under which the state of a mark was made.
     fn plan_of(&self, mark: &StartMark) -> Result<Arc<Plan>, JobError> {
         if mark.has_rules_of(&self.start) {
@@ -168,7 +183,7 @@ impl MergeTask {
         let source = mark.source_declaration.as_deref();
         let source = source.or(self.start.source_declaration.as_deref());
         let find = |_: &str| SourceTopic::of(source);
-        let plan = compile_over(&self.plan.topic, &mark.declaration, find);
+        let plan = compile_skipping_rules(&self.plan.topic, &mark.declaration, find);
         let mut plan = plan.map_err(|failure| {
             JobError::Permanent(format!(
                 "earlier rules, by which the log still has to be judged, cannot be read: {failure}"
@@ -486,8 +501,13 @@ impl Running {
             return Ok(());
         }
         let plan = self.task.plan_of(mark)?;
+        let has_no_group = self.merger.state_size().groups == 0;
         let outputs = self.merger.change_rules(plan);
         self.outputs.send(outputs)?;
+        if let Some(after_ms) = mark.expects_result_after_ms.filter(|_| has_no_group) {
+            let expecting = self.merger.expect_result(after_ms);
+            expecting.map_err(|error| JobError::retry("no result can be expected", error))?;
+        }
         self.rules = Some(mark.clone());
         Ok(())
     }
@@ -506,7 +526,12 @@ impl Running {
         if self.has_own_rules() || !is_at_end || self.changing_rules.is_some() {
             return Ok(());
         }
-        let batch = self.task.start.to_rules_batch((self.task.clock)())?;
+        let now_ms = (self.task.clock)();
+        let mark = StartMark {
+            expects_result_after_ms: self.task.expects_result(now_ms).then_some(now_ms),
+            ..StartMark::clone(&self.task.start)
+        };
+        let batch = mark.to_rules_batch(now_ms)?;
         let log = Arc::clone(&self.task.log);
         // For a moment, another broker may run the job with other rules, and write these again.
         let pause = std::mem::replace(&mut self.rules_pause, RULES_PAUSE);
@@ -806,6 +831,7 @@ impl Running {
             dead_letters: counters.dead_letters,
             rows_for_closed_windows: counters.rows_for_closed_windows,
             observed: self.merger.observed(),
+            progress: MergeProgress::new(&self.merger, self.outputs.batches()),
         };
         self.task.links.status.update(|job| {
             if !self.merger.is_done() {

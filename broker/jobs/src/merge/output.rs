@@ -126,6 +126,8 @@ pub struct OutputWriter {
     in_flight: FuturesOrdered<BoxFuture<'static, Result<Sent, LogError>>>,
     /// Includes the batches that wait for a first one.
     in_flight_bytes: usize,
+    /// The number of batches that have been committed.
+    answered: i64,
     schema: Option<ResultSchema>,
 }
 
@@ -223,6 +225,7 @@ impl OutputWriter {
             source_topics,
             in_flight: FuturesOrdered::new(),
             in_flight_bytes: 0,
+            answered: 0,
             schema: None,
         })
     }
@@ -294,12 +297,18 @@ impl OutputWriter {
         self.in_flight.is_empty()
     }
 
+    /// How many batches have been committed, and how many are unanswered.
+    pub fn batches(&self) -> (i64, usize) {
+        (self.answered, self.in_flight.len())
+    }
+
     /// Waits for the next answer. Poll this only while something is unanswered.
     pub async fn next_answer(&mut self) -> Result<(), JobError> {
         if let Some(answer) = self.in_flight.next().await {
             let sent =
                 answer.map_err(|error| JobError::retry("outputs cannot be appended", error))?;
             self.in_flight_bytes = self.in_flight_bytes.saturating_sub(sent.bytes);
+            self.answered += 1;
             if let Some(target) = self.targets[sent.place].as_mut() {
                 target.batches -= 1;
                 target.known_at = Some(Instant::now());

@@ -515,6 +515,10 @@ impl JobCluster for BrokerCluster {
         self.may_write(Format::PartitionedJoins)
     }
 
+    fn may_write_rule_marks(&self) -> bool {
+        self.may_write(Format::RuleMarks)
+    }
+
     fn is_compacted(&self, topic: &str) -> bool {
         self.topic_config(topic)
             .is_some_and(|config| config.cleanup_policy.compact)

@@ -135,6 +135,12 @@ pub trait JobCluster: Send + Sync + 'static {
         false
     }
 
+    /// True if all brokers can replay alert rules of which some are skipped, and rules that expect
+    /// a first result.
+    fn may_write_rule_marks(&self) -> bool {
+        false
+    }
+
     /// True if the topic's `cleanup.policy` has `compact`.
     fn is_compacted(&self, _topic: &str) -> bool {
         false

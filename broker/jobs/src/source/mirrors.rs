@@ -160,6 +160,14 @@ impl Mirrors {
         reason
     }
 
+    /// How long ago all mirrors were complete; `None` if one has not been yet.
+    pub fn age(&self) -> Option<Duration> {
+        let mut linked = self.partitions.values().filter(|it| it.link.is_some());
+        linked.try_fold(Duration::ZERO, |age, mirrored| {
+            Some(age.max(mirrored.complete_at?.elapsed()))
+        })
+    }
+
     fn admit_records(&mut self, combiner: &mut Combiner<Plan>) {
         let tables = self
             .partitions

@@ -75,6 +75,9 @@ pub struct StartMark {
     /// For how long such a job takes revised results. That depends on all jobs that lead to them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub allowed_lateness_ms: Option<i64>,
+    /// In a batch of rules: a result is expected after this time, although there has been none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expects_result_after_ms: Option<i64>,
     /// Indexed by source partition. Partitions that the source topic got later are read from their
     /// start.
     pub start_offsets: Vec<i64>,

@@ -251,6 +251,7 @@ mod tests {
             declaration: declaration.to_owned(),
             source_declaration: None,
             allowed_lateness_ms: None,
+            expects_result_after_ms: None,
             start_offsets: vec![0],
             joined: Vec::new(),
             levels: Levels::KNOWN,

@@ -123,6 +123,7 @@ impl Health {
         if !status.sources.is_empty() {
             warnings.extend(health::of_counts(plan, &status.counts()));
         }
+        warnings.extend(health::of_skipped_rules(plan));
         warnings.extend(status.appends_revisions.then(Warning::of_counted_revisions));
         let since_error = self
             .rule_error_at

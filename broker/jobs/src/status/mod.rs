@@ -7,9 +7,11 @@
 
 mod advice;
 mod health;
+mod lag;
 pub mod limits;
 pub mod overview;
 pub(crate) mod pauses;
+pub mod progress;
 pub mod recall;
 mod reminder;
 pub(crate) mod requests;
@@ -22,7 +24,7 @@ use streamgauge_aggregator::alert::Usual;
 use streamgauge_aggregator::combine::partitioner::partition_for_key;
 use streamgauge_aggregator::combine::{BAD_REASONS_MAX, BadRecord, CombinerCounters};
 use streamgauge_aggregator::flow::split_source;
-use streamgauge_aggregator::health::{Counts, Sight, Warning, of_records, rows_in};
+use streamgauge_aggregator::health::{Counts, Sight, Warning, failing_rules, of_records, rows_in};
 use streamgauge_aggregator::job::Job;
 use streamgauge_aggregator::merge::{LateRecord, MergeObserved};
 use streamgauge_aggregator::plan::Plan;
@@ -33,11 +35,12 @@ use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 use crate::account::{Books, Ledger, missed_warning};
 use crate::status::advice::advice;
 use crate::status::limits::LimitStatus;
+use crate::status::progress::{MergeProgress, Progress, Sample, Tracker};
 use crate::status::reminder::{Reminder, Reminding};
 use crate::status::requests::Inbox;
 use crate::status::requests::UsualQuestion;
 use health::Health;
-use streamgauge_process::logging;
+use streamgauge_process::{clock, logging};
 
 pub use crate::account::Account;
 pub use health::Blindness;
@@ -120,6 +123,8 @@ pub struct JobStatus {
     pub warnings: Vec<Warning>,
     /// Advice for the operator.
     pub advice: Vec<String>,
+    /// `None` if no broker, or one of an earlier release, has reported the job.
+    pub progress: Option<Progress>,
 }
 
 /// Why a job stopped.
@@ -195,6 +200,7 @@ pub struct MergeStatus {
     pub rows_for_closed_windows: u64,
     /// Counts since the merge task began.
     pub observed: MergeObserved,
+    pub progress: MergeProgress,
 }
 
 /// The records that could not be read for one reason.
@@ -268,6 +274,8 @@ pub struct JobSummary {
     /// The serious warnings, without what they quote of records: whoever may list a job need not
     /// have the right to read its source.
     pub warnings: Vec<Warning>,
+    /// See [`JobStatus::progress`].
+    pub progress: Option<Progress>,
 }
 
 impl JobStatus {
@@ -336,6 +344,7 @@ impl JobStatus {
             sight: self.sight,
             blindness: self.blindness.clone(),
             warnings: warnings.collect(),
+            progress: self.progress.clone(),
         }
     }
 
@@ -423,6 +432,7 @@ struct Kept {
     askable: Option<Askable>,
     health: Health,
     books: Books,
+    tracker: Tracker,
 }
 
 impl StatusCell {
@@ -439,6 +449,8 @@ impl StatusCell {
             status.account = Account::total(status.accounts.values());
             let may_reset = (kept.askable.as_ref()).is_none_or(|it| it.plan.rules.is_none());
             status.show_gaps(&kept.books.gaps(status.version), may_reset);
+            let plan = kept.askable.as_ref().map(|askable| &*askable.plan);
+            status.progress = Some(kept.tracker.progress(plan, clock::steady_ms()));
             status
         })
     }
@@ -530,12 +542,29 @@ impl StatusCell {
         let is_due = self.change(|kept| kept.health.is_examination_due(counters, now_ms));
         // This decodes records, so it is done outside the lock.
         let examined = is_due.then(|| of_records(plan, counters));
+        if is_due && let Some(failing) = failing_rules(plan, counters) {
+            self.change(|kept| kept.tracker.failing_rules = Some(failing));
+        }
         self.change(|Kept { status, health, .. }| {
             if let Some(warnings) = examined {
                 health.note_examination(warnings, rows_in(counters), now_ms);
             }
             health.update(status, plan, counters, now_ms);
         });
+    }
+
+    /// Notes that combine is at work, and how far it has come, if the last sample is old enough.
+    pub(super) fn note_progress(&self, plan: &Plan, sample: impl FnOnce() -> Sample) {
+        let now_ms = clock::steady_ms();
+        if self.change(|kept| kept.tracker.wants_sample(now_ms)) {
+            let sample = sample();
+            self.change(|kept| kept.tracker.note(plan, &kept.status, &sample, now_ms));
+        }
+    }
+
+    /// Notes that the sources had here all that their leaders had at this steady time.
+    pub(super) fn note_sources_confirmed(&self, at_ms: i64) {
+        self.change(|kept| kept.tracker.confirmed_at_ms = Some(at_ms));
     }
 
     /// Counts records that came too late.
@@ -558,6 +587,7 @@ impl StatusCell {
     /// Forgets the records that an earlier declaration, or an earlier stay of the job on this
     /// broker, could not use.
     pub(super) fn forget_unused_records(&self) {
+        self.change(|kept| kept.tracker = Tracker::default());
         self.change(|Kept { status, health, .. }| {
             status.unreadable.clear();
             status.latest_late = None;

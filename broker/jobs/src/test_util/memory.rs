@@ -762,6 +762,10 @@ impl JobCluster for MemoryCluster {
         Box::pin(std::future::ready(Ok(())))
     }
 
+    fn may_write_rule_marks(&self) -> bool {
+        true
+    }
+
     fn may_partition_joins(&self) -> bool {
         true
     }

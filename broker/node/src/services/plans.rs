@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use streamgauge_aggregator::check::{SourceTopic, compile_over};
+use streamgauge_aggregator::check::{SourceTopic, compile_skipping_rules};
 use streamgauge_aggregator::declaration::Declaration;
 use streamgauge_aggregator::plan::Plan;
 
@@ -58,7 +58,7 @@ impl Plans {
             return compiled.known.clone();
         }
         let judged = RefCell::new(None);
-        let plan = compile_over(topic, text, |source| {
+        let plan = compile_skipping_rules(topic, text, |source| {
             let found = find(source);
             judged.replace(Some((source.to_owned(), found.clone())));
             found

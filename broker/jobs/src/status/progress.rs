@@ -1,0 +1,325 @@
+//! Up to when a job has put its input into results. Alert rules are called blind by this.
+//!
+//! A job is a series of queues: the sources, combine's appends, the internal partitions and merge's
+//! appends. Combine samples them about once a second. If it stops for whatever reason, so do the
+//! samples, and all delays grow with the clock. Event time counts as one more queue, whose end is
+//! the time up to which results are due.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use streamgauge_aggregator::job::Job;
+use streamgauge_aggregator::merge::Merger;
+use streamgauge_aggregator::plan::Plan;
+use streamgauge_aggregator::version::flow_reach_ms;
+
+use super::JobStatus;
+pub(crate) use super::lag::Cursor;
+use super::lag::{Advance, Lag};
+
+const SAMPLE_INTERVAL_MS: i64 = 900;
+/// A job whose delay has come down to this has caught up. One whose delay has grown by more than
+/// this and an eighth since it got through its first backlog is not catching up.
+const CAUGHT_UP_MS: i64 = 15_000;
+
+/// How far a job has come. Durations are as of the moment of the report.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Progress {
+    /// For how long some stage has had work and done none. `None` until the job has begun to read.
+    pub stalled_ms: Option<i64>,
+    /// The job has processed all that its sources had this long ago.
+    pub delay_ms: i64,
+    /// The job has written all results that were due this long ago.
+    pub result_delay_ms: i64,
+    /// The delay that the job's own windows and time settings explain.
+    pub expected_delay_ms: i64,
+    /// True if only records end the job's windows, so that no result is due by the clock.
+    pub waits_for_records: bool,
+    /// True while the job works off the backlog that it found when it started on its broker.
+    pub is_catching_up: bool,
+    /// What the job is slowest at, in words.
+    pub bottleneck: String,
+    /// The alert rules that do not fit their source, each with the cause.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub skipped_rules: BTreeMap<String, String>,
+    /// The alert rules that fail on all recent results. `None` until there have been enough.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failing_rules: Option<Vec<String>>,
+}
+
+/// A merge task's part of [`Progress`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct MergeProgress {
+    /// The watermark at which there is next something to emit.
+    pub due_ms: Option<i64>,
+    /// Batches of outputs since the task began.
+    pub batches_sent: i64,
+    pub batches_committed: i64,
+}
+
+impl MergeProgress {
+    pub(crate) fn new(merger: &Merger<Plan>, (committed, unanswered): (i64, usize)) -> Self {
+        let after_reported = merger.reported_to().saturating_add(1);
+        MergeProgress {
+            due_ms: merger.next_due().map(|due_ms| due_ms.max(after_reported)),
+            batches_sent: committed + unanswered as i64,
+            batches_committed: committed,
+        }
+    }
+}
+
+/// The queues that combine sees.
+#[derive(Debug, Default)]
+pub(crate) struct Sample {
+    /// The wall clock.
+    pub clock_ms: i64,
+    /// Each up to its last stable offset, and with its high watermark.
+    pub sources: Vec<(Cursor, i64)>,
+    /// How long ago the mirrors among the sources were complete; `None` if one has not been yet.
+    pub mirror_age_ms: Option<i64>,
+    pub appends: Cursor,
+    /// By internal partition.
+    pub merges: Vec<Cursor>,
+}
+
+/// Turns samples into [`Progress`]. Instants are by the steady clock.
+#[derive(Debug, Default)]
+pub(super) struct Tracker {
+    pub confirmed_at_ms: Option<i64>,
+    pub failing_rules: Option<Vec<String>>,
+    /// The instants of the first and of the last sample.
+    sampled: Option<(i64, i64)>,
+    /// One for all sources, since a backlog is read in the order of time, and one for each other
+    /// queue.
+    advances: Vec<Advance>,
+    offsets: Lag,
+    event_time: Lag,
+    start: Start,
+    bottleneck: &'static str,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum Start {
+    #[default]
+    Backlog,
+    /// The job got through its backlog with this delay, and reads what has come meanwhile.
+    CatchingUp(i64),
+    Over,
+}
+
+impl Tracker {
+    pub fn wants_sample(&self, now_ms: i64) -> bool {
+        let sampled = self.sampled;
+        sampled.is_none_or(|(_, last_ms)| now_ms - last_ms >= SAMPLE_INTERVAL_MS)
+    }
+
+    pub fn note(&mut self, plan: &Plan, status: &JobStatus, sample: &Sample, now_ms: i64) {
+        let first_ms = self.sampled.map_or(now_ms, |(first_ms, _)| first_ms);
+        self.sampled = Some((first_ms, now_ms));
+        let mirrored_at_ms = sample.mirror_age_ms.map(|age_ms| now_ms - age_ms);
+        let ends_at_ms = self.confirmed_at_ms.min(mirrored_at_ms);
+
+        let mut inner = vec![(sample.appends, "its internal topic takes no writes")];
+        let merges = sample.merges.iter();
+        inner.extend(merges.map(|cursor| (*cursor, "its merge stage is behind")));
+        inner.extend(status.merges.values().map(|merge| {
+            let progress = merge.progress;
+            let outputs = Cursor::new(progress.batches_committed, progress.batches_sent);
+            (outputs, "its results cannot be written")
+        }));
+        let inner_cursors = || inner.iter().map(|(cursor, _)| *cursor);
+
+        // An open transaction is no standstill, but the records behind it do wait.
+        let mut read = Cursor::default();
+        let mut written = Vec::new();
+        for (readable, high_watermark) in &sample.sources {
+            read.position = read.position.saturating_add(readable.position);
+            read.end = read.end.saturating_add(readable.end.max(readable.position));
+            written.push(Cursor::new(readable.position, *high_watermark));
+        }
+        let known = inner_cursors().map(|cursor| (cursor, Some(now_ms)));
+        for (at, (cursor, end_at_ms)) in [(read, ends_at_ms)].into_iter().chain(known).enumerate() {
+            match self.advances.get_mut(at) {
+                Some(advance) => advance.note(cursor, end_at_ms, now_ms),
+                None => self.advances.push(Advance::new(cursor, now_ms)),
+            }
+        }
+        let has_unread = written.iter().any(|cursor| !cursor.is_at_end());
+        written.extend(inner_cursors());
+        self.offsets.note(&written, ends_at_ms);
+        let event_time = event_time(plan, status, sample.clock_ms);
+        self.event_time.note(&[event_time], Some(now_ms));
+
+        let is_stale = |at_ms: i64| now_ms - at_ms > CAUGHT_UP_MS;
+        let mut stages = inner.iter().zip(self.advances.iter().skip(1));
+        self.bottleneck = match stages.rfind(|(_, advance)| is_stale(advance.at_ms)) {
+            Some(((_, stage), _)) => stage,
+            None if self.confirmed_at_ms.is_none_or(is_stale) => {
+                "a source partition has no leader, or the job's replica of it lags"
+            }
+            None if mirrored_at_ms.is_none_or(is_stale) => "the link of its source lags",
+            None if !read.is_at_end() => "it has unread records",
+            None if has_unread => "an open transaction in its source holds back records",
+            None if !event_time.is_at_end() => "its watermark is held back",
+            None => "",
+        };
+
+        let complete_at_ms = self.offsets.complete_at_ms();
+        self.start = match (self.start, complete_at_ms.map(|at_ms| now_ms - at_ms)) {
+            (start, None) => start,
+            (_, Some(..=CAUGHT_UP_MS)) => Start::Over,
+            (Start::Backlog, Some(delay_ms)) => Start::CatchingUp(delay_ms),
+            (Start::CatchingUp(first_ms), Some(delay_ms))
+                if delay_ms > first_ms + first_ms / 8 + CAUGHT_UP_MS =>
+            {
+                Start::Over
+            }
+            (start, Some(_)) => start,
+        };
+    }
+
+    pub fn progress(&self, plan: Option<&Plan>, now_ms: i64) -> Progress {
+        let (Some(plan), Some((first_ms, _))) = (plan, self.sampled) else {
+            return Progress::default();
+        };
+        let delay_ms = |lag: &Lag| now_ms - lag.complete_at_ms().unwrap_or(first_ms);
+        let advanced_at_ms = self.advances.iter().map(|advance| advance.at_ms).min();
+        let skipped = plan.rules.as_ref().map(|rules| rules.skipped().clone());
+        Progress {
+            stalled_ms: advanced_at_ms.map(|at_ms| now_ms - at_ms),
+            delay_ms: delay_ms(&self.offsets),
+            result_delay_ms: delay_ms(&self.event_time),
+            expected_delay_ms: expected_delay_ms(plan),
+            waits_for_records: !plan.reports_by_clock(),
+            is_catching_up: self.start != Start::Over,
+            bottleneck: self.bottleneck.to_owned(),
+            skipped_rules: skipped.unwrap_or_default(),
+            failing_rules: self.failing_rules.clone(),
+        }
+    }
+}
+
+/// The event time up to which nothing is left to emit, and that up to which results are due.
+///
+/// Records may all be hours old, so while they arrive the wall clock is only an upper bound. The
+/// job must then keep up with its fastest partition, and must get past its next window.
+fn event_time(plan: &Plan, status: &JobStatus, clock_ms: i64) -> Cursor {
+    let merges = status.merges.values();
+    let due_ms = merges.filter_map(|merge| merge.progress.due_ms).min();
+    let due_ms = due_ms.unwrap_or(i64::MAX);
+    let sources = status.sources.iter();
+    let streams = sources.filter(|(partition, _)| !plan.is_table(**partition));
+    let fastest_ms = streams.map(|(_, source)| source.watermark_ms).max();
+    let end_ms = match plan.event_time.follows_clock() || status.is_quiet() {
+        true => clock_ms,
+        false => clock_ms.min(fastest_ms.map_or(due_ms, |fastest_ms| fastest_ms.max(due_ms))),
+    };
+    Cursor::new(due_ms.saturating_sub(1), end_ms)
+}
+
+fn expected_delay_ms(plan: &Plan) -> i64 {
+    // The jobs before an alert topic answer for its windows.
+    if plan.rules.is_some() {
+        return 0;
+    }
+    let step_ms = plan.window.step_ms(0);
+    let delays_ms = [
+        step_ms.unwrap_or_else(|| plan.window.reach_ms()),
+        flow_reach_ms(plan),
+        plan.max_out_of_orderness_ms,
+        Job::idle_timeout_ms(plan).unwrap_or(0),
+        plan.allowed_lateness_ms,
+    ];
+    delays_ms.into_iter().fold(0, i64::saturating_add)
+}
+
+#[cfg(test)]
+mod tests {
+    use streamgauge_aggregator::check::compile;
+
+    use super::*;
+    use crate::status::{MergeStatus, SourceStatus};
+
+    /// Samples a job with one-minute windows each second. `at` gives the sample for a second, and
+    /// may change the status.
+    fn after(seconds: i64, mut at: impl FnMut(i64, &mut JobStatus) -> Sample) -> Progress {
+        let text = "topic: t\nfrom: { topic: s }\ntime: record\nwindow: { tumbling: 1m }\n\
+                    aggregate: { n: count(*) }\n";
+        let plan = compile("t", text).unwrap();
+        let (mut tracker, mut status) = (Tracker::default(), JobStatus::default());
+        for second in 0..=seconds {
+            let sample = Sample {
+                clock_ms: second * 1_000,
+                mirror_age_ms: Some(0),
+                ..at(second, &mut status)
+            };
+            tracker.confirmed_at_ms = Some(second * 1_000);
+            tracker.note(&plan, &status, &sample, second * 1_000);
+        }
+        tracker.progress(Some(&plan), seconds * 1_000)
+    }
+
+    fn source(position: i64, end: i64) -> Sample {
+        Sample {
+            sources: vec![(Cursor::new(position.min(end), end), end)],
+            ..Sample::default()
+        }
+    }
+
+    #[test]
+    fn a_quiet_job_has_no_delay() {
+        let progress = after(600, |_, _| source(7, 7));
+        assert_eq!((progress.stalled_ms, progress.delay_ms), (Some(0), 0));
+        assert!(progress.result_delay_ms == 0 && !progress.is_catching_up);
+    }
+
+    #[test]
+    fn a_stage_that_stands_still_is_not_hidden_by_those_that_go_on() {
+        let progress = after(40, |second, _| Sample {
+            merges: vec![Cursor::new(second, second), Cursor::new(0, 1)],
+            ..source(second, second)
+        });
+        assert_eq!(progress.stalled_ms, Some(40_000));
+        assert_eq!(progress.bottleneck, "its merge stage is behind");
+    }
+
+    #[test]
+    fn a_backfill_is_catching_up_only_as_long_as_it_gains() {
+        for (seconds, speed, is_catching_up, is_behind) in [
+            (90, 20, true, true),
+            (150, 20, true, true),
+            (300, 20, false, false),
+            (300, 8, true, true),
+            (600, 8, false, true),
+        ] {
+            let progress = after(seconds, |at, _| source(speed * at, 2_000 + 10 * at));
+            let found = (progress.is_catching_up, progress.delay_ms > CAUGHT_UP_MS);
+            assert_eq!(found, (is_catching_up, is_behind), "{seconds} s at {speed}");
+            assert_eq!(progress.stalled_ms, Some(0));
+        }
+    }
+
+    #[test]
+    fn old_records_are_no_delay_but_a_clock_that_stands_still_is() {
+        let result_delay_ms = |speed: i64| {
+            let progress = after(600, |second, status| {
+                let watermark_ms = speed * second * 1_000 - 7_200_000;
+                let partition = SourceStatus {
+                    watermark_ms,
+                    ..SourceStatus::default()
+                };
+                let mut merge = MergeStatus::default();
+                merge.progress.due_ms = Some((watermark_ms.div_euclid(60_000) + 1) * 60_000);
+                (status.sources, status.merges) = ([(0, partition)].into(), [(0, merge)].into());
+                source(second, second)
+            });
+            progress.result_delay_ms - progress.expected_delay_ms
+        };
+        assert!(result_delay_ms(1) < 0);
+        assert!(result_delay_ms(0) > 500_000);
+    }
+}
