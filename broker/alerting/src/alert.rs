@@ -2,7 +2,7 @@
 
 pub(crate) use streamgauge_aggregator::alert::bounds;
 pub use streamgauge_aggregator::alert::change::{
-    ALERT, ALERT_NAME, AlertId, Change, NULL, NULL_COLUMNS, State, Time, digest, text,
+    ALERT, ALERT_NAME, AlertId, Change, NULL, NULL_COLUMNS, State, Time, digest, rounded_text, text,
 };
 
 #[cfg(test)]

@@ -4,11 +4,15 @@
 //! fire. A change is written once two polls in a row have asked for it, and once the notifier has
 //! read its partition as far as it went at the first of them. So a new leader does not repeat what
 //! the last one wrote, and a job that passes through a bad stretch of its backlog pages nobody.
+//!
+//! The alert topic may itself be what has failed. So no wait for it is long, and the notifier also
+//! gets each change directly.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use streamgauge_aggregator::check::parse;
 use streamgauge_aggregator::combine::partitioner::partition_for_key;
 use streamgauge_aggregator::declaration::Declaration;
@@ -18,65 +22,89 @@ use streamgauge_jobs::{BrokerCluster, StatusRegistry, overview};
 use streamgauge_process::clock;
 use streamgauge_process::logging;
 use streamgauge_protocol::batch::BatchBuilder;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use super::alert::{AlertId, Change};
-use super::blind::{self, Jobs};
+use super::blind::{self, Jobs, Monitor};
 use super::machine::{Reply, Request};
 use super::reader::{Mailbox, Resigned, ask};
 use super::records::Place;
+use super::refresh::Refresher;
+use super::state::Event;
 use super::topics::{AlertTopic, alert_topics};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a partition of an alert topic may take to answer.
-const LOG_TIME_MAX: Duration = Duration::from_secs(5);
+const LOG_TIME_MAX: Duration = Duration::from_secs(4);
+/// How long a change waits for the notifier to read its partition.
+const READ_MS_MAX: i64 = 8_000;
 /// The same change is not written again within this time, even if the notifier had no room for it.
-const REWRITE_AFTER: Duration = Duration::from_secs(600);
+const REWRITE_AFTER_MS: i64 = 600_000;
 
-/// An alert, and whether it is to fire.
-type Wish = (AlertId, bool);
+/// An alert, with the job and the kind of its cause if it is to fire.
+type Wish = (AlertId, Option<(String, String)>);
 
+/// A change that is to be written.
+struct Wanted {
+    wish: Wish,
+    topic: String,
+    place: Place,
+    change: Change,
+    /// Key and value.
+    record: (String, String),
+}
+
+/// Instants are by the steady clock.
 struct Writer {
     node: Arc<Node>,
     cluster: BrokerCluster,
     statuses: Arc<StatusRegistry>,
     mailbox: Mailbox,
+    refresher: Arc<Refresher>,
+    monitor: Monitor,
     /// The declarations of the alert topics, by name.
     declarations: BTreeMap<String, Arc<Declaration>>,
-    /// What the last poll asked for, each with the offset that the notifier must have reached.
-    wished: BTreeMap<Wish, Option<i64>>,
-    written: BTreeMap<Wish, Instant>,
+    /// What the last poll asked for: since when, and the offset that the notifier is to reach.
+    wished: BTreeMap<Wish, (i64, Option<i64>)>,
+    written: BTreeMap<Wish, i64>,
 }
 
 /// Runs as long as the notifier does.
-pub(super) async fn run(node: Arc<Node>, statuses: Arc<StatusRegistry>, mailbox: Mailbox) {
+pub(super) async fn run(
+    node: Arc<Node>,
+    statuses: Arc<StatusRegistry>,
+    mailbox: Mailbox,
+    refresher: Arc<Refresher>,
+) {
     let mut writer = Writer {
         cluster: BrokerCluster::new(Arc::clone(&node)),
         node,
         statuses,
         mailbox,
+        refresher,
+        monitor: Monitor::default(),
         declarations: BTreeMap::new(),
         wished: BTreeMap::new(),
         written: BTreeMap::new(),
     };
-    loop {
+    while writer.poll().await.is_ok() {
         tokio::time::sleep(POLL_INTERVAL).await;
-        if let Err(Resigned) = writer.poll().await {
-            return;
-        }
     }
 }
 
 impl Writer {
     async fn poll(&mut self) -> Result<(), Resigned> {
         let wished = std::mem::take(&mut self.wished);
-        self.written.retain(|_, at| at.elapsed() < REWRITE_AFTER);
         let topics = self.declared_topics();
         if topics.is_empty() {
             return Ok(());
         }
         let jobs = overview::list(&self.node, &self.statuses).await.into_iter();
         let jobs: Jobs = jobs.map(|job| (job.topic.clone(), job)).collect();
+        let now_ms = clock::steady_ms();
+        self.monitor.observe(&jobs, now_ms);
+        self.written
+            .retain(|_, at_ms| now_ms - *at_ms < REWRITE_AFTER_MS);
         // The positions come first: the alerts are then at least as new.
         let (Reply::Positions(positions), Reply::BlindAlerts(mut firing)) = (
             ask(&self.mailbox, || Request::Positions).await?,
@@ -84,29 +112,38 @@ impl Writer {
         ) else {
             return Err(Resigned);
         };
+        let (mut faults, mut new, mut due) = (BTreeMap::new(), Vec::new(), Vec::new());
         for (topic, declaration) in topics {
             let firing = firing.remove(&topic.topic_id).unwrap_or_default();
-            for change in blind::decide(&declaration, &jobs, &firing, clock::now_ms()) {
-                let wish = (AlertId::new(&topic.name, &change), change.state.is_firing());
-                if self.written.contains_key(&wish) {
-                    continue;
-                }
-                let was_firing = firing.iter().any(|before| before.labels == change.labels);
-                let (key, value) = blind::record(&change, was_firing);
-                let place = Place {
-                    topic: topic.topic_id,
-                    partition: partition_for_key(key.as_bytes(), topic.partitions),
-                };
-                match wished.get(&wish).copied() {
-                    Some(end) if positions.get(&place).copied() < end => {
-                        self.wished.insert(wish, end);
+            let found = blind::assess(&self.monitor, &declaration, &jobs, &firing, clock::now_ms());
+            for change in found.changes {
+                let wanted = Wanted::new(&topic, change, &firing);
+                match wished.get(&wanted.wish).copied() {
+                    _ if self.written.contains_key(&wanted.wish) => {}
+                    Some((since_ms, end))
+                        if positions.get(&wanted.place).copied() < end
+                            && now_ms - since_ms < READ_MS_MAX =>
+                    {
+                        self.wished.insert(wanted.wish, (since_ms, end));
                     }
-                    Some(_) => self.write(place, wish, &change, (key, value)).await,
-                    None => self.wish(place, wish).await,
+                    Some(_) => due.push(wanted),
+                    None => new.push(wanted),
                 }
             }
+            faults.insert(topic.name, found.faults);
         }
-        Ok(())
+        self.refresher.set_faults(faults);
+        let ends = join_all(new.iter().map(|wanted| self.end_of(wanted.place)));
+        let writes = join_all(due.iter().map(|wanted| self.write(wanted)));
+        let (ends, writes) = futures_util::future::join(ends, writes).await;
+        for (wanted, end) in new.into_iter().zip(ends) {
+            self.wished.insert(wanted.wish, (now_ms, end));
+        }
+        for Wanted { wish, .. } in due {
+            self.written.retain(|(id, _), _| *id != wish.0);
+            self.written.insert(wish, now_ms);
+        }
+        writes.into_iter().collect()
     }
 
     /// The topics with rules. A declaration is parsed only when it has changed.
@@ -127,37 +164,62 @@ impl Writer {
         declared.collect()
     }
 
-    /// Notes a change for the next poll, unless its partition cannot be reached.
-    async fn wish(&mut self, place: Place, wish: Wish) {
-        let Some(log) = self.cluster.log(place.topic, place.partition) else {
-            return;
-        };
-        if let Ok(Ok(())) = timeout(LOG_TIME_MAX, log.catch_up()).await {
-            // The notifier has no position in an empty partition.
-            let end = Some(log.stable_offset()).filter(|end| *end > log.start_offset());
-            self.wished.insert(wish, end);
-        }
+    /// `None` if the partition cannot be reached, or is empty: the notifier then has no position.
+    async fn end_of(&self, place: Place) -> Option<i64> {
+        let log = self.cluster.log(place.topic, place.partition)?;
+        timeout(LOG_TIME_MAX, log.catch_up()).await.ok()?.ok()?;
+        Some(log.stable_offset()).filter(|end| *end > log.start_offset())
     }
 
-    /// After a failure, later polls find out whether the record is there.
-    async fn write(&mut self, place: Place, wish: Wish, change: &Change, record: (String, String)) {
-        let (key, value) = (record.0.as_bytes(), record.1.as_bytes());
-        let timestamp = change.window_end.milliseconds();
+    async fn write(&self, wanted: &Wanted) -> Result<(), Resigned> {
+        let summary = wanted.change.summary();
+        match self.append(wanted).await {
+            Ok(()) => logging::info!(topic = wanted.topic, summary, "a blind alert has changed"),
+            Err(error) => logging::warn!(
+                topic = wanted.topic,
+                summary,
+                error,
+                "a blind alert is notified, but cannot be written to its topic"
+            ),
+        }
+        let event = || Event::Raised {
+            topic: wanted.topic.clone(),
+            topic_id: wanted.place.topic,
+            change: Box::new(wanted.change.clone()),
+        };
+        ask(&self.mailbox, || Request::Event(event()))
+            .await
+            .map(drop)
+    }
+
+    async fn append(&self, wanted: &Wanted) -> Result<(), String> {
+        let (key, value) = (wanted.record.0.as_bytes(), wanted.record.1.as_bytes());
+        let timestamp = wanted.change.window_end.milliseconds();
         let batch = BatchBuilder::new().record(timestamp, Some(key), Some(value));
-        let log = self.cluster.log(place.topic, place.partition);
-        let (Ok(batch), Some(log)) = (batch.build(), log) else {
-            return;
-        };
-        let error = match timeout(LOG_TIME_MAX, log.append(batch)).await {
-            Ok(Ok(_)) => {
-                self.written.remove(&(wish.0, !wish.1));
-                self.written.insert(wish, Instant::now());
-                return;
-            }
-            Ok(Err(error)) => error.to_string(),
-            Err(elapsed) => elapsed.to_string(),
-        };
-        let rule = change.label(blind::RULE);
-        logging::warn!(rule, error, "the alert of a blind rule cannot be written");
+        let batch = batch.build().map_err(|error| error.to_string())?;
+        let log = self.cluster.log(wanted.place.topic, wanted.place.partition);
+        let log = log.ok_or("the partition is offline")?;
+        let appended = timeout(LOG_TIME_MAX, log.append(batch)).await;
+        let appended = appended.map_err(|elapsed| elapsed.to_string())?;
+        appended.map(drop).map_err(|error| error.to_string())
+    }
+}
+
+impl Wanted {
+    fn new(topic: &AlertTopic, change: Change, firing: &[Arc<Change>]) -> Wanted {
+        let was_firing = firing.iter().any(|before| before.labels == change.labels);
+        let record = blind::record(&change, was_firing);
+        let cause = (change.source.clone(), change.expr.clone());
+        let id = AlertId::new(&topic.name, &change);
+        Wanted {
+            wish: (id, change.state.is_firing().then_some(cause)),
+            topic: topic.name.clone(),
+            place: Place {
+                topic: topic.topic_id,
+                partition: partition_for_key(record.0.as_bytes(), topic.partitions),
+            },
+            change,
+            record,
+        }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use streamgauge_process::logging;
 
@@ -10,11 +11,14 @@ use super::message::Message;
 use super::reader::{self, Mailbox, Resigned};
 use super::receivers::Receivers;
 use super::records::GroupKey;
+use super::refresh::Refresher;
 use super::send::{self, Attempt, Progress, doubtful, refused};
 use super::state::{Delivery, Event, Outcome};
 
 /// The progress of a notification is kept for `repeat_interval`, and at least for this long.
 const PROGRESS_KEPT_MS_MIN: i64 = 2 * 3_600_000;
+/// A notification waits this long for the newest values of its alerts.
+const REFRESH_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// The progress of the notifications that have arrived in part, each with the time of its expiry.
 #[derive(Clone, Default)]
@@ -38,6 +42,7 @@ pub async fn deliver(
     receivers: Arc<Receivers>,
     unfinished: Unfinished,
     mailbox: Mailbox,
+    refresher: Arc<Refresher>,
 ) {
     let report = send(delivery, receivers, unfinished).await;
     if let Err(Resigned) = reader::ask(&mailbox, report).await {
@@ -53,7 +58,11 @@ pub async fn send(
 ) -> impl Fn() -> Request + Send + Sync {
     let (group, tried_at) = (delivery.group.clone(), delivery.tried_at);
     let content = delivery.content.clone();
-    let attempted = tokio::spawn(attempt(delivery, receivers, unfinished)).await;
+    let attempting = async move {
+        let delivery = refreshed(delivery, &refresher).await;
+        attempt(delivery, receivers, unfinished).await
+    };
+    let attempted = tokio::spawn(attempting).await;
     let Attempt { result, feedback } = attempted.unwrap_or_else(|panic| {
         doubtful(format!("the message could not be written: {panic}")).into()
     });
@@ -79,6 +88,13 @@ pub async fn send(
         };
         Request::Event(Event::Attempted(outcome, feedback.clone()))
     }
+}
+
+async fn refreshed(mut delivery: Delivery, refresher: &Refresher) -> Delivery {
+    let changes = delivery.alerts.iter_mut().map(|alert| &mut alert.change);
+    let firing = Vec::from_iter(delivery.content.firing.iter().copied().zip(changes));
+    refresher.refresh(firing, REFRESH_TIME_MAX).await;
+    delivery
 }
 
 async fn attempt(delivery: Delivery, receivers: Arc<Receivers>, unfinished: Unfinished) -> Attempt {

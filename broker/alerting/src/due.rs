@@ -30,6 +30,9 @@ pub struct Told {
     /// receiver is told that.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub maybe: BTreeSet<AlertId>,
+    /// Those of `maybe` that fired and resolved without a message.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unnotified: BTreeSet<AlertId>,
     /// The time of the last message that arrived, in milliseconds since the epoch.
     pub at: i64,
     /// How often a message has been sent since, each time without an answer or with an error.
@@ -65,6 +68,7 @@ impl Told {
     /// Drops alerts that the receiver need not hear of any more.
     pub fn retain(&mut self, is_kept: impl Fn(&AlertId) -> bool) {
         self.firing.retain(&is_kept);
+        self.unnotified.retain(&is_kept);
         self.maybe.retain(is_kept);
     }
 

@@ -15,7 +15,7 @@
 //!
 //! [`state`] decides by the rules of [`due`] and [`policy`]. [`send`] puts messages into the
 //! formats of the receivers, which [`receivers`] reads from the operator's file. [`blind`]
-//! adds an alert to the alert topics for each rule that cannot see its records. `monitor` raises
+//! adds an alert to the alert topics for each rule that is not evaluated. `monitor` raises
 //! the [`built_in`] alerts about the cluster itself.
 
 mod monitor;
@@ -39,8 +39,10 @@ pub mod state;
 mod legacy;
 
 pub mod records;
+pub mod refresh;
 
 pub mod due;
+mod incident;
 
 pub mod silence;
 
@@ -82,6 +84,7 @@ use message::Message;
 use overview::{Health, Overview};
 use reader::{Mailbox, Resigned, Surroundings};
 use receivers::{Receivers, Target};
+use refresh::Refresher;
 use send::Progress;
 use silence::Silence;
 use state::{Delivery, Event, Reported};
@@ -105,6 +108,7 @@ pub struct Notifier {
     history: ArcSwap<Mutex<History>>,
     /// The jobs of this broker; see [`Notifier::watch_jobs`].
     jobs: OnceLock<Arc<StatusRegistry>>,
+    refresher: Arc<Refresher>,
     /// The tasks of the present leadership.
     tasks: Mutex<JoinSet<()>>,
     monitor: Mutex<monitor::Shared>,
@@ -130,6 +134,7 @@ impl Notifier {
             problem: watch::Sender::new(None),
             history: ArcSwap::default(),
             jobs: OnceLock::new(),
+            refresher: Arc::default(),
             tasks: Mutex::default(),
             monitor: Mutex::default(),
         }
@@ -159,18 +164,26 @@ impl Notifier {
         self.jobs.get_or_init(|| Arc::clone(jobs));
     }
 
+    /// Knows the health of rules while this broker leads, and finds the newest values of alerts.
+    pub fn refresher(&self) -> &Refresher {
+        &self.refresher
+    }
+
     /// Called when this broker becomes the leader of the notifier's partition. Must be called
     /// within a tokio runtime.
     pub fn become_leader(&self, partition: PartitionHandle, leader_epoch: i32, node: Arc<Node>) {
         let history = Arc::new(Mutex::default());
         self.history.store(Arc::clone(&history));
+        self.refresher.set_faults(BTreeMap::new());
+        let refresher = Arc::clone(&self.refresher);
         let log = Arc::new(PartitionLog::new(partition.clone(), leader_epoch));
         let receivers = self.receivers.subscribe();
         let effects = |mailbox: Mailbox| -> Box<dyn FnMut(Delivery) + Send> {
             let mut tasks = JoinSet::new();
             if let Some(jobs) = self.jobs.get() {
                 let (node, jobs) = (Arc::clone(&node), Arc::clone(jobs));
-                tasks.spawn(blind_writer::run(node, jobs, mailbox.clone()));
+                let refresher = Arc::clone(&refresher);
+                tasks.spawn(blind_writer::run(node, jobs, mailbox.clone(), refresher));
             }
             tasks.spawn(read_alerts(
                 node,
@@ -185,7 +198,9 @@ impl Notifier {
             let unfinished = Unfinished::default();
             Box::new(move |delivery| {
                 let receivers = Arc::clone(&receivers.borrow());
-                let delivering = deliver(delivery, receivers, unfinished.clone(), mailbox.clone());
+                let (unfinished, refresher) = (unfinished.clone(), Arc::clone(&refresher));
+                let delivering =
+                    deliver(delivery, receivers, unfinished, mailbox.clone(), refresher);
                 drop(tokio::spawn(delivering));
             })
         };

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use super::alert::bounds::truncated;
-use super::alert::{ALERT_NAME, Change, Time};
+use super::alert::{ALERT_NAME, Change, Time, rounded_text};
+use super::incident::is_unnotified;
 use super::state::{Delivery, Reported};
 
 /// The plain text names this many alerts, and counts the rest.
@@ -71,6 +72,11 @@ impl Message {
 
     pub fn is_firing(&self) -> bool {
         self.alerts.iter().any(|alert| alert.is_firing)
+    }
+
+    /// True if an alert is over of which the receiver has not heard before.
+    pub(crate) fn has_unnotified(&self) -> bool {
+        self.alerts.iter().any(|alert| is_unnotified(&alert.change))
     }
 
     /// The firing alerts first, and among them the most severe.
@@ -143,12 +149,13 @@ impl Message {
         let state = match (firing, over) {
             (_, 0) if self.left_out > 0 => format!("{} firing", firing + self.left_out),
             (1, 0) => "is firing".to_owned(),
+            (0, 1) if self.has_unnotified() => "fired and is resolved".to_owned(),
             (0, 1) => "is resolved".to_owned(),
             (firing, 0) => format!("{firing} firing"),
             (0, over) => format!("{over} resolved"),
             (firing, over) => format!("{firing} firing, {over} resolved"),
         };
-        match state.starts_with("is") {
+        match state.starts_with(char::is_alphabetic) {
             true => format!("{name}{whose} {state}"),
             false => format!("{name}{whose}: {state}"),
         }
@@ -195,15 +202,17 @@ fn columns(change: &Change) -> Vec<String> {
 
 /// State, time and labels in a line.
 pub fn details(change: &Change, is_firing: bool) -> String {
-    let (state, since) = match is_firing {
-        true => ("firing since", change.began_at()),
-        false => ("resolved at", ended_at(change)),
+    let (began, ended) = (change.began_at(), ended_at(change));
+    let state = match is_firing {
+        true => format!("firing since {began}"),
+        false if is_unnotified(change) => format!("fired from {began} to {ended}"),
+        false => format!("resolved at {ended}"),
     };
     let labels = change.labels.iter();
     let labels: Vec<String> = labels
         .map(|(name, value)| format!("{name}={value}"))
         .collect();
-    format!("{} {state} {since}  {}", change.alert, labels.join(" "))
+    format!("{} {state}  {}", change.alert, labels.join(" "))
         .trim_end()
         .to_owned()
 }
@@ -212,11 +221,7 @@ pub fn details(change: &Change, is_firing: bool) -> String {
 pub fn condition(change: &Change) -> String {
     match change.value.is_null() {
         true => change.expr.clone(),
-        false => format!(
-            "{}, now {}",
-            change.expr,
-            super::alert::text(change.value.clone())
-        ),
+        false => format!("{}, now {}", change.expr, rounded_text(&change.value)),
     }
 }
 
@@ -288,6 +293,14 @@ pub(super) mod tests {
         ] {
             assert!(text.contains(part), "{part} in\n{text}");
         }
+    }
+
+    #[test]
+    fn a_value_is_rounded_in_texts() {
+        let mut change = change("amber", State::Firing);
+        (change.value, change.annotations) = ((0.28 / 3.0).into(), BTreeMap::new());
+        assert_eq!(condition(&change), "revenue < 100, now 0.0933");
+        assert_eq!(change.summary(), condition(&change));
     }
 
     #[test]

@@ -20,6 +20,7 @@ use super::built_in;
 use super::due::{Member, NEVER, Told, is_refreshed};
 use super::footprint;
 use super::health::{Feedback, ReceiverState};
+use super::incident;
 use super::legacy::LegacyIds;
 use super::policy::{Manner, Policy, REFRESH_INTERVAL_MS, RESOLVED_KEPT_MS};
 use super::records::{Alert, GroupKey, Place, Record};
@@ -53,6 +54,12 @@ pub enum Event {
         place: Place,
         next_offset: i64,
         changes: Vec<Change>,
+    },
+    /// A change that the notifier has decided itself. Its alert topic may have it too.
+    Raised {
+        topic: String,
+        topic_id: Uuid,
+        change: Box<Change>,
     },
     /// All alert topics have been read to their end.
     CaughtUp,
@@ -144,6 +151,8 @@ pub struct State {
     /// Whether the log has said that alerts lose their details.
     has_shortened: bool,
     legacy_ids: LegacyIds,
+    /// The ends of unnotified incidents, because their alerts may change again before the message.
+    incidents: BTreeMap<AlertId, Change>,
     pub(super) silences: BTreeMap<u64, Silence>,
     pub(super) groups: BTreeMap<GroupKey, Group>,
     pub(super) sent: BTreeMap<String, i64>,
@@ -171,6 +180,7 @@ impl State {
             alert_bytes: 0,
             has_shortened: false,
             legacy_ids: LegacyIds::default(),
+            incidents: BTreeMap::new(),
             silences: BTreeMap::new(),
             groups: BTreeMap::new(),
             sent: BTreeMap::new(),
@@ -224,6 +234,7 @@ impl State {
                     self.alerts.insert(id, alert);
                 } else {
                     self.legacy_ids.remove(id);
+                    self.incidents.remove(&id);
                 }
             }
             Record::Told(key, told) => {
@@ -252,6 +263,11 @@ impl State {
                 self.take(&topic, place.topic, changes, now_ms, &mut step);
                 self.write(Record::Position(place, Some(next_offset)), &mut step);
             }
+            Event::Raised {
+                topic,
+                topic_id,
+                change,
+            } => self.take(&topic, topic_id, vec![*change], now_ms, &mut step),
             Event::CaughtUp => self.held_until = i64::MIN,
             Event::Topics(topics) => self.keep_topics(&topics, now_ms, &mut step),
             Event::Policies(policies) => self.set_policies(policies),
@@ -350,14 +366,9 @@ impl State {
         now_ms: i64,
         step: &mut Step,
     ) {
-        // Of several changes that are read together, only the last counts.
-        let latest: BTreeMap<AlertId, Change> = changes
-            .into_iter()
-            .map(|change| self.identify(topic, change))
-            .collect();
-        for (id, mut change) in latest {
+        for (id, (mut change, ended)) in self.latest(topic, changes, now_ms) {
             let before = self.alerts.get(&id);
-            if before.is_none() && change.state.is_over() {
+            if before.is_none() && change.state.is_over() && ended.is_none() {
                 continue;
             }
             let is_full =
@@ -380,6 +391,7 @@ impl State {
             }
             let is_firing = change.state.is_firing();
             let changed_at = match before {
+                _ if ended.is_some() && !is_firing => now_ms,
                 Some(before) if before.change.state.is_firing() == is_firing => before.changed_at,
                 // An alert that has never fired has ceased to do so long ago.
                 None if !is_firing => 0,
@@ -387,6 +399,9 @@ impl State {
             };
             self.report_missing(&change);
             self.shorten_if_crowded(&mut change);
+            if let Some(ended) = ended {
+                self.note_incident(id, ended, step);
+            }
             let alert = Alert {
                 topic: topic.to_owned(),
                 topic_id,
@@ -395,6 +410,51 @@ impl State {
             };
             let is_kept = self.is_kept(id, &alert, now_ms);
             self.write(Record::Alert(id, is_kept.then_some(alert)), step);
+        }
+    }
+
+    /// Of several changes that are read together, only the last counts for each alert, and the end
+    /// of its longest recent incident.
+    fn latest(
+        &self,
+        topic: &str,
+        changes: Vec<Change>,
+        now_ms: i64,
+    ) -> BTreeMap<AlertId, (Change, Option<Change>)> {
+        let mut latest: BTreeMap<AlertId, (Change, Option<Change>)> = BTreeMap::new();
+        for change in changes {
+            let (id, change) = self.identify(topic, change);
+            let (before, mut ended) = match latest.remove(&id) {
+                Some((before, ended)) => (Some(before.state), ended),
+                None => (self.alerts.get(&id).map(|it| it.change.state), None),
+            };
+            if before.is_some_and(AlertState::is_firing)
+                && incident::is_news(&change, self.silences.values(), now_ms)
+                && ended.as_ref().map(incident::duration_ms) <= Some(incident::duration_ms(&change))
+            {
+                ended = Some(change.clone());
+            }
+            latest.insert(id, (change, ended));
+        }
+        latest
+    }
+
+    /// Makes an incident news for the receivers that would have heard of it live, and have not.
+    fn note_incident(&mut self, id: AlertId, mut ended: Change, step: &mut Step) {
+        self.shorten_if_crowded(&mut ended);
+        for key in self.groups_of(&ended) {
+            let is_long = self.policies.get(&key.receiver).is_some_and(|policy| {
+                policy.manner == Manner::Messages
+                    && incident::duration_ms(&ended) >= policy.group_wait_ms
+            });
+            let told = self.groups.get(&key).map(|group| &group.told);
+            if is_long && !told.is_some_and(|told| told.awaits_end(id)) {
+                let mut told = told.cloned().unwrap_or_default();
+                told.maybe.insert(id);
+                told.unnotified.insert(id);
+                self.set_told(key, told, step);
+                self.incidents.insert(id, ended.clone());
+            }
         }
     }
 
@@ -560,6 +620,7 @@ impl State {
             Ok(()) => {
                 told.retain(|id| !has(&over, id));
                 told.maybe.retain(|id| !has(&firing, id));
+                told.unnotified.retain(|id| !has(&firing, id));
                 told.firing.extend(firing);
                 told.at = told.at.max(outcome.tried_at);
                 if is_latest {
@@ -719,13 +780,16 @@ impl State {
             over: ids(&over),
             ..Content::default()
         };
+        let is_unnotified = |id: &AlertId| group.told.unnotified.contains(id);
+        let is_wanted = |member: &&Member| policy.send_resolved || is_unnotified(&member.id);
+        let over: Vec<&Member> = over.into_iter().filter(is_wanted).collect();
         let mut told = told.clone();
         if !policy.send_resolved {
-            let firing = firing.iter().map(|member| **member);
-            if told.due_at(policy, firing, now_ms) > now_ms {
+            let news = firing.iter().chain(&over).map(|member| **member);
+            if told.due_at(policy, news, now_ms) > now_ms {
                 // The receiver does not want to know that alerts are over, and there is no other
                 // news.
-                told.retain(|id| !has(&content.over, id));
+                told.retain(|id| !has(&content.over, id) || is_unnotified(id));
                 return self.set_told(key, told, step);
             }
         }
@@ -733,10 +797,14 @@ impl State {
         content.new = ids.filter(|id| !told.awaits_end(*id)).collect();
         let ids = content.over.iter().copied();
         content.known = ids.filter(|id| told.firing.contains(id)).collect();
-        let over = over.into_iter().filter(|_| policy.send_resolved);
         let alerts = firing.into_iter().chain(over).filter_map(|member| {
+            let mut change = Arc::clone(&self.alerts.get(&member.id)?.change);
+            if !member.is_firing && is_unnotified(&member.id) {
+                let ended = self.incidents.get(&member.id).unwrap_or(&change);
+                change = Arc::new(incident::unnotified(ended));
+            }
             Some(Reported {
-                change: Arc::clone(&self.alerts.get(&member.id)?.change),
+                change,
                 is_firing: member.is_firing,
             })
         });

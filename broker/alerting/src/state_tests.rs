@@ -7,6 +7,7 @@ use proptest::prelude::*;
 use streamgauge_coordinators::coordinator::machine::LogRecord;
 
 use super::*;
+use crate::alert::Time;
 use crate::alert::tests::{change, change_of_null};
 use crate::matcher::Matcher;
 use crate::policy::GroupBy;
@@ -255,6 +256,59 @@ fn only_alerts_that_were_told_are_resolved_loudly() {
         &[(30, "ops +amber"), (330, "ops -amber")],
     );
     assert!(world.state.alerts.is_empty() && world.state.groups.is_empty());
+}
+
+impl World {
+    /// The changes of an alert that has fired for so long, and has resolved so long ago.
+    fn incident(&self, shop: &str, duration: i64, age: i64) -> Vec<Change> {
+        let times = |state| Change {
+            fired_at: Some(Time::new(self.now - age - duration)),
+            window_end: Time::new(self.now - age),
+            ..change(shop, state)
+        };
+        vec![times(Firing), times(Resolved)]
+    }
+
+    fn read_changes(&mut self, changes: Vec<Change>) {
+        self.next_offset += 1;
+        self.step(Event::Read {
+            topic: "alerts".to_owned(),
+            place: PLACE,
+            next_offset: self.next_offset,
+            changes,
+        });
+    }
+}
+
+#[test]
+fn a_recent_incident_within_one_delivery_is_told_once_as_over() {
+    for (send_resolved, together) in [(true, 9), (false, 9), (true, 1), (false, 1)] {
+        let mut world = World::with(Policy {
+            send_resolved,
+            ..Policy::default()
+        });
+        world.pass(100 * HOUR);
+        world.silence("shop=fir", 10 * MINUTE);
+        world.pass(11 * MINUTE);
+        let start = world.now;
+        let changes = [
+            world.incident("amber", 3 * MINUTE, 2 * MINUTE),
+            vec![change("amber", Pending)],
+            world.incident("birch", 10 * SECOND, 2 * MINUTE),
+            world.incident("cedar", 3 * MINUTE, 2 * HOUR),
+            world.incident("fir", 3 * MINUTE, 2 * MINUTE),
+        ];
+        for read in changes.concat().chunks(together) {
+            world.read_changes(read.to_vec());
+        }
+        world.restart();
+        world.pass(HOUR);
+        world.restart();
+        world.read(&[("amber", Inactive)]);
+        world.pass(10 * HOUR);
+        expect(world.told(start), &[(30, "ops again -amber")]);
+        assert!(world.state.alerts.is_empty() && world.state.groups.is_empty());
+    }
 }
 
 #[test]

@@ -19,6 +19,7 @@ pub mod rows;
 
 pub mod follow;
 pub mod list;
+
 pub mod watched;
 
 mod batches;

@@ -51,6 +51,19 @@ pub struct List {
 }
 
 impl Results {
+    /// The end of the newest window that the job has reported, with or without results. `None` for
+    /// sessions and tables, and if the job does not tell.
+    pub async fn newest_window_end(&self, topic: &ResultTopic) -> Option<i64> {
+        let reported = super::watched::progress(topic, &*self.cluster)
+            .await?
+            .reported;
+        // Calendar windows differ in length.
+        let before_ms = reported.saturating_sub(topic.step_ms(reported)?.saturating_mul(2));
+        let after = |time_ms| Some(topic.plan.window.next_ending_after(time_ms)?.end());
+        let ends = std::iter::successors(after(before_ms), |end_ms| after(*end_ms));
+        ends.take_while(|end_ms| end_ms - 1 <= reported).last()
+    }
+
     /// Lists the results of windows. For a table, there is [`Results::list_rows`].
     pub async fn list(
         &self,

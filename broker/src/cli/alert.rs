@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use streamgauge_alerting::alert::ALERT;
+use streamgauge_alerting::alert::{ALERT, rounded_text};
 use streamgauge_alerting::matcher::Matcher;
 use streamgauge_process::clock;
 
@@ -114,6 +114,15 @@ struct Alerts {
     silences: Vec<Silence>,
     receivers: Vec<Receiver>,
     problem: Option<String>,
+    #[serde(default)]
+    unevaluated: Vec<Unevaluated>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Unevaluated {
+    topic: String,
+    rule: String,
+    reason: String,
 }
 
 #[derive(Debug, Deserialize)]
@@ -212,6 +221,13 @@ fn notes(alerts: &Alerts, now_ms: i64) -> Vec<String> {
     if alerts.left_out > 0 {
         notes.push("there are too many alerts; nobody is told of some".to_owned());
     }
+    notes.extend(alerts.unevaluated.iter().map(|it| {
+        let note = format!(
+            "rule {} of {} is not evaluated: {}",
+            it.rule, it.topic, it.reason
+        );
+        printable(&note)
+    }));
     for receiver in &alerts.receivers {
         if let Some(error) = &receiver.error {
             let (name, waiting) = (&receiver.name, receiver.waiting);
@@ -264,7 +280,7 @@ pub(super) fn value_text(value: &Value) -> String {
     match value {
         Value::Null => "-".to_owned(),
         Value::String(text) => printable(text),
-        value => value.to_string(),
+        value => rounded_text(value),
     }
 }
 

@@ -140,14 +140,18 @@ pub fn slack(message: &Message, channel: Option<&str>) -> Value {
 
 /// An event for PagerDuty's Events API, version 2. All events of a group are about one incident.
 pub fn pagerduty(message: &Message, routing_key: &str) -> Value {
-    let dedup_key = digest(&message.group_key());
-    if !message.is_firing() {
-        return json!({
-            "routing_key": routing_key,
-            "event_action": "resolve",
-            "dedup_key": dedup_key,
-        });
+    if message.is_firing() {
+        return pagerduty_trigger(message, routing_key);
     }
+    json!({
+        "routing_key": routing_key,
+        "event_action": "resolve",
+        "dedup_key": digest(&message.group_key()),
+    })
+}
+
+pub fn pagerduty_trigger(message: &Message, routing_key: &str) -> Value {
+    let dedup_key = digest(&message.group_key());
     let named = message
         .by_importance()
         .take(ALERTS_TO_READ_MAX)

@@ -41,6 +41,14 @@ pub async fn send(
                 .attempt
         }
         Target::PagerDuty(pagerduty) => {
+            // PagerDuty ignores the end of an incident that it does not have.
+            if !message.is_firing() && message.has_unnotified() {
+                let body = formats::pagerduty_trigger(message, &pagerduty.routing_key);
+                let posted = post::post_json(&pagerduty.endpoint, body.to_string()).await;
+                if posted.attempt.result.is_err() {
+                    return posted.attempt;
+                }
+            }
             let body = formats::pagerduty(message, &pagerduty.routing_key);
             post::post_json(&pagerduty.endpoint, body.to_string())
                 .await

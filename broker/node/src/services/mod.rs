@@ -7,6 +7,7 @@
 //! [`verify`] to the leaders and coordinators on other brokers.
 
 pub mod account;
+mod alert_values;
 pub mod alerts;
 mod audit;
 pub mod auto_creation;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use serde_json::{Map, Value, json};
 use streamgauge_alerting::alert::Change;
-use streamgauge_alerting::blind::is_blind_alert;
+use streamgauge_alerting::blind::{Fault, is_blind_alert};
 use streamgauge_alerting::history::{Phase, Span};
 use streamgauge_alerting::matcher::Matcher;
 use streamgauge_alerting::overview::{Overview, Shown};
@@ -20,8 +20,8 @@ const CHANGES_MAX: usize = 500;
 /// The answer to `GET /api/alerts`.
 pub(super) struct Now {
     pub overview: Overview,
-    /// The present values of the first alerts in the overview, where they are known.
-    pub values: Vec<Option<Value>>,
+    /// The rules that are not known to be evaluated.
+    pub faults: Vec<Fault>,
     pub topics: Vec<AlertTopic>,
     pub receivers: Arc<Receivers>,
     /// What is wrong with the receivers' file.
@@ -38,16 +38,14 @@ impl Now {
         let overview = &self.overview;
         let rules: usize = self.topics.iter().map(|topic| topic.rules.len()).sum();
         let silences = overview.silences.iter();
-        let alerts = overview.alerts.iter().enumerate().map(|(at, shown)| {
-            let value_now = self.values.get(at).and_then(Option::as_ref);
-            self.alert(shown, value_now.unwrap_or(&shown.change.value))
-        });
+        let alerts = overview.alerts.iter().map(|shown| self.alert(shown));
         json!({
             "now": alerts.collect::<Vec<_>>(),
             "firing": overview.firing,
             "pending": overview.pending,
             "left_out": overview.left_out,
             "rules": rules,
+            "unevaluated": self.faults,
             "last": self.last.as_ref().map(|last| span(last, self.now_ms)),
             "silences": silences.map(|(id, silenced)| silence(*id, silenced)).collect::<Vec<_>>(),
             "receivers": self.receivers(),
@@ -55,7 +53,7 @@ impl Now {
         })
     }
 
-    fn alert(&self, shown: &Shown, value_now: &Value) -> Value {
+    fn alert(&self, shown: &Shown) -> Value {
         let change = &shown.change;
         let mut alert = described(change, &shown.topic);
         let from = match change.state.is_firing() {
@@ -75,7 +73,7 @@ impl Now {
             "ongoing": true,
             "summary": change.summary(),
             "annotations": change.annotations,
-            "value_now": value_now,
+            "value_now": change.value,
             "values": change.values,
             "all_labels": change.labels,
             "fingerprint": change.fingerprint(),

@@ -8,6 +8,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use streamgauge_aggregator::regexp::RegexBudget;
 use streamgauge_alerting::TestError;
+use streamgauge_alerting::alert::AlertId;
 use streamgauge_alerting::matcher::Matcher;
 use streamgauge_alerting::overview::Overview;
 use streamgauge_alerting::silence::Silence;
@@ -18,7 +19,7 @@ use streamgauge_process::clock;
 use streamgauge_protocol::error::ErrorCode;
 
 use super::alert_json::{History, Now};
-use super::{Answer, PATIENCE, Problem, Question, Scope, alert_values, ask_one, json};
+use super::{Answer, PATIENCE, Problem, Question, Scope, ask_one, json};
 
 /// A list has this many alerts unless the question says otherwise.
 const ALERTS_DEFAULT: i64 = 500;
@@ -33,6 +34,8 @@ const MATCHERS_BYTES_MAX: usize = 32 << 10;
 const COMMENT_BYTES_MAX: usize = 4_096;
 /// A test may take as long as the receiver does, twice.
 const TEST_TIME_MAX: Duration = Duration::from_secs(65);
+/// A list of alerts waits this long for their newest values.
+const REFRESH_TIME_MAX: Duration = Duration::from_millis(500);
 /// How often a new notifier is asked whether it is there.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -70,10 +73,17 @@ async fn ask<T, F: Future<Output = Result<T, ErrorCode>>>(
 
 /// The alerts of the moment, at most so many, if the notifier is not [`elsewhere`].
 pub(super) async fn overview(broker: &Broker, alerts_max: usize) -> Result<Overview, Problem> {
-    match broker.notifier_place() {
-        NotifierPlace::Nowhere => Ok(Overview::default()),
-        _ => ask(|| broker.notifier.overview(alerts_max)).await,
-    }
+    let mut overview = match broker.notifier_place() {
+        NotifierPlace::Nowhere => Overview::default(),
+        _ => ask(|| broker.notifier.overview(alerts_max)).await?,
+    };
+    let alerts = Vec::from_iter(overview.alerts.iter_mut().map(|shown| {
+        let id = AlertId::new(&shown.topic, &shown.change);
+        (id, &mut shown.change)
+    }));
+    let refresher = broker.notifier.refresher();
+    refresher.refresh(alerts, REFRESH_TIME_MAX).await;
+    Ok(overview)
 }
 
 /// `GET /api/alerts?limit=`: the alerts of the moment, silences and receivers.
@@ -86,10 +96,11 @@ pub(super) async fn list(broker: &Arc<Broker>, question: &Question) -> Result<An
     let overview = overview(broker, limit).await?;
     let notifier = &broker.notifier;
     let receivers = notifier.receivers();
+    let topics = alert_topics(&broker.node, &receivers.topics);
     let now = Now {
-        values: alert_values::present(broker, &overview.alerts, clock::now_ms()).await,
+        faults: notifier.refresher().faults(&topics),
         overview,
-        topics: alert_topics(&broker.node, &receivers.topics),
+        topics,
         receivers,
         problem: notifier.problem(),
         has_file: broker.node.config.alert_receivers_file.is_some(),

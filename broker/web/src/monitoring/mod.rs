@@ -9,7 +9,6 @@
 
 mod access;
 mod alert_json;
-mod alert_values;
 mod alerts;
 pub mod brokers;
 mod dashboards;

@@ -12,7 +12,7 @@ use serde_json::json;
 use streamgauge_aggregator::declaration::{Rule as DeclaredRule, Text};
 use streamgauge_aggregator::health::rule_error_summary;
 use streamgauge_alerting::alert::{State, Time, digest};
-use streamgauge_alerting::blind::{RULE, is_blind_alert};
+use streamgauge_alerting::blind::Fault;
 use streamgauge_alerting::built_in;
 use streamgauge_alerting::overview::Shown;
 use streamgauge_alerting::topics::{AlertTopic, alert_topics};
@@ -151,14 +151,15 @@ pub(super) async fn rules(broker: &Arc<Broker>, question: &Question) -> Answered
         let column = metric.topic.columns.get(metric.column)?.name.clone();
         Some(((metric.topic.name().to_owned(), column), metric.name))
     });
+    let others = broker.notifier.receivers();
+    let mut topics = alert_topics(&broker.node, &others.topics);
     let known = Known {
         alerts,
+        faults: broker.notifier.refresher().faults(&topics),
         jobs,
         columns: columns.collect(),
         now_ms: clock::now_ms(),
     };
-    let others = broker.notifier.receivers();
-    let mut topics = alert_topics(&broker.node, &others.topics);
     if (known.alerts.keys()).any(|(topic, _)| topic == built_in::TOPIC) {
         topics.push(AlertTopic {
             name: built_in::TOPIC.to_owned(),
@@ -181,6 +182,7 @@ pub(super) async fn rules(broker: &Arc<Broker>, question: &Question) -> Answered
 struct Known {
     /// By alert topic and name.
     alerts: BTreeMap<(String, String), Vec<Shown>>,
+    faults: Vec<Fault>,
     /// By alert topic.
     jobs: BTreeMap<String, JobSummary>,
     /// The metrics that stand for columns, by topic and column.
@@ -210,20 +212,27 @@ impl Known {
         let mut rules = match &declared {
             Some(declaration) => {
                 let compiled = derived.as_ref().and_then(|found| found.plan.rules.as_ref());
-                let texts = compiled.into_iter().flat_map(|rules| rules.iter());
-                let mut texts = texts.map(|rule| rule.text.as_str());
+                let text = |alert: &str| {
+                    let rule = compiled?.iter().find(|rule| rule.alert == alert)?;
+                    Some(rule.text.as_str())
+                };
                 let source = &declaration.from.topic;
                 let rules = declaration.rules.iter();
                 rules
-                    .map(|rule| self.declared(name, source, rule, texts.next()))
+                    .map(|rule| self.declared(name, source, rule, text(&rule.alert.text)))
                     .collect()
             }
             None => self.undeclared(name),
         };
         let (health, last_error) = health(job, declared.is_some());
         for rule in &mut rules {
-            (rule.health, rule.last_error) = match self.fault(name, &rule.name) {
-                Some(fault) if health == "ok" => ("err", Some(fault)),
+            let mut faults = self.faults.iter();
+            let fault = faults.find(|fault| fault.topic == *name && fault.rule == rule.name);
+            (rule.health, rule.last_error) = match fault {
+                Some(fault) if fault.is_blind || fault.reason == rule_error_summary(&rule.name) => {
+                    ("err", Some(fault.reason.clone()))
+                }
+                Some(fault) if health == "ok" => ("unknown", Some(fault.reason.clone())),
                 _ => (health, last_error.clone()),
             };
             rule.last_evaluation.clone_from(&last_evaluation);
@@ -237,17 +246,6 @@ impl Known {
             evaluation_time: 0.0,
             last_evaluation,
         }
-    }
-
-    /// Says why a rule of a running job sees nothing: it is blind, or cannot be evaluated.
-    fn fault(&self, topic: &str, rule: &str) -> Option<String> {
-        let of_topic = self.alerts.iter().filter(|((other, _), _)| other == topic);
-        let mut alerts = of_topic.flat_map(|(_, alerts)| alerts.iter().map(|one| &one.change));
-        let blind = alerts.find(|one| is_blind_alert(one) && one.label(RULE) == Some(rule));
-        let mut warnings = self.jobs.get(topic)?.warnings.iter();
-        let failed = warnings.find(|warning| warning.summary == rule_error_summary(rule));
-        let failed = failed.map(|warning| warning.summary.clone());
-        blind.map(|alert| alert.summary()).or(failed)
     }
 
     /// `text` is the condition as its alerts have it; `None` if the rule cannot be judged.

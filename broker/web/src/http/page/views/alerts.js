@@ -23,10 +23,17 @@ const labelsOf = (labels) =>
     .map(([key, value]) => `${key} ${value}`)
     .join(', ');
 
+/**
+ * True for a blind rule's alert whose value is a share of records.
+ * @param {{ aggregate: string }} a
+ * @returns {boolean}
+ */
+const isOfLostRecords = (a) => a.aggregate === 'lost_share';
+
 /** Conditions that are more than one comparison are shown as they are written. */
 function limitOf(a) {
   const past = ['resolved', 'recovering'].includes(a.state) && !a.anomaly ? 'no longer ' : '';
-  if (a.is_blind) return past ? 'no longer blind' : 'unreadable or late';
+  if (a.is_blind) return past ? 'no longer blind' : isOfLostRecords(a) ? 'unreadable or late' : a.expr;
   if (a.topic === BUILT_IN) return past ? 'over' : a.ongoing ? a.summary : a.severity;
   if (a.reason && a.value == null) return a.reason;
   if (a.topic === LINK_ALERTS && a.labels.cause) return past ? 'gap settled' : 'records missed';
@@ -39,13 +46,13 @@ function limitOf(a) {
 
 /**
  * The value of the group's newest result, or else the one with which the alert last changed.
- * @param {{ aggregate: string, limit: ?number, is_blind?: boolean, value: ?number, value_now?: ?number }} a
+ * @param {{ aggregate: string, limit: ?number, is_blind?: boolean, topic: string, value: ?number, value_now?: ?number }} a
  * @returns {string}
  */
 function valueOf(a) {
   if (a.topic === BUILT_IN) return a.severity;
   const value = formatFor(a.aggregate)(a.value_now ?? a.value);
-  if (a.is_blind) return `${value} of records`;
+  if (a.is_blind) return isOfLostRecords(a) ? `${value} of records` : `job ${a.topic}`;
   return a.limit == null ? value : `${a.aggregate} ${value}`;
 }
 

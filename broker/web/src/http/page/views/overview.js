@@ -57,20 +57,27 @@ function alertsNow(node, on) {
     const firing = plural(loud.length, 'alert is firing', 'alerts are firing');
     const failing = alerts.receivers.filter((receiver) => receiver.error);
     const unheard = `${plural(failing.length, 'receiver is', 'receivers are')} failing`;
-    const otherwise = marked.length ? headline(marked) : failing.length ? unheard : calm;
+    /** @type {{ rule: string, job: string, reason: string }[]} */
+    const idle = alerts.unevaluated ?? [];
+    const unseen = `${plural(idle.length, 'rule is', 'rules are')} not evaluated`;
+    const otherwise = marked.length ? headline(marked) : idle.length ? unseen : failing.length ? unheard : calm;
     text(title, loud.length ? firing : otherwise);
     node.dataset.firing = loud.length > 0;
-    node.dataset.troubled = marked.length + failing.length > 0;
+    node.dataset.troubled = marked.length + idle.length + failing.length > 0;
     trouble.hidden = !marked.length;
     content(trouble, marked.map(problemOf), () => troubleLine(marked));
     undelivered.hidden = !failing.length;
     content(undelivered, failing.map(failureOf), failureLine);
     keyed(rows, loud.slice(0, 2), (a) => a.alert + JSON.stringify(a.labels), alertRow);
-    const others = rules - new Set(loud.map((a) => (a.is_blind ? a.labels.rule : a.alert))).size;
+    const named = new Set(loud.map((a) => (a.is_blind ? a.labels.rule : a.alert)));
+    const unnamed = idle.filter(({ rule }) => !named.has(rule));
+    const others = rules - named.size;
     const more = loud.length > 2 ? `${loud.length - 2} more. ` : '';
     const watching = `${plural(rules, 'rule is', 'rules are')} watching.`;
     const quiet = !rules
       ? 'No rule watches anything yet.'
+      : unnamed.length && (loud.length || !marked.length)
+      ? `${unnamed[0].rule} is not evaluated: ${unnamed[0].reason}`
       : loud.length
         ? others > 0 ? `${plural(others, 'other rule is', 'other rules are')} quiet.` : ''
         : marked.length

@@ -1,0 +1,331 @@
+//! Decides when a rule raises the alert `RuleBlind`, and when that alert resolves.
+//!
+//! A rule is blind while a job that leads to it is not up to date ([`monitor`]), has missed input or
+//! cannot use most of its records, and while the rule itself cannot be evaluated. The alert resolves
+//! only once all these jobs are known to be well. A job that has just restarted, or whose broker
+//! does not answer, is known neither way, so nothing changes.
+//!
+//! The alert is an ordinary record of the rule's alert topic:
+//!
+//! ```text
+//! key    {"alert":"RuleBlind","rule":"ManyErrors"}
+//! value  {"alert":"RuleBlind","state":"firing","source":"<the job at fault>",
+//!         "labels":{"rule":"ManyErrors","topic":"<the alert topic>","severity":"page"}, …}
+//! ```
+
+mod monitor;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::Serialize;
+use serde_json::{Map, Value, json};
+use streamgauge_aggregator::declaration::{Declaration, Rule};
+use streamgauge_aggregator::health::{Sight, rule_error_summary};
+use streamgauge_jobs::status::JobSummary;
+
+use super::alert::{ALERT, Change, State, Time, bounds};
+pub(crate) use monitor::Monitor;
+use monitor::{Pace, chain};
+
+const NAME: &str = "RuleBlind";
+/// The `expr` of the alert tells the kind of its cause.
+const LOST: &str = "lost_share > 0.5";
+const MISSED: &str = "missed_records > 0";
+const BEHIND: &str = "not evaluated up to now";
+const SKIPPED: &str = "does not fit the results";
+const FAILING: &str = "fails on the results";
+/// The label, and the member of the key, with the name of the blind rule.
+pub const RULE: &str = "rule";
+/// A firing alert is written again after this time, as those of rules are.
+const REPEAT_AFTER_MS: i64 = 3_600_000;
+const REASON_BYTES_MAX: usize = 1_024;
+
+/// The jobs of the cluster, by their topics.
+pub type Jobs = BTreeMap<String, JobSummary>;
+
+/// Why a rule cannot be called healthy.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+#[non_exhaustive]
+pub struct Fault {
+    /// The alert topic.
+    pub topic: String,
+    pub rule: String,
+    /// The job at fault.
+    pub job: String,
+    pub reason: String,
+    /// False while the fault may pass by itself, as a restart or a backfill does.
+    pub is_blind: bool,
+    /// The alert as it would be written now.
+    #[serde(skip)]
+    pub(crate) alert: Option<Change>,
+}
+
+impl Fault {
+    pub(crate) fn doubt(topic: &str, rule: &str, job: &str, reason: &str) -> Fault {
+        Fault {
+            topic: topic.to_owned(),
+            rule: rule.to_owned(),
+            job: job.to_owned(),
+            reason: bounds::truncated(reason, REASON_BYTES_MAX),
+            is_blind: false,
+            alert: None,
+        }
+    }
+}
+
+/// What follows for the rules of one alert topic.
+#[derive(Debug, Default)]
+pub(crate) struct Assessment {
+    /// To be written to the topic.
+    pub changes: Vec<Change>,
+    /// Also of rules with `blind_alert: false`.
+    pub faults: Vec<Fault>,
+}
+
+/// Why a rule is blind.
+struct Cause<'j> {
+    job: &'j str,
+    expr: &'static str,
+    reason: String,
+    /// The first one is the alert's value.
+    values: Vec<(&'static str, Value)>,
+}
+
+/// True if a change is of this alert, and not of a rule that has the same name.
+pub fn is_blind_alert(change: &Change) -> bool {
+    change.alert == NAME && [LOST, MISSED, BEHIND, SKIPPED, FAILING].contains(&change.expr.as_str())
+}
+
+/// The changes to write to the alert topic of `declaration`, as far as one look at the jobs tells.
+/// That leaves out the jobs' progress. `firing` has the topic's blind alerts that fire now.
+pub fn decide(
+    declaration: &Declaration,
+    jobs: &Jobs,
+    firing: &[Arc<Change>],
+    now_ms: i64,
+) -> Vec<Change> {
+    let mut monitor = Monitor::default();
+    monitor.observe(jobs, 0);
+    assess(&monitor, declaration, jobs, firing, now_ms).changes
+}
+
+/// Like [`decide`], with a monitor that has just observed `jobs`. `now_ms` is by the wall clock.
+pub(crate) fn assess(
+    monitor: &Monitor,
+    declaration: &Declaration,
+    jobs: &Jobs,
+    firing: &[Arc<Change>],
+    now_ms: i64,
+) -> Assessment {
+    let (topic, chain) = (&declaration.topic, chain(&declaration.topic, jobs));
+    let mut assessment = Assessment::default();
+    let mut left = Vec::from_iter(firing);
+    for rule in &declaration.rules {
+        let (name, labels) = (&rule.alert.text, labels(declaration, rule));
+        let is_its = |before: &mut &Arc<Change>| declaration.blind_alert && before.labels == labels;
+        let before = left.extract_if(.., is_its).next();
+        let fault = |job: &str, reason: &str| Fault::doubt(topic, name, job, reason);
+        if let Some(cause) = cause(monitor, &chain, name) {
+            let mut change = fired(declaration, rule, &cause, now_ms);
+            if let Some(before) = before {
+                (change.since, change.fired_at) = (before.since, before.fired_at);
+            }
+            if declaration.blind_alert && before.is_none_or(|before| is_news(before, &change)) {
+                assessment.changes.push(change.clone());
+            }
+            assessment.faults.push(Fault {
+                is_blind: true,
+                alert: Some(change),
+                ..fault(cause.job, &cause.reason)
+            });
+            continue;
+        }
+        let doubt = doubt(monitor, &chain).map(|(job, reason)| fault(job, &reason));
+        match before {
+            Some(before) if doubt.is_none() && has_recovered(monitor, &chain, before) => {
+                let reason = "the rule is evaluated again";
+                let summary = format!("Rule {name} sees again");
+                assessment
+                    .changes
+                    .push(resolved(before, summary, reason, now_ms));
+            }
+            Some(before) => {
+                let reason = format!("job {} is not yet known to have recovered", before.source);
+                assessment.faults.push(Fault {
+                    is_blind: true,
+                    ..doubt.unwrap_or_else(|| fault(&before.source, &reason))
+                });
+            }
+            None => {
+                let error = rule_error_summary(name);
+                let mut warnings = chain.iter().take(1).flat_map(|own| &own.warnings);
+                let has_error = warnings.any(|warning| warning.summary == error);
+                let of_error = has_error.then(|| fault(topic, &error));
+                assessment.faults.extend(doubt.or(of_error));
+            }
+        }
+    }
+    assessment.changes.extend(left.into_iter().map(|before| {
+        let rule = before.label(RULE).unwrap_or_default();
+        let summary = format!("Rule {rule} is no longer reported as blind");
+        let reason = "the rule was changed or taken away, or blind_alert is off";
+        resolved(before, summary, reason, now_ms)
+    }));
+    assessment
+}
+
+/// The job nearest to the senders is the cause, since those after it wait for it.
+fn cause<'j>(monitor: &Monitor, chain: &[&'j JobSummary], rule: &str) -> Option<Cause<'j>> {
+    let mut jobs = chain.iter().rev();
+    let of_jobs = jobs.find_map(|job| cause_in_job(monitor, job));
+    of_jobs.or_else(|| cause_in_rule(chain.first()?, rule))
+}
+
+fn cause_in_job<'j>(monitor: &Monitor, job: &'j JobSummary) -> Option<Cause<'j>> {
+    let name = &job.topic;
+    let (expr, reason, values) = if let Some(Pace::Behind(reason)) = monitor.pace(name) {
+        (BEHIND, reason.clone(), Vec::new())
+    } else if job.missed_records > 0 {
+        let missed = job.missed_records;
+        let reason = format!("job {name} has missed {missed} records of its input");
+        (MISSED, reason, vec![("missed_records", json!(missed))])
+    } else {
+        let blindness = job
+            .blindness
+            .as_ref()
+            .filter(|_| job.sight == Sight::Blind)?;
+        let fates = blindness.fates;
+        let percent = fates.lost().saturating_mul(100) / fates.records.max(1);
+        let values = vec![
+            ("lost_share", json!(percent as f64 / 100.0)),
+            ("records", json!(fates.records)),
+            ("unreadable", json!(fates.unreadable)),
+            ("late", json!(fates.late)),
+        ];
+        (LOST, format!("in job {name}, {}", blindness.text), values)
+    };
+    Some(Cause {
+        job: name,
+        expr,
+        reason,
+        values,
+    })
+}
+
+fn cause_in_rule<'j>(own: &'j JobSummary, rule: &str) -> Option<Cause<'j>> {
+    let (progress, source) = (own.progress.as_ref()?, &own.source_topic);
+    let mut failing = progress.failing_rules.iter().flatten();
+    let (expr, reason) = match progress.skipped_rules.get(rule) {
+        Some(cause) => (
+            SKIPPED,
+            format!("it does not fit the results of job {source}: {cause}"),
+        ),
+        None if failing.any(|failing| failing == rule) => (
+            FAILING,
+            format!("it fails on the recent results of job {source}"),
+        ),
+        None => return None,
+    };
+    Some(Cause {
+        job: &own.topic,
+        expr,
+        reason,
+        values: Vec::new(),
+    })
+}
+
+/// A job that is not known to be well, with the reason.
+fn doubt<'j>(monitor: &Monitor, chain: &[&'j JobSummary]) -> Option<(&'j str, String)> {
+    chain.iter().rev().find_map(|job| {
+        let name = job.topic.as_str();
+        match monitor.pace(name)? {
+            Pace::Behind(reason) | Pace::Doubtful(reason) => Some((name, reason.clone())),
+            Pace::Current { .. } => {
+                let blindness = job.blindness.as_ref()?;
+                Some((name, format!("in job {name}, {}", blindness.text)))
+            }
+        }
+    })
+}
+
+/// True if there is evidence against the cause of an alert. A job that has restarted has forgotten
+/// its recent records, which is none.
+fn has_recovered(monitor: &Monitor, chain: &[&JobSummary], before: &Change) -> bool {
+    let Some(own) = chain.first() else {
+        return false;
+    };
+    let mut jobs = chain.iter();
+    match before.expr.as_str() {
+        LOST => jobs.all(|job| job.topic != before.source || job.sight == Sight::Sees),
+        FAILING => (own.progress.as_ref()).is_some_and(|it| it.failing_rules.is_some()),
+        _ => jobs.all(|job| monitor.pace(&job.topic) == Some(&Pace::Current { is_steady: true })),
+    }
+}
+
+fn is_news(before: &Change, now: &Change) -> bool {
+    let age_ms = now.window_end.milliseconds() - before.window_end.milliseconds();
+    age_ms >= REPEAT_AFTER_MS
+        || (&before.source, &before.expr, &before.notify) != (&now.source, &now.expr, &now.notify)
+}
+
+/// The rule's own labels route the alert as they route the rule's.
+fn labels(declaration: &Declaration, rule: &Rule) -> BTreeMap<String, String> {
+    let own = rule.labels.iter();
+    let own = own.map(|(name, value)| (name.clone(), bounds::label(&value.text)));
+    let names = [
+        (RULE.to_owned(), rule.alert.text.clone()),
+        ("topic".to_owned(), declaration.topic.clone()),
+    ];
+    own.chain(names).collect()
+}
+
+fn fired(declaration: &Declaration, rule: &Rule, cause: &Cause<'_>, now_ms: i64) -> Change {
+    let (name, job, now) = (&rule.alert.text, cause.job, Time::new(now_ms));
+    let reason = bounds::truncated(&cause.reason, REASON_BYTES_MAX);
+    let summary = format!("Rule {name} is blind: {reason}. See: streamgauge job describe {job}");
+    let values = cause.values.iter().cloned();
+    Change {
+        alert: NAME.to_owned(),
+        state: State::Firing,
+        labels: labels(declaration, rule),
+        annotations: [("summary".to_owned(), summary)].into(),
+        value: (cause.values.first()).map_or(Value::Null, |(_, value)| value.clone()),
+        values: Map::from_iter(values.map(|(name, value)| (name.to_owned(), value))),
+        expr: cause.expr.to_owned(),
+        source: job.to_owned(),
+        window_start: now,
+        window_end: now,
+        since: now,
+        fired_at: Some(now),
+        reason: None,
+        notify: rule.notify.as_ref().unwrap_or(&declaration.notify).clone(),
+        group: [(RULE.to_owned(), name.clone())].into(),
+    }
+}
+
+fn resolved(before: &Change, summary: String, reason: &str, now_ms: i64) -> Change {
+    Change {
+        state: State::Resolved,
+        annotations: [("summary".to_owned(), summary)].into(),
+        value: Value::Null,
+        values: Map::new(),
+        window_start: Time::new(now_ms),
+        window_end: Time::new(now_ms),
+        reason: Some(reason.to_owned()),
+        ..before.clone()
+    }
+}
+
+/// The key and the value of a change's record.
+pub fn record(change: &Change, was_firing: bool) -> (String, String) {
+    let key = json!({ ALERT: change.alert, RULE: change.label(RULE) });
+    let before = if was_firing {
+        State::Firing
+    } else {
+        State::Inactive
+    };
+    (key.to_string(), change.clone().write(before))
+}

@@ -1,0 +1,174 @@
+//! Decides which jobs are up to date, from the progress that they report.
+//!
+//! A job is behind if it has not been seen to advance for [`DELAY_MS_MAX`], or if its delay exceeds
+//! by as much what its own windows and those before it explain. Having nothing to do counts as
+//! advancing. The job's state only supplies the reason, so a cause that nobody has foreseen is
+//! found like any other.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use streamgauge_jobs::status::progress::Progress;
+use streamgauge_jobs::status::{JobState, JobSummary};
+
+use super::Jobs;
+
+/// Longer than a failover with its election and the restart of the job.
+const DELAY_MS_MAX: i64 = 30_000;
+/// A job is up to date within this margin. In between, an alert neither fires nor resolves.
+const CURRENT_MS: i64 = 15_000;
+/// A job is steady once it has been up to date for this long. That exceeds [`CURRENT_MS`],
+/// so a single step forward does not suffice.
+const STEADY_MS: i64 = 16_000;
+/// No job is behind until it has been observed for this long: its broker may have just woken up.
+const OBSERVED_MS_MIN: i64 = 10_000;
+/// After a longer gap between observations, the fault may be this broker's, and it starts anew.
+const GAP_MS_MAX: i64 = 20_000;
+
+/// Whether a job is up to date. The texts say why not, and name the job.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Pace {
+    Current { is_steady: bool },
+    Doubtful(String),
+    Behind(String),
+}
+
+/// See the top of this file. It has no I/O, and instants are by a steady clock.
+#[derive(Debug, Default)]
+pub(crate) struct Monitor {
+    jobs: BTreeMap<String, (Observed, Pace)>,
+    observed_at_ms: i64,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Observed {
+    since_ms: i64,
+    advanced_at_ms: i64,
+    current_since_ms: Option<i64>,
+    /// The job's delay when a job before it was last catching up, until it has made that up.
+    inherited_delay_ms: Option<i64>,
+}
+
+impl Monitor {
+    pub fn observe(&mut self, jobs: &Jobs, now_ms: i64) {
+        let mut known = std::mem::take(&mut self.jobs);
+        if now_ms - std::mem::replace(&mut self.observed_at_ms, now_ms) > GAP_MS_MAX {
+            known.clear();
+        }
+        for (name, job) in jobs {
+            let first = Observed {
+                since_ms: now_ms,
+                advanced_at_ms: now_ms.saturating_sub(stalled_ms(job).unwrap_or(0)),
+                current_since_ms: None,
+                inherited_delay_ms: None,
+            };
+            let mut observed = known.remove(name).map_or(first, |(observed, _)| observed);
+            let pace = observed.update(job, &chain(name, jobs), now_ms);
+            self.jobs.insert(name.clone(), (observed, pace));
+        }
+    }
+
+    pub(super) fn pace(&self, job: &str) -> Option<&Pace> {
+        self.jobs.get(job).map(|(_, pace)| pace)
+    }
+}
+
+impl Observed {
+    fn update(&mut self, job: &JobSummary, chain: &[&JobSummary], now_ms: i64) -> Pace {
+        if let Some(stalled_ms) = stalled_ms(job) {
+            self.advanced_at_ms = self.advanced_at_ms.max(now_ms.saturating_sub(stalled_ms));
+        }
+        let stalled_for_ms = now_ms.saturating_sub(self.advanced_at_ms);
+        let (delay_ms, expected_ms) = delays_ms(job, chain);
+        let excess_ms = delay_ms.saturating_sub(expected_ms);
+        let is_catching_up = |job: &JobSummary| progress(job).is_some_and(|it| it.is_catching_up);
+        self.inherited_delay_ms = match chain.iter().skip(1).any(|job| is_catching_up(job)) {
+            true => Some(delay_ms),
+            false => self.inherited_delay_ms.filter(|inherited_ms| {
+                excess_ms > CURRENT_MS && delay_ms <= inherited_ms.saturating_add(DELAY_MS_MAX)
+            }),
+        };
+        let is_backfill = is_catching_up(job) || self.inherited_delay_ms.is_some();
+
+        let is_current = job.state == JobState::Running
+            && stalled_ms(job).is_some()
+            && stalled_for_ms.max(excess_ms) <= CURRENT_MS
+            && !is_catching_up(job);
+        self.current_since_ms = is_current.then(|| self.current_since_ms.unwrap_or(now_ms));
+        if let Some(since_ms) = self.current_since_ms {
+            let is_steady = now_ms - since_ms >= STEADY_MS;
+            return Pace::Current { is_steady };
+        }
+        let symptom = match job.state {
+            JobState::Running if stalled_for_ms > CURRENT_MS => "makes no progress".to_owned(),
+            JobState::Running if stalled_ms(job).is_none() => "is starting".to_owned(),
+            JobState::Running if is_backfill => "is catching up".to_owned(),
+            JobState::Running => {
+                let delay = Duration::from_secs(delay_ms.unsigned_abs() / 1_000);
+                format!("is {} behind", humantime::format_duration(delay))
+            }
+            _ => "does not run".to_owned(),
+        };
+        let bottleneck = progress(job).map(|it| &it.bottleneck);
+        let reason = match job
+            .reason
+            .as_ref()
+            .or(bottleneck)
+            .filter(|it| !it.is_empty())
+        {
+            Some(reason) => format!("job {} {symptom}: {reason}", job.topic),
+            None => format!("job {} {symptom}", job.topic),
+        };
+        let is_behind = stalled_for_ms > DELAY_MS_MAX || excess_ms > DELAY_MS_MAX && !is_backfill;
+        match is_behind && now_ms - self.since_ms >= OBSERVED_MS_MIN {
+            true => Pace::Behind(reason),
+            false => Pace::Doubtful(reason),
+        }
+    }
+}
+
+fn progress(job: &JobSummary) -> Option<&Progress> {
+    job.progress.as_ref()
+}
+
+/// `None` if the report says nothing about it.
+fn stalled_ms(job: &JobSummary) -> Option<i64> {
+    match progress(job) {
+        Some(progress) => progress.stalled_ms,
+        // Brokers of earlier releases report only a state.
+        None => (job.state == JobState::Running).then_some(0),
+    }
+}
+
+/// A job's delay, and how much delay the jobs of its chain explain.
+fn delays_ms(job: &JobSummary, chain: &[&JobSummary]) -> (i64, i64) {
+    let all = || chain.iter().filter_map(|job| progress(job));
+    let delay_ms = progress(job).map_or(0, |own| match all().any(|it| it.waits_for_records) {
+        true => own.delay_ms,
+        false => own.delay_ms.max(own.result_delay_ms),
+    });
+    // A job that has not begun to read does not tell its windows.
+    let is_told = |job: &&JobSummary| stalled_ms(job).is_some();
+    let expected_ms = match chain.iter().skip(1).all(is_told) {
+        true => (all().map(|it| it.expected_delay_ms)).fold(0, i64::saturating_add),
+        false => delay_ms,
+    };
+    (delay_ms, expected_ms)
+}
+
+/// The job of a topic, then those whose results it reads, and so on.
+pub(super) fn chain<'j>(topic: &str, jobs: &'j Jobs) -> Vec<&'j JobSummary> {
+    let mut chain = Vec::from_iter(jobs.get(topic));
+    let mut next = 0;
+    while let Some(job) = chain.get(next).copied() {
+        let sources = std::iter::once(&job.source_topic).chain(&job.joined_topics);
+        for source in sources.filter_map(|source| jobs.get(source)) {
+            // Jobs may read each other's results in a circle.
+            if chain.iter().all(|known| known.topic != source.topic) {
+                chain.push(source);
+            }
+        }
+        next += 1;
+    }
+    chain
+}

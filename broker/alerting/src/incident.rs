@@ -1,0 +1,47 @@
+//! Incidents that were over before the notifier could notify them.
+//!
+//! Many sources deliver minutes at a time, and jobs catch up after a pause. An alert can then fire
+//! and resolve within a moment, although it lasted long in event time. A receiver that would have
+//! been notified of it live is notified once, of an alert that is over.
+
+use super::alert::{Change, State};
+use super::silence::Silence;
+
+/// An incident that ended longer ago is history.
+const RECENT_MS: i64 = 3_600_000;
+/// The `reason` of such an alert in a message.
+const REASON: &str = "it was over before it could be notified";
+
+/// For how long the alert fired, in event time.
+pub fn duration_ms(end: &Change) -> i64 {
+    end.window_end.milliseconds() - end.began_at().milliseconds()
+}
+
+/// True if the change ends a recent incident that nobody has silenced. An alert that ends with a
+/// `reason` was ended by somebody or has expired, so its duration says nothing.
+pub fn is_news<'s>(
+    end: &Change,
+    mut silences: impl Iterator<Item = &'s Silence>,
+    now_ms: i64,
+) -> bool {
+    let (began_ms, ended_ms) = (end.began_at().milliseconds(), end.window_end.milliseconds());
+    let covers = |silence: &Silence| silence.starts_at <= began_ms && ended_ms <= silence.ends_at;
+    end.state == State::Resolved
+        && end.reason.is_none()
+        && end.fired_at.is_some()
+        && began_ms < ended_ms
+        && now_ms - ended_ms <= RECENT_MS
+        && !silences.any(|it| (it.is_active(now_ms) || covers(it)) && it.matches(end))
+}
+
+/// The end of an incident, for a receiver that has not heard of its beginning.
+pub fn unnotified(end: &Change) -> Change {
+    Change {
+        reason: Some(REASON.to_owned()),
+        ..end.clone()
+    }
+}
+
+pub fn is_unnotified(change: &Change) -> bool {
+    change.reason.as_deref() == Some(REASON)
+}

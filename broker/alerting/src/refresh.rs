@@ -1,0 +1,92 @@
+//! What is true of rules and alerts now. An alert's last record may be an hour old, so its values
+//! are looked up again whenever it is shown or sent.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use futures_util::future::BoxFuture;
+
+use super::alert::{AlertId, Change};
+use super::blind::{Fault, RULE, is_blind_alert};
+use super::topics::AlertTopic;
+
+/// The most alerts of a message or a list that get their newest values.
+const ALERTS_MAX: usize = 1_000;
+
+/// Alerts with their ids.
+pub type Alerts = Vec<(AlertId, Arc<Change>)>;
+
+/// Returns those of the alerts for which it finds newer values within the time, with these values.
+pub type Lookup = Box<dyn Fn(Alerts, Duration) -> BoxFuture<'static, Alerts> + Send + Sync>;
+
+/// See the top of this file.
+#[derive(Default)]
+pub struct Refresher {
+    lookup: OnceLock<Lookup>,
+    /// By alert topic, for those that the present leadership has checked.
+    faults: ArcSwap<BTreeMap<String, Vec<Fault>>>,
+}
+
+impl Refresher {
+    /// Only the first call counts.
+    pub fn connect(&self, lookup: Lookup) {
+        self.lookup.get_or_init(|| lookup);
+    }
+
+    pub(crate) fn set_faults(&self, faults: BTreeMap<String, Vec<Fault>>) {
+        self.faults.store(Arc::new(faults));
+    }
+
+    /// The rules of these topics that are not known to be evaluated up to now, the blind ones first.
+    pub fn faults(&self, topics: &[AlertTopic]) -> Vec<Fault> {
+        let (known, mut faults) = (self.faults.load(), Vec::new());
+        for AlertTopic { name, rules, .. } in topics {
+            let unchecked = |rule: &String| Fault::doubt(name, rule, name, "it is not checked yet");
+            match known.get(name) {
+                Some(known) => faults.extend_from_slice(known),
+                None => faults.extend(rules.iter().map(unchecked)),
+            }
+        }
+        faults.sort_by_key(|fault| !fault.is_blind);
+        faults
+    }
+
+    /// Gives alerts that go on their newest values, as far as these are found within the time.
+    pub async fn refresh(&self, alerts: Vec<(AlertId, &mut Arc<Change>)>, time_max: Duration) {
+        let mut of_rules = BTreeMap::new();
+        for (id, change) in alerts {
+            if is_blind_alert(change) {
+                self.refresh_blind(change);
+            } else if of_rules.len() < ALERTS_MAX {
+                of_rules.insert(id, change);
+            }
+        }
+        let Some(lookup) = self.lookup.get().filter(|_| !of_rules.is_empty()) else {
+            return;
+        };
+        let asked = Vec::from_iter(of_rules.iter().map(|(id, it)| (*id, Arc::clone(it))));
+        for (id, newest) in lookup(asked, time_max).await {
+            if let Some(change) = of_rules.remove(&id) {
+                *change = newest;
+            }
+        }
+    }
+
+    fn refresh_blind(&self, change: &mut Arc<Change>) {
+        let known = self.faults.load();
+        let faults = change.label("topic").and_then(|topic| known.get(topic));
+        let mut faults = faults.into_iter().flatten();
+        let fault = faults.find(|fault| Some(fault.rule.as_str()) == change.label(RULE));
+        if let Some(now) = fault.and_then(|fault| fault.alert.as_ref())
+            && now.labels == change.labels
+        {
+            *change = Arc::new(Change {
+                since: change.since,
+                fired_at: change.fired_at,
+                ..now.clone()
+            });
+        }
+    }
+}
