@@ -96,7 +96,8 @@ pub(super) async fn run(args: &ApplyArgs) -> Result<(), CommandError> {
             }
         };
         let (force, dry_run) = (args.force, args.dry_run);
-        match apply(&mut client, declaration, from, force, dry_run, &advice).await {
+        let all = &declarations;
+        match apply(&mut client, declaration, all, from, force, dry_run, &advice).await {
             Ok(applied) => {
                 taken.push(declaration);
                 let dry = if args.dry_run { " (dry run)" } else { "" };
@@ -195,10 +196,12 @@ fn documents_of(declared: Declared) -> Result<Documents, CommandError> {
     Err(CommandError::Told)
 }
 
-/// Creates or changes one derived topic; with `dry_run` the broker only checks.
+/// Creates or changes one derived topic; with `dry_run` the broker only checks. `all` are the
+/// declarations that are applied with it.
 pub(super) async fn apply(
     client: &mut Client,
     declaration: &Declaration,
+    all: &[Declaration],
     from: Option<&Position>,
     force: bool,
     dry_run: bool,
@@ -208,6 +211,11 @@ pub(super) async fn apply(
     let change = Change::plan(client, declaration, from, force).await?;
     if let Some(consequence) = &change.consequence {
         eprintln!("{topic}: {}", advice.complete(topic, consequence, from));
+        let replaces_results = change.hands_over || from.is_some();
+        let notes = life::dependent_notes(client, topic, |dependents| {
+            dependents.on_change(declaration, all, replaces_results)
+        });
+        life::print_notes(topic, &notes.await);
     }
     let before = match change.hands_over && !dry_run {
         true => life::newest_version(client, topic).await,

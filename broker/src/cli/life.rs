@@ -11,11 +11,12 @@ use streamgauge_aggregator::version::Position;
 use streamgauge_client::Client;
 use streamgauge_config::AGGREGATION_RESET;
 use streamgauge_jobs::status::{JobState, JobStatus};
+use streamgauge_operations::dependents::Dependents;
 use streamgauge_operations::jobs::{self, declaration_of, reset_text, reset_value};
 use streamgauge_web::monitoring::Listed;
 
 use super::error::CommandError;
-use super::terminal::print;
+use super::terminal::{print, printable};
 use super::{ConnectArgs, ask};
 
 #[derive(Debug, Args)]
@@ -124,6 +125,10 @@ pub(super) async fn reset(args: &ResetArgs) -> Result<(), CommandError> {
 pub(super) async fn set_paused(args: &JobArgs, is_paused: bool) -> Result<(), CommandError> {
     let mut client = args.connect.connect_briefly().await?;
     jobs::set_paused(&mut client, &args.topic, is_paused).await?;
+    if is_paused {
+        let notes = dependent_notes(&mut client, &args.topic, Dependents::on_stop).await;
+        print_notes(&args.topic, &notes);
+    }
     print(&format!(
         "{}: {}\n",
         args.topic,
@@ -143,8 +148,28 @@ pub(super) async fn accept_gap(args: &JobArgs) -> Result<(), CommandError> {
 
 pub(super) async fn delete(args: &JobArgs) -> Result<(), CommandError> {
     let mut client = args.connect.connect_briefly().await?;
+    let notes = dependent_notes(&mut client, &args.topic, Dependents::on_stop).await;
     jobs::delete(&mut client, &args.topic).await?;
+    print_notes(&args.topic, &notes);
     print(&format!("{}: deleted\n", args.topic))
+}
+
+/// Notes on what depends on a job. A command goes on even if that cannot be found out.
+pub(super) async fn dependent_notes(
+    client: &mut Client,
+    topic: &str,
+    notes: impl FnOnce(&Dependents) -> Vec<String>,
+) -> Vec<String> {
+    match Dependents::of(client, topic).await {
+        Ok(dependents) => notes(&dependents),
+        Err(error) => vec![format!("it is unknown what depends on this job: {error}")],
+    }
+}
+
+pub(super) fn print_notes(topic: &str, notes: &[String]) {
+    for note in notes {
+        eprintln!("{topic}: {}", printable(note));
+    }
 }
 
 /// Deletes the derived topics and the dashboards that are not among those given.

@@ -225,7 +225,9 @@ async fn show_all(
             shown.push(side.topic.clone());
         }
         let advice = Advice::default();
-        if apply(&mut client, declaration, None, false, false, &advice).await? == Applied::Created {
+        if apply(&mut client, declaration, &[], None, false, false, &advice).await?
+            == Applied::Created
+        {
             new += 1;
         }
         shown.push(declaration.topic.clone());

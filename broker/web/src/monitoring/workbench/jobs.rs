@@ -6,6 +6,7 @@ use serde_json::json;
 use streamgauge_aggregator::check::state_warnings;
 use streamgauge_aggregator::declaration::{Declaration, Documents};
 use streamgauge_config::AGGREGATION_PAUSED;
+use streamgauge_operations::dependents::Dependents;
 use streamgauge_operations::jobs::{self, Applied, Change};
 use streamgauge_operations::{OperationError, backtest};
 
@@ -74,7 +75,7 @@ pub(super) async fn apply(call: &Call) -> Result<Answer, Failure> {
     let declarations = parse(declaration).await?;
     let applying = async {
         for declaration in &declarations {
-            let change = Change::plan(&mut client, declaration, None, false).await?;
+            let mut change = Change::plan(&mut client, declaration, None, false).await?;
             if change.takes_plain_topic {
                 let topic = &declaration.topic;
                 let reason =
@@ -84,6 +85,13 @@ pub(super) async fn apply(call: &Call) -> Result<Answer, Failure> {
                     reason,
                 }
                 .into());
+            }
+            if let Some(consequence) = &mut change.consequence
+                && let Ok(dependents) = Dependents::of(&mut client, &declaration.topic).await
+            {
+                for note in dependents.on_change(declaration, &declarations, change.hands_over) {
+                    consequence.push_str(&format!("; {note}"));
+                }
             }
             let applied = change.apply(&mut client, dry_run).await?;
             let (topic, done) = (declaration.topic.as_str(), applied.as_str());
