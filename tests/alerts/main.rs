@@ -13,4 +13,6 @@ mod pager;
 mod routes;
 mod shop;
 mod smtp;
+mod stopped;
+mod values;
 mod webhook;

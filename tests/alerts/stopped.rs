@@ -1,0 +1,304 @@
+//! Whatever stops a rule, its receivers hear which job is at fault, and nobody else is paged.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde_json::Value;
+use streamgauge_tests::broker::only_streamgauge;
+use streamgauge_tests::cluster::Cluster;
+use streamgauge_tests::http::get_json;
+use streamgauge_tests::process::poll;
+
+use super::hook::Hook;
+use super::shop::{Shop, TOPIC, run_on, write_receivers};
+
+const APPLY: [&str; 3] = ["apply", "-f", "-"];
+const TIME_MAX: Duration = Duration::from_secs(180);
+
+/// A receiver that gets each alert at once, in a message of its own.
+fn receiver(hook: &Hook) -> String {
+    let timing = "group_by: ['...'], group_wait: 1ms, group_interval: 1ms";
+    format!(
+        "  ops: {{ webhook: 'http://{}', {timing} }}\n",
+        hook.address
+    )
+}
+
+/// The job `NAME` over the topic `NAME-in`.
+fn job(name: &str, more: &str) -> String {
+    format!(
+        "topic: {name}\nfrom: {{ topic: {name}-in }}\ntime: {{ idle_timeout: 1s }}\n\
+         window: {{ tumbling: 1s }}\naggregate: {{ n: count(*), temp: max(temp) }}\n{more}\n"
+    )
+}
+
+/// The alert topic `NAME-alerts` with the rule `NAME`, which never fires.
+fn rule(name: &str, source: &str, more: &str) -> String {
+    format!(
+        "topic: {name}-alerts\nfrom: {{ topic: {source} }}\nnotify: [ops]\n\
+         rules: [{{ alert: {name}, expr: n > 1000 }}]\n{more}\n"
+    )
+}
+
+/// The alerts of the next messages, as `firing RuleBlind RULE` or `firing RULE`, with the summary.
+fn next_alerts(hook: &Hook, count: usize) -> BTreeMap<String, String> {
+    let alerts = (0..count).map(|_| {
+        let alert = &hook.next()["alerts"][0];
+        let labels = &alert["labels"];
+        let words = [&alert["status"], &labels["alertname"], &labels["rule"]];
+        let name = Vec::from_iter(words.into_iter().filter_map(Value::as_str)).join(" ");
+        let summary = alert["annotations"]["summary"].as_str();
+        (name, summary.unwrap_or_default().to_owned())
+    });
+    alerts.collect()
+}
+
+fn assert_heard(hook: &Hook, expected: &[(&str, &str)]) {
+    let heard = next_alerts(hook, expected.len());
+    for (name, part) in expected {
+        let is_heard = heard
+            .get(*name)
+            .is_some_and(|summary| summary.contains(part));
+        assert!(is_heard, "not {name}: {part} in {heard:#?}");
+    }
+}
+
+/// Waits until these are all the rules that the broker does not call healthy.
+fn until_unhealthy(shop: &Shop, expected: &[&str]) {
+    let mut unhealthy = Vec::new();
+    let found = poll(TIME_MAX, || {
+        let answer = get_json(shop.broker.http_address(), "/api/v1/rules");
+        let groups = answer["data"]["groups"].as_array()?.iter();
+        let rules = groups
+            .filter_map(|group| group["rules"].as_array())
+            .flatten();
+        let rules = rules.filter(|rule| rule["health"] != "ok");
+        unhealthy = Vec::from_iter(rules.map(|rule| rule["name"].clone()));
+        (unhealthy == expected).then_some(())
+    });
+    assert!(found.is_some(), "not {expected:?}: {unhealthy:?}");
+}
+
+#[test]
+fn each_way_to_stop_a_rule_is_heard_and_a_quiet_source_is_not() {
+    if only_streamgauge("alerts") {
+        return;
+    }
+    let hook = Hook::start();
+    let shop = Shop::open("alerts-stopped", &receiver(&hook));
+    let run = |arguments: &[&str], input: &str| {
+        let finished = shop.run(arguments, input);
+        let notes = finished.stderr.clone();
+        finished.expect_success(arguments[0]);
+        notes
+    };
+    let rollup = "topic: rollup\nfrom: { topic: paused }\ntime: record\n\
+                  window: { tumbling: 1h }\naggregate: { n: sum(n) }\n";
+    let limit = "group_by: [id]\nlimits: { groups_per_partition: 5 }";
+    let declarations = [
+        job("quiet", ""),
+        job("paused", ""),
+        job("deleted", ""),
+        job("orphan", ""),
+        job("full", limit).replace("tumbling: 1s", "tumbling: 1d"),
+        rollup.to_owned(),
+        rule("Quiet", "quiet", ""),
+        rule("Own", "quiet", ""),
+        rule("Chained", "rollup", ""),
+        rule("Muted", "paused", "blind_alert: false"),
+        rule("Deleted", "deleted", ""),
+        rule("Orphan", "orphan", ""),
+        rule("Full", "full", ""),
+    ];
+    for name in ["quiet", "paused", "deleted", "orphan", "full"] {
+        run(
+            &["produce", &format!("{name}-in")],
+            "{\"id\":0,\"temp\":1}\n",
+        );
+    }
+    run(&APPLY, &declarations.join("---\n"));
+    until_unhealthy(&shop, &[]);
+
+    let paused = run(&["job", "pause", "paused"], "");
+    run(&["job", "pause", "Own-alerts"], "");
+    let deleted = run(&["job", "delete", "deleted"], "");
+    run(&["topic", "delete", "orphan-in"], "");
+    let ids = String::from_iter((0..300).map(|id| format!("{{\"id\":{id},\"temp\":1}}\n")));
+    let at_limit = poll(TIME_MAX, || {
+        run(&["produce", "full-in"], &ids);
+        let job = get_json(shop.broker.http_address(), "/api/jobs/full");
+        (job["state"] == "waiting").then_some(())
+    });
+    at_limit.expect("the job reaches its limit");
+    assert_heard(
+        &hook,
+        &[
+            (
+                "firing RuleBlind Chained",
+                "job paused does not run: it is paused",
+            ),
+            (
+                "firing RuleBlind Own",
+                "job Own-alerts does not run: it is paused",
+            ),
+            ("firing RuleBlind Deleted", "'deleted' does not exist"),
+            ("firing RuleBlind Orphan", "job orphan does not run"),
+            ("firing RuleBlind Full", "job full does not run"),
+        ],
+    );
+    for part in ["stops job rollup", "stops rule Chained of Chained-alerts"] {
+        assert!(paused.contains(part), "{paused}");
+    }
+    assert!(deleted.contains("stops rule Deleted"), "{deleted}");
+    let muted = "rule Muted of Muted-alerts is not evaluated: job paused does not run";
+    shop.until(&["alert", "list"], &[muted]);
+    let stopped = ["Chained", "Deleted", "Full", "Muted", "Orphan", "Own"];
+    until_unhealthy(&shop, &stopped);
+
+    run(&["job", "resume", "paused"], "");
+    assert_heard(&hook, &[("resolved RuleBlind Chained", "sees again")]);
+    until_unhealthy(&shop, &["Deleted", "Full", "Orphan", "Own"]);
+    assert_eq!(hook.taken(), Vec::<Value>::new());
+}
+
+#[test]
+fn a_rule_whose_column_is_renamed_is_named_and_does_not_stop_the_others() {
+    if only_streamgauge("alerts") {
+        return;
+    }
+    let hook = Hook::start();
+    let mut shop = Shop::open("alerts-renamed", &receiver(&hook));
+    let rules = "topic: alerts\nfrom: { topic: hosts }\nnotify: [ops]\nrules:\n\
+                 - { alert: Hot, expr: temp > 100 }\n\
+                 - { alert: Busy, expr: n > 2, no_data: keep }\n";
+    let produce = |shop: &Shop, count: usize| {
+        let produced = shop.run(&["produce", "hosts-in"], &"{\"temp\":1}\n".repeat(count));
+        produced.expect_success("produce");
+    };
+    produce(&shop, 1);
+    let both = format!("{}---\n{rules}", job("hosts", ""));
+    shop.run(&APPLY, &both).expect_success("apply");
+    until_unhealthy(&shop, &[]);
+
+    let renamed = job("hosts", "").replace("temp: max", "hottest: max");
+    for arguments in [&["apply", "--dry-run", "-f", "-"][..], &APPLY] {
+        let notes = shop.run(arguments, &renamed).stderr;
+        let broken = "rule Hot of alerts can no longer be evaluated";
+        assert!(
+            notes.contains(broken) && !notes.contains("rule Busy"),
+            "{notes}"
+        );
+    }
+    assert_heard(&hook, &[("firing RuleBlind Hot", "no column 'temp'")]);
+    shop.until(&["alert", "list"], &["  ops  "]);
+    shop.broker.kill_and_restart();
+    produce(&shop, 9);
+    assert_heard(&hook, &[("firing Busy", "")]);
+    until_unhealthy(&shop, &["Hot"]);
+}
+
+#[test]
+fn a_backup_that_has_never_reported_is_missed() {
+    if only_streamgauge("alerts") {
+        return;
+    }
+    let hook = Hook::start();
+    let shop = Shop::open("alerts-never", &receiver(&hook));
+    let rules = "topic: alerts\npartitions: 3\nfrom: { topic: backups }\nnotify: [ops]\n\
+                 rules: [{ alert: NoBackup, expr: n < 1, no_data: firing }]\n";
+    let created = shop.run(&["topic", "create", "backups-in"], "");
+    created.expect_success("topic create");
+    let both = format!("{}---\n{rules}", job("backups", ""));
+    shop.run(&APPLY, &both).expect_success("apply");
+    assert_heard(&hook, &[("firing NoBackup", "")]);
+
+    let produced = shop.run(&["produce", "backups-in"], "{\"temp\":1}\n");
+    produced.expect_success("produce");
+    shop.until(&["alert", "history"], &["resolved"]);
+}
+
+#[test]
+fn a_running_job_whose_event_time_stands_still_blinds_its_rule() {
+    if only_streamgauge("alerts") {
+        return;
+    }
+    let hook = Hook::start();
+    let shop = Shop::open("alerts-stuck", &receiver(&hook));
+    let stuck = job("stuck", "").replace("idle_timeout: 1s", "field: at, idle_timeout: 20s");
+    let record = format!("{{\"at\":\"{}\",\"temp\":1}}\n", jiff::Timestamp::now());
+    let produce = || {
+        shop.run(&["produce", "stuck-in"], &record)
+            .expect_success("produce")
+    };
+    produce();
+    let both = format!("{stuck}---\n{}", rule("Stuck", "stuck", ""));
+    shop.run(&APPLY, &both).expect_success("apply");
+    let message = poll(TIME_MAX, || {
+        produce();
+        hook.taken().pop()
+    });
+    let message = message.expect("a message").to_string();
+    assert!(
+        message.contains("behind: its watermark is held back"),
+        "{message}"
+    );
+}
+
+#[test]
+fn rolling_restarts_page_nobody_and_do_not_repeat_a_blind_rule() {
+    if only_streamgauge("alerts") {
+        return;
+    }
+    let hook = Hook::start();
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    write_receivers(&directory, &receiver(&hook));
+    let file = directory.path().join("receivers.yaml");
+    let setting = format!("alert.receivers.file={}", file.display());
+    let mut cluster = Cluster::start_prepared("alerts-rolling", &[&setting], |_, _| ());
+    let bootstrap = cluster.bootstrap();
+    let run = |arguments: &[&str], input: &str| {
+        run_on(&bootstrap, arguments, input).expect_success(arguments[0])
+    };
+    cluster.create_topic(TOPIC, 1);
+    for name in ["well", "paused"] {
+        cluster.create_topic(&format!("{name}-in"), 3);
+        run(&["produce", &format!("{name}-in")], "{\"temp\":1}\n");
+        run(
+            &APPLY,
+            &format!("{}---\n{}", job(name, ""), rule(name, name, "")),
+        );
+    }
+    run(&["job", "pause", "paused"], "");
+    assert_heard(&hook, &[("firing RuleBlind paused", "job paused")]);
+    let is_noted = || {
+        run(&["alert", "list"], "")
+            .contains("  ops  ")
+            .then_some(())
+    };
+    poll(TIME_MAX, is_noted).expect("the notification is recorded");
+
+    for is_killed in [false, true] {
+        for id in cluster.ids() {
+            match is_killed {
+                true => cluster.kill(id),
+                false => cluster.stop(id),
+            }
+            cluster.leader("__alert_state", 0);
+            cluster.launch(id);
+            cluster.wait_until_whole();
+            cluster.wait_until_in_sync("__alert_state", TIME_MAX);
+            run(&["produce", "well-in"], "{\"temp\":1}\n");
+        }
+    }
+    run(&["job", "resume", "paused"], "");
+    assert_heard(&hook, &[("resolved RuleBlind paused", "sees again")]);
+    let read = [
+        "consume",
+        "paused-alerts",
+        "--from-beginning",
+        "--timeout",
+        "1s",
+    ];
+    assert_eq!(run(&read, "").lines().count(), 2);
+    assert_eq!(hook.taken(), Vec::<Value>::new());
+}
