@@ -44,6 +44,10 @@ pub async fn deliver(
     mailbox: Mailbox,
     refresher: Arc<Refresher>,
 ) {
+    // A panic there must not keep the message from being sent.
+    let stale = delivery.clone();
+    let refreshing = tokio::spawn(async move { refreshed(delivery, &refresher).await });
+    let delivery = refreshing.await.unwrap_or(stale);
     let report = send(delivery, receivers, unfinished).await;
     if let Err(Resigned) = reader::ask(&mailbox, report).await {
         logging::debug!("another broker tells of alerts now");
@@ -58,11 +62,7 @@ pub async fn send(
 ) -> impl Fn() -> Request + Send + Sync {
     let (group, tried_at) = (delivery.group.clone(), delivery.tried_at);
     let content = delivery.content.clone();
-    let attempting = async move {
-        let delivery = refreshed(delivery, &refresher).await;
-        attempt(delivery, receivers, unfinished).await
-    };
-    let attempted = tokio::spawn(attempting).await;
+    let attempted = tokio::spawn(attempt(delivery, receivers, unfinished)).await;
     let Attempt { result, feedback } = attempted.unwrap_or_else(|panic| {
         doubtful(format!("the message could not be written: {panic}")).into()
     });

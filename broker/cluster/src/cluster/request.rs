@@ -94,6 +94,10 @@ impl HandOver {
 
 /// A request to another broker.
 #[derive(Debug, Clone)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "a box would change a released type"
+)]
 pub enum ClusterRequest {
     Command(Command),
     /// A request without its length prefix. Earlier versions do not name the caller.

@@ -68,6 +68,10 @@ pub enum MirrorState {
 /// A change that a link asks of the controller.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "a box would change a released type"
+)]
 pub enum MirrorChange {
     Create(NewTopic, Mirror),
     Grow {

@@ -89,7 +89,7 @@ mod tests {
     fn removed_records_and_padding_are_holes_and_aborted_records_are_not() {
         let three = |builder: BatchBuilder, offset| {
             let mut builder = builder.base_offset(offset);
-            (0..3).for_each(|_| _ = builder.push(1, Some(b"k"), Some(b"v"), &[]));
+            (0..3).for_each(|_| builder.push(1, Some(b"k"), Some(b"v"), &[]));
             builder.build().unwrap()
         };
         let empty = |batch: Bytes| emptied(&BatchHeader::parse(&batch).unwrap()).unwrap();
