@@ -12,7 +12,7 @@
 //! | 29 | 4.2-IV1 | everything before there were levels |
 //! | 30 | 4.3-IV0 | metadata snapshots, compaction, client metrics, security, witnesses, journals |
 //! | 31 | 4.4-IV0 | revised results, more formats and functions, result limits; KIP-848; links |
-//! | 32 | 4.4-IV1 | see the variants of [`Format`] |
+//! | 32 | 4.4-IV1 | gaps of links and jobs, mirror prefixes, the metrics topic, marks of rules |
 
 use std::collections::BTreeMap;
 
