@@ -1,13 +1,15 @@
 //! Finds the keys that an export's target still has, although they are gone from the local topic.
 
 use std::collections::HashMap;
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use bytes::Bytes;
 use streamgauge_client::{
-    Client, ClientError, ConsumedRecord, Consumer, ConsumerOptions, Fetched, StartOffset,
-    TopicPartition, list_offsets::LATEST_TIMESTAMP,
+    Client, ClientError, Consumer, ConsumerOptions, Fetched, StartOffset, TopicPartition,
+    list_offsets::LATEST_TIMESTAMP,
 };
+use streamgauge_protocol::batch::RecordRef;
 use tokio::task::spawn_blocking;
 
 use crate::link::{Error, Link, offset_of};
@@ -30,9 +32,9 @@ pub struct Keys {
 }
 
 impl Keys {
-    fn apply(&mut self, record: &ConsumedRecord, producer_id: i64) {
+    fn apply(&mut self, record: &RecordRef<'_>, producer_id: i64) {
         self.remove(record, producer_id);
-        if let (Some(key), Some(_)) = (&record.key, &record.value) {
+        if let (Some(key), Some(_)) = (record.key, record.value) {
             // A copy does not keep the whole batch alive.
             self.producers
                 .insert(Bytes::copy_from_slice(key), producer_id);
@@ -40,9 +42,8 @@ impl Keys {
         }
     }
 
-    fn remove(&mut self, record: &ConsumedRecord, _producer_id: i64) {
-        let key = record.key.as_ref();
-        if let Some((key, _)) = key.and_then(|key| self.producers.remove_entry(key)) {
+    fn remove(&mut self, record: &RecordRef<'_>, _producer_id: i64) {
+        if let Some((key, _)) = record.key.and_then(|key| self.producers.remove_entry(key)) {
             self.bytes -= key.len() + ENTRY_BYTES;
         }
     }
@@ -86,7 +87,7 @@ async fn read(
     consumer: &mut Consumer,
     partition: &TopicPartition,
     mut keys: Keys,
-    take: fn(&mut Keys, &ConsumedRecord, i64),
+    take: fn(&mut Keys, &RecordRef<'_>, i64),
 ) -> Result<Option<Keys>, Error> {
     let (topic, index) = (&partition.topic, partition.partition);
     let client = consumer.client();
@@ -106,20 +107,41 @@ async fn read(
 fn fold(
     mut keys: Keys,
     fetched: &Fetched,
-    take: fn(&mut Keys, &ConsumedRecord, i64),
+    take: fn(&mut Keys, &RecordRef<'_>, i64),
 ) -> Result<Keys, ClientError> {
-    for batch in &fetched.batches {
-        if keys.bytes > KEYS_BYTES_MAX {
-            break;
+    let visited = fetched.visit(|piece, record| {
+        take(&mut keys, record, piece.header().producer_id);
+        Ok(match keys.bytes > KEYS_BYTES_MAX {
+            true => ControlFlow::Break(()),
+            false => ControlFlow::Continue(()),
+        })
+    });
+    visited.map(|_| keys)
+}
+
+#[cfg(test)]
+mod tests {
+    use streamgauge_protocol::batch::{BatchBuilder, BatchHeader};
+    use streamgauge_protocol::compression::Compression;
+
+    use super::*;
+
+    #[test]
+    fn the_keys_keep_their_producer_and_end_at_the_limit_within_a_batch() {
+        let mut builder = BatchBuilder::new()
+            .producer(7, 0, 0)
+            .compression(Compression::Lz4);
+        for number in 0..40u8 {
+            let key = vec![number; 1 << 20];
+            builder.push(0, Some(key.as_slice()), Some(b"v".as_slice()), &[]);
         }
-        let one = Fetched {
-            partition: fetched.partition.clone(),
-            offset: fetched.offset,
-            batches: vec![batch.clone()],
+        let batch = builder.build().unwrap();
+        let fetched = Fetched {
+            partition: TopicPartition::new("t", 0),
+            offset: 0,
+            batches: vec![(BatchHeader::parse(&batch).unwrap(), batch)],
         };
-        for record in one.records()? {
-            take(&mut keys, &record, batch.0.producer_id);
-        }
+        let keys = fold(Keys::default(), &fetched, Keys::apply).unwrap();
+        assert_eq!(Vec::from_iter(keys.producers.into_values()), [7; 32]);
     }
-    Ok(keys)
 }
