@@ -338,6 +338,12 @@ impl Fetcher {
             Some(ErrorCode::OffsetOutOfRange) => self.out_of_range(assigned, &mut cursor).await?,
             Some(code) => return Err(refusal(code).into()),
         };
+        // A forced promotion stops the mirror and then takes its end. With a slow source, the
+        // assignment outlives that stop by seconds.
+        if !self.link.is_active(assigned.key().topic_id) {
+            partition.retry_at = Some(Instant::now() + RETRY_BACKOFF);
+            return Ok(());
+        }
         // Another leader or fetcher has appended records that this cursor has not verified. The
         // shard would reject the first of these batches, but could accept a later one.
         if view.reader().log_end_offset() > end {

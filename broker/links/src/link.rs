@@ -125,6 +125,14 @@ impl Link {
         mirrors
     }
 
+    /// False once a mirror is stopped, promoted or deleted.
+    pub fn is_active(&self, topic_id: Uuid) -> bool {
+        self.node.controller.read(|image| {
+            let mirror = image.mirror(topic_id);
+            mirror.is_some_and(|it| it.state == MirrorState::Active)
+        })
+    }
+
     /// Stops a mirror for good. If the controller cannot be reached, the next round tries again.
     pub async fn stop_mirror(&self, topic: &Topic, cause: &str) -> String {
         let reason = format!(
