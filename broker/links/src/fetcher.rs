@@ -338,6 +338,11 @@ impl Fetcher {
             Some(ErrorCode::OffsetOutOfRange) => self.out_of_range(assigned, &mut cursor).await?,
             Some(code) => return Err(refusal(code).into()),
         };
+        let is_copying = data.error_code == 0 && !cursor.is_resuming();
+        if is_copying && batches.is_ok() {
+            self.record_missed_tombstones(assigned, end, data.high_watermark)
+                .await?;
+        }
         // A forced promotion stops the mirror and then takes its end. With a slow source, the
         // assignment outlives that stop by seconds.
         if !self.link.is_active(assigned.key().topic_id) {
@@ -363,8 +368,7 @@ impl Fetcher {
                     .into());
             }
         };
-        if data.error_code == 0 && !cursor.is_resuming() {
-            self.warn_of_missed_tombstones(assigned);
+        if is_copying {
             let end = SourceEnd {
                 offset: data.high_watermark,
                 at: asked_at,
@@ -440,23 +444,34 @@ impl Fetcher {
         }
     }
 
-    fn warn_of_missed_tombstones(&self, assigned: &Assigned) {
-        let outage = assigned
-            .handle
-            .view()
-            .source_end()
-            .map(|end| end.at.elapsed());
-        if let Some(outage) = outage.filter(|outage| *outage > FETCH_TIMEOUT)
-            && let Some(topic) = self.link.node.topics.by_id(assigned.key().topic_id)
-            && topic.config().cleanup_policy.compact
-            && outage.as_millis() as i64 > topic.config().delete_retention_ms
-        {
-            let warning = "this broker has not fetched it for longer than delete.retention.ms; if \
-                           the link was down, delete the mirror, as it may have missed tombstones";
-            self.link
-                .board
-                .note(&Failure::of_topic(assigned.topic(), warning));
-        }
+    /// Stores a gap if the source may have removed tombstones between these ends of the two logs.
+    async fn record_missed_tombstones(
+        &mut self,
+        assigned: &Assigned,
+        end: i64,
+        source_end: i64,
+    ) -> Result<(), Error> {
+        let (view, key) = (assigned.handle.view(), assigned.key());
+        let missed = view.source_end().and_then(|seen| {
+            let outage = Some(seen.at.elapsed()).filter(|it| *it > FETCH_TIMEOUT)?;
+            let topic = self.link.node.topics.by_id(key.topic_id)?;
+            let config = topic.config();
+            let may_have_expired = config.cleanup_policy.compact
+                && outage.as_millis() as i64 > config.delete_retention_ms;
+            gaps::written_in_outage(view.log_start_offset()..end, seen.offset, source_end)
+                .filter(|_| may_have_expired)
+        });
+        let Some(offsets) = missed else {
+            return Ok(());
+        };
+        let gap = OpenGap {
+            topic: assigned.topic().to_owned(),
+            topic_id: key.topic_id,
+            partition: key.index,
+            kind: GapKind::MirrorTombstones,
+            offsets,
+        };
+        gaps::record(&self.link, gap).await
     }
 }
 

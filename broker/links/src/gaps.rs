@@ -39,6 +39,11 @@ impl OpenGap {
                 "offsets {first} to {last} of partition {index} were deleted before they were \
                  exported"
             ),
+            GapKind::MirrorTombstones => format!(
+                "the link was down for longer than delete.retention.ms, so the source may have \
+                 removed tombstones at offsets {first} to {last} of partition {index}, and the \
+                 mirror may keep deleted rows"
+            ),
             _ => format!(
                 "compaction may have removed tombstones of partition {index}, from offset {first} \
                  on, before they were exported, so the source may keep deleted rows"
@@ -53,11 +58,19 @@ impl OpenGap {
                 "If the export has caught up and this stays, delete the topic on the source to \
                  export it again, or"
             }
+            GapKind::MirrorTombstones => "Delete the mirror to copy the topic again, or",
             _ => "To end this warning,",
         };
         let (what, topic) = (self.describe().message, &self.topic);
         format!("{what}. {remedy} run: streamgauge link accept-gaps {link} --topic {topic}")
     }
+}
+
+/// The offsets whose tombstones a mirror needs after an outage. `seen_end` is the source's end at
+/// this broker's last fetch. A mirror that is past it had another leader, and no outage.
+pub fn written_in_outage(mirror: Range<i64>, seen_end: i64, source_end: i64) -> Option<Range<i64>> {
+    let is_behind = !mirror.is_empty() && mirror.end <= seen_end && mirror.end < source_end;
+    is_behind.then_some(mirror.end..source_end)
 }
 
 /// Must succeed before a task moves past the gap. Below `metadata.version` 32, only the log and
@@ -106,7 +119,9 @@ pub fn open(node: &Node, name: &str, link: Option<&Link>) -> Vec<OpenGap> {
     let is_exported = |topic: &str| link.is_some_and(|it| it.config.export.contains(topic));
     node.controller.read(|image| {
         let open = image.gaps().filter(|(topic, _, gap)| {
-            let is_copied = gap.kind == GapKind::MirrorRecords || is_exported(&topic.name);
+            let is_mirrored =
+                matches!(gap.kind, GapKind::MirrorRecords | GapKind::MirrorTombstones);
+            let is_copied = is_mirrored || is_exported(&topic.name);
             gap.link == name && !gap.is_accepted && is_copied
         });
         Vec::from_iter(open.map(|(topic, partition, gap)| OpenGap {
@@ -148,5 +163,20 @@ impl Links {
             change(node, link, topic_id, GapChange::Accept).await?;
         }
         Ok(gaps.iter().map(|gap| gap.describe().message).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_mirror_with_records_that_fell_behind_may_have_missed_tombstones() {
+        assert_eq!(written_in_outage(0..5, 5, 9), Some(5..9));
+        assert_eq!(written_in_outage(0..3, 5, 5), Some(3..5));
+        // The source was idle, another leader went on copying, or the mirror has no keys.
+        assert_eq!(written_in_outage(0..5, 5, 5), None);
+        assert_eq!(written_in_outage(0..8, 5, 9), None);
+        assert_eq!(written_in_outage(5..5, 5, 9), None);
     }
 }

@@ -39,6 +39,8 @@ pub enum GapKind {
     ExportRecords,
     /// Compaction may have removed tombstones before they were exported.
     ExportTombstones,
+    /// The source's compaction may have removed tombstones before the mirror had them.
+    MirrorTombstones,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 use streamgauge_client::TopicPartition;
 use streamgauge_client::list_offsets::LATEST_TIMESTAMP;
 use streamgauge_cluster::cluster::node::Node;
+use streamgauge_cluster::controller::gaps::GapKind;
 use streamgauge_cluster::controller::mirrors::{MirrorChange, MirrorState, MirrorUpdate};
 use streamgauge_config::ConfigMap;
 use streamgauge_process::logging;
@@ -16,6 +17,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::compare::{Comparison, Findings, compare};
 use super::observe::{Observed, observe, take};
 use crate::config::Pattern;
+use crate::gaps;
 use crate::link::{Copies, Error, Link, Links, Mirrored, change_mirror};
 use crate::offsets::{self, Copied};
 use crate::topic_configs::{self, Layers, Phase};
@@ -242,6 +244,13 @@ impl Attempt<'_> {
             found.differences.push(format!(
                 "its configs were not compared, since the link's user cannot describe them: {error}"
             ));
+        }
+        let open = gaps::open(self.node, &mirror.link, link);
+        let mut own = open.iter().filter(|gap| gap.topic_id == topic.topic_id);
+        if own.any(|gap| gap.kind == GapKind::MirrorTombstones) {
+            let message = "it may have missed tombstones, and keep rows that the source has \
+                           deleted; `link describe` has the offsets";
+            found.differences.push(message.to_owned());
         }
         if !self.is_forced && found.losses.is_empty() && found.waiting_for.is_empty() {
             candidate.ends = Some(facts.here.ends.clone());
