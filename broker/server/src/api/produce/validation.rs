@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use streamgauge_protocol::batch::BatchHeader;
 use streamgauge_protocol::batch::validate::{ValidationRules, validate_quickly, validate_waiting};
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_protocol::memory::{BUDGET, Reservation, Shortage, Wait};
@@ -54,9 +55,10 @@ impl Unvalidated {
         let thread = THREADS.acquire().await;
         let validating = tokio::task::spawn_blocking(move || {
             let _thread = thread;
-            let valid = validate_waiting(&self.batch, &self.rules, self.now_ms, Wait::Bounded);
+            let wait = wait_for(&self.batch);
+            let valid = validate_waiting(&self.batch, &self.rules, self.now_ms, wait);
             let batch = valid.map_err(lacking)?.map_err(refused)?.batch;
-            let growth = BUDGET.reserve_blocking(self.growth(&batch), Wait::Bounded);
+            let growth = BUDGET.reserve_blocking(self.growth(&batch), wait);
             Ok((self, batch, growth.map_err(lacking)?))
         });
         let validated: Result<_, Failure> = validating
@@ -81,6 +83,15 @@ impl Unvalidated {
     }
 }
 
+/// An idempotent producer's batch must not time out here. The partition would not learn of it, and
+/// would append the next batch first if it does not know the producer yet.
+fn wait_for(batch: &Bytes) -> Wait {
+    match BatchHeader::parse(batch).is_ok_and(|header| header.has_producer_id()) {
+        true => Wait::Forever,
+        false => Wait::Bounded,
+    }
+}
+
 fn lacking(shortage: Shortage) -> Failure {
     let code = match shortage.is_temporary() {
         true => ErrorCode::RequestTimedOut,
@@ -90,4 +101,19 @@ fn lacking(shortage: Shortage) -> Failure {
         code,
         format!("the batch cannot be decompressed: {shortage}"),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use streamgauge_protocol::batch::BatchBuilder;
+
+    use super::*;
+
+    #[test]
+    fn only_a_batch_without_a_sequence_gives_up_waiting() {
+        let wait =
+            |builder: BatchBuilder| wait_for(&builder.record(1, None, Some(b"v")).build().unwrap());
+        assert_eq!(wait(BatchBuilder::new()), Wait::Bounded);
+        assert_eq!(wait(BatchBuilder::new().producer(7, 0, 0)), Wait::Forever);
+    }
 }
