@@ -6,8 +6,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use streamgauge_protocol::batch::header::NO_TIMESTAMP;
-use streamgauge_protocol::batch::validate::UNPACK_BYTES_MAX;
-use streamgauge_protocol::batch::{BatchHeader, BatchIter, BatchRecords};
+use streamgauge_protocol::batch::{BatchHeader, BatchIter, Pieces};
 
 use crate::partitions::log::Chunk;
 
@@ -18,19 +17,21 @@ pub enum Hole {
     Padding,
 }
 
-/// The holes from `offset` to the end of the chunk, in order.
-pub fn holes(chunk: &Chunk, offset: i64) -> Vec<(Range<i64>, Hole)> {
+/// The holes from `offset` to the end of the chunk, in order. This may wait for working memory.
+pub async fn holes(chunk: &Chunk, offset: i64) -> Vec<(Range<i64>, Hole)> {
     let mut found = Holes {
         list: Vec::new(),
         next_offset: offset,
     };
-    for batch in chunk.slices.iter().cloned().flat_map(BatchIter::new) {
-        // The reader of the records reports a damaged batch.
-        let Ok((header, batch)) = batch else {
-            return found.list;
-        };
-        if !header.is_internal() && header.next_offset() > found.next_offset {
-            found.add_batch(&header, &batch);
+    for slice in &chunk.slices {
+        for batch in BatchIter::new(slice.clone()) {
+            // The reader of the records reports a damaged batch.
+            let Ok((header, batch)) = batch else {
+                return found.list;
+            };
+            if !header.is_internal() && header.next_offset() > found.next_offset {
+                found.add_batch(&header, &batch).await;
+            }
         }
     }
     found.add(chunk.read_to(offset), Hole::Compacted);
@@ -43,7 +44,7 @@ struct Holes {
 }
 
 impl Holes {
-    fn add_batch(&mut self, header: &BatchHeader, batch: &Bytes) {
+    async fn add_batch(&mut self, header: &BatchHeader, batch: &Bytes) {
         self.add(header.base_offset, Hole::Compacted);
         let is_empty = header.records_count == 0;
         let is_aborted = is_empty && header.is_transactional();
@@ -51,11 +52,13 @@ impl Holes {
         if is_empty && !header.has_producer_id() && header.max_timestamp == NO_TIMESTAMP {
             self.add(header.next_offset(), Hole::Padding);
         } else if !(is_whole || is_aborted || header.is_control())
-            && let Ok(records) = BatchRecords::open(batch, UNPACK_BYTES_MAX)
+            && let Ok(pieces) = Pieces::open_waiting(batch).await
         {
-            for record in records.iter().map_while(Result::ok) {
-                self.add(record.offset, Hole::Compacted);
-                self.next_offset = self.next_offset.max(record.offset + 1);
+            for piece in pieces.map_while(Result::ok) {
+                for record in piece.iter().map_while(Result::ok) {
+                    self.add(record.offset, Hole::Compacted);
+                    self.next_offset = self.next_offset.max(record.offset + 1);
+                }
             }
             self.add(header.next_offset(), Hole::Compacted);
         }
@@ -79,14 +82,14 @@ impl Holes {
 
 #[cfg(test)]
 mod tests {
-    use streamgauge_protocol::batch::BatchBuilder;
     use streamgauge_protocol::batch::mirror::padding;
     use streamgauge_protocol::batch::retain::{emptied, retain};
+    use streamgauge_protocol::batch::{BatchBuilder, BatchRecords};
 
     use super::*;
 
-    #[test]
-    fn removed_records_and_padding_are_holes_and_aborted_records_are_not() {
+    #[tokio::test]
+    async fn removed_records_and_padding_are_holes_and_aborted_records_are_not() {
         let three = |builder: BatchBuilder, offset| {
             let mut builder = builder.base_offset(offset);
             (0..3).for_each(|_| builder.push(1, Some(b"k"), Some(b"v"), &[]));
@@ -112,7 +115,7 @@ mod tests {
             (11..15, Hole::Padding),
             (15..18, Hole::Compacted),
         ];
-        assert_eq!(holes(&chunk, 1), expected);
-        assert_eq!(holes(&chunk, 12)[0], (12..15, Hole::Padding));
+        assert_eq!(holes(&chunk, 1).await, expected);
+        assert_eq!(holes(&chunk, 12).await[0], (12..15, Hole::Padding));
     }
 }

@@ -67,7 +67,7 @@ impl Exposure {
         if self.tombstones_ms.is_none() && !self.is_mirror {
             return Vec::new();
         }
-        let (holes, mut gaps) = (holes(chunk, offset), Vec::new());
+        let (holes, mut gaps) = (holes(chunk, offset).await, Vec::new());
         if self.is_mirror && !holes.is_empty() {
             // A link stores its gap in the metadata before it appends the padding.
             cluster.catch_up().await;
