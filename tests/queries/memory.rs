@@ -199,6 +199,22 @@ fn a_query_reads_small_fields_of_a_huge_record_and_is_refused_the_huge_one() {
 }
 
 #[test]
+fn a_job_passes_a_record_whose_field_the_budget_cannot_hold() {
+    let mut broker = start("memory-oversized", &[&format!("{SETTING}=134217728")]);
+    let small = large_batch(Compression::Zstd, 3, 10);
+    store(&broker, &small);
+    let job = json!({ "sql": "SELECT count(pad) AS n FROM t", "topic": "total" }).to_string();
+    let proposal = request(&broker, "POST", "/api/queries/declaration", &job).1;
+    let job = json!({ "declaration": proposal["declaration"] }).to_string();
+    assert_eq!(request(&broker, "POST", "/api/jobs", &job).0, 200);
+    store(&broker, &large_batch(Compression::Zstd, 1, 30 << 20));
+    store(&broker, &small);
+    let total = || query(&broker, "SELECT n FROM total")["rows"].take();
+    assert!(poll(TIME_MAX, || (total() == json!([[6]])).then_some(())).is_some());
+    assert_all_memory_is_freed(&mut broker);
+}
+
+#[test]
 fn large_batches_of_every_codec_are_recompressed_aggregated_and_compacted() {
     let settings = [
         "message.max.bytes=8000000",

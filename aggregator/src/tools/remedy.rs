@@ -107,6 +107,10 @@ fn of_record(reason: &str) -> Option<&'static str> {
             "local times without a zone need time.time_zone; otherwise check the clock of the \
              sender, and if its times are right, raise time.max_ahead"
         }
+        "the record is too large for streamgauge.working.memory.max.bytes" => {
+            "let the sender write smaller records, or raise that setting; apply --from earliest \
+             then reads the records again"
+        }
         "event time out of range" => "check the clock of the sender",
         "the record has no value" => {
             "nothing, if these are deletions of a compacted topic; an aggregation reads only values"

@@ -11,6 +11,7 @@ use streamgauge_aggregator::version::Duty;
 use streamgauge_process::logging;
 use streamgauge_protocol::batch::BatchIter;
 use streamgauge_protocol::batch::pieces::Pieces;
+use streamgauge_protocol::memory::{BUDGET, Shortage};
 
 use super::{Running, combine_error};
 use crate::error::JobError;
@@ -195,22 +196,42 @@ impl Running<'_> {
         let unreadable = |error: &dyn std::fmt::Display| {
             JobError::Retry(format!("source partition {partition}: {error}"))
         };
-        let pieces = Pieces::open_waiting(batch).await;
-        let pieces = pieces.map_err(|error| unreadable(&error))?;
-        let held_bytes = pieces.reserved_bytes();
-        for piece in pieces {
-            let piece = piece.map_err(|error| unreadable(&error))?;
-            let copies = self
-                .task
-                .plan
-                .reserve_for_copies(partition, &piece, held_bytes);
-            let _copies = copies.map_err(|error| unreadable(&error))?;
-            let add = |combiner: &mut Combiner<Plan>| combiner.add_piece(partition, &piece, now_ms);
-            if !self.add(partition, add).map_err(combine_error)? {
-                return Ok(false);
+        loop {
+            let pieces = Pieces::open_waiting(batch).await;
+            let pieces = pieces.map_err(|error| unreadable(&error))?;
+            let (held_bytes, mut wanted_bytes) = (pieces.reserved_bytes(), None);
+            for piece in pieces {
+                let piece = piece.map_err(|error| unreadable(&error))?;
+                let copies = self
+                    .task
+                    .plan
+                    .reserve_for_copies(partition, &piece, held_bytes);
+                let _copies = match copies {
+                    Ok(copies) => copies,
+                    Err(Shortage::Busy { bytes, .. }) => {
+                        wanted_bytes = Some(held_bytes + bytes);
+                        break;
+                    }
+                    // A record that Produce has accepted must not stop a job.
+                    Err(Shortage::TooLarge { .. }) => {
+                        self.combiner.add_oversized(partition, &piece, now_ms);
+                        BUDGET.nothing()
+                    }
+                    Err(error) => return Err(unreadable(&error)),
+                };
+                let add =
+                    |combiner: &mut Combiner<Plan>| combiner.add_piece(partition, &piece, now_ms);
+                if !self.add(partition, add).map_err(combine_error)? {
+                    return Ok(false);
+                }
             }
+            let Some(bytes) = wanted_bytes else {
+                return Ok(true);
+            };
+            // The job holds no memory now, so it may wait. The combiner skips what it has already.
+            let reserved = BUDGET.reserve(bytes).await;
+            drop(reserved.map_err(|error| unreadable(&error))?);
         }
-        Ok(true)
     }
 
     /// Adds records of a partition to the combiner. Returns false if it stopped before the end.

@@ -64,6 +64,7 @@ struct Fold<J> {
 const EVENT_TIMES: Range<i64> = i64::MIN / 4..i64::MAX / 4;
 
 const FROM_THE_FUTURE: &str = "time: further ahead of the broker's clock than time.max_ahead";
+const OVERSIZED: &str = "the record is too large for streamgauge.working.memory.max.bytes";
 
 /// True if a session that was closed at `late_at` could touch the record. The record must not
 /// become a part of it, so merge has to close that session first.
@@ -164,6 +165,31 @@ impl<J: Job> Combiner<J> {
         self.scratch = J::next_scratch(scratch);
         self.end_fold(&fold, now_ms);
         outcome
+    }
+
+    /// Takes the records of a piece as unreadable, because no memory can hold their fields.
+    pub fn add_oversized(&mut self, source_partition: i32, piece: &BatchRecords, now_ms: i64) {
+        let Some(mut fold) = self.begin_fold(source_partition, now_ms) else {
+            return;
+        };
+        let scratch = J::next_scratch(std::mem::take(&mut self.scratch));
+        for record in piece.iter().map_while(Result::ok) {
+            if !(fold.next_offset..fold.end_offset).contains(&record.offset) {
+                continue;
+            }
+            let reason = Cow::Borrowed(OVERSIZED);
+            if record.key.is_some_and(|key| key.len() > ROW_BYTES_MAX) {
+                // An upsert would copy the key, and no row can have it.
+                self.counters.records_in += 1;
+                let partition = self.partition_of_source(&fold);
+                self.add_dead_letter(&fold, &record, partition, reason);
+            } else {
+                self.add_reading(&mut fold, &record, Reading::Bad { reason }, &scratch, &[]);
+            }
+            self.pass(&mut fold, record.offset);
+        }
+        self.scratch = J::next_scratch(scratch);
+        self.end_fold(&fold, now_ms);
     }
 
     fn sample(&mut self, fold: &Fold<J>, records: &BatchRecords, now_ms: i64) {
