@@ -147,8 +147,8 @@ fn delays_ms(job: &JobSummary, chain: &[&JobSummary]) -> (i64, i64) {
         true => own.delay_ms,
         false => own.delay_ms.max(own.result_delay_ms),
     });
-    // A job that has not begun to read does not tell its windows.
-    let is_told = |job: &&JobSummary| stalled_ms(job).is_some();
+    // A job does not report its windows before it reads, nor on a broker of an earlier release.
+    let is_told = |job: &&JobSummary| progress(job).is_some_and(|it| it.stalled_ms.is_some());
     let expected_ms = match chain.iter().skip(1).all(is_told) {
         true => (all().map(|it| it.expected_delay_ms)).fold(0, i64::saturating_add),
         false => delay_ms,

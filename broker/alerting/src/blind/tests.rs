@@ -282,6 +282,19 @@ fn the_jobs_after_a_backfill_may_be_as_far_behind_until_they_lose_ground() {
 }
 
 #[test]
+fn waiting_for_the_results_of_a_job_on_an_earlier_release_pages_nobody() {
+    let (mut world, rules) = (World::default(), parse(RULES).unwrap());
+    for _ in 0..30 {
+        let mut jobs = world.jobs(0, Behaviour::Works);
+        jobs.get_mut("hours").unwrap().progress = None;
+        let progress = jobs.get_mut("alerts").unwrap().progress.as_mut();
+        progress.unwrap().result_delay_ms = 600_000;
+        world.poll(&rules, &jobs);
+    }
+    assert!(world.written.is_empty() && world.faults.is_empty());
+}
+
+#[test]
 fn missed_input_of_a_joined_job_blinds_all_rules_and_a_skipped_rule_only_itself() {
     let (mut world, rules) = (World::default(), parse(RULES).unwrap());
     let mut jobs = world.jobs(0, Behaviour::Works);
