@@ -4,10 +4,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::Value;
+use streamgauge_protocol::messages::DeleteRecordsRequest;
+use streamgauge_protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsTopic,
+};
 use streamgauge_tests::broker::only_streamgauge;
 use streamgauge_tests::cluster::Cluster;
 use streamgauge_tests::http::get_json;
 use streamgauge_tests::process::poll;
+use streamgauge_tests::requests::text;
+use streamgauge_tests::wire::Wire;
 
 use super::hook::Hook;
 use super::shop::{Shop, TOPIC, run_on, write_receivers};
@@ -195,6 +201,51 @@ fn a_rule_whose_column_is_renamed_is_named_and_does_not_stop_the_others() {
     produce(&shop, 9);
     assert_heard(&hook, &[("firing Busy", "")]);
     until_unhealthy(&shop, &["Hot"]);
+}
+
+#[test]
+fn missed_input_blinds_a_rule_until_the_gap_is_accepted() {
+    if only_streamgauge("alerts") {
+        return;
+    }
+    let hook = Hook::start();
+    let shop = Shop::open("alerts-missed", &receiver(&hook));
+    let run = |arguments: &[&str], input: &str| {
+        shop.run(arguments, input).expect_success(arguments[0]);
+    };
+    run(&["topic", "create", "gap-in", "--partitions", "1"], "");
+    let both = format!("{}---\n{}", job("gap", ""), rule("Gap", "gap", ""));
+    run(&APPLY, &both);
+    until_unhealthy(&shop, &[]);
+
+    run(&["job", "pause", "gap"], "");
+    let is_paused = poll(TIME_MAX, || {
+        let job = get_json(shop.broker.http_address(), "/api/jobs/gap");
+        (job["state"] == "paused").then_some(())
+    });
+    is_paused.expect("the job pauses");
+    run(&["produce", "gap-in"], &"{\"temp\":1}\n".repeat(100));
+    let partition = DeleteRecordsPartition::default().with_offset(100);
+    let topic = DeleteRecordsTopic::default()
+        .with_name(text("gap-in"))
+        .with_partitions(vec![partition]);
+    let request = DeleteRecordsRequest::default()
+        .with_topics(vec![topic])
+        .with_timeout_ms(60_000);
+    let answer = Wire::connect(shop.broker.address()).ask(1, &request);
+    let answer = answer.expect("the broker answers");
+    assert_eq!(answer.topics[0].partitions[0].low_watermark, 100);
+    run(&["job", "resume", "gap"], "");
+    let remedy = "job gap has missed 100 records of its input (to accept the gap: \
+                  streamgauge job accept-gap gap)";
+    // On a slow machine the pause fires the alert first, so the message may name either cause.
+    assert_heard(&hook, &[("firing RuleBlind Gap", "job gap")]);
+    shop.until(&["alert", "list"], &[remedy]);
+    until_unhealthy(&shop, &["Gap"]);
+
+    run(&["job", "accept-gap", "gap"], "");
+    assert_heard(&hook, &[("resolved RuleBlind Gap", "sees again")]);
+    until_unhealthy(&shop, &[]);
 }
 
 #[test]

@@ -190,7 +190,10 @@ fn cause_in_job<'j>(monitor: &Monitor, job: &'j JobSummary) -> Option<Cause<'j>>
         (BEHIND, reason.clone(), Vec::new())
     } else if job.missed_records > 0 {
         let missed = job.missed_records;
-        let reason = format!("job {name} has missed {missed} records of its input");
+        let reason = format!(
+            "job {name} has missed {missed} records of its input (to accept the gap: \
+             streamgauge job accept-gap {name})"
+        );
         (MISSED, reason, vec![("missed_records", json!(missed))])
     } else {
         let blindness = job
