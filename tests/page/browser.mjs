@@ -136,6 +136,17 @@ const checks = {
     await looksWell(page, 'a link');
     await page.getByRole('link', { name: 'orders' }).click();
     await until(page, says, ['.figures', /read-only mirror ofmain/]);
+
+    // The link's alert is none of the rules.
+    const declaration =
+      'topic: n\nfrom: { topic: orders }\naggregate: { n: count(*) }\n---\n' +
+      'topic: n-alerts\nfrom: { topic: n }\nrules: [{ alert: Many, expr: n > 9 }]\n';
+    const headers = { 'content-type': 'application/json' };
+    const body = JSON.stringify({ declaration });
+    const applied = await fetch(`${address}api/jobs`, { method: 'POST', headers, body });
+    check(applied.ok, `the rule was refused: ${await applied.text()}`);
+    await page.goto(`${address}#/`);
+    await until(page, says, ['.alerts-now', /1 other rule is quiet/]);
   },
 
   async table() {

@@ -8,8 +8,8 @@ import { link } from '../state.js';
 
 const HISTORY_HOURS = 6;
 const CHANGES_SHOWN = 30;
-const LINK_ALERTS = '__link_alerts';
-const BUILT_IN = '(built-in)';
+export const LINK_ALERTS = '__link_alerts';
+export const BUILT_IN = '(built-in)';
 
 /** @param {{ topic: string, labels: Record<string, string> }} a */
 function originOf(a) {
