@@ -149,6 +149,9 @@ async function changeJob(page) {
   await editor.fill(`${declaration.trimEnd()}\ndescriptoin: Per shop.\n`);
   await button(page, 'Dry run').click();
   await sees(page, '.form .diagnostics', /descriptoin/);
+  await editor.fill('topic: unique\nfrom: { topic: orders }\ndistinct: { by: [id] }\n');
+  await button(page, 'Dry run').click();
+  await sees(page, '.form .warnings', /unique would be created.*set distinct\.within/s);
   await editor.fill(`${declaration.trimEnd()}\ndescription: Per shop.\n`);
   await button(page, 'Dry run').click();
   await sees(page, '.form .warnings', /revenue would change/);

@@ -1,12 +1,18 @@
 // The dialog that applies a declaration. A dry run comes first, and a change to an existing job
-// needs a second confirmation.
+// or a warning needs a second confirmation.
 
 import { openForm } from '../dialog.js';
 import { h, text } from '../dom.js';
 import { codeEditor, diagnosticOf } from '../editor.js';
 import { api, post, Refusal, send } from '../live.js';
 
-/** @typedef {{ topic: string, done: 'created' | 'changed' | 'unchanged', consequence: ?string }} Applied */
+/**
+ * @typedef {object} Applied
+ * @property {string} topic
+ * @property {'created' | 'changed' | 'unchanged'} done
+ * @property {?string} consequence
+ * @property {string[]} warnings
+ */
 
 /**
  * @typedef {object} Application
@@ -78,11 +84,12 @@ export function openApplication({ title, action, isNew, onApplied, onEdit, above
       { signal: form.closed },
     );
     if (declaration !== editor.area.value) return false;
-    if (isNew && jobs.every(({ done }) => done !== 'changed')) return true;
+    const onlyCreates = isNew && jobs.every(({ done }) => done !== 'changed');
+    if (onlyCreates && jobs.every(({ warnings }) => !warnings.length)) return true;
     effects.replaceChildren(...jobs.map((job) => effect(job, isNew)));
     if (jobs.every(({ done }) => done === 'unchanged')) return false;
     reviewed = declaration;
-    form.label(isNew ? 'Replace the job' : 'Apply the change');
+    form.label(onlyCreates ? `${action} anyway` : isNew ? 'Replace the job' : 'Apply the change');
     return false;
   }
 
@@ -98,13 +105,19 @@ export function openApplication({ title, action, isNew, onApplied, onEdit, above
  * @param {boolean} isNew
  * @returns {HTMLElement}
  */
-function effect({ topic, done, consequence }, isNew) {
+function effect({ topic, done, consequence, warnings }, isNew) {
   const what = {
     created: `${topic} would be created.`,
     changed: isNew ? `A job ${topic} exists, and would be replaced.` : `${topic} would change.`,
     unchanged: `${topic} would not change.`,
   };
-  return h('li', {}, h('b', {}, what[done]), consequence && h('p', {}, consequence));
+  return h(
+    'li',
+    {},
+    h('b', {}, what[done]),
+    consequence && h('p', {}, consequence),
+    ...warnings.map((warning) => h('p', { 'data-warn': true }, warning)),
+  );
 }
 
 /**
