@@ -125,6 +125,9 @@ fn each_way_to_stop_a_rule_is_heard_and_a_quiet_source_is_not() {
     run(&APPLY, &declarations.join("---\n"));
     until_unhealthy(&shop, &[]);
 
+    let declared = get_json(shop.broker.http_address(), "/api/jobs/paused/declaration");
+    let on_stop = declared["on_stop"].to_string();
+    assert!(on_stop.contains("stops rule Chained"), "{on_stop}");
     let paused = run(&["job", "pause", "paused"], "");
     run(&["job", "pause", "Own-alerts"], "");
     let deleted = run(&["job", "delete", "deleted"], "");

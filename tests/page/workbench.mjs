@@ -140,6 +140,7 @@ async function saveWithAlert(page) {
 async function changeJob(page) {
   await page.locator('.actions').getByText('Pause').click();
   await sees(page, '.answer', /The job is paused/);
+  await sees(page, '.done', /^This stops rule \S+ of revenue-alerts\.$/);
   await button(page, 'Resume').click();
   await sees(page, '.actions', /Pause/);
 
@@ -163,6 +164,7 @@ async function changeJob(page) {
   await sees(page, '.source', /^topic: revenue-alerts/);
   await sees(page, '.detail h1', /^revenue-alerts$/);
   await button(page, 'Delete').click();
+  await sees(page, '.form [data-warn]', /^This stops rule/);
   await button(page, 'Delete the job').click();
   await sees(page, 'aside h1 small', /^1$/);
 }

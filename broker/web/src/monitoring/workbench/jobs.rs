@@ -38,7 +38,17 @@ pub(super) async fn declaration(call: &Call) -> Result<Answer, Failure> {
         .as_ref()
         .map(|it| derived::columns(&it.plan))
         .unwrap_or_default();
-    let answer = json!({ "declaration": declaration, "is_paused": is_paused, "columns": columns, "alerts": alerts });
+    let stops = match Dependents::of(&mut client, topic).await {
+        Ok(dependents) => dependents.on_stop(),
+        Err(error) => vec![format!("it is unknown what depends on this job: {error}")],
+    };
+    let answer = json!({
+        "declaration": declaration,
+        "is_paused": is_paused,
+        "columns": columns,
+        "alerts": alerts,
+        "on_stop": stops,
+    });
     Ok(json(&answer)?)
 }
 

@@ -15,6 +15,7 @@ import { addAlert } from './rule.js';
  * @property {boolean} is_paused
  * @property {string[]} columns The result columns on which a rule can be set.
  * @property {{ topic: string, declaration: string }[]} alerts The alert jobs that read the job.
+ * @property {string[]} on_stop The jobs and rules that a pause or a deletion stops, in words.
  */
 
 /** The job that was saved from a query, until its view has said so. */
@@ -36,6 +37,7 @@ export function jobControls(job) {
   const address = api(['jobs', job, 'declaration']);
   const { node, reload } = fetched(address, show);
   let isPaused = false;
+  let onStop = '';
 
   /**
    * @param {Declared} declared
@@ -45,6 +47,7 @@ export function jobControls(job) {
     const hasColumns = declared.columns.length > 0;
     const alert = () => addAlert(job, declared, () => done('The alert was added.'));
     isPaused = declared.is_paused;
+    onStop = sentences(declared.on_stop);
     text(pause, isPaused ? 'Resume' : 'Pause');
     const hadFocus = document.activeElement === pause;
     actions.replaceChildren(
@@ -81,8 +84,9 @@ export function jobControls(job) {
   }
 
   function togglePause() {
+    const words = isPaused ? '' : onStop;
     send('POST', api(['jobs', job, isPaused ? 'resume' : 'pause']), {}).then(
-      () => done(''),
+      () => done(words),
       refuse,
     );
   }
@@ -101,12 +105,14 @@ export function jobControls(job) {
 
 const source = (/** @type {string} */ yaml) => h('pre', { class: 'source' }, yaml.trimEnd());
 
+const sentences = (/** @type {string[]} */ notes) =>
+  notes.map((note) => `${note[0].toUpperCase()}${note.slice(1)}.`).join(' ');
+
 /**
  * @param {string} job
  * @param {Declared} declared
  */
-function confirmDeletion(job, { alerts }) {
-  const readers = alerts.map(({ topic }) => topic).join(', ');
+function confirmDeletion(job, { on_stop: notes }) {
   openForm({
     title: `Delete ${job}?`,
     content: [
@@ -115,8 +121,7 @@ function confirmDeletion(job, { alerts }) {
         {},
         `This deletes the job, its state, and the topic ${job} with all of its records. It cannot be undone.`,
       ),
-      alerts.length > 0 &&
-        h('p', { 'data-warn': true }, `The alert rules in ${readers} read this topic.`),
+      notes.length > 0 && h('p', { 'data-warn': true }, sentences(notes)),
       command(`streamgauge job delete ${quoted(job)}`),
     ],
     action: 'Delete the job',
