@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use streamgauge_cluster::cluster::ClusterRequest;
 use streamgauge_cluster::cluster::node::Node;
 use streamgauge_cluster::controller::mirrors::MirrorState;
+use tokio::time::Instant;
 
 pub use crate::board::LastError;
 use crate::board::{Failure, Report, Throttled, lock};
@@ -89,6 +90,8 @@ pub struct Part {
     reports: Vec<Report>,
     /// The mirrored partitions that the broker leads, by topic.
     partitions: BTreeMap<String, Vec<PartitionStatus>>,
+    /// The age of each `source_end_offset`, by topic and partition. Release f1dc039e sends none.
+    fetch_ages_ms: BTreeMap<String, BTreeMap<i32, u64>>,
     last_error: Option<LastError>,
     pub errors_count: u64,
 }
@@ -96,6 +99,23 @@ pub struct Part {
 impl Part {
     fn failures(&self) -> impl Iterator<Item = &Failure> {
         self.reports.iter().flat_map(|report| &report.failures)
+    }
+
+    /// The partitions with a verified fetch of at most this age. For a broker that sends no ages,
+    /// the limit is [`SILENCE_MAX`].
+    fn verified_within(&self, age_max: Duration) -> Vec<(String, i32)> {
+        let mut verified = Vec::new();
+        for (topic, partitions) in &self.partitions {
+            let ages = self.fetch_ages_ms.get(topic);
+            for it in partitions {
+                let age_ms = ages.and_then(|ages| ages.get(&it.partition));
+                let is_recent = age_ms.is_none_or(|ms| Duration::from_millis(*ms) <= age_max);
+                if it.source_end_offset.is_some() && is_recent {
+                    verified.push((topic.clone(), it.partition));
+                }
+            }
+        }
+        verified
     }
 
     pub fn is_failing(&self) -> bool {
@@ -181,6 +201,10 @@ pub fn here(node: &Node, links: &Links) -> BTreeMap<String, Part> {
             {
                 failure.get_or_insert_with(|| "the source does not answer fetches".to_owned());
             }
+            if let Some(end) = source_end {
+                let ages = part.fetch_ages_ms.entry(topic.name.clone()).or_default();
+                ages.insert(view.key().index, end.at.elapsed().as_millis() as u64);
+            }
             part.partitions
                 .entry(topic.name.clone())
                 .or_default()
@@ -217,8 +241,8 @@ pub fn serve(node: &Node, links: &Links) -> Bytes {
         .into()
 }
 
-/// All links of the cluster, in the order of their names.
-pub async fn gather(node: &Node, links: &Links) -> Vec<LinkStatus> {
+/// The parts of the other brokers that answer, by link.
+async fn of_others(node: &Node) -> Vec<BTreeMap<String, Part>> {
     let others = node
         .controller
         .read(|image| image.check_link_level().map(|()| image.broker_ids()));
@@ -231,14 +255,29 @@ pub async fn gather(node: &Node, links: &Links) -> Vec<LinkStatus> {
             .await;
         serde_json::from_slice::<BTreeMap<String, Part>>(&answer.ok()?).ok()
     }));
+    answers.await.into_iter().flatten().collect()
+}
+
+/// The mirrored partitions whose leaders have sent a fetch since that time, and have found that the
+/// source's log continues theirs.
+pub(crate) async fn verified_since(
+    node: &Node,
+    links: &Links,
+    since: Instant,
+) -> BTreeSet<(String, i32)> {
+    // The ages are taken later than this, so a slow answer cannot make a fetch look recent.
+    let age_max = since.elapsed();
+    let mut brokers = vec![here(node, links)];
+    brokers.extend(of_others(node).await);
+    let parts = brokers.iter().flat_map(BTreeMap::values);
+    parts.flat_map(|it| it.verified_within(age_max)).collect()
+}
+
+/// All links of the cluster, in the order of their names.
+pub async fn gather(node: &Node, links: &Links) -> Vec<LinkStatus> {
+    let others = of_others(node).await;
     let mut merged = BTreeMap::<String, Part>::new();
-    for (name, part) in answers
-        .await
-        .into_iter()
-        .flatten()
-        .chain([here(node, links)])
-        .flatten()
-    {
+    for (name, part) in others.into_iter().chain([here(node, links)]).flatten() {
         let all = merged.entry(name).or_default();
         all.reports.extend(part.reports);
         all.last_error = all.last_error.take().max(part.last_error);
@@ -329,5 +368,30 @@ fn summarize(node: &Node, links: &Links, name: String, all: &Part) -> LinkStatus
         name,
         mirrors,
         exports,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_a_recent_fetch_verifies_a_partition() {
+        let verified = |part: &serde_json::Value| {
+            let part: Part = serde_json::from_str(&part.to_string()).unwrap();
+            let all = part.verified_within(Duration::from_secs(2));
+            Vec::from_iter(all.into_iter().map(|(_, index)| index))
+        };
+        // As release f1dc039e sends it.
+        let mut part = json!({ "partitions": { "t": [
+            { "partition": 0, "end_offset": 5, "source_end_offset": 5 },
+            { "partition": 1, "end_offset": 5, "source_end_offset": 5 },
+            { "partition": 2, "end_offset": 5, "source_end_offset": null },
+        ] } });
+        assert_eq!(verified(&part), [0, 1]);
+        part["fetch_ages_ms"] = json!({ "t": { "0": 2_001, "1": 300 } });
+        assert_eq!(verified(&part), [1]);
     }
 }

@@ -143,7 +143,8 @@ impl Attempt<'_> {
             true => (Duration::ZERO, FORCED_SOURCE_TIME_MAX),
             false => (QUIET_TIME, SOURCE_TIME_MAX),
         };
-        let seen = timeout(time_max, observe(link, &active, &self.ignored, quiet_time)).await;
+        let observing = observe(self.links, link, &active, &self.ignored, quiet_time);
+        let seen = timeout(time_max, observing).await;
         let topics = match seen.unwrap_or_else(|_| Err("the source does not answer in time".into()))
         {
             Ok(observation) => {

@@ -31,6 +31,8 @@ pub struct Facts {
     /// The source's end offsets before the quiet time.
     pub earlier_ends: Vec<i64>,
     pub here: Log,
+    /// The partitions without a verified fetch since the quiet time began.
+    pub unverified: Vec<i32>,
     /// The offsets at which the mirror began.
     pub first_offsets: Vec<i64>,
     pub replicas: Replicas,
@@ -93,6 +95,7 @@ pub fn compare(facts: &Facts, layers: Layers<'_>) -> Comparison {
         ..Comparison::default()
     };
     comparison.ends(facts);
+    comparison.verification(facts);
     comparison.starts(facts, shortens_retention(layers));
     comparison.name_configs(layers);
     comparison.replication(facts.replicas);
@@ -142,6 +145,17 @@ impl Comparison {
                  has lost records; delete the mirror to copy the topic again"
             )
         }));
+    }
+
+    /// Equal ends prove nothing: the source may have lost records, and grown to the same end.
+    fn verification(&mut self, facts: &Facts) {
+        let unverified = first_of(&facts.unverified, |index| {
+            format!(
+                "the link has yet to verify that partition {index} equals the source's; if this \
+                 stays, see `link describe`"
+            )
+        });
+        self.findings.waiting_for.extend(unverified);
     }
 
     fn starts(&mut self, facts: &Facts, is_retention_shorter: bool) {

@@ -10,12 +10,13 @@ use streamgauge_client::list_offsets::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP};
 use streamgauge_client::retry::Retry;
 use streamgauge_client::{Client, ClientError, CommittedOffset, TopicPartition};
 use streamgauge_protocol::messages::metadata_response::MetadataResponseTopic;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::compare::{Facts, Group, GroupKind, Log, Replicas};
 use crate::config::Pattern;
-use crate::link::{Error, Link, Mirrored, count, topics_by_name};
+use crate::link::{Error, Link, Links, Mirrored, count, topics_by_name};
 use crate::offsets::{Offsets, has_offsets, is_copied, origin};
+use crate::status::verified_since;
 
 /// Each group takes a few round trips, so many groups are spread over several connections.
 const CONNECTIONS_MAX: usize = 8;
@@ -54,6 +55,7 @@ struct LocalGroup {
 
 /// Looks at the source before and after `quiet_time`, to see whether its clients have stopped.
 pub async fn observe(
+    links: &Links,
     link: &Link,
     mirrors: &[Mirrored],
     ignored: &[Pattern],
@@ -63,6 +65,7 @@ pub async fn observe(
     let names = Vec::from_iter(mirrors.iter().map(Mirrored::source_name));
     let local_names = Vec::from_iter(mirrors.iter().map(|it| it.topic.name.as_str()));
     let mut earlier_ends = source.list_offsets_of(&names, LATEST_TIMESTAMP).await?;
+    let quiet_since = Instant::now();
     let (mut listed, _) = list_groups(link, &mut source).await?;
     listed.retain(|it| is_copied(link, it));
     let (earlier_groups, _) = source_groups(link, &listed).await?;
@@ -73,6 +76,11 @@ pub async fn observe(
     warnings.extend(unlisted);
     let local_groups = local_groups(link, &mut local, &groups).await?;
     let mut configs = source.describe_configs_of(&names).await?;
+    // A forced promotion has no quiet time in which a fetch could be expected.
+    let verified = match quiet_time.is_zero() {
+        true => None,
+        false => Some(verified_since(&link.node, links, quiet_since).await),
+    };
     // In this order, offsets that move in between cannot look like a loss.
     let mut local_starts = local
         .list_offsets_of(&local_names, EARLIEST_TIMESTAMP)
@@ -102,6 +110,10 @@ pub async fn observe(
                     local_groups.get(group),
                 )
             });
+            let unverified = (0..count(&mirrored.topic.partitions)).filter(|index| {
+                let partition = (local_name.to_owned(), *index);
+                verified.as_ref().is_some_and(|it| !it.contains(&partition))
+            });
             let facts = Facts {
                 source: Log {
                     starts: take(&mut starts, name)?,
@@ -112,6 +124,7 @@ pub async fn observe(
                     starts: take(&mut local_starts, local_name)?,
                     ends: take(&mut local_ends, local_name)?,
                 },
+                unverified: unverified.collect(),
                 first_offsets: mirrored.mirror.start_offsets.clone(),
                 replicas: replicas(link, mirrored, found),
                 groups: readers.collect(),

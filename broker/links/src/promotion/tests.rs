@@ -35,6 +35,7 @@ fn equal() -> Facts {
         source: log(2, 10),
         earlier_ends: vec![10],
         here: log(2, 10),
+        unverified: Vec::new(),
         first_offsets: vec![0],
         replicas: Replicas {
             source: 1,
@@ -92,6 +93,7 @@ fn each_difference_is_a_loss_a_wait_a_change_or_named() {
         (|it| it.here = log(2, 9), "W", "offset 9 of 10"),
         (|it| it.here = log(2, 11), "L", "has lost records"),
         (|it| it.earlier_ends = vec![9], "W", "stop its producers"),
+        (|it| it.unverified = vec![0], "W", "verify that partition 0"),
         (
             |it| it.here = log(4, 10),
             "L",
