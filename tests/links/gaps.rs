@@ -151,6 +151,44 @@ fn missed_tombstones_are_exported_anew_but_delete_no_foreign_row() {
     local.await_metric(GAPS, |gaps| gaps == 0.0);
 }
 
+#[test]
+fn a_restarted_mirror_has_a_gap_only_if_its_backlog_was_compacted() {
+    if only_streamgauge("links") {
+        return;
+    }
+    let source = Local::start("compacted-source", &[], &["log.cleaner.backoff.ms=100"]);
+    let configs = "-c cleanup.policy=compact -c delete.retention.ms=100 -c segment.ms=100 \
+                   -c max.compaction.lag.ms=100 -c min.cleanable.dirty.ratio=0";
+    source.run(&format!("topic create table -p 1 {configs}"), "");
+    let write = |key: &str, value: Option<&str>| {
+        let line = json!({ "key": key, "value": value }).to_string();
+        source.run("produce table --format json", &line);
+    };
+    write("a", Some("1"));
+    let bootstrap = source.broker.bootstrap();
+    let mut local = Local::linked("compacted", &bootstrap, "mirror: [table]", &[]);
+    local.await_mirror("table", "running", 1);
+
+    local.broker.kill();
+    write("b", Some("2"));
+    local.broker.restart();
+    local.await_mirror("table", "running", 2);
+    local.await_metric(GAPS, |gaps| gaps == 0.0);
+
+    local.broker.kill();
+    write("a", None);
+    // Only a further compaction removes the tombstone, and that needs new records.
+    let first_keys = || {
+        write("c", Some("3"));
+        let records = source.records("table", 0);
+        Value::from_iter(records.iter().take(2).map(|it| it["key"].clone()))
+    };
+    until(first_keys, |keys| *keys == json!(["b", "c"]));
+    local.broker.restart();
+    let expected = "removed tombstones at offsets 2 to";
+    local.await_link(|link| link["warnings"].to_string().contains(expected));
+}
+
 fn live_keys(broker: &Local, topic: &str) -> Vec<Value> {
     let mut keys = Vec::new();
     for record in broker.records(topic, 0) {

@@ -32,6 +32,7 @@ use crate::cursor::{Cursor, CursorError};
 use crate::gaps::{self, OpenGap};
 use crate::link::{Error, Link, Mirrored, RETRY_BACKOFF, offset_of, refusal};
 use crate::resume::resume;
+use crate::tombstones::MissedTombstones;
 
 /// Jobs learn this often that a quiet mirror is complete.
 const FETCH_WAIT_MS: i32 = 250;
@@ -131,6 +132,7 @@ struct Fetcher {
     /// Looks up offsets. It connects when a fetch is first out of range.
     client: Option<Client>,
     partitions: HashMap<PartitionKey, Partition>,
+    tombstones: MissedTombstones,
     /// The position of the partition that comes first in the next request.
     first: usize,
     /// When the last fetch was sent.
@@ -146,6 +148,7 @@ pub async fn run(link: Arc<Link>, address: String, assignments: watch::Receiver<
         connection: None,
         client: None,
         partitions: HashMap::new(),
+        tombstones: MissedTombstones::default(),
         first: 0,
         asked_at: Instant::now(),
     };
@@ -339,8 +342,10 @@ impl Fetcher {
             Some(code) => return Err(refusal(code).into()),
         };
         let is_copying = data.error_code == 0 && !cursor.is_resuming();
-        if is_copying && batches.is_ok() {
-            self.record_missed_tombstones(assigned, end, data.high_watermark)
+        if is_copying && let Ok(batches) = &batches {
+            let backlog = end..data.high_watermark;
+            self.tombstones
+                .record(&self.link, assigned.topic(), view, backlog, batches)
                 .await?;
         }
         // A forced promotion stops the mirror and then takes its end. With a slow source, the
@@ -442,36 +447,6 @@ impl Fetcher {
             let handle = assigned.handle.clone();
             partition.deletion.spawn(delete_records(handle, start));
         }
-    }
-
-    /// Stores a gap if the source may have removed tombstones between these ends of the two logs.
-    async fn record_missed_tombstones(
-        &mut self,
-        assigned: &Assigned,
-        end: i64,
-        source_end: i64,
-    ) -> Result<(), Error> {
-        let (view, key) = (assigned.handle.view(), assigned.key());
-        let missed = view.source_end().and_then(|seen| {
-            let outage = Some(seen.at.elapsed()).filter(|it| *it > FETCH_TIMEOUT)?;
-            let topic = self.link.node.topics.by_id(key.topic_id)?;
-            let config = topic.config();
-            let may_have_expired = config.cleanup_policy.compact
-                && outage.as_millis() as i64 > config.delete_retention_ms;
-            gaps::written_in_outage(view.log_start_offset()..end, seen.offset, source_end)
-                .filter(|_| may_have_expired)
-        });
-        let Some(offsets) = missed else {
-            return Ok(());
-        };
-        let gap = OpenGap {
-            topic: assigned.topic().to_owned(),
-            topic_id: key.topic_id,
-            partition: key.index,
-            kind: GapKind::MirrorTombstones,
-            offsets,
-        };
-        gaps::record(&self.link, gap).await
     }
 }
 

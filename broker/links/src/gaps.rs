@@ -40,7 +40,7 @@ impl OpenGap {
                  exported"
             ),
             GapKind::MirrorTombstones => format!(
-                "the link was down for longer than delete.retention.ms, so the source may have \
+                "the mirror was behind by more than delete.retention.ms, so the source may have \
                  removed tombstones at offsets {first} to {last} of partition {index}, and the \
                  mirror may keep deleted rows"
             ),

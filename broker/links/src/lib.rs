@@ -28,6 +28,7 @@ pub mod status;
 mod position;
 mod resume;
 mod stale_keys;
+mod tombstones;
 
 mod gaps;
 mod target;

@@ -87,3 +87,11 @@ pub fn is_empty(header: &BatchHeader) -> bool {
 pub fn may_replace_marker(header: &BatchHeader) -> bool {
     Padding::of(header).is_some_and(|it| matches!(it.cause, Cause::Transactions | Cause::Unknown))
 }
+
+/// True if compaction on the source may have removed records at the offsets of a mirrored batch.
+pub(crate) fn is_compacted(header: &BatchHeader) -> bool {
+    match Padding::of(header) {
+        Some(padding) => matches!(padding.cause, Cause::Compaction | Cause::Unknown),
+        None => header.records_count <= header.last_offset_delta,
+    }
+}
