@@ -102,6 +102,14 @@ impl Space {
             measured_at_ms: AtomicI64::default(),
         };
         space.update();
+        let reserve_bytes = space.reserve().bytes();
+        if space.is_low() && policy::lacks_reserve(floor_bytes, reserve_bytes) {
+            logging::error!(
+                reserve_bytes,
+                "the disk is too full for the broker's reserve, so deletions and retention may \
+                 fail too; enlarge the disk, or remove other programs' files"
+            );
+        }
         Some(Arc::new(space))
     }
 

@@ -118,6 +118,11 @@ pub(super) fn reserve_bytes(floor_bytes: i64, replicas: i64) -> i64 {
     (RESERVE_BYTES_MIN + RESERVE_BYTES_PER_REPLICA * replicas).min(floor_bytes / 2)
 }
 
+/// Whether a reserve of this size is less than even a broker without replicas needs.
+pub(super) fn lacks_reserve(floor_bytes: i64, bytes: i64) -> bool {
+    bytes < reserve_bytes(floor_bytes, 0)
+}
+
 /// Retention and compaction work on whole segments, so one segment must not fill the disk.
 pub(super) fn segment_bytes_max(disk_bytes: i64) -> u64 {
     (disk_bytes / DISK_PARTS).max(MIB).unsigned_abs()
@@ -128,6 +133,15 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn only_a_reserve_below_its_least_size_is_lacking() {
+        assert!(lacks_reserve(2 * MIB, 0));
+        assert!(lacks_reserve(2 * MIB, RESERVE_BYTES_MIN - 1));
+        assert!(!lacks_reserve(2 * MIB, RESERVE_BYTES_MIN));
+        // A low floor has a smaller reserve.
+        assert!(!lacks_reserve(1_000, 500));
+    }
 
     #[test]
     fn the_default_floor_suits_small_and_large_disks() {
