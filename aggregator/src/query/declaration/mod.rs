@@ -166,8 +166,8 @@ pub struct Declaration {
     /// The receivers to notify of alerts, by their names in the broker's alert.receivers.file.
     #[schemars(default)]
     pub notify: Vec<String>,
-    /// With `rules`, whether the alert `RuleBlind` fires when most recent input records of the
-    /// rules are unreadable or late. Default: true.
+    /// With `rules`, whether the alert `RuleBlind` fires when a rule is not evaluated up to now,
+    /// or its input was missed, unreadable or late. Default: true.
     #[schemars(with = "Option<bool>")]
     pub blind_alert: bool,
     /// Topic settings of the derived topic, such as retention.ms.
