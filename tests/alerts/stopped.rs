@@ -171,6 +171,49 @@ fn each_way_to_stop_a_rule_is_heard_and_a_quiet_source_is_not() {
 }
 
 #[test]
+fn a_job_that_is_removed_before_a_rollup_is_heard_also_by_a_new_notifier() {
+    if only_streamgauge("alerts") {
+        return;
+    }
+    let hook = Hook::start();
+    let mut shop = Shop::open("alerts-removed", &receiver(&hook));
+    let run = |arguments: &[&str], input: &str| {
+        shop.run(arguments, input).expect_success(arguments[0]);
+    };
+    for (name, alert) in [("unset", "Unset"), ("replaced", "Replaced")] {
+        run(&["produce", &format!("{name}-in")], "{\"temp\":1}\n");
+        let rollup = format!(
+            "topic: {name}-hours\nfrom: {{ topic: {name} }}\ntime: record\n\
+             window: {{ tumbling: 1h }}\naggregate: {{ n: sum(n) }}\n"
+        );
+        let rules = rule(alert, &format!("{name}-hours"), "");
+        run(&APPLY, &[job(name, ""), rollup, rules].join("---\n"));
+    }
+    until_unhealthy(&shop, &[]);
+
+    run(
+        &["topic", "alter", "unset", "--delete-config", "aggregation"],
+        "",
+    );
+    run(&["job", "delete", "replaced"], "");
+    run(&["topic", "create", "replaced"], "");
+    shop.broker.kill_and_restart();
+    assert_heard(
+        &hook,
+        &[
+            (
+                "firing RuleBlind Unset",
+                "job unset does not run: the config",
+            ),
+            (
+                "firing RuleBlind Replaced",
+                "job replaced-hours does not run",
+            ),
+        ],
+    );
+}
+
+#[test]
 fn a_rule_whose_column_is_renamed_is_named_and_does_not_stop_the_others() {
     if only_streamgauge("alerts") {
         return;
