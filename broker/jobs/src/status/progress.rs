@@ -21,6 +21,10 @@ const SAMPLE_INTERVAL_MS: i64 = 900;
 /// A job whose delay has come down to this has caught up. One whose delay has grown by more than
 /// this and an eighth since it got through its first backlog is not catching up.
 const CAUGHT_UP_MS: i64 = 15_000;
+/// The longest transaction that is remembered: Kafka's default `transaction.max.timeout.ms`.
+const TRANSACTION_MS_MAX: i64 = 900_000;
+/// A transaction is remembered for one to two such periods.
+const TRANSACTION_PERIOD_MS: i64 = 3_600_000;
 
 /// How far a job has come. Durations are as of the moment of the report.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,7 +37,8 @@ pub struct Progress {
     pub delay_ms: i64,
     /// The job has written all results that were due this long ago.
     pub result_delay_ms: i64,
-    /// The delay that the job's own windows and time settings explain.
+    /// The delay that the job's own windows and time settings explain, and the recent
+    /// transactions in its sources.
     pub expected_delay_ms: i64,
     /// True if only records end the job's windows, so that no result is due by the clock.
     pub waits_for_records: bool,
@@ -96,7 +101,11 @@ pub(super) struct Tracker {
     /// One for all sources, since a backlog is read in the order of time, and one for each other
     /// queue.
     advances: Vec<Advance>,
+    /// Up to the high watermarks of the sources.
     offsets: Lag,
+    /// Up to their last stable offsets.
+    stable_offsets: Lag,
+    transactions: Transactions,
     event_time: Lag,
     start: Start,
     bottleneck: &'static str,
@@ -109,6 +118,35 @@ enum Start {
     /// The job got through its backlog with this delay, and reads what has come meanwhile.
     CatchingUp(i64),
     Over,
+}
+
+/// For how long transactions have held back the job's input. A producer such as Flink commits only
+/// every few minutes, and the job is then expected to wait as long again.
+#[derive(Debug, Default)]
+struct Transactions {
+    /// The present wait, which explains nothing until it is over.
+    open_ms: i64,
+    /// The longest wait in the last period and in this one.
+    longest_ms: (i64, i64),
+    period: i64,
+}
+
+impl Transactions {
+    fn note(&mut self, open_ms: i64, has_advanced: bool, now_ms: i64) {
+        let period = now_ms / TRANSACTION_PERIOD_MS;
+        if std::mem::replace(&mut self.period, period) != period {
+            self.longest_ms = (self.longest_ms.1, 0);
+        }
+        if has_advanced {
+            self.longest_ms.1 = self.longest_ms.1.max(self.open_ms);
+        }
+        self.open_ms = open_ms;
+    }
+
+    fn expected_ms(&self) -> i64 {
+        let (last_ms, this_ms) = self.longest_ms;
+        last_ms.max(this_ms).min(TRANSACTION_MS_MAX)
+    }
 }
 
 impl Tracker {
@@ -150,7 +188,16 @@ impl Tracker {
         }
         let has_unread = written.iter().any(|cursor| !cursor.is_at_end());
         written.extend(inner_cursors());
+        let before_ms = self.offsets.complete_at_ms();
         self.offsets.note(&written, ends_at_ms);
+        let stable = sample.sources.iter().map(|(readable, _)| *readable);
+        let stable = Vec::from_iter(stable.chain(inner_cursors()));
+        self.stable_offsets.note(&stable, ends_at_ms);
+        let stable_at_ms = self.stable_offsets.complete_at_ms();
+        let complete_at_ms = self.offsets.complete_at_ms();
+        let open_ms = stable_at_ms.map_or(0, |at_ms| at_ms - complete_at_ms.unwrap_or(first_ms));
+        self.transactions
+            .note(open_ms, complete_at_ms > before_ms, now_ms);
         let event_time = event_time(plan, status, sample.clock_ms);
         self.event_time.note(&[event_time], Some(now_ms));
 
@@ -168,8 +215,8 @@ impl Tracker {
             None => "",
         };
 
-        let complete_at_ms = self.offsets.complete_at_ms();
-        self.start = match (self.start, complete_at_ms.map(|at_ms| now_ms - at_ms)) {
+        // A job that waits for a transaction is not working off a backlog.
+        self.start = match (self.start, stable_at_ms.map(|at_ms| now_ms - at_ms)) {
             (start, None) => start,
             (_, Some(..=CAUGHT_UP_MS)) => Start::Over,
             (Start::Backlog, Some(delay_ms)) => Start::CatchingUp(delay_ms),
@@ -193,7 +240,8 @@ impl Tracker {
             stalled_ms: advanced_at_ms.map(|at_ms| now_ms - at_ms),
             delay_ms: delay_ms(&self.offsets),
             result_delay_ms: delay_ms(&self.event_time),
-            expected_delay_ms: expected_delay_ms(plan),
+            expected_delay_ms: expected_delay_ms(plan)
+                .saturating_add(self.transactions.expected_ms()),
             waits_for_records: !plan.reports_by_clock(),
             is_catching_up: self.start != Start::Over,
             bottleneck: self.bottleneck.to_owned(),
@@ -301,6 +349,36 @@ mod tests {
             assert_eq!(found, (is_catching_up, is_behind), "{seconds} s at {speed}");
             assert_eq!(progress.stalled_ms, Some(0));
         }
+    }
+
+    /// A source that gets a record each second, and is read up to its last stable offset.
+    fn in_transaction(stable: i64, second: i64) -> Sample {
+        Sample {
+            sources: vec![(Cursor::new(stable, stable), second + 1)],
+            ..Sample::default()
+        }
+    }
+
+    #[test]
+    fn a_transaction_that_is_open_at_the_start_is_no_backfill() {
+        let progress = after(600, |second, _| in_transaction(0, second));
+        assert!(!progress.is_catching_up);
+        assert_eq!(progress.delay_ms, 600_000);
+        let quiet = after(600, |_, _| source(7, 7));
+        assert_eq!(progress.expected_delay_ms, quiet.expected_delay_ms);
+    }
+
+    #[test]
+    fn regular_transactions_are_expected_but_one_that_hangs_is_not() {
+        let excess_ms = |seconds: i64, commits: i64| {
+            let stable = |second: i64| (second / 300).min(commits) * 300;
+            let progress = after(seconds, |at, _| in_transaction(stable(at), at));
+            progress.delay_ms - progress.expected_delay_ms
+        };
+        for seconds in [300, 599, 899, 3_899, 7_499] {
+            assert!(excess_ms(seconds, i64::MAX) < 0, "{seconds}");
+        }
+        assert!(excess_ms(1_200, 2) > 60_000);
     }
 
     #[test]
