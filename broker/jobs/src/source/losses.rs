@@ -115,6 +115,15 @@ struct Currency {
     awaited: Option<(i64, i64)>,
 }
 
+impl Currency {
+    /// How long ago the first tombstone that the job has not read may have expired. Checkpoints of
+    /// earlier releases have no time, which is no evidence of a loss: the first read counts.
+    fn overdue_ms(&mut self, retention_ms: i64, now_ms: i64) -> i64 {
+        let at_ms = *self.at_ms.get_or_insert(now_ms);
+        now_ms.saturating_sub(at_ms).saturating_sub(retention_ms)
+    }
+}
+
 impl Losses {
     /// `current_at_ms` has, by source partition, the times that merge has stored, and the present
     /// one for a partition that the job begins to read.
@@ -167,17 +176,17 @@ impl Losses {
             .lost(&*self.cluster, partition, chunk, offset);
         let mut lost = finding.await;
         let history_to = self.history_to.of(source).unwrap_or(0);
-        let current_at_ms = self.currency.get(&source).and_then(|it| it.at_ms);
-        // How long ago the first tombstone that the job has not read may have expired.
-        let overdue_ms = input.exposure.tombstones_ms.map(|retention_ms| {
-            current_at_ms.map(|at_ms| now_ms.saturating_sub(at_ms).saturating_sub(retention_ms))
+        let retention_ms = input.exposure.tombstones_ms.filter(|_| input.is_changelog);
+        let overdue_ms = retention_ms.map(|retention_ms| {
+            let currency = self.currency.entry(source).or_default();
+            currency.overdue_ms(retention_ms, now_ms)
         });
         lost.retain_mut(|(offsets, cause)| {
             if input.is_changelog && *cause == Cause::Compacted {
                 *cause = Cause::Tombstones;
                 match overdue_ms {
-                    None | Some(Some(..0)) => return false,
-                    Some(Some(HISTORY_GRACE_MS..)) => return true,
+                    None | Some(..0) => return false,
+                    Some(HISTORY_GRACE_MS..) => return true,
                     Some(_) => {}
                 }
             }
@@ -239,4 +248,21 @@ fn is_changelog(cluster: &dyn JobCluster, plan: &Plan, topic: &str) -> bool {
     let reads_results = plan.latest.is_some() || plan.rules.is_some();
     plan.reads_as_changelog(topic)
         || reads_results && !Changelog::of(topic, &find).is_some_and(|it| it.is_keyed_by_group)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn without_a_stored_time_the_retention_counts_from_the_first_read() {
+        let mut upgraded = Currency::default();
+        assert_eq!(upgraded.overdue_ms(1_000, 50_000), -1_000);
+        assert_eq!(upgraded.overdue_ms(1_000, 51_500), 500);
+        let mut stored = Currency {
+            at_ms: Some(10_000),
+            ..Currency::default()
+        };
+        assert_eq!(stored.overdue_ms(1_000, 50_000), 39_000);
+    }
 }
