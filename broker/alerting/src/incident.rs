@@ -9,6 +9,9 @@ use super::silence::Silence;
 
 /// An incident that ended longer ago is history.
 const RECENT_MS: i64 = 3_600_000;
+/// An Alertmanager passes on only what fires, so it gets such an incident as firing for this long.
+/// That exceeds its default `group_wait` and `group_interval` together.
+pub const HELD_MS: i64 = 6 * 60_000;
 /// The `reason` of such an alert in a message.
 const REASON: &str = "it was over before it could be notified";
 

@@ -153,6 +153,8 @@ pub struct State {
     legacy_ids: LegacyIds,
     /// The ends of unnotified incidents, because their alerts may change again before the message.
     incidents: BTreeMap<AlertId, Change>,
+    /// The same for Alertmanagers; see [`incident::HELD_MS`].
+    held_incidents: BTreeMap<AlertId, Arc<Change>>,
     pub(super) silences: BTreeMap<u64, Silence>,
     pub(super) groups: BTreeMap<GroupKey, Group>,
     pub(super) sent: BTreeMap<String, i64>,
@@ -181,6 +183,7 @@ impl State {
             has_shortened: false,
             legacy_ids: LegacyIds::default(),
             incidents: BTreeMap::new(),
+            held_incidents: BTreeMap::new(),
             silences: BTreeMap::new(),
             groups: BTreeMap::new(),
             sent: BTreeMap::new(),
@@ -235,6 +238,7 @@ impl State {
                 } else {
                     self.legacy_ids.remove(id);
                     self.incidents.remove(&id);
+                    self.held_incidents.remove(&id);
                 }
             }
             Record::Told(key, told) => {
@@ -400,7 +404,10 @@ impl State {
             self.report_missing(&change);
             self.shorten_if_crowded(&mut change);
             if let Some(ended) = ended {
-                self.note_incident(id, ended, step);
+                self.note_incident(id, ended, now_ms, step);
+            }
+            if is_firing {
+                self.held_incidents.remove(&id);
             }
             let alert = Alert {
                 topic: topic.to_owned(),
@@ -440,15 +447,30 @@ impl State {
     }
 
     /// Makes an incident news for the receivers that would have heard of it live, and have not.
-    fn note_incident(&mut self, id: AlertId, mut ended: Change, step: &mut Step) {
+    fn note_incident(&mut self, id: AlertId, mut ended: Change, now_ms: i64, step: &mut Step) {
         self.shorten_if_crowded(&mut ended);
         for key in self.groups_of(&ended) {
-            let is_long = self.policies.get(&key.receiver).is_some_and(|policy| {
-                policy.manner == Manner::Messages
-                    && incident::duration_ms(&ended) >= policy.group_wait_ms
-            });
+            let Some(policy) = self.policies.get(&key.receiver) else {
+                continue;
+            };
+            if incident::duration_ms(&ended) < policy.group_wait_ms {
+                continue;
+            }
             let told = self.groups.get(&key).map(|group| &group.told);
-            if is_long && !told.is_some_and(|told| told.awaits_end(id)) {
+            if policy.manner == Manner::Refreshed {
+                // An Alertmanager gets an alert at once, but drops one that ends within group_wait.
+                // That is right only if as little event time has passed.
+                let is_as_if_live = self.alerts.get(&id).is_some_and(|alert| {
+                    let sent_end_ms = alert.change.window_end.milliseconds();
+                    alert.change.state.is_firing()
+                        && (now_ms - alert.changed_at >= policy.group_wait_ms
+                            || ended.window_end.milliseconds() - sent_end_ms < policy.group_wait_ms)
+                });
+                if !is_as_if_live {
+                    let notice = Arc::new(incident::unnotified(&ended));
+                    self.held_incidents.insert(id, notice);
+                }
+            } else if !told.is_some_and(|told| told.awaits_end(id)) {
                 let mut told = told.cloned().unwrap_or_default();
                 told.maybe.insert(id);
                 told.unnotified.insert(id);
@@ -802,6 +824,11 @@ impl State {
             if !member.is_firing && is_unnotified(&member.id) {
                 let ended = self.incidents.get(&member.id).unwrap_or(&change);
                 change = Arc::new(incident::unnotified(ended));
+            } else if policy.manner == Manner::Refreshed
+                && now_ms < member.changed_at + incident::HELD_MS
+                && let Some(notice) = self.held_incidents.get(&member.id)
+            {
+                change = Arc::clone(notice);
             }
             Some(Reported {
                 change,

@@ -523,6 +523,33 @@ fn an_alertmanager_hears_of_everything_again_and_again() {
 }
 
 #[test]
+fn an_incident_that_an_alertmanager_would_drop_is_held_for_some_minutes() {
+    for (fires_for, is_held) in [(0, true), (SECOND, true), (3 * MINUTE, false)] {
+        let mut world = World::with(Policy {
+            manner: Manner::Refreshed,
+            ..Policy::default()
+        });
+        let mut changes = world.incident("amber", 3 * MINUTE, 0);
+        changes[0].window_end = changes[0].began_at();
+        for change in changes {
+            let is_firing = change.state.is_firing();
+            world.read_changes(vec![change]);
+            world.pass(if is_firing { fires_for } else { 0 });
+        }
+        for (minutes, expected) in [(5, is_held), (7, false)] {
+            let step = world.state.step(Event::Tick, world.now + minutes * MINUTE);
+            let [delivery] = &step.deliveries[..] else {
+                panic!("{:?}", step.deliveries);
+            };
+            let is_notice = incident::is_unnotified(&delivery.alerts[0].change);
+            assert_eq!(is_notice, expected, "{fires_for} {minutes}");
+            let sent = world.send(delivery.clone()).unwrap();
+            world.state.step(sent, world.now + minutes * MINUTE);
+        }
+    }
+}
+
+#[test]
 fn an_alertmanager_that_refuses_requests_is_tried_before_its_alerts_expire() {
     let mut world = World::with(Policy {
         manner: Manner::Refreshed,

@@ -8,6 +8,7 @@ use super::chat_text::{literal, plain};
 use super::label_names::with_valid_names;
 use crate::alert::bounds::truncated;
 use crate::alert::{Change, Time, digest};
+use crate::incident::is_unnotified;
 use crate::message::{Message, Severity, condition, details, ended_at};
 use crate::policy::REFRESHED_FOR_MS;
 use crate::state::Reported;
@@ -77,14 +78,18 @@ fn annotations(change: &Change) -> BTreeMap<&str, &str> {
 pub fn alertmanager(message: &Message, now_ms: i64) -> impl Fn(&[&Reported]) -> Value {
     move |alerts| {
         let alerts = alerts.iter().map(|Reported { change, is_firing }| {
+            // An Alertmanager would drop an incident that is over when it first hears of it.
+            let ended = is_unnotified(change).then(|| ended_at(change).to_string());
+            let mut annotations = annotations(change);
+            annotations.extend(ended.as_deref().map(|ended| ("ended_at", ended)));
             // Without a later message, the alert is resolved at this time.
-            let ends_at = match is_firing {
+            let ends_at = match *is_firing || ended.is_some() {
                 true => Time::new(now_ms + REFRESHED_FOR_MS),
                 false => ended_at(change).min(Time::new(now_ms)),
             };
             json!({
                 "labels": with_valid_names(change.all_labels()),
-                "annotations": with_valid_names(annotations(change)),
+                "annotations": with_valid_names(annotations),
                 "startsAt": change.began_at().min(ends_at),
                 "endsAt": ends_at,
                 "generatorURL": message.link(),
@@ -207,6 +212,22 @@ mod tests {
         let message = message(&[("amber", true)]);
         let body = alertmanager(&message, now_ms)(&Vec::from_iter(&message.alerts));
         assert_eq!(body[0]["labels"]["alertname"], "RevenueDropped");
+    }
+
+    #[test]
+    fn an_alertmanager_gets_an_unnotified_incident_as_firing_with_its_end() {
+        let mut message = message(&[("amber", false), ("elm", false)]);
+        let change = crate::incident::unnotified(&message.alerts[0].change);
+        let now_ms = ended_at(&change).milliseconds() + 1_000;
+        message.alerts[0].change = std::sync::Arc::new(change);
+        let body = alertmanager(&message, now_ms)(&Vec::from_iter(&message.alerts));
+        let ended = "2026-12-17T10:01:00.000Z";
+        assert_eq!(
+            body[0]["endsAt"],
+            json!(Time::new(now_ms + REFRESHED_FOR_MS))
+        );
+        assert_eq!(body[0]["annotations"]["ended_at"], ended);
+        assert_eq!(body[1]["endsAt"], ended);
     }
 
     #[test]
