@@ -174,6 +174,12 @@ impl BrokerConfig {
         u64::try_from(value.as_integer()?).ok()
     }
 
+    /// The working memory budget; `None` if it follows from the machine's memory.
+    pub fn working_memory_bytes_max(&self) -> Option<u64> {
+        let value = self.settings.value("streamgauge.working.memory.max.bytes")?;
+        u64::try_from(value.as_integer()?).ok()
+    }
+
     /// The brokers that found the cluster. They vote on its metadata until other voters are chosen.
     pub fn voters(&self) -> Vec<i32> {
         match self.controller_quorum_voters.is_empty() {

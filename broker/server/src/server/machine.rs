@@ -5,18 +5,16 @@ use std::fs;
 use std::path::Path;
 
 use rustix::process::{Resource, getrlimit};
-use streamgauge_config::{BrokerConfig, ConfigValue};
-use streamgauge_protocol::memory::{BUDGET, SETTING};
+use streamgauge_config::BrokerConfig;
+use streamgauge_protocol::memory::BUDGET;
 
 /// The state of jobs has another quarter, and the rest is for requests, logs and the allocator.
 const WORKING_MEMORY_PERCENT: u64 = 45;
 
 /// Sets the limit of the process's working memory budget.
 pub(super) fn limit_working_memory(config: &BrokerConfig) {
-    let bytes = match config.settings.value(SETTING) {
-        Some(ConfigValue::Integer(bytes @ 0..)) => Some(bytes.unsigned_abs()),
-        _ => available_bytes().map(|bytes| bytes / 100 * WORKING_MEMORY_PERCENT),
-    };
+    let share = || available_bytes().map(|bytes| bytes / 100 * WORKING_MEMORY_PERCENT);
+    let bytes = config.working_memory_bytes_max().or_else(share);
     BUDGET.set_limit(
         bytes
             .and_then(|it| it.try_into().ok())
