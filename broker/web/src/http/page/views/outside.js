@@ -64,7 +64,9 @@ export function outsideNotice({ topic, group_by, is_table }) {
     text(words, `No results in this time range. ${where}`);
   }
 
-  function goThere() {
+  async function goThere() {
+    // Results may have arrived since the last search. If this one fails, that extent will do.
+    await find(new AbortController().signal).catch(() => {});
     if (!extent) return zoom(null);
     const { oldest, newest } = extent;
     const shown = range();
