@@ -163,7 +163,12 @@ fn a_disk_pages_before_it_is_full_and_also_if_it_is_full_at_once() {
 fn with_a_small_disk() {
     const DISK_BYTES: usize = 64 << 20;
     let pager = Pager::new(DELAY_MS);
-    let settings = pager.settings(&["node.id=1", "streamgauge.alert.disk.percent=85"]);
+    let settings = pager.settings(&[
+        "node.id=1",
+        "streamgauge.alert.disk.percent=85",
+        // The reserve would keep the notifier writing.
+        "streamgauge.disk.free.min.bytes=0",
+    ]);
     let mut broker = Broker::start_prepared(Peer::Streamgauge, "built-in-disk", &settings, |at| {
         mount(at, DISK_BYTES);
     });
