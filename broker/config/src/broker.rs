@@ -176,7 +176,9 @@ impl BrokerConfig {
 
     /// The working memory budget; `None` if it follows from the machine's memory.
     pub fn working_memory_bytes_max(&self) -> Option<u64> {
-        let value = self.settings.value("streamgauge.working.memory.max.bytes")?;
+        let value = self
+            .settings
+            .value("streamgauge.working.memory.max.bytes")?;
         u64::try_from(value.as_integer()?).ok()
     }
 

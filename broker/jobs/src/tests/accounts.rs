@@ -190,13 +190,14 @@ impl History {
                 && accounts.len() == self.fates.len()
                 && accounts.iter().all(is_through)
         };
-        let so = |lives: &Lives| lives.running().is_some_and(|job| is_settled(&job));
+        let so = |lives: &Lives| {
+            lives
+                .running_and_covered()
+                .is_some_and(|job| is_settled(&job))
+        };
         lives.wait_until("the job settles", so).await;
-        // Covers without rows are sent later.
-        tokio::time::sleep(Duration::from_secs(5)).await;
-        lives.wait_until("the job stays settled", so).await;
         self.is_steady = true;
-        lives.running().unwrap()
+        lives.running_and_covered().unwrap()
     }
 
     /// At any time, the offsets that are not waiting have the fates of their records.
