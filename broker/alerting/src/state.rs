@@ -143,7 +143,8 @@ pub(super) struct Group {
 #[derive(Debug)]
 pub struct State {
     pub(super) policies: Arc<Policies>,
-    /// The receivers of built-in alerts. A change must be followed by [`Event::Policies`].
+    /// The receivers of built-in alerts, and of those whose own are missing. A change must be
+    /// followed by [`Event::Policies`].
     pub(super) route: Vec<String>,
     pub(super) alerts: BTreeMap<AlertId, Alert>,
     /// The memory that `alerts` take.
@@ -349,10 +350,14 @@ impl State {
         Some(self.policies.get(&key.receiver)?.manner)
     }
 
-    /// The groups that the alert belongs to, one for each receiver that is configured.
+    /// The groups that the alert belongs to, one for each receiver that is configured. The route's
+    /// receiver stands in for one that is not, so that a misspelt name still pages somebody.
     pub(super) fn groups_of(&self, change: &Change) -> BTreeSet<GroupKey> {
-        let receivers = built_in::receivers_of(change, &self.route).iter();
-        let groups = receivers.filter_map(|receiver| {
+        let receivers = built_in::receivers_of(change, &self.route);
+        let is_missing = |name: &String| !self.policies.contains_key(name);
+        let has_missing = receivers.iter().any(is_missing);
+        let fallback = self.route.iter().filter(|_| has_missing);
+        let groups = receivers.iter().chain(fallback).filter_map(|receiver| {
             let policy = self.policies.get(receiver)?;
             Some(GroupKey {
                 receiver: receiver.clone(),
@@ -527,7 +532,7 @@ impl State {
                     alert = change.alert,
                     receiver,
                     "the receiver of an alert is not in the file that alert.receivers.file names, \
-                     so nobody is told"
+                     so the receiver of `route` is notified instead, if the file has one"
                 );
             }
         }

@@ -622,6 +622,31 @@ fn an_alert_without_its_receiver_is_told_once_the_receiver_is_there() {
 }
 
 #[test]
+fn the_receiver_of_the_route_stands_in_for_a_missing_one() {
+    for (notify, expected) in [
+        (&["opps"][..], &["pager +amber", "pager -amber"][..]),
+        (
+            &["opps", "pager"][..],
+            &["pager +amber", "pager -amber"][..],
+        ),
+        (&["ops"][..], &["ops +amber", "ops -amber"][..]),
+        (&[][..], &[][..]),
+    ] {
+        let mut world = World::new(&[("ops", Policy::default()), ("pager", Policy::default())]);
+        world.state.route = vec!["pager".to_owned()];
+        for state in [Firing, Resolved] {
+            world.read_changes(vec![Change {
+                notify: notify.iter().map(|name| (*name).to_owned()).collect(),
+                ..change("amber", state)
+            }]);
+            world.pass(HOUR);
+        }
+        let sent: Vec<&str> = world.sent.iter().map(|(_, text)| text.as_str()).collect();
+        assert_eq!(sent, expected, "{notify:?}");
+    }
+}
+
+#[test]
 fn an_alert_that_was_stored_under_older_labels_still_resolves() {
     let long = "x".repeat(2_000);
     for (shop, old_label) in [("NULL", ""), ("", ""), (&long, &long)] {
