@@ -5,6 +5,7 @@
 //! been notified of it live is notified once, of an alert that is over.
 
 use super::alert::{Change, State};
+use super::blind::RECOVERED;
 use super::silence::Silence;
 
 /// An incident that ended longer ago is history.
@@ -21,7 +22,8 @@ pub fn duration_ms(end: &Change) -> i64 {
 }
 
 /// True if the change ends a recent incident that nobody has silenced. An alert that ends with a
-/// `reason` was ended by somebody or has expired, so its duration says nothing.
+/// `reason` was ended by somebody or has expired, so its duration says nothing. The exception is a
+/// blind rule that has recovered.
 pub fn is_news<'s>(
     end: &Change,
     mut silences: impl Iterator<Item = &'s Silence>,
@@ -30,7 +32,7 @@ pub fn is_news<'s>(
     let (began_ms, ended_ms) = (end.began_at().milliseconds(), end.window_end.milliseconds());
     let covers = |silence: &Silence| silence.starts_at <= began_ms && ended_ms <= silence.ends_at;
     end.state == State::Resolved
-        && end.reason.is_none()
+        && end.reason.as_deref().is_none_or(|it| it == RECOVERED)
         && end.fired_at.is_some()
         && began_ms < ended_ms
         && now_ms - ended_ms <= RECENT_MS

@@ -312,6 +312,29 @@ fn a_recent_incident_within_one_delivery_is_told_once_as_over() {
 }
 
 #[test]
+fn a_blind_rule_that_recovers_within_the_group_interval_is_told_as_over() {
+    let first = (30, "ops +amber");
+    let second = (330, "ops again +amber again -elm");
+    for (reason, expected) in [
+        (crate::blind::RECOVERED, vec![first, second]),
+        ("the rule was taken away", vec![first]),
+    ] {
+        let mut world = World::with(Policy::default());
+        let start = world.now;
+        world.read(&[("amber", Firing)]);
+        world.pass(MINUTE);
+        let firing = world.incident("elm", 0, 0).remove(0);
+        world.read_changes(vec![firing]);
+        world.pass(90 * SECOND);
+        let mut end = world.incident("elm", 90 * SECOND, 0).remove(1);
+        end.reason = Some(reason.to_owned());
+        world.read_changes(vec![end]);
+        world.pass(HOUR);
+        expect(world.told(start), &expected);
+    }
+}
+
+#[test]
 fn a_receiver_may_not_want_to_hear_that_alerts_are_over() {
     let mut world = World::with(Policy {
         send_resolved: false,

@@ -42,6 +42,8 @@ pub const RULE: &str = "rule";
 /// A firing alert is written again after this time, as those of rules are.
 const REPEAT_AFTER_MS: i64 = 3_600_000;
 const REASON_BYTES_MAX: usize = 1_024;
+/// The `reason` of an alert that ends because its cause has passed.
+pub(crate) const RECOVERED: &str = "the rule is evaluated again";
 
 /// The jobs of the cluster, by their topics.
 pub type Jobs = BTreeMap<String, JobSummary>;
@@ -146,11 +148,10 @@ pub(crate) fn assess(
         let doubt = doubt(monitor, &chain).map(|(job, reason)| fault(job, &reason));
         match before {
             Some(before) if doubt.is_none() && has_recovered(monitor, &chain, before) => {
-                let reason = "the rule is evaluated again";
                 let summary = format!("Rule {name} sees again");
                 assessment
                     .changes
-                    .push(resolved(before, summary, reason, now_ms));
+                    .push(resolved(before, summary, RECOVERED, now_ms));
             }
             Some(before) => {
                 let reason = format!("job {} is not yet known to have recovered", before.source);
