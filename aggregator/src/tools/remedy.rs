@@ -158,6 +158,10 @@ fn of_record(reason: &str) -> Option<&'static str> {
             "from.bad_values: null keeps the line without that cell; for decimal commas, leave the \
              column a text and use replace(column, ',', '.')"
         }
+        _ if reason.starts_with("the result is larger than max.message.bytes") => {
+            "raise max.message.bytes of the derived topic, or select fewer or shorter values"
+        }
+        _ if reason.starts_with("the row is larger") => "select fewer or shorter values",
         _ if reason.starts_with("the record gives more") => "let the sender write smaller batches",
         _ if reason.starts_with("unnest: ") => {
             "compare from.unnest with an example: it is the path of a list, or value for a record \
@@ -232,6 +236,13 @@ mod tests {
             let reason = reason("record", timestamp, value);
             assert!(of_record(&reason).is_some(), "{reason}");
         }
+    }
+
+    #[test]
+    fn advice_about_an_oversized_result_names_the_limit() {
+        let reason =
+            "the result is larger than max.message.bytes of the derived topic; raise that config";
+        assert!(remedy(reason).starts_with("raise max.message.bytes"));
     }
 
     #[test]

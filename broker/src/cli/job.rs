@@ -300,14 +300,20 @@ fn records(job: &JobStatus) -> String {
     let mut text = String::new();
     for (reason, records) in &job.unreadable {
         let latest = &records.latest;
+        let place = match latest.offset {
+            // The result of a window has no source record.
+            ..0 => "a result".to_owned(),
+            offset => {
+                let partition = job.partition_text(latest.partition);
+                format!("partition {partition}, offset {offset}")
+            }
+        };
         let _ = write!(
             text,
-            "  {} ({})\n    what to do: {}\n    latest: partition {}, offset {}, {}\n",
+            "  {} ({})\n    what to do: {}\n    latest: {place}, {}\n",
             printable(reason),
             records.count,
             records.remedy,
-            job.partition_text(latest.partition),
-            latest.offset,
             time_text(latest.timestamp_ms),
         );
         if let Some(value) = &latest.value {
@@ -430,6 +436,15 @@ mod tests {
             unreadable: [("time: a number".to_owned(), unreadable)].into(),
             ..JobStatus::default()
         }
+    }
+
+    #[test]
+    fn a_result_has_no_partition_and_offset() {
+        let mut job = job();
+        for records in job.unreadable.values_mut() {
+            (records.latest.partition, records.latest.offset) = (-1, -1);
+        }
+        assert!(records(&job).contains("latest: a result, "));
     }
 
     #[test]

@@ -62,6 +62,11 @@ impl Reminder {
                 "; "
             };
             let (source, offset) = latest;
+            // The result of a window has no source record.
+            if offset < 0 {
+                let _ = write!(reminding.reasons, "{separator}{reason} ({count})");
+                continue;
+            }
             let partition = match split_source(source) {
                 (0, partition) => partition.to_string(),
                 (join, partition) => format!("{partition} of join {join}"),
@@ -101,6 +106,13 @@ mod tests {
         };
         assert_eq!(reminder.due(65_000), Some(rest));
         assert_eq!(reminder.due(500_000), None, "nothing new");
+    }
+
+    #[test]
+    fn a_result_has_no_partition_and_offset() {
+        let mut reminder = Reminder::default();
+        reminder.note("too large", 2, (-1, -1));
+        assert_eq!(reminder.due(0).unwrap().reasons, "too large (2)");
     }
 
     #[test]

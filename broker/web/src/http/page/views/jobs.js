@@ -379,7 +379,8 @@ function example() {
       h('small', {}, sentence(e.remedy)),
       e.topic ? h('a', { href: link('topics', e.topic) }, e.topic) : '',
     ]);
-    const place = `The newest, at ${moment(e.time)}, offset ${e.offset} of partition ${e.partition} in ${e.of}`;
+    const source = e.offset < 0 ? '' : `, offset ${e.offset} of partition ${e.partition} in ${e.of}`;
+    const place = `The newest, at ${moment(e.time)}${source}`;
     content(value, e, () => [e.value == null ? '' : json(e.value, e.field), h('small', {}, place)]);
   });
 }
