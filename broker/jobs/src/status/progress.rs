@@ -211,7 +211,9 @@ impl Tracker {
             None if mirrored_at_ms.is_none_or(is_stale) => "the link of its source lags",
             None if !read.is_at_end() => "it has unread records",
             None if has_unread => "an open transaction in its source holds back records",
-            None if !event_time.is_at_end() => "its watermark is held back",
+            None if !event_time.is_at_end() => {
+                "its watermark is held back; check whether a sender's clock stands still or lags"
+            }
             None => "",
         };
 
@@ -395,6 +397,7 @@ mod tests {
                 (status.sources, status.merges) = ([(0, partition)].into(), [(0, merge)].into());
                 source(second, second)
             });
+            assert!(speed > 0 || progress.bottleneck.contains("sender's clock"));
             progress.result_delay_ms - progress.expected_delay_ms
         };
         assert!(result_delay_ms(1) < 0);
