@@ -58,7 +58,11 @@ impl JobSpec {
 
 /// The remedy for a job that cannot go on from its state.
 pub(crate) fn begin_anew(spec: &JobSpec, plan: &Plan) -> String {
-    let name = &spec.name;
+    reset_advice(&spec.name, plan)
+}
+
+/// Like [`begin_anew`], for a job that has no [`JobSpec`] yet.
+pub(crate) fn reset_advice(name: &str, plan: &Plan) -> String {
     let from = match (&plan.rules, &plan.event_time) {
         // Alert rules cannot be reset.
         (Some(_), _) => return format!("to begin anew, delete topic '{name}' and apply it again"),

@@ -17,7 +17,7 @@ use streamgauge_replica::topics::METRICS_TOPIC;
 use streamgauge_replica::topics::aggregation_topic;
 
 use crate::partitions::cluster::{DerivedTopic, JobCluster, NewJobTopic, TopicInfo};
-use crate::spec::{InputSpec, JobSpec, TimeSpec};
+use crate::spec::{InputSpec, JobSpec, TimeSpec, reset_advice};
 
 /// Why a job is not started.
 pub enum NotYet {
@@ -176,6 +176,9 @@ pub async fn prepare(
     cluster
         .check_owner(topic.topic_id, plan)
         .map_err(NotYet::Waiting)?;
+    // A job gets its producer ids when it first starts.
+    let has_started = topic.producer_id.is_some();
+    let reset = reset_advice(&topic.name, plan);
     let mut inputs = Vec::new();
     for (name, time) in plan.source_topics().into_iter().zip(times) {
         let topic = cluster.topic(name).ok_or_else(|| {
@@ -183,6 +186,10 @@ pub async fn prepare(
                 true => "the brokers create it with their first metrics, or log why not, unless \
                          streamgauge.metrics.topic.interval.ms is 0"
                     .to_owned(),
+                false if has_started => format!(
+                    "to create it: streamgauge topic create {name}; if the job has read a topic \
+                     of that name before, it then fails; {reset}"
+                ),
                 false => format!("to create it: streamgauge topic create {name}"),
             };
             NotYet::Waiting(format!("source topic '{name}' does not exist; {remedy}"))

@@ -600,6 +600,11 @@ fn a_source_that_was_created_again_stops_the_job_with_a_reason() {
             &statuses,
         )
         .await;
+        let names_reset = || {
+            let reason = statuses.job("sums").and_then(|job| job.reason);
+            reason.is_some_and(|it| it.contains("topic create") && it.contains("job reset sums"))
+        };
+        wait_until(names_reset, &statuses).await;
         cluster.create("events", 1, None);
         wait_until(
             || {
