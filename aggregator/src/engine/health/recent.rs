@@ -7,6 +7,8 @@
 //!   of the last 100 if that is more. On a quiet topic, records that came five minutes before the
 //!   newest no longer count among those 100, except for the last eight. It takes three lost records
 //!   at least.
+//! - It also goes blind when it has lost every record for 30 seconds, and five at least. A slow
+//!   source would take minutes to outweigh its earlier records.
 //! - A job **sees** when it loses at most a fifth of the records of the last five seconds, or of the
 //!   last five records if that is more. It takes three usable records at least.
 //!
@@ -27,6 +29,9 @@ const RECENT_RECORDS_MIN: u64 = 8;
 const RECOVERY_RECORDS: u64 = 5;
 /// Fewer lost, or usable, records than this change no verdict.
 const EVIDENCE_MIN: u64 = 3;
+/// An unbroken run of lost records makes a job blind once it is this long, in time and in records.
+const RUN_MS: i64 = 30_000;
+const RUN_RECORDS: u64 = 5;
 /// Each span has a record, so these hold all that is recent unless over 50 come in a second.
 const SPANS_MAX: usize = 256;
 
@@ -183,7 +188,21 @@ impl Recent {
         let fates = self.fates(now_ms);
         if fates.is_mostly_lost() && !fates.is_stray() {
             self.sight = Sight::Blind;
+        } else if let Some(spans) = self.lost_run() {
+            // The reported share is then that of the run.
+            self.spans.truncate(spans);
+            self.sight = Sight::Blind;
         }
+    }
+
+    /// The number of newest spans that were lost whole, if that run is long enough for a verdict.
+    fn lost_run(&self) -> Option<usize> {
+        let spans = self.spans.iter();
+        let run = spans.take_while(|span| span.fates.lost() == span.fates.records);
+        let run: Vec<&Span> = run.collect();
+        let length_ms = run.first()?.at_ms.saturating_sub(run.last()?.at_ms);
+        let records: u64 = run.iter().map(|span| span.fates.records).sum();
+        (length_ms >= RUN_MS && records >= RUN_RECORDS).then_some(run.len())
     }
 
     /// Keeps only the spans within the newest `records`. Otherwise one stray record after a
@@ -282,6 +301,17 @@ mod tests {
         check("900u 10s 4g 1u 10s", Sight::Sees);
         check("900u 10s 5g 1u 1u 10s", Sight::Sees);
         check("900u 10s 5g 10s 9u", Sight::Blind);
+    }
+
+    #[test]
+    fn a_slow_source_is_blind_once_all_its_records_are_lost_for_half_a_minute() {
+        let after_good = |steps: &str, times: usize| format!("1000g 9s{}", steps.repeat(times));
+        check(&after_good(" 1c 1l 3s", 8), Sight::Sees);
+        check(&after_good(" 1c 1l 3s", 11), Sight::Blind);
+        check(&after_good(" 1u 20s", 4), Sight::Sees);
+        check(&after_good(" 1u 20s", 5), Sight::Blind);
+        check(&after_good(" 1u 3s 1u 3s 1g 3s", 10), Sight::Sees);
+        check(&(after_good(" 1u 3s", 11) + " 9s 5g"), Sight::Sees);
     }
 
     #[test]
