@@ -97,6 +97,7 @@ use groups::FETCHED_MAX;
 use latest::LatestOperator;
 use operator::{Due, Operator, StateSize};
 use panes::{PaneRules, PanesOfGroup};
+pub use results::RESULT_TOO_LARGE;
 use sessions::SessionsOfGroup;
 use steps::{Row, Step, Steps};
 use table_alerts::AlertsOfRow;

@@ -21,7 +21,8 @@ const KEYLESS_RUN: u64 = 256;
 /// The headers of a batch and of its only record, at most.
 const RECORD_OVERHEAD_BYTES: usize = 96;
 
-const TOO_LARGE: &str =
+/// The reason in the dead letter of a result that the derived topic cannot take.
+pub const RESULT_TOO_LARGE: &str =
     "the result is larger than max.message.bytes of the derived topic; raise that config";
 
 /// See the top of this file.
@@ -110,7 +111,7 @@ impl<J: Job> Results<'_, J> {
         if !fits {
             let record = SourceRecord::at(source, Vec::new());
             self.dead_letter(
-                TOO_LARGE.to_owned(),
+                RESULT_TOO_LARGE.to_owned(),
                 record.with_truncated(key, Some(value), bytes),
             );
         }

@@ -4,9 +4,11 @@ use serde::{Deserialize, Serialize};
 use streamgauge_aggregator::combine::CombinerCounters;
 use streamgauge_aggregator::decode::DecodeError;
 use streamgauge_aggregator::health::{self, Fates, Progress, Recent, Sight, Warning, WarningKind};
+use streamgauge_aggregator::merge::RESULT_TOO_LARGE;
 use streamgauge_aggregator::plan::Plan;
 
 use super::JobStatus;
+use super::dropped::DroppedResults;
 
 /// How often the sample records are examined while records arrive.
 const EXAMINE_INTERVAL_MS: i64 = 1_000;
@@ -46,6 +48,7 @@ struct Taken {
 #[derive(Debug, Default)]
 pub(super) struct Health {
     recent: Recent,
+    dropped: DroppedResults,
     taken: Taken,
     /// The unreadable records since the last update. Tombstones are counted apart, since nothing is
     /// wrong with them.
@@ -67,6 +70,10 @@ impl Health {
     pub fn note_unreadable(&mut self, reason: &str, count: u64) {
         if reason == DecodeError::NoValue.kind() {
             self.tombstones += count;
+            return;
+        }
+        if reason == RESULT_TOO_LARGE {
+            self.dropped.note_dropped(count);
             return;
         }
         self.unreadable += count;
@@ -114,6 +121,10 @@ impl Health {
         self.recent.note(progress, now_ms);
         status.sight = self.recent.sight();
         status.blindness = self.blindness(status, now_ms);
+        let other = self.dropped.update(&status.merges, now_ms);
+        if other.is_some() && status.sight != Sight::Blind {
+            (status.sight, status.blindness) = (Sight::Blind, other);
+        }
     }
 
     /// The warnings for a status, the most serious first.
