@@ -6,8 +6,10 @@ use streamgauge_aggregator::decode::DecodeError;
 use streamgauge_aggregator::health::{self, Fates, Progress, Recent, Sight, Warning, WarningKind};
 use streamgauge_aggregator::merge::RESULT_TOO_LARGE;
 use streamgauge_aggregator::plan::Plan;
+use streamgauge_process::clock;
 
 use super::JobStatus;
+use super::ahead::{self, Reading, WatermarkAhead};
 use super::dropped::DroppedResults;
 
 /// How often the sample records are examined while records arrive.
@@ -49,6 +51,7 @@ struct Taken {
 pub(super) struct Health {
     recent: Recent,
     dropped: DroppedResults,
+    ahead: WatermarkAhead,
     taken: Taken,
     /// The unreadable records since the last update. Tombstones are counted apart, since nothing is
     /// wrong with them.
@@ -117,11 +120,31 @@ impl Health {
             late: status.merges.values().map(|merge| merge.late).sum(),
             rule_errors: status.counts().rule_errors,
         };
-        let progress = self.progress(plan, now);
+        let (wall_ms, watermark_ms) = (clock::now_ms(), status.combine.watermark_ms);
+        let reads_results = plan.rules.is_some() || plan.latest.is_some();
+        let mut progress = self.progress(now);
+        if reads_results {
+            // A reset of the source's job writes old results again, which its readers had in time.
+            // Behind a watermark in the future, though, they are no sign of recovery.
+            progress.late = 0;
+            if watermark_ms <= wall_ms {
+                progress.late_candidates = 0;
+            }
+        }
         self.recent.note(progress, now_ms);
         status.sight = self.recent.sight();
         status.blindness = self.blindness(status, now_ms);
+        let late = status.latest_late.filter(|_| reads_results);
+        let late_results = late.and_then(|late| {
+            self.ahead.note(Reading {
+                wall_ms,
+                watermark_ms,
+                late: now.late,
+                late_time_ms: late.event_time_ms,
+            })
+        });
         let other = self.dropped.update(&status.merges, now_ms);
+        let other = other.or_else(|| late_results.map(|count| ahead::blindness(plan, count)));
         if other.is_some() && status.sight != Sight::Blind {
             (status.sight, status.blindness) = (Sight::Blind, other);
         }
@@ -152,7 +175,7 @@ impl Health {
         warnings
     }
 
-    fn progress(&mut self, plan: &Plan, now: Taken) -> Progress {
+    fn progress(&mut self, now: Taken) -> Progress {
         let mut before = std::mem::replace(&mut self.taken, now);
         if now.rows < before.rows {
             // This is a new combiner.
@@ -164,11 +187,7 @@ impl Health {
         let tombstones = std::mem::take(&mut self.tombstones);
         Progress {
             records: (now.rows - before.rows).saturating_sub(tombstones),
-            // A reset of the source's job writes old results again, which its readers had in time.
-            late_candidates: match plan.rules.is_some() || plan.latest.is_some() {
-                true => 0,
-                false => now.late_candidates.saturating_sub(before.late_candidates),
-            },
+            late_candidates: now.late_candidates.saturating_sub(before.late_candidates),
             unreadable: std::mem::take(&mut self.unreadable),
             late: now.late.saturating_sub(before.late),
         }

@@ -6,6 +6,7 @@
 //! are added and never change their meaning, and a reader ignores those that it does not know.
 
 mod advice;
+mod ahead;
 mod dropped;
 mod health;
 mod lag;
