@@ -261,7 +261,7 @@ fn distance(wanted: &str, present: &str) -> Option<usize> {
 }
 
 /// Names the top-level fields.
-fn listing(fields: &[SampleField]) -> String {
+pub(super) fn listing(fields: &[SampleField]) -> String {
     let top = fields.iter().filter(|field| field.names().len() == 1);
     let mut names: Vec<String> = top.map(SampleField::spelling).collect();
     if names.is_empty() {

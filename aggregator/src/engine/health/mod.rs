@@ -10,19 +10,21 @@ mod filter;
 mod recent;
 mod shape;
 mod texts;
+mod vanished;
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
 use super::combine::CombinerCounters;
-use crate::compiled::observed::Observed;
+use crate::compiled::observed::{Observed, Sample};
 use crate::compiled::plan::Plan;
-use crate::formats::decode::{CSV_HEADER_IN_ANOTHER_ORDER, repaired};
+use crate::formats::decode::{CSV_HEADER_IN_ANOTHER_ORDER, Decoder, repaired};
 
 pub use counts::{Counts, count_text, of_counts, on_no_results};
 pub use recent::{Fates, Progress, Recent, Sight};
 pub(crate) use shape::{SampleField, fields_of};
+pub use vanished::{SampledFields, VanishedFields};
 
 /// Something that probably makes the results of a job differ from what its author wants.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -211,13 +213,15 @@ fn samples_as_json(plan: &Plan, observed: &Observed, input: usize) -> Vec<serde_
     let decoders = plan.decoders();
     let samples = observed.samples.iter();
     let samples = samples.filter(|sample| sample.input() == input);
-    let parsed = samples.filter_map(|sample| {
-        let value = sample.value.as_deref()?;
-        let json = decoders.get(input)?.to_json(value).ok();
-        let json = repaired(json.as_deref().map_or(value, str::as_bytes))?;
-        serde_json::from_str(&json).ok()
-    });
+    let parsed = samples.filter_map(|sample| sample_as_json(decoders.get(input)?, sample));
     parsed.collect()
+}
+
+fn sample_as_json(decoder: &Decoder, sample: &Sample) -> Option<serde_json::Value> {
+    let value = sample.value.as_deref()?;
+    let json = decoder.to_json(value).ok();
+    let json = repaired(json.as_deref().map_or(value, str::as_bytes))?;
+    serde_json::from_str(&json).ok()
 }
 
 #[cfg(test)]

@@ -3,7 +3,9 @@
 use serde::{Deserialize, Serialize};
 use streamgauge_aggregator::combine::CombinerCounters;
 use streamgauge_aggregator::decode::DecodeError;
-use streamgauge_aggregator::health::{self, Fates, Progress, Recent, Sight, Warning, WarningKind};
+use streamgauge_aggregator::health::{
+    self, Fates, Progress, Recent, Sight, VanishedFields, Warning, WarningKind,
+};
 use streamgauge_aggregator::merge::RESULT_TOO_LARGE;
 use streamgauge_aggregator::plan::Plan;
 use streamgauge_process::clock;
@@ -52,6 +54,7 @@ pub(super) struct Health {
     recent: Recent,
     dropped: DroppedResults,
     ahead: WatermarkAhead,
+    pub vanished: VanishedFields,
     taken: Taken,
     /// The unreadable records since the last update. Tombstones are counted apart, since nothing is
     /// wrong with them.
@@ -145,6 +148,7 @@ impl Health {
         });
         let other = self.dropped.update(&status.merges, now_ms);
         let other = other.or_else(|| late_results.map(|count| ahead::blindness(plan, count)));
+        let other = other.or_else(|| self.of_vanished_field());
         if other.is_some() && status.sight != Sight::Blind {
             (status.sight, status.blindness) = (Sight::Blind, other);
         }
@@ -153,6 +157,7 @@ impl Health {
     /// The warnings for a status, the most serious first.
     pub fn warnings(&self, status: &JobStatus, plan: &Plan) -> Vec<Warning> {
         let mut warnings = self.of_records.clone();
+        warnings.extend(self.vanished.warnings().map(|(warning, _)| warning));
         // Without positions the job does not run, and its counters may be of another declaration.
         if !status.sources.is_empty() {
             warnings.extend(health::of_counts(plan, &status.counts()));
@@ -173,6 +178,17 @@ impl Health {
         }
         warnings.sort_by_key(|warning| warning.kind);
         warnings
+    }
+
+    fn of_vanished_field(&self) -> Option<Blindness> {
+        let (warning, records) = self.vanished.warnings().next()?;
+        let fates = Fates {
+            records,
+            unreadable: records,
+            late: 0,
+        };
+        let text = warning.summary;
+        Some(Blindness { fates, text })
     }
 
     fn progress(&mut self, now: Taken) -> Progress {

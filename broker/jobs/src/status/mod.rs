@@ -26,7 +26,9 @@ use streamgauge_aggregator::alert::Usual;
 use streamgauge_aggregator::combine::partitioner::partition_for_key;
 use streamgauge_aggregator::combine::{BAD_REASONS_MAX, BadRecord, CombinerCounters};
 use streamgauge_aggregator::flow::split_source;
-use streamgauge_aggregator::health::{Counts, Sight, Warning, failing_rules, of_records, rows_in};
+use streamgauge_aggregator::health::{
+    Counts, SampledFields, Sight, Warning, failing_rules, of_records, rows_in,
+};
 use streamgauge_aggregator::job::Job;
 use streamgauge_aggregator::merge::{LateRecord, MergeObserved};
 use streamgauge_aggregator::plan::Plan;
@@ -544,12 +546,16 @@ impl StatusCell {
         let is_due = self.change(|kept| kept.health.is_examination_due(counters, now_ms));
         // This decodes records, so it is done outside the lock.
         let examined = is_due.then(|| of_records(plan, counters));
+        let sampled = is_due.then(|| SampledFields::new(plan, counters));
         if is_due && let Some(failing) = failing_rules(plan, counters) {
             self.change(|kept| kept.tracker.failing_rules = Some(failing));
         }
         self.change(|Kept { status, health, .. }| {
             if let Some(warnings) = examined {
                 health.note_examination(warnings, rows_in(counters), now_ms);
+            }
+            if let Some(sampled) = sampled {
+                health.vanished.note(sampled, now_ms);
             }
             health.update(status, plan, counters, now_ms);
         });

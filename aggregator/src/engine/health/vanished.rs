@@ -1,0 +1,236 @@
+//! Finds the fields that a job's records nearly always had and now all lack, as after a rename.
+//!
+//! This goes by the sample records, so it costs the fold nothing. A field that returns has its
+//! absence counted against it, and so becomes optional.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use super::fields::{listing, paths};
+use super::{Warning, WarningKind, fields_of, sample_as_json};
+use crate::compiled::plan::Plan;
+use crate::engine::combine::CombinerCounters;
+use crate::formats::decode::{PathStep, path_text};
+
+/// The fewest samples that must have had a field, and the fewest that must lack it since.
+const SAMPLES_MIN: u64 = 10;
+/// For how long the samples must lack it.
+const ABSENT_MS: i64 = 30_000;
+/// A field is optional if it was absent more than once for so many samples that had it.
+const PRESENT_PER_ABSENT: u64 = 20;
+/// With these, a declaration says that it expects a field to be absent.
+const NULL_TESTS: [&str; 4] = ["COALESCE(", "IFNULL(", "IS NULL", "IS NOT NULL"];
+
+/// Which of a job's fields its sample records have.
+#[derive(Debug, Default)]
+pub struct SampledFields {
+    inputs: Vec<Input>,
+    records: u64,
+    filtered: u64,
+}
+
+#[derive(Debug, Default)]
+struct Input {
+    decoded: u64,
+    /// Each field as the declaration has it, and whether `where` reads it.
+    fields: Vec<(String, bool)>,
+    /// The oldest first: a hash of the record, and whether it has each field.
+    samples: Vec<(u64, Vec<bool>)>,
+    /// Names the fields of the newest sample.
+    listing: String,
+}
+
+impl SampledFields {
+    /// This decodes the samples again, so call it about once a second at most.
+    pub fn new(plan: &Plan, counters: &CombinerCounters) -> SampledFields {
+        // In results, a NULL column is an ordinary value.
+        if plan.rules.is_some() || plan.latest.is_some() {
+            return SampledFields::default();
+        }
+        let (observed, sql) = (&counters.observed, plan.state_text());
+        let mut inputs = Vec::new();
+        let sources = plan.inputs().into_iter().zip(plan.decoders());
+        for (at, ((source, time), decoder)) in sources.enumerate() {
+            let mut input = Input {
+                decoded: observed.decoded.get(at).copied().unwrap_or(0),
+                ..Input::default()
+            };
+            let mut wanted: Vec<Vec<String>> = Vec::new();
+            // A table has no time, and its latest changes do not stand for its rows.
+            for (_, path) in paths(decoder).filter(|_| time.is_some()) {
+                let names = path.iter().filter_map(|step| match step {
+                    PathStep::Field(name) => Some(name.clone()),
+                    PathStep::Element(_) => None,
+                });
+                let names: Vec<String> = names.collect();
+                let name = names.last().map_or("", String::as_str);
+                let uses: Vec<&str> = sql.lines().filter(|line| line.contains(name)).collect();
+                let text = uses.concat().to_uppercase();
+                if !NULL_TESTS.iter().any(|test| text.contains(*test)) {
+                    let is_in_where = uses.iter().any(|line| line.starts_with("where"));
+                    input.fields.push((path_text(path), is_in_where));
+                    wanted.push(names);
+                }
+            }
+            let unnest = source.unnest.join(".");
+            for sample in observed.samples.iter().filter(|it| it.input() == at) {
+                let Some(json) = sample_as_json(decoder, sample) else {
+                    continue;
+                };
+                let fields = fields_of(&[json], &unnest);
+                let has = wanted.iter().map(|names| {
+                    let mut fields = fields.iter();
+                    fields.any(|field| field.has_value && field.names() == names.as_slice())
+                });
+                let mut hasher = DefaultHasher::new();
+                sample.value.hash(&mut hasher);
+                input.samples.push((hasher.finish(), has.collect()));
+                input.listing = listing(&fields);
+            }
+            inputs.push(input);
+        }
+        SampledFields {
+            inputs,
+            records: counters.records_in,
+            filtered: counters.filtered,
+        }
+    }
+}
+
+/// The samples of one field.
+#[derive(Debug, Default)]
+struct History {
+    present: u64,
+    /// Up to the last sample that had the field.
+    absent: u64,
+    /// The samples since then, and the times of the first and the last of them.
+    run: u64,
+    run_ms: (i64, i64),
+}
+
+impl History {
+    fn note(&mut self, is_present: bool, now_ms: i64) {
+        if is_present {
+            self.present += 1;
+            self.absent += std::mem::take(&mut self.run);
+            return;
+        }
+        if self.run == 0 {
+            self.run_ms.0 = now_ms;
+        }
+        self.run += 1;
+        self.run_ms.1 = now_ms;
+    }
+
+    fn has_vanished(&self) -> bool {
+        self.present >= SAMPLES_MIN.max(self.absent.saturating_mul(PRESENT_PER_ABSENT))
+            && self.run >= SAMPLES_MIN
+            && self.run_ms.1.saturating_sub(self.run_ms.0) >= ABSENT_MS
+    }
+}
+
+/// The history of the fields that one declaration names.
+#[derive(Debug, Default)]
+pub struct VanishedFields {
+    before: SampledFields,
+    /// By input and field.
+    histories: BTreeMap<(usize, String), History>,
+}
+
+impl VanishedFields {
+    pub fn note(&mut self, sampled: SampledFields, now_ms: i64) {
+        let records = sampled.records.saturating_sub(self.before.records);
+        let filtered = sampled.filtered.saturating_sub(self.before.filtered);
+        // Records that `where` leaves out need no other field.
+        let are_left_out = records > 0 && filtered >= records;
+        for (at, input) in sampled.inputs.iter().enumerate() {
+            let before = self.before.inputs.get(at);
+            if before.is_some_and(|before| before.decoded == input.decoded) {
+                continue;
+            }
+            let known = before.into_iter().flat_map(|before| &before.samples);
+            let known: BTreeSet<u64> = known.map(|(hash, _)| *hash).collect();
+            for (index, (hash, has)) in input.samples.iter().enumerate() {
+                // The newest counts anyway, since a sender may repeat a record.
+                if known.contains(hash) && index + 1 < input.samples.len() {
+                    continue;
+                }
+                for ((field, is_in_where), is_present) in input.fields.iter().zip(has) {
+                    if *is_present || *is_in_where || !are_left_out {
+                        let history = self.histories.entry((at, field.clone())).or_default();
+                        history.note(*is_present, now_ms);
+                    }
+                }
+            }
+        }
+        self.before = sampled;
+    }
+
+    /// A warning for each field that has vanished, with the number of samples that lack it.
+    pub fn warnings(&self) -> impl Iterator<Item = (Warning, u64)> {
+        let vanished = self.histories.iter().filter(|(_, it)| it.has_vanished());
+        vanished.map(move |((at, field), history)| {
+            let summary = format!("recent records lack `{field}`, which earlier ones had");
+            let input = self.before.inputs.get(*at);
+            let advice = input.map_or("", |input| input.listing.as_str());
+            let warning = Warning::new(WarningKind::MissingField, summary, advice);
+            (warning, history.run)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use streamgauge_protocol::batch::BatchBuilder;
+
+    use super::*;
+    use crate::tools::trial::Trial;
+    use crate::validation::check::compile;
+
+    const START_MS: i64 = 1_767_268_801_000;
+
+    /// Sends a record a second, with `temp` for each `t` and `temperature` for each `-`.
+    fn warnings(aggregate: &str, records: &str) -> Vec<String> {
+        let text = format!(
+            "topic: t\nfrom: {{ topic: s }}\ntime: record\nwindow: {{ tumbling: 1m }}\n\
+             aggregate:\n  hottest: {aggregate}\n"
+        );
+        let plan = compile("t", &text).unwrap();
+        let mut vanished = VanishedFields::default();
+        let mut counters = CombinerCounters::default();
+        for (second, record) in records.chars().enumerate() {
+            let name = if record == 't' { "temp" } else { "temperature" };
+            let value = format!(r#"{{"{name}":{second}}}"#);
+            let mut batch = BatchBuilder::new();
+            batch.push(START_MS, Some(b"k"), Some(value.as_bytes()), &[]);
+            // The clock of a trial stands still, so one trial would stop taking samples.
+            let mut trial = Trial::new(plan.clone(), &[0], START_MS);
+            trial.add(0, &batch.build().unwrap()).unwrap();
+            counters.observed.add(trial.counters().observed.clone());
+            vanished.note(SampledFields::new(&plan, &counters), second as i64 * 1_000);
+        }
+        vanished.warnings().map(|(it, _)| it.text).collect()
+    }
+
+    #[test]
+    fn a_renamed_field_is_reported_until_it_returns() {
+        let renamed = "t".repeat(20) + &"-".repeat(31);
+        let expected =
+            "recent records lack `temp`, which earlier ones had; recent records have temperature";
+        assert_eq!(warnings("max(temp)", &renamed), [expected]);
+        assert!(warnings("max(coalesce(temp, temperature))", &renamed).is_empty());
+        assert!(warnings("max(temp)", &(renamed + "t")).is_empty());
+    }
+
+    #[test]
+    fn an_optional_field_and_a_short_absence_are_not_reported() {
+        for (before, absent) in [
+            ("tt-".repeat(20), 60),
+            ("t".repeat(3), 60),
+            ("t".repeat(40), 25),
+        ] {
+            let records = before + &"-".repeat(absent);
+            assert!(warnings("max(temp)", &records).is_empty(), "{records}");
+        }
+    }
+}
