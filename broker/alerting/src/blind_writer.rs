@@ -26,7 +26,7 @@ use streamgauge_protocol::batch::BatchBuilder;
 use tokio::time::timeout;
 
 use super::alert::{AlertId, Change};
-use super::blind::{self, Jobs, Monitor};
+use super::blind::{self, Jobs, Monitor, Plans};
 use super::machine::{Reply, Request};
 use super::reader::{Mailbox, Resigned, ask};
 use super::records::Place;
@@ -63,6 +63,7 @@ struct Writer {
     mailbox: Mailbox,
     refresher: Arc<Refresher>,
     monitor: Monitor,
+    plans: Plans,
     /// The declarations of the alert topics, by name.
     declarations: BTreeMap<String, Arc<Declaration>>,
     /// What the last poll asked for: since when, and the offset that the notifier is to reach.
@@ -84,6 +85,7 @@ pub(super) async fn run(
         mailbox,
         refresher,
         monitor: Monitor::default(),
+        plans: Plans::default(),
         declarations: BTreeMap::new(),
         wished: BTreeMap::new(),
         written: BTreeMap::new(),
@@ -105,6 +107,12 @@ impl Writer {
         self.add_removed_jobs(&mut jobs);
         let now_ms = clock::steady_ms();
         self.monitor.observe(&jobs, now_ms);
+        let chains = (topics.iter()).flat_map(|(topic, _)| blind::chain(&topic.name, &jobs));
+        let declarations = chains.filter_map(|job| {
+            let config = self.node.topics.by_name(&job.topic)?.config();
+            Some((job.topic.clone(), config.aggregation.as_deref()?.to_owned()))
+        });
+        self.monitor.misfits = self.plans.misfits(declarations.collect());
         self.written
             .retain(|_, at_ms| now_ms - *at_ms < REWRITE_AFTER_MS);
         // The positions come first: the alerts are then at least as new.

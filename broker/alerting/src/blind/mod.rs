@@ -1,9 +1,9 @@
 //! Decides when a rule raises the alert `RuleBlind`, and when that alert resolves.
 //!
-//! A rule is blind while a job that leads to it is not up to date ([`monitor`]), has missed input or
-//! cannot use most of its records, and while the rule itself cannot be evaluated. The alert resolves
-//! only once all these jobs are known to be well. A job that has just restarted, or whose broker
-//! does not answer, is known neither way, so nothing changes.
+//! A rule is blind while a job that leads to it is not up to date ([`monitor`]), has missed input,
+//! lacks one of its [`columns`] or cannot use most of its records, and while the rule itself cannot
+//! be evaluated. The alert resolves only once all these jobs are known to be well. A job that has
+//! just restarted, or whose broker does not answer, is known neither way, so nothing changes.
 //!
 //! The alert is an ordinary record of the rule's alert topic:
 //!
@@ -13,6 +13,7 @@
 //!         "labels":{"rule":"ManyErrors","topic":"<the alert topic>","severity":"page"}, …}
 //! ```
 
+mod columns;
 mod monitor;
 #[cfg(test)]
 mod tests;
@@ -27,8 +28,9 @@ use streamgauge_aggregator::health::{Sight, rule_error_summary};
 use streamgauge_jobs::status::JobSummary;
 
 use super::alert::{ALERT, Change, State, Time, bounds};
-pub(crate) use monitor::Monitor;
-use monitor::{Pace, chain};
+pub(crate) use columns::Plans;
+use monitor::Pace;
+pub(crate) use monitor::{Monitor, chain};
 
 const NAME: &str = "RuleBlind";
 /// The `expr` of the alert tells the kind of its cause.
@@ -196,6 +198,8 @@ fn cause_in_job<'j>(monitor: &Monitor, job: &'j JobSummary) -> Option<Cause<'j>>
              streamgauge job accept-gap {name})"
         );
         (MISSED, reason, vec![("missed_records", json!(missed))])
+    } else if let Some(reason) = monitor.misfits.get(name) {
+        (SKIPPED, reason.clone(), Vec::new())
     } else {
         let blindness = job
             .blindness

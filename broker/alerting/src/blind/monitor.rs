@@ -38,6 +38,8 @@ pub(super) enum Pace {
 pub(crate) struct Monitor {
     jobs: BTreeMap<String, (Observed, Pace)>,
     observed_at_ms: i64,
+    /// The jobs that read a column which their source lacks, each with the reason.
+    pub misfits: BTreeMap<String, String>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -157,7 +159,7 @@ fn delays_ms(job: &JobSummary, chain: &[&JobSummary]) -> (i64, i64) {
 }
 
 /// The job of a topic, then those whose results it reads, and so on.
-pub(super) fn chain<'j>(topic: &str, jobs: &'j Jobs) -> Vec<&'j JobSummary> {
+pub(crate) fn chain<'j>(topic: &str, jobs: &'j Jobs) -> Vec<&'j JobSummary> {
     let mut chain = Vec::from_iter(jobs.get(topic));
     let mut next = 0;
     while let Some(job) = chain.get(next).copied() {
