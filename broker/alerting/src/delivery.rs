@@ -102,6 +102,10 @@ async fn attempt(delivery: Delivery, receivers: Arc<Receivers>, unfinished: Unfi
     let Some(receiver) = receivers.by_name.get(&group.receiver) else {
         return refused("the receiver is not configured any more").into();
     };
+    if let Some(sender) = &receivers.sender {
+        let sent = sender(delivery).await;
+        return sent.map_or_else(Attempt::from, |()| Attempt::delivered());
+    }
     let kept_ms = receiver.policy.repeat_interval_ms.max(PROGRESS_KEPT_MS_MIN);
     let earlier = unfinished.take(&group, now_ms);
     let (mut progress, expires_at) = earlier.unwrap_or((Progress::default(), now_ms + kept_ms));

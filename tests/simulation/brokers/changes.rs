@@ -10,7 +10,7 @@ use crate::client::{Client, text};
 use crate::windows;
 
 const RESOURCE_TOPIC: i8 = 2;
-const PAUSED: &str = "aggregation.paused";
+pub const PAUSED: &str = "aggregation.paused";
 
 /// The operator of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,7 +64,7 @@ pub async fn operate(mut client: Client, kind: Kind, jobs: Vec<(&'static str, St
 }
 
 /// Returns true if the change was confirmed.
-async fn set(client: &mut Client, topic: &str, name: &str, value: &str) -> bool {
+pub async fn set(client: &mut Client, topic: &str, name: &str, value: &str) -> bool {
     let config = AlterableConfig::default()
         .with_name(text(name))
         .with_value(Some(text(value)));

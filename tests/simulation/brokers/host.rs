@@ -46,6 +46,11 @@ pub fn set_clocks(wall_ms: i64, monotonic_ms: i64) {
     }
 }
 
+/// The world's wall clock, whichever process is running.
+pub fn world_ms() -> i64 {
+    WALL_START_MS + simulated().map_or(0, |host| host.monotonic_ms)
+}
+
 /// Sleeps, in the tasks of clients.
 pub async fn sleep_ms(ms: u64) {
     tokio::time::sleep(Duration::from_millis(ms)).await;

@@ -2,12 +2,13 @@
 //! the coordinators and the aggregations on top. Only sockets and threads are missing.
 //!
 //! Each seed is one run. `SIMULATION_SEEDS=1000` runs more of them, starting at `SIMULATION_FIRST`.
-//! `SIMULATION_SEED=17` repeats one run.
+//! `SIMULATION_SEED=17` repeats one run, and `ALERTS_SEED=17` one of the scenario of alerts.
 
 // `host` replaces functions of Linux's C library.
 #![cfg(target_os = "linux")]
 
 mod aimed;
+mod alerts;
 mod bursts;
 mod changes;
 mod client;
@@ -41,35 +42,69 @@ fn number_from_environment(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
-/// Runs one seed in this process. Every fourth has a single broker.
-fn run_here(seed: u64, trouble_ms: u64) -> Ended {
-    watch_panics();
+/// A test that has a run for each seed.
+#[derive(Clone, Copy)]
+struct Scenario {
+    test: &'static str,
+    /// The variable that names a single seed.
+    variable: &'static str,
+    seeds: u64,
+}
+
+const PROMISES: Scenario = Scenario {
+    test: "whatever_fails_promises_are_kept",
+    variable: "SIMULATION_SEED",
+    seeds: SEEDS,
+};
+
+const ALERTS: Scenario = Scenario {
+    test: "receivers_hear_of_alerts_or_of_blindness",
+    variable: "ALERTS_SEED",
+    seeds: alerts::SEEDS,
+};
+
+/// Every fourth seed has a single broker.
+fn keep_promises(seed: u64) -> Ended {
     let nodes = match seed % 8 {
         0 | 4 => 1,
         7 => 5,
         _ => 3,
     };
+    let mut world = World::new(seed, nodes);
+    world.begin();
+    if aimed::is_aimed(seed) {
+        world.aim();
+    }
+    world.trouble(number_from_environment("SIMULATION_TROUBLE_MS").unwrap_or(TROUBLE_MS));
+    world.settle();
+    Ended {
+        tally: world.finish(),
+        digest: world.digest(),
+    }
+}
+
+/// Runs one seed in this process. Somebody may be looking into it, so this shows the brokers' logs.
+fn run_here(scenario: Scenario, seed: u64, body: fn(u64) -> Ended) {
+    tracing_subscriber::fmt()
+        .with_ansi(false)
+        .with_env_filter(
+            tracing_subscriber::EnvFilter::builder()
+                .with_default_directive(tracing_subscriber::filter::LevelFilter::INFO.into())
+                .from_env_lossy(),
+        )
+        .init();
+    watch_panics();
     // A thread keeps the random keys that it has once drawn for its hash maps, so every run needs a
     // new thread.
     let thread = std::thread::Builder::new().name(format!("seed {seed}"));
     let running = thread.spawn(move || {
         host::begin(seed);
-        let mut world = World::new(seed, nodes);
-        world.begin();
-        if aimed::is_aimed(seed) {
-            world.aim();
-        }
-        world.trouble(trouble_ms);
-        world.settle();
-        Ended {
-            tally: world.finish(),
-            digest: world.digest(),
-        }
+        body(seed)
     });
     match running.expect("a thread").join() {
-        Ok(ended) => ended,
+        Ok(ended) => println!("{:?}\n{}", ended.tally, ended.line()),
         Err(panic) => {
-            eprintln!("the simulation failed: SIMULATION_SEED={seed}");
+            eprintln!("the simulation failed: {}={seed}", scenario.variable);
             std::panic::resume_unwind(panic);
         }
     }
@@ -79,11 +114,11 @@ fn run_here(seed: u64, trouble_ms: u64) -> Ended {
 /// alone. Things that exist once in a process would make it another run: values that are made at
 /// first use, and counters (from such a number tokio draws the order in which the watchers of a
 /// channel wake).
-fn run(seed: u64, trouble_ms: u64, log: &str) -> Ended {
+fn run(scenario: Scenario, seed: u64, trouble_ms: u64, log: &str) -> Ended {
     let itself = std::env::current_exe().expect("this test has a path");
     let process = Command::new(itself)
-        .args(["--exact", "whatever_fails_promises_are_kept", "--nocapture"])
-        .env("SIMULATION_SEED", seed.to_string())
+        .args(["--exact", scenario.test, "--nocapture"])
+        .env(scenario.variable, seed.to_string())
         .env("SIMULATION_TROUBLE_MS", trouble_ms.to_string())
         .env("RUST_LOG", log)
         .output()
@@ -92,30 +127,22 @@ fn run(seed: u64, trouble_ms: u64, log: &str) -> Ended {
     let ended = printed.parse().ok().filter(|_| process.status.success());
     ended.unwrap_or_else(|| {
         eprint!("{}", String::from_utf8_lossy(&process.stderr));
-        panic!("SIMULATION_SEED={seed}: {}\n{printed}", process.status);
+        panic!(
+            "{}={seed}: {}\n{printed}",
+            scenario.variable, process.status
+        );
     })
 }
 
-/// Every seed is a history of its own. A failure is reported with its seed.
-#[test]
-fn whatever_fails_promises_are_kept() {
-    if let Some(seed) = number_from_environment("SIMULATION_SEED") {
-        // Somebody is looking into a single run, so show the brokers' logs.
-        tracing_subscriber::fmt()
-            .with_ansi(false)
-            .with_env_filter(
-                tracing_subscriber::EnvFilter::builder()
-                    .with_default_directive(tracing_subscriber::filter::LevelFilter::INFO.into())
-                    .from_env_lossy(),
-            )
-            .init();
-        let trouble_ms = number_from_environment("SIMULATION_TROUBLE_MS").unwrap_or(TROUBLE_MS);
-        let ended = run_here(seed, trouble_ms);
-        println!("{:?}\n{}", ended.tally, ended.line());
-        return;
+/// Runs the seeds that the environment asks for. Returns their number and the sum of their tallies,
+/// if they are at least as many as by default.
+fn run_all(scenario: Scenario, body: fn(u64) -> Ended) -> Option<(u64, Tally)> {
+    if let Some(seed) = number_from_environment(scenario.variable) {
+        run_here(scenario, seed, body);
+        return None;
     }
     let first = number_from_environment("SIMULATION_FIRST").unwrap_or(0);
-    let seeds = number_from_environment("SIMULATION_SEEDS").unwrap_or(SEEDS);
+    let seeds = number_from_environment("SIMULATION_SEEDS").unwrap_or(scenario.seeds);
     let next = AtomicU64::new(first);
     let sum = Mutex::new(Tally::default());
     std::thread::scope(|scope| {
@@ -126,7 +153,7 @@ fn whatever_fails_promises_are_kept() {
                     if seed >= first + seeds {
                         return;
                     }
-                    let ended = run(seed, TROUBLE_MS, "off");
+                    let ended = run(scenario, seed, TROUBLE_MS, "off");
                     sum.lock().expect("no run has failed").add(&ended.tally);
                 }
             });
@@ -134,26 +161,42 @@ fn whatever_fails_promises_are_kept() {
     });
     let sum = sum.into_inner().expect("no run has failed");
     println!("{seeds} seeds: {sum:?}");
+    (seeds >= scenario.seeds).then_some((seeds, sum))
+}
+
+/// Every seed is a history of its own. A failure is reported with its seed.
+#[test]
+fn whatever_fails_promises_are_kept() {
+    let Some((seeds, sum)) = run_all(PROMISES, keep_promises) else {
+        return;
+    };
+    assert!(sum.compactions > seeds, "compaction hardly ran");
     assert!(
-        seeds < SEEDS || sum.compactions > seeds,
-        "compaction hardly ran"
-    );
-    assert!(
-        seeds < SEEDS || sum.mirrored > 0 && sum.mirrors_stopped > 0,
+        sum.mirrored > 0 && sum.mirrors_stopped > 0,
         "no mirror was filled, or none stopped"
     );
+}
+
+#[test]
+fn receivers_hear_of_alerts_or_of_blindness() {
+    if let Some((seeds, sum)) = run_all(ALERTS, alerts::run) {
+        assert!(
+            sum.alerts > seeds && sum.blind_alerts > 0,
+            "little was heard"
+        );
+    }
 }
 
 /// Otherwise a seed that fails could not be looked into.
 #[test]
 fn a_seed_is_one_run() {
     for seed in [3, 4] {
-        let once = run(seed, 8_000, "off");
-        let again = run(seed, 8_000, "info");
+        let once = run(PROMISES, seed, 8_000, "off");
+        let again = run(PROMISES, seed, 8_000, "info");
         assert_eq!(once, again, "seed {seed}");
         assert_ne!(
             once.digest,
-            run(seed + 8, 8_000, "off").digest,
+            run(PROMISES, seed + 8, 8_000, "off").digest,
             "another seed is another run"
         );
     }

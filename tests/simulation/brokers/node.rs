@@ -15,6 +15,7 @@ use streamgauge::controller::image::Endpoint;
 use streamgauge::fatal::Failures;
 use streamgauge::jobs::status::JobStatus;
 use streamgauge::jobs::{BrokerCluster, JobsConfig, supervise};
+use streamgauge::notifier::receivers::Receivers;
 use streamgauge::peers::{GroupMessage, Inbox};
 use streamgauge::server::core::{self, Ground, jobs_config, shard_directory};
 use streamgauge::services::Broker;
@@ -85,6 +86,7 @@ pub struct Node {
     pub skew_ms: i64,
     /// The source of the cluster's link, if it has one.
     pub source: Option<Source>,
+    pub receivers: Receivers,
     network: Network,
     life: Option<Life>,
 }
@@ -98,6 +100,7 @@ impl Node {
             trouble: Trouble::None,
             skew_ms,
             source: None,
+            receivers: Receivers::default(),
             network,
             life: None,
         }
@@ -225,7 +228,7 @@ impl Node {
             shards: vec![ShardHandle::new(mailbox.clone())],
             cluster,
             config,
-            receivers: Default::default(),
+            receivers: self.receivers.clone(),
             failures: failures.clone(),
         };
         let wire = (self.nodes > 1).then(|| {

@@ -26,6 +26,9 @@ pub struct Tally {
     /// The records in mirrors.
     pub mirrored: u64,
     pub mirrors_stopped: u64,
+    /// Alerts that a receiver has heard of, beside `RuleBlind` and the built-in ones.
+    pub alerts: u64,
+    pub blind_alerts: u64,
 }
 
 impl Tally {
@@ -36,7 +39,7 @@ impl Tally {
         }
     }
 
-    fn counts(&mut self) -> [&mut u64; 16] {
+    fn counts(&mut self) -> [&mut u64; 18] {
         [
             &mut self.starts,
             &mut self.damaged,
@@ -54,6 +57,8 @@ impl Tally {
             &mut self.transactions_aborted,
             &mut self.mirrored,
             &mut self.mirrors_stopped,
+            &mut self.alerts,
+            &mut self.blind_alerts,
         ]
     }
 }

@@ -155,7 +155,7 @@ async fn create(client: &mut Client, name: &str, fate: Fate) -> Fate {
     }
 }
 
-async fn delete(client: &mut Client, name: &str, fate: Fate) -> Fate {
+pub async fn delete(client: &mut Client, name: &str, fate: Fate) -> Fate {
     let broker = client.any_broker();
     let request = DeleteTopicsRequest::default()
         .with_topic_names(vec![TopicName(text(name))])

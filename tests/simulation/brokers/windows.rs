@@ -362,7 +362,7 @@ async fn leader(client: &mut Client, topic: &str, partition: i32) -> Option<usiz
 }
 
 /// The clients' clock.
-fn now_ms() -> i64 {
+pub fn now_ms() -> i64 {
     let passed = SystemTime::now().duration_since(UNIX_EPOCH);
     passed.map_or(0, |passed| passed.as_millis() as i64)
 }

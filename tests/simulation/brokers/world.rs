@@ -7,12 +7,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use streamgauge::controller::METADATA_TOPIC;
 use streamgauge::controller::image::{Image, Topic};
+use streamgauge::notifier::receivers::Receivers;
 use streamgauge::services::Broker;
 use streamgauge::shard::handle::PartitionHandle;
 use streamgauge::topics::{GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC};
 use streamgauge_protocol::batch::{BatchHeader, BatchIter, BatchRecords, TransactionMarker};
 use streamgauge_storage::disk::sim::Faults;
 use tokio::runtime::Runtime;
+use tokio::task::JoinHandle;
 use uuid::Uuid;
 
 use crate::aimed::Aims;
@@ -151,14 +153,28 @@ impl World {
         self.digest
     }
 
-    /// Starts the cluster, and creates topics and clients.
-    pub fn begin(&mut self) {
+    /// Starts a cluster that has receivers of alerts, no link, and clocks within `skew_ms_max` of
+    /// the world's.
+    pub fn form_with(&mut self, receivers: &Receivers, skew_ms_max: i64) {
+        for node in &mut self.nodes {
+            (node.receivers, node.source) = (receivers.clone(), None);
+            node.skew_ms %= skew_ms_max;
+        }
+        self.form();
+    }
+
+    fn form(&mut self) {
         for node in 0..self.nodes.len() {
             self.start(node);
         }
         self.until("the cluster has formed", |world| {
             world.brokers().count() == world.nodes.len()
         });
+    }
+
+    /// Starts the cluster, and creates topics and clients.
+    pub fn begin(&mut self) {
+        self.form();
         let mut client = self.client();
         let mut declarations = self.windows.declarations().to_vec();
         declarations.extend(self.flow.map(|flow| (flows::DERIVED, flow.declaration())));
@@ -219,6 +235,15 @@ impl World {
             let client = self.client();
             drop(self.clients.spawn(links::write(client, source)));
         }
+    }
+
+    /// Runs a task with a new client.
+    pub fn spawn<F>(&mut self, task: impl FnOnce(Client) -> F) -> JoinHandle<()>
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let client = self.client();
+        self.clients.spawn(task(client))
     }
 
     fn client(&mut self) -> Client {
@@ -664,6 +689,20 @@ impl World {
         self.start(node);
     }
 
+    /// Kills a node's process, which starts again after that time or when the world settles.
+    pub fn take_down(&mut self, node: usize, down_ms: u64) {
+        self.kill(node, false);
+        self.around[node].down_until = Some(self.now_ms + down_ms);
+    }
+
+    /// Cuts a node off from the others until the world settles.
+    pub fn isolate(&mut self, node: usize) {
+        for other in (0..self.nodes.len()).filter(|other| *other != node) {
+            self.network.cut(node, other);
+            self.network.cut(other, node);
+        }
+    }
+
     fn fault(&mut self) {
         let node = self.random.below(self.nodes.len() as u64) as usize;
         let is_alone = self.nodes.len() == 1;
@@ -1106,7 +1145,7 @@ impl World {
     }
 
     /// Describes the state for somebody who wants to know why something did not happen.
-    fn state(&self) -> String {
+    pub fn state(&self) -> String {
         let brokers: Vec<String> = self
             .nodes
             .iter()

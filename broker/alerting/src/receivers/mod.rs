@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use hyper::Uri;
 use hyper::header::HeaderValue;
 use streamgauge_process::logging;
@@ -21,12 +22,15 @@ use tokio::sync::watch;
 use super::alert::Change;
 use super::built_in;
 use super::policy::Policy;
-use super::state::Policies;
+use super::state::{Delivery, Failure, Policies};
 
 /// How often the file and those that it names are read again.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 /// The largest file that is read.
 const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// Sends a notification in place of its receiver's [`Target`].
+type Sender = Arc<dyn Fn(Delivery) -> BoxFuture<'static, Result<(), Failure>> + Send + Sync>;
 
 /// Everything that the file says.
 #[derive(Clone, Default)]
@@ -40,6 +44,7 @@ pub struct Receivers {
     pub(crate) route: Vec<String>,
     /// The intervals of the receivers that get heartbeats.
     pub(crate) heartbeats: BTreeMap<String, Duration>,
+    pub(crate) sender: Option<Sender>,
     /// Changes with the file and with those that it names.
     digest: u64,
 }
@@ -140,6 +145,12 @@ impl Receivers {
             receivers.external_url = page_url.to_owned();
         }
         Ok(receivers)
+    }
+
+    /// Replaces the sending of notifications, for the simulator.
+    #[doc(hidden)]
+    pub fn set_sender(&mut self, sender: Sender) {
+        self.sender = Some(sender);
     }
 
     /// The names of an alert's receivers.

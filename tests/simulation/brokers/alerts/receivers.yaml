@@ -1,0 +1,8 @@
+# The simulator replaces the sending, so nothing connects to this address.
+route: { receiver: ops }
+receivers:
+  ops:
+    webhook: { url: "http://127.0.0.1:20000/" }
+    group_by: [alert]
+    group_wait: 1s
+    group_interval: 2s
