@@ -201,3 +201,8 @@ fn a_seed_is_one_run() {
         );
     }
 }
+
+#[test]
+fn a_seed_of_alerts_is_one_run() {
+    assert_eq!(run(ALERTS, 4, 0, "off"), run(ALERTS, 4, 0, "info"));
+}

@@ -288,7 +288,6 @@ pub async fn start(
     });
     let surroundings = TransactionSurroundings(Arc::downgrade(&broker));
     broker.transactions.connect(Arc::new(surroundings));
-    broker.connect_alert_values();
     let _ = inbox.broker.set(Arc::downgrade(&broker));
     tokio::select! {
         biased;

@@ -312,6 +312,8 @@ async fn start_guarded(
         Arc::clone(&broker.node),
         saved_addresses,
     )));
+    // The lookup searches logs on blocking threads, which the simulator of the core cannot order.
+    broker.connect_alert_values();
     tasks.push(tokio::spawn(sampler::run(Arc::clone(&broker))));
     tasks.push(tokio::spawn(recorder::run(Arc::clone(&broker))));
     let here = Arc::clone(&broker);
