@@ -332,7 +332,7 @@ fn the_workbench_needs_the_rights_of_kafkas_apis() {
         lines.last()?.contains("DELETE").then_some(lines)
     });
     let changes = changes.expect("the deletion is in the audit");
-    assert_eq!(changes.len(), 6, "{changes:?}");
+    assert_eq!(changes.len(), 7, "{changes:?}");
     assert!(
         changes
             .iter()
