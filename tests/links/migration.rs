@@ -84,12 +84,19 @@ pub async fn a_promotion_waits_for_offsets_that_still_move(kafka: &Kafka) {
     };
     commit(0).await;
     let bootstrap = local.broker.bootstrap();
-    let promoting =
-        std::thread::spawn(move || command(&bootstrap, "link promote assigned --timeout 1s", ""));
+    // A busy source may not answer within one attempt, which then sees no group.
+    let promoting = std::thread::spawn(move || {
+        let promote = || {
+            let finished = command(&bootstrap, "link promote assigned --timeout 1s", "");
+            finished.stdout + &finished.stderr
+        };
+        until(promote, |output| {
+            !output.contains("does not answer in time")
+        })
+    });
     for offset in (1..).take_while(|_| !promoting.is_finished()) {
         commit(offset).await;
     }
-    let finished = promoting.join().unwrap();
-    let output = finished.stdout + &finished.stderr;
+    let output = promoting.join().unwrap();
     assert!(output.contains("group 'assigned' still reads"), "{output}");
 }
