@@ -77,7 +77,8 @@ fn rules_and_alerts_are_told_as_prometheus_does() {
     on(&broker, "apply -f -", &format!("{RESULTS}---\n{alerts}"));
     on(&broker, "produce orders", "{}\n");
 
-    let rules = RULES.replace("COLUMN", "vector(1)").replace('\n', "\n  ");
+    // The alerts have the value of the newest window, which has no orders.
+    let rules = RULES.replace("COLUMN", "vector(0)").replace('\n', "\n  ");
     let file = broker.scratch_dir().join("rules.yml");
     let group = format!("groups:\n- name: shop-alerts\n  interval: 1s\n  rules:\n  {rules}\n");
     fs::write(&file, group).expect("the rules can be written");
