@@ -196,6 +196,9 @@ impl History {
                 .is_some_and(|job| is_settled(&job))
         };
         lives.wait_until("the job settles", so).await;
+        // The paused clock moves on, so that the job stores its gaps and reads those accepted.
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        lives.wait_until("the job stays settled", so).await;
         self.is_steady = true;
         lives.running_and_covered().unwrap()
     }
