@@ -111,19 +111,6 @@ impl Books {
         })
     }
 
-    /// True if every internal partition has applied a cover up to each source's last flush.
-    #[cfg(test)]
-    pub fn has_all_covers(&self) -> bool {
-        let is_covered = |(source, sent): (&i32, &Sent)| {
-            (0..).take(sent.covered_to.len()).all(|partition| {
-                let entry = self.ledger(partition).and_then(|it| it.0.get(source));
-                let start_offset = self.start_offsets.get(source).copied();
-                entry.map(|it| it.to_offset).max(start_offset) >= Some(sent.flushed_to)
-            })
-        };
-        !self.sent.is_empty() && self.sent.iter().all(is_covered)
-    }
-
     /// The furthest entry below whose offset no internal partition has records left to apply.
     fn applied(&self, source: i32, entries: &[(i32, Entry)]) -> Option<Entry> {
         let sent = self.sent.get(&source);

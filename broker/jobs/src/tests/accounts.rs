@@ -190,17 +190,13 @@ impl History {
                 && accounts.len() == self.fates.len()
                 && accounts.iter().all(is_through)
         };
-        let so = |lives: &Lives| {
-            lives
-                .running_and_covered()
-                .is_some_and(|job| is_settled(&job))
-        };
+        let so = |lives: &Lives| lives.running().is_some_and(|job| is_settled(&job));
         lives.wait_until("the job settles", so).await;
-        // The paused clock moves on, so that the job stores its gaps and reads those accepted.
+        // Covers without rows are sent later.
         tokio::time::sleep(Duration::from_secs(5)).await;
         lives.wait_until("the job stays settled", so).await;
         self.is_steady = true;
-        lives.running_and_covered().unwrap()
+        lives.running().unwrap()
     }
 
     /// At any time, the offsets that are not waiting have the fates of their records.

@@ -87,17 +87,6 @@ impl Lives {
             .find(|job| job.state == JobState::Running)
     }
 
-    /// Like [`Lives::running`], once no cover is outstanding, not even one without rows.
-    pub(super) fn running_and_covered(&self) -> Option<JobStatus> {
-        let mut lives = self.lives.iter().filter(|life| life.running.is_some());
-        lives.find_map(|life| {
-            let job = life.statuses.job("sums")?;
-            let cell = life.statuses.cell(&(job.name.clone(), job.version));
-            let is_covered = cell.books(|books| books.has_all_covers());
-            (job.state == JobState::Running && is_covered).then_some(job)
-        })
-    }
-
     /// How many brokers report this state for the job.
     fn count(&self, state: JobState) -> usize {
         let jobs = self

@@ -244,11 +244,12 @@ impl JobLog for Replica {
             let mut chunk = read.await?;
             // Drop the batches that the follower does not know to be committed. What it knows ends
             // with a whole batch.
-            while chunk.next_offset > stable_offset
-                && let Some(last) = chunk.slices.pop()
+            let parse = |batch: &Bytes| streamgauge_protocol::batch::BatchHeader::parse(batch);
+            while let Some(header) = chunk.slices.last().map(|last| parse(last).unwrap())
+                && header.next_offset() > stable_offset
             {
-                let header = streamgauge_protocol::batch::BatchHeader::parse(&last).unwrap();
-                chunk.next_offset = header.base_offset;
+                chunk.slices.pop();
+                chunk.next_offset = header.base_offset.min(stable_offset);
             }
             chunk.stable_offset = stable_offset;
             Ok(chunk)
