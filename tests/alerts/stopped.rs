@@ -180,37 +180,19 @@ fn a_job_that_is_removed_before_a_rollup_is_heard_also_by_a_new_notifier() {
     let run = |arguments: &[&str], input: &str| {
         shop.run(arguments, input).expect_success(arguments[0]);
     };
-    for (name, alert) in [("unset", "Unset"), ("replaced", "Replaced")] {
-        run(&["produce", &format!("{name}-in")], "{\"temp\":1}\n");
-        let rollup = format!(
-            "topic: {name}-hours\nfrom: {{ topic: {name} }}\ntime: record\n\
-             window: {{ tumbling: 1h }}\naggregate: {{ n: sum(n) }}\n"
-        );
-        let rules = rule(alert, &format!("{name}-hours"), "");
-        run(&APPLY, &[job(name, ""), rollup, rules].join("---\n"));
-    }
+    run(&["produce", "replaced-in"], "{\"temp\":1}\n");
+    let rollup = "topic: replaced-hours\nfrom: { topic: replaced }\ntime: record\n\
+                  window: { tumbling: 1h }\naggregate: { n: sum(n) }\n";
+    let rules = rule("Replaced", "replaced-hours", "");
+    let declarations = [job("replaced", ""), rollup.to_owned(), rules];
+    run(&APPLY, &declarations.join("---\n"));
     until_unhealthy(&shop, &[]);
 
-    run(
-        &["topic", "alter", "unset", "--delete-config", "aggregation"],
-        "",
-    );
     run(&["job", "delete", "replaced"], "");
     run(&["topic", "create", "replaced"], "");
     shop.broker.kill_and_restart();
-    assert_heard(
-        &hook,
-        &[
-            (
-                "firing RuleBlind Unset",
-                "job unset does not run: the config",
-            ),
-            (
-                "firing RuleBlind Replaced",
-                "job replaced-hours does not run",
-            ),
-        ],
-    );
+    let reason = "job replaced-hours does not run";
+    assert_heard(&hook, &[("firing RuleBlind Replaced", reason)]);
 }
 
 #[test]

@@ -18,7 +18,6 @@ use streamgauge_aggregator::combine::partitioner::partition_for_key;
 use streamgauge_aggregator::declaration::Declaration;
 use streamgauge_cluster::cluster::node::Node;
 use streamgauge_jobs::cluster::JobCluster;
-use streamgauge_jobs::status::{JobState, JobSummary};
 use streamgauge_jobs::{BrokerCluster, StatusRegistry, overview};
 use streamgauge_process::clock;
 use streamgauge_process::logging;
@@ -103,8 +102,7 @@ impl Writer {
             return Ok(());
         }
         let jobs = overview::list(&self.node, &self.statuses).await.into_iter();
-        let mut jobs: Jobs = jobs.map(|job| (job.topic.clone(), job)).collect();
-        self.add_removed_jobs(&mut jobs);
+        let jobs: Jobs = jobs.map(|job| (job.topic.clone(), job)).collect();
         let now_ms = clock::steady_ms();
         self.monitor.observe(&jobs, now_ms);
         let chains = (topics.iter()).flat_map(|(topic, _)| blind::chain(&topic.name, &jobs));
@@ -154,32 +152,6 @@ impl Writer {
             self.written.insert(wish, now_ms);
         }
         writes.into_iter().collect()
-    }
-
-    /// Adds the jobs whose config `aggregation` was deleted while others read their topics, which
-    /// would pass for quiet sources. The metadata keeps a job's producer ids as long as its topic.
-    fn add_removed_jobs(&self, jobs: &mut Jobs) {
-        let sources = (jobs.values())
-            .flat_map(|job| std::iter::once(&job.source_topic).chain(&job.joined_topics));
-        let mut removed = Vec::from_iter(sources.filter(|it| !jobs.contains_key(*it)).cloned());
-        removed.retain(|name| {
-            self.node.controller.read(|image| {
-                image.topic(name).is_some_and(|topic| {
-                    topic.aggregation_producer_id.is_some()
-                        || image.versions_of(topic.topic_id).is_some()
-                })
-            })
-        });
-        for topic in removed {
-            let reason = "the config 'aggregation' of its topic was deleted; apply the job again";
-            let job = JobSummary {
-                topic: topic.clone(),
-                state: JobState::Failed,
-                reason: Some(reason.to_owned()),
-                ..JobSummary::default()
-            };
-            jobs.insert(topic, job);
-        }
     }
 
     /// The topics with rules. A declaration is parsed only when it has changed.
