@@ -39,7 +39,7 @@ impl Refresher {
         self.faults.store(Arc::new(faults));
     }
 
-    /// The rules of these topics that are not known to be evaluated up to now, the blind ones first.
+    /// The rules of these topics that are not known to be evaluated up to now, blind ones first.
     pub fn faults(&self, topics: &[AlertTopic]) -> Vec<Fault> {
         let (known, mut faults) = (self.faults.load(), Vec::new());
         for AlertTopic { name, rules, .. } in topics {

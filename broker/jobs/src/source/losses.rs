@@ -1,4 +1,4 @@
-//! Decides which of the [holes](super::holes) in a source partition are input that a job has missed.
+//! Decides which [holes](super::holes) in a source partition are input that a job has missed.
 //!
 //! - Holes below the partition's end at the job's start are no loss: the job began with what was
 //!   there.
