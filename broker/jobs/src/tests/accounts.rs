@@ -294,8 +294,13 @@ impl History {
             0 | 1 => self.lose(source, true),
             2 => {
                 let topic_id = self.cluster.topic("sums").unwrap().topic_id;
+                // Only stored gaps can be accepted, and the job's report may be lost and retried.
+                let is_stored = |_: &Lives| self.cluster.job_gaps(topic_id).records() == self.open;
+                lives.wait_until("the gaps are stored", is_stored).await;
                 drop(self.cluster.change_gaps(topic_id, JobGapChange::Accept));
                 self.open = 0;
+                let has_ended = |it: &Lives| it.running().is_some_and(|it| it.missed_records == 0);
+                lives.wait_until("the warning ends", has_ended).await;
             }
             3 if self.job.contains("select: [k]") => {
                 (self.is_steady, self.has_changed) = (false, true);
