@@ -86,7 +86,7 @@ impl Rules {
     }
 }
 
-/// What the placeholders of annotations stand for.
+/// The values of the placeholders in annotations.
 struct Texts<'c> {
     change: &'c Change,
     value: Option<String>,

@@ -170,7 +170,7 @@ impl Scan {
         self.bytes
     }
 
-    /// What the open batch holds of the memory budget.
+    /// The open batch's share of the memory budget.
     pub fn reserved_bytes(&self) -> usize {
         self.open
             .as_ref()

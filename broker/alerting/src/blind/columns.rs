@@ -56,7 +56,7 @@ impl Plans {
 }
 
 fn has_column(plan: &Plan, name: &str) -> bool {
-    // Those of the window, and a record's metadata such as `_key`.
+    // The columns of the window, and a record's metadata such as `_key`.
     let is_implicit = name.starts_with("window_") || name.starts_with('_');
     is_implicit
         || plan.group_by.iter().any(|column| column.name == name)

@@ -80,7 +80,7 @@ impl Fault {
     }
 }
 
-/// What follows for the rules of one alert topic.
+/// The outcome for the rules of one alert topic.
 #[derive(Debug, Default)]
 pub(crate) struct Assessment {
     /// To be written to the topic.

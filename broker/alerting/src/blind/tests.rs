@@ -100,7 +100,7 @@ fn jobs_that_read_each_other_are_listed_once() {
 const POLL_MS: i64 = 2_000;
 const CHAIN: [&str; 3] = ["minutes", "hours", "alerts"];
 
-/// What a job does for a while.
+/// A job's behaviour during one period.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Behaviour {
     Works,
