@@ -366,6 +366,12 @@ impl Declaration {
         legacy::is_marked(&self.text)
     }
 
+    /// True if the job's state is that of a release before metadata.version 32. It then keeps that
+    /// release's plan, encodings and results.
+    pub fn has_legacy_planner(&self) -> bool {
+        self.is_legacy() || bindings::Bindings::of(&self.text).planner == Some(1)
+    }
+
     /// A mistake in the expression at `place`.
     pub(crate) fn mistake(&self, place: &Text, field: &str, error: CompileError) -> Diagnostic {
         let (line, column) = place.place(error.line, error.column);
