@@ -94,6 +94,7 @@ impl Plan {
             limits: declaration.limits,
             state_text: state_text(declaration),
             is_legacy: false,
+            has_legacy_planner: declaration.has_legacy_planner(),
             rules: Some(Arc::new(rules)),
         })
     }

@@ -98,6 +98,7 @@ pub struct Plan {
     arguments: Arguments,
     state_text: String,
     is_legacy: bool,
+    has_legacy_planner: bool,
 }
 
 /// A column of the group key.
@@ -293,12 +294,18 @@ impl Plan {
             latest: None,
             state_text,
             is_legacy: declaration.is_legacy(),
+            has_legacy_planner: declaration.has_legacy_planner(),
         })
     }
 
     /// See [`Declaration::is_legacy`].
     pub fn is_legacy(&self) -> bool {
         self.is_legacy
+    }
+
+    /// See [`Declaration::has_legacy_planner`].
+    pub fn has_legacy_planner(&self) -> bool {
+        self.has_legacy_planner
     }
 
     /// How far a result may lie behind an earlier one of the same partition, by their timestamps,

@@ -104,6 +104,7 @@ impl<'c> Compiler<'c> {
                 updates,
                 nulls_bad_values: sources.any(|source| source.bad_values == BadValues::Null),
                 columns: Vec::new(),
+                has_legacy_planner: declaration.has_legacy_planner(),
             },
         }
     }

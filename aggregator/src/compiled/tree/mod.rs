@@ -51,6 +51,8 @@ pub struct Tree {
     pub(crate) nulls_bad_values: bool,
     /// The columns of the results, unless they have those of a topic or an aggregation.
     pub(crate) columns: Vec<(String, ColumnType)>,
+    /// See [`crate::query::declaration::Declaration::has_legacy_planner`].
+    pub(crate) has_legacy_planner: bool,
 }
 
 #[derive(Debug)]

@@ -29,7 +29,7 @@ use crate::compiled::plan::alerts::compile_rules;
 use crate::query::declaration::bindings::Bindings;
 use crate::query::declaration::{
     COLUMNS_MAX, Column, DECLARATION_BYTES_MAX, Dashboard, Declaration, SideTopic, Text,
-    WindowKind, is_column_name, legacy, path,
+    WindowKind, has_legacy_planner, is_column_name, legacy, path,
 };
 use crate::query::expression::SharedRegexBudget;
 use crate::query::logical::Additions;
@@ -81,6 +81,7 @@ pub(super) fn parse(written: &str, file: &str) -> Result<Documents, Vec<Diagnost
         warnings: Vec::new(),
         needs_level_31: false,
         is_legacy: false,
+        has_legacy_planner: false,
         additions: Additions::default(),
     };
     let text = written.strip_prefix('\u{feff}').unwrap_or(written);
@@ -140,6 +141,7 @@ pub(super) fn parse(written: &str, file: &str) -> Result<Documents, Vec<Diagnost
         let _budget = SharedRegexBudget::begin();
         reader.needs_level_31 = written.len() != text.len();
         reader.is_legacy = legacy::is_marked(&own_text);
+        reader.has_legacy_planner = has_legacy_planner(&own_text);
         let Some(mut declaration) = reader.declaration(&document.root, own_text) else {
             continue;
         };
@@ -211,6 +213,8 @@ struct Reader<'f> {
     warnings: Vec<Diagnostic>,
     needs_level_31: bool,
     is_legacy: bool,
+    /// See [`Declaration::has_legacy_planner`].
+    has_legacy_planner: bool,
     additions: Additions,
 }
 

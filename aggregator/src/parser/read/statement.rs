@@ -34,7 +34,7 @@ impl Reader<'_> {
                 self.mistake(&node.place, field, reason, None);
             }
         }
-        match sql::read(sql, topic) {
+        match sql::read(sql, topic, self.has_legacy_planner) {
             Ok(Read::Chain {
                 chain,
                 needs_level_31,

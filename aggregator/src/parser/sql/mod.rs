@@ -110,14 +110,19 @@ impl From<PlanError> for Refusal {
 }
 
 /// `topic` is that of the declaration. It chooses among the targets of a script.
-pub(super) fn read(sql: &Text, topic: Option<&str>) -> Result<Read, Refusal> {
+pub(super) fn read(
+    sql: &Text,
+    topic: Option<&str>,
+    has_legacy_planner: bool,
+) -> Result<Read, Refusal> {
     let terms = term::read(sql)?;
     let script = Script::read(&terms, sql)?;
     // Planning compiles some expressions, which must not use up the budget of the declaration.
     let _budget = SharedRegexBudget::begin();
+    let lowering = Lowering::new(has_legacy_planner);
     let clauses = script.only_select().map(Clauses::read).transpose()?;
     if let Some(Plain { needs_level_31 }) = clauses.as_ref().and_then(Plain::of)
-        && let Ok((plan, _)) = script.plan(topic, &Lowering::for_chain())
+        && let Ok((plan, _)) = script.plan(topic, &lowering.for_chain())
         && let Some(chain) = Chain::of(&plan.root).map(Box::new)
     {
         return Ok(Read::Chain {
@@ -125,7 +130,7 @@ pub(super) fn read(sql: &Text, topic: Option<&str>) -> Result<Read, Refusal> {
             needs_level_31,
         });
     }
-    let planned = script.plan(topic, &Lowering::default())?;
+    let planned = script.plan(topic, &lowering)?;
     Ok(Read::Tree(Box::new(planned)))
 }
 

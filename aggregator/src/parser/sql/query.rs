@@ -49,13 +49,22 @@ pub(super) struct Lowering {
     parts: usize,
     /// True if the plan is of use only as a chain. See `plain.rs`.
     pub(super) is_for_chain: bool,
+    /// See [`crate::query::declaration::Declaration::has_legacy_planner`].
+    pub(super) has_legacy_planner: bool,
 }
 
 impl Lowering {
-    pub(super) fn for_chain() -> Lowering {
+    pub(super) fn new(has_legacy_planner: bool) -> Lowering {
+        Lowering {
+            has_legacy_planner,
+            ..Lowering::default()
+        }
+    }
+
+    pub(super) fn for_chain(&self) -> Lowering {
         Lowering {
             is_for_chain: true,
-            ..Lowering::default()
+            ..Lowering::new(self.has_legacy_planner)
         }
     }
 

@@ -369,7 +369,7 @@ impl Declaration {
     /// True if the job's state is that of a release before metadata.version 32. It then keeps that
     /// release's plan, encodings and results.
     pub fn has_legacy_planner(&self) -> bool {
-        self.is_legacy() || bindings::Bindings::of(&self.text).planner == Some(1)
+        has_legacy_planner(&self.text)
     }
 
     /// A mistake in the expression at `place`.
@@ -398,6 +398,11 @@ impl Declaration {
             suggestion: None,
         }
     }
+}
+
+/// See [`Declaration::has_legacy_planner`].
+pub(crate) fn has_legacy_planner(text: &str) -> bool {
+    legacy::is_marked(text) || bindings::Bindings::of(text).planner == Some(1)
 }
 
 /// True if a column of a result can have this name.
